@@ -1,4 +1,4 @@
-//! Compiles etcd's protocol for the bare peer: the part of it that the store speaks, with tonic's own channel.
+//! Compiles etcd's protocol for the baseline client: the subset that the store uses, with tonic's own channel.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/store-etcd/proto");

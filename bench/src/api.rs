@@ -1,4 +1,4 @@
-//! What the figures ask of a cell's public API: an administrator who may have as many servers as the nodes hold.
+//! The benchmarks' client of a cell's public API: an administrator whose quotas can be lifted.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,15 +11,15 @@ use serde_json::{Value, json};
 use crate::cell::Cell;
 use crate::http_client::{Connection, Endpoint};
 
-/// Servers on one page of a list: the most that the API gives.
+/// The API's maximum page size.
 const PAGE: usize = 1000;
-/// Room for ten million servers: nothing of the bench comes near it.
+/// Enough addresses for ten million servers, far more than any benchmark needs.
 const CIDR: &str = "10.0.0.0/8";
 const GATEWAY: &str = "10.0.0.1";
 
 /// The administrator of a cell, with an open connection.
 pub struct Admin {
-    /// Where the API is.
+    /// The API endpoint.
     pub endpoint: Endpoint,
     /// The administrator's token.
     pub token: String,
@@ -34,13 +34,13 @@ impl Admin {
         Admin::at(cell.home(), cell.address()).await
     }
 
-    /// Logs in to the cell of `home`, which answers at `address`.
+    /// Logs in to the cell of `home`, which listens on `address`.
     pub async fn at(home: &Path, address: SocketAddr) -> anyhow::Result<Admin> {
         let authority = std::fs::read(home.join("pki/authority.crt"))?;
         let endpoint = Endpoint::new(address, &authority)?;
         let mut anonymous = endpoint.connect(None).await?;
         let answer = anonymous.ask(Method::POST, "/identity/v3/auth/tokens", login(home)?).await?.is(201)?;
-        let token = answer.headers.get("x-subject-token").context("no token came")?.to_str()?.to_owned();
+        let token = answer.headers.get("x-subject-token").context("the response has no token")?.to_str()?.to_owned();
         let project = text(&answer.json()?, "/token/project/id")?;
         let mut connection = endpoint.connect(Some(&token)).await?;
         let images = connection.get("/image/v2/images?name=tiny").await?.is(200)?.json()?;
@@ -48,7 +48,7 @@ impl Admin {
         Ok(Admin { endpoint, token, connection, project, image })
     }
 
-    /// A connection of its own, with the token.
+    /// Opens a separate connection with the token.
     pub async fn connect(&self) -> anyhow::Result<Connection> {
         self.endpoint.connect(Some(&self.token)).await
     }
@@ -66,7 +66,7 @@ impl Admin {
         answer.json()
     }
 
-    /// Lifts the project's quotas: of servers, and of all that servers take.
+    /// Lifts the project's quotas on servers and on the resources that they use.
     pub async fn lift_quotas(&mut self) -> anyhow::Result<()> {
         let compute = format!("/compute/v2.1/os-quota-sets/{}", self.project);
         let limits = json!({ "quota_set": { "instances": -1, "cores": -1, "ram": -1 } });
@@ -90,18 +90,18 @@ impl Admin {
         text(found.with_context(|| format!("there is no flavor {name}: {all}"))?, "/id")
     }
 
-    /// A security group that lets nothing in; its name.
+    /// Creates a security group without ingress rules, and returns its name.
     pub async fn closed_group(&mut self) -> anyhow::Result<&'static str> {
         let group = json!({ "security_group": { "name": "closed" } });
         self.send(Method::POST, "/network/v2.0/security-groups", &group).await?;
         Ok("closed")
     }
 
-    /// A network with one large subnet; its id.
+    /// Creates a network with one large subnet, and returns its id.
     pub async fn large_network(&mut self) -> anyhow::Result<String> {
         let network = json!({ "network": { "name": "large" } });
-        let made = self.send(Method::POST, "/network/v2.0/networks", &network).await?;
-        let id = text(&made, "/network/id")?;
+        let created = self.send(Method::POST, "/network/v2.0/networks", &network).await?;
+        let id = text(&created, "/network/id")?;
         let subnet = json!({ "subnet": {
             "name": "large", "network_id": id, "ip_version": 4, "cidr": CIDR, "gateway_ip": GATEWAY,
         }});
@@ -109,7 +109,7 @@ impl Admin {
         Ok(id)
     }
 
-    /// The id of the network that every cell has.
+    /// The id of the built-in shared network.
     pub async fn shared_network(&mut self) -> anyhow::Result<String> {
         text(&self.get("/network/v2.0/networks?name=private").await?, "/networks/0/id")
     }
@@ -119,7 +119,7 @@ impl Admin {
         self.server_in(&json!([{ "uuid": network }]), "default")
     }
 
-    /// The same in another security group. `networks` as the API takes them.
+    /// The same in another security group, with `networks` in the API's format.
     pub fn server_in(&self, networks: &Value, group: &str) -> Bytes {
         let groups = [json!({ "name": group })];
         json!({ "server": {
@@ -136,7 +136,7 @@ impl Admin {
             let marker = ids.last().map(|id| format!("&marker={id}")).unwrap_or_default();
             let path = format!("/compute/v2.1/servers?status={status}&limit={PAGE}{marker}");
             let page = self.get(&path).await?;
-            let entries = page["servers"].as_array().context("no list of servers came")?;
+            let entries = page["servers"].as_array().context("the response has no list of servers")?;
             ids.extend(entries.iter().filter_map(|server| server["id"].as_str().map(str::to_owned)));
             if entries.len() < PAGE {
                 return Ok(ids);
@@ -150,7 +150,7 @@ impl Admin {
         Ok(list["servers"].as_array().is_some_and(|servers| !servers.is_empty()))
     }
 
-    /// What is wrong with some server that is in the state ERROR.
+    /// The fault message of one server in the state ERROR.
     pub async fn fault(&mut self) -> anyhow::Result<String> {
         let list = self.get("/compute/v2.1/servers/detail?status=ERROR&limit=1").await?;
         Ok(list["servers"][0]["fault"]["message"].to_string())
@@ -168,8 +168,8 @@ pub fn login(home: &Path) -> anyhow::Result<Bytes> {
     Ok(body.to_string().into())
 }
 
-/// The text at a place.
-pub fn text(value: &Value, place: &str) -> anyhow::Result<String> {
-    let found = value.pointer(place).and_then(Value::as_str).map(str::to_owned);
-    found.with_context(|| format!("nothing at {place}: {value}"))
+/// The string at a JSON pointer.
+pub fn text(value: &Value, pointer: &str) -> anyhow::Result<String> {
+    let found = value.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
+    found.with_context(|| format!("nothing at {pointer}: {value}"))
 }

@@ -1,7 +1,7 @@
-//! A cell: `mainstay dev` in a directory of its own, with all its processes by their ids.
+//! A benchmark cell: `mainstay dev` in its own directory, with the PIDs of all its processes.
 //!
-//! [`Cell::end`] kills what it started and removes its directory. A cell that is dropped before that ends too, but leaves
-//! its directory for whoever looks into the failure.
+//! [`Cell::end`] kills its processes and removes its directory. Dropping it earlier also kills them, but leaves the
+//! directory for debugging.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -16,21 +16,21 @@ use tempfile::TempDir;
 use test_servers::etcd::{Etcd, Options};
 use world::os::OsHost;
 
-use crate::probe::{self, Used};
-use crate::{Settings, Stored};
+use crate::probe::{self, Usage};
+use crate::{Settings, StoreBackend};
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const NODES_WITHIN: Duration = Duration::from_secs(120);
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// What etcd may keep: its default is less than a long figure writes between two compactions.
+/// etcd's backend quota: the default is less than a long benchmark writes between two compactions.
 const QUOTA_BYTES: u64 = 8 << 30;
 
-/// How a cell is made.
+/// The configuration of a cell.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
-    /// How guests are run: `fake` or `qemu`.
+    /// The hypervisor driver: `fake` or `qemu`.
     pub driver: &'static str,
     /// How many nodes.
     pub nodes: usize,
@@ -43,7 +43,7 @@ impl Plan {
     }
 }
 
-/// The name of a variable, and the path that it holds.
+/// An environment variable whose value is a path.
 pub type Variable = (&'static str, PathBuf);
 
 /// A cell whose processes run, or were killed.
@@ -56,12 +56,12 @@ pub struct Cell {
     address: SocketAddr,
     dev: Option<Child>,
     agents: Vec<u32>,
-    /// Where its store is, if not in it. It runs on while the cell is killed.
+    /// The external store, if any. It keeps running while the cell is killed.
     etcd: Option<Etcd>,
 }
 
 impl Cell {
-    /// A new cell, and how long it took from exec to `ready`. Its nodes may still be on their way.
+    /// Starts a new cell, and returns it with the time from exec to `ready`. Its nodes may not be connected yet.
     pub async fn new(settings: &Settings, plan: Plan) -> anyhow::Result<(Cell, Duration)> {
         Cell::with(settings, plan, None).await
     }
@@ -72,21 +72,21 @@ impl Cell {
         let home = dir.path().join("home");
         let address = free_address()?;
         let binary = settings.binary.clone();
-        let etcd = (settings.store == Stored::Etcd).then(|| start_etcd(dir.path()));
+        let etcd = (settings.store == StoreBackend::Etcd).then(|| start_etcd(dir.path()));
         let mut cell =
             Cell { home, binary, plan, variable, address, dev: None, agents: Vec::new(), etcd, dir: Some(dir) };
         let took = cell.start().await?;
         Ok((cell, took))
     }
 
-    /// A new cell, all of whose nodes attend.
+    /// Starts a new cell and waits until all its nodes are connected.
     pub async fn settled(settings: &Settings, plan: Plan) -> anyhow::Result<Cell> {
         let (mut cell, _) = Cell::new(settings, plan).await?;
         cell.nodes_up().await?;
         Ok(cell)
     }
 
-    /// Where its public API answers.
+    /// The address of its public API.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -96,14 +96,14 @@ impl Cell {
         &self.home
     }
 
-    /// The etcd on which its store is, if it is on one.
+    /// The etcd that holds its store, if any.
     pub fn etcd(&self) -> Option<&Etcd> {
         self.etcd.as_ref()
     }
 
-    /// Starts it; the time from exec to `ready`.
+    /// Starts it and returns the time from exec to `ready`.
     pub async fn start(&mut self) -> anyhow::Result<Duration> {
-        let parent = self.home.parent().context("a home lies in a directory")?;
+        let parent = self.home.parent().context("a home has a parent directory")?;
         let log = File::options().create(true).append(true).open(parent.join("dev.log"))?;
         let mut command = Command::new(&self.binary);
         command.arg("dev").arg("--home").arg(&self.home).args(["--driver", self.plan.driver]);
@@ -122,13 +122,13 @@ impl Cell {
             }
             let ended = self.dev.as_mut().and_then(|dev| dev.try_wait().ok().flatten());
             if ended.is_some() || begun.elapsed() > READY_WITHIN {
-                bail!("the cell did not get ready ({ended:?}): {}", self.log_end());
+                bail!("the cell did not become ready ({ended:?}): {}", self.log_end());
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Waits until all its nodes attend.
+    /// Waits until all its nodes are connected.
     pub async fn nodes_up(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
@@ -147,27 +147,27 @@ impl Cell {
         }
     }
 
-    /// An operator's question, answered as JSON.
-    pub async fn operator(&self, words: &[&str]) -> anyhow::Result<Value> {
-        Ok(serde_json::from_slice(&self.run(&[words, &["--output", "json"]].concat()).await?)?)
+    /// Runs an operator command with JSON output.
+    pub async fn operator(&self, args: &[&str]) -> anyhow::Result<Value> {
+        Ok(serde_json::from_slice(&self.run(&[args, &["--output", "json"]].concat()).await?)?)
     }
 
-    /// An operator's command, which must end well: what it prints.
-    pub async fn run(&self, words: &[&str]) -> anyhow::Result<Vec<u8>> {
+    /// Runs an operator command that must succeed, and returns its output.
+    pub async fn run(&self, args: &[&str]) -> anyhow::Result<Vec<u8>> {
         let mut command = tokio::process::Command::new(&self.binary);
-        let output = command.args(words).arg("--home").arg(&self.home).output().await?;
+        let output = command.args(args).arg("--home").arg(&self.home).output().await?;
         if !output.status.success() {
-            bail!("{words:?}: {}", String::from_utf8_lossy(&output.stderr).trim());
+            bail!("{args:?}: {}", String::from_utf8_lossy(&output.stderr).trim());
         }
         Ok(output.stdout)
     }
 
-    /// The process of the control roles.
+    /// The PID of the control process.
     pub fn control(&self) -> anyhow::Result<u32> {
         self.dev.as_ref().map(Child::id).context("the cell does not run")
     }
 
-    /// The processes of its agents. All fake nodes share one.
+    /// The PIDs of its agents. All fake nodes share one process.
     pub fn agents(&self) -> &[u32] {
         &self.agents
     }
@@ -177,9 +177,9 @@ impl Cell {
         Ok(std::iter::once(self.control()?).chain(self.agents.iter().copied()).collect())
     }
 
-    /// What its control process and its agents have used.
-    pub fn used(&self) -> anyhow::Result<(Used, Used)> {
-        let mut agents = Used::default();
+    /// The resource usage of its control process and of its agents.
+    pub fn used(&self) -> anyhow::Result<(Usage, Usage)> {
+        let mut agents = Usage::default();
         for pid in &self.agents {
             let used = probe::used(*pid)?;
             agents.cpu_ms += used.cpu_ms;
@@ -188,9 +188,9 @@ impl Cell {
         Ok((probe::used(self.control()?)?, agents))
     }
 
-    /// What the store has used, if it has a process of its own.
-    pub fn store_used(&self) -> anyhow::Result<Used> {
-        let mut used = Used::default();
+    /// The resource usage of the store, if it runs in its own process.
+    pub fn store_used(&self) -> anyhow::Result<Usage> {
+        let mut used = Usage::default();
         for pid in self.etcd.iter().flat_map(Etcd::pids) {
             let one = probe::used(pid)?;
             used.cpu_ms += one.cpu_ms;
@@ -217,7 +217,7 @@ impl Cell {
             let note: Value = serde_json::from_slice(&std::fs::read(entry.path()).ok()?).ok()?;
             u32::try_from(note["pid"].as_u64()?).ok()
         });
-        // Numbers of processes are used again: it is ours only if it was told our home.
+        // PIDs are reused: the process is ours only if its command line names our home.
         let ours = |pid: &u32| {
             let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             String::from_utf8_lossy(&line).contains(&*self.home.to_string_lossy())
@@ -231,7 +231,7 @@ impl Cell {
         let begun = Instant::now();
         while self.agents.iter().any(|pid| runs(*pid)) {
             if begun.elapsed() > ENDS_WITHIN {
-                bail!("agents {:?} do not end", self.agents);
+                bail!("agents {:?} do not exit", self.agents);
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -239,7 +239,7 @@ impl Cell {
         Ok(())
     }
 
-    /// `kill -9` of its agents alone; returns when others have taken their place and attend.
+    /// `kill -9` of only its agents; returns when their replacements are connected.
     pub async fn restart_agents(&mut self) -> anyhow::Result<()> {
         let (before, begun) = (self.agents_noted(), Instant::now());
         for pid in &before {
@@ -247,7 +247,7 @@ impl Cell {
         }
         while self.agents_noted().iter().filter(|pid| !before.contains(pid)).count() < before.len() {
             if begun.elapsed() > NODES_WITHIN {
-                bail!("the agents are not started again: {}", self.log_end());
+                bail!("the agents were not restarted: {}", self.log_end());
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -258,10 +258,10 @@ impl Cell {
         if self.dev.is_some() {
             self.agents = self.agents_noted();
         }
-        // The agents first: the other process would start them again.
+        // Kill the control process before the agents, or it would restart them.
         let mut dev = self.dev.take();
         if let Some(dev) = &mut dev {
-            // It may have ended by itself: that is as gone.
+            // It may have exited already.
             let _gone = dev.kill();
         }
         for pid in &self.agents {
@@ -272,7 +272,7 @@ impl Cell {
         }
     }
 
-    /// Kills all its daemons and removes everything of it.
+    /// Kills all its daemons and removes all its resources.
     pub async fn end(mut self) -> anyhow::Result<()> {
         self.kill().await?;
         self.take_guests_down();
@@ -287,12 +287,12 @@ impl Cell {
         if self.plan.driver == "qemu" {
             let down = Command::new(&self.binary).args(["down", "--home"]).arg(&self.home).status();
             if !down.as_ref().is_ok_and(ExitStatus::success) {
-                eprintln!("    guests in {} may still run: `mainstay down` ended with {down:?}", self.home.display());
+                eprintln!("    guests in {} may still run: `mainstay down` exited with {down:?}", self.home.display());
             }
         }
     }
 
-    /// The last of what it logged.
+    /// The tail of its log.
     fn log_end(&self) -> String {
         let log = self.home.with_file_name("dev.log");
         let text = std::fs::read_to_string(log).unwrap_or_default();
@@ -303,15 +303,15 @@ impl Cell {
 
 impl Drop for Cell {
     fn drop(&mut self) {
-        // What has ended has no directory any more.
+        // After `end` there is no directory.
         let Some(dir) = self.dir.take() else { return };
         self.kill_now();
         self.take_guests_down();
-        eprintln!("    what is left of the cell is kept in {}", dir.keep().display());
+        eprintln!("    the cell's directory is retained in {}", dir.keep().display());
     }
 }
 
-/// One member in plain text on loopback, which nobody else reaches.
+/// Starts a single plaintext member on loopback, which is not reachable from outside.
 fn start_etcd(dir: &Path) -> Etcd {
     let world = OsHost::world(tokio::runtime::Handle::current(), dir);
     Etcd::start(&world, &Options::members(1).plain().quota_bytes(QUOTA_BYTES))
@@ -321,19 +321,19 @@ fn pid_of(pid: u32) -> Option<Pid> {
     i32::try_from(pid).ok().and_then(Pid::from_raw)
 }
 
-/// Whether a process that is not our child is still there.
+/// Whether a process that is not our child still exists.
 fn runs(pid: u32) -> bool {
     pid_of(pid).is_some_and(|pid| test_kill_process(pid).is_ok())
 }
 
-/// Sends a signal to a process that this run started. One that is gone already is no error.
+/// Sends a signal to a process that this run started. A process that has already exited is ignored.
 fn signal(pid: u32, signal: Signal) {
     if let Some(pid) = pid_of(pid) {
         let _gone = kill_process(pid, signal);
     }
 }
 
-/// A port of loopback on which nobody listens, below those that the kernel hands out by itself.
+/// An unused loopback port below the kernel's ephemeral range.
 pub fn free_address() -> anyhow::Result<SocketAddr> {
     let free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
     let start = u16::try_from(std::process::id() % 8_000)?;

@@ -1,4 +1,4 @@
-//! The figures, in the order of the table.
+//! The benchmarks, in the order of the result table.
 
 mod allocations;
 mod alone;
@@ -7,14 +7,14 @@ mod binary;
 mod creates;
 mod cycles;
 mod etcd;
+mod failover;
 mod first;
+mod footprint;
 mod full;
 mod idle;
-mod left;
 mod lists;
 mod liveness;
 mod migrations;
-mod moves;
 mod packets;
 mod placement;
 mod ports;
@@ -34,61 +34,61 @@ use clap::ValueEnum;
 use crate::Settings;
 use crate::table::Row;
 
-/// What can be measured.
+/// A benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Figure {
-    /// Servers created to ACTIVE by many clients, what each costs, and that none is lost.
+    /// Concurrent server creates until ACTIVE: throughput, cost per server, and that none is lost.
     Creates,
     /// One create at a time.
     Alone,
-    /// One server and lists of servers, beside bare axum.
+    /// Reads of one server and of server lists, compared with bare axum.
     Reads,
     /// Allocations that other services make through the placement API.
     Allocations,
-    /// Logins, beside bare argon2.
+    /// Logins, compared with bare argon2.
     Tokens,
-    /// Calls between processes, beside bare tonic.
+    /// Calls between processes, compared with bare tonic.
     Rpc,
-    /// An endpoint that moves under load, beside bare tonic's balancing; servers that move, beside plain QEMU.
+    /// Endpoint failover under load, compared with bare tonic's balancing; server migration, compared with plain QEMU.
     Moves,
-    /// An agent that is killed under fifty real guests.
+    /// Restart of a killed agent with fifty real guests.
     Restarts,
-    /// Who could give what, and taking it: with a thousand and with ten thousand providers.
+    /// Allocation candidates and claims, with a thousand and with ten thousand providers.
     Placement,
-    /// Choosing hosts: decisions a second, races between schedulers, a month played again, and policies that are only tried.
+    /// Scheduling: decisions per second, races between schedulers, a replayed month, and shadow policies.
     Scheduler,
-    /// Commits, beside bare SQLite.
+    /// Commits, compared with bare SQLite.
     Store,
-    /// Commits that share a bounded counter, on real etcd, beside transactions of etcd's and the naive loop.
+    /// Commits that share a bounded counter on real etcd, compared with plain etcd transactions and a naive retry loop.
     Etcd,
-    /// Servers created and deleted again and again, and what that leaves in the store.
+    /// Repeated server creation and deletion, and the residue in the store.
     Cycles,
     /// From exec to `ready`, and memory: a new cell, and one with many servers.
     Full,
-    /// From exec to the first answers, over a store with a hundred thousand servers.
+    /// From exec to the first responses, with a hundred thousand servers in the store.
     Answers,
     /// The size of the binary.
     Binary,
     /// From exec on a new home to the first real server.
     First,
-    /// What a cell with a thousand nodes writes when nothing happens.
+    /// The writes of an idle cell with a thousand nodes.
     Idle,
-    /// A thousand sessions: how soon deaths, cuts and changes are heard of, and what they cost when nothing happens.
+    /// A thousand sessions: detection time of deaths, partitions and changes, and their idle cost.
     Liveness,
-    /// Packets between servers, across hosts, routers and to outside, beside bare paths of the kernel.
+    /// Packets between servers, across hosts and routers and to external networks, compared with bare kernel paths.
     Packets,
-    /// A network with a thousand ports on a hundred nodes: how soon they know of one more, and what that costs.
+    /// A network with a thousand ports on a hundred nodes: propagation time and cost of one more port.
     Ports,
-    /// Volumes: how many are made, and with a real guest what they carry and how soon they come and go, beside bare QEMU.
+    /// Volumes: creation rate, and with a real guest throughput and attach and detach times, compared with bare QEMU.
     Volumes,
     /// Pages of every list of the APIs, with a thousand to a hundred thousand records of each kind.
     Lists,
 }
 
-/// Between two figures: what the one before has left to the kernel to write must not be the next one's burden.
+/// Pause between two benchmarks, so that the writeback of one does not burden the next.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Measures what is wanted: the rows, and the figures that failed.
+/// Runs the selected benchmarks. Returns the rows, and the names of those that failed.
 pub async fn all(settings: &Settings) -> anyhow::Result<(Vec<Row>, Vec<String>)> {
     let (mut rows, mut failed) = (Vec::new(), Vec::new());
     for figure in Figure::value_variants() {
@@ -123,7 +123,9 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::Tokens => tokens::measure(settings).await,
         Figure::Rpc => rpc::measure().await,
         Figure::Restarts => restarts::measure(settings).await,
-        Figure::Moves => Ok(migrations::measure(settings).await?.into_iter().chain(moves::measure().await?).collect()),
+        Figure::Moves => {
+            Ok(migrations::measure(settings).await?.into_iter().chain(failover::measure().await?).collect())
+        }
         Figure::Placement => placement::measure(settings).await,
         Figure::Scheduler => scheduler::measure(settings).await,
         Figure::Store => store::measure(settings).await,

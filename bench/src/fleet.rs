@@ -1,4 +1,4 @@
-//! Processes of a cell that are started one by one, on both sides of a link that can be cut.
+//! Individually started processes of a cell, on both sides of a link that can be partitioned.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -7,14 +7,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use cell_tests::Island;
+use cell_tests::IsolatedHost;
 
-use crate::probe::{self, Used};
+use crate::probe::{self, Usage};
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// The processes of the cell in a home, by name. They end with it.
+/// The processes of the cell in a home, by name. They are killed on drop.
 pub struct Fleet {
     binary: PathBuf,
     home: PathBuf,
@@ -23,41 +23,46 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Nobody yet; everybody will find the liveness instance at `bootstrap`.
+    /// An empty set, whose processes will use the liveness instance at `bootstrap`.
     pub fn new(binary: &Path, home: &Path, bootstrap: &str) -> Fleet {
         let (binary, home) = (binary.to_path_buf(), home.to_path_buf());
         Fleet { binary, home, bootstrap: bootstrap.to_owned(), running: BTreeMap::new() }
     }
 
     /// Starts control roles as the process `name`.
-    pub async fn serve(&mut self, name: &str, roles: &str, words: &[&str]) -> anyhow::Result<()> {
-        let words = [&["serve", "--roles", roles, "--name", name], words].concat();
-        self.start(name, Command::new(&self.binary), &words).await
+    pub async fn serve(&mut self, name: &str, roles: &str, args: &[&str]) -> anyhow::Result<()> {
+        let args = [&["serve", "--roles", roles, "--name", name], args].concat();
+        self.start(name, Command::new(&self.binary), &args).await
     }
 
     /// Starts these fake nodes as one process.
-    pub async fn agents(&mut self, name: &str, nodes: &[String], at: &str, on: Option<&Island>) -> anyhow::Result<()> {
+    pub async fn agents(
+        &mut self,
+        name: &str,
+        nodes: &[String],
+        at: &str,
+        on: Option<&IsolatedHost>,
+    ) -> anyhow::Result<()> {
         let listen = format!("{at}:0");
         let named = nodes.iter().flat_map(|node| ["--node", node]);
-        let words: Vec<&str> =
-            ["agent", "--driver", "fake", "--rpc-listen", &listen].into_iter().chain(named).collect();
+        let args: Vec<&str> = ["agent", "--driver", "fake", "--rpc-listen", &listen].into_iter().chain(named).collect();
         let command = match on {
-            Some(island) => {
-                // `ip` becomes the program: the id is the program's.
+            Some(isolated) => {
+                // `ip` execs the program, so the PID is the program's.
                 let mut command = Command::new("ip");
-                command.args(["netns", "exec", island.namespace()]).arg(&self.binary);
+                command.args(["netns", "exec", isolated.namespace()]).arg(&self.binary);
                 command
             }
             None => Command::new(&self.binary),
         };
-        self.start(name, command, &words).await
+        self.start(name, command, &args).await
     }
 
-    async fn start(&mut self, name: &str, mut command: Command, words: &[&str]) -> anyhow::Result<()> {
-        let dir = self.home.parent().context("a home lies in a directory")?;
+    async fn start(&mut self, name: &str, mut command: Command, args: &[&str]) -> anyhow::Result<()> {
+        let dir = self.home.parent().context("a home has a parent directory")?;
         let out = dir.join(format!("{name}.out"));
         let log = File::options().create(true).append(true).open(dir.join(format!("{name}.log")))?;
-        command.args(words).arg("--home").arg(&self.home).args(["--bootstrap", &self.bootstrap]);
+        command.args(args).arg("--home").arg(&self.home).args(["--bootstrap", &self.bootstrap]);
         command.stdin(Stdio::null()).stdout(File::create(&out)?).stderr(log);
         let child = command.spawn().with_context(|| format!("cannot start {}", self.binary.display()))?;
         self.running.insert(name.to_owned(), child);
@@ -65,14 +70,14 @@ impl Fleet {
         while !std::fs::read_to_string(&out)?.lines().any(|line| line.starts_with("ready")) {
             let ended = self.running.get_mut(name).and_then(|child| child.try_wait().ok().flatten());
             if ended.is_some() || begun.elapsed() > READY_WITHIN {
-                bail!("{name} did not get ready ({ended:?}); see {}", dir.display());
+                bail!("{name} did not become ready ({ended:?}); see {}", dir.display());
             }
             tokio::time::sleep(PAUSE).await;
         }
         Ok(())
     }
 
-    /// `kill -9`; the moment before it.
+    /// `kill -9`. Returns the time just before it.
     pub fn kill(&mut self, name: &str) -> Instant {
         let begun = Instant::now();
         if let Some(mut child) = self.running.remove(name) {
@@ -82,14 +87,14 @@ impl Fleet {
         begun
     }
 
-    /// What the process `name` has used.
-    pub fn used(&self, name: &str) -> anyhow::Result<Used> {
+    /// The resource usage of the process `name`.
+    pub fn used(&self, name: &str) -> anyhow::Result<Usage> {
         probe::used(self.running.get(name).with_context(|| format!("{name} does not run"))?.id())
     }
 
-    /// What all but those named have used.
-    pub fn used_by_others(&self, but: &[&str]) -> anyhow::Result<Used> {
-        let mut sum = Used::default();
+    /// The resource usage of all processes except the named ones.
+    pub fn used_by_others(&self, but: &[&str]) -> anyhow::Result<Usage> {
+        let mut sum = Usage::default();
         for (_, child) in self.running.iter().filter(|(name, _)| !but.contains(&name.as_str())) {
             let used = probe::used(child.id())?;
             sum.cpu_ms += used.cpu_ms;

@@ -1,4 +1,4 @@
-//! An HTTPS client that costs little: HTTP/1.1 on one persistent connection, bodies as they are.
+//! A lightweight HTTPS client: HTTP/1.1 on one persistent connection, with raw bodies.
 
 use std::cell::Cell;
 use std::io;
@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// Where to connect, and whom to trust. Cloning shares the count of bytes.
+/// An address and the CA to trust there. Clones share the byte counter.
 #[derive(Clone)]
 pub struct Endpoint {
     address: SocketAddr,
@@ -30,7 +30,7 @@ pub struct Endpoint {
     traffic: Rc<Cell<u64>>,
 }
 
-/// An answer, an error's too.
+/// A response, including error responses.
 #[derive(Debug)]
 pub struct Answer {
     /// The status.
@@ -42,7 +42,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The answer, if it has this status.
+    /// Returns the response if it has this status.
     pub fn is(self, status: u16) -> anyhow::Result<Answer> {
         if self.status.as_u16() == status {
             return Ok(self);
@@ -52,7 +52,7 @@ impl Answer {
 
     /// The body as JSON.
     pub fn json(&self) -> anyhow::Result<serde_json::Value> {
-        serde_json::from_slice(&self.body).context("the answer is no JSON")
+        serde_json::from_slice(&self.body).context("the response is not JSON")
     }
 }
 
@@ -71,7 +71,7 @@ impl Endpoint {
         Ok(Endpoint { address, tls: TlsConnector::from(Arc::new(config)), host, traffic: Rc::default() })
     }
 
-    /// Bytes of TLS that went to and fro over all its connections.
+    /// TLS bytes sent and received over all its connections.
     pub fn traffic(&self) -> u64 {
         self.traffic.get()
     }
@@ -83,10 +83,10 @@ impl Endpoint {
         let counted = Counted { socket, traffic: Rc::clone(&self.traffic) };
         let stream = self.tls.connect(ServerName::from(self.address.ip()), counted).await?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-        // How it ends is told to whoever waits for an answer.
+        // A connection error is reported to the pending request.
         let local = tokio::task::spawn_local(async move { drop(connection.await) });
         let token = token.map(HeaderValue::from_str).transpose()?;
-        Ok(Connection { sender, endpoint: self.clone(), token, spoken: None, task: local })
+        Ok(Connection { sender, endpoint: self.clone(), token, extra_header: None, task: local })
     }
 }
 
@@ -95,25 +95,25 @@ pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
     endpoint: Endpoint,
     token: Option<HeaderValue>,
-    /// A header that every request has.
-    spoken: Option<(HeaderName, HeaderValue)>,
+    /// An extra header for every request.
+    extra_header: Option<(HeaderName, HeaderValue)>,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl Connection {
-    /// Has every request carry this header, too.
-    pub fn speak(&mut self, name: &'static str, value: HeaderValue) {
-        self.spoken = Some((HeaderName::from_static(name), value));
+    /// Adds this header to every request.
+    pub fn set_header(&mut self, name: &'static str, value: HeaderValue) {
+        self.extra_header = Some((HeaderName::from_static(name), value));
     }
 
-    /// One request and its whole answer.
+    /// Sends one request and reads its whole response.
     pub async fn ask(&mut self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Answer> {
         let mut request =
             Request::builder().method(method).uri(path).header(http::header::HOST, self.endpoint.host.clone());
         if let Some(token) = &self.token {
             request = request.header("x-auth-token", token.clone());
         }
-        if let Some((name, value)) = &self.spoken {
+        if let Some((name, value)) = &self.extra_header {
             request = request.header(name, value);
         }
         if !body.is_empty() {
@@ -122,7 +122,7 @@ impl Connection {
         if self.sender.ready().await.is_err() {
             let token = self.token.as_ref().map(HeaderValue::to_str).transpose()?;
             let mut next = self.endpoint.connect(token).await?;
-            next.spoken = self.spoken.take();
+            next.extra_header = self.extra_header.take();
             *self = next;
         }
         let response = self.sender.send_request(request.body(Full::new(body))?).await?;

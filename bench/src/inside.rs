@@ -1,15 +1,15 @@
-//! A network namespace of this run's own: its `lo` carries nothing but the cell and its load, and nothing gets out.
+//! A private network namespace for this run: its `lo` carries only the cell and its load, and no traffic leaves.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// Starts this program again inside one, in place of this process. Returns if that is not possible (no root, no
-/// `unshare`): then `lo` is everybody's, and other traffic on it is counted too.
+/// Re-executes this program in a new network namespace. Returns if that is impossible (no root, no `unshare`); `lo` is
+/// then shared, and other traffic on it is counted too.
 pub fn enter() {
     let Ok(program) = std::env::current_exe() else { return };
     let probe = Command::new("unshare").args(["--net", "ip", "link", "set", "lo", "up"]).output();
     if !probe.is_ok_and(|output| output.status.success()) {
-        eprintln!("no network namespace can be made: bytes on `lo` include those of other programs");
+        eprintln!("cannot create a network namespace: bytes on `lo` include those of other programs");
         return;
     }
     let error = Command::new("unshare")

@@ -1,4 +1,4 @@
-//! Load in a closed loop: so many clients, each with a connection of its own, each asking again when it was answered.
+//! Closed-loop load: each client has its own connection, and sends its next request when the previous one is answered.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -12,33 +12,34 @@ use serde::Deserialize;
 use crate::http_client::{Answer, Connection, Endpoint};
 use crate::probe;
 
-/// What a load came to.
+/// The results of a load run.
 #[derive(Debug, Default)]
 pub struct Load {
-    /// How long each request took, in milliseconds, in the order of their ends.
+    /// The latency of each request in milliseconds, in completion order.
     pub took_ms: Vec<f64>,
     /// When each request ended, in seconds from the start.
     pub ended_s: Vec<f64>,
     /// How long it lasted.
     pub seconds: f64,
-    /// Milliseconds of this process on processors.
+    /// CPU time of this process, in milliseconds.
     pub own_cpu_ms: f64,
 }
 
 impl Load {
-    /// Requests in a second.
+    /// Requests per second.
     pub fn rate(&self) -> f64 {
         self.took_ms.len() as f64 / self.seconds
     }
 
-    /// Requests in a second between two moments.
+    /// Requests per second between two moments.
     pub fn rate_between(&self, from: f64, to: f64) -> f64 {
         let ended = self.ended_s.iter().filter(|at| (from..to).contains(*at)).count();
         ended as f64 / (to - from)
     }
 }
 
-/// Asks the same with all `connections` for `span`. Each answer is judged by `check`; the first that it refuses ends the load.
+/// Sends the same request on all `connections` for `span`. `check` validates each response, and its first error ends
+/// the load.
 pub async fn run(
     connections: &mut [Connection],
     span: Duration,
@@ -52,7 +53,7 @@ pub async fn run(
     each(connections, span, ask).await
 }
 
-/// Has `ask` ask with all `connections` for `span`, over and over; it is told which one it has. The first failure ends the load.
+/// Calls `ask` repeatedly with each connection and its index for `span`. The first failure ends the load.
 pub async fn each(
     connections: &mut [Connection],
     span: Duration,
@@ -63,10 +64,10 @@ pub async fn each(
     let begun = Instant::now();
     let one = async |(number, connection): (usize, &mut Connection)| -> anyhow::Result<()> {
         while begun.elapsed() < span {
-            let asked = Instant::now();
+            let sent = Instant::now();
             ask(number, connection).await?;
             let mut load = load.borrow_mut();
-            load.took_ms.push(asked.elapsed().as_secs_f64() * 1000.0);
+            load.took_ms.push(sent.elapsed().as_secs_f64() * 1000.0);
             load.ended_s.push(begun.elapsed().as_secs_f64());
         }
         Ok(())
@@ -78,7 +79,7 @@ pub async fn each(
     Ok(load)
 }
 
-/// So many connections, each carrying `token`.
+/// Opens `clients` connections that carry `token`.
 pub async fn connect(endpoint: &Endpoint, token: Option<&str>, clients: usize) -> anyhow::Result<Vec<Connection>> {
     let mut connections = Vec::with_capacity(clients);
     for _ in 0..clients {
@@ -87,7 +88,7 @@ pub async fn connect(endpoint: &Endpoint, token: Option<&str>, clients: usize) -
     Ok(connections)
 }
 
-/// Creates servers for `span`: the load, and the ids that were acknowledged.
+/// Creates servers for `span`. Returns the results and the acknowledged ids.
 pub async fn create(
     connections: &mut [Connection],
     span: Duration,
@@ -102,7 +103,7 @@ pub async fn create(
     Ok((load, ids.into_inner()))
 }
 
-/// Creates exactly `count` servers; their ids.
+/// Creates exactly `count` servers and returns their ids.
 pub async fn create_many(connections: &mut [Connection], count: usize, body: &Bytes) -> anyhow::Result<Vec<String>> {
     let (left, ids) = (Cell::new(count), RefCell::new(Vec::with_capacity(count)));
     let one = async |connection: &mut Connection| -> anyhow::Result<()> {
@@ -117,7 +118,7 @@ pub async fn create_many(connections: &mut [Connection], count: usize, body: &By
     Ok(ids.into_inner())
 }
 
-/// The id in the answer to a create.
+/// The id in the response to a create.
 pub fn id(answer: &Answer) -> anyhow::Result<String> {
     #[derive(Deserialize)]
     struct Created {
@@ -127,11 +128,11 @@ pub fn id(answer: &Answer) -> anyhow::Result<String> {
     struct Named {
         id: String,
     }
-    let created: Created = serde_json::from_slice(&answer.body).context("the answer to a create names no server")?;
+    let created: Created = serde_json::from_slice(&answer.body).context("the response to a create names no server")?;
     Ok(created.server.id)
 }
 
-/// Runs what starts tasks for connections.
-pub async fn local<T>(work: impl Future<Output = T>) -> T {
-    tokio::task::LocalSet::new().run_until(work).await
+/// Runs a future that spawns local tasks for connections.
+pub async fn local<T>(future: impl Future<Output = T>) -> T {
+    tokio::task::LocalSet::new().run_until(future).await
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: what a cell does in a second, what it costs, and what a bare peer makes of the same work.
+//! `cargo xtask bench`: a cell's throughput and cost, compared with bare baselines (peers) under the same load.
 //!
 //! ```text
 //! cargo xtask bench                                   all figures, about twenty-five minutes
@@ -6,18 +6,20 @@
 //! cargo xtask bench --binary target/profiling/mainstay --only creates,alone
 //! ```
 //!
-//! Each figure is one file under `figures`; it starts the cells that it needs, in a directory of its own and on loopback
-//! only, and returns rows of the one table that is printed at the end. A bare peer is one file under `peers`: the same
-//! bytes at the same concurrency with nothing of ours around them. Ours and the peer's take turns, and what is printed
-//! is the median of the rounds: on a small machine that other things run on too, only what was measured side by side
-//! can be compared.
+//! Each benchmark is one file under `figures`. It starts its own cells, in its own directory and on loopback only, and
+//! returns rows for the table that is printed at the end. Each baseline is one file under `peers`: the same bytes at
+//! the same concurrency, without our code. Ours and the baseline alternate, and the median of the rounds is printed: on
+//! a small shared machine, only adjacent measurements are comparable.
 //!
-//! This process is the load generator; daemons and peers that serve are processes of their own, and end by their process
-//! ids. As root it moves into a network namespace of its own first, so that what it counts on `lo` is the cell's alone.
+//! This process is the load generator. Daemons and baseline servers are separate processes, and are killed by PID. As
+//! root it first enters its own network namespace, so that the traffic on `lo` is the cell's alone.
 //!
-//! Deliberately absent: thresholds that fail a build. Figures on somebody's laptop are for reading.
+//! There are deliberately no thresholds that fail a build: results from a laptop are only informative.
 
-#![expect(unreachable_pub, reason = "a binary has no outside: `pub` says what a module offers to its siblings")]
+#![expect(
+    unreachable_pub,
+    reason = "a binary exports nothing: `pub` marks the items that a module offers to its siblings"
+)]
 #![expect(clippy::disallowed_methods, reason = "a benchmark is about real processes in real time")]
 
 mod api;
@@ -45,76 +47,76 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use figures::Figure;
 
-/// Measures cells of Mainstay and their parts.
+/// Benchmark Mainstay cells and their components.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "bench")]
 pub struct Settings {
-    /// Only these figures.
+    /// Run only these benchmarks.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Figure>,
-    /// How long servers are created.
+    /// How long to create servers, in seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// The program to be measured.
+    /// The binary to measure.
     #[arg(long)]
     binary: PathBuf,
-    /// Clients that create servers at a time.
+    /// Number of concurrent clients that create servers.
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// Fake nodes of the cell in which servers are created.
+    /// Number of fake nodes in the cell in which servers are created.
     #[arg(long, default_value_t = 100)]
     nodes: usize,
-    /// Servers of the cell that is looked at when it is full.
+    /// Number of servers for the measurements of a full cell.
     #[arg(long, default_value_t = 10_000)]
     servers: usize,
-    /// Servers that are created and deleted to see what that leaves.
+    /// Number of servers to create and delete when measuring residue.
     #[arg(long, default_value_t = 10_000)]
     cycles: usize,
-    /// Servers in the store over which processes start.
+    /// Number of servers in the store when measuring start-up.
     #[arg(long, default_value_t = 100_000)]
     stored: usize,
-    /// How long the idle cell is watched.
+    /// How long to observe the idle cell, in seconds.
     #[arg(long, default_value_t = 300)]
     idle_seconds: u64,
-    /// How long the cell of a thousand sessions is watched when nothing happens to it.
+    /// How long to observe the idle cell with a thousand sessions, in seconds.
     #[arg(long, default_value_t = 60)]
     quiet_seconds: u64,
-    /// Where the store of cells is.
+    /// The store backend of the cells.
     #[arg(long, value_enum, default_value = "embedded")]
-    store: Stored,
-    /// Where cells keep their homes; on a disk, not in memory.
+    store: StoreBackend,
+    /// Directory for the cells' homes; it must be on a disk, not in memory.
     #[arg(long)]
     dir: PathBuf,
-    /// How the table is written.
+    /// Output format.
     #[arg(long, value_enum, default_value = "table")]
     output: Output,
-    /// This process is in a network namespace of its own already.
+    /// Set if this process is already in its own network namespace.
     #[arg(long, hide = true)]
     inside: bool,
 }
 
-/// Where the store of a cell is.
+/// The store backend of a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Stored {
-    /// In the process that has every control role.
+pub enum StoreBackend {
+    /// Embedded in the control process.
     Embedded,
-    /// On an etcd with one member, beside it.
+    /// A single-member etcd on this machine.
     Etcd,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// For people.
+    /// A human-readable table.
     Table,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
 }
 
 fn main() -> ExitCode {
-    let ended = serve::asked().unwrap_or_else(|| {
+    let ended = serve::run_if_requested().unwrap_or_else(|| {
         let settings = Settings::parse();
         if !settings.inside {
-            // Returns only if that cannot be had.
+            // Returns only if no namespace can be created.
             inside::enter();
         }
         run(&settings)
@@ -130,14 +132,14 @@ fn main() -> ExitCode {
 
 fn run(settings: &Settings) -> anyhow::Result<()> {
     std::fs::create_dir_all(&settings.dir)?;
-    // One thread: what the generator costs is taken from the same processors as what it measures.
+    // One thread, because the generator competes for the same CPUs as the system under test.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let measured = async {
         let mut terminate = signal(SignalKind::terminate())?;
-        // What a figure has started ends when it is dropped.
+        // Dropping a benchmark stops the processes that it started.
         tokio::select! {
             ended = figures::all(settings) => ended,
-            _ = terminate.recv() => Err(anyhow::anyhow!("told to end")),
+            _ = terminate.recv() => Err(anyhow::anyhow!("terminated by SIGTERM")),
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         }
     };

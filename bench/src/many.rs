@@ -1,7 +1,7 @@
-//! A store with as many servers as a large cell has, without creating each of them.
+//! Fills a store with as many servers as a large cell has, without creating each of them.
 //!
-//! One server is made through the API. The store then gets copies of all its records, each with ids, addresses and a time of
-//! its own. Counters do not move with them: the copies are there to be read, and an audit of such a cell would name them.
+//! One server is created through the API. The store then gets copies of all its records, each with its own ids,
+//! addresses and time. Counters are not updated: the copies only exist to be read, and would fail an audit.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -22,10 +22,10 @@ use crate::serve::world;
 const TOGETHER: usize = 16;
 /// Transactions at a time.
 const AT_ONCE: usize = 64;
-/// Where the ids of copies begin: nobody draws such ones.
+/// The base of the copies' ids, which cannot collide with random ids.
 const IDS: u128 = 0xfeed << 112;
 
-/// The records of one server with one card.
+/// The records of one server with one NIC.
 struct Original {
     server: Server,
     port: Port,
@@ -33,7 +33,7 @@ struct Original {
     action: Action,
 }
 
-/// Copies the one server of a cell, which does not run, until there are so many; the id of one of them.
+/// Copies the only server of a stopped cell until there are `count`. Returns the id of one of them.
 pub async fn multiply(cell: &Cell, count: usize) -> anyhow::Result<String> {
     if let Some(etcd) = cell.etcd() {
         return within(&on_etcd(cell, etcd.endpoints())?, count).await;
@@ -95,7 +95,7 @@ impl Original {
         let server = Server { id, created, ports: vec![port.id], ..self.server.clone() };
         let named = port.id.to_string();
         if txn.ops.is_empty() {
-            // One precondition holds for all of the group.
+            // One precondition covers the whole transaction.
             txn.absent(server.key());
         }
         txn.put(server.key(), server.encode());

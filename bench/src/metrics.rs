@@ -1,4 +1,4 @@
-//! What the processes of a cell count of themselves, as they tell Prometheus.
+//! The Prometheus metrics of a cell's processes.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 
 use crate::cell::Cell;
 
-/// Where the processes tell it.
+/// The addresses of the metrics endpoints.
 pub struct Metrics(BTreeSet<String>);
 
 impl Metrics {
@@ -19,7 +19,7 @@ impl Metrics {
         Ok(Metrics(processes.filter_map(|process| process["metrics"].as_str().map(str::to_owned)).collect()))
     }
 
-    /// The sum of a metric over all processes, of the series whose labels fit.
+    /// The sum of a metric over all processes, for the series whose labels match.
     pub async fn sum(&self, name: &str, fits: impl Fn(&str) -> bool) -> anyhow::Result<f64> {
         let mut sum = 0.0;
         for address in &self.0 {

@@ -1,4 +1,5 @@
-//! The bare peers: each does the same work as a part of ours, with nothing around it, as well as its makers intend.
+//! The bare baselines: each does the same job as one of our components, with no extra layers, and is used as its
+//! authors intend.
 
 pub mod argon2;
 pub mod axum;

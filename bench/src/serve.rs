@@ -1,7 +1,7 @@
-//! Peers that serve are processes of their own: this program again, as `bench serve WHICH DIR`.
+//! Baseline servers run in separate processes: this program again, as `bench serve WHICH DIR`.
 //!
-//! DIR holds what they need: certificates, and the bytes that they answer with. They say `ready ADDRESS` and serve until
-//! their standard input ends, so that none is left behind however the run ended; then they finish what they have begun.
+//! DIR holds their certificates and response bodies. They print `ready ADDRESS` and serve until their standard input
+//! closes, so that none outlives the run; then they drain their requests.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Parser, ValueEnum};
-use pki::{Authority, Identity, Issued, Role};
+use pki::{Authority, Identity, IssuedCertificate, Role};
 use rpc::tls::Credentials;
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt as _;
@@ -22,46 +22,46 @@ use world::os::OsHost;
 use crate::figures::rpc as own_rpc;
 use crate::peers::{axum, tonic};
 
-/// The name of the cell that certificates of peers are made out for.
+/// The cell name in the baselines' certificates.
 const CELL: &str = "bench.mainstay.internal";
 
-/// Finishes what was begun, and completes.
+/// A future that drains the server's requests.
 pub type Leave = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A peer that has not finished by then ends nevertheless.
+/// A server that has not drained by then exits anyway.
 const LEAVE_WITHIN: Duration = Duration::from_secs(10);
 
-/// What can be served.
+/// The kind of server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Which {
-    /// Fixed answers over HTTPS, by axum alone.
+pub enum ServerKind {
+    /// Fixed responses over HTTPS, with bare axum.
     Axum,
-    /// The agents' service, by tonic alone.
+    /// The agent service, with bare tonic.
     Tonic,
-    /// The agents' service, by our stack.
+    /// The agent service, with our stack.
     Rpc,
 }
 
 #[derive(Debug, Parser)]
 #[command(name = "bench serve")]
 struct Serve {
-    which: Which,
+    which: ServerKind,
     dir: PathBuf,
 }
 
-/// Serves what the arguments behind `serve` name, if they begin with that.
-pub fn asked() -> Option<anyhow::Result<()>> {
-    let mut words = std::env::args_os().skip(1);
-    (words.next()? == "serve").then(|| serve(&Serve::parse_from(std::iter::once("serve".into()).chain(words))))
+/// Runs a server if the first argument is `serve`.
+pub fn run_if_requested() -> Option<anyhow::Result<()>> {
+    let mut args = std::env::args_os().skip(1);
+    (args.next()? == "serve").then(|| serve(&Serve::parse_from(std::iter::once("serve".into()).chain(args))))
 }
 
 fn serve(args: &Serve) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let (address, leave) = match args.which {
-            Which::Axum => (axum::serve(&args.dir).await?, Box::pin(std::future::ready(())) as Leave),
-            Which::Tonic => tonic::serve(&args.dir).await?,
-            Which::Rpc => own_rpc::serve(&args.dir).await?,
+            ServerKind::Axum => (axum::serve(&args.dir).await?, Box::pin(std::future::ready(())) as Leave),
+            ServerKind::Tonic => tonic::serve(&args.dir).await?,
+            ServerKind::Rpc => own_rpc::serve(&args.dir).await?,
         };
         println!("ready {address}");
         let mut rest = Vec::new();
@@ -73,43 +73,43 @@ fn serve(args: &Serve) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A peer that serves; killed when it is dropped.
-pub struct Served {
+/// A server process; killed on drop.
+pub struct ServerProcess {
     child: Child,
-    /// Where it serves.
+    /// Its listening address.
     pub address: SocketAddr,
 }
 
-impl Served {
-    /// Starts one, with what it needs in `dir`.
-    pub fn start(which: Which, dir: &Path) -> anyhow::Result<Served> {
+impl ServerProcess {
+    /// Starts one with the files in `dir`.
+    pub fn start(which: ServerKind, dir: &Path) -> anyhow::Result<ServerProcess> {
         let name = which.to_possible_value().context("it has a name")?.get_name().to_owned();
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["serve", &name]).arg(dir).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn()?;
-        let out = child.stdout.take().context("it was given a pipe")?;
-        let mut served = Served { child, address: ([127, 0, 0, 1], 0).into() };
+        let out = child.stdout.take().context("its stdout is piped")?;
+        let mut served = ServerProcess { child, address: ([127, 0, 0, 1], 0).into() };
         let mut line = String::new();
         BufReader::new(out).read_line(&mut line)?;
-        let address = line.strip_prefix("ready ").with_context(|| format!("the peer {name} did not get ready"))?;
+        let address = line.strip_prefix("ready ").with_context(|| format!("the peer {name} did not become ready"))?;
         served.address = address.trim().parse()?;
         Ok(served)
     }
 
-    /// Tells it to finish what it has begun and to end.
+    /// Asks it to drain and exit.
     pub fn leave(&mut self) {
         drop(self.child.stdin.take());
     }
 
-    /// Whether it has ended.
+    /// Whether it has exited.
     pub fn has_ended(&mut self) -> anyhow::Result<bool> {
         Ok(self.child.try_wait()?.is_some())
     }
 }
 
-impl Drop for Served {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
-        // It may have ended by itself: that is as gone.
+        // It may have exited already.
         let _gone = self.child.kill();
         let _status = self.child.wait();
     }
@@ -128,12 +128,12 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// New ones.
+    /// Issues new certificates.
     pub fn new() -> anyhow::Result<Certificates> {
         let (dir, world) = (tempfile::tempdir()?, world());
         let authority = Authority::create(&world, CELL)?;
         std::fs::write(dir.path().join("authority.crt"), &authority.certificate_pem)?;
-        let keep = |name: &str, issued: &Issued| {
+        let keep = |name: &str, issued: &IssuedCertificate| {
             std::fs::write(dir.path().join(format!("{name}.crt")), &issued.certificate_pem)?;
             std::fs::write(dir.path().join(format!("{name}.key")), &issued.key_pem)
         };
@@ -144,12 +144,12 @@ impl Certificates {
     }
 }
 
-/// Who serves.
+/// The server's identity.
 pub fn server() -> Identity {
     Identity { cell: CELL.into(), role: Role::Agent, name: "node-1".into() }
 }
 
-/// Who calls.
+/// The client's identity.
 pub fn client() -> Identity {
     Identity { cell: CELL.into(), role: Role::Coordinator, name: "main".into() }
 }
@@ -157,20 +157,21 @@ pub fn client() -> Identity {
 /// One of the three, and the authority, all PEM.
 pub struct Pem {
     /// Certificate and key.
-    pub own: Issued,
-    /// The authority that vouches for all of them.
+    pub own: IssuedCertificate,
+    /// The CA that signed all of them.
     pub authority: String,
 }
 
 impl Pem {
-    /// Reads what [`Certificates`] has written.
+    /// Reads the files written by [`Certificates`].
     pub fn read(dir: &Path, name: &str) -> anyhow::Result<Pem> {
         let read = |file: String| std::fs::read_to_string(dir.join(&file)).with_context(|| format!("no {file}"));
-        let own = Issued { certificate_pem: read(format!("{name}.crt"))?, key_pem: read(format!("{name}.key"))? };
+        let own =
+            IssuedCertificate { certificate_pem: read(format!("{name}.crt"))?, key_pem: read(format!("{name}.key"))? };
         Ok(Pem { own, authority: read("authority.crt".into())? })
     }
 
-    /// The same as our stack takes it.
+    /// The same as credentials for our stack.
     pub fn credentials(&self) -> anyhow::Result<Credentials> {
         Ok(Credentials::new(&self.own, &self.authority)?)
     }

@@ -1,9 +1,9 @@
-//! Medians and percentiles of what was measured.
+//! Medians and percentiles of measurements.
 
 /// The value below which a share `q` of all values lies (nearest rank). Sorts.
 ///
 /// # Panics
-/// If there are none: a figure without a measurement is none.
+/// If `values` is empty.
 pub fn quantile(values: &mut [f64], q: f64) -> f64 {
     assert!(!values.is_empty(), "nothing was measured");
     values.sort_by(f64::total_cmp);
@@ -23,8 +23,8 @@ pub fn median(values: &[f64]) -> f64 {
     if values.len() % 2 == 1 { values[half] } else { f64::midpoint(values[half - 1], values[half]) }
 }
 
-/// How ours compares with the peer's: the median of the ratios of rounds that were side by side. When others use the
-/// machine too, two neighbours suffer alike, and two medians do not.
+/// The median of the ratios of ours to the baseline in adjacent rounds. On a shared machine, noise affects adjacent
+/// rounds alike, which is not true of two separate medians.
 ///
 /// # Panics
 /// As [`quantile`].

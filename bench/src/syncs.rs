@@ -1,8 +1,7 @@
-//! How often a process asks the kernel for a sync: counted by the kernel's own tracepoints, without slowing it down.
+//! Counts a process's sync calls with kernel tracepoints, without slowing it down.
 //!
-//! A tracing instance of its own is told which threads to watch (and those that they start), and how often something was
-//! traced stands in its statistics; the events themselves are never read. Needs root and tracefs; without them there is
-//! no count, and nothing else is worse for it.
+//! A dedicated tracing instance filters on the process's threads and their children. The count comes from its
+//! statistics, and the events are never read. Needs root and tracefs; without them only this count is missing.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -17,7 +16,7 @@ pub struct Syncs {
 }
 
 impl Syncs {
-    /// Starts to count those of a process. `None`: it cannot be done here.
+    /// Starts counting for a process. `None` if tracing is unavailable.
     pub fn of(pid: u32) -> Option<Syncs> {
         let tracing = ["/sys/kernel/tracing", "/sys/kernel/debug/tracing"].map(Path::new);
         let tracing = tracing.into_iter().find(|path| path.join("instances").is_dir())?;
@@ -41,7 +40,7 @@ impl Syncs {
         Ok(())
     }
 
-    /// How many there were since it began to count.
+    /// The number of syncs since the start.
     pub fn count(&self) -> u64 {
         let per_cpu = std::fs::read_dir(self.instance.join("per_cpu")).into_iter().flatten().flatten();
         let stats = per_cpu.filter_map(|cpu| std::fs::read_to_string(cpu.path().join("stats")).ok());
@@ -49,7 +48,7 @@ impl Syncs {
     }
 }
 
-/// Events that a processor's buffer holds, and those that it once held.
+/// Events in a CPU's buffer, plus those that were overwritten or dropped.
 fn events(stats: &str) -> u64 {
     let line = |name: &str| stats.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")?.parse().ok());
     ["entries", "overrun", "dropped events"].into_iter().map(|name| line(name).unwrap_or(0)).sum()

@@ -1,47 +1,48 @@
-//! The one table: what was measured, what is aimed at, what a peer makes of it.
+//! The result table: measurements, targets and baselines.
 
 use serde::Serialize;
 
 use crate::stats::{median, ratio};
 
-/// What a figure should be.
+/// The target of a measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Aim {
-    /// Nothing is promised: it is stated.
+    /// No target; the value is only reported.
     Stated,
     /// At least this.
     AtLeast(f64),
     /// At most this.
     AtMost(f64),
-    /// At least this share of the peer's.
+    /// At least this share of the baseline.
     OfPeer(f64),
 }
 
-/// One figure.
+/// One measurement.
 #[derive(Debug, Clone, Serialize)]
 pub struct Row {
-    /// What was measured.
+    /// The name of the measurement.
     pub what: String,
-    /// What it should be.
+    /// The target.
     pub aim: Aim,
-    /// What it is.
+    /// The measured value.
     pub measured: f64,
     /// The unit of all three.
     pub unit: &'static str,
-    /// What the bare peer did in the same run.
+    /// The baseline's result in the same run.
     pub peer: Option<f64>,
     /// Ours as a share of that.
     pub ratio: Option<f64>,
-    /// What it was compared with, and how it was measured.
+    /// The baseline and the measuring method.
     pub against: String,
-    /// If there are any, people are shown these instead: heads and values, in a table with the rows that have the same heads.
+    /// If not empty, the table shows these headings and values instead, grouped with the rows that have the same
+    /// headings.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<(&'static str, Option<f64>)>,
 }
 
 impl Row {
-    /// A figure that is only stated.
+    /// A measurement without a target.
     pub fn new(what: impl Into<String>, measured: f64, unit: &'static str) -> Row {
         Row {
             what: what.into(),
@@ -55,19 +56,19 @@ impl Row {
         }
     }
 
-    /// With an aim.
+    /// With a target.
     #[must_use]
     pub fn aim(self, aim: Aim) -> Row {
         Row { aim, ..self }
     }
 
-    /// With what the peer did in rounds beside `ours`.
+    /// With the baseline's results from the rounds adjacent to `ours`.
     #[must_use]
     pub fn peer(self, ours: &[f64], peers: &[f64]) -> Row {
         Row { peer: Some(median(peers)), ratio: Some(ratio(ours, peers)), ..self }
     }
 
-    /// With what it was compared with or how it came about.
+    /// With a note on the baseline or the method.
     #[must_use]
     pub fn against(self, against: impl Into<String>) -> Row {
         Row { against: against.into(), ..self }
@@ -79,7 +80,7 @@ impl Row {
         Row { columns, ..self }
     }
 
-    /// Whether it is what it should be, if that was said.
+    /// Whether it meets its target, if it has one.
     fn met(&self) -> Option<bool> {
         match self.aim {
             Aim::Stated => None,
@@ -113,7 +114,7 @@ impl Row {
         }
     }
 
-    /// The heads of its table.
+    /// The headings of its table.
     fn head(&self) -> Vec<&'static str> {
         if self.columns.is_empty() {
             return vec!["what", "aim", "measured", "", "beside the peer", "compared with"];
@@ -132,14 +133,14 @@ impl Row {
         vec![what, self.aimed(), measured.trim_end().to_owned(), self.verdict().to_owned(), self.beside(), against]
     }
 
-    /// One line, for those who watch.
+    /// The row as one line of progress output.
     pub fn line(&self) -> String {
         let cells = self.cells();
         cells.iter().filter(|cell| !cell.is_empty()).map(String::as_str).collect::<Vec<_>>().join("  |  ")
     }
 }
 
-/// Three digits that mean something, thousands set apart.
+/// Formats with three significant digits and thousands separators.
 fn number(value: f64) -> String {
     let size = value.abs();
     let digits = match size {
@@ -163,13 +164,13 @@ fn number(value: f64) -> String {
     fraction.map_or_else(|| format!("{sign}{out}"), |fraction| format!("{sign}{out}.{fraction}"))
 }
 
-/// The table in Markdown, which people read as it is. Rows with columns of their own have another one.
+/// The table in Markdown, readable as plain text. Rows with their own columns get a separate table.
 pub fn render(rows: &[Row]) -> String {
     let tables = rows.chunk_by(|one, other| one.head() == other.head()).map(table);
     tables.collect::<Vec<_>>().join("\n")
 }
 
-/// One or more rows with the same head.
+/// One or more rows with the same headings.
 fn table(rows: &[Row]) -> String {
     let head: Vec<String> = rows[0].head().into_iter().map(str::to_owned).collect();
     let last = head.len() - 1;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use protox::prost_reflect::DescriptorPool;
 
-/// Packages whose messages the console passes on as JSON.
+/// Packages whose messages the console forwards as JSON.
 const AS_JSON: [&str; 3] = [".mainstay.operator.v1", ".mainstay.scheduler.v1", ".mainstay.telemetry.v1"];
 
 /// The protocols of the previous release, below `proto/`.

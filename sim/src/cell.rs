@@ -1,14 +1,15 @@
-//! A cell to be harmed: control processes over one store, and agents over fake machines that outlive them.
+//! A simulated cell for fault injection: control processes over one store, and agents over fake machines that outlive
+//! them.
 //!
-//! The wiring is that of the binary, with the same constructors; what the binary opens on disks and sockets is simulated
-//! here. Killing makes a process inert, breaks its connections, lets its disk forget, and only then drops it. A process
-//! that is paused stays what it was; the others take it for dead in time, and one that holds no locked file may be
-//! replaced by another of its name while it is out of sight: when it comes back it is a stale owner.
+//! The wiring is that of the binary, with the same constructors; its disks and sockets are simulated. Killing makes a
+//! process inert, breaks its connections, discards its unsynced data, and only then drops it. A paused process keeps
+//! its state; the others eventually consider it dead, and one that holds no locked file may be replaced by another of
+//! its name meanwhile: when it resumes it is a stale owner.
 
-mod acts;
 mod blobs;
 mod bootstrap;
 mod control;
+mod faulty_driver;
 mod layout;
 mod member;
 mod node;
@@ -20,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use driver::StopCause;
-use driver_fake::{FakeMachine, Latency, Operation};
-use nodes::Attendance;
+use driver_fake::{DriverCall, FakeMachine, Latency};
+use nodes::NodeSessions;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use world::{BoxFuture, World};
@@ -41,58 +42,58 @@ pub(crate) use bootstrap::sha256;
 pub use bootstrap::{FLAVOR, IMAGE, INSTANCES, LARGER, PROJECT, caller};
 pub(crate) use control::indexes;
 pub use control::{Control, SnapshotError, create_image, tenant};
-pub use layout::{Shape, Size, Who};
+pub use layout::{Daemon, Shape, Size};
 pub(crate) use power::NoFencer;
 pub use scratch::Scratch;
 
-/// How long a client waits when nobody answers.
+/// How long a client waits when no API process is available.
 const RETRY_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// How a request to the API ended for its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<T> {
     /// It was answered.
-    Told(T),
-    /// Nobody was there to take it.
+    Received(T),
+    /// No API process was available.
     Down,
-    /// The connection broke: it may have happened.
+    /// The connection broke: the outcome is unknown.
     Broken,
 }
 
 struct Machine {
     disk: Arc<SimDisk>,
-    /// Under which epochs its agent has begun orders.
+    /// The epochs under which its agent has begun commands.
     epochs: Arc<Mutex<NodeEpochs>>,
     nodes: Vec<String>,
     /// Raised when the machine is booted.
     boot: u64,
-    /// Whether the guests that ran are started again then.
+    /// Whether running guests are restarted after a boot.
     resumes: bool,
 }
 
 #[derive(Default)]
-struct Lives {
-    processes: BTreeMap<Who, Process>,
-    /// Those that are not started again before everybody is.
-    gone: BTreeSet<Who>,
+struct ProcessTable {
+    processes: BTreeMap<Daemon, Process>,
+    /// Processes that stay down until the whole cell is restarted.
+    gone: BTreeSet<Daemon>,
     /// Agents whose machines are switched off.
-    off: BTreeSet<Who>,
-    /// Those whose names others have taken over while they were out of sight.
-    strays: Vec<(Who, Process)>,
-    /// What answers tenants.
-    fronts: BTreeMap<Who, Control>,
-    /// Who attends each coordinator.
-    attendances: BTreeMap<Who, Arc<Attendance>>,
+    off: BTreeSet<Daemon>,
+    /// Stale processes, whose names were taken over while they were unresponsive.
+    strays: Vec<(Daemon, Process)>,
+    /// The API frontends.
+    fronts: BTreeMap<Daemon, Control>,
+    /// The node sessions of each coordinator.
+    node_sessions: BTreeMap<Daemon, Arc<NodeSessions>>,
     nodes: BTreeMap<String, Arc<agent::Node>>,
-    /// What the killed were doing: counts by who and what.
+    /// Counts of the activities that kills interrupted, by process kind and activity.
     interrupted: BTreeMap<String, u64>,
 }
 
-impl Lives {
-    /// What `who` had handed out; to be dropped only when it is dead.
-    fn take_handles(&mut self, who: Who, nodes: &[String]) -> impl Sized + use<> {
+impl ProcessTable {
+    /// Takes the handles of `daemon`; drop them only when it is dead.
+    fn take_handles(&mut self, daemon: Daemon, nodes: &[String]) -> impl Sized + use<> {
         let nodes: Vec<_> = nodes.iter().filter_map(|name| self.nodes.remove(name)).collect();
-        (self.fronts.remove(&who), self.attendances.remove(&who), nodes)
+        (self.fronts.remove(&daemon), self.node_sessions.remove(&daemon), nodes)
     }
 }
 
@@ -102,13 +103,13 @@ pub struct Cell {
     pub exec: Exec,
     /// Its processes.
     pub size: Size,
-    /// The world of what is never killed: machines, clients, the scenario itself.
+    /// The world of everything that is never killed: machines, clients, the scenario itself.
     pub outside: World,
-    /// The process of the same.
+    /// The process of that world.
     pub outside_process: Process,
     /// The network.
     pub net: Arc<Net>,
-    /// What stands under the agents.
+    /// The fake machine under the agents.
     pub machine: Arc<FakeMachine>,
     /// Exported disks, on the machines.
     pub scratch: Arc<Scratch>,
@@ -116,39 +117,39 @@ pub struct Cell {
     pub blobs: ImageDirs,
     /// The store's disk.
     pub store: Arc<StoreDisk>,
-    /// What becomes of commits whose outcome is not told.
+    /// Controls the fate of commits with an unknown outcome.
     pub doubts: Arc<Doubts>,
-    /// The data that faults have harmed.
+    /// The data that faults have damaged.
     pub damage: Mutex<crate::content::Damage>,
     machines: Mutex<Vec<Machine>>,
-    lives: Mutex<Lives>,
+    table: Mutex<ProcessTable>,
     rng: Mutex<Rng>,
-    exits: mpsc::UnboundedSender<Who>,
+    exits: mpsc::UnboundedSender<Daemon>,
 }
 
 fn slow(machine: &FakeMachine) {
     let latency = |least, most| Latency {
-        least: std::time::Duration::from_millis(least),
+        min: std::time::Duration::from_millis(least),
         spread: std::time::Duration::from_millis(most - least),
     };
     machine.faults(|faults| {
         faults.latency = BTreeMap::from([
-            (Operation::Find, latency(1, 50)),
-            (Operation::Network, latency(1, 10)),
-            (Operation::NoNetwork, latency(1, 10)),
-            (Operation::Prepare, latency(5, 80)),
-            (Operation::Start, latency(5, 150)),
-            (Operation::Stop, latency(5, 100)),
-            (Operation::Pause, latency(1, 10)),
-            (Operation::Absent, latency(5, 80)),
-            (Operation::Export, latency(5, 150)),
+            (DriverCall::Find, latency(1, 50)),
+            (DriverCall::Network, latency(1, 10)),
+            (DriverCall::NoNetwork, latency(1, 10)),
+            (DriverCall::Prepare, latency(5, 80)),
+            (DriverCall::Start, latency(5, 150)),
+            (DriverCall::Stop, latency(5, 100)),
+            (DriverCall::Pause, latency(1, 10)),
+            (DriverCall::Absent, latency(5, 80)),
+            (DriverCall::Export, latency(5, 150)),
         ]);
     });
 }
 
 impl Cell {
-    /// A cell in which nothing runs yet. What ends by itself is told to the receiver.
-    pub fn new(exec: &Exec, size: Size) -> (Arc<Cell>, mpsc::UnboundedReceiver<Who>) {
+    /// A cell in which nothing runs yet. Processes that exit by themselves are sent to the receiver.
+    pub fn new(exec: &Exec, size: Size) -> (Arc<Cell>, mpsc::UnboundedReceiver<Daemon>) {
         let (outside_process, outside) = exec.process("outside", &SimDisk::new(exec.seed(), "outside"));
         let machine = FakeMachine::new(&outside);
         slow(&machine);
@@ -162,7 +163,7 @@ impl Cell {
             let disk = SimDisk::new(exec.seed(), &format!("agent{agent}"));
             let epochs: Arc<Mutex<NodeEpochs>> = Arc::default();
             let follower = Arc::clone(&epochs);
-            disk.witness(Arc::new(move |records| follower.lock().follow(records)));
+            disk.set_observer(Arc::new(move |records| follower.lock().follow(records)));
             let nodes = (0..size.nodes).map(|node| format!("n{agent}-{node}")).collect();
             Machine { disk, epochs, nodes, boot: 1, resumes: false }
         });
@@ -176,7 +177,7 @@ impl Cell {
             doubts: Arc::default(),
             machines: Mutex::new(machines.collect()),
             damage: Mutex::default(),
-            lives: Mutex::default(),
+            table: Mutex::default(),
             rng: Mutex::new(Rng::new(exec.seed(), "cell")),
             exec: exec.clone(),
             size,
@@ -188,15 +189,15 @@ impl Cell {
         (Arc::new(cell), exited)
     }
 
-    /// Ends everything. Without it the network and those who listen on it would keep each other for ever.
+    /// Ends everything, which breaks the reference cycles between the network and its listeners.
     pub fn end(&self) {
         self.exec.end();
         self.net.end();
     }
 
     /// All processes that a cell has.
-    pub fn everybody(&self) -> Vec<Who> {
-        let agents = (0..self.size.agents).map(Who::Agent);
+    pub fn daemons(&self) -> Vec<Daemon> {
+        let agents = (0..self.size.agents).map(Daemon::Agent);
         self.size.control.processes().into_iter().chain(agents).collect()
     }
 
@@ -205,36 +206,38 @@ impl Cell {
         self.machines.lock().iter().flat_map(|machine| machine.nodes.clone()).collect()
     }
 
-    /// Every name under which somebody answers calls.
+    /// The names of all processes and nodes that serve calls.
     pub fn names(&self) -> Vec<String> {
         let control = self.size.control.processes();
-        control.iter().map(Who::to_string).chain(self.nodes()).collect()
+        control.iter().map(Daemon::to_string).chain(self.nodes()).collect()
     }
 
-    pub(crate) fn nodes_of(&self, who: Who) -> Vec<String> {
-        match who {
-            Who::Agent(number) => self.machines.lock()[number].nodes.clone(),
-            Who::Store | Who::Api(_) | Who::Coordinator(_) | Who::Scheduler | Who::Liveness(_) => Vec::new(),
+    pub(crate) fn nodes_of(&self, daemon: Daemon) -> Vec<String> {
+        match daemon {
+            Daemon::Agent(number) => self.machines.lock()[number].nodes.clone(),
+            Daemon::Store | Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => {
+                Vec::new()
+            }
         }
     }
 
-    /// Starts `who`, unless it runs, is gone for good, or has no power.
-    pub fn start(self: &Arc<Self>, who: Who) {
+    /// Starts `daemon`, unless it runs, is permanently down, or has no power.
+    pub fn start(self: &Arc<Self>, daemon: Daemon) {
         {
-            let lives = self.lives.lock();
-            if lives.processes.contains_key(&who) || lives.gone.contains(&who) || lives.off.contains(&who) {
+            let table = self.table.lock();
+            if table.processes.contains_key(&daemon) || table.gone.contains(&daemon) || table.off.contains(&daemon) {
                 return;
             }
         }
-        let name = who.to_string();
+        let name = daemon.to_string();
         self.exec.note(&name, "start", "");
         let cell = Arc::clone(self);
-        let (process, main): (Process, BoxFuture<'static, String>) = match who {
-            Who::Store | Who::Api(_) | Who::Coordinator(_) | Who::Scheduler | Who::Liveness(_) => {
+        let (process, main): (Process, BoxFuture<'static, String>) = match daemon {
+            Daemon::Store | Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => {
                 let (process, world) = self.exec.process(&name, &SimDisk::new(self.exec.seed(), &name));
-                (process, Box::pin(control::run(cell, who, process, world)))
+                (process, Box::pin(control::run(cell, daemon, process, world)))
             }
-            Who::Agent(number) => {
+            Daemon::Agent(number) => {
                 let (disk, nodes, boot) = {
                     let machines = self.machines.lock();
                     let machine = &machines[number];
@@ -244,187 +247,193 @@ impl Cell {
                 (process, Box::pin(node::run(cell, process, world, nodes, format!("boot-{boot}"))))
             }
         };
-        self.lives.lock().processes.insert(who, process);
+        self.table.lock().processes.insert(daemon, process);
         let cell = Arc::clone(self);
         self.exec.spawn(
             process,
             Box::pin(async move {
                 let reason = main.await;
-                cell.exec.note(&who.to_string(), "exit", &reason);
-                if cell.is(who, process) {
-                    let _the_run_has_ended = cell.exits.send(who);
+                cell.exec.note(&daemon.to_string(), "exit", &reason);
+                if cell.is(daemon, process) {
+                    let _the_run_has_ended = cell.exits.send(daemon);
                 }
                 std::future::pending().await
             }),
         );
     }
 
-    /// Ends `who` as `kill -9` and a power cut together would. Whether it ran.
-    pub fn kill(&self, who: Who) -> bool {
+    /// Ends `daemon` as `kill -9` and a power cut together would. Returns whether it was running.
+    pub fn kill(&self, daemon: Daemon) -> bool {
         let (process, handles) = {
-            let names = self.nodes_of(who);
-            let mut lives = self.lives.lock();
-            let Some(process) = lives.processes.remove(&who) else { return false };
-            (process, lives.take_handles(who, &names))
+            let names = self.nodes_of(daemon);
+            let mut table = self.table.lock();
+            let Some(process) = table.processes.remove(&daemon) else { return false };
+            (process, table.take_handles(daemon, &names))
         };
-        let doing = self.doing(who, process);
-        self.exec.note(&who.to_string(), "kill", &doing.join(", "));
+        let activities = self.activities(daemon, process);
+        self.exec.note(&daemon.to_string(), "kill", &activities.join(", "));
         {
-            let mut lives = self.lives.lock();
-            let name = who.to_string();
+            let mut table = self.table.lock();
+            let name = daemon.to_string();
             let kind = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
-            for what in doing {
-                *lives.interrupted.entry(format!("{kind} in {what}")).or_default() += 1;
+            for activity in activities {
+                *table.interrupted.entry(format!("{kind} in {activity}")).or_default() += 1;
             }
         }
-        // From here on nothing that the process holds acts; its tasks are dropped only then.
-        self.exec.kill_first(process);
+        // Make the process inert first; only then drop its tasks.
+        self.exec.disable(process);
         self.net.died(process);
-        match who {
-            Who::Store => self.store.crash(),
-            Who::Agent(number) => self.disk(number).crash(),
-            Who::Api(_) | Who::Coordinator(_) | Who::Scheduler | Who::Liveness(_) => {}
+        match daemon {
+            Daemon::Store => self.store.crash(),
+            Daemon::Agent(number) => self.disk(number).crash(),
+            Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => {}
         }
-        self.exec.bury(process);
+        self.exec.drop_tasks(process);
         drop(handles);
         true
     }
 
-    /// From now on `who` is not started any more, until everybody is: what it had to do, others have to.
-    pub fn goes_for_good(&self, who: Who) {
-        self.exec.note(&who.to_string(), "gone", "it does not come back");
-        self.lives.lock().gone.insert(who);
+    /// Keeps `daemon` down until the whole cell is restarted: others must take over its duties.
+    pub fn keep_down(&self, daemon: Daemon) {
+        self.exec.note(&daemon.to_string(), "gone", "it does not come back");
+        self.table.lock().gone.insert(daemon);
     }
 
-    /// Those that do not come back.
-    pub fn gone(&self) -> BTreeSet<Who> {
-        self.lives.lock().gone.clone()
+    /// The processes that are permanently down.
+    pub fn gone(&self) -> BTreeSet<Daemon> {
+        self.table.lock().gone.clone()
     }
 
-    /// Ends `process`, be it the present one of its name or one that was replaced.
+    /// Ends `process`, whether it is the current one of its name or a stale one.
     pub fn kill_process(&self, process: Process) {
-        let Some(who) = self.who(process) else { return };
-        if self.is(who, process) {
-            self.kill(who);
+        let Some(daemon) = self.daemon_of(process) else { return };
+        if self.is(daemon, process) {
+            self.kill(daemon);
             return;
         }
-        self.lives.lock().strays.retain(|(_, stray)| *stray != process);
-        self.end_stray(who, process);
+        self.table.lock().strays.retain(|(_, stray)| *stray != process);
+        self.end_stray(daemon, process);
     }
 
-    /// Holds `who` for a while, as `SIGSTOP` does. Whether it ran.
-    pub fn pause(self: &Arc<Self>, who: Who, span_nanos: u64) -> bool {
-        let Some(process) = self.lives.lock().processes.get(&who).copied() else { return false };
+    /// Pauses `daemon` for a while, as `SIGSTOP` does. Returns whether it was running.
+    pub fn pause(self: &Arc<Self>, daemon: Daemon, span_nanos: u64) -> bool {
+        let Some(process) = self.table.lock().processes.get(&daemon).copied() else { return false };
         if self.exec.is_paused(process) {
             return false;
         }
-        self.exec.note(&who.to_string(), "pause", &format!("for {} ms", span_nanos / 1_000_000));
+        self.exec.note(&daemon.to_string(), "pause", &format!("for {} ms", span_nanos / 1_000_000));
         self.exec.pause(process);
         let cell = Arc::clone(self);
-        let go_on = async move {
+        let resume = async move {
             let unseen = span_nanos.min(KEEPALIVE_NANOS.0);
             cell.exec.sleep(cell.outside_process, unseen).await;
             if unseen < span_nanos && cell.exec.is_paused(process) {
                 cell.net.unreachable(process);
                 cell.exec.sleep(cell.outside_process, span_nanos - unseen).await;
             }
-            cell.go_on(who, process);
+            cell.resume(daemon, process);
         };
-        self.exec.spawn(self.outside_process, Box::pin(go_on));
+        self.exec.spawn(self.outside_process, Box::pin(resume));
         true
     }
 
-    /// Lets those go on that are held, and whose names others have taken over.
+    /// Resumes the paused processes whose names were taken over.
     pub fn wake_strays(&self) {
-        let strays = self.lives.lock().strays.clone();
-        strays.into_iter().for_each(|(who, process)| self.go_on(who, process));
+        let strays = self.table.lock().strays.clone();
+        strays.into_iter().for_each(|(daemon, process)| self.resume(daemon, process));
     }
 
-    fn go_on(&self, who: Who, process: Process) {
+    fn resume(&self, daemon: Daemon, process: Process) {
         if self.exec.is_paused(process) {
-            self.exec.note(&who.to_string(), "resume", if self.is(who, process) { "" } else { "a stale one" });
+            self.exec.note(&daemon.to_string(), "resume", if self.is(daemon, process) { "" } else { "a stale one" });
             self.exec.resume(process);
         }
     }
 
-    /// Starts another process under the name of `who`, which runs on: somebody took it for dead. Whether that can be.
-    pub fn replace(self: &Arc<Self>, who: Who) -> bool {
-        if !who.can_be_doubled() {
+    /// Starts another process under the name of `daemon`, which keeps running but is presumed dead. Returns whether
+    /// that is possible.
+    pub fn replace(self: &Arc<Self>, daemon: Daemon) -> bool {
+        if !daemon.can_be_doubled() {
             return false;
         }
         {
-            let mut lives = self.lives.lock();
-            let Some(process) = lives.processes.remove(&who) else { return false };
-            lives.strays.push((who, process));
-            // What the stray handed out goes with it: its clients find the new one. Its own tasks hold the rest.
-            let handles = lives.take_handles(who, &[]);
-            drop(lives);
+            let mut table = self.table.lock();
+            let Some(process) = table.processes.remove(&daemon) else { return false };
+            table.strays.push((daemon, process));
+            // Drop the stale process's handles, so that its clients find the new one. Its own tasks hold the rest.
+            let handles = table.take_handles(daemon, &[]);
+            drop(table);
             drop(handles);
         }
-        self.exec.note(&who.to_string(), "replace", "it is taken for dead");
-        self.start(who);
+        self.exec.note(&daemon.to_string(), "replace", "it is presumed dead");
+        self.start(daemon);
         true
     }
 
-    /// Ends those whose names others have taken over.
+    /// Ends the processes whose names were taken over.
     pub fn end_strays(&self) {
-        let strays = std::mem::take(&mut self.lives.lock().strays);
-        strays.into_iter().for_each(|(who, process)| self.end_stray(who, process));
+        let strays = std::mem::take(&mut self.table.lock().strays);
+        strays.into_iter().for_each(|(daemon, process)| self.end_stray(daemon, process));
     }
 
-    fn end_stray(&self, who: Who, process: Process) {
-        self.exec.note(&who.to_string(), "kill", "the stale one");
-        self.exec.kill_first(process);
+    fn end_stray(&self, daemon: Daemon, process: Process) {
+        self.exec.note(&daemon.to_string(), "kill", "the stale one");
+        self.exec.disable(process);
         self.net.died(process);
-        self.exec.bury(process);
+        self.exec.drop_tasks(process);
     }
 
-    fn is(&self, who: Who, process: Process) -> bool {
-        self.lives.lock().processes.get(&who) == Some(&process)
+    fn is(&self, daemon: Daemon, process: Process) -> bool {
+        self.table.lock().processes.get(&daemon) == Some(&process)
     }
 
-    /// Which process of the cell this is; the stale ones too.
-    pub fn who(&self, process: Process) -> Option<Who> {
-        let lives = self.lives.lock();
-        let present = lives.processes.iter().map(|(who, process)| (*who, *process));
-        present.chain(lives.strays.iter().copied()).find(|(_, of)| *of == process).map(|(who, _)| who)
+    /// The daemon that `process` is an incarnation of, even if it is stale.
+    pub fn daemon_of(&self, process: Process) -> Option<Daemon> {
+        let table = self.table.lock();
+        let present = table.processes.iter().map(|(daemon, process)| (*daemon, *process));
+        present.chain(table.strays.iter().copied()).find(|(_, of)| *of == process).map(|(daemon, _)| daemon)
     }
 
-    fn doing(&self, who: Who, process: Process) -> Vec<String> {
-        let mut doing = self.net.busy_with(process);
-        match who {
-            Who::Store if self.store.is_busy() => doing.push("store sync".into()),
-            Who::Agent(number) if self.disk(number).is_busy() => doing.push("log sync".into()),
-            Who::Store | Who::Agent(_) | Who::Api(_) | Who::Coordinator(_) | Who::Scheduler | Who::Liveness(_) => {}
+    fn activities(&self, daemon: Daemon, process: Process) -> Vec<String> {
+        let mut activities = self.net.busy_with(process);
+        match daemon {
+            Daemon::Store if self.store.is_busy() => activities.push("store sync".into()),
+            Daemon::Agent(number) if self.disk(number).is_busy() => activities.push("log sync".into()),
+            Daemon::Store
+            | Daemon::Agent(_)
+            | Daemon::Api(_)
+            | Daemon::Coordinator(_)
+            | Daemon::Scheduler
+            | Daemon::Liveness(_) => {}
         }
-        doing
+        activities
     }
 
-    /// Boots the machine under an agent: its guests stop, its networks are gone.
+    /// Reboots the machine under an agent: its guests stop, and its networks are lost.
     pub fn boot(&self, number: usize) {
-        self.kill(Who::Agent(number));
+        self.kill(Daemon::Agent(number));
         let nodes = {
             let machine = &mut self.machines.lock()[number];
             machine.boot += 1;
             machine.nodes.clone()
         };
-        self.exec.note(&Who::Agent(number).to_string(), "boot", "the machine loses power");
+        self.exec.note(&Daemon::Agent(number).to_string(), "boot", "the machine loses power");
         nodes.iter().for_each(|node| self.machine.boot(node));
     }
 
-    /// The same, and nobody starts the agent until [`Cell::switch_on`].
+    /// The same, and the agent stays down until [`Cell::switch_on`].
     pub fn switch_off(&self, number: usize) {
-        self.lives.lock().off.insert(Who::Agent(number));
+        self.table.lock().off.insert(Daemon::Agent(number));
         self.boot(number);
     }
 
     /// The machine has power again.
     pub fn switch_on(self: &Arc<Self>, number: usize) {
-        self.lives.lock().off.remove(&Who::Agent(number));
-        self.start(Who::Agent(number));
+        self.table.lock().off.remove(&Daemon::Agent(number));
+        self.start(Daemon::Agent(number));
     }
 
-    /// From its next start on, this agent starts the guests again that ran before a boot.
+    /// From its next start on, this agent restarts the guests that ran before a boot.
     pub fn resumes_guests(&self, number: usize) {
         self.machines.lock()[number].resumes = true;
     }
@@ -445,27 +454,28 @@ impl Cell {
         Arc::clone(&self.machines.lock()[number].disk)
     }
 
-    /// Ends everybody, and starts them again: some things that were cut off are settled only then.
+    /// Restarts every process: some interrupted activities are only resolved then.
     pub fn restart(self: &Arc<Self>) {
-        self.lives.lock().gone.clear();
-        for who in self.everybody() {
-            self.kill(who);
-            self.start(who);
+        self.table.lock().gone.clear();
+        for daemon in self.daemons() {
+            self.kill(daemon);
+            self.start(daemon);
         }
     }
 
-    /// What did not hold while it ran: the books at every commit, and that nobody acts under a stale epoch.
-    pub fn noticed(&self) -> Vec<String> {
+    /// The invariants that were violated during the run: balanced accounts at every commit, and no action under a stale
+    /// epoch.
+    pub fn violations(&self) -> Vec<String> {
         let machines = self.machines.lock();
         let nodes = machines.iter().filter_map(|machine| machine.epochs.lock().first.clone());
         self.store.unbalanced().into_iter().chain(self.store.stale()).chain(nodes).collect()
     }
 
-    /// Nothing fails or stands still any more.
+    /// Clears all faults and resumes all paused processes.
     pub fn heal(&self) {
         self.end_strays();
-        let present: Vec<_> = self.lives.lock().processes.iter().map(|(who, process)| (*who, *process)).collect();
-        present.into_iter().for_each(|(who, process)| self.go_on(who, process));
+        let present: Vec<_> = self.table.lock().processes.iter().map(|(daemon, process)| (*daemon, *process)).collect();
+        present.into_iter().for_each(|(daemon, process)| self.resume(daemon, process));
         self.net.heal();
         self.store.heal();
         self.doubts.heal();
@@ -479,29 +489,29 @@ impl Cell {
 
     /// One of the processes that answer tenants, drawn from the seed.
     fn front(&self) -> Option<Control> {
-        let lives = self.lives.lock();
-        let fronts: Vec<&Control> = lives.fronts.values().collect();
+        let table = self.table.lock();
+        let fronts: Vec<&Control> = table.fronts.values().collect();
         (!fronts.is_empty()).then(|| (*self.rng.lock().pick(&fronts)).clone())
     }
 
-    /// Nodes that do not attend each coordinator, and coordinators that do not run.
+    /// Control processes that are down, and nodes that are not connected to every coordinator.
     pub fn absent(&self) -> Vec<String> {
-        let lives = self.lives.lock();
+        let table = self.table.lock();
         let mut absent = Vec::new();
-        let there = |who: &Who| !lives.gone.contains(who);
-        for who in self.size.control.processes().into_iter().filter(there) {
-            if !lives.processes.contains_key(&who) {
-                absent.push(format!("{who} does not run"));
+        let there = |daemon: &Daemon| !table.gone.contains(daemon);
+        for daemon in self.size.control.processes().into_iter().filter(there) {
+            if !table.processes.contains_key(&daemon) {
+                absent.push(format!("{daemon} does not run"));
             }
         }
-        for who in self.size.control.players(pki::Role::Coordinator).into_iter().filter(there) {
-            let attending = lives.attendances.get(&who).map(|attendance| attendance.all()).unwrap_or_default();
-            let missing = self.nodes().into_iter().filter(|node| !attending.contains(node));
-            absent.extend(missing.map(|node| format!("{node} does not attend {who}")));
+        for daemon in self.size.control.players(pki::Role::Coordinator).into_iter().filter(there) {
+            let connected = table.node_sessions.get(&daemon).map(|sessions| sessions.all()).unwrap_or_default();
+            let missing = self.nodes().into_iter().filter(|node| !connected.contains(node));
+            absent.extend(missing.map(|node| format!("{node} is not connected to {daemon}")));
         }
-        for who in self.size.control.players(pki::Role::Api) {
-            if !lives.fronts.contains_key(&who) {
-                absent.push(format!("{who} does not answer"));
+        for daemon in self.size.control.players(pki::Role::Api) {
+            if !table.fronts.contains_key(&daemon) {
+                absent.push(format!("{daemon} does not answer"));
             }
         }
         absent
@@ -509,18 +519,18 @@ impl Cell {
 
     /// The nodes that run now.
     pub fn running_nodes(&self) -> BTreeMap<String, Arc<agent::Node>> {
-        self.lives.lock().nodes.clone()
+        self.table.lock().nodes.clone()
     }
 
-    /// What the killed were doing, with counts.
+    /// The activities that kills interrupted, with counts.
     pub fn interrupted(&self) -> BTreeMap<String, u64> {
-        self.lives.lock().interrupted.clone()
+        self.table.lock().interrupted.clone()
     }
 
     /// Sends a request to the API and waits for its end, as a client over a network would.
     pub async fn ask<T: Send + 'static>(
         &self,
-        work: impl FnOnce(Control) -> BoxFuture<'static, T> + Send,
+        request: impl FnOnce(Control) -> BoxFuture<'static, T> + Send,
     ) -> Answer<T> {
         self.travel().await;
         let Some(control) = self.front() else {
@@ -528,9 +538,9 @@ impl Cell {
             return Answer::Down;
         };
         let process = control.process;
-        let work = work(control);
+        let request = request(control);
         let (reply, answer) = tokio::sync::oneshot::channel();
-        self.exec.spawn(process, Box::pin(async move { drop(reply.send(work.await)) }));
+        self.exec.spawn(process, Box::pin(async move { drop(reply.send(request.await)) }));
         let Ok(value) = answer.await else {
             self.travel().await;
             return Answer::Broken;
@@ -540,17 +550,17 @@ impl Cell {
         if !self.exec.is_alive(process) && self.rng.lock().chance(1, 2) {
             return Answer::Broken;
         }
-        Answer::Told(value)
+        Answer::Received(value)
     }
 
-    /// The same of its image service.
+    /// The same for the image service.
     pub async fn ask_images<T: Send + 'static>(
         &self,
-        work: impl FnOnce(Control, Arc<images::Images>) -> BoxFuture<'static, T> + Send,
+        request: impl FnOnce(Control, Arc<images::Images>) -> BoxFuture<'static, T> + Send,
     ) -> Answer<T> {
         self.ask(|control| {
             let images = Arc::clone(&control.images);
-            work(control, images)
+            request(control, images)
         })
         .await
     }
@@ -560,19 +570,19 @@ impl Cell {
         self.exec.sleep(self.outside_process, span).await;
     }
 
-    fn arrived(&self, who: Who, control: Control) {
-        if self.is(who, control.process) {
-            self.lives.lock().fronts.insert(who, control);
+    fn register_frontend(&self, daemon: Daemon, control: Control) {
+        if self.is(daemon, control.process) {
+            self.table.lock().fronts.insert(daemon, control);
         }
     }
 
-    fn attended(&self, who: Who, process: Process, attendance: Arc<Attendance>) {
-        if self.is(who, process) {
-            self.lives.lock().attendances.insert(who, attendance);
+    fn register_sessions(&self, daemon: Daemon, process: Process, sessions: Arc<NodeSessions>) {
+        if self.is(daemon, process) {
+            self.table.lock().node_sessions.insert(daemon, sessions);
         }
     }
 
     fn node_runs(&self, name: &str, node: &Arc<agent::Node>) {
-        self.lives.lock().nodes.insert(name.to_owned(), Arc::clone(node));
+        self.table.lock().nodes.insert(name.to_owned(), Arc::clone(node));
     }
 }

@@ -1,99 +1,99 @@
-//! The scenario `churn`: servers come, go, start, stop and move, and their project's limit is moved, while processes die and
-//! disks, networks and drivers fail.
+//! The scenario `churn`: servers are created, deleted, started, stopped and migrated, and their project's quota
+//! changes, while processes die and disks, networks and drivers fail.
 //!
-//! Then everything is healed and nothing more is asked for: within bounded simulated time all work must have ended, and
-//! the [`invariants`] must hold. After that the cell is left alone, and must not write.
+//! Then all faults are healed and the requests stop: within bounded simulated time all operations must have ended, and
+//! the [`invariants`] must hold. After that the cell is left idle, and must not write.
 
 pub(crate) mod client;
 mod faults;
 mod fencer;
-mod mover;
+mod migrator;
 mod operator;
 mod oracle;
 mod planner;
+pub(crate) mod requests;
 mod storage;
-mod strangers;
-pub(crate) mod wanted;
+mod unknown_guests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use images::{Held, Image, Object, Sha256};
+use images::{Image, Object, Replica, Sha256};
 use networks::Port;
 use parking_lot::Mutex;
 use store::engine::Engine;
-use store::memory::Nowhere;
+use store::memory::NullJournal;
 use store::{KeyRange, Record, View};
 
-use crate::cell::{Cell, INSTANCES, Who, indexes};
+use crate::cell::{Cell, Daemon, INSTANCES, indexes};
 use crate::invariants::{self, Files, Scene};
-use crate::linear::quota::Counted;
+use crate::linear::quota::QuotaHistory;
 use crate::linear::servers::Histories;
 use crate::rng::Rng;
 
-pub use oracle::{Asked, Oracle};
+pub use oracle::{Acceptance, Oracle};
 
-/// Clients that ask side by side.
+/// Concurrent clients.
 const CLIENTS: usize = 4;
-/// How long clients ask and faults happen.
+/// How long clients send requests and faults are injected.
 const STORM: Duration = Duration::from_secs(15);
-/// Within this all work must have ended after the last fault: longer than any budget of a work.
+/// All operations must end within this time after the last fault: longer than any operation's time budget.
 const HEALING_MAX: Duration = Duration::from_secs(1800);
-/// How long a reservation may be held after the storm: clocks are hours apart.
+/// How long a reservation may last after the storm: clocks are hours apart.
 const CLOCKS_DIFFER_MAX: Duration = Duration::from_secs(6 * 3600);
-/// Between two looks whether it has.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// Reports of nodes that are still on their way have arrived by then.
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for node reports that are still in transit to arrive.
 const SETTLING: Duration = Duration::from_secs(30);
-/// Afterwards nothing may be written for this long: longer than any message was kept on its way.
+/// Afterwards nothing may be written for this long: longer than the delay of any message.
 const IDLE: Duration = Duration::from_secs(4 * 24 * 3600);
-/// Copies of a blob, where there are places for so many: what the cell is configured to.
+/// The configured number of replicas of a blob, if there are enough locations.
 const COPIES: usize = 2;
-/// One storm in so many is slow: what takes long comes to its end within it.
+/// One in this many storms is slow, so that long-running activities finish within it.
 const SLOW_STORMS: u64 = 4;
 /// How many times slower it is.
 const STRETCH: u64 = 120;
 
-/// What a run was made of.
+/// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Requests that were accepted.
     pub accepted: u64,
     /// Requests that were refused.
     pub refused: u64,
-    /// Requests whose outcome nobody knows.
+    /// Requests with an unknown outcome.
     pub unknown: u64,
     /// Processes killed.
     pub kills: u64,
-    /// Processes held.
+    /// Processes paused.
     pub pauses: u64,
-    /// Processes whose names others took over meanwhile.
+    /// Paused processes whose names were taken over.
     pub replaced: u64,
-    /// Works that were taken over from another coordinator.
+    /// Operations that were taken over from another coordinator.
     pub taken: u64,
     /// Other faults.
     pub faults: u64,
-    /// Simulated seconds until all work had ended after the storm.
+    /// Simulated seconds from the end of the storm until all operations had ended.
     pub healing: u64,
-    /// Simulated seconds until then from the start: after that nothing happens. `None`: that never was.
+    /// The same moment, in simulated seconds from the start; nothing happens after it. `None`: the cell never healed.
     pub healed_at: Option<u64>,
     /// Commits.
     pub commits: u64,
 }
 
-/// What the tasks of the scenario share.
+/// The state that the tasks of the scenario share.
 pub(crate) struct Storm {
     pub(crate) cell: Arc<Cell>,
     pub(crate) oracle: Mutex<Oracle>,
-    /// What clients saw of each server, and when.
+    /// The clients' call history for each server.
     pub(crate) histories: Mutex<Histories>,
-    /// What they saw of their project's quota.
-    pub(crate) counted: Mutex<Counted>,
+    /// The clients' history of their project's quota.
+    pub(crate) quota: Mutex<QuotaHistory>,
     pub(crate) counts: Mutex<Counts>,
     pub(crate) over: Mutex<bool>,
-    /// Reservations that were made.
-    pub(crate) held: Mutex<Vec<String>>,
+    /// The ids of the reservations that were created.
+    pub(crate) reservations: Mutex<Vec<String>>,
     /// How many times longer all pauses are.
     pub(crate) stretch: u64,
 }
@@ -113,45 +113,45 @@ impl Storm {
     }
 }
 
-/// Runs the scenario to its end; returns what was wrong.
-pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiver<Who>) -> (Vec<String>, Counts) {
+/// Runs the scenario to its end, and returns the violations.
+pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiver<Daemon>) -> (Vec<String>, Counts) {
     let world = cell.outside.clone();
     let storm = Arc::new(Storm {
         cell: Arc::clone(&cell),
         oracle: Mutex::default(),
         histories: Mutex::default(),
-        counted: Mutex::new(Counted::new(INSTANCES)),
+        quota: Mutex::new(QuotaHistory::new(INSTANCES)),
         counts: Mutex::default(),
         over: Mutex::new(false),
-        held: Mutex::default(),
+        reservations: Mutex::default(),
         stretch: if cell.exec.seed() % SLOW_STORMS == SLOW_STORMS - 1 { STRETCH } else { 1 },
     });
-    cell.everybody().into_iter().for_each(|who| cell.start(who));
-    let keeper = Arc::clone(&cell);
+    cell.daemons().into_iter().for_each(|daemon| cell.start(daemon));
+    let supervisor = Arc::clone(&cell);
     world.spawn("keeper", async move {
-        while let Some(who) = exited.recv().await {
-            keeper.kill(who);
-            keeper.outside.sleep(Duration::from_millis(100)).await;
-            keeper.start(who);
+        while let Some(daemon) = exited.recv().await {
+            supervisor.kill(daemon);
+            supervisor.outside.sleep(Duration::from_millis(100)).await;
+            supervisor.start(daemon);
         }
     });
     for number in 0..CLIENTS {
         world.spawn("client", client::run(Arc::clone(&storm), number));
     }
     world.spawn("operator", operator::run(Arc::clone(&storm)));
-    world.spawn("mover", mover::run(Arc::clone(&storm)));
+    world.spawn("mover", migrator::run(Arc::clone(&storm)));
     world.spawn("storage", storage::run(Arc::clone(&storm)));
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
-    world.spawn("strangers", strangers::run(Arc::clone(&storm)));
+    world.spawn("strangers", unknown_guests::run(Arc::clone(&storm)));
     world.spawn("faults", faults::run(Arc::clone(&storm)));
     world.sleep(STORM * u32::try_from(storm.stretch).unwrap_or(1)).await;
     *storm.over.lock() = true;
-    // Clients finish what they have asked; their requests are bounded by their deadlines.
+    // Clients finish their requests, which are bounded by their deadlines.
     world.sleep(client::DEADLINE).await;
     cell.heal();
     cell.exec.note("scenario", "heal", "no more faults");
-    cell.everybody().into_iter().for_each(|who| cell.start(who));
+    cell.daemons().into_iter().for_each(|daemon| cell.start(daemon));
 
     let healed = heal(&storm).await;
     let scene_complaints = judge_storm(&storm, false).await;
@@ -159,7 +159,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     storm.oracle.lock().complaints.extend(healed);
     storm.oracle.lock().complaints.extend(scene_complaints);
     if !is_healed {
-        // Days of a cell that cannot come to rest would only repeat it.
+        // Idle days would only repeat the finding in a cell that does not settle.
         let complaints = storm.oracle.lock().complaints.clone();
         let counts = *storm.counts.lock();
         return (complaints, counts);
@@ -171,9 +171,9 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
         let text = format!("an idle cell wrote {} commits in {IDLE:?}", after.as_u64() - before.as_u64());
         storm.complain(text);
     }
-    // What was kept on its way until now has arrived, and must have changed nothing.
+    // All delayed messages have arrived, and must have changed nothing.
     let mut late_complaints = judge_storm(&storm, false).await;
-    // Nor does anything stay that the next start promises to settle.
+    // A restart must also resolve everything that is deferred to the next start.
     cell.restart();
     late_complaints.extend(heal(&storm).await);
     late_complaints.extend(judge_storm(&storm, true).await);
@@ -184,16 +184,16 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     (complaints, counts)
 }
 
-/// Waits until nothing is left to do; says what is if that takes too long.
+/// Waits until nothing is pending. On timeout, returns the pending items.
 async fn heal(storm: &Storm) -> Option<String> {
     let cell = &storm.cell;
     let start = cell.outside.now();
     loop {
-        let left = left(cell);
-        if left.is_empty() {
+        let pending = pending(cell);
+        if pending.is_empty() {
             let took = cell.outside.now().since(start);
             let at = cell.exec.now() / 1_000_000_000;
-            // Of the storm, not of the restart at the end.
+            // Only for the storm, not for the final restart.
             storm.count(|counts| {
                 if counts.healed_at.is_none() {
                     (counts.healing, counts.healed_at) = (took.as_secs(), Some(at));
@@ -203,69 +203,69 @@ async fn heal(storm: &Storm) -> Option<String> {
             return release(cell).await;
         }
         if cell.outside.now().since(start) > HEALING_MAX {
-            return Some(format!("{HEALING_MAX:?} after the last fault this is left to do: {}", left.join("; ")));
+            return Some(format!("{HEALING_MAX:?} after the last fault this is still pending: {}", pending.join("; ")));
         }
-        cell.outside.sleep(LOOK_PAUSE).await;
+        cell.outside.sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Waits until all reservations have ended, each by the clock of whoever made it; says which have not.
+/// Waits until all reservations have expired, each by its creator's clock. On timeout, returns the remaining ones.
 async fn release(cell: &Cell) -> Option<String> {
     let start = cell.outside.now();
     loop {
-        let held = held(cell);
-        if held.is_empty() {
+        let reservations = reservations(cell);
+        if reservations.is_empty() {
             cell.outside.sleep(SETTLING).await;
             return None;
         }
         if cell.outside.now().since(start) > CLOCKS_DIFFER_MAX {
-            return Some(format!("{CLOCKS_DIFFER_MAX:?} after the last fault: {}", held.join("; ")));
+            return Some(format!("{CLOCKS_DIFFER_MAX:?} after the last fault: {}", reservations.join("; ")));
         }
-        cell.outside.sleep(LOOK_PAUSE).await;
+        cell.outside.sleep(POLL_INTERVAL).await;
     }
 }
 
-pub(crate) fn left(cell: &Cell) -> Vec<String> {
+pub(crate) fn pending(cell: &Cell) -> Vec<String> {
     let page = cell.store.durable().range(&KeyRange::prefix(coordinator::record::PREFIX.as_bytes()), usize::MAX);
-    let mut left = Vec::new();
+    let mut pending = Vec::new();
     for (key, entry) in &page.entries {
-        match coordinator::Work::decode_entry(entry) {
-            Ok((work, _)) if key.to_text().starts_with(coordinator::Work::TABLE) => {
-                left.push(format!(
+        match coordinator::Operation::decode_entry(entry) {
+            Ok((operation, _)) if key.to_text().starts_with(coordinator::Operation::TABLE) => {
+                pending.push(format!(
                     "{} of {} (epoch {}, abort {:?})",
-                    work.kind,
-                    work.subject,
-                    work.epoch.as_u64(),
-                    work.abort
+                    operation.kind,
+                    operation.subject,
+                    operation.epoch.as_u64(),
+                    operation.abort
                 ));
             }
-            Ok(_) | Err(_) => left.push(key.to_string()),
+            Ok(_) | Err(_) => pending.push(key.to_string()),
         }
     }
     let running = cell.running_nodes();
     for name in cell.nodes() {
         match running.get(&name) {
-            None => left.push(format!("{name} does not run")),
-            Some(node) if !node.is_idle() => left.push(format!("{name} is busy")),
+            None => pending.push(format!("{name} does not run")),
+            Some(node) if !node.is_idle() => pending.push(format!("{name} is busy")),
             Some(_) => {}
         }
     }
-    left.extend(cell.absent());
-    left.extend(copies_left(cell));
-    left.extend(imports_left(cell));
-    left.extend(places_left(cell));
-    left
+    pending.extend(cell.absent());
+    pending.extend(pending_replicas(cell));
+    pending.extend(pending_imports(cell));
+    pending.extend(pending_port_locations(cell));
+    pending
 }
 
-/// Ports whose place others do not know yet.
-fn places_left(cell: &Cell) -> Vec<String> {
+/// Ports whose location other nodes do not know yet.
+fn pending_port_locations(cell: &Cell) -> Vec<String> {
     let ports = cell.store.durable().range(&Port::all(), usize::MAX).entries;
     let ports: Vec<Port> = ports.iter().filter_map(|(_, entry)| Some(Port::decode_entry(entry).ok()?.0)).collect();
-    invariants::elsewhere::wrong(&ports, &cell.machine)
+    invariants::remote_ports::wrong(&ports, &cell.machine)
 }
 
 /// Imports that have not ended.
-fn imports_left(cell: &Cell) -> Vec<String> {
+fn pending_imports(cell: &Cell) -> Vec<String> {
     let images = cell.store.durable().range(&Image::all(), usize::MAX).entries;
     let images = images.into_iter().filter_map(|(_, entry)| Image::decode_entry(&entry).ok());
     let importing = images.filter(|(image, _)| image.importing().is_some());
@@ -273,42 +273,42 @@ fn imports_left(cell: &Cell) -> Vec<String> {
 }
 
 /// Reservations that have not ended.
-pub(crate) fn held(cell: &Cell) -> Vec<String> {
-    let held = cell.store.durable().range(&servers::Reservation::all(), usize::MAX).entries;
-    held.into_iter().map(|(key, _)| format!("{key} is held")).collect()
+pub(crate) fn reservations(cell: &Cell) -> Vec<String> {
+    let reservations = cell.store.durable().range(&servers::Reservation::all(), usize::MAX).entries;
+    reservations.into_iter().map(|(key, _)| format!("{key} is still reserved")).collect()
 }
 
-/// Blobs that fewer hold on record than should, or more, and those that somebody holds for no image.
-fn copies_left(cell: &Cell) -> Vec<String> {
+/// Blobs with too few or too many recorded replicas, and replicas that belong to no image.
+fn pending_replicas(cell: &Cell) -> Vec<String> {
     let durable = cell.store.durable();
     let all = |range: KeyRange| durable.range(&range, usize::MAX).entries;
     let images = all(Image::all()).into_iter().filter_map(|(_, entry)| Image::decode_entry(&entry).ok());
     let mut holders: BTreeMap<Sha256, usize> = BTreeMap::new();
-    for (held, _) in all(Held::all()).iter().filter_map(|(_, entry)| Held::decode_entry(entry).ok()) {
-        *holders.entry(held.hash).or_default() += 1;
+    for (replica, _) in all(Replica::all()).iter().filter_map(|(_, entry)| Replica::decode_entry(entry).ok()) {
+        *holders.entry(replica.hash).or_default() += 1;
     }
     for (object, _) in all(Object::all()).iter().filter_map(|(_, entry)| Object::decode_entry(entry).ok()) {
         *holders.entry(object.hash).or_default() += 1;
     }
-    let places = cell.size.control.players(pki::Role::Api).len() + usize::from(cell.size.bucket);
-    let wanted = COPIES.min(places);
-    let mut left = Vec::new();
+    let locations = cell.size.control.players(pki::Role::Api).len() + usize::from(cell.size.bucket);
+    let wanted = COPIES.min(locations);
+    let mut pending = Vec::new();
     let named: BTreeSet<Sha256> = images.flat_map(|(image, _)| image.blobs()).map(|blob| blob.hash).collect();
     for hash in &named {
         let have = holders.remove(hash).unwrap_or(0);
         if have != wanted && !cell.damage.lock().destroyed.contains(hash) {
-            left.push(format!("blob {hash} has {have} of {wanted} copies"));
+            pending.push(format!("blob {hash} has {have} of {wanted} copies"));
         }
     }
-    left.extend(holders.into_keys().map(|hash| format!("blob {hash} is held for no image")));
-    left
+    pending.extend(holders.into_keys().map(|hash| format!("blob {hash} is stored for no image")));
+    pending
 }
 
-/// Holds the invariants against what is durable, read by somebody who had no part in it.
+/// Checks the invariants against the durable state, read through a fresh view.
 ///
-/// `restarted`: everybody has been started since anything was asked for.
+/// `restarted`: every process has been restarted since the last request.
 pub(crate) async fn judge(cell: &Cell, oracle: &Mutex<Oracle>, restarted: bool) -> Vec<String> {
-    let (engine, _no_commits) = Engine::new(cell.store.durable(), Nowhere);
+    let (engine, _no_commits) = Engine::new(cell.store.durable(), NullJournal);
     let view = match View::open(&cell.outside, Arc::new(engine), indexes()).await {
         Ok(view) => view,
         Err(error) => return vec![format!("the store cannot be read at the end: {error}")],
@@ -322,15 +322,15 @@ pub(crate) async fn judge(cell: &Cell, oracle: &Mutex<Oracle>, restarted: bool) 
     })
 }
 
-/// The same for a whole storm; and what clients were told is held against what one cell would have told them.
+/// The same for a whole storm, and checks the clients' histories for linearizability.
 async fn judge_storm(storm: &Storm, restarted: bool) -> Vec<String> {
     let mut complaints = judge(&storm.cell, &storm.oracle, restarted).await;
     complaints.extend(storm.histories.lock().complaints());
-    complaints.extend(storm.counted.lock().complaints());
+    complaints.extend(storm.quota.lock().complaints());
     complaints
 }
 
-/// A stream of dice for one part of the scenario.
-pub(crate) fn dice(cell: &Cell, part: &str) -> Rng {
+/// A random stream for one part of the scenario.
+pub(crate) fn rng_for(cell: &Cell, part: &str) -> Rng {
     Rng::new(cell.exec.seed(), &format!("churn {part}"))
 }

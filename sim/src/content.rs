@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use images::{Held, Sha256};
+use images::{Replica, Sha256};
 use node_spec::VolumeId;
 use store::Record;
 use volumes::{Attachment, Phase};
 
-use crate::cell::{BLOBS, Cell, Who};
+use crate::cell::{BLOBS, Cell, Daemon};
 
-/// The data that faults have harmed. The invariants excuse this, and nothing else.
+/// The data that faults have damaged. The invariants excuse this, and nothing else.
 #[derive(Clone, Debug, Default)]
 pub struct Damage {
     /// Blobs with a corrupt or lost replica.
@@ -29,27 +29,27 @@ pub(crate) fn records<R: Record>(cell: &Cell) -> Vec<R> {
 
 /// Every running guest writes to the volumes whose attachment was acknowledged.
 pub(crate) fn write(cell: &Cell) {
-    for attachment in records::<Attachment>(cell).iter().filter(|it| it.phase == Phase::There && !it.is_fresh) {
+    for attachment in records::<Attachment>(cell).iter().filter(|it| it.phase == Phase::Attached && !it.is_fresh) {
         cell.machine.write_volume(attachment.server, attachment.volume);
     }
 }
 
 /// Corrupts or removes the replica of a blob on one image service.
-pub(crate) async fn harm_replica(cell: &Cell, replica: &Held, removes: bool) {
-    let is_holder = |who: &Who| replica.holder.ends_with(&format!("/{who}"));
-    let Some(who) = cell.everybody().into_iter().find(is_holder) else { return };
+pub(crate) async fn damage_replica(cell: &Cell, replica: &Replica, removes: bool) {
+    let is_holder = |daemon: &Daemon| replica.holder.ends_with(&format!("/{daemon}"));
+    let Some(daemon) = cell.daemons().into_iter().find(is_holder) else { return };
     cell.damage.lock().degraded.insert(replica.hash);
-    cell.blobs.harm(who, &format!("{BLOBS}{}", replica.hash), removes).await;
-    cell.exec.note("fault", "replica", &format!("{} on {who}, removed: {removes}", replica.hash));
+    cell.blobs.damage(daemon, &format!("{BLOBS}{}", replica.hash), removes).await;
+    cell.exec.note("fault", "replica", &format!("{} on {daemon}, removed: {removes}", replica.hash));
 }
 
 /// The host of `node` restarts without the data of its volumes.
 pub(crate) fn lose_disk(cell: &Arc<Cell>, node: &String) {
-    let Some(who) = cell.everybody().into_iter().find(|who| cell.nodes_of(*who).contains(node)) else { return };
-    let was_running = cell.kill(who);
+    let Some(daemon) = cell.daemons().into_iter().find(|daemon| cell.nodes_of(*daemon).contains(node)) else { return };
+    let was_running = cell.kill(daemon);
     cell.damage.lock().volumes.extend(cell.machine.lose_volumes(node));
     cell.exec.note("fault", "disk", node);
     if was_running {
-        cell.start(who);
+        cell.start(daemon);
     }
 }

@@ -1,56 +1,56 @@
-//! What must be true when all work has ended. One file each, with its reason.
+//! The invariants that must hold when all operations have ended. Each has its own file, with its rationale.
 
 mod acknowledged;
+mod affinity;
 mod balance;
 mod content;
 mod copies;
-pub(crate) mod elsewhere;
 mod guests;
 mod images;
 mod leftovers;
 mod offers;
-mod places;
+pub(crate) mod remote_ports;
 mod runs;
 mod writers;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use driver::{GuestId, Observed};
+use driver::{GuestId, ObservedState};
 use driver_fake::FakeMachine;
 use servers::Server;
 use store::{DecodeError, Reader, Record};
 
-use crate::cell::Who;
+use crate::cell::Daemon;
 use crate::churn::Oracle;
 
-/// Everything there is at the end.
+/// The complete state at the end of a run.
 pub struct Scene<'a> {
     /// The durable state.
     pub reader: &'a Reader<'a>,
     /// The machines.
     pub machine: &'a FakeMachine,
-    /// What clients were told.
+    /// The responses that clients received.
     pub oracle: &'a Oracle,
     /// Guests by node.
-    pub guests: BTreeMap<String, BTreeMap<GuestId, Observed>>,
+    pub guests: BTreeMap<String, BTreeMap<GuestId, ObservedState>>,
     /// Servers by guest.
     pub servers: BTreeMap<GuestId, Server>,
     /// Files of images.
     pub files: Files,
 }
 
-/// What lies on disks, beside guests.
+/// The content of the disks, other than guests.
 pub struct Files {
-    /// The directories of image services, by path; whose each is.
-    pub images: Vec<(Who, BTreeMap<String, Bytes>)>,
+    /// The owner and the content of each image service's directory, by path.
+    pub images: Vec<(Daemon, BTreeMap<String, Bytes>)>,
     /// The objects in the bucket, by path.
     pub bucket: BTreeMap<String, Bytes>,
     /// Disks that were exported and are still there.
     pub exports: Vec<String>,
-    /// Whether everybody has been started since anything was asked for: some things are settled only then.
+    /// Whether every process has been restarted since the last request: some cleanup happens only then.
     pub restarted: bool,
-    /// The data that faults have harmed.
+    /// The data that faults have damaged.
     pub damage: crate::content::Damage,
 }
 
@@ -81,7 +81,7 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// Everything that is wrong.
+/// All violations.
 pub fn check(scene: &Scene<'_>) -> Vec<String> {
     let checks = [
         leftovers::check,
@@ -89,11 +89,11 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         balance::check,
         content::check,
         copies::check,
-        elsewhere::check,
+        remote_ports::check,
         guests::check,
         images::check,
         offers::check,
-        places::check,
+        affinity::check,
         runs::check,
         writers::check,
     ];

@@ -1,7 +1,7 @@
-//! Holds an audit at every commit that becomes durable: the balance is not a thing that comes about in the end.
+//! Audits the accounts at every durable commit: they must balance at all times, not only at the end.
 //!
-//! What is wrong at one revision may be right at the next, and the crash that would have shown it comes in between once
-//! in a thousand runs. The first revision that does not balance is noted, and fails the run.
+//! An imbalance at one revision may be gone at the next, and a crash exposes it only once in a thousand runs. The first
+//! revision that does not balance is recorded, and fails the run.
 
 use store::{Batch, State};
 
@@ -15,12 +15,12 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// That of an empty store.
+    /// The ledger of an empty store.
     pub fn new(exec: &Exec) -> Ledger {
         Ledger { exec: exec.clone(), state: State::new(Vec::new()), first: None }
     }
 
-    /// Goes on by one durable commit.
+    /// Processes one durable commit.
     pub fn follow(&mut self, batch: &Batch) {
         self.state.apply(batch);
         if self.first.is_some() {
@@ -28,7 +28,7 @@ impl Ledger {
         }
         let findings = self.state.read(audit::balance);
         if let Some(found) = findings.first() {
-            let text = format!("at revision {} the books do not balance: {found}", batch.revision);
+            let text = format!("at revision {} the accounts do not balance: {found}", batch.revision);
             self.exec.note("ledger", "WRONG", &text);
             self.first = Some(text);
         }
@@ -51,7 +51,7 @@ mod tests {
         let exec = Exec::new(1, false);
         let mut ledger = Ledger::new(&exec);
         let mut revision = Revision::ZERO;
-        // One is counted and nothing is there; later it is nobody's and balances again.
+        // One instance is counted although none exists; later the counter balances again.
         for number in [0, 1, 0] {
             revision = revision.next();
             let entry = Entry { value: Value::Counter(number), created: revision, modified: revision };
@@ -60,6 +60,6 @@ mod tests {
         }
         let first = ledger.first().expect("the second did not balance");
         assert!(first.starts_with("at revision 2 ") && first.contains("quota/used/tenant/instances"), "{first}");
-        assert!(exec.lines().iter().any(|line| line.contains(first)), "it stands in the event log");
+        assert!(exec.lines().iter().any(|line| line.contains(first)), "it appears in the event log");
     }
 }

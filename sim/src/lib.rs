@@ -1,20 +1,21 @@
 //! A whole cell in one process, on simulated time, from one seed.
 //!
-//! The code that runs is the product's own, from the functions behind the API down to the agents; only what lies under a
-//! `world::World`, an `rpc::Wire` and a store's `Journal` is simulated:
+//! The code that runs is the product's own, from the functions behind the API down to the agents; only the layers below
+//! `world::World`, `rpc::Wire` and a store's `Journal` are simulated:
 //!
-//! - [`exec`]: one thread; the next task, and every delay, is drawn from the seed. [`disk`], [`store`], [`net`]: what
-//!   forgets, breaks and comes late. The first two are the crate `world-sim`, which tests of single crates use too.
+//! - [`exec`]: one thread; the next task, and every delay, is drawn from the seed. [`disk`], [`store`], [`net`]: data
+//!   loss, failures and delays. The first two are the crate `world-sim`, which tests of single crates use too.
 //! - [`cell`]: a control process and agents over fake machines, to be killed and started at any moment.
-//! - [`churn`]: clients and faults, then a healing phase, at whose end all work must have ended.
+//! - [`churn`]: clients and faults, then a healing phase, at whose end all operations must have ended.
 //! - [`lost`]: an agent whose log is lost while its guests run.
-//! - [`invariants`]: what must then be true; one file each. [`ledger`], [`epochs`]: what must be true at every commit. [`linear`]: what
-//!   clients were told, call by call, must be what one cell would have told them.
-//! - [`run`]: one seed from its start to its verdict. [`sweep`]: every workflow, harmed at every boundary between effects.
+//! - [`invariants`]: the conditions that must then hold; one file each. [`ledger`], [`epochs`]: those that must hold at
+//!   every commit. [`linear`]: the clients' histories must be linearizable.
+//! - [`run`]: one seed from its start to its verdict. [`sweep`]: every workflow, with faults at every boundary between
+//!   effects.
 //! - [`liveness`]: the decisions of liveness alone, through storms and with a hundred thousand sessions.
-//! - [`mutation`]: bugs that are planted in the product, and who finds each.
+//! - [`mutation`]: the bugs that are planted in the product, and the scenario that finds each.
 //!
-//! Deliberately absent: HTTP, TLS, SQLite, QEMU. They are proven with real processes.
+//! Out of scope: HTTP, TLS, SQLite, QEMU. They are tested with real processes.
 
 pub mod cell;
 pub mod churn;

@@ -1,17 +1,17 @@
-//! Whether what clients were told could have come from one thing that does one call after the other.
+//! A linearizability checker for the clients' histories.
 //!
-//! A [`Call`] has a beginning and, if its client was told, an end. A history is linearizable if each call can be given one
-//! moment between the two so that a sequential [`Model`], asked in the order of these moments, gives the same answers. A
-//! call without an end (the connection broke, the outcome is unknown) may have happened at any moment after its
-//! beginning, or never.
+//! A [`Call`] has a start and, if its client got a response, an end. A history is linearizable if each call can be
+//! assigned one moment between the two so that a sequential [`Model`], called in the order of these moments, gives the
+//! same responses. A call without an end (the connection broke, the outcome is unknown) may have happened at any moment
+//! after its start, or never.
 //!
-//! The search is that of Wing and Gong ("Testing and verifying concurrent objects", 1993): take any call that began before
-//! every end that is still open as the next, and go back where that leads nowhere. What was tried is remembered as the set
-//! of calls taken and the state that they led to, as Lowe found ("Testing for linearizability", 2017) and as the checker
-//! Porcupine does it: without that it is hopeless, with it histories of some hundred calls take no time, if few calls
-//! overlap. One key at a time: histories of things that have nothing to do with each other are checked apart.
+//! The search is that of Wing and Gong ("Testing and verifying concurrent objects", 1993): take as the next any call
+//! that began before every end that is still open, and backtrack on failure. Visited pairs of call set and state are
+//! memoized, as in Lowe ("Testing for linearizability", 2017) and the Porcupine checker: without that the search is
+//! infeasible, with it histories of some hundred calls are fast if few calls overlap. Histories of independent keys are
+//! checked separately.
 //!
-//! [`servers`] holds the API's servers to it; [`quota`] what can be said of a project's count without a search.
+//! [`servers`] applies it to the API's servers; [`quota`] checks bounds on a project's count without a search.
 
 pub mod quota;
 pub mod servers;
@@ -21,38 +21,38 @@ mod tests;
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// What is said to do one call after the other.
+/// A sequential specification.
 pub trait Model {
-    /// All that it remembers.
+    /// Its state.
     type State: Clone + Eq + Hash;
-    /// What it is asked.
+    /// A request.
     type Op;
-    /// What it answers.
+    /// A response.
     type Ret;
 
     /// Its state before the first call.
     fn start(&self) -> Self::State;
 
-    /// Its state after `op` if it can answer `ret` in `state`; `ret` is `None` if nobody knows the answer.
+    /// Its state after `op` if it can answer `ret` in `state`; `ret` is `None` if the response is unknown.
     fn step(&self, state: &Self::State, op: &Self::Op, ret: Option<&Self::Ret>) -> Option<Self::State>;
 }
 
 /// One call, as its client saw it.
 #[derive(Clone, Debug)]
 pub struct Call<O, R> {
-    /// Who called.
+    /// The calling client.
     pub client: usize,
-    /// What was asked.
+    /// The request.
     pub op: O,
-    /// When.
+    /// The start time.
     pub begun: u64,
-    /// When it was answered, and what; `None`: never.
+    /// The end time and the response; `None`: it was never answered.
     pub ended: Option<(u64, R)>,
 }
 
-/// Why a history is not linearizable: the calls, in the order that explains the most of them. The others cannot follow.
+/// Why a history is not linearizable: the longest valid order of calls. The other calls cannot follow it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unexplained {
+pub struct NotLinearizable {
     /// Indexes of calls.
     pub explained: Vec<usize>,
 }
@@ -61,8 +61,8 @@ pub struct Unexplained {
 ///
 /// # Errors
 /// If there is no order of the calls in which `model` gives these answers.
-pub fn check<M: Model>(model: &M, history: &[Call<M::Op, M::Ret>]) -> Result<(), Unexplained> {
-    let mut open = Open::new(history);
+pub fn check<M: Model>(model: &M, history: &[Call<M::Op, M::Ret>]) -> Result<(), NotLinearizable> {
+    let mut open = EventList::new(history);
     let mut taken = Bits::new(history.len());
     let mut tried: HashSet<(Bits, M::State)> = HashSet::new();
     let mut path: Vec<(usize, M::State)> = Vec::new();
@@ -86,11 +86,11 @@ pub fn check<M: Model>(model: &M, history: &[Call<M::Op, M::Ret>]) -> Result<(),
             }
             at = open.after(event);
         } else {
-            // This call has ended before any that is left begins, and could not be taken: something before was wrong.
+            // This call ended before any remaining one begins, and could not be taken: backtrack.
             if path.len() >= longest.len() {
                 longest = path.iter().map(|(number, _)| *number).collect();
             }
-            let Some((last, before)) = path.pop() else { return Err(Unexplained { explained: longest }) };
+            let Some((last, before)) = path.pop() else { return Err(NotLinearizable { explained: longest }) };
             state = before;
             taken.set(last, false);
             open.put_back(last);
@@ -119,26 +119,26 @@ impl Bits {
     }
 }
 
-/// Beginnings and ends of the calls that are not taken, by time, as a list from which one is taken and put back in no
-/// time. Event `2n` is the beginning of call `n`, event `2n + 1` its end.
-struct Open {
+/// The starts and ends of the calls not yet taken, by time, in a linked list with constant-time removal and
+/// reinsertion. Event `2n` is the start of call `n`, event `2n + 1` its end.
+struct EventList {
     next: Vec<usize>,
     previous: Vec<usize>,
     has_end: Vec<bool>,
 }
 
-impl Open {
-    fn new<O, R>(history: &[Call<O, R>]) -> Open {
+impl EventList {
+    fn new<O, R>(history: &[Call<O, R>]) -> EventList {
         let begins = history.iter().enumerate().map(|(number, call)| (call.begun, 2 * number));
         let ends = history.iter().enumerate().filter_map(|(number, call)| {
             let (when, _) = call.ended.as_ref()?;
             Some((*when, 2 * number + 1))
         });
         let mut events: Vec<(u64, usize)> = begins.chain(ends).collect();
-        // What begins in the moment in which another ends overlaps with it.
+        // A call that starts at the moment when another ends overlaps with it.
         events.sort_by_key(|(when, event)| (*when, event % 2, *event));
         let edge = 2 * history.len();
-        let mut open = Open {
+        let mut open = EventList {
             next: vec![edge; edge + 1],
             previous: vec![edge; edge + 1],
             has_end: history.iter().map(|call| call.ended.is_some()).collect(),
@@ -171,7 +171,7 @@ impl Open {
         }
     }
 
-    /// In the reverse order of taking: only so do the neighbours that an event remembers still stand beside each other.
+    /// Must be called in the reverse order of removal: only then are an event's remembered neighbours still adjacent.
     fn put_back(&mut self, number: usize) {
         if self.has_end[number] {
             self.link(2 * number + 1);

@@ -1,15 +1,15 @@
-//! The decisions of liveness alone, on simulated machines: many processes, a handful of instances, bad days.
+//! The liveness logic alone, on simulated machines: many processes, a few instances, and fault storms.
 //!
-//! What runs of the product is [`liveness::core::Core`] and [`names::Directory`]. Around them stands a model of what
-//! their shells do ([`client`], [`shell`], [`tries`], [`mesh`]) and of what machines and networks do ([`net`], [`tcp`]), as a
-//! plain queue of events: no tasks, no messages on a wire. It is cheap enough for a hundred thousand sessions, and for
-//! half an hour of storm in seconds. The same seed gives the same run.
+//! The product's [`liveness::core::Core`] and [`names::Directory`] run here. Around them is a model of their shells
+//! ([`client`], [`shell`], [`tries`], [`mesh`]) and of machines and networks ([`net`], [`tcp`]), as a plain event
+//! queue: no tasks, no messages on a wire. It is cheap enough for a hundred thousand sessions, and for half an hour of
+//! storm in seconds. The same seed gives the same run.
 //!
-//! - [`storm`]: what goes wrong, and when.
-//! - [`check`]: what must be true at every event, and when it is over.
-//! - [`figures`]: how long it takes to see an end, and what it costs when nothing happens.
+//! - [`storm`]: the faults and their timing.
+//! - [`check`]: the invariants at every event, and at the end.
+//! - [`figures`]: failure detection latency, and idle cost.
 //!
-//! Deliberately absent: real sockets and real schedulers. Whole processes prove the shell.
+//! Out of scope: real sockets and real schedulers. Tests with whole processes cover the shell.
 
 mod check;
 mod client;
@@ -26,7 +26,7 @@ mod tries;
 
 use std::collections::BTreeSet;
 
-use ::liveness::core::{Attend, News, Said, Tried};
+use ::liveness::core::{News, ProbeResult, SessionRequest, StatementBatch};
 use names::{Listing, Version};
 use pki::Role;
 use world::{Mono, Wall};
@@ -39,7 +39,7 @@ use queue::Queue;
 use shell::Instance;
 use tcp::{Side, Tcp};
 
-pub use check::{Outcome, Spread};
+pub use check::{Distribution, Outcome};
 
 /// A process, by number: instances are processes too, and come first.
 type P = usize;
@@ -51,23 +51,23 @@ type C = usize;
 /// The size of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Everything that is drawn comes from it.
+    /// The random seed.
     pub seed: u64,
     /// Liveness instances, each on a machine of its own.
     pub instances: usize,
     /// Machines; the first are those of the instances, and processes are spread over all.
     pub machines: usize,
-    /// Processes beside the instances.
+    /// Processes other than the instances.
     pub processes: usize,
-    /// Those of them that want to hear of everybody.
+    /// How many of them subscribe to all changes.
     pub watchers: usize,
-    /// What a packet takes from machine to machine, in microseconds: from half to one and a half times as much.
+    /// The packet latency between machines, in microseconds; it varies from half to one and a half times this.
     pub latency_us: u64,
 }
 
-/// What is said over a session's connection.
-enum Say {
-    Attend(Box<Attend>, Option<Version>),
+/// A message on a session's connection.
+enum Message {
+    Connect(Box<SessionRequest>, Option<Version>),
     Head,
     Welcome(u64, u64),
     News(Box<News>),
@@ -75,7 +75,7 @@ enum Say {
     Nudge,
     Ended(bool),
     Refused,
-    Tell(Option<Box<(Listing, u64)>>, Option<(u64, Tried)>),
+    Report(Option<Box<(Listing, u64)>>, Option<(u64, ProbeResult)>),
     Leave,
     Ping,
     Pong,
@@ -83,89 +83,89 @@ enum Say {
     End,
 }
 
-impl Say {
-    /// Bytes on the wire without the packet's own: an estimate from frames of HTTP/2 and records of TLS.
+impl Message {
+    /// Bytes on the wire without packet headers, estimated from HTTP/2 frames and TLS records.
     fn bytes(&self) -> u64 {
         match self {
-            Say::Attend(..) => 600,
-            Say::Head => 60,
-            Say::Welcome(..) | Say::Ended(_) | Say::Refused => 70,
-            Say::News(news) => 60 + 150 * news.changes.len() as u64,
-            Say::Question(..) | Say::Nudge => 45,
+            Message::Connect(..) => 600,
+            Message::Head => 60,
+            Message::Welcome(..) | Message::Ended(_) | Message::Refused => 70,
+            Message::News(news) => 60 + 150 * news.changes.len() as u64,
+            Message::Question(..) | Message::Nudge => 45,
             // The call, and the answer to it.
-            Say::Tell(facts, _) => 230 + if facts.is_some() { 150 } else { 0 },
-            Say::Leave => 200,
-            Say::Ping | Say::Pong => 39,
-            Say::End => 24,
+            Message::Report(facts, _) => 230 + if facts.is_some() { 150 } else { 0 },
+            Message::Leave => 200,
+            Message::Ping | Message::Pong => 39,
+            Message::End => 24,
         }
     }
 }
 
-/// Who acts: an instance in this life of it, or a process.
+/// An incarnation of a process or of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Actor {
     Process(P, u64),
     Instance(I, u64),
 }
 
-/// What an actor does when it is not paused.
-enum Act {
-    /// Something came over a connection.
-    Said(C, Side, Say),
+/// An action of an actor, which waits while the actor is paused.
+enum Action {
+    /// A message arrived on a connection.
+    Received(C, Side, Message),
     /// A process looks for an instance, after a pause.
-    Attend(u64),
-    /// A connection to an instance stands; or was refused, or came to nothing.
+    Reconnect(u64),
+    /// A connection to an instance is established; or was refused, or failed.
     Connected(u64, I),
     Failed(u64),
-    /// The head of an answer has not come.
+    /// The response headers have timed out.
     HeadLate(u64),
     /// HTTP/2 pings.
     Ping(C, Side),
     PingLate(C, Side, u64),
-    /// The process has tried something on behalf of an instance.
-    Answer(u64, Tried),
-    /// The clock of an instance, set for this moment.
+    /// The process has finished a probe on behalf of an instance.
+    Answer(u64, ProbeResult),
+    /// A timer of an instance, set for this moment.
     Tick(u64),
-    /// A try has come to something.
-    CameOf(P, u64, String, Tried),
+    /// A probe has a result.
+    ProbeResult(P, u64, String, ProbeResult),
     /// Another instance asks to reach a process.
     Reach(I, u64, P, u64),
-    /// The mesh: another instance said something, or is not heard, or is called again.
-    Hear(I, u64, Box<Said>),
+    /// The mesh: another instance sent an update, or is silent, or is called again.
+    Hear(I, u64, Box<StatementBatch>),
     Deaf(I),
     Follow(I),
     WatchDeaf(I),
 }
 
-/// What happens.
+/// An event of the simulation.
 enum Event {
     /// A packet arrives.
     Arrive(C, Side, u64),
     /// It is sent again.
     Again(C, Side, u64),
-    /// A machine without memory of the connection has answered.
+    /// A machine that does not know the connection has answered with a reset.
     Reset(C, Side),
-    Act(Actor, Act),
+    Action(Actor, Action),
     /// An attempt to connect to an instance.
     Syn(P, u64, I, u32),
-    /// One connection of a try; the last of them ends it.
-    Probe(Box<tries::Try>, u32),
-    /// Callers look whether their instances' machines are heard.
+    /// One connection of a probe; the last of them ends it.
+    Probe(Box<tries::ProbeAttempt>, u32),
+    /// Clients check whether their instances' machines are still heard.
     Callers,
-    /// The next thing that the storm does.
+    /// The next step of the storm.
     Storm(storm::Step),
-    /// A reader that asks seldom.
+    /// A reader that polls rarely.
     Reader(I),
-    /// An attempt that was given up arrives after all.
-    Late(I, Box<Attend>),
-    LateEnd(I, u64, Box<Attend>),
-    /// What somebody was told lies with the kernel until it is read.
+    /// An abandoned attempt arrives late.
+    Late(I, Box<SessionRequest>),
+    LateEnd(I, u64, Box<SessionRequest>),
+    /// An update between instances waits in the kernel until it is read.
     Mesh(I, I),
 }
 
 /// A connection between a process and an instance.
 struct Link {
-    tcp: Tcp<Say>,
+    tcp: Tcp<Message>,
     process: (P, u64),
     instance: (I, u64),
     /// Within one process nothing is sent over a network.
@@ -181,24 +181,24 @@ pub struct Lab {
     now: u64,
     queue: Queue<Event>,
     net: Net,
-    dice: Rng,
-    client_dice: Rng,
-    storm_dice: Rng,
+    rng: Rng,
+    client_rng: Rng,
+    storm_rng: Rng,
     processes: Vec<Process>,
     instances: Vec<Instance>,
     links: Vec<Link>,
     /// Links that are open at one end at least.
     open: BTreeSet<C>,
     checks: Checks,
-    /// What people's clocks are off by, per instance, in microseconds.
+    /// The wall clock skew of each instance, in microseconds.
     skew: Vec<i64>,
     storm: Option<storm::Storm>,
     rolling: usize,
 }
 
-/// People's clocks at the start, in microseconds.
+/// The wall clock at the start, in microseconds.
 const WALL_START: i64 = 1_800_000_000_000_000;
-/// How often callers are looked at.
+/// How often clients are checked.
 const CALLERS_EVERY: u64 = 500 * MILLI;
 
 impl Lab {
@@ -209,9 +209,9 @@ impl Lab {
             now: 0,
             queue: Queue::new(),
             net: Net::new(plan.seed, plan.machines, plan.latency_us * 1000),
-            dice: Rng::new(plan.seed, "liveness dice"),
-            client_dice: Rng::new(plan.seed, "liveness clients"),
-            storm_dice: Rng::new(plan.seed, "liveness storm"),
+            rng: Rng::new(plan.seed, "liveness dice"),
+            client_rng: Rng::new(plan.seed, "liveness clients"),
+            storm_rng: Rng::new(plan.seed, "liveness storm"),
             processes: Vec::new(),
             instances: Vec::new(),
             links: Vec::new(),
@@ -233,7 +233,7 @@ impl Lab {
         lab
     }
 
-    /// Starts everybody: instances first, then processes, `apart` nanoseconds from one to the next.
+    /// Starts the instances, and then the processes, `apart` nanoseconds from one to the next.
     pub fn start(&mut self, apart: u64) {
         for number in 0..self.plan.instances {
             self.start_instance(number);
@@ -254,12 +254,12 @@ impl Lab {
         let until = self.now + nanos;
         while let Some((at, event)) = self.queue.pop(until) {
             self.now = at;
-            self.happen(event);
+            self.handle(event);
         }
         self.now = until;
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Arrive(link, side, upto) => self.arrive(link, side, upto),
             Event::Again(link, side, timer) => {
@@ -268,40 +268,40 @@ impl Lab {
                 }
             }
             Event::Reset(link, side) => self.is_closed(link, side),
-            Event::Act(actor, act) => self.act(actor, act),
+            Event::Action(actor, action) => self.dispatch(actor, action),
             Event::Syn(process, attempt, instance, nth) => self.syn(process, attempt, instance, nth),
             Event::Probe(probe, nth) => self.probe(*probe, nth),
             Event::Callers => self.callers(),
             Event::Storm(step) => self.storm(step),
             Event::Reader(instance) => self.reader(instance),
-            Event::Late(instance, attend) => self.late(instance, *attend),
-            Event::LateEnd(instance, life, attend) => self.late_end(instance, life, &attend),
-            Event::Mesh(from, to) => self.say_to(from, to),
+            Event::Late(instance, request) => self.late(instance, *request),
+            Event::LateEnd(instance, incarnation, request) => self.late_end(instance, incarnation, &request),
+            Event::Mesh(from, to) => self.send_update(from, to),
         }
     }
 
-    /// `actor` does this now, or as soon as it runs again.
-    fn act(&mut self, actor: Actor, act: Act) {
-        let (lives, paused) = match actor {
-            Actor::Process(process, life) => {
+    /// Runs `action` on `actor` at once, or as soon as it is resumed.
+    fn dispatch(&mut self, actor: Actor, action: Action) {
+        let (is_alive, paused) = match actor {
+            Actor::Process(process, incarnation) => {
                 let process = &self.processes[process];
-                (process.running && process.life == life, process.paused)
+                (process.running && process.incarnation == incarnation, process.paused)
             }
-            Actor::Instance(instance, life) => {
+            Actor::Instance(instance, incarnation) => {
                 let instance = &self.instances[instance];
-                (instance.running && instance.life == life, self.processes[instance.number].paused)
+                (instance.running && instance.incarnation == incarnation, self.processes[instance.number].paused)
             }
         };
-        if !lives {
+        if !is_alive {
             return;
         }
         if paused > self.now {
-            self.queue.push(paused, Event::Act(actor, act));
+            self.queue.push(paused, Event::Action(actor, action));
             return;
         }
         match actor {
-            Actor::Process(process, _) => self.process_acts(process, act),
-            Actor::Instance(instance, _) => self.instance_acts(instance, act),
+            Actor::Process(process, _) => self.process_action(process, action),
+            Actor::Instance(instance, _) => self.instance_action(instance, action),
         }
     }
 
@@ -329,8 +329,8 @@ impl Lab {
         let local = process == instance;
         self.links.push(Link {
             tcp: Tcp::new(client, server, self.now),
-            process: (process, self.processes[process].life),
-            instance: (instance, self.instances[instance].life),
+            process: (process, self.processes[process].incarnation),
+            instance: (instance, self.instances[instance].incarnation),
             local,
             read: [self.now; 2],
             pinged: [None; 2],
@@ -339,21 +339,21 @@ impl Lab {
         self.open.insert(link);
         if !local {
             for (side, every) in [(Side::Client, client::PING_EVERY), (Side::Server, shell::PING_EVERY)] {
-                self.queue.push(self.now + every, Event::Act(self.actor(link, side), Act::Ping(link, side)));
+                self.queue.push(self.now + every, Event::Action(self.actor(link, side), Action::Ping(link, side)));
             }
         }
         link
     }
 
-    /// Says something from `side`.
-    fn say(&mut self, link: C, side: Side, say: Say) {
+    /// Sends a message from `side`.
+    fn send(&mut self, link: C, side: Side, message: Message) {
         if self.links[link].local {
-            let act = Act::Said(link, side.other(), say);
-            self.queue.push(self.now, Event::Act(self.actor(link, side.other()), act));
+            let action = Action::Received(link, side.other(), message);
+            self.queue.push(self.now, Event::Action(self.actor(link, side.other()), action));
             return;
         }
-        self.checks.traffic.sent(say.bytes());
-        self.links[link].tcp.push(side, say);
+        self.checks.traffic.sent(message.bytes());
+        self.links[link].tcp.push(side, message);
         self.transmit(link, side);
     }
 
@@ -373,34 +373,34 @@ impl Lab {
         if !self.net.is_up(here) {
             return;
         }
-        let said = tcp.arrive(side, upto, now);
+        let messages = tcp.arrive(side, upto, now);
         if !tcp.end(side).open {
-            // Nobody has this connection any more.
+            // This end no longer has the connection.
             if tcp.end(side.other()).open && self.net.passes(here, there) {
                 let at = now + self.net.latency(here, there);
                 self.queue.push(at, Event::Reset(link, side.other()));
             }
             return;
         }
-        for say in said {
-            self.act(self.actor(link, side), Act::Said(link, side, say));
+        for message in messages {
+            self.dispatch(self.actor(link, side), Action::Received(link, side, message));
         }
     }
 
-    /// `side` closes its end: what it has said still arrives.
+    /// `side` closes its end: the data that it has sent still arrives.
     fn close(&mut self, link: C, side: Side) {
         if self.links[link].tcp.end(side).open {
             self.links[link].tcp.close(side);
-            self.say(link, side, Say::End);
+            self.send(link, side, Message::End);
         }
         self.forget_if_closed(link);
     }
 
-    /// The connection was ended from elsewhere, or by the machine: who has it is told.
+    /// The connection was ended by the peer or by the machine: notifies its owner.
     fn is_closed(&mut self, link: C, side: Side) {
         if self.links[link].tcp.end(side).open {
             let actor = self.actor(link, side);
-            self.act(actor, Act::Said(link, side, Say::End));
+            self.dispatch(actor, Action::Received(link, side, Message::End));
         }
     }
 
@@ -418,7 +418,7 @@ impl Lab {
         heard
     }
 
-    /// What probes have found so far is worked out, before something about the network changes.
+    /// Evaluates the keepalives so far, before the network changes.
     fn settle(&mut self) {
         for link in self.open.clone() {
             self.heard(link, Side::Client);
@@ -431,7 +431,7 @@ impl Lab {
         }
     }
 
-    /// HTTP/2's own question whether the other program is there, which a connection does not survive unanswered.
+    /// An HTTP/2 ping; the connection is closed if it is not answered.
     fn ping(&mut self, link: C, side: Side) {
         let (every, within) = match side {
             Side::Client => (client::PING_EVERY, client::PING_WITHIN),
@@ -443,49 +443,49 @@ impl Lab {
         let (index, actor) = (side as usize, self.actor(link, side));
         let due = self.links[link].read[index] + every;
         if due > self.now {
-            self.queue.push(due, Event::Act(actor, Act::Ping(link, side)));
+            self.queue.push(due, Event::Action(actor, Action::Ping(link, side)));
             return;
         }
         self.links[link].pinged[index] = Some(self.now);
-        self.say(link, side, Say::Ping);
-        let late = Act::PingLate(link, side, self.now);
-        self.queue.push(self.now + within, Event::Act(actor, late));
-        self.queue.push(self.now + every, Event::Act(actor, Act::Ping(link, side)));
+        self.send(link, side, Message::Ping);
+        let late = Action::PingLate(link, side, self.now);
+        self.queue.push(self.now + within, Event::Action(actor, late));
+        self.queue.push(self.now + every, Event::Action(actor, Action::Ping(link, side)));
     }
 
     fn ping_late(&mut self, link: C, side: Side, since: u64) {
         if self.links[link].pinged[side as usize] == Some(since) {
             self.close(link, side);
             let actor = self.actor(link, side);
-            self.act(actor, Act::Said(link, side, Say::End));
+            self.dispatch(actor, Action::Received(link, side, Message::End));
         }
     }
 
-    /// Something was read from `link`: whether there is more to it than that.
-    fn was_read(&mut self, link: C, side: Side, say: &Say) -> bool {
+    /// Records a read from `link`. Returns whether the message needs further handling.
+    fn was_read(&mut self, link: C, side: Side, message: &Message) -> bool {
         self.links[link].read[side as usize] = self.now;
         self.links[link].pinged[side as usize] = None;
-        match say {
-            Say::Ping => {
-                self.say(link, side, Say::Pong);
+        match message {
+            Message::Ping => {
+                self.send(link, side, Message::Pong);
                 false
             }
-            Say::Pong => false,
-            Say::Attend(..)
-            | Say::Head
-            | Say::Welcome(..)
-            | Say::News(_)
-            | Say::Question(..)
-            | Say::Nudge
-            | Say::Ended(_)
-            | Say::Refused
-            | Say::Tell(..)
-            | Say::Leave
-            | Say::End => true,
+            Message::Pong => false,
+            Message::Connect(..)
+            | Message::Head
+            | Message::Welcome(..)
+            | Message::News(_)
+            | Message::Question(..)
+            | Message::Nudge
+            | Message::Ended(_)
+            | Message::Refused
+            | Message::Report(..)
+            | Message::Leave
+            | Message::End => true,
         }
     }
 
-    /// Ends the connections of a process whose machine lives: its kernel says so.
+    /// Closes the connections of a dead process whose machine is up, as its kernel would.
     fn kernel_closes(&mut self, which: impl Fn(&Link) -> bool, side: Side) {
         let links: Vec<C> = self.open.iter().copied().filter(|link| which(&self.links[*link])).collect();
         for link in links {

@@ -1,48 +1,48 @@
 //! The scenario `lost-log`: a machine's disk comes back without its agent's log, or with an older copy of it, while the
-//! guests run on.
+//! guests keep running.
 //!
-//! Absence is never an order: what such a log does not know is kept and shown, and what it knows of guests that are gone
-//! brings none back. So a loss must change nothing on any node and no server's record, however often the agent and the
-//! control process start over it, and every guest must be told of by its node. Then all are deleted, those that the log
-//! does not know too, and none may be left.
+//! Absence is never a command: guests that the log does not know are retained and shown, and log entries for deleted
+//! guests bring none back. So a loss must change nothing on any node or in any server's record, however often the agent
+//! and the control process restart, and every guest must be reported by its node. Then all are deleted, including those
+//! that the log does not know, and none may be left.
 //!
-//! What it does not ask for yet: that taps stay. An agent makes a network with the ports of the guests that it knows, so
-//! after a loss the taps of others go, and those of guests that are gone may come back.
+//! Not checked yet: that taps stay. An agent configures a network with the ports of the guests that it knows, so after
+//! a loss the taps of other guests are removed, and those of deleted guests may come back.
 //!
-//! It stands apart from the churn because a lost log takes with it what an agent remembers of orders: copies of them that
-//! come late would be taken again.
+//! It is separate from the churn because a lost log also loses the agent's record of commands: late duplicates would be
+//! executed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{GuestId, Observed};
+use driver::{GuestId, ObservedState};
 use parking_lot::Mutex;
 use servers::accept::ServerAction;
 use servers::{AcceptError, Server};
 use store::{KeyRange, Record};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::cell::{Answer, Cell, Who, caller};
-use crate::churn::wanted::wanted;
-use crate::churn::{self, Asked, Counts, Oracle, client};
+use crate::cell::{Answer, Cell, Daemon, caller};
+use crate::churn::requests::plain_server;
+use crate::churn::{self, Acceptance, Counts, Oracle, client};
 use crate::rng::Rng;
 
-/// Servers that are there before, and those that are asked for after the copy was taken.
+/// Servers that are created before, and after, the copy of the log is taken.
 const SERVERS_BEFORE: usize = 6;
 const SERVERS_SINCE: usize = 4;
-/// How often processes start over the loss.
+/// The maximum number of process restarts after the loss.
 const STARTS_MAX: usize = 4;
-/// How long a process stays away.
-const AWAY: Duration = Duration::from_millis(300);
-/// Within this all work must have ended.
+/// How long a process stays down.
+const DOWNTIME: Duration = Duration::from_millis(300);
+/// All operations must end within this time.
 const ENDS_WITHIN: Duration = Duration::from_secs(1800);
-/// Between two looks whether it has.
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
-/// How long a cell is left alone, to see that it does nothing.
-const ALONE: Duration = Duration::from_secs(3600);
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a cell is left idle, to check that it does nothing.
+const IDLE: Duration = Duration::from_secs(3600);
 
-type Guests = BTreeMap<String, BTreeMap<GuestId, Observed>>;
+type Guests = BTreeMap<String, BTreeMap<GuestId, ObservedState>>;
 
 struct Scene {
     cell: Arc<Cell>,
@@ -51,14 +51,14 @@ struct Scene {
     accepted: Mutex<u64>,
 }
 
-/// Runs the scenario to its end; returns what was wrong.
-pub async fn run(cell: Arc<Cell>, mut exited: UnboundedReceiver<Who>) -> (Vec<String>, Counts) {
-    let keeper = Arc::clone(&cell);
+/// Runs the scenario to its end, and returns the violations.
+pub async fn run(cell: Arc<Cell>, mut exited: UnboundedReceiver<Daemon>) -> (Vec<String>, Counts) {
+    let supervisor = Arc::clone(&cell);
     cell.outside.spawn("keeper", async move {
-        while let Some(who) = exited.recv().await {
-            keeper.kill(who);
-            keeper.outside.sleep(AWAY).await;
-            keeper.start(who);
+        while let Some(daemon) = exited.recv().await {
+            supervisor.kill(daemon);
+            supervisor.outside.sleep(DOWNTIME).await;
+            supervisor.start(daemon);
         }
     });
     let scene = Scene {
@@ -72,7 +72,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: UnboundedReceiver<Who>) -> (Vec<St
         Err(complaints) => complaints,
     };
     let commits = scene.cell.store.revision().as_u64();
-    let busy = (scene.cell.exec.now() / 1_000_000_000).saturating_sub(2 * ALONE.as_secs());
+    let busy = (scene.cell.exec.now() / 1_000_000_000).saturating_sub(2 * IDLE.as_secs());
     let counts = Counts { accepted: *scene.accepted.lock(), commits, healed_at: Some(busy), ..Counts::default() };
     (complaints, counts)
 }
@@ -80,44 +80,44 @@ pub async fn run(cell: Arc<Cell>, mut exited: UnboundedReceiver<Who>) -> (Vec<St
 impl Scene {
     async fn play(&self) -> Result<(), Vec<String>> {
         let cell = &self.cell;
-        cell.everybody().into_iter().for_each(|who| cell.start(who));
-        self.ends().await?;
+        cell.daemons().into_iter().for_each(|daemon| cell.start(daemon));
+        self.wait_until_settled().await?;
         self.create_some("before", SERVERS_BEFORE).await;
-        self.ends().await?;
+        self.wait_until_settled().await?;
         self.change_some().await;
-        self.ends().await?;
+        self.wait_until_settled().await?;
 
         let number = self.rng.lock().index(cell.size.agents);
         let older = self.rng.lock().chance(1, 2).then(|| cell.disk(number).copy());
         self.create_some("since", SERVERS_SINCE).await;
         self.change_some().await;
-        self.ends().await?;
+        self.wait_until_settled().await?;
 
-        let who = Who::Agent(number);
-        cell.kill(who);
-        let what = if older.is_some() { "an older copy of the log is there" } else { "the log is lost" };
-        cell.exec.note(&who.to_string(), "fault", what);
+        let daemon = Daemon::Agent(number);
+        cell.kill(daemon);
+        let description = if older.is_some() { "an older copy of the log is there" } else { "the log is lost" };
+        cell.exec.note(&daemon.to_string(), "fault", description);
         cell.disk(number).replace(older.unwrap_or_default());
         let (guests, records) = (self.guests(), self.records());
-        cell.outside.sleep(AWAY).await;
-        cell.start(who);
+        cell.outside.sleep(DOWNTIME).await;
+        cell.start(daemon);
         let starts = self.rng.lock().index(STARTS_MAX);
         for _ in 0..starts {
-            self.ends().await?;
-            let who = *self.rng.lock().pick(&cell.everybody());
-            cell.kill(who);
-            cell.outside.sleep(AWAY).await;
-            cell.start(who);
+            self.wait_until_settled().await?;
+            let daemon = *self.rng.lock().pick(&cell.daemons());
+            cell.kill(daemon);
+            cell.outside.sleep(DOWNTIME).await;
+            cell.start(daemon);
         }
-        self.ends().await?;
-        cell.outside.sleep(ALONE).await;
+        self.wait_until_settled().await?;
+        cell.outside.sleep(IDLE).await;
         self.same(&guests, &records)?;
         let known = self.oracle.lock().known(true);
         for (name, id) in known {
             self.delete(&name, id).await;
         }
-        self.ends().await?;
-        cell.outside.sleep(ALONE).await;
+        self.wait_until_settled().await?;
+        cell.outside.sleep(IDLE).await;
         let records = self.records().into_iter().map(|(key, _)| format!("{key} is left"));
         let left = self.guests().into_iter().filter(|(_, guests)| !guests.is_empty());
         let left: Vec<String> =
@@ -135,7 +135,7 @@ impl Scene {
         page.entries.iter().map(|(key, entry)| (key.to_string(), entry.modified.as_u64())).collect()
     }
 
-    /// That nothing has changed, and each node tells of what is on it.
+    /// Checks that nothing has changed, and that each node reports its guests.
     fn same(&self, before: &Guests, records: &[(String, u64)]) -> Result<(), Vec<String>> {
         let mut complaints = Vec::new();
         let running = self.cell.running_nodes();
@@ -144,29 +144,29 @@ impl Scene {
             if now != before {
                 complaints.push(format!("{node} had {before:?}, its agent's log was lost, and it has {now:?}"));
             }
-            let told: BTreeSet<GuestId> = running
+            let reported: BTreeSet<GuestId> = running
                 .get(&node)
-                .map(|node| node.notes().into_iter().map(|note| note.guest).collect())
+                .map(|node| node.reports().into_iter().map(|note| note.guest).collect())
                 .unwrap_or_default();
-            let hidden = before.keys().filter(|guest| !told.contains(guest));
-            complaints.extend(hidden.map(|guest| format!("{node} does not tell that {guest} is on it")));
+            let hidden = before.keys().filter(|guest| !reported.contains(guest));
+            complaints.extend(hidden.map(|guest| format!("{node} does not report its guest {guest}")));
         }
         let written = self.records().into_iter().filter(|record| !records.contains(record));
         complaints.extend(written.map(|(key, _)| format!("an agent's log was lost, and {key} was written")));
         if complaints.is_empty() { Ok(()) } else { Err(complaints) }
     }
 
-    async fn ends(&self) -> Result<(), Vec<String>> {
+    async fn wait_until_settled(&self) -> Result<(), Vec<String>> {
         let start = self.cell.outside.now();
         loop {
-            let left = churn::left(&self.cell);
+            let left = churn::pending(&self.cell);
             if left.is_empty() {
                 return Ok(());
             }
             if self.cell.outside.now().since(start) > ENDS_WITHIN {
-                return Err(vec![format!("after {ENDS_WITHIN:?} this is left to do: {}", left.join("; "))]);
+                return Err(vec![format!("after {ENDS_WITHIN:?} this is still pending: {}", left.join("; "))]);
             }
-            self.cell.outside.sleep(LOOK_PAUSE).await;
+            self.cell.outside.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -174,7 +174,7 @@ impl Scene {
         for number in 0..count {
             let name = format!("{when}-{number}");
             self.oracle.lock().creating(&name);
-            let (new, request) = (wanted(&name), self.request());
+            let (new, request) = (plain_server(&name), self.request());
             let answer = self
                 .cell
                 .ask(move |control| {
@@ -184,15 +184,15 @@ impl Scene {
                 })
                 .await;
             let id = match &answer {
-                Answer::Told(Ok(servers)) => servers.first().map(|server| server.id.to_string()),
-                Answer::Told(Err(_)) | Answer::Down | Answer::Broken => None,
+                Answer::Received(Ok(servers)) => servers.first().map(|server| server.id.to_string()),
+                Answer::Received(Err(_)) | Answer::Down | Answer::Broken => None,
             };
-            let asked = self.asked("create", &name, answer);
+            let asked = self.record_answer("create", &name, answer);
             self.oracle.lock().created(&name, asked, id);
         }
     }
 
-    /// Stops, pauses, starts or deletes some of those that are there.
+    /// Stops, pauses, starts or deletes some of the existing servers.
     async fn change_some(&self) {
         let known = self.oracle.lock().known(true);
         for (name, id) in known {
@@ -209,21 +209,21 @@ impl Scene {
                 4 => ServerAction::Reboot { hard: true },
                 _ => continue,
             };
-            let what = ask.name();
+            let action = ask.name();
             let answer = self
                 .cell
                 .ask(move |control| {
-                    Box::pin(
-                        async move { control.servers.ask(&client::cx(&control, &request), &caller(), &id, &ask).await },
-                    )
+                    Box::pin(async move {
+                        control.servers.request_action(&client::cx(&control, &request), &caller(), &id, &ask).await
+                    })
                 })
                 .await;
-            self.asked(what, &name, answer);
+            self.record_answer(action, &name, answer);
         }
     }
 
     async fn delete(&self, name: &str, id: String) {
-        self.oracle.lock().deleting(name, Asked::Maybe);
+        self.oracle.lock().deleting(name, Acceptance::Maybe);
         let request = self.request();
         let answer = self
             .cell
@@ -231,7 +231,7 @@ impl Scene {
                 Box::pin(async move { control.servers.delete(&client::cx(&control, &request), &caller(), &id).await })
             })
             .await;
-        let asked = self.asked("delete", name, answer);
+        let asked = self.record_answer("delete", name, answer);
         self.oracle.lock().deleting(name, asked);
     }
 
@@ -239,16 +239,16 @@ impl Scene {
         client::request_id(&mut self.rng.lock())
     }
 
-    fn asked<T>(&self, what: &str, name: &str, answer: Answer<Result<T, AcceptError>>) -> Asked {
-        let (asked, told) = match answer {
-            Answer::Down => (Asked::No, "down".to_owned()),
-            Answer::Broken => (Asked::Maybe, "broken".to_owned()),
-            Answer::Told(Ok(_)) => (Asked::Yes, "accepted".to_owned()),
-            Answer::Told(Err(error @ AcceptError::Busy(_))) => (Asked::Maybe, error.to_string()),
-            Answer::Told(Err(error)) => (Asked::No, error.to_string()),
+    fn record_answer<T>(&self, action: &str, name: &str, answer: Answer<Result<T, AcceptError>>) -> Acceptance {
+        let (asked, outcome) = match answer {
+            Answer::Down => (Acceptance::No, "down".to_owned()),
+            Answer::Broken => (Acceptance::Maybe, "broken".to_owned()),
+            Answer::Received(Ok(_)) => (Acceptance::Yes, "accepted".to_owned()),
+            Answer::Received(Err(error @ AcceptError::Busy(_))) => (Acceptance::Maybe, error.to_string()),
+            Answer::Received(Err(error)) => (Acceptance::No, error.to_string()),
         };
-        *self.accepted.lock() += u64::from(asked == Asked::Yes);
-        self.cell.exec.note("client", what, &format!("{name}: {told}"));
+        *self.accepted.lock() += u64::from(asked == Acceptance::Yes);
+        self.cell.exec.note("client", action, &format!("{name}: {outcome}"));
         asked
     }
 }

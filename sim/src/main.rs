@@ -1,4 +1,4 @@
-//! `sim`: runs seeds of a simulated cell and says what was wrong, with the command that shows it again.
+//! `sim`: runs seeds of a simulated cell and reports violations, with the command that reproduces them.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -12,11 +12,11 @@ use sim::run::{self, Report, Scenario};
 /// Lines of the event log that a failure shows.
 const LAST_LINES: usize = 60;
 
-/// A whole cell in one process, on simulated time.
+/// Simulates a whole cell in one process, on simulated time.
 #[derive(Parser)]
 #[command(name = "cargo xtask sim", bin_name = "cargo xtask sim")]
 struct Args {
-    /// What happens; without it each seed runs every scenario.
+    /// The scenario to run; by default each seed runs every scenario.
     #[arg(long, value_parser = scenario)]
     scenario: Option<Scenario>,
     /// Run this seed.
@@ -25,16 +25,16 @@ struct Args {
     /// Run these seeds: FIRST..END.
     #[arg(long, value_parser = range, conflicts_with = "minutes")]
     seeds: Option<(u64, u64)>,
-    /// Run fresh seeds for so long.
+    /// Run fresh seeds for this many minutes.
     #[arg(long)]
     minutes: Option<u64>,
-    /// Put a known bug in.
+    /// Enable a planted bug.
     #[arg(long, value_parser = bug)]
     plant: Option<Bug>,
     /// Print every event.
     #[arg(long)]
     verbose: bool,
-    /// Print what the product logs, between the events.
+    /// Print the product's log between the events.
     #[arg(long)]
     product: bool,
 }
@@ -55,7 +55,7 @@ fn range(text: &str) -> Result<(u64, u64), String> {
     let (first, end) = text.split_once("..").ok_or("expected FIRST..END")?;
     let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text:?}: {error}"));
     let (first, end) = (number(first)?, number(end)?);
-    if first < end { Ok((first, end)) } else { Err("there is no seed in it".into()) }
+    if first < end { Ok((first, end)) } else { Err("the range is empty".into()) }
 }
 
 fn main() -> ExitCode {
@@ -75,7 +75,7 @@ fn start(args: &Args) -> anyhow::Result<bool> {
             .without_time()
             .with_ansi(false)
             .with_max_level(tracing_subscriber::filter::LevelFilter::DEBUG);
-        product.try_init().map_err(|error| anyhow::anyhow!("{error}")).context("cannot show what the product logs")?;
+        product.try_init().map_err(|error| anyhow::anyhow!("{error}")).context("cannot enable the product's log")?;
     }
     let begun = begin();
     let (first, end) = match (args.seed, args.seeds) {
@@ -90,11 +90,11 @@ fn start(args: &Args) -> anyhow::Result<bool> {
     let until = args.minutes.map(|minutes| Duration::from_secs(minutes * 60));
     let mut total = Total::default();
     'seeds: for seed in first..end {
-        for what in Scenario::ALL.into_iter().filter(|what| args.scenario.is_none_or(|only| only == *what)) {
+        for kind in Scenario::ALL.into_iter().filter(|kind| args.scenario.is_none_or(|only| only == *kind)) {
             if until.is_some_and(|until| begun.elapsed() > until) {
                 break 'seeds;
             }
-            let report = one(args, what, seed);
+            let report = one(args, kind, seed);
             let failed = !report.complaints.is_empty();
             total.add(&report);
             if failed && until.is_none() && args.seeds.is_none() {
@@ -106,7 +106,7 @@ fn start(args: &Args) -> anyhow::Result<bool> {
     Ok(total.failed == 0)
 }
 
-#[expect(clippy::disallowed_methods, reason = "how fast seeds are is measured in real time")]
+#[expect(clippy::disallowed_methods, reason = "the speed of seeds is measured in real time")]
 fn begin() -> Instant {
     Instant::now()
 }
@@ -117,12 +117,12 @@ fn fresh_seed() -> u64 {
     since.as_secs() * 100_000
 }
 
-fn one(args: &Args, what: Scenario, seed: u64) -> Report {
-    let report = run::scenario(what, seed, args.plant, args.verbose);
+fn one(args: &Args, kind: Scenario, seed: u64) -> Report {
+    let report = run::scenario(kind, seed, args.plant, args.verbose);
     let counts = report.counts;
     println!(
         "{:<8}  seed {seed:>14}  {:>6} steps  {:>4} commits  {:>4} accepted  {:>4} refused  {:>3} unknown  {:>3} kills  {:>2} pauses  {:>2} stale  {:>2} taken  {:>3} faults  healed in {:>3} s  {:016x}  {}",
-        what.name(),
+        kind.name(),
         report.steps,
         counts.commits,
         counts.accepted,
@@ -169,16 +169,16 @@ impl Total {
         self.failed += u64::from(!report.complaints.is_empty());
         self.seconds += report.counts.healed_at.unwrap_or(report.seconds);
         self.kills += report.counts.kills;
-        for (what, count) in &report.interrupted {
-            *self.interrupted.entry(what.clone()).or_default() += count;
+        for (kind, count) in &report.interrupted {
+            *self.interrupted.entry(kind.clone()).or_default() += count;
         }
     }
 
     fn print(&self, took: Duration) {
         let minutes = took.as_secs_f64() / 60.0;
         println!("\n   kills  interrupted");
-        for (what, count) in &self.interrupted {
-            println!("{count:>8}  {what}");
+        for (kind, count) in &self.interrupted {
+            println!("{count:>8}  {kind}");
         }
         println!(
             "\n{} seeds, {} wrong, {} kills, {:.1} simulated cell-hours; {:.1} seeds and {:.1} cell-hours a minute",

@@ -1,11 +1,12 @@
 //! Bugs that are planted in the product, and how they are found.
 //!
-//! That a simulator finds nothing says little; that it finds each of these says what kind of mistake it would not miss. A bug
-//! that survives shows which fault or which invariant is lacking.
+//! A simulator that finds nothing proves little; one that finds each of these shows which kinds of mistake it would not
+//! miss. A surviving bug shows which fault or invariant is missing.
 //!
-//! First each workflow runs without any harm, which takes a moment. Then comes the sweep: it tries every boundary between effects, so no change of the product that shifts the order of tasks
-//! can hide a bug from it. What shows only when several things meet is left to storms, with one seed after the other. (A few
-//! of them come after the sweep of one workflow, because they find in a second what no other workflow shows.)
+//! First each workflow runs without faults, which takes a moment. Then comes the sweep: it tries every boundary between
+//! effects, so no change of the product that shifts the order of tasks can hide a bug from it. Bugs that need several
+//! coinciding faults are left to storms, seed by seed. (A few storms come after the sweep of one workflow, because they
+//! find in a second some bugs that no other workflow shows.)
 
 use std::ops::Range;
 
@@ -21,24 +22,24 @@ const FEW: Range<u64> = 1..5;
 /// Those that are tried for a bug that no single fault shows.
 const MORE: Range<u64> = 5..41;
 
-/// Bugs that show so seldom that no test waits for them: long runs of `cargo xtask sim --plant` have to find them.
+/// Bugs that show too rarely for a test: long runs of `cargo xtask sim --plant` have to find them.
 pub const RARE: &[Bug] =
-    &[Bug::ZerosAreRecords, Bug::DrivesAnothersLife, Bug::GoesOnAfterAGap, Bug::StartsUnderTheOldNumber];
+    &[Bug::ZerosAreRecords, Bug::DrivesOtherIncarnation, Bug::GoesOnAfterAGap, Bug::StartsUnderTheOldNumber];
 
 /// A bug that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// The command that shows it again.
+pub struct Detection {
+    /// The command that reproduces it.
     pub by: String,
     /// The first complaint.
     pub complaint: String,
 }
 
-/// Looks for `bug`; `None`: it survived.
-pub fn hunt(bug: Bug) -> Option<Found> {
+/// Searches for `bug`; `None`: it survived.
+pub fn hunt(bug: Bug) -> Option<Detection> {
     let single = |script| {
-        let unharmed = std::iter::once(Vec::new());
-        by_sweep(bug, script, unharmed.chain(sweep::single_harms(script, SEED)))
+        let fault_free = std::iter::once(Vec::new());
+        by_sweep(bug, script, fault_free.chain(sweep::single_faults(script, SEED)))
     };
     let storms =
         |seeds: Range<u64>| Scenario::ALL.into_iter().find_map(|scenario| by_storm(bug, scenario, seeds.clone()));
@@ -47,7 +48,7 @@ pub fn hunt(bug: Bug) -> Option<Found> {
     }
     let all: Vec<Script> = Script::all().collect();
     let (first, others) = all.split_first()?;
-    // What one workflow shows without any harm is found in a moment.
+    // A bug that a workflow shows without faults is found in a moment.
     let plain = all.iter().find_map(|script| by_sweep(bug, *script, std::iter::once(Vec::new())));
     let found = plain.or_else(|| single(*first));
     let found = found.or_else(|| by_sweep(bug, *first, sweep::changed_meanwhile(*first, SEED)));
@@ -56,11 +57,11 @@ pub fn hunt(bug: Bug) -> Option<Found> {
     found.or_else(|| others.iter().copied().find_map(single)).or_else(|| storms(MORE))
 }
 
-/// The workflow to begin with, for bugs in code that no other one comes to.
+/// The workflow to begin with, for bugs in code that no other one reaches.
 fn only_in(bug: Bug) -> Option<Script> {
     let cases = [
-        (Bug::KeepsWhatWasTaken, Change::Live),
-        (Bug::TakesWhatWasKept, Change::Live),
+        (Bug::SourceKeepsMigratedGuest, Change::Live),
+        (Bug::DestinationTakesRetainedGuest, Change::Live),
         (Bug::ResumesUnasked, Change::Fence),
         (Bug::EvacuatesUnfenced, Change::Unfenced),
     ];
@@ -72,26 +73,26 @@ fn only_in(bug: Bug) -> Option<Script> {
     all.find(|(planted, _)| *planted == bug).map(|(_, script)| script)
 }
 
-/// The first plan after which something is wrong, and is not without the bug.
-fn by_sweep(bug: Bug, script: Script, mut plans: impl Iterator<Item = Vec<trial::Strike>>) -> Option<Found> {
-    let wrong = |planted: Option<Bug>, plan: &[trial::Strike]| {
+/// The first plan that fails with the bug and passes without it.
+fn by_sweep(bug: Bug, script: Script, mut plans: impl Iterator<Item = Vec<trial::Injection>>) -> Option<Detection> {
+    let wrong = |planted: Option<Bug>, plan: &[trial::Injection]| {
         let _planted = planted::plant(planted);
         let trial = trial::run(script, SEED, plan);
-        trial.complaints.into_iter().chain(trial.stuck).next()
+        trial.violations.into_iter().chain(trial.stuck).next()
     };
     plans.find_map(|plan| {
         let complaint = wrong(Some(bug), &plan)?;
-        let strikes: Vec<String> = plan.iter().map(ToString::to_string).collect();
-        let by = format!("sweep --plant {} --script {} --strikes {}", bug.name(), script.name(), strikes.join(","));
-        wrong(None, &plan).is_none().then_some(Found { by, complaint })
+        let faults: Vec<String> = plan.iter().map(ToString::to_string).collect();
+        let by = format!("sweep --plant {} --script {} --strikes {}", bug.name(), script.name(), faults.join(","));
+        wrong(None, &plan).is_none().then_some(Detection { by, complaint })
     })
 }
 
-/// The first seed that has something to complain of, and has not without the bug.
-fn by_storm(bug: Bug, scenario: Scenario, mut seeds: Range<u64>) -> Option<Found> {
+/// The first seed that fails with the bug and passes without it.
+fn by_storm(bug: Bug, scenario: Scenario, mut seeds: Range<u64>) -> Option<Detection> {
     seeds.find_map(|seed| {
         let complaint = run::scenario(scenario, seed, Some(bug), false).complaints.into_iter().next()?;
         let by = format!("sim --plant {} --scenario {} --seed {seed}", bug.name(), scenario.name());
-        run::scenario(scenario, seed, None, false).complaints.is_empty().then_some(Found { by, complaint })
+        run::scenario(scenario, seed, None, false).complaints.is_empty().then_some(Detection { by, complaint })
     })
 }

@@ -1,12 +1,12 @@
-//! The network between processes: what one gives to a wire reaches the other's `rpc::Server` later, or never.
+//! The network between processes: a request sent on a wire reaches the peer's `rpc::Server` later, or never.
 //!
-//! There are no bytes on it, only requests and responses. A [`call::Call`] is what both ends share. Neither end learns
-//! anything from the other's destructors: when a process dies, the network breaks its calls, and the survivor is told
-//! after a while, with or without what was still on its way. Where nobody was left to say that a connection is gone, each
-//! end finds out by itself, when its keepalives are not answered: until then it is half open.
+//! It carries no bytes, only requests and responses. Both ends share a [`call::Call`]. Neither end learns anything from
+//! the other's destructors: when a process dies, the network breaks its calls, and the survivor notices after a while,
+//! with or without the data in transit. If no reset can be sent, each end finds out through unanswered keepalives;
+//! until then the connection is half open.
 //!
-//! Calls overtake each other; what belongs to one call stays in order, and a lost segment holds up all that follows it.
-//! Whatever else may happen to a message is in [`faults`].
+//! Calls overtake each other; the messages of one call stay in order, and a lost segment delays all later ones. Other
+//! message faults are in [`faults`].
 
 mod call;
 pub mod faults;
@@ -34,22 +34,22 @@ use crate::rng::Rng;
 use call::{Call, Caller, Item};
 use faults::{Faults, Quirk};
 
-/// How long a message takes, in microseconds: from the least to the most.
+/// The range of a message's latency, in microseconds.
 const DELAY_US: (u64, u64) = (20, 3_000);
 /// How long it takes until a broken connection is noticed.
 const BREAK_US: (u64, u64) = (20, 50_000);
-/// How long it takes where only keepalives can tell, at the caller's end and at the other.
+/// The same if only keepalives can detect it, at the caller's end and at the other.
 pub(crate) const KEEPALIVE_NANOS: (u64, u64) = (8_000_000_000, 15_000_000_000);
-/// One in so many messages loses a segment on its way, and waits for it to be sent again for this many microseconds.
+/// One in this many messages loses a segment, and waits this many microseconds for the retransmission.
 const LOSS: u64 = 300;
 const RESEND_US: (u64, u64) = (200_000, 3_000_000);
-/// How long a swept message is kept on its way: until the work that it belongs to has ended.
-pub(crate) const KEPT_NANOS: u64 = 3600 * 1_000_000_000;
-/// Methods that answer with a stream: never sent twice, and their ends are told apart by their connections.
+/// The delay of a message that the sweep makes late: until its operation has ended.
+pub(crate) const LATE_NANOS: u64 = 3600 * 1_000_000_000;
+/// Methods that answer with a stream: they are never duplicated, and their ends are distinguished by their connections.
 const STREAMS: [&str; 8] = ["Watch", "Snapshot", "Range", "Attend", "Exchange", "Fetch", "Upload", "Read"];
 
 #[derive(Default)]
-struct Inside {
+struct NetState {
     listeners: BTreeMap<String, (Process, Server)>,
     calls: BTreeMap<u64, Arc<Call>>,
     next: u64,
@@ -59,32 +59,32 @@ struct Inside {
 /// The network.
 pub struct Net {
     exec: Exec,
-    /// The process of the network itself: what is on its way outlives its sender.
+    /// The process of the network itself: messages in transit outlive their sender.
     process: Process,
-    inside: Mutex<Inside>,
+    inside: Mutex<NetState>,
     rng: Mutex<Rng>,
 }
 
 impl Net {
-    /// A network without anybody, whose own tasks run in `process`.
+    /// An empty network, whose own tasks run in `process`.
     pub fn new(exec: &Exec, process: Process) -> Arc<Net> {
         let rng = Mutex::new(Rng::new(exec.seed(), "network"));
         Arc::new(Net { exec: exec.clone(), process, inside: Mutex::default(), rng })
     }
 
-    /// From now on `process` answers for `name`.
+    /// Makes `process` the listener for `name`.
     pub fn listen(&self, name: &str, process: Process, server: Server) {
         self.inside.lock().listeners.insert(name.to_owned(), (process, server));
     }
 
-    /// Messages from and to `name` stand still for a while.
+    /// Stalls messages from and to `name` for a while.
     pub fn stall(&self, name: &str, span_nanos: u64) {
         let until = self.exec.now() + span_nanos;
         self.inside.lock().faults.stalled.insert(name.to_owned(), until);
     }
 
-    /// Nothing gets through from `from` to `to` for a while. Each end of each call between them finds out by itself, if it
-    /// takes as long as that.
+    /// Cuts the link from `from` to `to` for a while. If that outlasts the keepalives, each end of each call between
+    /// them notices by itself.
     pub fn cut(self: &Arc<Self>, from: &str, to: &str, span_nanos: u64) {
         let until = self.exec.now() + span_nanos;
         self.inside.lock().faults.cut.insert((from.to_owned(), to.to_owned()), until);
@@ -99,7 +99,7 @@ impl Net {
         self.exec.spawn(self.process, Box::pin(found_out));
     }
 
-    /// This befalls the next call to `name`.
+    /// Injects `quirk` into the next call to `name`.
     pub fn quirk(&self, name: &str, quirk: Quirk) {
         self.inside.lock().faults.quirks.entry(name.to_owned()).or_default().push_back(quirk);
     }
@@ -109,7 +109,7 @@ impl Net {
         self.inside.lock().faults = Faults::default();
     }
 
-    /// Nobody hears of `process` any more, and it of nobody: both ends of its calls give up.
+    /// Isolates `process`: both ends of its calls give up.
     pub fn unreachable(&self, process: Process) {
         self.sever(|call| call.is_between(process));
     }
@@ -135,7 +135,7 @@ impl Net {
         Arc::new(SimPeers { net: Arc::clone(self), process, identity })
     }
 
-    /// How somebody called `name` tries to reach others.
+    /// The prober of the process called `name`.
     pub fn prober(self: &Arc<Self>, name: &str) -> Arc<dyn rpc::Prober> {
         Arc::new(probe::SimProber::new(self, name))
     }
@@ -156,7 +156,7 @@ impl Net {
         for call in self.take_calls(|call| call.is_between(process)) {
             let (span, lost) = {
                 let mut rng = self.rng.lock();
-                // A host that loses power says nothing.
+                // A host that loses power sends no reset.
                 let silent = rng.chance(1, 10);
                 let span = if silent { KEEPALIVE_NANOS.0 } else { rng.span_nanos(BREAK_US.0, BREAK_US.1) };
                 (span, rng.chance(1, 2))
@@ -170,11 +170,11 @@ impl Net {
         }
     }
 
-    /// Lets go of everybody.
+    /// Drops all listeners and calls.
     pub fn end(&self) {
-        // Their destructors may come back here, so the lock is not held any more.
-        let everybody = std::mem::take(&mut *self.inside.lock());
-        drop(everybody);
+        // Their destructors may re-enter here, so the lock is released first.
+        let state = std::mem::take(&mut *self.inside.lock());
+        drop(state);
     }
 
     fn delay(&self, from: &str, to: &str) -> u64 {
@@ -199,25 +199,25 @@ impl Net {
         self.inside.lock().calls.remove(&call.id);
     }
 
-    /// The caller has lost interest; the other end hears of it later.
+    /// The caller has cancelled the call; the other end learns of it later.
     fn abandon(&self, call: &Call) {
         if self.exec.is_alive(call.caller) && self.inside.lock().calls.remove(&call.id).is_some() {
             call.hang_up(self.exec.now() + self.delay(&call.from, &call.to));
         }
     }
 
-    /// Carries a request to whoever answers for its target when it arrives, `held` nanoseconds later than usual.
-    async fn deliver(self: Arc<Self>, call: Arc<Call>, request: Request<Bytes>, identity: Identity, held: u64) {
-        let delay = self.delay(&call.from, &call.to) + held;
+    /// Delivers a request to the target's listener at the time of arrival, `extra_delay` nanoseconds later than usual.
+    async fn deliver(self: Arc<Self>, call: Arc<Call>, request: Request<Bytes>, identity: Identity, extra_delay: u64) {
+        let delay = self.delay(&call.from, &call.to) + extra_delay;
         self.exec.sleep(self.process, delay).await;
         let listener = self.inside.lock().listeners.get(&call.to).cloned();
         let Some((process, server)) = listener else {
-            let refused = rpc::Error::not_now(format!("nobody answers at {}", call.to));
+            let refused = rpc::Error::not_now(format!("no process listens at {}", call.to));
             call.push(self.exec.now() + self.delay(&call.to, &call.from), Item::Failed(refused.into()));
             return;
         };
-        // What was sent before its sender died or lost interest may have been on the way, or not.
-        if held == 0 && call.is_hung_up() && self.rng.lock().chance(1, 2) {
+        // A request whose sender has died or cancelled may have been in transit, or not.
+        if extra_delay == 0 && call.is_hung_up() && self.rng.lock().chance(1, 2) {
             return;
         }
         call.served_by(process);
@@ -228,9 +228,9 @@ impl Net {
         self.exec.spawn(process, Box::pin(Arc::clone(&self).serve(call.clone(), process, server, request)));
     }
 
-    /// In the process that serves: answers, and sends what comes of it, until the caller hangs up.
+    /// Runs in the serving process: answers and streams the response, until the caller hangs up.
     async fn serve(self: Arc<Self>, call: Arc<Call>, process: Process, server: Server, request: Request<Body>) {
-        let work = std::pin::pin!(async {
+        let respond = std::pin::pin!(async {
             let (parts, mut body) = server.answer(request).await.into_parts();
             let _leaving_does_not_fail = self.exec.reach(process, Boundary::CallAnswered, &call.method).await;
             self.send(&call, Item::Head(Box::new(parts)));
@@ -246,7 +246,7 @@ impl Net {
             self.send(&call, Item::End);
         });
         let hung_up = std::pin::pin!(call.hung_up(&self.exec, process));
-        match select(work, hung_up).await {
+        match select(respond, hung_up).await {
             Either::Left(((), _)) | Either::Right(((), _)) => {}
         }
     }
@@ -296,9 +296,9 @@ impl Wire for SimWire {
             let mut quirk = if streams { None } else { net.inside.lock().faults.quirk(&to) };
             match swept {
                 Some(Failure::NotDone) => quirk = Some(Quirk::LoseRequest),
-                Some(Failure::DoneAndNotSaid) => quirk = Some(Quirk::LoseAnswer),
-                Some(Failure::DoneLate) => quirk = Some(Quirk::Late(KEPT_NANOS)),
-                Some(Failure::DoneAgain) => quirk = Some(Quirk::Again(KEPT_NANOS)),
+                Some(Failure::DoneUnacknowledged) => quirk = Some(Quirk::LoseAnswer),
+                Some(Failure::DoneLate) => quirk = Some(Quirk::Late(LATE_NANOS)),
+                Some(Failure::DoneAgain) => quirk = Some(Quirk::Again(LATE_NANOS)),
                 Some(Failure::Refused) | None => {}
             }
             if let Some(quirk) = quirk {
@@ -308,18 +308,19 @@ impl Wire for SimWire {
             let call = make();
             let request = Request::from_parts(parts, body);
             let (exec, of_net) = (net.exec.clone(), net.process);
-            let carry = |call: &Arc<Call>, held| {
-                let delivery = Arc::clone(&net).deliver(Arc::clone(call), request.clone(), identity.clone(), held);
+            let carry = |call: &Arc<Call>, extra_delay| {
+                let delivery =
+                    Arc::clone(&net).deliver(Arc::clone(call), request.clone(), identity.clone(), extra_delay);
                 net.exec.spawn(net.process, Box::pin(delivery));
             };
             let broke = || Status::unavailable(format!("the connection to {to} broke"));
-            // Nobody waits for it: whoever serves it finds that out in the end.
-            let alone = |call: &Arc<Call>, held| {
+            // No caller waits for it; the server eventually notices.
+            let alone = |call: &Arc<Call>, extra_delay| {
                 net.forget(call);
-                carry(call, held);
+                carry(call, extra_delay);
                 let (net, call) = (Arc::clone(&net), Arc::clone(call));
                 let found_out = async move {
-                    net.exec.sleep(net.process, held + KEEPALIVE_NANOS.1).await;
+                    net.exec.sleep(net.process, extra_delay + KEEPALIVE_NANOS.1).await;
                     call.hang_up(net.exec.now());
                 };
                 exec.spawn(of_net, Box::pin(found_out));

@@ -10,13 +10,13 @@ use crate::churn::{self, Counts};
 use crate::exec::{Exec, Limits};
 use crate::lost;
 
-/// What happens, and to which cell.
+/// A workload, and the cell that it runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scenario {
-    /// Servers come, go, start and stop while everything fails; one control process.
+    /// Servers are created, deleted, started and stopped while everything fails; one control process.
     Churn,
-    /// The same where each control role has processes of its own: two with the API, two coordinators, two
-    /// liveness instances. Coordinators also go for good, or out of sight, so that the other has to take over.
+    /// The same where each control role has processes of its own: two with the API, two coordinators, two liveness
+    /// instances. Coordinators also die permanently or are partitioned, so that the other has to take over.
     Apart,
     /// An agent's log is lost while its guests run.
     LostLog,
@@ -48,24 +48,24 @@ impl Scenario {
     }
 }
 
-/// What a run may take: some ten times what one takes.
+/// The limits of a run: about ten times the usual.
 const LIMITS: Limits = Limits { steps: 2_000_000, nanos: 8 * 24 * 3600 * 1_000_000_000 };
 
-/// What a run with a planted bug may take: such a run need only be seen not to end, and those that retry for ever are slow.
+/// The limits of a run with a planted bug: it need only be seen not to end, and runs that retry for ever are slow.
 const LIMITS_PLANTED: Limits = Limits { steps: 400_000, ..LIMITS };
 
-/// What came of a seed.
+/// The result of a seed.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// What was to happen.
+    /// The scenario.
     pub scenario: Scenario,
     /// The seed.
     pub seed: u64,
-    /// What was wrong; empty: nothing.
+    /// The violations.
     pub complaints: Vec<String>,
-    /// What the run was made of.
+    /// Statistics of the run.
     pub counts: Counts,
-    /// What the killed were doing.
+    /// The activities that kills interrupted.
     pub interrupted: BTreeMap<String, u64>,
     /// The event log.
     pub lines: Vec<String>,
@@ -77,15 +77,15 @@ pub struct Report {
     pub fingerprint: u64,
 }
 
-/// Runs `what` with `seed`. `bug`: this one is in the product. `echo`: events are printed as they happen.
-pub fn scenario(what: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Report {
+/// Runs `kind` with `seed`, and with `bug` planted. `echo`: events are printed as they happen.
+pub fn scenario(kind: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Report {
     let _planted = planted::plant(bug);
     let exec = Exec::new(seed, echo);
-    let (cell, exited) = Cell::new(&exec, what.size());
+    let (cell, exited) = Cell::new(&exec, kind.size());
     let limits = if bug.is_some() { LIMITS_PLANTED } else { LIMITS };
     let again = std::sync::Arc::clone(&cell);
     let scenario = async move {
-        match what {
+        match kind {
             Scenario::Churn | Scenario::Apart => churn::run(again, exited).await,
             Scenario::LostLog => lost::run(again, exited).await,
         }
@@ -96,9 +96,9 @@ pub fn scenario(what: Scenario, seed: u64, bug: Option<Bug>, echo: bool) -> Repo
         Ok(Err(stuck)) => (vec![stuck.to_string()], Counts::default()),
         Err(panic) => (vec![format!("a task panicked: {}", text_of(&*panic))], Counts::default()),
     };
-    complaints.extend(cell.noticed());
+    complaints.extend(cell.violations());
     let report = Report {
-        scenario: what,
+        scenario: kind,
         seed,
         complaints,
         counts,

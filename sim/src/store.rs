@@ -1,26 +1,26 @@
 //! The store's disk in memory: the third engine of the port.
 //!
 //! The real engine, committer and core run over it. A group of commits becomes durable after simulated time, and is
-//! answered only then. A crash keeps any prefix of what was under way; a write can be refused or slow, or its outcome be
-//! unknown to the engine, which then ends as it does on a real disk; and the disk can fail to be read.
+//! answered only then. A crash keeps any prefix of the writes in progress; a write can be refused or slow, or its
+//! outcome be unknown to the engine, which then ends as it does on a real disk; and the disk can fail to be read.
 //!
-//! What stands between a client and a store that is far away is [`unsure`]'s.
+//! [`unsure`] simulates the faults between a client and a remote store.
 
+mod operations;
 pub mod unsure;
-mod works;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coordinator::Work;
+use coordinator::Operation;
 use parking_lot::Mutex;
 use store::conformance::Fault;
 use store::core::{Core, Pending};
 use store::engine::{AppendError, Journal};
 use store::{Batch, Entry, Key, Record, Revision};
 
-pub use works::Works;
+pub use operations::Operations;
 
 use crate::epochs::StoreEpochs;
 use crate::exec::points::{Boundary, Failure};
@@ -28,7 +28,7 @@ use crate::exec::{Exec, Process};
 use crate::ledger::Ledger;
 use crate::rng::Rng;
 
-/// How long a sync takes, in microseconds: from the least to the most.
+/// The range of a sync's duration, in microseconds.
 const SYNC_US: (u64, u64) = (300, 15_000);
 /// Keys of a commit that the event log names.
 const KEYS_NAMED_MAX: usize = 12;
@@ -39,9 +39,9 @@ const SLOWNESS: u64 = 100;
 /// The disk cannot be read now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("simulated: the store's disk cannot be read")]
-pub struct Unreadable;
+pub struct DiskReadError;
 
-struct Inside {
+struct DiskState {
     state: BTreeMap<Key, Entry>,
     revision: Revision,
     /// Groups that are not durable yet, and when they will be.
@@ -53,20 +53,20 @@ struct Inside {
     rng: Rng,
     lost: u64,
     ledger: Ledger,
-    works: Works,
+    operations: Operations,
     epochs: StoreEpochs,
 }
 
 /// The disk under the store.
 pub struct StoreDisk {
     exec: Exec,
-    inside: Mutex<Inside>,
+    inside: Mutex<DiskState>,
 }
 
 impl StoreDisk {
     /// An empty one.
     pub fn new(exec: &Exec) -> Arc<StoreDisk> {
-        let inside = Inside {
+        let inside = DiskState {
             state: BTreeMap::new(),
             revision: Revision::ZERO,
             tail: VecDeque::new(),
@@ -76,24 +76,24 @@ impl StoreDisk {
             rng: Rng::new(exec.seed(), "store"),
             lost: 0,
             ledger: Ledger::new(exec),
-            works: Works::default(),
+            operations: Operations::default(),
             epochs: StoreEpochs::default(),
         };
         Arc::new(StoreDisk { exec: exec.clone(), inside: Mutex::new(inside) })
     }
 
-    /// What is on it, and a journal for `process` to go on with.
+    /// Its content, and a journal for `process` to continue with.
     ///
     /// # Errors
-    /// If it was ordered that the disk cannot be read.
-    pub fn open(self: &Arc<Self>, process: Process) -> Result<(Core, SimJournal), Unreadable> {
+    /// If a read fault was injected.
+    pub fn open(self: &Arc<Self>, process: Process) -> Result<(Core, SimJournal), DiskReadError> {
         if std::mem::take(&mut self.inside.lock().unreadable_next) {
-            return Err(Unreadable);
+            return Err(DiskReadError);
         }
         Ok((self.durable(), SimJournal { disk: Arc::clone(self), process }))
     }
 
-    /// The state that a crash at this moment could not take back.
+    /// The state that would survive a crash at this moment.
     pub fn durable(&self) -> Core {
         let inside = &mut *self.inside.lock();
         inside.settle(self.exec.now());
@@ -107,7 +107,7 @@ impl StoreDisk {
         inside.revision
     }
 
-    /// The process that wrote has died: of what was under way any prefix stays.
+    /// The writing process has died: any prefix of the writes in progress stays.
     pub fn crash(&self) {
         let inside = &mut *self.inside.lock();
         inside.settle(self.exec.now());
@@ -132,44 +132,44 @@ impl StoreDisk {
         self.inside.lock().slow_until = nanos;
     }
 
-    /// Nothing fails and nothing is slow any more.
+    /// Clears all faults and slowness.
     pub fn heal(&self) {
         let inside = &mut *self.inside.lock();
         (inside.fail_next, inside.unreadable_next, inside.slow_until) = (None, false, 0);
     }
 
-    /// Whether a write is under way.
+    /// Whether a write is in progress.
     pub fn is_busy(&self) -> bool {
         !self.inside.lock().tail.is_empty()
     }
 
-    /// The works that there were.
-    pub fn works(&self) -> Works {
-        self.inside.lock().works.clone()
+    /// The operations seen so far.
+    pub fn operations(&self) -> Operations {
+        self.inside.lock().operations.clone()
     }
 
-    /// Commits that crashes took back so far.
+    /// Commits that crashes have lost so far.
     pub fn lost(&self) -> u64 {
         self.inside.lock().lost
     }
 
-    /// The first durable revision at which the books did not balance.
+    /// The first durable revision at which the accounts did not balance.
     pub fn unbalanced(&self) -> Option<String> {
         self.inside.lock().ledger.first().map(str::to_owned)
     }
 
-    /// Works that were taken over from another coordinator so far.
+    /// Operations that were taken over from another coordinator so far.
     pub fn taken_over(&self) -> u64 {
         self.inside.lock().epochs.taken
     }
 
-    /// The first commit of an owner that had lost its work.
+    /// The first commit by a former owner of an operation.
     pub fn stale(&self) -> Option<String> {
         self.inside.lock().epochs.first.clone()
     }
 }
 
-impl Inside {
+impl DiskState {
     fn settle(&mut self, now: u64) {
         while self.tail.front().is_some_and(|(at, _)| *at <= now) {
             let Some((_, batches)) = self.tail.pop_front() else { return };
@@ -186,7 +186,7 @@ impl Inside {
         }
         self.revision = batch.revision;
         self.ledger.follow(batch);
-        self.works.follow(batch);
+        self.operations.follow(batch);
         self.epochs.follow(batch);
     }
 }
@@ -206,7 +206,7 @@ impl Journal for SimJournal {
         }
         let tables = tables(group);
         let swept = exec.reach(self.process, Boundary::CommitAsked, &tables).await;
-        let (ordered, span) = {
+        let (injected, span) = {
             let inside = &mut *self.disk.inside.lock();
             let slowness = if exec.now() < inside.slow_until { SLOWNESS } else { 1 };
             (inside.fail_next.take(), inside.rng.span_nanos(SYNC_US.0, SYNC_US.1) * slowness)
@@ -214,7 +214,7 @@ impl Journal for SimJournal {
         if let Some(failure) = swept {
             return Err(self.fail_as(failure, group));
         }
-        if let Some(fault) = ordered {
+        if let Some(fault) = injected {
             exec.sleep(self.process, span).await;
             return Err(self.fail(fault, group));
         }
@@ -232,16 +232,16 @@ impl Journal for SimJournal {
     }
 }
 
-/// What a group is about: the tables that it writes, each once.
+/// The tables that a group writes, each once.
 fn tables(group: &Pending) -> String {
     let keys = group.batches().iter().flat_map(|batch| &batch.events).map(|event| event.key.to_string());
     let tables: BTreeSet<String> =
-        keys.map(|key| key.rsplit_once('/').map_or(key.clone(), |(table, _)| shorn(table))).collect();
+        keys.map(|key| key.rsplit_once('/').map_or(key.clone(), |(table, _)| without_ids(table))).collect();
     tables.into_iter().collect::<Vec<_>>().join(" ")
 }
 
-/// A key's path without the ids in it: places must have the same name in every run.
-fn shorn(path: &str) -> String {
+/// A key's path without its ids: boundaries must have the same name in every run.
+fn without_ids(path: &str) -> String {
     let is_id = |part: &str| part.len() >= 32 || part.bytes().all(|byte| byte.is_ascii_digit());
     path.split('/').filter(|part| !is_id(part)).collect::<Vec<_>>().join("/")
 }
@@ -250,15 +250,15 @@ impl SimJournal {
     fn fail_as(&self, failure: Failure, group: &Pending) -> AppendError {
         let inside = &mut *self.disk.inside.lock();
         match failure {
-            Failure::Refused => AppendError::Refused("swept: no space".into()),
-            // Only messages are kept on their way.
+            Failure::Refused => AppendError::Refused("injected fault: no space".into()),
+            // Only messages can be delayed.
             Failure::NotDone | Failure::DoneLate | Failure::DoneAgain => {
-                AppendError::Unknown("swept: the write failed".into())
+                AppendError::Unknown("injected fault: the write failed".into())
             }
-            Failure::DoneAndNotSaid => {
+            Failure::DoneUnacknowledged => {
                 inside.settle(u64::MAX);
                 group.batches().iter().for_each(|batch| inside.apply(batch));
-                AppendError::Unknown("swept: the sync failed".into())
+                AppendError::Unknown("injected fault: the sync failed".into())
             }
         }
     }
@@ -268,7 +268,7 @@ impl SimJournal {
         match fault {
             Fault::Refused => AppendError::Refused("simulated: no space".into()),
             Fault::Unknown => {
-                // Nobody will read what this journal's engine thinks: only what is here when it is opened again.
+                // This engine's state no longer matters; only the disk's content at the next open does.
                 inside.settle(u64::MAX);
                 let kept = inside.rng.index(group.batches().len() + 1);
                 group.batches()[..kept].iter().for_each(|batch| inside.apply(batch));
@@ -288,12 +288,16 @@ impl SimJournal {
             text.push_str(&format!(" and {} more", batch.events.len() - KEYS_NAMED_MAX));
         }
         self.disk.exec.note("store", "commit", &text);
-        let works = batch.events.iter().filter(|event| event.key.to_text().starts_with(Work::TABLE));
-        let works = works.filter_map(|event| Work::decode_entry(event.entry.as_ref()?).ok());
-        for (work, _) in works {
-            if let Some(from) = &work.taken_from {
-                let (to, epoch) = (&work.owner, work.epoch.as_u64());
-                self.disk.exec.note("store", "taken over", &format!("{} from {from} by {to}, epoch {epoch}", work.id));
+        let operations = batch.events.iter().filter(|event| event.key.to_text().starts_with(Operation::TABLE));
+        let operations = operations.filter_map(|event| Operation::decode_entry(event.entry.as_ref()?).ok());
+        for (operation, _) in operations {
+            if let Some(from) = &operation.taken_from {
+                let (to, epoch) = (&operation.owner, operation.epoch.as_u64());
+                self.disk.exec.note(
+                    "store",
+                    "taken over",
+                    &format!("{} from {from} by {to}, epoch {epoch}", operation.id),
+                );
             }
         }
     }

@@ -1,17 +1,16 @@
-//! Every workflow, harmed at every boundary between effects.
+//! Fault injection for every workflow, at every boundary between effects.
 //!
-//! A [`script`] runs one workflow on a small cell. First it is run unharmed, and every [boundary](crate::exec::points) that
-//! any process comes to is numbered. Then it is run again for each number, with the process that comes to it killed there;
-//! for each pair of a first crash and a second one at any boundary of the recovery; with the process held there for longer
-//! than any timeout instead (and where a second one of its name can be, replaced meanwhile); in a cell with two
-//! coordinators, with the one that comes to it gone for good, or held for that long, so that the other has to take over;
-//! with the effect failing in each way in which it can, a message also by coming long afterwards, or once more then; with
-//! each effect failing on the way back from each failure; with all guests ending there by themselves, seen or unseen; and
-//! with the server being deleted there.
-//! After each run the cell is left alone: all work must end, and the [invariants](crate::invariants) must hold.
+//! A [`script`] runs one workflow on a small cell. A fault-free run numbers every [boundary](crate::exec::points) that
+//! any process reaches. The script then runs again for each boundary: with the process killed there; with a second
+//! crash at any boundary of the recovery; with the process paused for longer than any timeout (and replaced meanwhile,
+//! if its role allows a second instance); in a cell with two coordinators, with one of them permanently lost or paused,
+//! so that the other must take over; with the effect failing in every possible way, including late and duplicate
+//! messages; with each effect failing during the rollback of each failure; with all guests powering off, observed or
+//! not; and with the server deleted. After each run the cell is left alone: all operations must finish, and the
+//! [invariants](crate::invariants) must hold.
 //!
-//! Nobody lists the places: a step that is added to a workflow is swept because it does something, and a workflow that is
-//! added without a script is named as not covered.
+//! Boundaries are not listed by hand: a new workflow step is swept because it has effects, and a new workflow without a
+//! script is reported as not covered.
 
 pub mod coverage;
 pub mod report;
@@ -23,79 +22,80 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use planted::Bug;
 
-use crate::cell::Who;
+use crate::cell::Daemon;
 use crate::exec::points::{Boundary, Failure};
 use crate::rng::Rng;
 
-pub use report::{Line, Table};
+pub use report::{ScriptResult, Table};
 pub use script::{Change, Data, Script};
-use trial::{Harm, Strike, Trial};
+use trial::{FaultKind, Injection, Trial};
 
-/// How often an effect fails that fails for a while: more often than anything is tried before it is given up.
+/// Number of failures in a persistent fault: more than any retry limit.
 const FAILURES_LASTING: u32 = 6;
 
-/// Boundaries of a coordinator that has just begun at which something is done: enough for it to take up all that it has.
+/// Number of boundaries after a coordinator's restart at which faults are injected: enough for it to resume all its
+/// operations.
 const AFTER_RETURN: usize = 12;
-/// A coordinator that is to return late is killed at one in so many of its boundaries.
+/// In late-return plans, the coordinator is killed at every n-th of its boundaries.
 const LATE_RETURNS_STEP: usize = 8;
 
-/// How much of the sweep is done.
+/// How much of the sweep to run.
 #[derive(Clone, Copy, Debug)]
 pub struct Extent {
-    /// Runs of each kind of pair, at most; drawn from `seed` if there are more.
+    /// Maximum number of runs for each kind of fault pair; sampled with `seed` if there are more.
     pub pairs_max: usize,
-    /// What is drawn, and the order of tasks, come from it.
+    /// Determines the sampling and the task order.
     pub seed: u64,
-    /// Runs side by side.
+    /// Number of parallel runs.
     pub threads: usize,
-    /// This bug is in the product.
+    /// The bug to plant in the product.
     pub planted: Option<Bug>,
 }
 
 /// Sweeps `script`.
-pub fn sweep(script: Script, extent: Extent) -> Line {
+pub fn sweep(script: Script, extent: Extent) -> ScriptResult {
     let _planted = planted::plant(extent.planted);
     let plain = trial::run(script, extent.seed, &[]);
-    let mut line = Line::new(script, &plain);
+    let mut line = ScriptResult::new(script, &plain);
     line.judge("unharmed", &[], &plain);
-    if !plain.complaints.is_empty() {
+    if !plain.violations.is_empty() {
         return line;
     }
-    let recovered = line.run("crash", script, extent, &everywhere(&plain, Harm::Crash));
-    line.run("pause", script, extent, &everywhere(&plain, Harm::Pause));
+    let recovered = line.run("crash", script, extent, &everywhere(&plain, FaultKind::Crash));
+    line.run("pause", script, extent, &everywhere(&plain, FaultKind::Pause));
     line.run("guests end", script, extent, &guests_end(&plain));
-    line.run("delete", script, extent, &everywhere(&plain, Harm::Delete));
+    line.run("delete", script, extent, &everywhere(&plain, FaultKind::Delete));
     line.run("late calls", script, extent, &changed_meanwhile(script, extent.seed).collect::<Vec<_>>());
 
     let two = trial::run_with_two(script, extent.seed);
-    line.judge("unharmed, with two coordinators", &[], &two);
+    line.judge("no faults, with two coordinators", &[], &two);
     let taken_over = line.run("take-over", script, extent, &losses(&two));
     let failed = line.run("failure", script, extent, &failures(&plain));
 
     let mut rng = Rng::new(extent.seed, &format!("pairs {}", script.name()));
-    let second = |trials: &[(Vec<Strike>, Trial)], harms: &dyn Fn(&trial::Point) -> Vec<Harm>| {
+    let second = |trials: &[(Vec<Injection>, Trial)], faults: &dyn Fn(&trial::Point) -> Vec<FaultKind>| {
         let mut pairs = Vec::new();
         for (plan, trial) in trials {
-            let after = plan.last().map_or(0, |strike| strike.at + 1);
+            let after = plan.last().map_or(0, |injection| injection.at + 1);
             for at in after..trial.points.len() {
-                for harm in harms(&trial.points[at]) {
-                    pairs.push([plan.as_slice(), &[Strike { at, harm }]].concat());
+                for fault in faults(&trial.points[at]) {
+                    pairs.push([plan.as_slice(), &[Injection { at, fault }]].concat());
                 }
             }
         }
         pairs
     };
-    let mut pairs = second(&recovered, &|_| vec![Harm::Crash]);
-    pairs.extend(second(&taken_over, &|_| vec![Harm::Crash]));
+    let mut pairs = second(&recovered, &|_| vec![FaultKind::Crash]);
+    pairs.extend(second(&taken_over, &|_| vec![FaultKind::Crash]));
     line.pairs = pairs.len();
     let drawn = draw(pairs, extent.pairs_max, &mut rng);
     line.pairs_run = drawn.len();
     line.run("two crashes", script, extent, &drawn);
 
-    // What fails on the way back: each undo, for a while.
+    // Failures during rollback: each undo fails persistently.
     let undone = second(&failed, &|point| {
-        let ways = point.boundary.failures().iter();
-        ways.map(|failure| Harm::Fail(*failure, FAILURES_LASTING)).collect()
+        let modes = point.boundary.failures().iter();
+        modes.map(|failure| FaultKind::Fail(*failure, FAILURES_LASTING)).collect()
     });
     line.undone = undone.len();
     let drawn = draw(undone, extent.pairs_max, &mut rng);
@@ -104,84 +104,87 @@ pub fn sweep(script: Script, extent: Extent) -> Line {
     line
 }
 
-/// Every plan with a single harm: all that can be done to one run of `script` at one boundary.
-pub fn single_harms(script: Script, seed: u64) -> Vec<Vec<Strike>> {
+/// Every plan that injects a single fault at one boundary of `script`.
+pub fn single_faults(script: Script, seed: u64) -> Vec<Vec<Injection>> {
     let plain = trial::run(script, seed, &[]);
     let lost = losses(&trial::run_with_two(script, seed));
-    let deleted = everywhere(&plain, Harm::Delete);
+    let deleted = everywhere(&plain, FaultKind::Delete);
     [
-        everywhere(&plain, Harm::Crash),
+        everywhere(&plain, FaultKind::Crash),
         failures(&plain),
         guests_end(&plain),
         deleted,
         lost,
-        everywhere(&plain, Harm::Pause),
+        everywhere(&plain, FaultKind::Pause),
     ]
     .concat()
 }
 
-/// Plans in which a call comes long afterwards, and what it asks for is not wanted any more: the server was deleted before
-/// any try of the call had arrived, or all guests have ended since the call was served for the first time.
-pub fn changed_meanwhile(script: Script, seed: u64) -> impl Iterator<Item = Vec<Strike>> {
+/// Plans in which a call is delivered late, when it is obsolete: the server was deleted before any attempt of the call
+/// arrived, or all guests powered off after the call was first served.
+pub fn changed_meanwhile(script: Script, seed: u64) -> impl Iterator<Item = Vec<Injection>> {
     let plain = trial::run(script, seed, &[]);
     let is_call = |(at, point): (usize, &trial::Point)| (point.boundary == Boundary::CallSent).then_some(at);
     let calls: Vec<usize> = plain.points.iter().enumerate().filter_map(is_call).collect();
     calls.into_iter().flat_map(move |at| {
-        let late = Strike { at, harm: Harm::Fail(Failure::DoneLate, FAILURES_LASTING) };
-        let again = Strike { at, harm: Harm::Fail(Failure::DoneAgain, 1) };
-        let last = |strike| trial::run(script, seed, &[strike]).points.len() - 1;
-        let deleted = (last(late) > at).then(|| vec![late, Strike { at: at + 1, harm: Harm::Delete }]);
+        let late = Injection { at, fault: FaultKind::Fail(Failure::DoneLate, FAILURES_LASTING) };
+        let again = Injection { at, fault: FaultKind::Fail(Failure::DoneAgain, 1) };
+        let last = |injection| trial::run(script, seed, &[injection]).points.len() - 1;
+        let deleted = (last(late) > at).then(|| vec![late, Injection { at: at + 1, fault: FaultKind::Delete }]);
         let end = last(again);
-        let ended = (end > at).then(|| vec![again, Strike { at: end, harm: Harm::GuestsEnd }]);
+        let ended = (end > at).then(|| vec![again, Injection { at: end, fault: FaultKind::GuestsEnd }]);
         deleted.into_iter().chain(ended)
     })
 }
 
-/// Plans with three harms, for mistakes of those who come back late: a coordinator is killed, held at one of the first
-/// boundaries after its return while another one takes its name, and goes on when that one comes to one of its own.
-pub fn late_returns(script: Script, seed: u64) -> impl Iterator<Item = Vec<Strike>> {
-    let next = move |plan: Vec<Strike>, harm: Harm, after: usize| {
+/// Plans with three faults, for bugs in stale processes: a coordinator is killed, paused at one of the first boundaries
+/// after its restart while a replacement takes its name, and resumed when the replacement reaches a boundary.
+pub fn late_returns(script: Script, seed: u64) -> impl Iterator<Item = Vec<Injection>> {
+    let next = move |plan: Vec<Injection>, fault: FaultKind, after: usize| {
         let points = trial::run(script, seed, &plan).points;
-        let is_next = |at: &usize| matches!(points[*at].who, Who::Coordinator(_));
-        let from = plan.last().map_or(0, |strike| strike.at + 1);
-        let places: Vec<usize> = (from..points.len()).filter(is_next).take(after).collect();
-        places.into_iter().map(move |at| [plan.as_slice(), &[Strike { at, harm }]].concat())
+        let is_next = |at: &usize| matches!(points[*at].who, Daemon::Coordinator(_));
+        let from = plan.last().map_or(0, |injection| injection.at + 1);
+        let boundaries: Vec<usize> = (from..points.len()).filter(is_next).take(after).collect();
+        boundaries.into_iter().map(move |at| [plan.as_slice(), &[Injection { at, fault }]].concat())
     };
-    let crashes = next(Vec::new(), Harm::Crash, usize::MAX).step_by(LATE_RETURNS_STEP);
-    let held = crashes.flat_map(move |plan| next(plan, Harm::Pause, AFTER_RETURN));
-    held.flat_map(move |plan| next(plan, Harm::Wake, AFTER_RETURN))
+    let crashes = next(Vec::new(), FaultKind::Crash, usize::MAX).step_by(LATE_RETURNS_STEP);
+    let paused = crashes.flat_map(move |plan| next(plan, FaultKind::Pause, AFTER_RETURN));
+    paused.flat_map(move |plan| next(plan, FaultKind::Wake, AFTER_RETURN))
 }
 
-fn everywhere(plain: &Trial, harm: Harm) -> Vec<Vec<Strike>> {
-    (0..plain.points.len()).map(|at| vec![Strike { at, harm }]).collect()
+fn everywhere(plain: &Trial, fault: FaultKind) -> Vec<Vec<Injection>> {
+    (0..plain.points.len()).map(|at| vec![Injection { at, fault }]).collect()
 }
 
-/// All guests end at each boundary, and at each boundary of an agent while it is away.
-fn guests_end(plain: &Trial) -> Vec<Vec<Strike>> {
-    let of_agents = plain.points.iter().enumerate().filter(|(_, point)| matches!(point.who, Who::Agent(_)));
-    let unseen = of_agents.map(|(at, _)| vec![Strike { at, harm: Harm::GuestsEndUnseen }]);
-    everywhere(plain, Harm::GuestsEnd).into_iter().chain(unseen).collect()
+/// All guests power off at each boundary, and also while the agent is down at each boundary of an agent.
+fn guests_end(plain: &Trial) -> Vec<Vec<Injection>> {
+    let of_agents = plain.points.iter().enumerate().filter(|(_, point)| matches!(point.who, Daemon::Agent(_)));
+    let unseen = of_agents.map(|(at, _)| vec![Injection { at, fault: FaultKind::GuestsEndUnseen }]);
+    everywhere(plain, FaultKind::GuestsEnd).into_iter().chain(unseen).collect()
 }
 
-/// A coordinator is lost, or held, at each boundary that it comes to beside another one.
-fn losses(two: &Trial) -> Vec<Vec<Strike>> {
-    let of_coordinators = two.points.iter().enumerate().filter(|(_, point)| matches!(point.who, Who::Coordinator(_)));
-    of_coordinators.flat_map(|(at, _)| [Harm::Gone, Harm::Held].map(|harm| vec![Strike { at, harm }])).collect()
+/// One of two coordinators is lost or paused at each boundary that it reaches.
+fn losses(two: &Trial) -> Vec<Vec<Injection>> {
+    let of_coordinators =
+        two.points.iter().enumerate().filter(|(_, point)| matches!(point.who, Daemon::Coordinator(_)));
+    of_coordinators
+        .flat_map(|(at, _)| [FaultKind::Lost, FaultKind::PauseUnreplaced].map(|fault| vec![Injection { at, fault }]))
+        .collect()
 }
 
-/// Each effect fails in each way in which it can, once and for a while.
-fn failures(plain: &Trial) -> Vec<Vec<Strike>> {
+/// Each effect fails in every possible way, once and persistently.
+fn failures(plain: &Trial) -> Vec<Vec<Injection>> {
     let mut all = Vec::new();
     for times in [1, FAILURES_LASTING] {
         for (at, point) in plain.points.iter().enumerate() {
-            let ways = point.boundary.failures().iter();
-            all.extend(ways.map(|failure| vec![Strike { at, harm: Harm::Fail(*failure, times) }]));
+            let modes = point.boundary.failures().iter();
+            all.extend(modes.map(|failure| vec![Injection { at, fault: FaultKind::Fail(*failure, times) }]));
         }
     }
     all
 }
 
-/// At most `most` of `from`, drawn without preference.
+/// Samples at most `most` elements of `from`, uniformly.
 fn draw<T>(mut from: Vec<T>, most: usize, rng: &mut Rng) -> Vec<T> {
     let mut drawn = Vec::new();
     while drawn.len() < most && !from.is_empty() {
@@ -191,8 +194,8 @@ fn draw<T>(mut from: Vec<T>, most: usize, rng: &mut Rng) -> Vec<T> {
     drawn
 }
 
-/// Runs all plans, side by side.
-fn run_all(script: Script, extent: Extent, plans: &[Vec<Strike>]) -> Vec<(Vec<Strike>, Trial)> {
+/// Runs all plans in parallel.
+fn run_all(script: Script, extent: Extent, plans: &[Vec<Injection>]) -> Vec<(Vec<Injection>, Trial)> {
     let next = AtomicUsize::new(0);
     let done = Mutex::new(Vec::with_capacity(plans.len()));
     std::thread::scope(|scope| {

@@ -1,5 +1,5 @@
-//! The simulator about itself: a run repeats itself, its store is a store, and the workflows that every cell lives on survive a
-//! crash at each boundary between effects. What takes minutes are the suites under `tests/`.
+//! Self-tests of the simulator: runs are deterministic, its store conforms, and the core workflows survive a crash at
+//! each boundary between effects. The suites that take minutes are under `tests/`.
 
 use std::sync::Arc;
 
@@ -12,16 +12,16 @@ use world::World;
 use crate::disk::SimDisk;
 use crate::exec::{Exec, Limits, Process};
 use crate::store::StoreDisk;
-use crate::sweep::trial::{self, Harm, Strike};
+use crate::sweep::trial::{self, FaultKind, Injection};
 use crate::sweep::{Change, Data, Script};
 
 #[test]
-fn run_repeats_itself_byte_for_byte() {
-    let harm = [Strike { at: 20, harm: Harm::Crash }];
-    let (once, again) = (trial::run(Script::Boot, 7, &harm), trial::run(Script::Boot, 7, &harm));
-    assert!(once.struck && once.lines.len() > 100, "{once:?}");
+fn run_is_deterministic() {
+    let fault = [Injection { at: 20, fault: FaultKind::Crash }];
+    let (once, again) = (trial::run(Script::Boot, 7, &fault), trial::run(Script::Boot, 7, &fault));
+    assert!(once.injected && once.lines.len() > 100, "{once:?}");
     assert_eq!(once.lines, again.lines);
-    assert_ne!(once.lines, trial::run(Script::Boot, 8, &harm).lines);
+    assert_ne!(once.lines, trial::run(Script::Boot, 8, &fault).lines);
 }
 
 #[test]
@@ -50,28 +50,28 @@ fn import_of_staged_data_survives_crash_at_every_boundary() {
 }
 
 #[test]
-fn guest_moves_once_whoever_is_killed() {
+fn live_migration_survives_crash_at_every_boundary() {
     survives_crash_at_every_boundary(Script::Change(Change::Live), 40);
 }
 
 #[test]
-fn guest_that_ends_around_its_resume_is_shown_as_stopped() {
-    survives_at_every_boundary(Script::Change(Change::Resume), Harm::GuestsEnd, 20);
+fn guest_exit_around_resume_is_shown_as_stopped() {
+    survives_at_every_boundary(Script::Change(Change::Resume), FaultKind::GuestsEnd, 20);
 }
 
 #[test]
-fn every_change_of_a_server_does_what_it_says() {
+fn every_change_script_reaches_its_result() {
     for script in Script::all().filter(|script| matches!(script, Script::Change(_))) {
         let trial = trial::run(script, 1, &[]);
-        assert_eq!((trial.complaints, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
     }
 }
 
 #[test]
-fn every_case_about_data_keeps_the_content() {
+fn every_data_script_preserves_content() {
     for script in Script::all().filter(|script| matches!(script, Script::Data(_))) {
         let trial = trial::run(script, 1, &[]);
-        assert_eq!((trial.complaints, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
     }
 }
 
@@ -86,17 +86,17 @@ fn drained_volumes_keep_their_content_across_crashes() {
 }
 
 fn survives_crash_at_every_boundary(script: Script, least: usize) {
-    survives_at_every_boundary(script, Harm::Crash, least);
+    survives_at_every_boundary(script, FaultKind::Crash, least);
 }
 
-fn survives_at_every_boundary(script: Script, harm: Harm, least: usize) {
+fn survives_at_every_boundary(script: Script, fault: FaultKind, least: usize) {
     let boundaries = trial::run(script, 1, &[]).points.len();
     assert!(boundaries > least, "{} has {boundaries} boundaries only", script.name());
     for at in 0..boundaries {
-        let strike = Strike { at, harm };
-        let repeat = format!("cargo xtask sweep --script {} --strikes {strike}", script.name());
-        let trial = trial::run(script, 1, &[strike]);
-        assert!(trial.struck && trial.complaints.is_empty() && trial.stuck.is_empty(), "{repeat}: {trial:?}");
+        let injection = Injection { at, fault };
+        let repeat = format!("cargo xtask sweep --script {} --strikes {injection}", script.name());
+        let trial = trial::run(script, 1, &[injection]);
+        assert!(trial.injected && trial.violations.is_empty() && trial.stuck.is_empty(), "{repeat}: {trial:?}");
     }
 }
 
@@ -117,7 +117,7 @@ impl Faults for Switch {
 impl Simulated {
     fn open(&self) -> (Engine, Arc<StoreDisk>) {
         let disk = StoreDisk::new(&self.exec);
-        let (core, journal) = disk.open(self.process).expect("nothing was ordered to fail");
+        let (core, journal) = disk.open(self.process).expect("no fault was injected");
         let (engine, committer) = Engine::new(core, journal);
         self.world.spawn("committer", async move { drop(committer.run().await) });
         (engine, disk)
@@ -141,7 +141,7 @@ impl Subject for Simulated {
 }
 
 #[test]
-fn its_store_conforms() {
+fn simulated_store_conforms() {
     let exec = Exec::new(1, false);
     let (process, world) = exec.process("subject", &SimDisk::new(1, "subject"));
     let subject = Simulated { exec: exec.clone(), process, world };

@@ -1,10 +1,10 @@
-//! The simulator is tested too: it must find each bug that is planted in the product.
+//! Tests the simulator itself: it must find every bug planted in the product.
 
 use parking_lot::Mutex;
 use planted::Bug;
 use sim::mutation::{self, RARE};
 
-/// Bugs that are hunted at the same time: a run has one thread, and a planted bug is one thread's own.
+/// Number of bugs searched for concurrently: a run is single-threaded, and a planted bug is thread-local.
 const HUNTS_AT_ONCE: usize = 2;
 
 #[test]

@@ -1,4 +1,4 @@
-//! A cell: `mainstay dev` in a directory of its own, with the fake driver or with real guests.
+//! A test cell: `mainstay dev` in its own directory, with the fake driver or real guests.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -12,29 +12,29 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::process::{Process, free_port, signal};
-use crate::wait::once_reached;
-use crate::{Client, Door, Machine, SmallDisk, binary, records, until};
+use crate::wait::retry_connect;
+use crate::{Client, Machine, RawEndpoint, SmallDisk, binary, records, until};
 
 const NODES_UP_WITHIN: Duration = Duration::from_secs(60);
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
-/// How long somebody without patience waits for an answer.
-const IMPATIENCE: Duration = Duration::from_secs(5);
+/// Request timeout of the impatient client.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One entry of the API's table of routes.
+/// One entry of the API's route table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Route {
     /// The method.
     pub method: String,
     /// The path, its parameters in braces.
     pub path: String,
-    /// Whose errors it speaks: `Nova`, `Neutron`, …
+    /// The service whose error format it uses: `Nova`, `Neutron`, …
     pub dialect: String,
 }
 
-/// A cell. Everything that it started ends when it is dropped.
+/// A cell. Dropping it stops everything that it started.
 pub struct Cell {
     dev: Option<Process>,
-    /// They go before the directory that they are mounted in.
+    /// Dropped before the directory in which they are mounted.
     disks: BTreeMap<String, SmallDisk>,
     dir: TempDir,
     port: u16,
@@ -45,14 +45,14 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// A new cell with this many fake nodes, all of them there.
+    /// Starts a cell with this many fake nodes and waits until all are up.
     pub fn start(nodes: usize) -> Cell {
         let cell = Cell::just_ready(nodes);
         cell.all_nodes_up();
         cell
     }
 
-    /// A new cell with this many fake nodes, at the moment at which it says that it is ready.
+    /// Starts a cell with this many fake nodes and returns as soon as it reports ready.
     pub fn just_ready(nodes: usize) -> Cell {
         let mut cell = Cell::new(nodes, false);
         cell.run();
@@ -67,7 +67,7 @@ impl Cell {
     /// A new cell with one node that runs real guests. It does not run yet.
     ///
     /// # Panics
-    /// Without root: what these cells are about cannot be had without.
+    /// If not run as root, which real guests require.
     pub fn of_guests() -> Cell {
         Cell::of_guests_on(1)
     }
@@ -77,44 +77,44 @@ impl Cell {
     /// # Panics
     /// As [`Cell::of_guests`].
     pub fn of_guests_on(nodes: usize) -> Cell {
-        assert!(rustix::process::geteuid().is_root(), "real guests with real networks are tested as root");
+        assert!(rustix::process::geteuid().is_root(), "tests with real guests and networks require root");
         Cell::new(nodes, true)
     }
 
     fn new(nodes: usize, real: bool) -> Cell {
         let dir = tempfile::Builder::new().prefix("mainstay-cell-").tempdir().expect("a directory for a cell");
-        // What a guest's user is to run may lie in it; the cell's home below is its owner's alone.
+        // It may contain programs that a guest's user must execute; the cell's home below it stays private.
         let open = std::fs::Permissions::from_mode(0o755);
         std::fs::set_permissions(dir.path(), open).expect("the directory is ours");
         let (options, environment) = (Vec::new(), Vec::new());
         Cell { dev: None, disks: BTreeMap::new(), dir, port: free_port(), nodes, real, options, environment }
     }
 
-    /// Gives `mainstay dev` these further words at each start from now on, in place of those given before.
-    pub fn set_options(&mut self, words: &[&str]) {
-        self.options = words.iter().map(|word| (*word).to_owned()).collect();
+    /// Replaces the extra arguments passed to `mainstay dev` on later starts.
+    pub fn set_options(&mut self, args: &[&str]) {
+        self.options = args.iter().map(|word| (*word).to_owned()).collect();
     }
 
-    /// Gives `mainstay dev` a variable of its environment at each start from now on.
+    /// Sets an environment variable of `mainstay dev` for later starts.
     pub fn set_variable(&mut self, name: &str, value: &OsStr) {
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Lets programs in `dir` be found before others of their name.
-    pub fn search_first(&mut self, dir: &Path) {
+    /// Prepends `dir` to `PATH`.
+    pub fn prepend_path(&mut self, dir: &Path) {
         let rest = std::env::var_os("PATH").unwrap_or_default();
         let dirs = std::iter::once(dir.to_path_buf()).chain(std::env::split_paths(&rest));
         let path = std::env::join_paths(dirs).expect("the directory's name has no colon");
         self.set_variable("PATH", &path);
     }
 
-    /// Gives the node of a cell that does not run yet a disk of its own.
-    pub fn give_disk(&mut self, mebibytes: u64) {
-        self.give_disk_at("agents/node-1", mebibytes);
+    /// Mounts a dedicated disk for the node. The cell must not be running yet.
+    pub fn mount_disk(&mut self, mebibytes: u64) {
+        self.mount_disk_at("agents/node-1", mebibytes);
     }
 
-    /// Gives a directory below the home of a cell that does not run yet a disk of its own.
-    pub fn give_disk_at(&mut self, sub: &str, mebibytes: u64) {
+    /// Mounts a dedicated disk on a directory below the home. The cell must not be running yet.
+    pub fn mount_disk_at(&mut self, sub: &str, mebibytes: u64) {
         let disk = SmallDisk::mount(&self.path(sub), mebibytes);
         self.disks.insert(sub.to_owned(), disk);
     }
@@ -124,15 +124,15 @@ impl Cell {
     /// # Panics
     /// If it has none.
     pub fn disk(&self) -> &SmallDisk {
-        self.disk_at("agents/node-1").expect("the node was given a disk")
+        self.disk_at("agents/node-1").expect("the node has a dedicated disk")
     }
 
-    /// The disk of a directory below the home, if it was given one.
+    /// The dedicated disk of a directory below the home, if any.
     pub fn disk_at(&self, sub: &str) -> Option<&SmallDisk> {
         self.disks.get(sub)
     }
 
-    /// Where the test may put files of its own.
+    /// A directory for the test's own files.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -142,12 +142,12 @@ impl Cell {
         self.dir.path().join("home")
     }
 
-    /// Where a process logs.
+    /// The log file of a process.
     pub fn log(&self, name: &str) -> PathBuf {
         self.dir.path().join(format!("{name}.log"))
     }
 
-    /// Where its public API answers.
+    /// The URL of the public API.
     pub fn url(&self) -> String {
         format!("https://127.0.0.1:{}", self.port)
     }
@@ -158,21 +158,21 @@ impl Cell {
         let listen = format!("127.0.0.1:{}", self.port);
         let nodes = self.nodes.to_string();
         let driver = if self.real { "qemu" } else { "fake" };
-        let words = ["dev", "--home", &home, "--driver", driver, "--nodes", &nodes, "--listen", &listen];
-        let words = words.into_iter().map(str::to_owned).chain(self.options.iter().cloned());
-        let words: Vec<String> = words.collect();
-        let mut dev = Process::start_within(&words, &self.log("dev"), &self.environment);
+        let args = ["dev", "--home", &home, "--driver", driver, "--nodes", &nodes, "--listen", &listen];
+        let args = args.into_iter().map(str::to_owned).chain(self.options.iter().cloned());
+        let args: Vec<String> = args.collect();
+        let mut dev = Process::start_within(&args, &self.log("dev"), &self.environment);
         let line = dev.ready();
-        assert_eq!(line, format!("ready {}", self.url()), "what it says when it is ready");
+        assert_eq!(line, format!("ready {}", self.url()), "the ready line");
         self.dev = Some(dev);
     }
 
-    /// Waits until all nodes attend that `mainstay dev` has.
+    /// Waits until all nodes of `mainstay dev` are connected.
     pub fn all_nodes_up(&self) {
         self.nodes_up(self.nodes);
     }
 
-    /// Waits until as many nodes attend.
+    /// Waits until `count` nodes are connected.
     pub fn nodes_up(&self, count: usize) {
         until("all nodes are up", NODES_UP_WITHIN, || {
             let nodes = self.try_operator(&["node", "list"])?;
@@ -181,7 +181,7 @@ impl Cell {
         });
     }
 
-    /// `kill -9` of `mainstay dev`. Its agents end by themselves.
+    /// `kill -9` of `mainstay dev`. Its agents exit by themselves.
     pub fn kill(&mut self) {
         if let Some(mut dev) = self.dev.take() {
             dev.kill();
@@ -192,22 +192,22 @@ impl Cell {
     pub fn kill_all(&mut self) {
         self.agent_pids().iter().for_each(|agent| signal(*agent, Signal::KILL));
         self.kill();
-        self.agent_ends();
+        self.wait_agents_exit();
     }
 
-    /// SIGTERM, and waits for an orderly end.
+    /// Sends SIGTERM and waits for a graceful shutdown.
     pub fn stop(&mut self) {
         if let Some(mut dev) = self.dev.take() {
             dev.terminate();
         }
     }
 
-    /// Whether `mainstay dev` has ended by itself.
+    /// Whether `mainstay dev` has exited by itself.
     pub fn has_ended(&mut self) -> bool {
         self.dev.as_mut().is_none_or(Process::has_ended)
     }
 
-    /// The process of `mainstay dev`.
+    /// The PID of `mainstay dev`.
     ///
     /// # Panics
     /// If it was stopped.
@@ -215,17 +215,17 @@ impl Cell {
         self.dev.as_ref().expect("the cell runs").id()
     }
 
-    /// The process of all its agents, or of the first, if it is known and runs.
+    /// The PID of the shared agent process, or of the first agent, if known and running.
     pub fn agent_pid(&self) -> Option<u32> {
         self.agent_pid_of("node-1")
     }
 
-    /// The process of this node's agent, if it has one of its own that is known and runs.
+    /// The PID of this node's dedicated agent, if known and running.
     pub fn agent_pid_of(&self, node: &str) -> Option<u32> {
         let note = std::fs::read(self.home().join(format!("run/agent-{node}.json"))).ok()?;
         let note: Value = serde_json::from_slice(&note).ok()?;
         let pid = u32::try_from(note["pid"].as_u64()?).ok()?;
-        // Numbers of processes are used again: it is ours only if it was told our home.
+        // PIDs are reused: the process is ours only if its command line names our home.
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
         String::from_utf8_lossy(&line).contains(&*self.home().to_string_lossy()).then_some(pid)
     }
@@ -235,17 +235,17 @@ impl Cell {
     }
 
     /// Waits until no agent runs.
-    pub fn agent_ends(&self) {
+    pub fn wait_agents_exit(&self) {
         until("the agent processes end", ENDS_WITHIN, || {
             let running = self.agent_pids();
             if running.is_empty() { Ok(()) } else { Err(format!("{running:?} run")) }
         });
     }
 
-    /// An operator's command, as JSON.
-    pub fn try_operator(&self, words: &[&str]) -> Result<Value, String> {
+    /// Runs an operator command with JSON output.
+    pub fn try_operator(&self, args: &[&str]) -> Result<Value, String> {
         let mut command = Command::new(binary::path());
-        command.args(words).args(["--output", "json", "--home"]).arg(self.home());
+        command.args(args).args(["--output", "json", "--home"]).arg(self.home());
         let output = command.output().map_err(|error| error.to_string())?;
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());
@@ -253,62 +253,63 @@ impl Cell {
         serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())
     }
 
-    /// An operator's command for people: whether it ended well, and all that it said.
-    pub fn said(&self, words: &[&str]) -> (bool, String) {
-        let answer = once_reached(|| {
+    /// Runs an operator command with text output. Returns whether it succeeded, and its stdout and stderr.
+    pub fn operator_text(&self, args: &[&str]) -> (bool, String) {
+        let answer = retry_connect(|| {
             let mut command = Command::new(binary::path());
             let output =
-                command.args(words).arg("--home").arg(self.home()).output().expect("the program can be started");
-            let said =
+                command.args(args).arg("--home").arg(self.home()).output().expect("the program can be started");
+            let output_text =
                 [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
-            if output.status.success() { Ok(said) } else { Err(said) }
+            if output.status.success() { Ok(output_text) } else { Err(output_text) }
         });
-        (answer.is_ok(), answer.unwrap_or_else(|said| said))
+        (answer.is_ok(), answer.unwrap_or_else(|output_text| output_text))
     }
 
-    /// An operator's command that must succeed, as JSON.
+    /// Runs an operator command that must succeed, with JSON output.
     #[track_caller]
-    pub fn operator(&self, words: &[&str]) -> Value {
-        once_reached(|| self.try_operator(words)).unwrap_or_else(|error| panic!("{words:?}: {error}"))
+    pub fn operator(&self, args: &[&str]) -> Value {
+        retry_connect(|| self.try_operator(args)).unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
-    /// What an audit says, and whether it is content.
+    /// Runs an audit. Returns whether it is clean, and its report.
     pub fn try_audit(&self) -> Result<(bool, Value), String> {
         let mut command = Command::new(binary::path());
         command.args(["audit", "--json", "--home"]).arg(self.home());
         let output = command.output().map_err(|error| error.to_string())?;
-        let said = serde_json::from_slice(&output.stdout);
-        let said = said.map_err(|error| format!("{error}: {}", String::from_utf8_lossy(&output.stderr)))?;
-        Ok((output.status.success(), said))
+        let output_text = serde_json::from_slice(&output.stdout);
+        let output_text =
+            output_text.map_err(|error| format!("{error}: {}", String::from_utf8_lossy(&output.stderr)))?;
+        Ok((output.status.success(), output_text))
     }
 
-    /// Waits until an audit finds nothing, and returns what it has looked at. Nodes that were just started may need a
-    /// moment until all their networks are made again.
+    /// Waits until an audit is clean, and returns its report. Freshly started nodes may need a moment to recreate their
+    /// networks.
     pub fn audits_clean(&self, within: Duration) -> Value {
         until("an audit finds nothing", within, || match self.try_audit()? {
-            (true, said) => Ok(said),
-            (false, said) => Err(said.to_string()),
+            (true, output_text) => Ok(output_text),
+            (false, output_text) => Err(output_text.to_string()),
         })
     }
 
-    /// Someone without a token.
+    /// An unauthenticated client.
     pub fn anonymous(&self) -> Client {
         Client::anonymous(&self.url(), &self.home().join("pki/authority.crt"))
     }
 
-    /// Someone without a token and without patience.
+    /// An unauthenticated client with a short timeout.
     pub fn impatient(&self) -> Client {
-        Client::patient(&self.url(), &self.home().join("pki/authority.crt"), IMPATIENCE)
+        Client::with_timeout(&self.url(), &self.home().join("pki/authority.crt"), SHORT_TIMEOUT)
     }
 
-    /// Where anybody may send anything.
-    pub fn door(&self) -> Door {
-        Door::new(([127, 0, 0, 1], self.port).into(), &self.home().join("pki/authority.crt"))
+    /// The API endpoint, for sending raw bytes.
+    pub fn raw_endpoint(&self) -> RawEndpoint {
+        RawEndpoint::new(([127, 0, 0, 1], self.port).into(), &self.home().join("pki/authority.crt"))
     }
 
-    /// All that the running API answers, as it says itself.
+    /// All routes that the running API reports.
     pub fn routes(&self) -> Vec<Route> {
-        let text = std::fs::read_to_string(self.home().join("run/routes")).expect("the API notes its routes");
+        let text = std::fs::read_to_string(self.home().join("run/routes")).expect("the API writes its route table");
         let route = |line: &str| match line.split(' ').collect::<Vec<_>>().as_slice() {
             [method, path, dialect] => {
                 Route { method: (*method).into(), path: (*path).into(), dialect: (*dialect).into() }
@@ -324,27 +325,29 @@ impl Cell {
         self.anonymous().login("admin", password.trim(), "admin")
     }
 
-    /// Waits until no work is in flight and no node has anything claimed or unknown: then nothing is left of any server.
+    /// Waits until no operation is in flight and no node has claims or unknown guests, so that nothing is left of any
+    /// server.
     pub fn settles_empty(&self, within: Duration) {
-        until("no work, no claim, no guest is left", within, || {
-            let works = self.try_operator(&["work", "list"])?;
+        until("no operation, claim or guest is left", within, || {
+            let operations = self.try_operator(&["work", "list"])?;
             let nodes = self.try_operator(&["node", "list"])?;
             let zero = |node: &Value| {
                 let amounts =
                     node["amounts"].as_array().is_some_and(|all| all.iter().all(|amount| amount["used"] == 0));
                 amounts && node["servers"] == 0 && node["unknown_guests"] == Value::Array(Vec::new())
             };
-            let idle = works == Value::Array(Vec::new()) && nodes.as_array().is_some_and(|all| all.iter().all(zero));
+            let idle =
+                operations == Value::Array(Vec::new()) && nodes.as_array().is_some_and(|all| all.iter().all(zero));
             let guests = self.guests();
             if idle && guests.is_empty() {
                 Ok(())
             } else {
-                Err(format!("works {works}\nnodes {nodes}\nguests {guests:?}"))
+                Err(format!("operations {operations}\nnodes {nodes}\nguests {guests:?}"))
             }
         });
     }
 
-    /// The guests of which anything exists on the machine, with what is known of each.
+    /// The guests that have any state on the machine, each with its status.
     pub fn guests(&self) -> BTreeMap<String, String> {
         if self.real {
             let machine = Machine::of(&self.home());
@@ -355,8 +358,8 @@ impl Cell {
         let text = std::fs::read_to_string(self.home().join("agents/node-1/fake/guests")).unwrap_or_default();
         let mut guests = BTreeMap::new();
         for line in text.lines().skip(1) {
-            let words: Vec<&str> = line.split(' ').collect();
-            match words.as_slice() {
+            let args: Vec<&str> = line.split(' ').collect();
+            match args.as_slice() {
                 [_, guest, "absent", _] => drop(guests.remove(*guest)),
                 [node, guest, state, _] => drop(guests.insert((*guest).to_owned(), format!("{state} on {node}"))),
                 _ => {}
@@ -365,9 +368,9 @@ impl Cell {
         guests
     }
 
-    /// Where each guest is, as each node's own book says: node, guest and state, and what was doubtful in between: a guest
-    /// that was on two nodes at a time. For fake nodes.
-    pub fn books(&self) -> (BTreeMap<(String, String), String>, Vec<String>) {
+    /// Reads the fake driver's log. Returns the state of each (node, guest), and every case of a guest being on two
+    /// nodes at once.
+    pub fn fake_guest_log(&self) -> (BTreeMap<(String, String), String>, Vec<String>) {
         let text = std::fs::read_to_string(self.home().join("agents/node-1/fake/guests")).unwrap_or_default();
         let (mut guests, mut doubled) = (BTreeMap::new(), Vec::new());
         for line in text.lines().skip(1) {
@@ -390,8 +393,8 @@ impl Cell {
         self.real
     }
 
-    /// Keeps the directory when the cell is dropped, with what lies on disks of its own; says where it is.
-    pub fn keep(&mut self) -> PathBuf {
+    /// Retains the directory, including the contents of dedicated disks, when the cell is dropped. Returns its path.
+    pub fn retain_dir(&mut self) -> PathBuf {
         for sub in self.disks.keys() {
             let (from, to) = (self.path(sub), self.dir.path().join(sub.replace('/', "-")));
             let _as_far_as_it_goes = Command::new("cp").arg("-r").arg(from).arg(to).status();
@@ -400,13 +403,13 @@ impl Cell {
         self.dir.path().to_path_buf()
     }
 
-    /// What the stopped cell has in its store.
+    /// The records in the stopped cell's store.
     pub fn records(&self) -> records::Records {
         assert!(self.dev.is_none(), "a running cell's store is locked");
         records::read(&self.home())
     }
 
-    /// The directory and the port without anything that runs.
+    /// A path below the cell's home.
     pub fn path(&self, sub: &str) -> PathBuf {
         Path::join(&self.home(), sub)
     }

@@ -1,16 +1,16 @@
-//! A cluster of Ceph on this machine, from Debian's packages: one monitor, and one store of objects, which keeps them in memory.
+//! A local Ceph cluster from Debian's packages: one monitor and one in-memory OSD.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// The port of the monitor.
 const PORT: u16 = 3300;
-/// The pool that it has.
+/// The cluster's pool.
 pub const POOL: &str = "volumes";
-/// Whom the product's documentation tells operators to make.
+/// The Ceph user that the documentation instructs operators to create.
 const USER: &str = "client.mainstay";
 
-/// A cluster, which ends with this.
+/// A cluster, which is stopped on drop.
 pub struct Ceph {
     dir: PathBuf,
     daemons: Vec<Child>,
@@ -63,12 +63,12 @@ impl Ceph {
         ceph
     }
 
-    /// What belongs into `/etc/ceph` of its clients.
+    /// The directory with the clients' `/etc/ceph` files.
     pub fn etc(&self) -> PathBuf {
         self.dir.join("etc")
     }
 
-    /// The file for clients that do not have it in `/etc/ceph`: it says where their key is.
+    /// A configuration file with the keyring path, for clients that do not use `/etc/ceph`.
     pub fn conf_anywhere(&self) -> PathBuf {
         self.dir.join("clients.conf")
     }
@@ -78,9 +78,9 @@ impl Ceph {
         self.tool("rbd", &["ls", POOL]).lines().map(str::to_owned).collect()
     }
 
-    /// Makes the cluster take no more writes, as if its disks were full, or take them again.
+    /// Makes the cluster reject writes as if its disks were full, or accept them again.
     pub fn fill(&self, is_full: bool) {
-        // It keeps to the highest of them, and the tests have written little.
+        // Ceph enforces the highest of the ratios, and the tests have written little.
         for (ratio, usual) in [("nearfull", "0.85"), ("backfillfull", "0.9"), ("full", "0.95")] {
             self.tool("ceph", &["osd", &format!("set-{ratio}-ratio"), if is_full { "0.000001" } else { usual }]);
         }
@@ -101,35 +101,35 @@ impl Ceph {
         );
     }
 
-    /// Makes an image that belongs to nobody, or removes it.
-    pub fn stray(&self, name: &str, is_there: bool) {
+    /// Creates or removes an orphaned image.
+    pub fn stray(&self, name: &str, exists: bool) {
         let image = format!("{POOL}/{name}");
-        self.tool("rbd", &if is_there { vec!["create", "--size", "1", &image] } else { vec!["rm", &image] });
+        self.tool("rbd", &if exists { vec!["create", "--size", "1", &image] } else { vec!["rm", &image] });
     }
 
     fn path(&self, name: &str) -> String {
         self.dir.join(name).display().to_string()
     }
 
-    fn command(&self, program: &str, words: &[&str]) -> Command {
+    fn command(&self, program: &str, args: &[&str]) -> Command {
         let mut command = Command::new(program);
-        command.args(words).env("CEPH_CONF", self.dir.join("ceph.conf")).stdin(Stdio::null());
+        command.args(args).env("CEPH_CONF", self.dir.join("ceph.conf")).stdin(Stdio::null());
         command
     }
 
-    /// What one of its programs says.
-    fn tool(&self, program: &str, words: &[&str]) -> String {
-        let output = self.command(program, words).output();
+    /// Runs a Ceph tool and returns its output.
+    fn tool(&self, program: &str, args: &[&str]) -> String {
+        let output = self.command(program, args).output();
         let output =
             output.unwrap_or_else(|error| panic!("{program}: {error}; install ceph-mon, ceph-osd and ceph-common"));
-        assert!(output.status.success(), "{program} {words:?}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "{program} {args:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
-    fn daemon(&mut self, program: &str, words: &[&str]) {
-        let mut command = self.command(program, words);
+    fn daemon(&mut self, program: &str, args: &[&str]) {
+        let mut command = self.command(program, args);
         command.arg("-f").stdout(Stdio::null()).stderr(Stdio::null());
-        self.daemons.push(command.spawn().expect("it has just made its files"));
+        self.daemons.push(command.spawn().expect("the daemon has just run its mkfs"));
     }
 }
 
@@ -142,7 +142,7 @@ impl Drop for Ceph {
     }
 }
 
-/// What only the servers are told.
+/// Configuration for the daemons only.
 fn servers(dir: &Path, address: &str) -> String {
     let dir = dir.display();
     format!(

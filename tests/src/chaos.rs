@@ -1,13 +1,14 @@
-//! The storm: a cell under load is harmed in every way that this machine allows, healed, and looked at.
+//! Chaos test (a storm): injects every fault that this machine allows into a cell under load, heals the cell and
+//! verifies it.
 //!
-//! [`plan`] draws from a seed what is done to whom; [`house`] does it to real processes, while [`load`] has tenants that
-//! remember what they were told; [`verdict`] then holds the cell to that. Everything is written into a [`diary`], and what
-//! was done is counted in a [`Tally`]. The same seed is the same plan, not the same moments.
+//! [`plan`] derives the faults and their targets from a seed. [`harness`] injects them into real processes, while
+//! [`load`] runs tenants that record every acknowledgement, against which [`verdict`] then checks the cell. Events go
+//! to an [`event_log`] and are counted in a [`Tally`]. A seed reproduces the plan, not the timing.
 //!
-//! Deliberately absent: a bound on how fast anything is. A storm on a busy machine takes longer and means the same.
+//! There are deliberately no latency bounds: on a busy machine a storm takes longer and is equally valid.
 
-mod diary;
-mod house;
+mod event_log;
+mod harness;
 mod load;
 mod plan;
 mod tally;
@@ -21,138 +22,139 @@ use std::time::{Duration, Instant, SystemTime};
 pub use plan::Layout;
 pub use tally::Tally;
 
-use crate::{Dice, pause, until};
-use diary::Diary;
-use house::House;
+use crate::{SeededRng, pause, until};
+use event_log::EventLog;
+use harness::Harness;
 use load::{Load, Tenant};
 use plan::Fault;
 
-/// Steps that a storm must have interrupted, each: of what is not interrupted nothing is known.
+/// Steps that a storm must interrupt: an uninterrupted step is untested.
 const STEPS: [&str; 5] = ["claim manifest", "build on node", "hand over", "destroy on node", "return claims"];
-/// Of real guests it is what takes its time on the node; the rest is the same code.
+/// With real guests, only the steps that run on the node; the rest is the same code.
 const STEPS_OF_GUESTS: [&str; 2] = ["build on node", "destroy on node"];
-/// Where some step was not interrupted by the plan, there are more kills, up to so many.
+/// Maximum number of extra kills if the plan left some step uninterrupted.
 const MORE_KILLS_MAX: u32 = 50;
-/// Before each of these the cell has so much longer in peace than before the last: where a build takes longer than the time
-/// between two kills, no server is ever up, and none is destroyed.
-const MORE_PEACE: Duration = Duration::from_millis(200);
-/// Between two faults at least so many requests are accepted: a cell that does not serve is not harmed further.
+/// The quiet period before each extra kill grows by this much: if a build takes longer than the time between two kills,
+/// no server ever starts and none is destroyed.
+const QUIET_PERIOD_STEP: Duration = Duration::from_millis(200);
+/// Minimum number of accepted requests between two faults: no fault is injected until the cell serves again.
 const ACCEPTED_BETWEEN: usize = 30;
-/// The same with real guests, each of which takes a while.
+/// The same for real guests, which are slower.
 const ACCEPTED_BETWEEN_OF_GUESTS: usize = 6;
-/// Longer than every pause and every attempt that a harmed cell makes before it serves again.
+/// Longer than all backoffs and retries of a recovering cell.
 const SERVES_AGAIN_WITHIN: Duration = Duration::from_secs(120);
-/// Whoever rests looks so often whether the storm goes on.
-const LOOKS_AROUND: Duration = Duration::from_millis(100);
-/// A fault strikes within so many milliseconds, drawn from these: what it interrupts takes from some to hundreds.
-const STRIKES_WITHIN_MS: [usize; 3] = [50, 200, 600];
-/// Tenants mostly delete something within this.
+/// How often a sleep checks whether the storm was aborted.
+const ABORT_POLL: Duration = Duration::from_millis(100);
+/// Upper bounds for the delay before a fault, in milliseconds: the interrupted steps take from a few to hundreds.
+const FAULT_DELAY_MS: [usize; 3] = [50, 200, 600];
+/// Tenants usually delete a server within this time.
 const DELETES_WITHIN: Duration = Duration::from_secs(10);
 
-/// What storm it shall be.
+/// The parameters of a storm.
 #[derive(Clone, Copy, Debug)]
 pub struct Storm {
-    /// Which processes the cell is made of.
+    /// The cell's process layout.
     pub layout: Layout,
-    /// Where its plan comes from.
+    /// The seed of the plan.
     pub seed: u64,
-    /// How long it goes on; `None`: until the short plan is done.
+    /// The duration; `None` runs the short plan once.
     pub span: Option<Duration>,
 }
 
-/// Somebody does not want to see the end.
-static BROKEN_OFF: AtomicBool = AtomicBool::new(false);
+/// Set when the user aborts the storm.
+static ABORTED: AtomicBool = AtomicBool::new(false);
 
-/// Ends the storm that runs as soon as it can: as a failure, and with nothing left behind.
-pub fn break_off() {
-    BROKEN_OFF.store(true, Ordering::Relaxed);
+/// Aborts the running storm as soon as possible: it fails and cleans up.
+pub fn abort() {
+    ABORTED.store(true, Ordering::Relaxed);
 }
 
-/// Panics if the storm was broken off.
-fn goes_on() {
-    assert!(!BROKEN_OFF.load(Ordering::Relaxed), "the storm was broken off");
+/// Panics if the storm was aborted.
+fn check_not_aborted() {
+    assert!(!ABORTED.load(Ordering::Relaxed), "the storm was aborted");
 }
 
-/// A [`pause`] that ends where the storm does.
-fn rest(span: Duration) {
+/// A [`pause`] that an abort interrupts.
+fn abortable_pause(span: Duration) {
     let begun = Instant::now();
     while begun.elapsed() < span {
-        goes_on();
-        pause(LOOKS_AROUND.min(span.saturating_sub(begun.elapsed())));
+        check_not_aborted();
+        pause(ABORT_POLL.min(span.saturating_sub(begun.elapsed())));
     }
 }
 
-/// A seed that is another one each time.
+/// A different seed on each call.
 pub fn any_seed() -> u64 {
     u64::from(SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.subsec_micros()))
 }
 
-/// Runs a storm and returns what was done.
+/// Runs a storm and returns its statistics.
 ///
 /// # Panics
-/// If anything of what was acknowledged is not so, or anything is left that should not be. The last events are printed,
-/// and the cell's directory is kept.
+/// If an acknowledged request did not take effect, or a resource leaked. The last events are printed, and the cell's
+/// directory is retained.
 pub fn run(storm: &Storm) -> Tally {
-    let diary = Diary::new();
-    diary.note("storm", &format!("{} with seed {}", storm.layout.name(), storm.seed));
-    let mut house = House::build(storm.layout, &diary);
-    let ended = catch_unwind(AssertUnwindSafe(|| rage(storm, &mut house, &diary)));
+    let event_log = EventLog::new();
+    event_log.note("storm", &format!("{} with seed {}", storm.layout.name(), storm.seed));
+    let mut harness = Harness::build(storm.layout, &event_log);
+    let ended = catch_unwind(AssertUnwindSafe(|| run_faults(storm, &mut harness, &event_log)));
     ended.unwrap_or_else(|panic| {
-        if BROKEN_OFF.load(Ordering::Relaxed) {
+        if ABORTED.load(Ordering::Relaxed) {
             resume_unwind(panic);
         }
-        let kept = house.cell.keep();
-        eprintln!("--- the storm failed; its last events:\n{}", diary.last());
-        eprintln!("--- logs, store and nodes are kept in {}", kept.display());
+        let retained = harness.cell.retain_dir();
+        eprintln!("--- the storm failed; its last events:\n{}", event_log.last());
+        eprintln!("--- logs, store and nodes are kept in {}", retained.display());
         eprintln!("--- again: cargo xtask chaos --driver {} --seed {}", storm.layout.driver(), storm.seed);
         resume_unwind(panic)
     })
 }
 
-fn rage(storm: &Storm, house: &mut House<'_>, diary: &Diary) -> Tally {
+fn run_faults(storm: &Storm, harness: &mut Harness<'_>, event_log: &EventLog) -> Tally {
     let begun = Instant::now();
-    let mut dice = Dice::new(storm.seed);
-    let tenants = house.tenants();
-    let before = house.at_rest();
-    let load = Load::new(diary);
+    let mut dice = SeededRng::new(storm.seed);
+    let tenants = harness.tenants();
+    let before = harness.at_rest();
+    let load = Load::new(event_log);
     let mut tally = Tally::default();
     let (between, steps): (usize, &[&str]) = match storm.layout {
         Layout::Guests => (ACCEPTED_BETWEEN_OF_GUESTS, &STEPS_OF_GUESTS),
         Layout::Together => (ACCEPTED_BETWEEN, &STEPS),
-        // The store runs on while others are killed, and cannot be read: what they interrupted is not known.
-        Layout::Apart => (ACCEPTED_BETWEEN, &[]),
+        // The store keeps running while other roles are killed and cannot be read, so the interrupted steps are
+        // unknown.
+        Layout::Split => (ACCEPTED_BETWEEN, &[]),
     };
     std::thread::scope(|scope| {
-        // Whatever happens here, the tenants come to an end.
+        // Stops the tenants even on a panic.
         let _over = load.until_dropped();
         for (number, tenant) in tenants.iter().enumerate() {
             let (seed, load) = (storm.seed ^ (number as u64 + 1), &load);
-            scope.spawn(move || load.churn(tenant, Dice::new(seed)));
+            scope.spawn(move || load.churn(tenant, SeededRng::new(seed)));
         }
-        let (seed, load, admin, all) = (storm.seed, &load, house.admin.clone(), &tenants);
-        scope.spawn(move || load.change_quotas(&admin, all, Dice::new(seed)));
+        let (seed, load, admin, all) = (storm.seed, &load, harness.admin.clone(), &tenants);
+        scope.spawn(move || load.change_quotas(&admin, all, SeededRng::new(seed)));
 
-        let mut moment = Dice::new(storm.seed.wrapping_add(1));
-        let mut strike = |fault: Fault, at: At, tally: &mut Tally| {
-            serves(load, between);
+        let mut moment = SeededRng::new(storm.seed.wrapping_add(1));
+        let mut inject = |fault: Fault, at: FaultTiming, tally: &mut Tally| {
+            wait_serving(load, between);
             match at {
-                At::Random => {
-                    let within = STRIKES_WITHIN_MS[moment.below(STRIKES_WITHIN_MS.len())];
-                    rest(Duration::from_millis(moment.below(within) as u64));
+                FaultTiming::Random => {
+                    let within = FAULT_DELAY_MS[moment.below(FAULT_DELAY_MS.len())];
+                    abortable_pause(Duration::from_millis(moment.below(within) as u64));
                 }
-                At::Deletion => await_deletion(load),
+                FaultTiming::Deletion => await_deletion(load),
             }
-            house.strike(fault, tally);
-            house.guests_are_single();
+            harness.inject(fault, tally);
+            harness.assert_guests_unique();
         };
         match storm.span {
-            None => {
-                plan::short(storm.layout, &mut dice).into_iter().for_each(|fault| strike(fault, At::Random, &mut tally))
-            }
+            None => plan::short(storm.layout, &mut dice)
+                .into_iter()
+                .for_each(|fault| inject(fault, FaultTiming::Random, &mut tally)),
             Some(span) => {
                 while begun.elapsed() < span {
                     for fault in plan::round(storm.layout, &mut dice, span) {
-                        strike(fault, At::Random, &mut tally);
+                        inject(fault, FaultTiming::Random, &mut tally);
                         if begun.elapsed() >= span {
                             break;
                         }
@@ -163,47 +165,47 @@ fn rage(storm: &Storm, house: &mut House<'_>, diary: &Diary) -> Tally {
         let mut more = 0;
         while more < MORE_KILLS_MAX && !missed(&tally, steps).is_empty() {
             more += 1;
-            rest(MORE_PEACE * more);
-            let at = if more % 2 == 1 { At::Deletion } else { At::Random };
-            strike(plan::kill(storm.layout, &mut dice), at, &mut tally);
+            abortable_pause(QUIET_PERIOD_STEP * more);
+            let at = if more % 2 == 1 { FaultTiming::Deletion } else { FaultTiming::Random };
+            inject(plan::kill(storm.layout, &mut dice), at, &mut tally);
         }
-        serves(load, between);
+        wait_serving(load, between);
     });
-    diary.note("storm", "over; nothing is harmed any more");
+    event_log.note("storm", "over; no more faults are injected");
     let missed = missed(&tally, steps);
-    assert!(missed.is_empty(), "no kill interrupted {missed:?}: nothing is known of these");
+    assert!(missed.is_empty(), "no kill interrupted {missed:?}: these steps are untested");
     tally.requests = load.requests();
-    tally.found = verdict::hold(house, &tenants, diary);
-    verdict::leave_nothing(house, &tenants, &before, diary);
-    tally.took = begun.elapsed();
+    tally.servers_by_state = verdict::verify(harness, &tenants, event_log);
+    verdict::leave_nothing(harness, &tenants, &before, event_log);
+    tally.duration = begun.elapsed();
     tally
 }
 
-/// When a fault strikes.
+/// When a fault is injected.
 #[derive(Clone, Copy)]
-enum At {
+enum FaultTiming {
     /// At any moment.
     Random,
-    /// As soon as a server is to be deleted: the node is done with that in a moment, which chance seldom finds.
+    /// Right after a server deletion is accepted: the node finishes it so quickly that a random moment rarely hits it.
     Deletion,
 }
 
-/// Waits until a tenant has had a server deleted. None may have one for long: then any moment is as good.
+/// Waits until a tenant's deletion is accepted. If there is none for a long time, any moment will do.
 fn await_deletion(load: &Load<'_>) {
     let deleted = || load.requests().get("delete").map_or(0, |ended| ended.accepted);
     let (begun, from) = (Instant::now(), deleted());
     while deleted() == from && begun.elapsed() < DELETES_WITHIN {
-        goes_on();
+        check_not_aborted();
         pause(Duration::from_millis(1));
     }
 }
 
-/// Waits until so many more requests have been accepted, or a tenant has complained.
-fn serves(load: &Load<'_>, between: usize) {
+/// Waits until `between` more requests are accepted, or a tenant reports a violation.
+fn wait_serving(load: &Load<'_>, between: usize) {
     let from = load.accepted.load(Ordering::Relaxed);
     until("the cell serves", SERVES_AGAIN_WITHIN, || {
-        load.complain();
-        goes_on();
+        load.assert_no_violations();
+        check_not_aborted();
         let now = load.accepted.load(Ordering::Relaxed) - from;
         if now >= between {
             Ok(())
@@ -219,5 +221,5 @@ fn missed<'a>(tally: &Tally, steps: &[&'a str]) -> Vec<&'a str> {
     steps.iter().copied().filter(|step| !hit.contains(step)).collect()
 }
 
-/// Every tenant of a storm, for those who look at them one by one.
+/// All tenants of a storm.
 type Tenants = [Tenant];

@@ -12,21 +12,21 @@ use crate::until;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
-/// Open connections that are kept for the next request: as many as a test has threads.
-const CONNECTIONS_KEPT: usize = 256;
+/// Size of the idle connection pool: as many as a test has threads.
+const IDLE_CONNECTIONS: usize = 256;
 
-/// An answer of the API, an error's too.
+/// A response of the API, including error responses.
 #[derive(Debug)]
 pub struct Answer {
     /// The HTTP status.
     pub status: u16,
-    /// The id that the API gave the request.
+    /// The request id assigned by the API.
     pub request_id: String,
     /// A token that was issued.
     pub subject_token: String,
-    /// Whether it is an earlier answer, told again for the same `Idempotency-Key`.
+    /// Whether it is a replayed response for the same `Idempotency-Key`.
     pub replayed: bool,
-    /// When to try again, in seconds, if it says so.
+    /// The `Retry-After` header in seconds, if present.
     pub retry_after: Option<u64>,
     /// All headers, by their names in lower case.
     pub headers: std::collections::BTreeMap<String, String>,
@@ -35,38 +35,38 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The answer, if it has this status.
+    /// Asserts that the response has this status.
     ///
     /// # Panics
-    /// If it has not.
+    /// If it has another.
     #[track_caller]
     pub fn is(self, status: u16) -> Answer {
         assert_eq!(self.status, status, "answered with {}", self.body);
         self
     }
 
-    /// The answer, if it says that something was made.
+    /// Asserts that the response has status 200, 201 or 202.
     ///
     /// # Panics
-    /// If it does not.
+    /// If it has another.
     #[track_caller]
-    pub fn is_made(self) -> Answer {
+    pub fn is_created(self) -> Answer {
         assert!(matches!(self.status, 200..=202), "answered with {} {}", self.status, self.body);
         self
     }
 
-    /// The text at a place in the body.
+    /// The string at a JSON pointer in the body.
     ///
     /// # Panics
     /// If there is none.
     #[track_caller]
-    pub fn text(&self, place: &str) -> String {
-        let text = self.body.pointer(place).and_then(Value::as_str);
-        text.unwrap_or_else(|| panic!("nothing at {place}: {}", self.body)).to_owned()
+    pub fn text(&self, pointer: &str) -> String {
+        let text = self.body.pointer(pointer).and_then(Value::as_str);
+        text.unwrap_or_else(|| panic!("nothing at {pointer}: {}", self.body)).to_owned()
     }
 }
 
-/// Someone who uses the API. Cloning shares connections.
+/// An API client. Clones share connections.
 #[derive(Clone)]
 pub struct Client {
     agent: ureq::Agent,
@@ -79,11 +79,11 @@ pub struct Client {
 impl Client {
     /// Without a token; trusts `authority` only.
     pub fn anonymous(url: &str, authority: &Path) -> Client {
-        Client::patient(url, authority, ANSWER_WITHIN)
+        Client::with_timeout(url, authority, ANSWER_WITHIN)
     }
 
-    /// The same, who waits for an answer no longer than this.
-    pub fn patient(url: &str, authority: &Path, patience: Duration) -> Client {
+    /// The same with a custom request timeout.
+    pub fn with_timeout(url: &str, authority: &Path, timeout: Duration) -> Client {
         let pem = std::fs::read(authority).expect("the cell's authority is in its home");
         let certificate = Certificate::from_pem(&pem).expect("the cell's authority is a certificate");
         let tls = TlsConfig::builder()
@@ -91,8 +91,8 @@ impl Client {
             .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .build();
         let config = ureq::Agent::config_builder().tls_config(tls).http_status_as_error(false).proxy(None);
-        let config = config.max_idle_connections(CONNECTIONS_KEPT).max_idle_connections_per_host(CONNECTIONS_KEPT);
-        let agent = config.timeout_global(Some(patience)).build().new_agent();
+        let config = config.max_idle_connections(IDLE_CONNECTIONS).max_idle_connections_per_host(IDLE_CONNECTIONS);
+        let agent = config.timeout_global(Some(timeout)).build().new_agent();
         Client { agent, url: url.to_owned(), token: String::new(), project: String::new() }
     }
 
@@ -112,13 +112,13 @@ impl Client {
         Client { project: answer.text("/token/project/id"), ..self.with_token(&answer.subject_token) }
     }
 
-    /// One request; `Err`: no answer came, and nobody knows what became of it.
+    /// Sends one request. `Err` means that no response arrived and the outcome is unknown.
     pub fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Answer, String> {
         let bytes = body.map(|body| serde_json::to_vec(body).expect("JSON is encodable"));
         self.send(method, path, &[], bytes.as_deref())
     }
 
-    /// One request of raw bytes with further headers.
+    /// Sends one request with a raw body and extra headers.
     pub fn send(
         &self,
         method: &str,
@@ -193,22 +193,22 @@ impl Client {
         json!({ "server": { "name": name, "flavorRef": "1", "imageRef": image, "networks": [{ "uuid": network }] } })
     }
 
-    /// Creates a small server; its id.
+    /// Creates a small server and returns its id.
     pub fn create(&self, name: &str) -> String {
         self.post("/compute/v2.1/servers", &self.server(name)).is(202).text("/server/id")
     }
 
-    /// An action on a server.
-    pub fn act(&self, server: &str, action: &Value) -> Answer {
+    /// Posts a server action.
+    pub fn server_action(&self, server: &str, action: &Value) -> Answer {
         self.post(&format!("/compute/v2.1/servers/{server}/action"), action).is(202)
     }
 
-    /// A server as it is shown.
+    /// Shows a server.
     pub fn show(&self, server: &str) -> Answer {
         self.get(&format!("/compute/v2.1/servers/{server}"))
     }
 
-    /// Waits until a server has a status and nothing is being done to it; the server.
+    /// Waits until a server has `status` and no task state, and returns it.
     pub fn reaches(&self, server: &str, status: &str) -> Value {
         until(&format!("server {server} is {status}"), SETTLES_WITHIN, || {
             let answer = self.ask("GET", &format!("/compute/v2.1/servers/{server}"), None)?;
@@ -226,7 +226,7 @@ impl Client {
         });
     }
 
-    /// All servers of the project, with all that is shown of them. For projects with few: one page.
+    /// The details of the project's servers. Reads only the first page.
     pub fn servers(&self) -> Vec<Value> {
         let answer = self.get("/compute/v2.1/servers/detail").is(200);
         answer.body["servers"].as_array().cloned().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Servers that count on a volume, and tell on their consoles what they find there: they need no network for that.
+//! Servers that write a counter to a volume and report its contents on their consoles, so they need no network.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use crate::rig::Host;
 use crate::{Client, Storage, until};
 
-/// Emulated guests, on a machine that does other things too.
-const TOLD_WITHIN: Duration = Duration::from_secs(300);
+/// Allows for emulated guests on a busy machine.
+const REPORTED_WITHIN: Duration = Duration::from_secs(300);
 
-/// A guest marks the first disk that comes without a mark, and counts on it for as long as it has it. It tells on its console what the mark
-/// is, what was counted last by whom, and how large the disk is.
+/// The guest marks the first unmarked disk that is attached, and writes a counter to it while it stays attached. It
+/// prints the mark, the last counter with its writer, and the disk's size on the console.
 ///
-/// A disk may go at any moment. So it is used by a device file of the script's own: `dd` would put a plain file in place of one that has
-/// gone, and that would hide all later disks. And what cannot be read does not count as unmarked.
+/// A disk may be detached at any moment, so the script uses its own device file: `dd` would replace a missing one with
+/// a regular file, which would hide all later disks. An unreadable disk does not count as unmarked.
 const COUNTS: &str = r#"#!/bin/sh
 ( n=0
 while sleep 0.5; do
@@ -35,16 +35,16 @@ while sleep 0.5; do
 done ) > /dev/null 2>&1 &
 "#;
 
-/// Who has such servers.
+/// The owner of such servers.
 pub struct Tenant {
-    /// The API.
+    /// The API client.
     pub admin: Client,
-    /// That of volumes.
+    /// The volume API client.
     pub storage: Storage,
 }
 
 impl Tenant {
-    /// A server on `host` that counts, and runs.
+    /// Creates a counting server on `host` and waits until it is active.
     pub fn server(&self, name: &str, host: &Host, more: &[(&str, Value)]) -> String {
         let mut body = self.admin.server(name);
         body["server"]["networks"] = json!("none");
@@ -64,19 +64,19 @@ impl Tenant {
         id
     }
 
-    /// The last line about its disk that a server has told.
-    pub fn told(&self, server: &str) -> String {
-        let asked = json!({ "os-getConsoleOutput": { "length": 200 } });
+    /// The last console line in which a server reported its disk.
+    pub fn last_report(&self, server: &str) -> String {
+        let body = json!({ "os-getConsoleOutput": { "length": 200 } });
         let path = format!("/compute/v2.1/servers/{server}/action");
-        let said = self.admin.post(&path, &asked).is(200).text("/output");
-        said.lines().rev().find(|line| line.contains("disk: ")).unwrap_or_default().trim().to_owned()
+        let output = self.admin.post(&path, &body).is(200).text("/output");
+        output.lines().rev().find(|line| line.contains("disk: ")).unwrap_or_default().trim().to_owned()
     }
 
-    /// Waits until a server tells this of its disk.
-    pub fn tells(&self, server: &str, what: &str) -> String {
-        until(&format!("a server tells `{what}`"), TOLD_WITHIN, || {
-            let told = self.told(server);
-            if told.contains(what) { Ok(told) } else { Err(told) }
+    /// Waits until a server's disk report contains `expected`.
+    pub fn wait_report(&self, server: &str, expected: &str) -> String {
+        until(&format!("a server reports `{expected}`"), REPORTED_WITHIN, || {
+            let report = self.last_report(server);
+            if report.contains(expected) { Ok(report) } else { Err(report) }
         })
     }
 }

@@ -1,4 +1,4 @@
-//! A cell with real guests, and what a tenant does with them.
+//! A cell with real guests, and a tenant's requests on them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{Cell, Client, Login, Machine, until};
 
 const KEY: &str = "test";
-/// Emulated, on a machine that does other things too.
+/// Allows for emulated guests on a busy machine.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(300);
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
@@ -18,16 +18,16 @@ pub struct Guests {
     pub cell: Cell,
     /// Its administrator.
     pub admin: Client,
-    /// What the cell makes of this machine.
+    /// The cell's resources on this machine.
     pub machine: Machine,
-    /// Who logs in to guests.
+    /// The SSH login for guests.
     pub login: Login,
     /// All servers that were ever accepted.
     pub servers: Vec<String>,
 }
 
 impl Guests {
-    /// Starts `cell`, which was made by [`Cell::of_guests`], and lets SSH in to its guests.
+    /// Starts `cell`, created by [`Cell::of_guests`], and allows SSH to its guests.
     pub fn start(mut cell: Cell) -> Guests {
         cell.run();
         cell.all_nodes_up();
@@ -47,7 +47,7 @@ impl Guests {
         Guests { cell, admin, machine, login, servers: Vec::new() }
     }
 
-    /// The body of a request for a server that knows our key.
+    /// The body of a create request for a server with our key pair.
     pub fn server(&self, name: &str, user_data: &str) -> Value {
         let mut body = self.admin.server(name);
         body["server"]["key_name"] = json!(KEY);
@@ -57,7 +57,7 @@ impl Guests {
         body
     }
 
-    /// Creates a server that knows our key; its id.
+    /// Creates a server with our key pair and returns its id.
     pub fn create(&mut self, name: &str, user_data: &str) -> String {
         let body = self.server(name, user_data);
         let id = self.admin.post("/compute/v2.1/servers", &body).is(202).text("/server/id");
@@ -65,7 +65,7 @@ impl Guests {
         id
     }
 
-    /// Creates a server and waits until nothing is being done to it: its id, its status, and its fault if it has one.
+    /// Creates a server and waits until it has no task state. Returns its id, status and fault message.
     pub fn try_create(&mut self, name: &str) -> (String, String, String) {
         let id = self.create(name, "");
         let server = until("the create has ended", SETTLES_WITHIN, || {
@@ -73,7 +73,7 @@ impl Guests {
             let ended = shown["OS-EXT-STS:task_state"].is_null() && shown["status"] != "BUILD";
             if ended { Ok(shown) } else { Err(shown.to_string()) }
         });
-        let text = |place: &str| server.pointer(place).and_then(Value::as_str).unwrap_or_default().to_owned();
+        let text = |pointer: &str| server.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
         (id, text("/status"), text("/fault/message"))
     }
 
@@ -86,8 +86,8 @@ impl Guests {
         four.unwrap_or_else(|| panic!("no IPv4 address: {shown}")).to_owned()
     }
 
-    /// Waits until a guest lets us in, and returns what `command` says there.
-    pub fn says(&self, address: &str, command: &str) -> String {
+    /// Waits until a guest accepts SSH, and returns the output of `command`.
+    pub fn ssh_output(&self, address: &str, command: &str) -> String {
         until(&format!("`{command}` at {address}"), ANSWERS_WITHIN, || self.login.run(address, command))
     }
 
@@ -97,7 +97,7 @@ impl Guests {
         self.admin.vanishes(id);
     }
 
-    /// Deletes all servers. Then nothing is left of any that there ever was: not in the cell, not on this machine.
+    /// Deletes all servers, and checks that nothing is left of any server in the cell or on this machine.
     pub fn end_empty(&self) {
         let all: BTreeSet<String> =
             self.admin.servers().iter().filter_map(|server| server["id"].as_str()).map(str::to_owned).collect();
@@ -107,7 +107,7 @@ impl Guests {
         assert_eq!(self.limits(), [0, 0, 0], "servers, cores and memory of the quota");
     }
 
-    /// Waits until the nodes have nothing of any server, claimed or real.
+    /// Waits until the nodes have no claims and no guests.
     pub fn leaves_nothing(&self) {
         self.cell.settles_empty(SETTLES_WITHIN);
         until("nothing is left on this machine", SETTLES_WITHIN, || {
@@ -116,19 +116,19 @@ impl Guests {
         });
     }
 
-    /// What the quota counts: servers, cores, MiB of memory.
+    /// Quota usage: servers, cores, MiB of memory.
     pub fn limits(&self) -> [u64; 3] {
         let limits = self.admin.get("/compute/v2.1/limits").is(200).body;
         ["totalInstancesUsed", "totalCoresUsed", "totalRAMUsed"]
             .map(|name| limits["limits"]["absolute"][name].as_u64().unwrap_or_else(|| panic!("no {name}: {limits}")))
     }
 
-    /// What placement counts on the node: processors, MiB of memory, GB of disk.
+    /// Placement usage of the node: vCPUs, MiB of memory, GB of disk.
     pub fn usages(&self) -> [u64; 3] {
         let node = self.admin.get("/placement/resource_providers?name=node-1").is(200);
         let path = format!("/placement/resource_providers/{}/usages", node.text("/resource_providers/0/uuid"));
         let usages = self.admin.get(&path).is(200).body;
-        // What nothing uses may be left out.
+        // Unused resource classes may be omitted.
         ["VCPU", "MEMORY_MB", "DISK_GB"].map(|name| usages["usages"][name].as_u64().unwrap_or(0))
     }
 
@@ -140,16 +140,16 @@ impl Guests {
     }
 }
 
-/// As user data travels.
+/// Base64-encodes user data.
 pub fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut out = String::new();
-    for piece in bytes.chunks(3) {
-        let byte = |at: usize| piece.get(at).copied().unwrap_or(0);
+    for chunk in bytes.chunks(3) {
+        let byte = |at: usize| chunk.get(at).copied().unwrap_or(0);
         let bits = u32::from_be_bytes([0, byte(0), byte(1), byte(2)]);
         for digit in 0..4 {
             let value = (bits >> (18 - 6 * digit)) & 63;
-            out.push(if digit <= piece.len() { char::from(DIGITS[value as usize]) } else { '=' });
+            out.push(if digit <= chunk.len() { char::from(DIGITS[value as usize]) } else { '=' });
         }
     }
     out

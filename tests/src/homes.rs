@@ -1,4 +1,5 @@
-//! A cell that moves from home to home while its agents run on: one control process at a time, always at the same places.
+//! A cell whose control plane switches between homes while its agents keep running: one control process at a time,
+//! always on the same addresses.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,43 +7,43 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::process::{Process, free_port};
-use crate::wait::once_reached;
+use crate::wait::retry_connect;
 use crate::{Cell, binary};
 
-/// The processes of a cell that was made by `mainstay dev`, and stopped. Its agents keep the home in which it was made.
+/// The processes of a cell that `mainstay dev` created before it was stopped. Its agents keep using the original home.
 pub struct Homes {
     first: PathBuf,
     listen: String,
-    /// Where the control process answers its agents, whichever it is.
+    /// The RPC address on which every control process serves the agents.
     bootstrap: String,
     control: Option<Process>,
     agents: Process,
 }
 
 impl Homes {
-    /// Starts the agents of `cell`, which does not run and had so many nodes, and its control process.
+    /// Starts the control process and the agents of the stopped `cell`, with `nodes` nodes.
     pub fn start(cell: &Cell, nodes: usize) -> Homes {
         let bootstrap = format!("127.0.0.1:{}", free_port());
         let listen = cell.url().replace("https://", "");
         let home = cell.home().display().to_string();
         let control = Homes::serve(&cell.home(), &listen, &bootstrap);
         let named = (1..=nodes).flat_map(|number| ["--node".to_owned(), format!("node-{number}")]);
-        let words = ["agent", "--driver", "fake", "--home", &home, "--bootstrap", &bootstrap].map(str::to_owned);
-        let words: Vec<String> = words.into_iter().chain(named).collect();
-        let mut agents = Process::start(&words, &cell.log("agents"));
+        let args = ["agent", "--driver", "fake", "--home", &home, "--bootstrap", &bootstrap].map(str::to_owned);
+        let args: Vec<String> = args.into_iter().chain(named).collect();
+        let mut agents = Process::start(&args, &cell.log("agents"));
         agents.ready();
         Homes { first: cell.home(), listen, bootstrap, control: Some(control), agents }
     }
 
     fn serve(home: &Path, listen: &str, at: &str) -> Process {
         let home_text = home.display().to_string();
-        let words = ["serve", "--home", &home_text, "--listen", listen, "--rpc-listen", at].map(str::to_owned);
-        let mut control = Process::start(&words, &home.with_extension("control.log"));
+        let args = ["serve", "--home", &home_text, "--listen", listen, "--rpc-listen", at].map(str::to_owned);
+        let mut control = Process::start(&args, &home.with_extension("control.log"));
         control.ready();
         control
     }
 
-    /// The process of the agents.
+    /// The PID of the agents.
     pub fn agents_pid(&self) -> u32 {
         self.agents.id()
     }
@@ -50,13 +51,13 @@ impl Homes {
     /// Starts the control process of the cell in `home`.
     ///
     /// # Panics
-    /// If another one runs, or it does not get ready.
+    /// If another one is running, or it does not become ready.
     pub fn run(&mut self, home: &Path) {
         assert!(self.control.is_none(), "one control process at a time");
         self.control = Some(Homes::serve(home, &self.listen, &self.bootstrap));
     }
 
-    /// `kill -9` of the control process. The agents run on.
+    /// `kill -9` of the control process. The agents keep running.
     pub fn kill(&mut self) {
         if let Some(mut control) = self.control.take() {
             control.kill();
@@ -68,26 +69,26 @@ impl Homes {
         self.first.with_file_name(name)
     }
 
-    /// Whether the agents have ended by themselves.
+    /// Whether the agents have exited by themselves.
     pub fn agents_have_ended(&mut self) -> bool {
         self.agents.has_ended()
     }
 }
 
-/// What the program says to these words, with its errors: whether it succeeded, and what it wrote.
-pub fn program(words: &[&str]) -> (bool, String) {
-    let output = Command::new(binary::path()).args(words).output().expect("the program can be started");
-    let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    (output.status.success(), said.concat())
+/// Runs the binary with these arguments. Returns whether it succeeded, and its stdout and stderr.
+pub fn program(args: &[&str]) -> (bool, String) {
+    let output = Command::new(binary::path()).args(args).output().expect("the program can be started");
+    let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    (output.status.success(), text.concat())
 }
 
-/// An operator's command to the cell in `home`, as JSON.
-pub fn operator(home: &Path, words: &[&str]) -> Result<Value, String> {
-    once_reached(|| {
+/// Runs an operator command on the cell in `home`, with JSON output.
+pub fn operator(home: &Path, args: &[&str]) -> Result<Value, String> {
+    retry_connect(|| {
         let mut command = Command::new(binary::path());
-        let output = command.args(words).args(["--output", "json", "--home"]).arg(home).output();
+        let output = command.args(args).args(["--output", "json", "--home"]).arg(home).output();
         let output = output.map_err(|error| error.to_string())?;
-        let (said, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        serde_json::from_str(&said).map_err(|error| format!("{error}: {said}{errors}"))
+        let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        serde_json::from_str(&text).map_err(|error| format!("{error}: {text}{errors}"))
     })
 }

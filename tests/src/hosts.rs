@@ -1,4 +1,4 @@
-//! A cell of hosts that share nothing: each has a home of its own, made with `mainstay init` or `mainstay join`.
+//! A cell of shared-nothing hosts: each has its own home, created with `mainstay init` or `mainstay join`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,30 +8,31 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::process::{Process, free_port};
-use crate::wait::once_reached;
+use crate::wait::retry_connect;
 use crate::{Client, binary};
 
-/// The hosts. Every process ends when it is dropped.
+/// The hosts. Dropping them kills every process.
 pub struct Hosts {
     running: BTreeMap<String, Process>,
     dir: TempDir,
-    /// Where those are received who want to join.
+    /// The address for join requests.
     at: String,
-    /// Where the first control host answers members.
+    /// The RPC address of the first control host.
     members: String,
     apis: BTreeMap<String, String>,
 }
 
 impl Hosts {
-    /// A new cell with one control host, `first`, that runs.
-    pub fn found() -> Hosts {
+    /// Creates a cell with one running control host, `first`.
+    pub fn init() -> Hosts {
         let dir = tempfile::Builder::new().prefix("mainstay-hosts-").tempdir().expect("a directory for hosts");
         let at = format!("127.0.0.1:{}", free_port());
         let members = format!("127.0.0.1:{}", free_port());
         let mut hosts = Hosts { running: BTreeMap::new(), dir, at, members, apis: BTreeMap::new() };
         let home = hosts.home("first").display().to_string();
-        let (made, said) = hosts.said(&["init", "--home", &home, "--name", "one.cloud.example", "--driver", "fake"]);
-        assert!(made, "{said}");
+        let (created, text) =
+            hosts.run_binary(&["init", "--home", &home, "--name", "one.cloud.example", "--driver", "fake"]);
+        assert!(created, "{text}");
         hosts.first();
         hosts
     }
@@ -41,10 +42,10 @@ impl Hosts {
         self.first_with(&[]);
     }
 
-    /// The same with further words.
-    pub fn first_with(&mut self, words: &[&str]) {
+    /// The same with extra arguments.
+    pub fn first_with(&mut self, args: &[&str]) {
         let (at, members) = (self.at.clone(), self.members.clone());
-        self.serve("first", &[&["--join-listen", &at, "--rpc-listen", &members], words].concat());
+        self.serve("first", &[&["--join-listen", &at, "--rpc-listen", &members], args].concat());
     }
 
     /// The home of a host.
@@ -52,17 +53,17 @@ impl Hosts {
         self.dir.path().join(host)
     }
 
-    /// Runs the program to its end: whether that was a good one, and all that it said.
-    pub fn said(&self, words: &[&str]) -> (bool, String) {
-        let output = Command::new(binary::path()).args(words).output().expect("the program can be started");
-        let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        (output.status.success(), said.concat())
+    /// Runs the binary to completion. Returns whether it succeeded, and its stdout and stderr.
+    pub fn run_binary(&self, args: &[&str]) -> (bool, String) {
+        let output = Command::new(binary::path()).args(args).output().expect("the program can be started");
+        let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        (output.status.success(), text.concat())
     }
 
     /// An operator's command on `host`.
-    pub fn try_operator(&self, host: &str, words: &[&str]) -> Result<Value, String> {
+    pub fn try_operator(&self, host: &str, args: &[&str]) -> Result<Value, String> {
         let mut command = Command::new(binary::path());
-        command.args(words).args(["--output", "json", "--home"]).arg(self.home(host));
+        command.args(args).args(["--output", "json", "--home"]).arg(self.home(host));
         let output = command.output().map_err(|error| error.to_string())?;
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());
@@ -72,35 +73,35 @@ impl Hosts {
 
     /// The same, which must succeed.
     #[track_caller]
-    pub fn operator(&self, host: &str, words: &[&str]) -> Value {
-        once_reached(|| self.try_operator(host, words)).unwrap_or_else(|error| panic!("{words:?}: {error}"))
+    pub fn operator(&self, host: &str, args: &[&str]) -> Value {
+        retry_connect(|| self.try_operator(host, args)).unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
-    /// A join token that an operator on `host` makes.
+    /// Creates a join token on `host`.
     #[track_caller]
     pub fn token(&self, host: &str, role: &str) -> String {
-        let made = self.operator(host, &["token", "create", "--role", role]);
-        made["token"].as_str().expect("the token").to_owned()
+        let created = self.operator(host, &["token", "create", "--role", role]);
+        created["token"].as_str().expect("the token").to_owned()
     }
 
-    /// Makes `host` join as `name`.
-    pub fn try_join(&self, host: &str, token: &str, name: &str, words: &[&str]) -> (bool, String) {
+    /// Joins `host` as `name`.
+    pub fn try_join(&self, host: &str, token: &str, name: &str, args: &[&str]) -> (bool, String) {
         let home = self.home(host).display().to_string();
         let join = ["join", "--home", &home, "--token", token, "--at", &self.at, "--name", name];
-        self.said(&[&join, words].concat())
+        self.run_binary(&[&join, args].concat())
     }
 
     /// The same, which must succeed.
     #[track_caller]
     pub fn join(&self, host: &str, token: &str, name: &str) {
-        let (joined, said) = self.try_join(host, token, name, &[]);
-        assert!(joined, "{said}");
+        let (joined, text) = self.try_join(host, token, name, &[]);
+        assert!(joined, "{text}");
     }
 
     /// Starts control roles on `host`.
-    pub fn serve(&mut self, host: &str, words: &[&str]) {
+    pub fn serve(&mut self, host: &str, args: &[&str]) {
         let listen = self.apis.entry(host.to_owned()).or_insert_with(|| format!("127.0.0.1:{}", free_port())).clone();
-        self.start(host, &[&["serve", "--listen", &listen], words].concat());
+        self.start(host, &[&["serve", "--listen", &listen], args].concat());
     }
 
     /// Starts the agent of the fake node `name` on `host`.
@@ -108,10 +109,10 @@ impl Hosts {
         self.start(host, &["agent", "--driver", "fake", "--node", name]);
     }
 
-    fn start(&mut self, host: &str, words: &[&str]) {
+    fn start(&mut self, host: &str, args: &[&str]) {
         let home = self.home(host).display().to_string();
-        let words: Vec<String> = [words, &["--home", &home]].concat().into_iter().map(str::to_owned).collect();
-        let mut process = Process::start(&words, &self.dir.path().join(format!("{host}.log")));
+        let args: Vec<String> = [args, &["--home", &home]].concat().into_iter().map(str::to_owned).collect();
+        let mut process = Process::start(&args, &self.dir.path().join(format!("{host}.log")));
         process.ready();
         self.running.insert(host.to_owned(), process);
     }
@@ -123,7 +124,7 @@ impl Hosts {
         }
     }
 
-    /// All that the process of `host` has logged.
+    /// The log of the process on `host`.
     pub fn log(&self, host: &str) -> String {
         std::fs::read_to_string(self.dir.path().join(format!("{host}.log"))).unwrap_or_default()
     }
@@ -136,11 +137,11 @@ impl Hosts {
         Client::anonymous(&url, &home.join("pki/authority.crt")).login("admin", password.trim(), "admin")
     }
 
-    /// What liveness says of a process, as the operator on `host` hears it.
-    pub fn status(&self, host: &str, who: &str) -> String {
+    /// The liveness status of a process, as seen by the operator on `host`.
+    pub fn status(&self, host: &str, process: &str) -> String {
         let names = self.operator(host, &["names", "list"]);
         let listed = names.as_array().into_iter().flatten();
-        let of_it = listed.into_iter().find(|one| one["who"] == who);
+        let of_it = listed.into_iter().find(|one| one["who"] == process);
         of_it.and_then(|one| one["status"].as_str()).unwrap_or_default().to_owned()
     }
 }

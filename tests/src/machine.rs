@@ -1,7 +1,7 @@
-//! What a cell with real guests has made of this machine: looked at, and taken away, without asking the cell.
+//! Inspects and removes the host resources of a cell with real guests, without involving the cell.
 //!
-//! A process belongs to a guest if it holds a file of that guest's directory; namespaces, links and control groups are
-//! known by their names. So what the cell forgot is found too.
+//! A process belongs to a guest if it has a file open in that guest's directory; namespaces, links and cgroups are
+//! recognised by name. This also finds resources that the cell has leaked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,10 +15,10 @@ use crate::process::{has_ended, signal};
 use crate::until;
 
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
-/// Hierarchies of control groups; the first is the unified one where it is alone.
+/// The cgroup hierarchies; the first is for hosts with only the unified one.
 const HIERARCHIES: [&str; 5] = ["", "unified", "memory", "cpu", "pids"];
 
-/// This machine, as far as it is one cell's.
+/// One cell's resources on this machine.
 #[derive(Clone, Debug)]
 pub struct Machine {
     home: PathBuf,
@@ -40,12 +40,12 @@ impl Machine {
         names_in(&self.home.join("agents"))
     }
 
-    /// Guests of which anything lies on a node.
+    /// Guests that have files on any node.
     pub fn directories(&self) -> BTreeSet<String> {
         self.nodes().iter().flat_map(|node| self.directories_of(node)).collect()
     }
 
-    /// Guests of which anything lies on this node.
+    /// Guests that have files on this node.
     pub fn directories_of(&self, node: &str) -> BTreeSet<String> {
         names_in(&self.home.join("agents").join(node).join("guests"))
     }
@@ -88,7 +88,7 @@ impl Machine {
     /// The cell's network namespaces.
     pub fn namespaces(&self) -> BTreeSet<String> {
         let Some(tag) = self.tag() else { return BTreeSet::new() };
-        // Of the first node, and of those beside it.
+        // Of the first node, and of the other nodes.
         let own = [format!("ms-{tag}-"), format!("msr-{tag}-"), format!("ms-{tag}."), format!("msr-{tag}.")];
         let mut all = names_in(Path::new("/run/netns"));
         all.retain(|name| own.iter().any(|prefix| name.starts_with(prefix)));
@@ -101,7 +101,7 @@ impl Machine {
         let prefix = format!("msh{tag}");
         let mut all = names_in(Path::new("/sys/class/net"));
         all.retain(|name| name.strip_prefix(&prefix).is_some_and(|rest| rest.len() == 8));
-        // The names of those beside the first node do not tell the cell; where they lead does.
+        // Link names of the other nodes do not identify the cell, but their peer namespace does.
         let peer = format!(" link-netns ms-{tag}.");
         let links = ip(&["-o", "link"]);
         let beside = links.lines().filter(|line| line.contains(&peer)).filter_map(|line| line.split([':', '@']).nth(1));
@@ -109,7 +109,7 @@ impl Machine {
         all
     }
 
-    /// Control groups of these guests.
+    /// The cgroups of these guests.
     pub fn groups<'a>(&self, guests: impl IntoIterator<Item = &'a String>) -> Vec<PathBuf> {
         let before: Vec<String> =
             std::iter::once(String::new()).chain(self.nodes().into_iter().map(|node| format!("{node}."))).collect();
@@ -120,14 +120,14 @@ impl Machine {
         all.filter(|group| group.exists()).collect()
     }
 
-    /// All that is left of guests here, in words. `servers`: all that there ever were.
+    /// Describes all leftover guest resources. `servers` lists every server ever created.
     pub fn left(&self, servers: &[String]) -> Vec<String> {
         let mut left: Vec<String> = Vec::new();
         left.extend(self.processes().into_iter().map(|(guest, pids)| format!("processes {pids:?} of {guest}")));
         left.extend(self.directories().into_iter().map(|guest| format!("the directory of {guest}")));
         left.extend(self.namespaces().into_iter().map(|name| format!("the namespace {name}")));
         left.extend(self.links().into_iter().map(|name| format!("the link {name}")));
-        left.extend(self.groups(servers).into_iter().map(|group| format!("the control group {}", group.display())));
+        left.extend(self.groups(servers).into_iter().map(|group| format!("the cgroup {}", group.display())));
         for node in self.nodes() {
             let scratch = names_in(&self.home.join("agents").join(&node).join("scratch").join(&node));
             left.extend(scratch.into_iter().map(|name| format!("{name} in the scratch directory of {node}")));
@@ -135,8 +135,8 @@ impl Machine {
         left
     }
 
-    /// Takes away what a power cut takes: guests' processes, all at once, then networks and control groups. Disks and
-    /// logs stay. For a cell whose daemons have been killed.
+    /// Simulates a power loss: kills all guest processes at once, then removes networks and cgroups. Disks and logs
+    /// stay. The cell's daemons must have been killed.
     pub fn lose_power(&self) {
         let pids: BTreeSet<u32> = self.processes().into_values().flatten().collect();
         pids.iter().for_each(|pid| signal(*pid, Signal::KILL));
@@ -145,7 +145,7 @@ impl Machine {
             if alive.is_empty() { Ok(()) } else { Err(format!("{alive:?}")) }
         });
         for namespace in self.namespaces() {
-            // Links of a namespace that something still holds open would stay: they are removed by name.
+            // The links of a namespace that is still open would stay, so they are deleted by name.
             for link in ip(&["-n", &namespace, "-br", "link"]).lines().filter_map(|line| line.split([' ', '@']).next())
             {
                 if link != "lo" {
@@ -167,13 +167,13 @@ impl Machine {
     }
 }
 
-/// What `ip` answers; nothing where it fails, because what it was to remove may have gone by itself.
+/// The output of `ip`. Failures are ignored, because the object to delete may already be gone.
 fn ip(arguments: &[&str]) -> String {
     let output = Command::new("ip").args(arguments).stdin(Stdio::null()).output().expect("`ip` is installed");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The names in a directory; none if it is not there.
+/// The names in a directory; empty if it does not exist.
 fn names_in(dir: &Path) -> BTreeSet<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()

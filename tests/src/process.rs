@@ -1,4 +1,4 @@
-//! Processes that a test started, and nobody else's.
+//! Child processes started by a test.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -15,17 +15,17 @@ use crate::{binary, until};
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 
-/// A running program; killed when it is dropped, unless it is [left](Process::leave).
+/// A running program; killed on drop, unless it is [left running](Process::leave).
 pub struct Process {
     child: Child,
     log: PathBuf,
     out: PathBuf,
-    /// Whether it runs on when this process ends.
+    /// Whether it outlives this process.
     left: bool,
 }
 
 impl Process {
-    /// Starts the program; what it writes to standard error is added to the file `log`.
+    /// Starts the binary, appending its standard error to the file `log`.
     pub fn start(arguments: &[String], log: &Path) -> Process {
         Process::start_within(arguments, log, &[])
     }
@@ -45,13 +45,13 @@ impl Process {
         Process::start_other_in(namespace, binary::path(), arguments, log)
     }
 
-    /// Starts another program in this network namespace, on a machine that calls itself like the last part of its name.
+    /// Starts another program in this network namespace, with the last part of the namespace's name as its hostname.
     pub fn start_other_in(namespace: &str, program: &Path, arguments: &[String], log: &Path) -> Process {
         let enter = ["ip", "netns", "exec", namespace].map(str::to_owned);
         Process::start_behind(&enter, namespace, program, arguments, log)
     }
 
-    /// The same behind these words, which lead into it.
+    /// The same with the command prefix `enter`, which enters the namespace.
     pub fn start_behind(
         enter: &[String],
         namespace: &str,
@@ -60,7 +60,8 @@ impl Process {
         log: &Path,
     ) -> Process {
         let host = namespace.rsplit_once('-').map_or(namespace, |(_, host)| host);
-        // Each becomes the next: the id is the program's. A session of its own: it may outlive who started it.
+        // Each command execs the next, so the PID is the program's. It gets its own session so that it can outlive its
+        // parent.
         let mut command = Command::new("setsid");
         command.args(enter).args(["unshare", "--uts"]);
         command.args(["sh", "-c", "hostname \"$0\" && exec \"$@\"", host]).arg(program);
@@ -72,21 +73,21 @@ impl Process {
         let errors = File::options().create(true).append(true).open(log).expect("the log can be written");
         let stdout = File::create(&out).expect("the output can be written");
         command.args(arguments).stdin(Stdio::null()).stdout(stdout).stderr(errors);
-        // Nothing depends on the bus: cells are tested with one that drops every event, unless a test says otherwise.
+        // Nothing may depend on the bus: by default, cells are tested with one that drops every event.
         command.env("MAINSTAY_BUS", "drop");
         command.envs(environment.iter().map(|(name, value)| (name, value)));
         let child = command.spawn().expect("the program under test starts");
         Process { child, log: log.to_path_buf(), out, left: false }
     }
 
-    /// Waits until it says `ready`, and returns what it said then.
+    /// Waits for the `ready` line and returns it.
     pub fn ready(&mut self) -> String {
         until("the line `ready`", READY_WITHIN, || {
             if let Some(line) = self.ready_line() {
                 return Ok(line);
             }
             if let Ok(Some(status)) = self.child.try_wait() {
-                panic!("it ended instead of getting ready ({status}):\n{}", self.log_end());
+                panic!("the process exited before it was ready ({status}):\n{}", self.log_end());
             }
             Err(self.log_end())
         })
@@ -102,17 +103,17 @@ impl Process {
         out.lines().find(|line| line.starts_with("ready")).filter(|_| out.ends_with('\n')).map(str::to_owned)
     }
 
-    /// Lets it run on when this process ends.
+    /// Lets it outlive this process.
     pub fn leave(mut self) {
         self.left = true;
     }
 
-    /// Whether it has ended, by itself or by a signal.
+    /// Whether it has exited, by itself or on a signal.
     pub fn has_ended(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// How it has ended, if it has.
+    /// Its exit status, if it has exited.
     pub fn status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
@@ -122,7 +123,7 @@ impl Process {
         self.child.id()
     }
 
-    /// The last of what it logged.
+    /// The tail of its log.
     pub fn log_end(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -131,15 +132,15 @@ impl Process {
 
     /// `kill -9`, and waits until it is gone.
     pub fn kill(&mut self) {
-        // It may have ended by itself: that is as gone.
+        // It may have exited already.
         let _gone = self.child.kill();
         let _status = self.child.wait();
     }
 
-    /// SIGTERM, and waits until it has ended in good order.
+    /// Sends SIGTERM and waits for a graceful shutdown.
     ///
     /// # Panics
-    /// If it does not end, or not with success.
+    /// If it does not exit, or not with success.
     pub fn terminate(&mut self) {
         signal(self.id(), Signal::TERM);
         self.exits_cleanly();
@@ -150,11 +151,11 @@ impl Process {
     /// # Panics
     /// If it does not exit, or not with success.
     pub fn exits_cleanly(&mut self) {
-        let status = until("the end after SIGTERM", ENDS_WITHIN, || match self.child.try_wait() {
+        let status = until("the exit after SIGTERM", ENDS_WITHIN, || match self.child.try_wait() {
             Ok(Some(status)) => Ok(status),
             other => Err(format!("{other:?}")),
         });
-        assert!(status.success(), "it ended with {status} after SIGTERM:\n{}", self.log_end());
+        assert!(status.success(), "the process exited with {status} after SIGTERM:\n{}", self.log_end());
     }
 }
 
@@ -165,22 +166,22 @@ impl Drop for Process {
         }
         self.kill();
         if std::thread::panicking() {
-            eprintln!("--- the last of {}:\n{}", self.log.display(), self.log_end());
+            eprintln!("--- tail of {}:\n{}", self.log.display(), self.log_end());
         }
     }
 }
 
-/// Sends a signal to a process of the test's own. One that is gone already is no error.
+/// Sends a signal to one of the test's own processes. A process that has already exited is ignored.
 pub fn signal(pid: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
         let _gone = kill_process(pid, signal);
     }
 }
 
-/// Whether a process has ended. One that only waits to be noticed by its parent has.
+/// Whether a process has exited. A zombie counts as exited.
 pub fn has_ended(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The name in parentheses may hold anything; the state follows it.
+    // The name in parentheses may contain any character; the state follows it.
     stat.rsplit_once(')').is_none_or(|(_, rest)| rest.trim_start().starts_with('Z'))
 }
 
@@ -191,7 +192,7 @@ pub fn written_bytes(pid: u32) -> u64 {
     line.and_then(|bytes| bytes.parse().ok()).unwrap_or_else(|| panic!("process {pid} is gone"))
 }
 
-/// Processor time that a process has used.
+/// CPU time that a process has used.
 pub(crate) fn cpu_time(pid: u32) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let after_name = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
@@ -200,7 +201,7 @@ pub(crate) fn cpu_time(pid: u32) -> Duration {
     Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
 }
 
-/// Memory that a process holds, shared pages counted in part.
+/// The proportional set size (PSS) of a process.
 pub fn resident_bytes(pid: u32) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:"));

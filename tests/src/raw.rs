@@ -1,4 +1,4 @@
-//! A client without manners: it sends any bytes over TLS, as fast or as slowly as a test wants.
+//! A raw client that sends arbitrary bytes over TLS, at any pace.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,75 +12,76 @@ use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::Value;
 
-/// An answer that takes longer is a hang.
+/// A slower response counts as a hang.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
-/// Where a cell answers, and whom to trust there.
+/// A cell's API address and the CA to trust there.
 #[derive(Clone)]
-pub struct Door {
+pub struct RawEndpoint {
     address: SocketAddr,
     tls: Arc<ClientConfig>,
 }
 
 /// One TLS connection.
-pub struct Raw {
+pub struct RawConnection {
     stream: StreamOwned<ClientConnection, TcpStream>,
-    /// What was read beyond the last answer.
+    /// Bytes read past the last response.
     rest: Vec<u8>,
 }
 
-/// What was answered.
-pub struct RawAnswer {
+/// An HTTP response.
+pub struct RawResponse {
     /// The HTTP status.
     pub status: u16,
-    /// Headers, their names in small letters.
+    /// Headers, with names in lower case.
     pub headers: BTreeMap<String, String>,
     /// The body.
     pub body: Vec<u8>,
 }
 
-impl Door {
-    pub(crate) fn new(address: SocketAddr, authority: &Path) -> Door {
+impl RawEndpoint {
+    pub(crate) fn new(address: SocketAddr, authority: &Path) -> RawEndpoint {
         let mut roots = RootCertStore::empty();
         let certificate = CertificateDer::from_pem_file(authority).expect("the cell's authority is a certificate");
         roots.add(certificate).expect("the cell's authority can be trusted");
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let tls = tls.expect("ring speaks TLS 1.2 and 1.3").with_root_certificates(roots).with_no_client_auth();
-        Door { address, tls: Arc::new(tls) }
+        RawEndpoint { address, tls: Arc::new(tls) }
     }
 
-    /// A connection that has said nothing yet, not even hello.
-    pub fn knock(&self) -> TcpStream {
+    /// A TCP connection on which nothing has been sent, not even a ClientHello.
+    pub fn connect_tcp(&self) -> TcpStream {
         let stream = TcpStream::connect(self.address).expect("the cell listens");
         stream.set_read_timeout(Some(ANSWER_WITHIN)).expect("a socket has timeouts");
         stream.set_write_timeout(Some(ANSWER_WITHIN)).expect("a socket has timeouts");
-        stream.set_nodelay(true).expect("a socket can do without delay");
+        stream.set_nodelay(true).expect("a socket supports TCP_NODELAY");
         stream
     }
 
-    /// A connection for whatever a test speaks.
+    /// A TLS connection for any protocol.
     pub fn stream(&self) -> StreamOwned<ClientConnection, TcpStream> {
         let name = ServerName::from(self.address.ip());
         let connection = ClientConnection::new(Arc::clone(&self.tls), name).expect("a client's configuration");
-        StreamOwned::new(connection, self.knock())
+        StreamOwned::new(connection, self.connect_tcp())
     }
 
     /// A connection that speaks HTTP/1.1.
-    pub fn enter(&self) -> Raw {
-        Raw { stream: self.stream(), rest: Vec::new() }
+    pub fn connect_http(&self) -> RawConnection {
+        RawConnection { stream: self.stream(), rest: Vec::new() }
     }
 }
 
-impl Raw {
-    /// Sends `bytes`, or as much of them as the server hears.
-    pub fn say(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+impl RawConnection {
+    /// Sends `bytes`, or as many as the server accepts.
+    pub fn send(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         self.stream.write_all(bytes)?;
         self.stream.flush()
     }
 
-    /// The next answer; `bare`: to a request whose answers have no body. `Err`: there is none, and why.
-    pub fn answer(&mut self, bare: bool) -> Result<RawAnswer, String> {
+    /// Reads the next response. `bare` is for requests whose responses have no body. `Err` gives the reason if there is
+    /// none.
+    pub fn answer(&mut self, bare: bool) -> Result<RawResponse, String> {
         let end = loop {
             if let Some(end) = find(&self.rest, b"\r\n\r\n") {
                 break end;
@@ -104,7 +105,7 @@ impl Raw {
             Some(_chunked) => self.chunks()?,
             None => self.take(length)?,
         };
-        Ok(RawAnswer { status, headers, body })
+        Ok(RawResponse { status, headers, body })
     }
 
     fn chunks(&mut self) -> Result<Vec<u8>, String> {
@@ -115,7 +116,7 @@ impl Raw {
                     break end;
                 }
                 if self.read()? == 0 {
-                    return Err("the body was cut".to_owned());
+                    return Err("the body was truncated".to_owned());
                 }
             };
             let line = String::from_utf8_lossy(&self.take(end + 2)?).into_owned();
@@ -131,7 +132,7 @@ impl Raw {
     fn take(&mut self, length: usize) -> Result<Vec<u8>, String> {
         while self.rest.len() < length {
             if self.read()? == 0 {
-                return Err(format!("the body was cut after {} of {length} bytes", self.rest.len()));
+                return Err(format!("the body was truncated after {} of {length} bytes", self.rest.len()));
             }
         }
         Ok(self.rest.drain(..length).collect())
@@ -145,28 +146,28 @@ impl Raw {
                 Ok(length)
             }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                Err(format!("nothing came within {ANSWER_WITHIN:?}: a hang"))
+                Err(format!("no data within {ANSWER_WITHIN:?}: a hang"))
             }
-            // The server need not say goodbye.
+            // The server need not send close_notify.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),
             Err(error) => Err(error.to_string()),
         }
     }
 }
 
-impl fmt::Debug for RawAnswer {
+impl fmt::Debug for RawResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:.300}", self.status, String::from_utf8_lossy(&self.body))
     }
 }
 
-impl RawAnswer {
-    /// The body as JSON; null if it is none.
+impl RawResponse {
+    /// The body as JSON; null if it is not JSON.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or(Value::Null)
     }
 
-    /// Whether the server closes the connection behind it.
+    /// Whether the server closes the connection after this response.
     pub fn closes(&self) -> bool {
         self.headers.get("connection").is_some_and(|value| value == "close")
     }

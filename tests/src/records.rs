@@ -1,20 +1,20 @@
 //! The store of a cell, read from its file.
 //!
-//! A cell locks its store while it runs, so this is for cells that were stopped or killed. What is read is a copy: a look
-//! must not complete what a kill has left half done.
+//! A running cell locks its store, so this is for stopped or killed cells. It reads a copy, so that reading does not
+//! recover writes that a kill left incomplete.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use coordinator::progress::{Next, Progress};
-use coordinator::{JournalEntry, Work};
+use coordinator::progress::{NextStep, Progress};
+use coordinator::{JournalEntry, Operation};
 use rusqlite::Connection;
 use store::Record;
 
-/// Counters of changes: nobody holds anything of them.
+/// Generation counters, which do not represent allocations.
 const GENERATIONS: &str = "p/generation/";
 
-/// What a store holds.
+/// The contents of a store.
 #[derive(Debug, Default)]
 pub struct Records {
     /// Records by key.
@@ -47,29 +47,29 @@ pub fn read(home: &Path) -> Records {
     found
 }
 
-/// Sets a counter behind the back of a cell that is stopped.
+/// Sets a counter directly in a stopped cell's store.
 pub fn set_counter(home: &Path, key: &str, number: i64) {
     change(home, "UPDATE {} SET value = ?2 WHERE key = CAST(?1 AS BLOB) AND kind = 1", (key, number));
 }
 
-/// Replaces a record behind the back of a cell that is stopped.
+/// Replaces a record directly in a stopped cell's store.
 pub fn set_record(home: &Path, key: &str, value: &[u8]) {
     change(home, "UPDATE {} SET value = ?2 WHERE key = CAST(?1 AS BLOB) AND kind = 0", (key, value));
 }
 
-/// Removes a key behind the back of a cell that is stopped.
+/// Removes a key directly from a stopped cell's store.
 pub fn remove(home: &Path, key: &str) {
     change(home, "DELETE FROM {} WHERE key = CAST(?1 AS BLOB)", (key,));
 }
 
-/// A key may be in its place and among what was written recently.
-fn change(home: &Path, what: &str, with: impl rusqlite::Params + Clone) {
+/// A key may be in the main table and in the tables of recent writes.
+fn change(home: &Path, statement: &str, with: impl rusqlite::Params + Clone) {
     let connection = Connection::open(home.join("store/cell.db")).expect("the store can be opened");
     let changed = ["entry", "recent_a", "recent_b"].into_iter().map(|table| {
-        let changed = connection.execute(&what.replace("{}", table), with.clone());
+        let changed = connection.execute(&statement.replace("{}", table), with.clone());
         changed.expect("the store can be changed")
     });
-    assert!(changed.sum::<usize>() > 0, "nothing has that key");
+    assert!(changed.sum::<usize>() > 0, "the key does not exist");
 }
 
 impl Records {
@@ -79,33 +79,33 @@ impl Records {
     }
 
     /// Counters under any of these prefixes that are not zero.
-    pub fn held(&self, prefixes: &[&str]) -> BTreeMap<&str, i64> {
+    pub fn nonzero_counters(&self, prefixes: &[&str]) -> BTreeMap<&str, i64> {
         let of = |key: &str| prefixes.iter().any(|prefix| key.starts_with(prefix)) && !key.starts_with(GENERATIONS);
         self.counters
             .iter()
-            .filter(|(key, held)| of(key) && **held != 0)
-            .map(|(key, held)| (key.as_str(), *held))
+            .filter(|(key, value)| of(key) && **value != 0)
+            .map(|(key, value)| (key.as_str(), *value))
             .collect()
     }
 
-    /// The step at which each work was, by its name. `guests`: what was there on the nodes then, and how it stood.
+    /// The name of the step that each operation was in. `guests` is the state of the guests on the nodes at that time.
     ///
-    /// The journal tells of a step on a node only together with the step after it. So a boot whose guest runs was being
-    /// handed over, and a delete whose guest is gone was returning claims.
+    /// The journal records a node step only together with the following step. So a boot whose guest runs, or a delete
+    /// whose guest is gone, was already in the next step.
     pub fn steps_under_way(&self, guests: &BTreeMap<String, String>) -> Vec<String> {
         let mut found = Vec::new();
-        for (key, bytes) in self.records.iter().filter(|(key, _)| key.starts_with(Work::TABLE)) {
-            let work = Work::decode(bytes).expect("a work is readable");
-            let id = &key[Work::TABLE.len()..];
-            if self.records.contains_key(&format!("w/next/{}", work.subject)) && work.abort.is_none() {
-                // It waits until another one has been undone.
+        for (key, bytes) in self.records.iter().filter(|(key, _)| key.starts_with(Operation::TABLE)) {
+            let operation = Operation::decode(bytes).expect("an operation is readable");
+            let id = &key[Operation::TABLE.len()..];
+            if self.records.contains_key(&format!("w/next/{}", operation.subject)) && operation.abort.is_none() {
+                // It is waiting for another operation's rollback.
                 continue;
             }
             let journal = self.under(&format!("w/journal/{id}/")).into_iter();
             let journal: Vec<_> =
                 journal.map(|key| JournalEntry::decode(&self.records[key]).expect("a journal is readable")).collect();
-            let guest = guests.get(&work.subject).map_or("gone", String::as_str);
-            found.extend(step_under_way(&work.kind, &journal, guest));
+            let guest = guests.get(&operation.subject).map_or("gone", String::as_str);
+            found.extend(step_under_way(&operation.kind, &journal, guest));
         }
         found
     }
@@ -119,9 +119,9 @@ fn step_under_way(kind: &str, journal: &[JournalEntry], guest: &str) -> Option<S
     };
     let done = if kind == "server.boot" { guest.starts_with("running") } else { guest == "gone" };
     match Progress::replay(steps.len(), journal).next() {
-        Next::Run(step) if steps[step].ends_with("on node") && done => Some(steps[step + 1].to_owned()),
-        Next::Run(step) => Some(steps[step].to_owned()),
-        Next::Undo(step) => Some(format!("undo of {}", steps[step])),
-        Next::Succeed | Next::Fail(_) => None,
+        NextStep::Run(step) if steps[step].ends_with("on node") && done => Some(steps[step + 1].to_owned()),
+        NextStep::Run(step) => Some(steps[step].to_owned()),
+        NextStep::Undo(step) => Some(format!("undo of {}", steps[step])),
+        NextStep::Succeed | NextStep::Fail(_) => None,
     }
 }

@@ -1,15 +1,16 @@
-//! Homes of cells that released binaries have written: what a release stores, every later one opens.
+//! Cell homes written by released binaries: every later release must open them.
 //!
-//! `tests/released/RELEASE/` holds such a home, packed, and beside it what its API answered then. [`write()`] makes both with
-//! the binary of a release; [`Released`] unpacks the home for today's binary and knows what was answered.
+//! `tests/released/RELEASE/` contains such a home, packed, and the API responses recorded at that time. [`write()`]
+//! creates both with a released binary; [`Released`] unpacks the home for the current binary and provides the recorded
+//! responses.
 //!
-//! The home is that of a cell whose processes were killed with operations under way. What ends by itself after some time
-//! (join tokens, reservations, revoked tokens) is in it as well, and in no answer: the test is to hold in many years, too.
+//! The home is from a cell that was killed with operations in flight. It also contains expiring records (join tokens,
+//! reservations, revoked tokens), but no recorded response depends on them, so the test stays valid for years.
 
 mod answers;
 mod guest;
+mod in_flight;
 mod script;
-mod under_way;
 mod written;
 
 use std::collections::BTreeMap;
@@ -26,27 +27,28 @@ pub use written::write;
 /// Every release whose homes are in `tests/released`.
 pub const ALL: &[&str] = &["2d1394b", "c1c52ec"];
 
-/// The newest versions of the APIs in the first release that had each: later releases answer the same in them.
+/// The highest microversions in the first release that had each API. Later releases must respond identically at these
+/// versions.
 const VERSIONS: &[(&str, &str)] = &[("openstack-api-version", "compute 2.96, placement 1.39, volume 3.60")];
 /// How many nodes the cell has.
 const NODES: usize = 2;
 const HOME: &str = "home.tar.gz";
 const ANSWERS: &str = "answers.json";
-/// Says which boot of the machine it is: guests run on for as long as that is the same.
+/// The machine's boot id: guests keep running as long as it is unchanged.
 const BOOT: &str = "boot-id";
 
-/// A home that a released binary has written, and what was known of it then.
+/// A home written by a released binary, and the responses recorded with it.
 pub struct Released {
     dir: PathBuf,
-    known: Value,
+    recorded: Value,
 }
 
 impl Released {
     /// The one in `tests/released/RELEASE`.
     pub fn find(release: &str) -> Released {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(release);
-        let text = std::fs::read_to_string(dir.join(ANSWERS)).expect("what a released cell answered");
-        Released { dir, known: serde_json::from_str(&text).expect("it is JSON") }
+        let text = std::fs::read_to_string(dir.join(ANSWERS)).expect("the recorded responses of a released cell");
+        Released { dir, recorded: serde_json::from_str(&text).expect("it is JSON") }
     }
 
     /// A cell with a copy of the home. It does not run yet.
@@ -57,33 +59,33 @@ impl Released {
         cell
     }
 
-    /// What is on file at a place, as a JSON pointer.
+    /// The recorded value at a JSON pointer.
     ///
     /// # Panics
-    /// If nothing is.
+    /// If there is none.
     #[track_caller]
-    pub fn known(&self, place: &str) -> &Value {
-        self.known.pointer(place).unwrap_or_else(|| panic!("nothing is on file at {place}"))
+    pub fn recorded(&self, pointer: &str) -> &Value {
+        self.recorded.pointer(pointer).unwrap_or_else(|| panic!("nothing is recorded at {pointer}"))
     }
 
     /// The id of a resource by its name in `everything.txt`, or `None` if this release did not create it.
     pub fn id(&self, name: &str) -> Option<String> {
-        self.known["made"].get(name).map(script::id_of)
+        self.recorded["made"].get(name).map(script::id_of)
     }
 
-    /// How what the API and the operator's commands answer now differs from what it answered then, in words.
+    /// Describes how the current API responses and operator command output differ from the recorded ones.
     pub fn differences(&self, cell: &Cell, client: &Client) -> Vec<String> {
-        let kept = self.known("/answers").as_object().expect("answers by path");
+        let expected = self.recorded("/answers").as_object().expect("answers by path");
         let mut found = Vec::new();
-        for (path, kept) in kept {
+        for (path, expected) in expected {
             match answers::ask(cell, client, path) {
-                (200, now) => found.extend(answers::differences(path, kept, &now)),
+                (200, now) => found.extend(answers::differences(path, expected, &now)),
                 (status, now) => found.push(format!("{path}: {status} {now}")),
             }
         }
-        for asked in self.known("/operators").as_array().expect("what operators asked") {
-            let words: Vec<&str> = asked["words"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-            found.extend(answers::differences(&words.join(" "), &asked["said"], &cell.operator(&words)));
+        for command in self.recorded("/operators").as_array().expect("the recorded operator commands") {
+            let args: Vec<&str> = command["words"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+            found.extend(answers::differences(&args.join(" "), &command["said"], &cell.operator(&args)));
         }
         found
     }
@@ -96,30 +98,30 @@ fn unpack(home: &Path, cell: &Cell) {
 
 fn pack(dir: &Path, to: &Path) {
     let mut tar = Command::new("tar");
-    // What is in `run` is made again by every start.
+    // Every start recreates the contents of `run`.
     tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--exclude=home/run/*", "-czf"]).arg(to);
     let done = tar.arg("-C").arg(dir).args([BOOT, "home"]).status();
     assert!(done.expect("`tar` is installed").success(), "the home cannot be packed");
 }
 
-/// Notes a boot of the machine that a home is written in.
+/// Writes a boot id for the machine on which a home is written.
 fn new_boot(cell: &Cell) {
     std::fs::write(cell.dir().join(BOOT), "00000000-0000-4000-8000-000000000001\n").expect("the directory is ours");
 }
 
-/// Lets the cell believe that the machine was not booted since its home was written.
+/// Makes the cell believe that the machine has not rebooted since its home was written.
 fn keep_boot(cell: &mut Cell) {
     let file = cell.dir().join(BOOT).display().to_string();
     cell.set_options(&["--boot-id-file", &file]);
 }
 
-/// As many as there are under each word before a slash, so that one sees what is in a store.
+/// Counts keys by table prefix, as an overview of a store.
 fn tables<'a>(keys: impl Iterator<Item = &'a String>) -> BTreeMap<String, usize> {
     let mut found = BTreeMap::new();
     for key in keys {
         let mut parts = key.split('/');
         let first = parts.next().unwrap_or_default();
-        // Some areas have a letter or a word before their tables.
+        // Some subsystems prefix their tables with a letter or a word.
         let table = match parts.next() {
             Some(second) if ["p", "w", "srv", "once", "config", "quota"].contains(&first) => {
                 format!("{first}/{second}/")

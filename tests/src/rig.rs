@@ -1,26 +1,26 @@
-//! A cell of many hosts on this machine.
+//! A multi-host cell on this machine.
 //!
-//! Each host is a network namespace with an address and a directory of its own; nothing is shared between them that hosts of
-//! a data centre would not share. Control hosts have a member of the quorum (etcd), a server of the bus (NATS) and every
-//! control role; nodes have an agent. They come into the cell as real ones do: with `init`, a token each, and `join`.
+//! Each host is a network namespace with its own address and directory; hosts share nothing that real hosts would not.
+//! Control hosts run an etcd member, a NATS server and every control role; nodes run an agent. They enter the cell like
+//! real hosts: with `init`, a token each, and `join`.
 //!
-//! A [`Rig`] ends with what started it, or is left running with [`Rig::leave`] and taken away later with [`Rig::remove`].
-//! Deliberately absent: anything that a host does differently because it is none.
+//! A [`Rig`] is removed on drop, or left running with [`Rig::leave`] and removed later with [`Rig::remove`]. Simulated
+//! hosts deliberately have no special behaviour.
 
+pub mod access;
 pub mod booted;
-mod crowd;
-pub mod doors;
-mod guarded;
+mod command_lines;
+pub mod external;
+pub mod failures;
 mod host;
-pub mod losses;
-pub mod moves;
+mod load;
+mod mount_namespace;
 mod net;
-pub mod outside;
 mod quorum;
 pub mod roles;
 pub mod site;
-mod space;
-mod words;
+pub mod store_migration;
+mod wireguard;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -30,22 +30,22 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::process::{Process, signal};
-use crate::wait::once_reached;
-use crate::{Client, Cut, Signal, SmallDisk, binary, until};
+use crate::wait::retry_connect;
+use crate::{Client, Partition, Signal, SmallDisk, binary, until};
 
-pub use crowd::{Crowd, Tally};
+pub use failures::FaultSchedule;
 use host::{API, ETCD_CLIENTS, JOIN, at};
-pub use host::{Daemon, Host, Kind};
-pub use losses::Measure;
+pub use host::{Daemon, Host, HostRole};
+pub use load::{Tally, TenantLoad};
 pub use net::Net;
 
-/// Debug builds on a busy machine, a cluster that elects a leader among them.
+/// Allows for debug builds on a busy machine, and for a leader election.
 const READY_WITHIN: Duration = Duration::from_secs(90);
 
-/// More than a rig writes: a member keeps its log in files of 64 MiB.
+/// More than a rig writes: etcd's WAL files are 64 MiB each.
 const QUORUM_DISK_MIB: u64 = 1024;
 
-/// What a rig is made of.
+/// The topology of a rig.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     /// Control hosts, 1 to 9.
@@ -54,53 +54,52 @@ pub struct Shape {
     pub nodes: u8,
     /// Whether nodes run real guests.
     pub real: bool,
-    /// Whether members of the quorum have disks of their own, which can be filled, and are in memory. Not for a rig that is
-    /// left running.
+    /// Whether etcd members get dedicated in-memory disks that can be filled. Not for a rig that is left running.
     pub small_disks: bool,
 }
 
-/// A cell of many hosts.
+/// A multi-host cell.
 pub struct Rig {
     net: Net,
     dir: PathBuf,
     shape: Shape,
     running: BTreeMap<(Host, Daemon), Process>,
-    /// Disks of their own, by host.
+    /// Dedicated disks, by host.
     disks: BTreeMap<Host, SmallDisk>,
-    /// Whether it is taken away when it is dropped.
+    /// Whether it is removed on drop.
     owned: bool,
 }
 
 impl Rig {
-    /// Makes the hosts and the cell, and waits until every node is there.
+    /// Creates the hosts and the cell, and waits until every node is up.
     ///
     /// # Panics
-    /// Without root, etcd or NATS; and where something does not come up.
-    pub fn build(number: u8, dir: &Path, shape: Shape, say: &mut dyn FnMut(&str)) -> Rig {
-        let net = Net::make(number);
+    /// Without root, etcd or NATS, or if a daemon does not start.
+    pub fn build(number: u8, dir: &Path, shape: Shape, progress: &mut dyn FnMut(&str)) -> Rig {
+        let net = Net::create(number);
         let mut rig =
             Rig { net, dir: dir.to_path_buf(), shape, running: BTreeMap::new(), disks: BTreeMap::new(), owned: true };
         for host in rig.hosts() {
             std::fs::create_dir_all(rig.host_dir(&host)).expect("the rig's directory can be written");
-            rig.net.plug(&host.name(), host.place());
-            if shape.real && host.kind == Kind::Node {
-                space::make(&rig.namespace(&host), &rig.host_dir(&host));
+            rig.net.plug(&host.name(), host.octet());
+            if shape.real && host.kind == HostRole::Node {
+                mount_namespace::create(&rig.namespace(&host), &rig.host_dir(&host));
             }
         }
-        rig.found(say);
+        rig.set_up(progress);
         rig
     }
 
-    /// Takes away the rig `number` whose hosts' directories are in `dir`: every process in its namespaces, what these have
-    /// made of networks and guests, and the namespaces.
+    /// Removes the rig `number` whose host directories are in `dir`: every process in its namespaces, their networks
+    /// and guests, and the namespaces.
     pub fn remove(number: u8, dir: &Path) {
         let net = Net::of(number);
         for host in hosts_in(dir) {
             let namespace = net.namespace(&host);
-            kill_all_in(&namespace, space::keeper(&dir.join(&host)));
+            kill_all_in(&namespace, mount_namespace::holder_pid(&dir.join(&host)));
             let home = dir.join(&host).join("home");
             if home.join("agents").exists() {
-                let enter = space::enter(&namespace, &dir.join(&host));
+                let enter = mount_namespace::enter(&namespace, &dir.join(&host));
                 let mut down = Command::new(&enter[0]);
                 down.args(&enter[1..]).arg(binary::path()).args(["down", "--home"]).arg(&home);
                 if let Some(failed) = down.output().ok().filter(|output| !output.status.success()) {
@@ -112,7 +111,7 @@ impl Rig {
         net.remove();
     }
 
-    /// Lets it run on when this process ends.
+    /// Lets it outlive this process.
     pub fn leave(mut self) {
         self.owned = false;
         std::mem::take(&mut self.running).into_values().for_each(Process::leave);
@@ -121,30 +120,30 @@ impl Rig {
     /// All hosts: control hosts first.
     pub fn hosts(&self) -> Vec<Host> {
         let of = |kind, count| (1..=count).map(move |number| Host { kind, number });
-        of(Kind::Control, self.shape.control).chain(of(Kind::Node, self.shape.nodes)).collect()
+        of(HostRole::Control, self.shape.control).chain(of(HostRole::Node, self.shape.nodes)).collect()
     }
 
     /// The control hosts.
     pub fn control(&self) -> Vec<Host> {
-        self.hosts().into_iter().filter(|host| host.kind == Kind::Control).collect()
+        self.hosts().into_iter().filter(|host| host.kind == HostRole::Control).collect()
     }
 
-    /// The namespace that is a host.
+    /// The network namespace of a host.
     pub fn namespace(&self, host: &Host) -> String {
         self.net.namespace(&host.name())
     }
 
-    /// Where hosts reach this machine.
+    /// The address at which hosts reach this machine.
     pub fn machine(&self) -> std::net::Ipv4Addr {
         self.net.address(net::MACHINE)
     }
 
-    /// The words that lead onto a host.
+    /// The command prefix that enters a host.
     pub fn enter(&self, host: &Host) -> Vec<String> {
-        space::enter(&self.namespace(host), &self.host_dir(host))
+        mount_namespace::enter(&self.namespace(host), &self.host_dir(host))
     }
 
-    /// Where a host keeps everything.
+    /// The state directory of a host.
     pub fn host_dir(&self, host: &Host) -> PathBuf {
         self.dir.join(host.name())
     }
@@ -156,7 +155,7 @@ impl Rig {
 
     /// The address of a host.
     pub fn address(&self, host: &Host) -> std::net::Ipv4Addr {
-        self.net.address(host.place())
+        self.net.address(host.octet())
     }
 
     /// Where a control host accepts joins.
@@ -171,7 +170,7 @@ impl Rig {
 
     /// The public API of a control host.
     pub fn url(&self, host: &Host) -> String {
-        format!("https://{}", at(self.net.address(host.place()), API))
+        format!("https://{}", at(self.net.address(host.octet()), API))
     }
 
     /// An administrator at one control host's API.
@@ -181,44 +180,44 @@ impl Rig {
         Client::anonymous(&self.url(host), &first.join("pki/authority.crt")).login("admin", password.trim(), "admin")
     }
 
-    /// A command of the program on a host, with its home: what it has said, if it has ended well.
+    /// Runs the binary on a host with that host's home. Returns its output on success.
     pub fn command(&self, host: &Host, words: &[&str]) -> Result<String, String> {
         self.program(host, &[words, &["--home", &self.home(host).display().to_string()]].concat())
     }
 
-    /// The program on a host, with these words and no others.
+    /// Runs the binary on a host with exactly these arguments.
     pub fn program(&self, host: &Host, words: &[&str]) -> Result<String, String> {
         let enter = self.enter(host);
         let mut command = Command::new(&enter[0]);
         command.args(&enter[1..]).arg(binary::path()).args(words);
         let output = command.output().map_err(|error| error.to_string())?;
-        let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-        if output.status.success() { Ok(said(&output.stdout)) } else { Err(said(&output.stderr)) }
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
-    /// What a command prints, however it ends.
-    pub fn said(&self, host: &Host, words: &[&str]) -> String {
+    /// The stdout of a command, regardless of its exit status.
+    pub fn stdout_of(&self, host: &Host, words: &[&str]) -> String {
         let enter = self.enter(host);
         let mut command = Command::new(&enter[0]);
         command.args(&enter[1..]).arg(binary::path()).args(words).arg("--home").arg(self.home(host));
-        String::from_utf8_lossy(&command.output().expect("the program is there").stdout).into_owned()
+        String::from_utf8_lossy(&command.output().expect("the binary exists").stdout).into_owned()
     }
 
-    /// An operator's question, as JSON.
+    /// Runs an operator command with JSON output.
     pub fn operator(&self, host: &Host, words: &[&str]) -> Result<Value, String> {
-        let said = self.command(host, &[words, &["--output", "json"]].concat())?;
-        serde_json::from_str(&said).map_err(|error| format!("{error}: {said}"))
+        let text = self.command(host, &[words, &["--output", "json"]].concat())?;
+        serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))
     }
 
     /// Starts a daemon of a host, without waiting for it.
     pub fn start(&mut self, host: &Host, daemon: Daemon) {
-        let (program, words) = words::of(self, host, daemon);
+        let (program, words) = command_lines::of(self, host, daemon);
         let log = self.host_dir(host).join(format!("{daemon}.log"));
         let process = Process::start_behind(&self.enter(host), &self.namespace(host), &program, &words, &log);
         self.running.insert((host.clone(), daemon), process);
     }
 
-    /// Starts a daemon of ours and waits until it says that it is ready.
+    /// Starts a Mainstay daemon and waits until it reports ready.
     pub fn start_ready(&mut self, host: &Host, daemon: Daemon) {
         self.start(host, daemon);
         if let Some(process) = self.running.get_mut(&(host.clone(), daemon)) {
@@ -232,7 +231,7 @@ impl Rig {
     /// If it does not run.
     pub fn detach(&mut self, host: &Host, daemon: Daemon) -> (Process, Vec<String>) {
         let process = self.running.remove(&(host.clone(), daemon)).expect("the daemon runs");
-        (process, words::of(self, host, daemon).1)
+        (process, command_lines::of(self, host, daemon).1)
     }
 
     /// `kill -9`.
@@ -259,13 +258,13 @@ impl Rig {
         self.running.get(&(host.clone(), daemon)).map(Process::id)
     }
 
-    /// The host loses its power: its cable is dead, and whatever ran is gone.
+    /// Powers off a host: its link goes down and its daemons are killed.
     pub fn power_off(&mut self, host: &Host) {
         self.net.cable(&host.name(), false);
         host.daemons().iter().for_each(|daemon| self.kill(host, *daemon));
     }
 
-    /// The host has power again; its daemons start, and nobody waits for them.
+    /// Powers on a host and starts its daemons, without waiting for them.
     pub fn power_on(&mut self, host: &Host) {
         self.net.cable(&host.name(), true);
         host.daemons().iter().for_each(|daemon| self.start(host, *daemon));
@@ -276,58 +275,58 @@ impl Rig {
         self.net.cable(&host.name(), true);
     }
 
-    /// From now on packets between `host` and all others are lost without a word.
-    pub fn cut(&self, host: &Host, cut: Cut) {
+    /// Silently drops packets between `host` and all other hosts.
+    pub fn partition(&self, host: &Host, cut: Partition) {
         let others: Vec<_> = self.hosts().into_iter().filter(|other| other != host).collect();
-        let others: Vec<_> = others.iter().map(|other| self.net.address(other.place())).collect();
-        self.net.cut(&host.name(), cut, &others);
+        let others: Vec<_> = others.iter().map(|other| self.net.address(other.octet())).collect();
+        self.net.partition(&host.name(), cut, &others);
     }
 
-    /// No packet of `host` is lost any more.
+    /// Stops dropping packets of `host`.
     pub fn heal(&self, host: &Host) {
         self.net.heal(&host.name());
     }
 
-    /// Gives the member of the quorum on a host, which does not run, a disk of its own.
-    fn give_quorum_disk(&mut self, host: &Host, mebibytes: u64) {
+    /// Mounts a dedicated disk for a host's etcd member, which must not be running.
+    fn mount_etcd_disk(&mut self, host: &Host, mebibytes: u64) {
         let disk = SmallDisk::mount(&self.host_dir(host).join("etcd"), mebibytes);
         self.disks.insert(host.clone(), disk);
     }
 
-    /// The disk that a host was given.
+    /// The dedicated disk of a host.
     pub fn disk(&self, host: &Host) -> Option<&SmallDisk> {
         self.disks.get(host)
     }
 
-    /// The last of what a daemon has logged.
+    /// The tail of a daemon's log.
     pub fn log_end(&self, host: &Host, daemon: Daemon) -> String {
         let text = std::fs::read_to_string(self.host_dir(host).join(format!("{daemon}.log"))).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(25)..].join("\n")
     }
 
-    /// Waits until every node takes servers, as the control host `host` sees it.
+    /// Waits until the control host `host` sees every node as up.
     pub fn all_nodes_up(&self, host: &Host) {
-        until("every node is there", READY_WITHIN, || {
+        until("every node is up", READY_WITHIN, || {
             let nodes = self.operator(host, &["node", "list"])?;
             let up = nodes.as_array().into_iter().flatten().filter(|node| node["up"] == true).count();
             if up == usize::from(self.shape.nodes) { Ok(()) } else { Err(nodes.to_string()) }
         });
     }
 
-    /// From empty hosts to a cell with every node.
-    fn found(&mut self, say: &mut dyn FnMut(&str)) {
+    /// Sets up the cell on empty hosts and joins every node.
+    fn set_up(&mut self, progress: &mut dyn FnMut(&str)) {
         let control = self.control();
         let first = control[0].clone();
-        self.must(&first, &words::init(self, &first));
+        self.must(&first, &command_lines::init(self, &first));
         for host in &control {
-            self.must(&first, &words::quorum_member(self, host));
-            self.must(&first, &words::bus_server(self, host));
+            self.must(&first, &command_lines::quorum_member(self, host));
+            self.must(&first, &command_lines::bus_server(self, host));
         }
-        say(&format!("{} control hosts, {} nodes; the quorum starts", self.shape.control, self.shape.nodes));
+        progress(&format!("{} control hosts, {} nodes; the quorum starts", self.shape.control, self.shape.nodes));
         for host in &control {
             if self.shape.small_disks {
-                self.give_quorum_disk(host, QUORUM_DISK_MIB);
+                self.mount_etcd_disk(host, QUORUM_DISK_MIB);
             }
             self.start(host, Daemon::Etcd);
             self.start(host, Daemon::Nats);
@@ -335,12 +334,12 @@ impl Rig {
         until("the quorum serves", READY_WITHIN, || self.command(&first, &["quorum", "users"]).map(drop));
         self.start_ready(&first, Daemon::Control);
         for host in self.hosts().into_iter().skip(1) {
-            let token = self.must(&first, &words::token(&host));
-            self.must(&host, &words::join(self, &host, &first, &token));
-            say(&format!("{} has joined as {}", host.name(), self.net.address(host.place())));
+            let token = self.must(&first, &command_lines::token(&host));
+            self.must(&host, &command_lines::join(self, &host, &first, &token));
+            progress(&format!("{} has joined as {}", host.name(), self.net.address(host.octet())));
             match host.kind {
-                Kind::Control => self.start_ready(&host, Daemon::Control),
-                Kind::Node => self.start(&host, Daemon::Agent),
+                HostRole::Control => self.start_ready(&host, Daemon::Control),
+                HostRole::Node => self.start(&host, Daemon::Agent),
             }
         }
         self.all_nodes_up(&first);
@@ -349,8 +348,8 @@ impl Rig {
     #[track_caller]
     fn must(&self, host: &Host, words: &[String]) -> String {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        once_reached(|| self.command(host, &words))
-            .unwrap_or_else(|said| panic!("{words:?} on {}: {said}", host.name()))
+        retry_connect(|| self.command(host, &words))
+            .unwrap_or_else(|text| panic!("{words:?} on {}: {text}", host.name()))
     }
 }
 
@@ -369,7 +368,7 @@ fn hosts_in(dir: &Path) -> Vec<String> {
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// Ends what runs in a namespace of ours, but for one process.
+/// Kills every process in one of the rig's namespaces, except `but`.
 fn kill_all_in(namespace: &str, but: Option<u32>) {
     let output = Command::new("ip").args(["netns", "pids", namespace]).output().expect("iproute2 is installed");
     let pids = String::from_utf8_lossy(&output.stdout);

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// A key, and where hosts are remembered.
+/// An SSH key and a known-hosts file.
 pub struct Login {
     key: PathBuf,
     known_hosts: PathBuf,
@@ -15,17 +15,17 @@ impl Login {
         let key = dir.join("id_ed25519");
         let mut command = Command::new("ssh-keygen");
         command.args(["-q", "-t", "ed25519", "-N", "", "-C", "cell-test", "-f"]).arg(&key).stdin(Stdio::null());
-        let made = command.status().expect("ssh-keygen is installed");
-        assert!(made.success(), "ssh-keygen ended with {made}");
+        let status = command.status().expect("ssh-keygen is installed");
+        assert!(status.success(), "ssh-keygen ended with {status}");
         Login { key, known_hosts: dir.join("known_hosts") }
     }
 
-    /// The public half, for the cell.
+    /// The public key.
     pub fn public(&self) -> String {
         std::fs::read_to_string(self.key.with_extension("pub")).expect("ssh-keygen writes it").trim().to_owned()
     }
 
-    /// What `command` says in the guest at `address`; `Err`: why it was not run, or failed.
+    /// Runs `command` in the guest at `address` and returns its stdout, or its stderr on failure.
     pub fn run(&self, address: &str, command: &str) -> Result<String, String> {
         self.run_as("tiny", address, command)
     }
@@ -39,7 +39,7 @@ impl Login {
         ssh.args(["-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3"]);
         let output = ssh.arg(format!("{user}@{address}")).arg(command).stdin(Stdio::null()).output();
         let output = output.map_err(|error| format!("ssh cannot be run: {error}"))?;
-        let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-        if output.status.success() { Ok(said(&output.stdout)) } else { Err(said(&output.stderr)) }
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 }

@@ -1,9 +1,9 @@
 //! Rolling upgrades and rollbacks between two real binaries, under load, with fake guests.
 //!
-//! The previous release creates the cell. One *flip* restarts every member with the other release, in random order, while the
-//! [`workload`] runs. After each flip the workload is suspended for a checkpoint: the API must list exactly what it has
-//! acknowledged, and the running release's own audit must be clean. [`fence`] then finishes the upgrade and checks that the
-//! previous release is locked out.
+//! The previous release creates the cell. One *flip* restarts every member with the other release, in random order,
+//! while the [`workload`] runs. After each flip the workload is suspended for a checkpoint: the API must list exactly
+//! the acknowledged resources, and the running release's own audit must be clean. [`fence`] then finishes the upgrade
+//! and checks that the previous release is locked out.
 //!
 //! Durations are printed and never asserted. Packages and real guests are tested by the target `installed`.
 
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use store::Record as _;
 
-use crate::{Dice, Signal, pause, until};
+use crate::{SeededRng, Signal, pause, until};
 use deployment::{Deployment, Release, Role};
 use report::Problem;
 pub use report::Report;
@@ -46,7 +46,7 @@ pub struct Options {
     pub previous: PathBuf,
     /// The binary of the release under test.
     pub current: PathBuf,
-    /// How often every member moves to the other release.
+    /// How often every member switches to the other release.
     pub flips: u32,
     /// Decides the order of restarts.
     pub seed: u64,
@@ -70,7 +70,7 @@ pub fn run(scenario: Scenario, options: &Options, dir: &Path) -> Report {
             scope.spawn(move || tenant::run(workload, number, options.seed));
         }
         scope.spawn(|| workload.probe());
-        let mut run = Run { deployment: &mut deployment, workload: &workload, dice: Dice::new(options.seed) };
+        let mut run = Run { deployment: &mut deployment, workload: &workload, rng: SeededRng::new(options.seed) };
         // The panic hook has printed the reason; the figures up to that point are still reported.
         if catch_unwind(AssertUnwindSafe(|| run.all(scenario, options))).is_err() {
             workload.report().aborted = true;
@@ -88,7 +88,7 @@ pub fn run(scenario: Scenario, options: &Options, dir: &Path) -> Report {
 struct Run<'a> {
     deployment: &'a mut Deployment,
     workload: &'a Workload,
-    dice: Dice,
+    rng: SeededRng,
 }
 
 impl Run<'_> {
@@ -130,14 +130,14 @@ impl Run<'_> {
         }
     }
 
-    /// Moves every member to `release`, one at a time. Returns the longest pause in writes.
+    /// Switches every member to `release`, one at a time. Returns the longest pause in writes.
     fn flip(&mut self, title: &str, release: Release) -> Duration {
         let begun = Instant::now();
         let mut remaining = self.deployment.names();
         let (mut order, mut crossed) = (Vec::new(), Vec::new());
         self.workload.take_longest_pause();
         while !remaining.is_empty() {
-            let name = remaining.swap_remove(self.dice.below(remaining.len()));
+            let name = remaining.swap_remove(self.rng.below(remaining.len()));
             let coordinates = |name: &String| self.deployment.member(name).role.coordinates();
             if coordinates(&name) && !remaining.iter().any(coordinates) {
                 crossed = self.restart_with_operations(&name, release);
@@ -170,15 +170,17 @@ impl Run<'_> {
         let signal_agents = |which| agents.iter().for_each(|pid| crate::signal(*pid, which));
         let before = self.queue_operations(name, signal_agents);
         if self.deployment.member(name).role == Role::Machine {
-            // The agents are part of this member and have to end with it. Its store shows what was left unfinished.
+            // The agents are part of this member and must exit with it. Its store shows the unfinished operations.
             self.deployment.signal(name, Signal::TERM);
             agents.iter().for_each(|pid| crate::signal(*pid, Signal::TERM));
             signal_agents(Signal::CONT);
             self.deployment.wait_for_exit(name);
             let stored = crate::records::read(&self.deployment.member(name).home).records;
             self.deployment.start(name, release);
-            let operations = stored.iter().filter(|(key, _)| key.starts_with(coordinator::Work::TABLE));
-            return operations.map(|(_, bytes)| coordinator::Work::decode(bytes).expect("it is valid").kind).collect();
+            let operations = stored.iter().filter(|(key, _)| key.starts_with(coordinator::Operation::TABLE));
+            return operations
+                .map(|(_, bytes)| coordinator::Operation::decode(bytes).expect("it is valid").kind)
+                .collect();
         }
         self.deployment.restart(name, release);
         let after = self.operations(|_| true);
@@ -212,7 +214,7 @@ impl Run<'_> {
         owned.map(|it| (text(&it["id"]), text(&it["kind"]))).collect()
     }
 
-    /// Suspends the workload and compares the cell with what was acknowledged.
+    /// Suspends the workload and compares the cell with the acknowledged requests.
     ///
     /// # Panics
     /// If any problem has been recorded: later results would only be its consequences.

@@ -1,62 +1,68 @@
-//! Waiting for conditions, within bounds.
+//! Polling for conditions, with timeouts.
 
 use std::time::{Duration, Instant};
 
-/// Between two looks, at first and later on: asking takes processor time from what is waited for.
+/// The minimum and maximum polling interval: polling takes CPU time from the system under test.
 const PAUSE: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A pause is this part of what was waited for already.
-const LOOKS: u32 = 50;
+/// The polling interval is the elapsed time divided by this.
+const INTERVAL_DIVISOR: u32 = 50;
 const REACHED_WITHIN: Duration = Duration::from_secs(20);
 
-/// Asks until the answer is `Ok`, and returns it.
+/// Polls until the result is `Ok`, and returns it.
 ///
 /// # Panics
-/// If that takes longer than `bound`; with `what` was waited for and the last `Err`.
-pub fn until<T>(what: &str, bound: Duration, mut ask: impl FnMut() -> Result<T, String>) -> T {
+/// If that takes longer than `bound`. The message has `description` and the last `Err`.
+pub fn until<T>(description: &str, bound: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let begun = Instant::now();
     loop {
-        match ask() {
+        match attempt() {
             Ok(found) => return found,
-            Err(last) if begun.elapsed() > bound => panic!("{what}: not within {bound:?}; last: {last}"),
-            Err(_) => std::thread::sleep((begun.elapsed() / LOOKS).clamp(PAUSE, PAUSE_MAX)),
+            Err(last) if begun.elapsed() > bound => panic!("{description}: not within {bound:?}; last: {last}"),
+            Err(_) => std::thread::sleep((begun.elapsed() / INTERVAL_DIVISOR).clamp(PAUSE, PAUSE_MAX)),
         }
     }
 }
 
-/// Asks again while nobody is reached: nothing was done then, and a busy machine may have been late.
+/// Retries while the connection fails: the request had no effect then, and a busy machine may be slow to start.
 ///
 /// # Errors
-/// What `ask` said at last.
-pub(crate) fn once_reached<T>(mut ask: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+/// The last error of `attempt`.
+pub(crate) fn retry_connect<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     let begun = Instant::now();
     loop {
-        match ask() {
+        match attempt() {
             Err(error) if error.contains("cannot connect to") && begun.elapsed() < REACHED_WITHIN => {}
             answer => return answer,
         }
     }
 }
 
-/// Lets time pass: where a moment is drawn at random. What is waited for has a condition.
+/// Sleeps, for randomly drawn delays. To wait for an event, poll for a condition instead.
 pub fn pause(span: Duration) {
     std::thread::sleep(span);
 }
 
-/// How long `act` takes.
-pub fn timed(act: impl FnOnce()) -> Duration {
+/// How long `action` takes.
+pub fn timed(action: impl FnOnce()) -> Duration {
     let begun = Instant::now();
-    act();
+    action();
     begun.elapsed()
 }
 
-/// Waits until `sample` has been the same for `span`. With a `bound` hardly longer than that: it must not change at all.
+/// Waits until `sample` has been constant for `span`. If `bound` is barely longer than `span`, it must not change at
+/// all.
 ///
 /// # Panics
 /// If that takes longer than `bound`.
-pub fn unchanged<T: PartialEq + std::fmt::Debug>(what: &str, span: Duration, bound: Duration, sample: impl Fn() -> T) {
+pub fn unchanged<T: PartialEq + std::fmt::Debug>(
+    description: &str,
+    span: Duration,
+    bound: Duration,
+    sample: impl Fn() -> T,
+) {
     let mut last = (sample(), Instant::now());
-    until(what, bound, || {
+    until(description, bound, || {
         let now = sample();
         if now != last.0 {
             let before = std::mem::replace(&mut last, (now, Instant::now()));

@@ -1,13 +1,13 @@
-//! Somebody who watches one liveness instance: what it says of whom, and when that came.
+//! A client that watches one liveness instance and records each status update with its arrival time.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use pki::{Identity, Issued, Role};
+use pki::{Identity, IssuedCertificate, Role};
 use proto::liveness::v1::liveness_service_client::LivenessServiceClient;
-use proto::liveness::v1::{Kind, Listing, Names, WatchRequest};
+use proto::liveness::v1::{Listing, Names, StatusKind, WatchRequest};
 use rpc::tls::{Credentials, TlsPeers};
 use rpc::{Peers as _, Target};
 use telemetry::{Cx, Ring};
@@ -15,25 +15,25 @@ use world::os::OsHost;
 
 const CONNECTED_WITHIN: Duration = Duration::from_secs(20);
 
-/// What was said of a process at one moment.
+/// One status update for a process.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// When it came.
+    /// When it arrived.
     pub at: Instant,
-    /// Of whom: ROLE/NAME.
-    pub who: String,
+    /// The process: ROLE/NAME.
+    pub process: String,
     /// `alive`, `suspected`, `unreachable`, `dead` or `left`.
     pub status: &'static str,
-    /// Who could not reach it, or saw its end.
+    /// The peers that could not reach it, or saw it exit.
     pub by: Vec<String>,
-    /// Which process of that name.
+    /// The session, which distinguishes processes of the same name.
     pub session: u64,
     /// The revision of the configuration that it runs.
     pub config: u64,
 }
 
 #[derive(Default)]
-struct Seen {
+struct WatchState {
     events: Vec<Event>,
     now: BTreeMap<String, Event>,
     /// Why the watch has ended.
@@ -42,7 +42,7 @@ struct Seen {
 
 /// Watches with the operator's certificate, until it is dropped.
 pub struct Watcher {
-    seen: Arc<Mutex<Seen>>,
+    state: Arc<Mutex<WatchState>>,
     runtime: Option<tokio::runtime::Runtime>,
 }
 
@@ -52,12 +52,13 @@ impl Watcher {
     /// # Panics
     /// If the home is not that of a cell.
     pub fn new(home: &Path, address: &str) -> Watcher {
-        let seen = Arc::new(Mutex::new(Seen::default()));
+        let state = Arc::new(Mutex::new(WatchState::default()));
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
         let read =
             |name: &str| std::fs::read_to_string(home.join("pki").join(name)).expect("the operator's certificate");
-        let own = Issued { certificate_pem: read("operator-admin.crt"), key_pem: read("operator-admin.key") };
+        let own =
+            IssuedCertificate { certificate_pem: read("operator-admin.crt"), key_pem: read("operator-admin.key") };
         let credentials = Credentials::new(&own, &read("authority.crt")).expect("credentials");
         let cell = std::fs::read(home.join("cell.json")).expect("a cell");
         let cell: serde_json::Value = serde_json::from_slice(&cell).expect("a cell");
@@ -65,41 +66,41 @@ impl Watcher {
         let world = OsHost::world(runtime.handle().clone(), home);
         let identity = Identity { cell, role: Role::Operator, name: "admin".into() };
         let target = Target { role: Role::Liveness, name: String::new(), endpoint: address.to_owned() };
-        let told = Arc::clone(&seen);
+        let update = Arc::clone(&state);
         runtime.spawn(async move {
-            let ended = watch(&world, identity, &credentials, &target, &told).await;
-            told.lock().unwrap_or_else(PoisonError::into_inner).ended = Some(ended);
+            let ended = watch(&world, identity, &credentials, &target, &update).await;
+            update.lock().unwrap_or_else(PoisonError::into_inner).ended = Some(ended);
         });
-        Watcher { seen, runtime: Some(runtime) }
+        Watcher { state, runtime: Some(runtime) }
     }
 
-    fn with<T>(&self, look: impl FnOnce(&Seen) -> T) -> T {
-        look(&self.seen.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<T>(&self, read: impl FnOnce(&WatchState) -> T) -> T {
+        read(&self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// What is said of everybody now.
+    /// The current status of every process.
     pub fn now(&self) -> BTreeMap<String, Event> {
-        self.with(|seen| seen.now.clone())
+        self.with(|state| state.now.clone())
     }
 
-    /// What is said of `who` now; nothing: not a word.
-    pub fn status(&self, who: &str) -> &'static str {
-        self.with(|seen| seen.now.get(who).map_or("", |event| event.status))
+    /// The current status of `process`; empty if it is not listed.
+    pub fn status(&self, process: &str) -> &'static str {
+        self.with(|state| state.now.get(process).map_or("", |event| event.status))
     }
 
-    /// Everything that was said, in order.
+    /// All updates, in order.
     pub fn events(&self) -> Vec<Event> {
-        self.with(|seen| seen.events.clone())
+        self.with(|state| state.events.clone())
     }
 
-    /// Everything that was said of `who`, in order.
-    pub fn events_of(&self, who: &str) -> Vec<Event> {
-        self.with(|seen| seen.events.iter().filter(|event| event.who == who).cloned().collect())
+    /// All updates for `process`, in order.
+    pub fn events_of(&self, process: &str) -> Vec<Event> {
+        self.with(|state| state.events.iter().filter(|event| event.process == process).cloned().collect())
     }
 
-    /// Why it does not watch any more.
+    /// Why the watch ended, if it has.
     pub fn ended(&self) -> Option<String> {
-        self.with(|seen| seen.ended.clone())
+        self.with(|state| state.ended.clone())
     }
 }
 
@@ -116,7 +117,7 @@ async fn watch(
     own: Identity,
     credentials: &Credentials,
     target: &Target,
-    seen: &Mutex<Seen>,
+    state: &Mutex<WatchState>,
 ) -> String {
     let ring = Ring::new(world, "watcher");
     let peers = match TlsPeers::new(world, own, credentials) {
@@ -131,9 +132,9 @@ async fn watch(
     };
     loop {
         match stream.message().await {
-            Ok(Some(told)) => {
-                let Some(names) = told.names else { continue };
-                take(&mut seen.lock().unwrap_or_else(PoisonError::into_inner), names);
+            Ok(Some(update)) => {
+                let Some(names) = update.names else { continue };
+                apply(&mut state.lock().unwrap_or_else(PoisonError::into_inner), names);
             }
             Ok(None) => return "the instance ended the watch".into(),
             Err(status) => return status.message().to_owned(),
@@ -141,29 +142,29 @@ async fn watch(
     }
 }
 
-fn take(seen: &mut Seen, names: Names) {
+fn apply(state: &mut WatchState, names: Names) {
     let at = Instant::now();
     for listing in names.listings {
         let event = event(at, &listing);
-        seen.now.insert(event.who.clone(), event.clone());
-        seen.events.push(event);
+        state.now.insert(event.process.clone(), event.clone());
+        state.events.push(event);
     }
     for name in names.forgotten {
-        seen.now.remove(&format!("{}/{}", name.role, name.name));
+        state.now.remove(&format!("{}/{}", name.role, name.name));
     }
 }
 
 fn event(at: Instant, listing: &Listing) -> Event {
-    let who = listing.who.as_ref().map(|who| format!("{}/{}", who.role, who.name)).unwrap_or_default();
-    let (status, by) = listing.status.as_ref().map(|told| (told.kind(), told.by.clone())).unwrap_or_default();
+    let process = listing.who.as_ref().map(|process| format!("{}/{}", process.role, process.name)).unwrap_or_default();
+    let (status, by) = listing.status.as_ref().map(|update| (update.kind(), update.by.clone())).unwrap_or_default();
     let status = match status {
-        Kind::Unspecified => "",
-        Kind::Alive => "alive",
-        Kind::Suspected => "suspected",
-        Kind::Unreachable => "unreachable",
-        Kind::Dead => "dead",
-        Kind::Left => "left",
+        StatusKind::Unspecified => "",
+        StatusKind::Alive => "alive",
+        StatusKind::Suspected => "suspected",
+        StatusKind::Unreachable => "unreachable",
+        StatusKind::Dead => "dead",
+        StatusKind::Left => "left",
     };
     let config = listing.facts.as_ref().map_or(0, |facts| facts.config);
-    Event { at, who, status, by, session: listing.session, config }
+    Event { at, process, status, by, session: listing.session, config }
 }

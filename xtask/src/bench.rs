@@ -1,22 +1,23 @@
-//! `cargo xtask bench`: builds what is measured and what measures it, and starts the latter.
+//! `cargo xtask bench`: builds the binary and the load generator, and runs the latter.
 //!
-//! Both are optimised: the program as it is shipped, unless `--binary` names another; the load generator in the profile
-//! that is quicker to build, since link-time optimisation gains it nothing.
+//! Both are optimised: the binary as it is shipped, unless `--binary` names another, and the load generator in a
+//! profile that builds faster, since it gains nothing from link-time optimisation.
 
 use std::ffi::OsString;
 
 use crate::run::{self, cargo};
-use crate::{house, sim};
+use crate::{paths, sim};
 
 /// The profile of the load generator.
 const PROFILE: &str = "profiling";
 
-/// Measures; `args` go to the load generator. The name of a figure in front of them means `--only` that one.
+/// Runs benchmarks; `args` are passed to the load generator. A leading benchmark name is short for `--only` with that
+/// name.
 pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
     if let Some((first, rest)) = args.split_first().filter(|(first, _)| *first == "liveness") {
         return sim::optimised(&first.to_string_lossy(), rest);
     }
-    // A figure by its name, or an area, which has several.
+    // The name of one benchmark, or of an area with several.
     let args: Vec<OsString> = match args.split_first() {
         Some((first, rest)) if !first.as_encoded_bytes().starts_with(b"-") => {
             let figures = match first.to_str() {
@@ -31,25 +32,25 @@ pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
     let is = |words: &[&str]| args.iter().filter_map(|arg| arg.to_str()).any(|arg| words.contains(&arg));
     let asks = is(&["--help", "-h"]);
     run::check(&mut cargo(["build", "--profile", PROFILE, "--package", "bench"]))?;
-    // From where the caller stands: paths among the arguments are the caller's.
-    let mut command = std::process::Command::new(house::target().join(PROFILE).join("bench"));
+    // Run in the caller's working directory, because paths in the arguments are relative to it.
+    let mut command = std::process::Command::new(paths::target().join(PROFILE).join("bench"));
     command.args(&args);
-    // On the disk of the build, which is one: a home in memory would make every sync free.
+    // Use the build directory, which is on a real disk: an in-memory home would make every sync free.
     if !is(&["--dir"]) {
-        command.arg("--dir").arg(house::target().join("bench"));
+        command.arg("--dir").arg(paths::target().join("bench"));
     }
     if !is(&["--binary"]) {
         if !asks {
             run::check(&mut cargo(["build", "--release", "--package", "mainstay"]))?;
         }
-        command.arg("--binary").arg(house::target().join("release/mainstay"));
+        command.arg("--binary").arg(paths::target().join("release/mainstay"));
     }
     let figures = args.iter().skip_while(|arg| *arg != "--only").nth(1).and_then(|only| only.to_str());
     if !asks && figures.is_none_or(|only| only.contains("volumes")) {
         crate::packages::for_pools()?;
     }
     if !asks {
-        guest_image::build(&house::guest_image(), &mut |line| eprintln!("{line}"))?;
+        guest_image::build(&paths::guest_image(), &mut |line| eprintln!("{line}"))?;
     }
     run::check(&mut command)
 }

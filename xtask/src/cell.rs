@@ -1,14 +1,14 @@
-//! `cargo xtask cell`: builds the program and what makes a rig of it, and starts the latter as root.
+//! `cargo xtask cell`: builds the binary and the rig tool, and runs the latter as root.
 
 use std::ffi::OsString;
 
 use crate::run::{self, cargo};
-use crate::{host_image, house, package, packages};
+use crate::{host_image, package, packages, paths};
 
-/// Makes or ends a rig; `args` go to the program `cell` beside the tests of whole cells.
+/// Creates or removes a rig; `args` are passed to the `cell` program of the cell tests.
 pub(crate) fn cell(args: &[OsString]) -> anyhow::Result<()> {
     let verb = args.first().map(|verb| verb.to_string_lossy()).unwrap_or_default();
-    // What stands behind `in` is for another program.
+    // The arguments after `in` belong to another program.
     let options = if verb == "in" { &[] } else { args };
     let has = |word: &str| options.iter().any(|arg| arg.to_string_lossy().split('=').any(|part| part == word));
     let helps = has("--help") || has("-h") || verb.is_empty();
@@ -16,7 +16,7 @@ pub(crate) fn cell(args: &[OsString]) -> anyhow::Result<()> {
         packages::for_tests()?;
     }
     if has("qemu") {
-        guest_image::build(&house::guest_image(), &mut |line| println!("{line}"))?;
+        guest_image::build(&paths::guest_image(), &mut |line| println!("{line}"))?;
     }
     run::check(&mut cargo(["build", "--package", "mainstay", "--package", "cell-tests", "--bins", "--locked"]))?;
     let light = ["--control", "--nodes", "--driver"].into_iter().any(has);
@@ -25,10 +25,10 @@ pub(crate) fn cell(args: &[OsString]) -> anyhow::Result<()> {
         host_image::build(host_image::Release::Bookworm)?;
         package::current_for_tests()?;
     }
-    let mut rig = packages::as_root(&house::target().join("debug/cell").display().to_string())?;
+    let mut rig = packages::as_root(&paths::target().join("debug/cell").display().to_string())?;
     rig.args(args.first());
     if !has("--dir") && !helps {
-        rig.arg("--dir").arg(house::target().join("cell"));
+        rig.arg("--dir").arg(paths::target().join("cell"));
     }
     rig.args(args.iter().skip(1));
     run::check(&mut rig)

@@ -1,11 +1,11 @@
-//! Builds a Debian cloud image from Debian's packages alone: what users boot, with cloud-init as the distribution ships it.
+//! Builds a Debian cloud image from Debian's packages alone, with cloud-init as the distribution ships it.
 //!
-//! The disk is laid out like Debian's own cloud images (GPT; the root last on the disk, so that it can grow) and boots by BIOS
-//! and by UEFI. cloud-init and its `ds-identify` are untouched: on a machine that they do not take for a cloud they stay off,
-//! and finding that out is what the image is for. Its user is `debian`.
+//! The disk is laid out like Debian's own cloud images (GPT, with the root partition last so that it can grow) and
+//! boots with BIOS and UEFI. cloud-init and its `ds-identify` are unmodified: they stay disabled on a machine that they
+//! do not recognise as a cloud, and the image exists to detect that. Its user is `debian`.
 //!
-//! Nothing is mounted and no loop device is used. It needs root, because a distribution's packages expect to be installed by
-//! root. Building takes some minutes, and is done once for each [`Network`]; `cargo clean` forgets it.
+//! No mounts or loop devices are used. It needs root, because the packages expect to be installed by root. The build
+//! takes some minutes and is cached for each [`Network`] until `cargo clean`.
 
 mod grub;
 
@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use ring::digest;
 
-use crate::{house, run};
+use crate::{paths, run};
 
-/// The Debian packages that the host needs for it.
+/// The Debian packages that the build needs on the host.
 pub(crate) const PACKAGES: &[&str] = &["dosfstools", "e2fsprogs", "fdisk", "mmdebstrap", "mtools", "qemu-utils"];
 
 const SUITE: &str = "bookworm";
@@ -29,7 +29,7 @@ const BIOS_BOOT_AT: u64 = 1;
 const EFI_SYSTEM_AT: u64 = 4;
 const ROOT_AT: u64 = 16;
 
-/// Housekeeping that wakes up in the middle of a test. None of it has to do with cloud-init.
+/// Maintenance units that could start in the middle of a test. None is related to cloud-init.
 const MASKED: &[&str] = &[
     "apt-daily.timer",
     "apt-daily-upgrade.timer",
@@ -39,7 +39,7 @@ const MASKED: &[&str] = &[
     "fstrim.timer",
 ];
 
-/// What sets the network up in the guest.
+/// The guest's network manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Network {
     /// netplan and systemd-networkd, as in Debian 12 and Ubuntu.
@@ -56,55 +56,55 @@ impl Network {
         }
     }
 
-    /// Where its image lies by default.
+    /// The default path of its image.
     pub(crate) fn image(self) -> PathBuf {
         let name = match self {
             Network::Netplan => "debian.qcow2",
             Network::NetworkManager => "debian-networkmanager.qcow2",
         };
-        house::root().join("target/guest").join(name)
+        paths::root().join("target/guest").join(name)
     }
 }
 
-/// Makes the image at `out`, unless this code has made it before.
+/// Builds the image at `out`, unless it was already built by the same code.
 pub(crate) fn build(out: &Path, network: Network) -> anyhow::Result<()> {
     let stamp = out.with_extension("recipe");
     let recipe = recipe(network);
-    if out.exists() && fs::read_to_string(&stamp).is_ok_and(|made_by| made_by == recipe) {
+    if out.exists() && fs::read_to_string(&stamp).is_ok_and(|stored_recipe| stored_recipe == recipe) {
         println!("{} is up to date", out.display());
         return Ok(());
     }
     if !rustix::process::geteuid().is_root() {
-        bail!("a distribution's root file system is made as root: run this with sudo");
+        bail!("building a root file system requires root: run this with sudo");
     }
-    let work = out.with_extension("work");
-    if work.exists() {
-        fs::remove_dir_all(&work).with_context(|| format!("cannot clear {}", work.display()))?;
+    let operation_dir = out.with_extension("work");
+    if operation_dir.exists() {
+        fs::remove_dir_all(&operation_dir).with_context(|| format!("cannot clear {}", operation_dir.display()))?;
     }
-    fs::create_dir_all(&work)?;
+    fs::create_dir_all(&operation_dir)?;
     println!("installing Debian {SUITE} into a directory; this takes some minutes");
-    let root = work.join("root");
+    let root = operation_dir.join("root");
     install(&root, network)?;
     configure(&root, network)?;
     let core = grub::install(&root)?;
 
     println!("writing the disk");
-    let disk = work.join("disk.raw");
+    let disk = operation_dir.join("disk.raw");
     partition(&disk, &root)?;
     grub::make_bootable(&disk, &root, &core, BIOS_BOOT_AT * MIB / SECTOR)?;
-    let fresh = work.join("image");
+    let fresh = operation_dir.join("image");
     check("qemu-img", &["convert", "-c", "-O", "qcow2", text(&disk)?, text(&fresh)?])?;
     if stamp.exists() {
         fs::remove_file(&stamp)?;
     }
     fs::rename(&fresh, out)?;
     fs::write(&stamp, recipe)?;
-    fs::remove_dir_all(&work)?;
+    fs::remove_dir_all(&operation_dir)?;
     println!("{}: {} MiB", out.display(), fs::metadata(out)?.len() / MIB);
     Ok(())
 }
 
-/// This code and what it is asked for. New versions of packages are no reason to build for minutes.
+/// The cache key: this code and its parameters. New package versions do not justify a rebuild that takes minutes.
 fn recipe(network: Network) -> String {
     let code = concat!(include_str!("cloud_image.rs"), include_str!("cloud_image/grub.rs"));
     format!("{network:?} {}\n", hex::encode(digest::digest(&digest::SHA256, code.as_bytes())))
@@ -120,7 +120,7 @@ fn install(root: &Path, network: Network) -> anyhow::Result<()> {
     for unread in ["doc", "man", "locale"] {
         command.arg(format!("--dpkgopt=path-exclude=/usr/share/{unread}/*"));
     }
-    // The initramfs gets the drivers of virtual disks only: all of them take a minute to unpack where processors are emulated.
+    // The initramfs only gets the virtual disk drivers: unpacking all drivers takes a minute under emulation.
     command.arg(
         "--essential-hook=mkdir -p \"$1\"/etc/initramfs-tools/conf.d; \
          echo MODULES=list > \"$1\"/etc/initramfs-tools/conf.d/cloud; \
@@ -129,7 +129,8 @@ fn install(root: &Path, network: Network) -> anyhow::Result<()> {
     run::check(command.arg(SUITE).arg(root))
 }
 
-/// What a maker of cloud images does after the installation: no identity of its own, and a network until cloud-init knows better.
+/// Generalises the installation: removes the machine's identity, and adds a default network configuration for use until
+/// cloud-init replaces it.
 fn configure(root: &Path, network: Network) -> anyhow::Result<()> {
     for own in ["etc/resolv.conf", "var/lib/dbus/machine-id"] {
         if root.join(own).symlink_metadata().is_ok() {
@@ -164,11 +165,11 @@ fn configure(root: &Path, network: Network) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A disk with its partitions: the root file system with everything in it, and an empty one for UEFI.
+/// Creates the partitioned disk: the populated root file system and the EFI system partition.
 fn partition(disk: &Path, root: &Path) -> anyhow::Result<()> {
     let used = run::output(run::command("du").args(["-sm", "--apparent-size"]).arg(root))?;
-    let used: u64 = used.split_whitespace().next().and_then(|mib| mib.parse().ok()).context("du says no number")?;
-    // Room for what file systems need themselves, and for a first boot on a disk that was not made larger.
+    let used: u64 = used.split_whitespace().next().and_then(|mib| mib.parse().ok()).context("du printed no number")?;
+    // Headroom for file system overhead, and for a first boot on a disk that was not enlarged.
     let root_mib = used * 5 / 4 + 200;
     fs::File::create(disk)?.set_len((ROOT_AT + root_mib + 4) * MIB)?;
     let sectors = |mib: u64| mib * MIB / SECTOR;
@@ -198,12 +199,12 @@ fn partition(disk: &Path, root: &Path) -> anyhow::Result<()> {
     check("mcopy", &["-i", &inside, text(&root.join(grub::EFI))?, "::EFI/BOOT/BOOTX64.EFI"])
 }
 
-/// Runs a tool of the system, in silence if it ends well.
+/// Runs a system tool, silently if it succeeds.
 fn check(program: &str, args: &[&str]) -> anyhow::Result<()> {
     run::output(run::command(program).args(args).env("PATH", search_path())).map(drop)
 }
 
-/// A plain user's path leaves the system's tools out.
+/// An unprivileged user's `PATH` lacks the sbin directories.
 fn search_path() -> String {
     format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default())
 }

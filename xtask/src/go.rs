@@ -1,22 +1,22 @@
-//! Programs written in Go, built from their modules: what tests need in releases that Debian does not have.
+//! Builds Go programs from their modules, for releases that the tests need and Debian lacks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use crate::{house, run};
+use crate::{paths, run};
 
-/// A program: what it is called, its module at a version, and the package in it.
+/// A program: its name, its versioned module, and its package in that module.
 pub(crate) struct Program {
     pub(crate) name: &'static str,
     pub(crate) module: &'static str,
     pub(crate) package: &'static str,
 }
 
-/// Builds programs into a directory below `target/servers`, unless they are there; the directory.
+/// Builds the missing programs into a directory below `target/servers`, and returns that directory.
 pub(crate) fn build(name: &str, programs: &[Program]) -> anyhow::Result<PathBuf> {
-    let dir = house::target().join("servers").join(name);
+    let dir = paths::target().join("servers").join(name);
     fs::create_dir_all(&dir)?;
     for program in programs {
         if !dir.join(program.name).exists() {
@@ -27,18 +27,18 @@ pub(crate) fn build(name: &str, programs: &[Program]) -> anyhow::Result<PathBuf>
     Ok(dir)
 }
 
-/// As a dependency of an empty module: a module that replaces others cannot be installed.
+/// Builds it as a dependency of an empty module, because `go install` rejects modules with `replace` directives.
 fn build_one(dir: &Path, program: &Program) -> anyhow::Result<()> {
-    let work = dir.join(format!("{}.work", program.name));
-    if work.exists() {
-        fs::remove_dir_all(&work)?;
+    let operation_dir = dir.join(format!("{}.work", program.name));
+    if operation_dir.exists() {
+        fs::remove_dir_all(&operation_dir)?;
     }
-    fs::create_dir_all(&work)?;
-    let go = |args: &[&str]| run::output(run::command("go").current_dir(&work).args(args)).map(drop);
+    fs::create_dir_all(&operation_dir)?;
+    let go = |args: &[&str]| run::output(run::command("go").current_dir(&operation_dir).args(args)).map(drop);
     go(&["mod", "init", "programs"])?;
     go(&["get", program.module])?;
-    // The program may need modules that the root package of its own does not.
+    // The program may need modules that its module's root package does not.
     go(&["build", "-mod=mod", "-ldflags=-s -w", "-o", "program", program.package])?;
-    fs::rename(work.join("program"), dir.join(program.name))?;
-    Ok(fs::remove_dir_all(&work)?)
+    fs::rename(operation_dir.join("program"), dir.join(program.name))?;
+    Ok(fs::remove_dir_all(&operation_dir)?)
 }

@@ -1,19 +1,19 @@
-//! The root file system of hosts that boot in namespaces: Debian with systemd, and a repository of what may be installed there.
+//! The root file system of hosts that boot in namespaces: Debian with systemd, and a local package repository.
 //!
-//! Such hosts have no way out, so the repository has every package that the documentation tells operators to install, with
-//! all that these need. Building takes some minutes, once; `cargo clean` forgets it.
+//! These hosts have no external network, so the repository contains every package that the documentation instructs
+//! operators to install, with all dependencies. The build takes some minutes and is cached until `cargo clean`.
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
 
-use crate::{house, run};
+use crate::{paths, run};
 
-/// The Debian packages that this machine needs for it.
+/// The Debian packages that the build needs on this machine.
 pub(crate) const PACKAGES: &[&str] = &["dpkg-dev", "mmdebstrap"];
 
-/// Debian releases that hosts may have.
+/// The supported Debian releases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Release {
     /// Debian 12.
@@ -31,13 +31,13 @@ impl Release {
     }
 }
 
-/// What every host has from the beginning: what an installer leaves on a server.
+/// The preinstalled packages, as on a freshly installed server.
 const INSTALLED: &str =
     "systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,openssh-server,openssh-client,curl,less";
-/// What may be installed on a host, with all that it needs.
+/// The packages in the local repository, which also gets their dependencies.
 const OFFERED: &[&str] =
     &["etcd-client", "etcd-server", "ipxe-qemu", "nats-server", "nftables", "ovmf", "qemu-system-x86", "qemu-utils"];
-/// Units that would act on the kernel, which is shared, or wait for devices that nobody announces.
+/// Units that would modify the shared kernel, or wait for devices that never appear.
 const MASKED: &[&str] = &[
     "apt-daily-upgrade.timer",
     "apt-daily.timer",
@@ -55,16 +55,16 @@ const MASKED: &[&str] = &[
     "systemd-udevd.service",
 ];
 
-/// Makes it, unless this code has made it before.
+/// Builds it, unless it was already built by the same code.
 pub(crate) fn build(release: Release) -> anyhow::Result<()> {
-    let dir = house::target().join("hosts").join(release.name());
+    let dir = paths::target().join("hosts").join(release.name());
     let (root, complete) = (dir.join("root"), dir.join("complete"));
     let recipe = include_str!("host_image.rs");
-    if fs::read_to_string(&complete).is_ok_and(|made_by| made_by == recipe) {
+    if fs::read_to_string(&complete).is_ok_and(|stored_recipe| stored_recipe == recipe) {
         println!("{} is up to date", dir.display());
         return Ok(());
     }
-    ensure!(rustix::process::geteuid().is_root(), "a root file system is made as root: run this with sudo");
+    ensure!(rustix::process::geteuid().is_root(), "building a root file system requires root: run this with sudo");
     if dir.exists() {
         fs::remove_dir_all(&dir).with_context(|| format!("cannot clear {}", dir.display()))?;
     }

@@ -1,7 +1,7 @@
 //! Developer and set-up commands: `cargo xtask VERB`.
 //!
-//! Each verb is a module; this file only chooses. `test` never writes into the sources, `fix` does. What CI runs, a
-//! developer can run with the same words.
+//! Each subcommand is a module; this file only dispatches. `test` never modifies the sources, `fix` does. A developer
+//! can run everything that CI runs with the same commands.
 
 mod bench;
 mod cell;
@@ -9,10 +9,10 @@ mod chaos;
 mod cloud_image;
 mod go;
 mod host_image;
-mod house;
 mod on_debian;
 mod package;
 mod packages;
+mod paths;
 mod proto;
 mod python;
 mod qemu;
@@ -41,7 +41,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Install what is missing, start a cell on this machine and boot a first server in it.
+    /// Install missing packages, start a cell on this machine and boot a first server in it.
     Up {
         /// The cell's directory [default: $MAINSTAY_HOME, else ~/.mainstay].
         #[arg(long)]
@@ -52,78 +52,83 @@ enum Verb {
         /// The cell's directory [default: $MAINSTAY_HOME, else ~/.mainstay].
         #[arg(long)]
         home: Option<PathBuf>,
-        /// Remove the cell's directory too, with everything that was stored in it.
+        /// Also remove the cell's directory and all data in it.
         #[arg(long)]
         purge: bool,
     },
-    /// The gate that every change passes, as CI runs it: format, tidy, protocols, lints, tests. `--all`: the long suites too.
-    Test(test::Wanted),
-    /// The unmodified `openstack` client against whole cells, one of them with a real guest: that stage of `test` alone.
+    /// Run the pre-merge checks as CI does: format, tidy, protocols, lints, tests. `--all` adds the long suites.
+    Test(test::TestOptions),
+    /// Run only the `openstack` client stage of `test`: the unmodified client against whole cells, one with a real
+    /// guest.
     Client,
-    /// Repair by machine what can be: format, and the lints that know their own cure.
+    /// Apply automatic fixes: formatting and machine-fixable lints.
     Fix,
-    /// The house rules alone: floors, files, words, dependencies, documents.
+    /// Check only the repository conventions: layering, files, wording, dependencies, documents.
     Tidy,
-    /// Make the manual's reference pages again, in `docs/reference`.
+    /// Regenerate the manual's reference pages in `docs/reference`.
     Docs,
-    /// The protocols under `proto/`.
+    /// Check or freeze the protocols under `proto/`.
     Proto {
         #[command(subcommand)]
         what: Proto,
     },
-    /// Run a whole cell on simulated time: `cargo xtask sim --seed 7`; `cargo xtask sim --help` says more.
+    /// Run a whole cell on simulated time: `cargo xtask sim --seed 7`. See `cargo xtask sim --help`.
     #[command(disable_help_flag = true)]
     Sim {
-        /// Handed to the simulator as they are.
+        /// Passed to the simulator unchanged.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
-    /// Harm every workflow at every boundary between effects, and at every pair of them; `--help` says more.
+    /// Inject faults into every workflow at every boundary between effects, and at every pair of boundaries. See
+    /// `--help`.
     #[command(disable_help_flag = true)]
     Sweep {
-        /// Handed to the sweep as they are.
+        /// Passed to the sweep unchanged.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
-    /// Measure cells and their parts beside bare peers; `cargo xtask bench --help` says which figures there are.
+    /// Benchmark cells and their components against bare baselines. `cargo xtask bench --help` lists the benchmarks.
     #[command(disable_help_flag = true)]
     Bench {
-        /// Handed to the load generator as they are; without `--binary` the release build is made and measured.
+        /// Passed to the load generator unchanged. Without `--binary`, the release build is built and measured.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
-    /// Kill, stop and starve real processes under load, and see that nothing is lost: `cargo xtask chaos --minutes 5`.
+    /// Kill, pause and starve real processes under load, and verify that nothing is lost: `cargo xtask chaos --minutes
+    /// 5`.
     #[command(disable_help_flag = true)]
     Chaos {
-        /// Handed to the storm as they are; `--help` says which there are.
+        /// Passed to the chaos runner unchanged; see `--help`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
-    /// A cell of many hosts on this machine, each a network namespace: `cargo xtask cell up --control 3 --nodes 4`.
+    /// Run a multi-host cell on this machine, one network namespace per host: `cargo xtask cell up --control 3 --nodes
+    /// 4`.
     #[command(disable_help_flag = true)]
     Cell {
-        /// Handed on as they are; `--help` says which there are.
+        /// Passed on unchanged; see `--help`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
     /// Upgrade cells from the previous release and roll them back under load, then finish the upgrade.
     Upgrade(upgrade::Options),
-    /// Keep the home of a cell that a released binary fills, for the test that later ones open it whole.
+    /// Save a cell home populated by a released binary, as a fixture that later releases must open.
     Released {
         /// The binary of the release.
         binary: PathBuf,
-        /// Its name: the home is kept in `tests/released/RELEASE`.
+        /// The release's name; the home is saved in `tests/released/RELEASE`.
         release: String,
     },
-    /// Make a Debian package.
-    Package(package::Wanted),
-    /// Build the root file system of hosts that boot in namespaces, for tests of packages and units. Takes some minutes, and root.
+    /// Build a Debian package.
+    Package(package::PackageOptions),
+    /// Build the root file system of hosts that boot in namespaces, for tests of packages and units. Takes some minutes
+    /// and needs root.
     HostImage {
         /// The release of Debian.
         #[arg(long, value_enum, default_value = "bookworm")]
         release: host_image::Release,
     },
-    /// Run a program on Debian's kernel, in a machine of its own. The first time it takes some minutes, and root.
+    /// Run a program on Debian's kernel in a virtual machine. The first run takes some minutes and needs root.
     OnDebian {
         /// The program.
         program: PathBuf,
@@ -131,14 +136,15 @@ enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Build the guest image `tiny`, or a distribution's.
+    /// Build the guest image `tiny`, or a distribution's cloud image.
     GuestImage {
-        /// Where to put it [default: target/guest/tiny.qcow2, debian.qcow2 or debian-networkmanager.qcow2].
+        /// Output file [default: target/guest/tiny.qcow2, debian.qcow2 or debian-networkmanager.qcow2].
         out: Option<PathBuf>,
-        /// Build a Debian cloud image with cloud-init instead, from Debian's packages. Takes some minutes, and root.
+        /// Build a Debian cloud image with cloud-init instead, from Debian's packages. Takes some minutes and needs
+        /// root.
         #[arg(long)]
         cloud: bool,
-        /// What sets the network up in the cloud image.
+        /// The network manager in the cloud image.
         #[arg(long, value_enum, default_value = "netplan", requires = "cloud")]
         network: cloud_image::Network,
     },
@@ -146,9 +152,9 @@ enum Verb {
 
 #[derive(Subcommand)]
 enum Proto {
-    /// Check style, and that nothing frozen changed its meaning.
+    /// Check style, and compatibility with the frozen protocols.
     Check,
-    /// Promise what the protocols say now: the only way to rewrite `proto/frozen.binpb`.
+    /// Freeze the current protocols. This is the only way to rewrite `proto/frozen.binpb`.
     Freeze,
 }
 
@@ -191,7 +197,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
             cloud_image::build(&out.unwrap_or_else(|| network.image()), network)
         }
         Verb::GuestImage { out, cloud: false, .. } => {
-            let out = out.unwrap_or_else(house::guest_image);
+            let out = out.unwrap_or_else(paths::guest_image);
             guest_image::build(&out, &mut |line| println!("{line}"))
         }
     }
@@ -199,11 +205,11 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
 
 fn docs() -> anyhow::Result<()> {
     run::check(&mut run::cargo(["build", "--locked", "-p", "mainstay"]))?;
-    let program = house::target().join("debug/mainstay");
-    run::check(std::process::Command::new(program).arg("reference").arg(house::root().join("docs/reference")))
+    let program = paths::target().join("debug/mainstay");
+    run::check(std::process::Command::new(program).arg("reference").arg(paths::root().join("docs/reference")))
 }
 
-/// The names of all verbs: documents may name no other.
+/// The names of all subcommands; documents must not mention others.
 fn verbs() -> Vec<String> {
     use clap::CommandFactory;
     Cli::command().get_subcommands().map(|verb| verb.get_name().to_owned()).collect()

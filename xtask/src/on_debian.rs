@@ -1,7 +1,7 @@
-//! Runs a program on Debian's kernel, in a machine of its own: for tests of what the kernel of this machine may lack.
+//! Runs a program on Debian's kernel in a virtual machine, to test features that this machine's kernel may lack.
 //!
-//! The machine has Debian, with the tools that a node of a cell needs, and two emulated processors. The program is its second disk, byte
-//! for byte; what it says comes back by the serial line. Whatever it does ends with the machine.
+//! The VM has Debian with a node's tools, and two emulated vCPUs. The program's file is its second disk, and the output
+//! comes back over the serial line. All its changes are discarded with the VM.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -10,17 +10,17 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
 
-use crate::{house, run};
+use crate::{paths, run};
 
-/// The Debian packages that this machine needs for it.
+/// The Debian packages that this needs on the host.
 pub(crate) const PACKAGES: &[&str] = &["e2fsprogs", "mmdebstrap", "qemu-system-x86"];
 
-/// What the machine has.
+/// The packages installed in the VM.
 const INSTALLED: &str = "linux-image-cloud-amd64,initramfs-tools,zstd,kmod,iproute2,nftables,wireguard-tools";
-/// Before the status of the program, on a line of its own.
+/// Prefix of the line with the program's exit status.
 const ENDED: &str = "the program has ended with ";
 
-/// The first process after the kernel has found its disk.
+/// The VM's init script.
 const FIRST: &str = "#!/bin/sh
 mount -t tmpfs none /tmp
 mkdir -p /run/netns
@@ -32,31 +32,32 @@ echo \"the program has ended with $?\"
 while sleep 9; do :; done
 ";
 
-/// Has cargo run its test programs there. The build must have been made: it may have replaced this very program.
+/// Makes cargo run its test binaries in the VM. The build must already be done, because it may replace this very
+/// executable.
 pub(crate) fn runner(command: &mut Command) -> anyhow::Result<()> {
-    let own = house::target().join("debug/xtask");
-    let own = own.to_str().context("the target directory lies where only bytes lead")?;
+    let own = paths::target().join("debug/xtask");
+    let own = own.to_str().context("the path of the target directory is not UTF-8")?;
     command.env("CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER", format!("{own} on-debian"));
     Ok(())
 }
 
-/// Runs it, and ends as it does.
+/// Runs the program in the VM, and fails if it fails.
 pub(crate) fn run(program: &Path, args: &[String]) -> anyhow::Result<()> {
-    let machine = Machine::made()?;
+    let machine = Machine::ensure_built()?;
     let mut qemu = run::command("qemu-system-x86_64");
-    // Emulated: where this machine is a virtual one itself, its KVM may start a machine and never get anywhere.
+    // Use emulation: under nested virtualisation, a KVM guest may start and then hang.
     qemu.args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", "2048"]);
     qemu.args(["-display", "none", "-nic", "none", "-no-reboot", "-serial", "stdio", "-monitor", "none"]);
     qemu.arg("-kernel").arg(&machine.kernel).arg("-initrd").arg(&machine.initrd);
     for (disk, rest) in [(&*machine.disk, "snapshot=on"), (program, "read-only=on")] {
-        let disk = disk.to_str().context("the machine's disk lies where only bytes lead")?.replace(',', ",,");
+        let disk = disk.to_str().context("the path of the VM's disk is not UTF-8")?.replace(',', ",,");
         qemu.args(["-drive", &format!("file={disk},format=raw,if=virtio,{rest}")]);
     }
     let first = "root=/dev/vda rw init=/first console=ttyS0 quiet loglevel=1 panic=-1 --";
     qemu.args(["-append", &format!("{first} {}", args.join(" "))]);
-    let mut child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("cannot start the machine")?;
-    let said = child.stdout.take().context("the machine has no serial line")?;
-    for line in BufReader::new(said).lines() {
+    let mut child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("cannot start the VM")?;
+    let serial = child.stdout.take().context("the VM has no serial line")?;
+    for line in BufReader::new(serial).lines() {
         let line = line?;
         match line.trim_end().strip_prefix(ENDED) {
             Some(status) => {
@@ -69,7 +70,7 @@ pub(crate) fn run(program: &Path, args: &[String]) -> anyhow::Result<()> {
         }
     }
     child.wait()?;
-    bail!("the machine ended before {}", program.display())
+    bail!("the VM exited before {} finished", program.display())
 }
 
 struct Machine {
@@ -79,15 +80,15 @@ struct Machine {
 }
 
 impl Machine {
-    /// The machine, which is made unless this code has made it before. That takes a minute or two.
-    fn made() -> anyhow::Result<Machine> {
-        let dir = house::target().join("guest/on-debian");
+    /// Builds the VM's files, unless they were already built by the same code. That takes a minute or two.
+    fn ensure_built() -> anyhow::Result<Machine> {
+        let dir = paths::target().join("guest/on-debian");
         let machine = Machine { kernel: dir.join("vmlinuz"), initrd: dir.join("initrd"), disk: dir.join("disk") };
         let (complete, recipe) = (dir.join("complete"), include_str!("on_debian.rs"));
-        if fs::read_to_string(&complete).is_ok_and(|made_by| made_by == recipe) {
+        if fs::read_to_string(&complete).is_ok_and(|stored_recipe| stored_recipe == recipe) {
             return Ok(machine);
         }
-        ensure!(rustix::process::geteuid().is_root(), "a root file system is made as root: run this with sudo");
+        ensure!(rustix::process::geteuid().is_root(), "building a root file system requires root: run this with sudo");
         if dir.exists() {
             fs::remove_dir_all(&dir).with_context(|| format!("cannot clear {}", dir.display()))?;
         }
@@ -97,7 +98,7 @@ impl Machine {
             run::command("mmdebstrap")
                 .args(["--quiet", "--variant=minbase", "--dpkgopt=force-unsafe-io"])
                 .arg(format!("--include={INSTALLED}"))
-                // All drivers take a minute to unpack where processors are emulated.
+                // Unpacking all drivers takes a minute under emulation.
                 .arg(
                     "--essential-hook=mkdir -p \"$1\"/etc/initramfs-tools/conf.d; \
                      echo MODULES=list > \"$1\"/etc/initramfs-tools/conf.d/disks; \

@@ -1,7 +1,7 @@
-//! The Debian packages that the commands need, and how what is missing gets installed.
+//! The Debian packages that the commands need, and their installation.
 //!
-//! Nothing happens on a machine that has them all. Otherwise it is said first what will be installed, package lists
-//! are fetched once, and apt runs without questions, as root or through sudo.
+//! If all are installed, nothing happens. Otherwise the missing ones are announced, the package lists are fetched once,
+//! and apt runs non-interactively, as root or through sudo.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 use crate::run;
 use crate::{cloud_image, host_image, on_debian, qemu};
 
-/// What a cell needs on a machine that runs guests, and what driving it to its first server needs.
+/// Packages for running a cell with guests and booting its first server.
 const CELL: &[&str] = &[
     "ca-certificates",
     "iproute2",
@@ -24,8 +24,8 @@ const CELL: &[&str] = &[
     "wireguard-tools",
 ];
 
-/// What the tests need besides: `dig`, `ping`, the servers that cells of many hosts stand on, environments for Python tools, WireGuard for
-/// kernels without, and a C compiler and git for a developer.
+/// Additional packages for the tests: `dig`, `ping`, etcd and NATS, Python virtual environments, userspace WireGuard,
+/// and a C compiler and git for developers.
 const TESTS: &[&str] = &[
     "bind9-dnsutils",
     "etcd-client",
@@ -40,65 +40,65 @@ const TESTS: &[&str] = &[
     "wireguard-go",
 ];
 
-/// A cluster of Ceph, and what its clients need.
+/// A Ceph cluster and its client libraries.
 const CEPH: &[&str] = &["ceph-common", "ceph-mon", "ceph-osd", "qemu-block-extra"];
 
-/// A browser, and what drives it.
+/// A browser and its WebDriver.
 const BROWSERS: &[&str] = &["chromium", "chromium-driver"];
 
-/// What making a Debian package needs.
+/// Tools for building a Debian package.
 const PACKAGING: &[&str] = &["binutils", "dpkg-dev", "gzip"];
 
-/// A package whose presence in apt's lists shows that there are lists: the guest image takes its kernel from it.
+/// A package whose presence shows that apt has package lists. The guest image takes its kernel from it.
 const LISTED: &str = "linux-image-cloud-amd64";
 
-/// What is installed in vain where python3 comes from elsewhere and works.
+/// Packages that are skipped if a working python3 is installed by other means.
 const PYTHON: &[&str] = &["python3", "python3-venv"];
 
-/// Installs what `cargo xtask up` needs.
+/// Installs the packages for `cargo xtask up`.
 pub(crate) fn for_a_cell() -> anyhow::Result<()> {
     install(CELL.iter().chain(guest_image::PACKAGES).copied().collect())
 }
 
-/// Installs what `cargo xtask package` needs.
+/// Installs the packages for `cargo xtask package`.
 pub(crate) fn for_packages() -> anyhow::Result<()> {
     install(PACKAGING.iter().chain(guest_image::PACKAGES).copied().collect())
 }
 
-/// Installs what building the root file system of a host needs.
+/// Installs the packages for building a host root file system.
 pub(crate) fn for_hosts() -> anyhow::Result<()> {
     install(host_image::PACKAGES.iter().copied().collect())
 }
 
-/// Installs what building a cloud image needs.
+/// Installs the packages for building a cloud image.
 pub(crate) fn for_cloud_images() -> anyhow::Result<()> {
     install(cloud_image::PACKAGES.iter().copied().collect())
 }
 
-/// Installs what running programs on Debian's kernel needs.
+/// Installs the packages for running programs on Debian's kernel.
 pub(crate) fn for_debian() -> anyhow::Result<()> {
     install(on_debian::PACKAGES.iter().copied().collect())
 }
 
-/// Installs what volumes in pools need, and a cluster that has some.
+/// Installs the packages for pool volumes and a Ceph cluster.
 pub(crate) fn for_pools() -> anyhow::Result<()> {
     install(CEPH.iter().copied().collect())
 }
 
-/// Installs what moving servers and fencing hosts needs.
-pub(crate) fn for_moves() -> anyhow::Result<()> {
+/// Installs the packages for migrating servers and fencing hosts.
+pub(crate) fn for_migrations() -> anyhow::Result<()> {
     install(qemu::PACKAGES.iter().copied().chain(["fence-agents"]).collect())
 }
 
-/// Installs what tests in a browser need.
+/// Installs the packages for browser tests.
 pub(crate) fn for_browsers() -> anyhow::Result<()> {
     install(BROWSERS.iter().copied().collect())
 }
 
-/// Installs what `cargo xtask test` needs.
+/// Installs the packages for `cargo xtask test`.
 pub(crate) fn for_tests() -> anyhow::Result<()> {
     let mut wanted: BTreeSet<&str> = CELL.iter().chain(guest_image::PACKAGES).chain(TESTS).copied().collect();
-    if run::works(run::command("python3").args(["-c", "import ensurepip, venv"])) {
+    if run::succeeds(run::command("python3").args(["-c", "import ensurepip, venv"])) {
         wanted.retain(|name| !PYTHON.contains(name));
     }
     install(wanted)
@@ -108,10 +108,10 @@ fn install(wanted: BTreeSet<&str>) -> anyhow::Result<()> {
     let missing: Vec<&str> = wanted.into_iter().filter(|name| !installed(name)).collect();
     let listed = run::output(run::command("apt-cache").args(["show", "--no-all-versions", LISTED])).is_ok();
     if missing.is_empty() && listed {
-        println!("every Debian package that is needed is there");
+        println!("all required Debian packages are installed");
         return Ok(());
     }
-    if !run::works(run::command("apt-get").arg("--version")) {
+    if !run::succeeds(run::command("apt-get").arg("--version")) {
         bail!("this command installs Debian packages and there is no apt-get here; needed: {}", missing.join(" "));
     }
     if !missing.is_empty() {
@@ -119,7 +119,7 @@ fn install(wanted: BTreeSet<&str>) -> anyhow::Result<()> {
     }
     println!("fetching package lists (apt-get update)");
     if let Err(error) = run::check(apt()?.args(["-qq", "update"])) {
-        println!("  {error:#}; going on with the lists that are there");
+        println!("  {error:#}; continuing with the existing lists");
     }
     if missing.is_empty() {
         return Ok(());
@@ -127,24 +127,25 @@ fn install(wanted: BTreeSet<&str>) -> anyhow::Result<()> {
     let plain: Vec<String> = missing.iter().map(|name| (*name).to_owned()).collect();
     let chosen = if resolves(&plain)? { plain } else { with_family_at_one_version(&missing)? };
     run::check(apt()?.args(INSTALL).args(["-qq", "-o", "Dpkg::Use-Pty=0"]).args(&chosen))
-        .context("apt-get could not install what is needed")
+        .context("apt-get could not install the required packages")
 }
 
 const INSTALL: &[&str] = &["install", "-y", "--no-install-recommends", "--allow-downgrades"];
 
-/// Whether apt would install these without taking anything away.
+/// Whether apt would install these without removing anything.
 fn resolves(packages: &[String]) -> anyhow::Result<bool> {
     let mut trial = run::command("apt-get");
     trial.arg("-s").args(INSTALL).arg("--no-remove").args(packages).env("LC_ALL", "C");
-    Ok(run::works(&mut trial))
+    Ok(run::succeeds(&mut trial))
 }
 
-/// The same packages with versions stated: QEMU's parts depend on each other at exactly one version, and a machine may
-/// hold one of them from elsewhere (backports), newer than its fellows in the lists. Those go to the listed version.
+/// The same packages with pinned versions. QEMU's packages depend on each other at an exact version, and one may be
+/// installed from backports, newer than the others in the lists. Such packages are downgraded to the listed version.
 fn with_family_at_one_version(missing: &[&str]) -> anyhow::Result<Vec<String>> {
     let all = run::output(run::command("dpkg-query").args(["-W", "-f", "${db:Status-Abbrev} ${Package}\n", "qemu-*"]))?;
-    let held = all.lines().filter_map(|line| line.strip_prefix("ii ")).map(str::trim);
-    let family: BTreeSet<&str> = held.chain(missing.iter().copied().filter(|name| name.starts_with("qemu-"))).collect();
+    let present = all.lines().filter_map(|line| line.strip_prefix("ii ")).map(str::trim);
+    let family: BTreeSet<&str> =
+        present.chain(missing.iter().copied().filter(|name| name.starts_with("qemu-"))).collect();
     let mut chosen: Vec<String> =
         missing.iter().filter(|name| !family.contains(*name)).map(|name| (*name).to_owned()).collect();
     for name in family {
@@ -156,9 +157,12 @@ fn with_family_at_one_version(missing: &[&str]) -> anyhow::Result<Vec<String>> {
         }
     }
     if !resolves(&chosen)? {
-        bail!("apt cannot install {} beside what is here; `apt-get -s install` says why", chosen.join(" "));
+        bail!(
+            "apt cannot install {} alongside the installed packages; run `apt-get -s install` for the reason",
+            chosen.join(" ")
+        );
     }
-    println!("  with QEMU's parts at one version: {}", chosen.join(" "));
+    println!("  with QEMU's packages at one version: {}", chosen.join(" "));
     Ok(chosen)
 }
 
@@ -173,20 +177,20 @@ fn installed(package: &str) -> bool {
     run::output(&mut query).is_ok_and(|status| status.starts_with("ii"))
 }
 
-/// apt-get as root, never with a question.
+/// A non-interactive apt-get command that runs as root.
 fn apt() -> anyhow::Result<Command> {
     let mut command = as_root("env")?;
     command.args(["DEBIAN_FRONTEND=noninteractive", "apt-get"]).stdin(Stdio::null());
     Ok(command)
 }
 
-/// A command of root: ours if that is who we are, else through sudo, which may ask for a password only where a person
-/// can answer.
+/// A command that runs as root: directly if this process is root, else through sudo, which only prompts for a password
+/// on a terminal.
 pub(crate) fn as_root(program: &str) -> anyhow::Result<Command> {
     if rustix::process::geteuid().is_root() {
         return Ok(run::command(program));
     }
-    if !run::works(run::command("sudo").arg("--version")) {
+    if !run::succeeds(run::command("sudo").arg("--version")) {
         bail!("this needs root, and there is no sudo: run it as root");
     }
     let mut command = run::command("sudo");

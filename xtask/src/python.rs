@@ -1,5 +1,4 @@
-//! Tools that come as Python packages: each set in a virtual environment of its own under `target/tools`, at the
-//! versions that a pins file names.
+//! Python tools, each set in its own virtual environment under `target/tools`, at the versions in a pins file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,17 +6,17 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use crate::{house, run};
+use crate::{paths, run};
 
-/// Makes (once) the environment of the pins file `xtask/pins/NAME.txt`, and returns its directory of programs.
+/// Creates the environment of the pins file `xtask/pins/NAME.txt` if necessary, and returns its `bin` directory.
 ///
-/// An environment that was cut off while it was made has no stamp and is made anew.
+/// An environment whose creation was interrupted has no stamp and is recreated.
 pub(crate) fn environment(name: &str) -> anyhow::Result<PathBuf> {
-    let pins_file = house::root().join("xtask/pins").join(format!("{name}.txt"));
+    let pins_file = paths::root().join("xtask/pins").join(format!("{name}.txt"));
     let pins = fs::read_to_string(&pins_file).with_context(|| format!("cannot read {}", pins_file.display()))?;
-    let tools = house::target().join("tools");
+    let tools = paths::target().join("tools");
     fs::create_dir_all(&tools)?;
-    // Two commands at once: one installs, the other waits here and finds the work done.
+    // Of two concurrent commands, one installs, and the other waits here and finds the environment complete.
     let lock = fs::File::create(tools.join(format!("{name}.lock")))?;
     lock.lock().with_context(|| format!("cannot lock the environment {name}"))?;
     let dir = tools.join(name);

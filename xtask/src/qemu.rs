@@ -1,4 +1,5 @@
-//! The QEMU of Debian 13 beside this machine's: without virtualization, only such a late one moves guests while they run.
+//! Installs Debian 13's QEMU beside this machine's: without hardware virtualisation, only such a recent version can
+//! live-migrate guests.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -6,16 +7,16 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
-use crate::{house, run};
+use crate::{paths, run};
 
-/// The Debian packages that this machine needs for it.
+/// The Debian packages that this needs on the host.
 pub(crate) const PACKAGES: &[&str] = &["mmdebstrap", "patchelf"];
 
 const PROGRAMS: [&str; 4] = ["qemu-system-x86_64", "qemu-img", "qemu-nbd", "qemu-storage-daemon"];
 
-/// Unpacks it with all its libraries, unless it is there; the directory that has its programs and no others.
+/// Unpacks it with all its libraries if necessary, and returns a directory that contains only its programs.
 pub(crate) fn later() -> anyhow::Result<PathBuf> {
-    let root = house::target().join("servers/qemu");
+    let root = paths::target().join("servers/qemu");
     let (programs, unfinished) = (root.join("programs"), root.join("programs.part"));
     if programs.exists() {
         return Ok(programs);

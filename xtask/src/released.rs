@@ -1,13 +1,14 @@
-//! `cargo xtask released`: builds what fills the homes of released cells, and lets it keep those in `tests/released` that are lacking.
+//! `cargo xtask released`: builds and runs the fixture writer, which adds the missing homes to `tests/released`.
 
 use std::path::Path;
 
-use crate::house;
+use crate::paths;
 use crate::run::{self, cargo};
 
-/// Keeps homes that `binary` writes, as those of `release`. What is there stays: it is what the release has stored.
+/// Saves the homes that `binary` writes as those of `release`. Existing homes stay, because they are that release's
+/// stored data.
 pub(crate) fn released(binary: &Path, release: &str) -> anyhow::Result<()> {
-    let to = house::root().join("tests/released").join(release);
+    let to = paths::root().join("tests/released").join(release);
     run::check(&mut cargo(["build", "--package", "cell-tests", "--bin", "released", "--locked"]))?;
-    run::check(run::command(house::target().join("debug/released")).arg(binary).arg(to))
+    run::check(run::command(paths::target().join("debug/released")).arg(binary).arg(to))
 }

@@ -5,13 +5,13 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-use crate::house;
+use crate::paths;
 
-/// A command that has the caller's environment, less what `cargo run` put there for this very process: build scripts
-/// down the line would take those variables for a change and build everything anew.
+/// A command with the caller's environment, minus the variables that `cargo run` set for this process: build scripts
+/// would see those as a change and rebuild everything.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    command.current_dir(house::root());
+    command.current_dir(paths::root());
     let ours = |name: &str| {
         name.starts_with("CARGO_PKG_")
             || matches!(name, "CARGO_MANIFEST_DIR" | "CARGO_MANIFEST_PATH" | "CARGO_MANIFEST_LINKS" | "CARGO_BIN_NAME")
@@ -31,27 +31,28 @@ pub(crate) fn cargo<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Comma
     command
 }
 
-/// Runs it with our own output; an error unless it ends well.
+/// Runs it with inherited output, and fails unless it succeeds.
 pub(crate) fn check(command: &mut Command) -> anyhow::Result<()> {
-    let status = command.status().with_context(|| format!("cannot run {}", said(command)))?;
+    let status = command.status().with_context(|| format!("cannot run {}", command_line(command)))?;
     if !status.success() {
-        bail!("`{}` ended with {status}", said(command));
+        bail!("`{}` exited with {status}", command_line(command));
     }
     Ok(())
 }
 
-/// Runs it in silence and returns what it wrote; what it complained of is in the error.
+/// Runs it and returns its stdout. On failure, the error includes its stderr.
 pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
-    let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot run {}", said(command)))?;
+    let output =
+        command.stdin(Stdio::null()).output().with_context(|| format!("cannot run {}", command_line(command)))?;
     if !output.status.success() {
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        bail!("`{}` ended with {}: {}", said(command), output.status, complaint.trim());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("`{}` exited with {}: {}", command_line(command), output.status, stderr.trim());
     }
-    String::from_utf8(output.stdout).with_context(|| format!("`{}` wrote something that is not text", said(command)))
+    String::from_utf8(output.stdout).with_context(|| format!("the output of `{}` is not UTF-8", command_line(command)))
 }
 
-/// Whether it can be run and ends well.
-pub(crate) fn works(command: &mut Command) -> bool {
+/// Whether it can be started and succeeds.
+pub(crate) fn succeeds(command: &mut Command) -> bool {
     command
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -60,7 +61,7 @@ pub(crate) fn works(command: &mut Command) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-fn said(command: &Command) -> String {
+fn command_line(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
 }

@@ -1,4 +1,4 @@
-//! Current releases of etcd and NATS: Debian's are old, and what changed since matters to a cell.
+//! Current releases of etcd and NATS: Debian's are old, and the changes since then matter to a cell.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ const NATS: Program = Program {
     package: "github.com/nats-io/nats-server/v2",
 };
 
-/// What a cell stands on, in releases that are tested together.
+/// A cell's dependencies, in sets of releases that are tested together.
 pub(crate) const RELEASES: [(&str, &[Program]); 2] = [
     (
         "etcd 3.6, NATS 2.15",
@@ -33,7 +33,7 @@ const fn etcd(name: &'static str, module: &'static str, package: &'static str) -
     Program { name, module, package }
 }
 
-/// Builds the programs of a release, unless they are there; the directory with them.
+/// Builds the missing programs of a release, and returns their directory.
 pub(crate) fn build(release: &str, programs: &[Program]) -> anyhow::Result<PathBuf> {
     go::build(&release.replace([' ', ','], "-"), programs)
 }

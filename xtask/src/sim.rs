@@ -1,20 +1,20 @@
 //! `cargo xtask sim` and `cargo xtask sweep`: the programs of the simulator, and the budgets of `cargo xtask test --all`.
 //!
-//! Its seeds are fresh with each commit and the same on every machine: they come from the commit's name.
+//! Seeds are derived from the commit hash, so they change with each commit and are the same on every machine.
 
 use std::ffi::OsString;
 
 use crate::run;
 
-/// Release code that is quicker to build: what runs for minutes is worth it.
+/// An optimised profile that builds faster than release, for runs that take minutes.
 pub(crate) const PROFILE: &str = "profiling";
 
-/// Seeds that every change is tried with, in every scenario.
+/// Number of seeds that every change is tested with, in every scenario.
 const SEEDS: u64 = 24;
-/// Pairs of each kind that are swept for each workflow; all boundaries alone always are.
+/// Number of fault pairs of each kind per workflow; single faults are always swept completely.
 const PAIRS: usize = 24;
 
-/// Runs one of the simulator's programs by hand: as it is built for tests if it has little to do, else optimised.
+/// Runs one of the simulator's programs: the dev build for short runs, else the optimised one.
 pub(crate) fn by_hand(program: &str, args: &[OsString]) -> anyhow::Result<()> {
     let is = |words: &[&str]| args.iter().any(|arg| words.iter().any(|word| arg.to_string_lossy().starts_with(word)));
     let short = if program == "sweep" { is(&["--strikes", "--pairs", "--help", "-h"]) } else { !is(&["--minutes"]) };
@@ -37,13 +37,13 @@ pub(crate) fn fresh() -> anyhow::Result<()> {
     optimised("sim", &["--seeds".into(), seeds.into()])
 }
 
-/// Every boundary of every workflow, and pairs drawn by this commit.
+/// Sweeps every boundary of every workflow, and pairs sampled with this commit's seed.
 pub(crate) fn sweep() -> anyhow::Result<()> {
     let (pairs, seed) = (PAIRS.to_string(), of_commit().to_string());
     optimised("sweep", &["--pairs".into(), pairs.into(), "--seed".into(), seed.into()])
 }
 
-/// A number that is this commit's own; 1 where there is none.
+/// A number derived from the commit hash; 1 if there is no commit.
 fn of_commit() -> u64 {
     let name = std::process::Command::new("git").args(["rev-parse", "--short=8", "HEAD"]).output();
     let name = name.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default();

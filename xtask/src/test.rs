@@ -1,10 +1,10 @@
-//! `cargo xtask test`: the gate that every change passes, and with `--all` the long suites behind it.
+//! `cargo xtask test`: the gate that every change must pass, followed by the long suites with `--all`.
 //!
-//! The gate holds no seed that changes, no storm, and no cell that waits in real time for a timeout of the product. Those are
-//! suites of their own ([`suites`]). Cargo knows which is which: a test target with `test = false` in
-//! its `Cargo.toml` is a long one, everything else is the gate, so a plain `cargo test` runs the same tests.
+//! The gate has no varying seeds, no chaos tests, and no cell that waits in real time for a product timeout. Those are
+//! separate [`suites`]. A test target with `test = false` in its `Cargo.toml` is a long one, and everything else is the
+//! gate, so a plain `cargo test` runs the same tests.
 //!
-//! Nothing here writes into the sources.
+//! Nothing here modifies the sources.
 
 mod client;
 mod count;
@@ -18,46 +18,46 @@ use std::process::Command;
 use steps::Stages;
 
 use crate::run::{self, cargo};
-use crate::{house, packages, proto, tidy};
+use crate::{packages, paths, proto, tidy};
 
-/// What `cargo xtask test` is asked for.
+/// Options of `cargo xtask test`.
 #[derive(clap::Args)]
-pub(crate) struct Wanted {
-    /// Only what needs no cell and no guest: format, house rules, lints, unit tests.
+pub(crate) struct TestOptions {
+    /// Run only the checks that need no cell and no guest: format, tidy, lints, unit tests.
     #[arg(long, conflicts_with = "all")]
     quick: bool,
-    /// The gate, and then every long suite. Those that have passed with these very sources are not run again.
+    /// Run the gate and then every long suite, except those that have passed with identical sources.
     #[arg(long)]
     all: bool,
-    /// This part of `--all` alone; may be repeated. An unknown name lists them.
+    /// Run only this suite of `--all`; may be repeated. An unknown name lists the suites.
     #[arg(long = "suite", value_name = "NAME")]
     suites: Vec<String>,
-    /// With `--all`: run also what has passed with these sources.
+    /// With `--all`: also rerun the suites that have passed with these sources.
     #[arg(long)]
     again: bool,
 }
 
 /// `cargo xtask test`.
-pub(crate) fn test(wanted: &Wanted) -> anyhow::Result<()> {
-    if wanted.all || !wanted.suites.is_empty() {
-        return suites::run(&wanted.suites, wanted.again);
+pub(crate) fn test(options: &TestOptions) -> anyhow::Result<()> {
+    if options.all || !options.suites.is_empty() {
+        return suites::run(&options.suites, options.again);
     }
     let mut stages = Stages::new();
-    let result = gate(&mut stages, wanted.quick);
+    let result = gate(&mut stages, options.quick);
     stages.print();
     let count = result?;
     println!("\n{count}");
     Ok(())
 }
 
-/// In the order in which mistakes are cheapest to find.
+/// Runs the stages, cheapest first.
 fn gate(stages: &mut Stages, quick: bool) -> anyhow::Result<count::Count> {
     stages.run("packages", packages::for_tests)?;
     stages.run("format", || run::check(&mut cargo(["fmt", "--all", "--check"])))?;
     stages.run("tidy", tidy::tidy)?;
     stages.run("protocols", proto::check)?;
     if !quick {
-        stages.run("guest image", || guest_image::build(&house::guest_image(), &mut |line| println!("{line}")))?;
+        stages.run("guest image", || guest_image::build(&paths::guest_image(), &mut |line| println!("{line}")))?;
     }
     stages.run("build and lints", build)?;
     let which: &[&str] = if quick { &["--lib", "--bins"] } else { &["--tests"] };
@@ -69,16 +69,16 @@ fn gate(stages: &mut Stages, quick: bool) -> anyhow::Result<count::Count> {
 /// Builds every program and every test, long suites too, and lints them in the same pass.
 fn build() -> anyhow::Result<()> {
     lints::none(built().args(["build", "--workspace", "--bins", "--tests", "--locked"]))?;
-    // Cargo knows no way to ask for these and the others together.
+    // Cargo cannot select the long targets and the others in one invocation.
     let long = suites::TARGETS.iter().flat_map(|target| ["--test", target]);
     lints::none(built().args(["build", "--workspace", "--locked"]).args(long))
 }
 
-/// `cargo xtask client`: that suite alone. With `MAINSTAY_BIN` a program that is there is tested.
+/// `cargo xtask client`: runs only that suite. `MAINSTAY_BIN` selects an existing binary.
 pub(crate) fn client() -> anyhow::Result<()> {
     let mut stages = Stages::new();
     stages.run("packages", packages::for_tests)?;
-    stages.run("guest image", || guest_image::build(&house::guest_image(), &mut |line| println!("{line}")))?;
+    stages.run("guest image", || guest_image::build(&paths::guest_image(), &mut |line| println!("{line}")))?;
     if std::env::var_os("MAINSTAY_BIN").is_none() {
         stages.run("build", || run::check(built().args(["build", "--package", "mainstay", "--locked"])))?;
     }
@@ -93,12 +93,13 @@ pub(crate) fn fix() -> anyhow::Result<()> {
     run::check(&mut cargo(["fmt", "--all"]))
 }
 
-/// Cargo as all stages call it. Clippy's driver is the compiler with more lints: one pass both lints and builds.
+/// The cargo command for all stages. Clippy's driver is the compiler with more lints, so one pass both lints and
+/// builds.
 fn built() -> Command {
     let mut command = cargo::<&str>([]);
     command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
     if std::env::var_os("CI").is_some() {
-        // A build from nothing gains nothing from incremental compilation, nor from tables for a debugger.
+        // A clean build gains nothing from incremental compilation or debug info.
         command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "none");
     }
     command

@@ -1,14 +1,14 @@
-//! The house rules that no compiler knows, checked over the sources, the dependency graph and the documents.
+//! Repository conventions that the compiler cannot check, over the sources, the dependency graph and the documents.
 //!
-//! Each rule is a function from what was read to complaints, one line each, that say what is wrong and where. All
-//! complaints are shown, not only the first. Exceptions stand beside their rule as data, each with its reason, and an
-//! exception that nothing needs any more is a complaint too.
+//! Each rule maps its input to one-line violations that name the problem and its location. All violations are shown,
+//! not only the first. Exceptions are listed beside their rule, each with a reason, and an unused exception is a
+//! violation too.
 
 mod dependencies;
 mod documents;
 mod files;
-mod floors;
 mod graph;
+mod layers;
 mod licence;
 mod methods;
 mod plain;
@@ -22,16 +22,16 @@ use sources::Sources;
 
 /// `cargo xtask tidy`.
 pub(crate) fn tidy() -> anyhow::Result<()> {
-    let complaints = complaints()?;
-    for complaint in &complaints {
-        println!("  {complaint}");
+    let violations = violations()?;
+    for violation in &violations {
+        println!("  {violation}");
     }
-    anyhow::ensure!(complaints.is_empty(), "{} house rules are broken, see above", complaints.len());
-    println!("the house is in order");
+    anyhow::ensure!(violations.is_empty(), "{} tidy violations, see above", violations.len());
+    println!("tidy found no violations");
     Ok(())
 }
 
-fn complaints() -> anyhow::Result<Vec<String>> {
+fn violations() -> anyhow::Result<Vec<String>> {
     let sources = Sources::read()?;
     let graph = Graph::read()?;
     let rules = [
@@ -41,37 +41,37 @@ fn complaints() -> anyhow::Result<Vec<String>> {
         tables::check(&sources),
         plain::check(&sources),
         documents::check(&sources),
-        floors::check(&graph),
+        layers::check(&graph),
         dependencies::check(&graph),
         switches::check()?,
     ];
     Ok(rules.into_iter().flatten().collect())
 }
 
-/// An argued exception: what is excepted, and why.
+/// An exception: its subject and its reason.
 type Exception = (&'static str, &'static str);
 
-/// Splits off what is excepted, and complains of exceptions that excepted nothing.
+/// Filters out excepted violations, and reports unused exceptions.
 fn except(rule: &str, exceptions: &[Exception], found: impl IntoIterator<Item = (String, String)>) -> Vec<String> {
     let mut unused: Vec<&str> = exceptions.iter().map(|(name, _)| *name).collect();
-    let mut complaints = Vec::new();
-    for (name, complaint) in found {
+    let mut violations = Vec::new();
+    for (name, violation) in found {
         if exceptions.iter().any(|(excepted, _)| *excepted == name) {
             unused.retain(|excepted| *excepted != name);
         } else {
-            complaints.push(complaint);
+            violations.push(violation);
         }
     }
-    complaints.extend(unused.into_iter().map(|name| format!("{rule}: the exception for {name} is no longer needed")));
-    complaints
+    violations.extend(unused.into_iter().map(|name| format!("{rule}: the exception for {name} is no longer needed")));
+    violations
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_house_is_in_order() -> anyhow::Result<()> {
-        let complaints = super::complaints()?;
-        assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
+    fn repository_has_no_tidy_violations() -> anyhow::Result<()> {
+        let violations = super::violations()?;
+        assert!(violations.is_empty(), "\n{}", violations.join("\n"));
         Ok(())
     }
 }

@@ -1,20 +1,20 @@
-//! `cargo xtask up`: from a fresh machine to a guest's own words on the screen. It installs and builds; the rest is
-//! `mainstay up`. `cargo xtask down` is `mainstay down`.
+//! `cargo xtask up`: from a fresh machine to a running guest's output. It installs and builds, then runs `mainstay up`.
+//! `cargo xtask down` runs `mainstay down`.
 
 use std::path::{Path, PathBuf};
 
 use steps::Stages;
 
-use crate::{house, packages, run};
+use crate::{packages, paths, run};
 
-/// What is built for a first look: in a third of the time that an optimised build takes. Cells that were started with an
-/// optimised one are stopped by that, if there is no other.
+/// The debug binary, which builds in a third of the time of an optimised one. If only the optimised one exists, it is
+/// used, so that cells started with it can be stopped.
 fn binary() -> PathBuf {
-    let [quick, optimised] = ["debug", "release"].map(|profile| house::target().join(profile).join("mainstay"));
+    let [quick, optimised] = ["debug", "release"].map(|profile| paths::target().join(profile).join("mainstay"));
     if !quick.exists() && optimised.exists() { optimised } else { quick }
 }
 
-/// Ends well only if a guest answered.
+/// Succeeds only if a guest responded.
 pub(crate) fn up(home: Option<&Path>) -> anyhow::Result<()> {
     let mut stages = Stages::new();
     stages.run("packages", packages::for_a_cell)?;
@@ -22,18 +22,19 @@ pub(crate) fn up(home: Option<&Path>) -> anyhow::Result<()> {
         println!("The first build takes some six minutes on two cores; later ones take seconds.");
         run::check(&mut run::cargo(["build", "--locked", "-p", "mainstay"]))
     })?;
-    stages.run("guest image", || guest_image::build(&house::guest_image(), &mut |line| println!("{line}")))?;
+    stages.run("guest image", || guest_image::build(&paths::guest_image(), &mut |line| println!("{line}")))?;
     mainstay(home, &["up"])
 }
 
-/// Stops what `up` started and what that made on this machine; with `purge` the cell's directory goes too.
+/// Stops the cell that `up` started and removes its resources from this machine. `purge` also deletes the cell's
+/// directory.
 pub(crate) fn down(home: Option<&Path>, purge: bool) -> anyhow::Result<()> {
     mainstay(home, if purge { &["down", "--purge"] } else { &["down"] })
 }
 
 fn mainstay(home: Option<&Path>, args: &[&str]) -> anyhow::Result<()> {
     let mut command = run::command(binary());
-    command.args(args).env("MAINSTAY_TINY", house::guest_image());
+    command.args(args).env("MAINSTAY_TINY", paths::guest_image());
     if let Some(home) = home {
         command.arg("--home").arg(std::path::absolute(home)?);
     }

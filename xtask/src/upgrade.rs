@@ -1,4 +1,4 @@
-//! `cargo xtask upgrade`: builds the previous release and the working tree, and runs cells that move between the two.
+//! `cargo xtask upgrade`: builds the previous release and the working tree, and runs cells that switch between the two.
 //!
 //! The scenarios with fake guests are the program `upgrade` beside the tests of whole cells; [`packages`] has the one with real
 //! guests. The previous release is built from git in a temporary directory, and only its stripped binary is cached.
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 
-use crate::{house, run};
+use crate::{paths, run};
 
 /// The commit of release 0.1.0.
 const PREVIOUS_RELEASE: &str = "c1c52ec";
@@ -22,13 +22,13 @@ pub(crate) struct Options {
     /// The git revision to upgrade from and roll back to.
     #[arg(long, value_name = "REV", default_value = PREVIOUS_RELEASE)]
     from: String,
-    /// How often every host moves to the other release, in the scenarios with fake guests.
+    /// How often every host switches to the other release, in the scenarios with fake guests.
     #[arg(long, value_name = "N", default_value_t = FLIPS)]
     flips: u32,
-    /// Use optimised builds of both releases in the scenarios with fake guests, for figures.
+    /// Use optimised builds of both releases in the scenarios with fake guests, for measurements.
     #[arg(long)]
     release: bool,
-    /// Decides the order of restarts [default: random].
+    /// Seed for the order of restarts [default: random].
     #[arg(long)]
     seed: Option<u64>,
     /// Run one scenario [default: all].
@@ -51,7 +51,7 @@ pub(crate) fn suite() -> anyhow::Result<()> {
     upgrade(&Options { from: PREVIOUS_RELEASE.into(), flips: FLIPS, release: false, seed: None, only: None })
 }
 
-/// Runs the chosen scenarios. One that fails does not keep the others from running.
+/// Runs the chosen scenarios. A failing one does not stop the others.
 pub(crate) fn upgrade(options: &Options) -> anyhow::Result<()> {
     crate::packages::for_tests()?;
     crate::packages::for_packages()?;
@@ -86,7 +86,7 @@ fn with_fake_guests(scenario: &str, previous: &Path, options: &Options) -> anyho
     if options.release {
         run::check(&mut build_mainstay(true))?;
     }
-    let target = house::target();
+    let target = paths::target();
     let mut command = crate::packages::as_root(&target.join("debug/upgrade").display().to_string())?;
     command.args(["--only", scenario, "--flips", &options.flips.to_string()]);
     command.arg("--previous").arg(previous);
@@ -108,7 +108,7 @@ fn resolve(revision: &str) -> anyhow::Result<String> {
 
 /// The stripped binary of a commit, which is built unless it is cached.
 fn previous_binary(commit: &str, optimised: bool) -> anyhow::Result<PathBuf> {
-    let cache = house::target().join("releases").join(commit).join(profile_dir(optimised));
+    let cache = paths::target().join("releases").join(commit).join(profile_dir(optimised));
     let binary = cache.join("mainstay");
     if binary.exists() {
         return Ok(binary);

@@ -1,5 +1,5 @@
-//! Allocations that other services make through the placement API, each a durable commit: of providers of their own, and all
-//! of one, which everybody wants.
+//! Allocations through the placement API, each a durable commit: with one provider per client, and with one contended
+//! provider for all.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use crate::load::{self, Load};
 use crate::stats::{median, quantile};
 use crate::table::{Aim, Row};
 
-/// Each has as many with one provider for each client as with one for all.
+/// Number of rounds of each variant.
 const ROUNDS: u32 = 3;
 const WARM_UP: Duration = Duration::from_secs(1);
 const VERSION: HeaderValue = HeaderValue::from_static("placement 1.39");
-/// More than any figure takes.
+/// More than any benchmark allocates.
 const PLENTY: u32 = 2_000_000_000;
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
@@ -29,13 +29,13 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let mut connections = load::connect(&admin.endpoint, Some(&admin.token), settings.clients).await?;
     let mut providers = Vec::new();
     for (number, connection) in connections.iter_mut().enumerate() {
-        connection.speak("openstack-api-version", VERSION);
+        connection.set_header("openstack-api-version", VERSION);
         providers.push(provider(connection, number).await?);
     }
-    let made = RefCell::new(0_u64);
-    let mut take = async |span, provider: &dyn Fn(usize) -> usize| -> anyhow::Result<Load> {
+    let created = RefCell::new(0_u64);
+    let mut run_load = async |span, provider: &dyn Fn(usize) -> usize| -> anyhow::Result<Load> {
         let one = async |client: usize, connection: &mut Connection| -> anyhow::Result<()> {
-            let number = made.replace_with(|made| *made + 1);
+            let number = created.replace_with(|created| *created + 1);
             let of = &providers[provider(client)];
             let body = json!({
                 "allocations": { of: { "resources": { "VCPU": 1, "MEMORY_MB": 512 } } },
@@ -46,14 +46,14 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         };
         load::each(&mut connections, span, one).await
     };
-    take(WARM_UP, &|client| client).await?;
+    run_load(WARM_UP, &|client| client).await?;
     let round = Duration::from_secs(settings.seconds) / (2 * ROUNDS);
     let (mut own, mut hot) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        own.push(take(round, &|client| client).await?);
-        hot.push(take(round, &|_| 0).await?);
+        own.push(run_load(round, &|client| client).await?);
+        hot.push(run_load(round, &|_| 0).await?);
     }
-    let made = made.into_inner();
+    let created = created.into_inner();
     cell.end().await?;
 
     let rate = |loads: &[Load]| median(&loads.iter().map(Load::rate).collect::<Vec<_>>());
@@ -62,7 +62,11 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         quantile(&mut took, 0.99)
     };
     let how = |loads: &[Load]| {
-        format!("{} clients, PUT /allocations/{{consumer}}, {made} in all; p99 {:.0} ms", settings.clients, p99(loads))
+        format!(
+            "{} clients, PUT /allocations/{{consumer}}, {created} in all; p99 {:.0} ms",
+            settings.clients,
+            p99(loads)
+        )
     };
     let apart = rate(&own);
     Ok(vec![
@@ -73,11 +77,11 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     ])
 }
 
-/// A provider with plenty of everything; its id.
+/// Creates a provider with ample inventory, and returns its id.
 async fn provider(connection: &mut Connection, number: usize) -> anyhow::Result<String> {
     let body = json!({ "name": format!("bench-{number}") }).to_string();
-    let made = connection.ask(Method::POST, "/placement/resource_providers", body.into()).await?.is(200)?.json()?;
-    let id = made["uuid"].as_str().context("a provider has an id")?.to_owned();
+    let created = connection.ask(Method::POST, "/placement/resource_providers", body.into()).await?.is(200)?.json()?;
+    let id = created["uuid"].as_str().context("a provider has an id")?.to_owned();
     let inventories = json!({ "VCPU": { "total": PLENTY }, "MEMORY_MB": { "total": PLENTY } });
     let body = json!({ "resource_provider_generation": 0, "inventories": inventories }).to_string();
     connection

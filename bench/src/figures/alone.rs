@@ -15,7 +15,7 @@ use crate::table::{Aim, Row};
 /// Creates that are measured.
 const CREATES: usize = 200;
 const WARM_UP: usize = 20;
-/// Between two looks at the server. What is printed is late by up to this much.
+/// Polling interval; the results are too high by up to this much.
 const PAUSE: Duration = Duration::from_millis(1);
 const ACTIVE_WITHIN: Duration = Duration::from_secs(30);
 
@@ -48,7 +48,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         }
     }
     cell.end().await?;
-    let how = format!("{CREATES} creates, one after the other; asked for every ms");
+    let how = format!("{CREATES} creates, one after the other; polled every ms");
     Ok(vec![
         Row::new("one create alone to ACTIVE, p50", quantile(&mut active_ms, 0.5), "ms")
             .aim(Aim::AtMost(20.0))

@@ -1,7 +1,7 @@
-//! From exec to the first answers over a store with many servers: one server, a page of a list, `ready`.
+//! Time from exec to the first responses with many servers in the store: one server, one page of a list, `ready`.
 //!
-//! Asked with a token that is older than the process, again and again from the moment of exec, as clients do that lost
-//! their connection.
+//! Requests use a token that predates the process and are retried from the moment of exec, like those of clients that
+//! lost their connection.
 
 use std::time::{Duration, Instant};
 
@@ -14,13 +14,13 @@ use crate::fleet::Fleet;
 use crate::many;
 use crate::stats::median;
 use crate::table::{Aim, Row};
-use crate::{Settings, Stored};
+use crate::{Settings, StoreBackend};
 
 const STARTS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(2);
 const WITHIN: Duration = Duration::from_secs(120);
 const ACTIVE_WITHIN: Duration = Duration::from_secs(60);
-/// What the first answer of a process may take.
+/// The target for a process's first response.
 const FIRST_MS: f64 = 100.0;
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
@@ -41,26 +41,26 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let id = many::multiply(&cell, settings.stored).await?;
     let with = format!("{} servers in the store", settings.stored);
     let mut rows = opened(&cell, &with).await?;
-    let mut asking = Asking { admin, id, one_ms: Vec::new(), list_ms: Vec::new(), ready_ms: Vec::new() };
+    let mut probe = StartupProbe { admin, id, one_ms: Vec::new(), list_ms: Vec::new(), ready_ms: Vec::new() };
     for _ in 0..STARTS {
         let (own, started) = (Instant::now(), async { cell.start().await.map(drop) });
-        asking.round(own, started).await?;
-        // An agent that is just being started would hold what its parent held.
+        probe.round(own, started).await?;
+        // An agent that is just being forked would still hold its parent's descriptors.
         cell.nodes_up().await?;
         cell.kill().await?;
     }
     let (together, alone) = match settings.store {
-        Stored::Embedded => ("all roles in one process, embedded store", "store in another process"),
-        Stored::Etcd => ("all roles in one process, store on etcd", "store on etcd"),
+        StoreBackend::Embedded => ("all roles in one process, embedded store", "store in another process"),
+        StoreBackend::Etcd => ("all roles in one process, store on etcd", "store on etcd"),
     };
-    rows.extend(asking.rows(&with, together));
-    apart(settings, &cell, &mut asking).await?;
-    rows.extend(asking.rows(&with, &format!("process of the role api, {alone}")));
+    rows.extend(probe.rows(&with, together));
+    apart(settings, &cell, &mut probe).await?;
+    rows.extend(probe.rows(&with, &format!("process of the role api, {alone}")));
     cell.end().await?;
     Ok(rows)
 }
 
-/// What a process has to do first that holds the store itself.
+/// Measures opening the store, which a process with the embedded store must do first.
 async fn opened(cell: &Cell, with: &str) -> anyhow::Result<Vec<Row>> {
     let file = cell.home().join("store/cell.db");
     if cell.etcd().is_some() {
@@ -76,9 +76,9 @@ async fn opened(cell: &Cell, with: &str) -> anyhow::Result<Vec<Row>> {
     Ok(vec![Row::new(format!("opening the store's file, {with}"), median(&open_ms), "ms")])
 }
 
-/// The same for a process that plays `api` alone; the store is another's.
-async fn apart(settings: &Settings, cell: &Cell, asking: &mut Asking) -> anyhow::Result<()> {
-    // Nobody listens at the cell's own address now, but somebody will.
+/// The same for a process with only the `api` role, whose store is in another process.
+async fn apart(settings: &Settings, cell: &Cell, probe: &mut StartupProbe) -> anyhow::Result<()> {
+    // The cell's own address is unused at this point but needed later, so it must not be picked as free.
     let taken = std::net::TcpListener::bind(cell.address())?;
     let live_at = cell::free_address()?.to_string();
     drop(taken);
@@ -86,21 +86,21 @@ async fn apart(settings: &Settings, cell: &Cell, asking: &mut Asking) -> anyhow:
     let listen = cell.address().to_string();
     fleet.serve("live", "liveness", &["--rpc-listen", &live_at]).await?;
     let rest = match settings.store {
-        Stored::Embedded => "store,coordinator,scheduler",
-        Stored::Etcd => "coordinator,scheduler",
+        StoreBackend::Embedded => "store,coordinator,scheduler",
+        StoreBackend::Etcd => "coordinator,scheduler",
     };
     fleet.serve("rest", rest, &["--rpc-listen", "127.0.0.1:0"]).await?;
     for _ in 0..STARTS {
-        let words = ["--rpc-listen", "127.0.0.1:0", "--listen", &listen];
+        let args = ["--rpc-listen", "127.0.0.1:0", "--listen", &listen];
         let own = Instant::now();
-        asking.round(own, fleet.serve("api", "api", &words)).await?;
+        probe.round(own, fleet.serve("api", "api", &args)).await?;
         fleet.kill("api");
     }
     Ok(())
 }
 
-/// Who asks, and how long each answer took.
-struct Asking {
+/// The client, and the measured latency of each response.
+struct StartupProbe {
     admin: Admin,
     id: String,
     one_ms: Vec<f64>,
@@ -108,8 +108,8 @@ struct Asking {
     ready_ms: Vec<f64>,
 }
 
-impl Asking {
-    /// Asks a process that starts, from `begun` on, while `started` completes with its `ready`.
+impl StartupProbe {
+    /// Measures a starting process from `begun`. `started` completes when it is ready.
     async fn round(&mut self, begun: Instant, started: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
         let ready = async { started.await.map(|()| milliseconds(begun)) };
         let one = format!("/compute/v2.1/servers/{}", self.id);
@@ -125,11 +125,11 @@ impl Asking {
         Ok(())
     }
 
-    /// Asks until there is an answer with `text` in it so many times.
+    /// Polls until a response contains `text` at least `times` times.
     async fn first(&self, begun: Instant, path: &str, text: &str, times: usize) -> anyhow::Result<f64> {
         let mut last = String::new();
         while begun.elapsed() < WITHIN {
-            match self.asked(path).await {
+            match self.get(path).await {
                 Ok(answer) if answer.matches(text).count() >= times => return Ok(milliseconds(begun)),
                 Ok(other) => bail!("a wrong answer to {path}: {other:.400}"),
                 Err(error) => last = error.to_string(),
@@ -139,16 +139,16 @@ impl Asking {
         bail!("no answer to {path}: {last}")
     }
 
-    async fn asked(&self, path: &str) -> anyhow::Result<String> {
+    async fn get(&self, path: &str) -> anyhow::Result<String> {
         let mut connection = self.admin.connect().await?;
         let answer = connection.get(path).await?.is(200)?;
-        String::from_utf8(answer.body.to_vec()).context("the answer is no text")
+        String::from_utf8(answer.body.to_vec()).context("the response is not UTF-8")
     }
 
     fn rows(&mut self, with: &str, how: &str) -> Vec<Row> {
         let ms = |all: &mut Vec<f64>| median(&std::mem::take(all));
         let how = format!("{how}; median of {STARTS}, each after kill -9");
-        let row = |what: &str, ms| Row::new(format!("exec to {what}, {with}"), ms, "ms").against(how.clone());
+        let row = |label: &str, ms| Row::new(format!("exec to {label}, {with}"), ms, "ms").against(how.clone());
         vec![
             row("the first answer of one server", ms(&mut self.one_ms)).aim(Aim::AtMost(FIRST_MS)),
             row("the first page of a list", ms(&mut self.list_ms)),

@@ -12,7 +12,7 @@ pub fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let stripped = dir.path().join("stripped");
     let status = Command::new("strip").arg("-o").arg(&stripped).arg(&settings.binary).status()?;
     if !status.success() {
-        bail!("`strip` ended with {status}");
+        bail!("`strip` exited with {status}");
     }
     let size = |path| std::fs::metadata(path).map(|found| found.len() as f64 / 1e6);
     let how = format!("by `strip`; with symbols and lines {:.0} MB", size(settings.binary.as_path())?);

@@ -1,8 +1,8 @@
-//! Servers created to ACTIVE and durable, by many clients at a time: how many, at which cost, and that none is lost.
+//! Concurrent server creates, until ACTIVE and durable: throughput, cost, and that none is lost.
 //!
-//! Clients post as fast as they are answered. The time runs until the last acknowledged server is ACTIVE, as the list of
-//! the API says, so accepting more than is built gains nothing. Quota, capacity and addresses are really claimed. In the
-//! end all daemons are killed at once and started again, and the list must hold the very same servers, all ACTIVE.
+//! Clients post in a closed loop. The time runs until the API lists the last acknowledged server as ACTIVE, so
+//! accepting faster than building gains nothing. Quota, capacity and addresses are really claimed. At the end all
+//! daemons are killed at once and restarted, and the list must have exactly the same servers, all ACTIVE.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -10,30 +10,31 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 
-use super::{etcd, left};
+use super::{etcd, footprint};
 use crate::Settings;
 use crate::api::Admin;
 use crate::cell::{Cell, Plan};
 use crate::load::{self, Load};
-use crate::probe::{self, Used};
+use crate::probe::{self, Usage};
 use crate::stats::quantile;
 use crate::syncs::Syncs;
 use crate::table::{Aim, Row};
 
-/// Before anything is measured: connections, caches and the first pages of every file are made.
+/// Warm-up before measuring: establishes connections, caches and the first pages of every file.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// What is acknowledged must be ACTIVE within this time after the last request.
+/// Every acknowledged server must be ACTIVE within this time after the last request.
 const DRAINS_WITHIN: Duration = Duration::from_secs(600);
-/// While it drains, the list is asked for at most this share of the time: it takes processors from the work.
-const ASKING_SHARE: u32 = 10;
-/// The slices in which it is told whether the pace holds, in seconds.
+/// While the backlog drains, polling the list takes at most one in this many parts of the time, because it competes for
+/// CPU.
+const POLL_RATIO: u32 = 10;
+/// Length in seconds of the first and last slice, whose rates show whether throughput is sustained.
 const SLICE_S: f64 = 10.0;
 
-/// Everything that is counted, at one moment.
+/// A snapshot of all counters.
 struct Counts {
-    control: Used,
-    agents: Used,
-    store: Used,
+    control: Usage,
+    agents: Usage,
+    store: Usage,
     own_cpu_ms: f64,
     busy_ms: f64,
     lo: u64,
@@ -73,7 +74,7 @@ async fn within(cell: &mut Cell, settings: &Settings) -> anyhow::Result<Vec<Row>
     let after = counts(cell, &admin, &tracing)?;
     drop(tracing);
     acknowledged.extend(created);
-    let (left, created) = left::measure(cell, &mut admin, &mut connections, &body).await?;
+    let (left, created) = footprint::measure(cell, &mut admin, &mut connections, &body).await?;
     acknowledged.extend(created);
     drop(connections);
     let bare = match cell.etcd() {
@@ -88,9 +89,8 @@ async fn within(cell: &mut Cell, settings: &Settings) -> anyhow::Result<Vec<Row>
     let mut rows = pace(&load, seconds, settings);
     if !bare.is_empty() {
         let ours = vec![load.took_ms.len() as f64 / seconds; bare.len()];
-        let how =
-            "bare transactions of two keys on the same etcd, while the cell did nothing; a create has three commits";
-        rows.push(Row::new("the same beside bare etcd", ours[0], "/s").peer(&ours, &bare).against(how));
+        let how = "bare two-key transactions on the same etcd while the cell was idle; a create has three commits";
+        rows.push(Row::new("the same compared with bare etcd", ours[0], "/s").peer(&ours, &bare).against(how));
     }
     rows.push(others(&before, &after, seconds)?);
     rows.extend(cost(load.took_ms.len() as f64, &before, &sent, &after));
@@ -105,18 +105,18 @@ async fn within(cell: &mut Cell, settings: &Settings) -> anyhow::Result<Vec<Row>
     Ok(rows)
 }
 
-/// Waits until nothing is being built any more; fails if anything could not be.
+/// Waits until no server is building, and fails if any build failed.
 pub async fn drain(admin: &mut Admin) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
-        let asked = Instant::now();
+        let polled = Instant::now();
         if !admin.any("BUILD").await? {
             break;
         }
         if begun.elapsed() > DRAINS_WITHIN {
             bail!("servers are still being built {} s after the last request", DRAINS_WITHIN.as_secs());
         }
-        tokio::time::sleep((asked.elapsed() * ASKING_SHARE).max(Duration::from_millis(2))).await;
+        tokio::time::sleep((polled.elapsed() * POLL_RATIO).max(Duration::from_millis(2))).await;
     }
     if admin.any("ERROR").await? {
         bail!("a server failed: {}", admin.fault().await?);
@@ -162,23 +162,23 @@ fn pace(load: &Load, seconds: f64, settings: &Settings) -> Vec<Row> {
     ]
 }
 
-/// How much of the machine was not ours: a figure that was taken beside a compiler is one of both.
+/// The CPU share of other programs: a measurement taken beside a compiler measures both.
 fn others(before: &Counts, after: &Counts, seconds: f64) -> anyhow::Result<Row> {
     let ours = after.control.since(before.control).cpu_ms + after.agents.since(before.agents).cpu_ms;
     let ours = ours + after.store.since(before.store).cpu_ms;
     let ours = ours + after.own_cpu_ms - before.own_cpu_ms;
-    let processors = std::thread::available_parallelism()?.get() as f64;
-    let all_ms = seconds * 1000.0 * processors;
+    let cpus = std::thread::available_parallelism()?.get() as f64;
+    let all_ms = seconds * 1000.0 * cpus;
     let share = (after.busy_ms - before.busy_ms - ours).max(0.0) / all_ms;
-    let how = format!("of {processors} processors; the cell and its load took {:.0} %", 100.0 * ours / all_ms);
+    let how = format!("of {cpus} CPUs; the cell and its load took {:.0} %", 100.0 * ours / all_ms);
     Ok(Row::new("taken by other programs meanwhile", 100.0 * share, "%").against(how))
 }
 
 fn cost(count: f64, before: &Counts, sent: &Counts, after: &Counts) -> Vec<Row> {
     let (control, agents) = (after.control.since(before.control), after.agents.since(before.agents));
     let store = after.store.since(before.store);
-    let each = |what: &str, amount: f64, unit, how: &str| {
-        Row::new(format!("per create: {what}"), amount / count, unit).against(how)
+    let each = |label: &str, amount: f64, unit, how: &str| {
+        Row::new(format!("per create: {label}"), amount / count, unit).against(how)
     };
     let lo = (after.lo - before.lo) as f64;
     let https = (sent.https - before.https) as f64;
@@ -201,16 +201,17 @@ fn cost(count: f64, before: &Counts, sent: &Counts, after: &Counts) -> Vec<Row> 
     ];
     match (before.syncs, after.syncs) {
         (Some(before), Some(after)) => {
-            let how = "fsync and its kin, counted by tracepoints";
+            let how = "fsync and related calls, counted by tracepoints";
             rows.push(each("syncs of the store", (after.0 - before.0) as f64, "", how));
             rows.push(each("syncs of the agents", (after.1 - before.1) as f64, "", how));
         }
-        _ => eprintln!("    syncs are not counted: that takes root and tracefs"),
+        _ => eprintln!("    syncs are not counted: that requires root and tracefs"),
     }
     rows
 }
 
-/// Kills everything, starts again, and compares what is there with what was acknowledged. The time to `ready`.
+/// Kills and restarts everything, and compares the listed servers with the acknowledged ones. Returns the time to
+/// `ready`.
 async fn survive(cell: &mut Cell, admin: &mut Admin, acknowledged: &BTreeSet<String>) -> anyhow::Result<Duration> {
     same(admin, acknowledged).await.context("before the kill")?;
     cell.kill().await?;
@@ -230,12 +231,12 @@ async fn same(admin: &mut Admin, acknowledged: &BTreeSet<String>) -> anyhow::Res
         bail!("{} of {} acknowledged servers are not ACTIVE, the first is {one}", lost.len(), acknowledged.len());
     }
     if let Some(one) = extra.first() {
-        bail!("{} servers are there that nobody asked for, the first is {one}", extra.len());
+        bail!("{} servers were never requested, the first is {one}", extra.len());
     }
     Ok(())
 }
 
-/// Creates servers until a cell has `count` of them, all ACTIVE; for figures that need a cell with many.
+/// Creates servers until a cell has `count` of them, all ACTIVE, for benchmarks that need many.
 pub async fn fill(admin: &mut Admin, connections: usize, body: &Bytes, count: usize) -> anyhow::Result<Vec<String>> {
     let mut connections = load::connect(&admin.endpoint, Some(&admin.token), connections).await?;
     let ids = load::create_many(&mut connections, count, body).await?;

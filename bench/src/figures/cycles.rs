@@ -1,7 +1,7 @@
-//! A cell that creates and deletes servers for ever: what that leaves in its store, and in the store's files.
+//! Endless server creation and deletion: the residue in the store and in its files.
 //!
-//! Rounds of creates to ACTIVE and deletes until nothing is left. After each tenth of them a backup is taken, whose size is
-//! that of everything the store holds; a store that forgets nothing grows by the same with every tenth.
+//! Each round creates servers until ACTIVE and deletes them all. After each tenth of the rounds a backup is taken,
+//! whose size is that of the store's contents. A store that leaks grows by the same amount with every tenth.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -19,15 +19,15 @@ use crate::http_client::Connection;
 use crate::load;
 use crate::table::{Aim, Row};
 
-/// Servers that are there at a time.
+/// Number of servers per round.
 const ROUND: usize = 500;
 const POINTS: usize = 10;
 const EMPTY_WITHIN: Duration = Duration::from_secs(120);
 
-/// What there was after so many cycles.
+/// The store's size after a number of cycles.
 struct Point {
     cycles: usize,
-    held: u64,
+    stored_bytes: u64,
     files: u64,
 }
 
@@ -45,9 +45,9 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let pace = format!("{} clients, {ROUND} servers at a time", settings.clients);
     Ok(vec![
         Row::new("creates to ACTIVE and deletes until gone", last.cycles as f64 / seconds, "/s").against(pace),
-        Row::new("what a cycle leaves in the store", growth(|at| at.held), "B")
+        Row::new("residue of a cycle in the store", growth(|at| at.stored_bytes), "B")
             .aim(Aim::AtMost(1.0))
-            .against(format!("the size of a backup, {}; the first tenth counts as the beginning", kilo(|at| at.held))),
+            .against(format!("the size of a backup, {}; the first tenth is the baseline", kilo(|at| at.stored_bytes))),
         Row::new("growth of the store's files for each", growth(|at| at.files), "B").against(kilo(|at| at.files)),
     ])
 }
@@ -68,8 +68,8 @@ async fn points(cell: &mut Cell, settings: &Settings) -> anyhow::Result<(Vec<Poi
         empty(cell, &mut admin).await?;
         spent += begun.elapsed();
         if round * POINTS / rounds > (round - 1) * POINTS / rounds {
-            let held = held(cell).await?;
-            points.push(Point { cycles: round * ROUND, held, files: cell.store_bytes() });
+            let stored_bytes = stored_bytes(cell).await?;
+            points.push(Point { cycles: round * ROUND, stored_bytes, files: cell.store_bytes() });
         }
     }
     Ok((points, spent.as_secs_f64()))
@@ -87,26 +87,26 @@ async fn delete(connections: &mut [Connection], ids: Vec<String>) -> anyhow::Res
     Ok(())
 }
 
-/// Waits until no server is left, and no work.
+/// Waits until no server and no operation is left.
 async fn empty(cell: &Cell, admin: &mut Admin) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
         let servers = admin.get("/compute/v2.1/servers?limit=1").await?;
         if servers["servers"].as_array().is_some_and(Vec::is_empty) {
-            let works = cell.operator(&["work", "list"]).await?;
-            if works.as_array().is_some_and(Vec::is_empty) {
+            let operations = cell.operator(&["work", "list"]).await?;
+            if operations.as_array().is_some_and(Vec::is_empty) {
                 return Ok(());
             }
         }
         if begun.elapsed() > EMPTY_WITHIN {
-            bail!("servers or works are still there {EMPTY_WITHIN:?} after they were deleted: {servers}");
+            bail!("servers or operations remain {EMPTY_WITHIN:?} after the deletes: {servers}");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// The size of a backup: all that the store holds.
-pub async fn held(cell: &Cell) -> anyhow::Result<u64> {
+/// The size of a backup, which is that of the store's contents.
+pub async fn stored_bytes(cell: &Cell) -> anyhow::Result<u64> {
     let to = cell.home().with_file_name("backup");
     cell.run(&["backup", "--to", path(&to)?]).await?;
     let bytes = std::fs::metadata(&to)?.len();
@@ -115,5 +115,5 @@ pub async fn held(cell: &Cell) -> anyhow::Result<u64> {
 }
 
 fn path(path: &Path) -> anyhow::Result<&str> {
-    path.to_str().context("a directory with a name that is no text")
+    path.to_str().context("the directory's path is not UTF-8")
 }

@@ -1,5 +1,5 @@
-//! The store on real etcd: creates that all move one bounded counter, from three committers, beside bare transactions of
-//! etcd's that move none, and beside compare-and-swap as it is usually written.
+//! The store on real etcd: creates from three committers that all increment one bounded counter, compared with bare
+//! etcd transactions without a counter, and with a typical compare-and-swap loop.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -17,11 +17,11 @@ use crate::stats::median;
 use crate::table::{Aim, Row};
 
 const COMMITTERS: usize = 3;
-/// Creates in flight, of each.
+/// Creates in flight per committer.
 const IN_FLIGHT: usize = 64;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_millis(1000);
-/// About the size of a server's record as the create writes it, and of its work.
+/// About the size of a new server's record, and of its operation.
 const RECORD_BYTES: usize = 300;
 const LOG_BYTES: usize = 100;
 const LIMIT: &str = "limit";
@@ -53,8 +53,9 @@ async fn of_members(members: usize) -> anyhow::Result<Vec<Row>> {
     }
     let where_ = if members == 1 { "one member".to_owned() } else { format!("{members} members on one disk") };
     let how = format!(
-        "{COMMITTERS} committers with {IN_FLIGHT} in flight each: 2 new keys of {RECORD_BYTES} and {LOG_BYTES} B, one bounded \
-         add to one counter, the limit's record unchanged; mutual TLS, {ROUNDS} rounds in turns"
+        "{COMMITTERS} committers with {IN_FLIGHT} in flight each: 2 new keys of {RECORD_BYTES} and {LOG_BYTES} \
+         B, one bounded add to one counter, the limit's record unchanged; mutual TLS, {ROUNDS} alternating \
+         rounds"
     );
     Ok(vec![
         Row::new(format!("etcd creates, {where_}"), median(&ours), "/s")
@@ -64,13 +65,13 @@ async fn of_members(members: usize) -> anyhow::Result<Vec<Row>> {
         Row::new(format!("etcd creates beside compare-and-swap, {where_}"), median(&ours), "/s")
             .aim(Aim::OfPeer(10.0))
             .peer(&ours, &naive)
-            .against("the same with the counter, each reads it and tries until nobody was faster"),
+            .against("the same with the counter, which each client reads and retries on conflict"),
         Row::new(format!("etcd, least share of a committer, {where_}"), median(&least), "%")
             .against("of all creates; a third would be even"),
     ])
 }
 
-/// What the etcd of a cell makes of bare transactions while nothing else happens in it, in a second: of each round.
+/// Bare transactions per second on an idle cell's etcd, for each round.
 pub async fn bare(etcd: &Etcd, name: &str) -> anyhow::Result<Vec<f64>> {
     let mut rounds = Vec::new();
     for round in 0..ROUNDS {
@@ -83,8 +84,8 @@ async fn plain(peer: &Bare) -> anyhow::Result<f64> {
     total(async |_, number, record, log| peer.plain(number, &record, &log).await.map(|()| true)).await
 }
 
-/// Creates in a second, of each committer.
-async fn creates(etcd: &Etcd, own: &pki::Issued, prefix: &str) -> anyhow::Result<Vec<f64>> {
+/// Creates per second of each committer.
+async fn creates(etcd: &Etcd, own: &pki::IssuedCertificate, prefix: &str) -> anyhow::Result<Vec<f64>> {
     let stores = (0..COMMITTERS).map(|_| open(etcd, own, prefix)).collect::<Result<Vec<_>, _>>()?;
     let mut limit = Txn::new();
     limit.create(Key::from(LIMIT), Bytes::from_static(b"1000000000"));
@@ -96,7 +97,7 @@ async fn creates(etcd: &Etcd, own: &pki::Issued, prefix: &str) -> anyhow::Result
     .await
 }
 
-fn open(etcd: &Etcd, own: &pki::Issued, prefix: &str) -> anyhow::Result<EtcdStore> {
+fn open(etcd: &Etcd, own: &pki::IssuedCertificate, prefix: &str) -> anyhow::Result<EtcdStore> {
     let tls = Tls::new(etcd.authority_pem(), &own.certificate_pem, &own.key_pem)?;
     let (endpoints, prefix) = (etcd.endpoints(), prefix.to_owned());
     Ok(store_etcd::open(&world(), Settings { endpoints, tls: Some(tls), prefix, generation: 0, user: None })?)
@@ -118,7 +119,7 @@ where
     Ok(rates(one).await?.into_iter().sum())
 }
 
-/// How often `one` succeeds in a second, for each committer.
+/// Successes of `one` per second, for each committer.
 async fn rates<F>(one: F) -> anyhow::Result<Vec<f64>>
 where
     F: AsyncFn(usize, u64, Bytes, Bytes) -> anyhow::Result<bool>,
@@ -130,7 +131,7 @@ where
         let client = async |_| -> anyhow::Result<()> {
             while begun.elapsed() < ROUND {
                 next.set(next.get() + 1);
-                // In no order, as those of servers are.
+                // Unordered keys, like those of servers.
                 let number = next.get().wrapping_mul(0x9e37_79b9_7f4a_7c15);
                 if one(committer, number, record.clone(), log.clone()).await? {
                     done.set(done.get() + 1);

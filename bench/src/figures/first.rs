@@ -1,4 +1,4 @@
-//! From exec of `mainstay dev` on a new home to the first ACTIVE real server, through the API that a user has.
+//! Time from exec of `mainstay dev` on a new home to the first ACTIVE real server, through the public API.
 
 use std::time::{Duration, Instant};
 
@@ -33,8 +33,8 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     ])
 }
 
-/// Time from `begun` until a server is ACTIVE. A node that is just probing its machine may refuse at first: then another
-/// one is asked for, as a user would.
+/// Time from `begun` until a server is ACTIVE. A node that is still probing its machine may reject the first one; it is
+/// then retried, as a user would.
 async fn boot(cell: &Cell, begun: Instant) -> anyhow::Result<Duration> {
     let mut admin = Admin::of(cell).await?;
     let network = admin.shared_network().await?;

@@ -12,7 +12,7 @@ use crate::table::{Aim, Row};
 const NEW_CELLS: usize = 5;
 const STARTS: usize = 5;
 const CLIENTS: usize = 16;
-/// Memory is looked at when this has passed without a request.
+/// Idle time before memory is measured.
 const REST: Duration = Duration::from_secs(3);
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {

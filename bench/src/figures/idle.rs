@@ -1,4 +1,4 @@
-//! A cell with a thousand nodes in which nothing happens: what its daemons write to disk, and what they compute.
+//! An idle cell with a thousand nodes: the disk writes and CPU usage of its daemons.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::history::History;
 use crate::table::{Aim, Row};
 
 const NODES: usize = 1000;
-/// Without a byte for so long the cell counts as settled.
+/// The cell counts as settled after this long without a write.
 const SETTLED: Duration = Duration::from_secs(5);
 const SETTLES_WITHIN: Duration = Duration::from_secs(120);
 
@@ -46,15 +46,15 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Row::new("commits of an idle cell", commits as f64, "")
             .aim(Aim::AtMost(0.0))
             .against("revisions of its store meanwhile"),
-        Row::new("CPU of an idle cell, control", share(control.cpu_ms), "%").against("of one processor"),
-        Row::new("CPU of an idle cell, agents", share(agents.cpu_ms), "%").against("of one processor"),
+        Row::new("CPU of an idle cell, control", share(control.cpu_ms), "%").against("of one CPU"),
+        Row::new("CPU of an idle cell, agents", share(agents.cpu_ms), "%").against("of one CPU"),
         Row::new("CPU of an idle cell, the store's own process", share(store.cpu_ms), "%")
             .against("etcd; none where the store is embedded"),
         Row::new("memory of an idle cell", memory as f64 / 1e6, "MB").against(format!("PSS, {NODES} fake nodes")),
     ])
 }
 
-/// The newest revision of the store: of all that etcd holds, where it is on etcd.
+/// The store's latest revision; on etcd, that of the whole cluster.
 async fn head(cell: &Cell) -> anyhow::Result<i64> {
     match cell.etcd() {
         Some(etcd) => History::of(&etcd.endpoints()[0]).await?.now().await,
@@ -79,7 +79,7 @@ async fn settle(cell: &Cell) -> anyhow::Result<()> {
             return Ok(());
         }
         if begun.elapsed() > SETTLES_WITHIN {
-            bail!("the cell writes on and on: {last:?} bytes, then {now:?}");
+            bail!("the cell keeps writing: {last:?} bytes, then {now:?}");
         }
         last = now;
     }

@@ -1,11 +1,11 @@
-//! Whether a page of a list costs what is on it: pages a second, with ever more records in the store.
+//! Checks that a page's cost depends only on its contents: pages per second with growing numbers of records.
 //!
-//! Each list of each API family is asked for a page from its middle, by an administrator who sees all projects and by a tenant
-//! who owns every second record. The stores, with a thousand to a hundred thousand records of every kind, take turns. Beside
-//! that the largest one is asked for the record with a certain name, and for one record by its id: no list can be quicker.
+//! A page from the middle of each list of each API is requested by an administrator for all projects, and by a tenant
+//! that owns every second record. The stores, with a thousand to a hundred thousand records of every kind, are measured
+//! alternately. The largest is also queried by name, and by id as a lower bound for any list.
 //!
-//! Everything happens on one thread of this process, without sockets: [`cloud`] has the API, [`records`] what is in the store.
-//! Another list is another entry of [`LISTS`].
+//! Everything runs on one thread of this process, without sockets: [`cloud`] has the API, and [`records`] the store's
+//! contents. To add a list, add an entry to [`LISTS`].
 
 mod cloud;
 mod records;
@@ -21,33 +21,33 @@ use crate::stats::{median, ratio};
 use crate::table::Row;
 use cloud::{ADMINISTRATOR, Cloud, TENANT};
 
-/// Records of each kind in a store, and the head of their column.
+/// Records of each kind in a store, and the column heading.
 const SIZES: [(usize, &str); 3] =
     [(1_000, "1,000 records, /s"), (10_000, "10,000 records, /s"), (100_000, "100,000 records, /s")];
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_millis(200);
-/// A row that has taken so long gets no further round: some answers take longer than one.
+/// A row gets no further round after this long: some responses take longer than a round.
 const ROW_SPAN: Duration = Duration::from_secs(10);
 
-/// A list, and what follows its path in the requests. [`Cloud::path`] names the record in the middle.
+/// A list, and the suffixes of its requests. [`Cloud::path`] fills in the record in the middle.
 struct List {
-    what: &'static str,
+    label: &'static str,
     path: &'static str,
-    /// Asks for a page.
+    /// Requests a page.
     page: &'static str,
-    /// Added by an administrator who wants to see all projects.
+    /// Added by the administrator to see all projects.
     all: &'static str,
-    /// Asks for the records with a certain name, if the list can be filtered by it.
+    /// Filters by name, if the list supports it.
     by_name: Option<&'static str>,
-    /// Asks for one record.
+    /// Requests one record.
     by_id: Option<&'static str>,
     callers: &'static [&'static str],
-    /// The least that a page has.
+    /// The minimum number of entries on a page.
     entries: usize,
 }
 
 const USUAL: List = List {
-    what: "",
+    label: "",
     path: "",
     page: "?limit=200&marker={id}",
     all: "",
@@ -61,19 +61,19 @@ const USUAL: List = List {
 const ADMINISTRATIVE: List = List { callers: &[ADMINISTRATOR], ..USUAL };
 
 const LISTS: &[List] = &[
-    List { what: "servers", path: "/compute/v2.1/servers", all: "&all_tenants=1", ..USUAL },
+    List { label: "servers", path: "/compute/v2.1/servers", all: "&all_tenants=1", ..USUAL },
     List {
-        what: "servers/detail",
+        label: "servers/detail",
         path: "/compute/v2.1/servers",
         page: "/detail?limit=200&marker={id}",
         all: "&all_tenants=1",
         by_name: Some("/detail?name={name}"),
         ..USUAL
     },
-    List { what: "flavors", path: "/compute/v2.1/flavors", all: "&is_public=none", by_name: None, ..USUAL },
+    List { label: "flavors", path: "/compute/v2.1/flavors", all: "&is_public=none", by_name: None, ..USUAL },
     // They belong to users, so there is no list of all.
     List {
-        what: "key pairs",
+        label: "key pairs",
         path: "/compute/v2.1/os-keypairs",
         page: "?limit=200&marker={name}",
         by_name: None,
@@ -82,7 +82,7 @@ const LISTS: &[List] = &[
         ..USUAL
     },
     List {
-        what: "server groups",
+        label: "server groups",
         path: "/compute/v2.1/os-server-groups",
         page: "?limit=200&offset={offset}",
         all: "&all_projects=1",
@@ -90,33 +90,33 @@ const LISTS: &[List] = &[
         ..USUAL
     },
     List {
-        what: "hypervisors",
+        label: "hypervisors",
         path: "/compute/v2.1/os-hypervisors",
         by_name: Some("?hypervisor_hostname_pattern={name}"),
         ..ADMINISTRATIVE
     },
-    // The API has no pages of them.
+    // The API does not paginate them.
     List {
-        what: "aggregates",
+        label: "aggregates",
         path: "/compute/v2.1/os-aggregates",
         page: "",
         by_name: None,
         by_id: Some("/{number}"),
         ..ADMINISTRATIVE
     },
-    List { what: "networks", path: "/network/v2.0/networks", ..USUAL },
-    List { what: "subnets", path: "/network/v2.0/subnets", ..USUAL },
-    List { what: "ports", path: "/network/v2.0/ports", ..USUAL },
-    List { what: "security groups", path: "/network/v2.0/security-groups", ..USUAL },
-    List { what: "security group rules", path: "/network/v2.0/security-group-rules", by_name: None, ..USUAL },
-    List { what: "routers", path: "/network/v2.0/routers", ..USUAL },
-    List { what: "images", path: "/image/v2/images", ..USUAL },
-    List { what: "users", path: "/identity/v3/users", ..ADMINISTRATIVE },
-    List { what: "projects", path: "/identity/v3/projects", ..ADMINISTRATIVE },
-    List { what: "groups", path: "/identity/v3/groups", ..ADMINISTRATIVE },
-    List { what: "roles", path: "/identity/v3/roles", ..ADMINISTRATIVE },
+    List { label: "networks", path: "/network/v2.0/networks", ..USUAL },
+    List { label: "subnets", path: "/network/v2.0/subnets", ..USUAL },
+    List { label: "ports", path: "/network/v2.0/ports", ..USUAL },
+    List { label: "security groups", path: "/network/v2.0/security-groups", ..USUAL },
+    List { label: "security group rules", path: "/network/v2.0/security-group-rules", by_name: None, ..USUAL },
+    List { label: "routers", path: "/network/v2.0/routers", ..USUAL },
+    List { label: "images", path: "/image/v2/images", ..USUAL },
+    List { label: "users", path: "/identity/v3/users", ..ADMINISTRATIVE },
+    List { label: "projects", path: "/identity/v3/projects", ..ADMINISTRATIVE },
+    List { label: "groups", path: "/identity/v3/groups", ..ADMINISTRATIVE },
+    List { label: "roles", path: "/identity/v3/roles", ..ADMINISTRATIVE },
     List {
-        what: "role assignments of a user",
+        label: "role assignments of a user",
         path: "/identity/v3/role_assignments",
         page: "?user.id={id}",
         by_name: None,
@@ -125,7 +125,7 @@ const LISTS: &[List] = &[
         ..ADMINISTRATIVE
     },
     List {
-        what: "resource providers by name",
+        label: "resource providers by name",
         path: "/placement/resource_providers",
         page: "?name={name}",
         by_name: None,
@@ -136,13 +136,13 @@ const LISTS: &[List] = &[
 
 pub async fn measure() -> anyhow::Result<Vec<Row>> {
     let (done, measured) = oneshot::channel();
-    // The services' tasks keep the stores in memory. They end with a runtime of their own.
+    // The services' tasks keep the stores in memory, so they get their own runtime and end with it.
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let rows = runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(rows()));
         let _nobody_waits = done.send(rows);
     });
-    measured.await.context("the thread that measures has panicked")?
+    measured.await.context("the measuring thread has panicked")?
 }
 
 async fn rows() -> anyhow::Result<Vec<Row>> {
@@ -166,39 +166,41 @@ async fn rows() -> anyhow::Result<Vec<Row>> {
 
 /// The requests of one row.
 struct Line<'a> {
-    what: String,
-    /// With each number of records.
-    pages: Vec<Asked<'a>>,
-    by_name: Option<Asked<'a>>,
-    by_id: Option<Asked<'a>>,
+    label: String,
+    /// One for each store size.
+    pages: Vec<TimedRequest<'a>>,
+    by_name: Option<TimedRequest<'a>>,
+    by_id: Option<TimedRequest<'a>>,
 }
 
 impl<'a> Line<'a> {
-    /// All of them are asked once, so that one that is refused is known before anything is measured.
+    /// Sends each request once, so that a rejected one is detected before anything is measured.
     async fn new(clouds: &'a [Cloud], list: &List, caller: &'static str) -> anyhow::Result<Line<'a>> {
         let all = if caller == ADMINISTRATOR { list.all } else { "" };
         let mut pages = Vec::new();
         for cloud in clouds {
             let path = format!("{}{}{all}", list.path, list.page);
-            pages.push(Asked::once(cloud, caller, &path, list.entries..).await?);
+            pages.push(TimedRequest::once(cloud, caller, &path, list.entries..).await?);
         }
-        let largest = clouds.last().context("there is no cloud to ask")?;
+        let largest = clouds.last().context("there is no cloud to query")?;
         let by_name = match list.by_name {
-            Some(query) => Some(Asked::once(largest, caller, &format!("{}{query}{all}", list.path), 1..=1).await?),
+            Some(query) => {
+                Some(TimedRequest::once(largest, caller, &format!("{}{query}{all}", list.path), 1..=1).await?)
+            }
             None => None,
         };
         let by_id = match list.by_id {
-            Some(id) => Some(Asked::once(largest, caller, &format!("{}{id}", list.path), ..).await?),
+            Some(id) => Some(TimedRequest::once(largest, caller, &format!("{}{id}", list.path), ..).await?),
             None => None,
         };
-        Ok(Line { what: format!("{}, {caller}", list.what), pages, by_name, by_id })
+        Ok(Line { label: format!("{}, {caller}", list.label), pages, by_name, by_id })
     }
 
     async fn measure(mut self) -> anyhow::Result<Row> {
         let begun = Instant::now();
         for _ in 0..ROUNDS {
-            for asked in self.pages.iter_mut().chain(&mut self.by_name).chain(&mut self.by_id) {
-                asked.round().await?;
+            for request in self.pages.iter_mut().chain(&mut self.by_name).chain(&mut self.by_id) {
+                request.round().await?;
             }
             if begun.elapsed() > ROW_SPAN {
                 break;
@@ -206,41 +208,41 @@ impl<'a> Line<'a> {
         }
         let (few, many) = (&self.pages[0].rates, &self.pages[SIZES.len() - 1].rates);
         let pages = SIZES.into_iter().zip(&self.pages).map(|((_, head), page)| (head, Some(median(&page.rates))));
-        let beside = |asked: &Option<Asked<'_>>| asked.as_ref().map(|asked| median(&asked.rates));
+        let beside = |request: &Option<TimedRequest<'_>>| request.as_ref().map(|request| median(&request.rates));
         let others = [
             ("last to first", Some(ratio(many, few))),
             ("by name, /s", beside(&self.by_name)),
             ("one by id, /s", beside(&self.by_id)),
         ];
         let columns = pages.chain(others).collect();
-        Ok(Row::new(self.what, median(many), "/s").peer(many, few).columns(columns))
+        Ok(Row::new(self.label, median(many), "/s").peer(many, few).columns(columns))
     }
 }
 
-/// A request, and how many of it were answered in a second in each round.
-struct Asked<'a> {
+/// A request, and its responses per second in each round.
+struct TimedRequest<'a> {
     cloud: &'a Cloud,
     caller: &'static str,
     path: String,
     rates: Vec<f64>,
 }
 
-impl<'a> Asked<'a> {
-    /// Asks for the first time: so many `entries` must be listed.
+impl<'a> TimedRequest<'a> {
+    /// Sends the request for the first time, and checks the number of `entries`.
     async fn once(
         cloud: &'a Cloud,
         caller: &'static str,
         path: &str,
         entries: impl RangeBounds<usize>,
-    ) -> anyhow::Result<Asked<'a>> {
+    ) -> anyhow::Result<TimedRequest<'a>> {
         let path = cloud.path(path);
         let answer: Map<String, Value> = serde_json::from_slice(&cloud.get(caller, &path).await?)?;
         let listed = answer.values().filter_map(Value::as_array).map(Vec::len).max().unwrap_or_default();
         ensure!(
             entries.contains(&listed),
-            "GET {path} as {caller} lists {listed} records, which is not what was asked for"
+            "GET {path} as {caller} lists {listed} records, which is outside the expected range"
         );
-        Ok(Asked { cloud, caller, path, rates: Vec::new() })
+        Ok(TimedRequest { cloud, caller, path, rates: Vec::new() })
     }
 
     async fn round(&mut self) -> anyhow::Result<()> {

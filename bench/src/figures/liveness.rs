@@ -1,13 +1,13 @@
-//! A thousand real sessions: how soon others hear of what happened to one, and what it costs when nothing does.
+//! A thousand real sessions: how soon changes of one are propagated, and their idle cost.
 //!
-//! Each fake node has a session, a certificate and a connection of its own, a few processes hold them all. This process
-//! is the subscriber that hears of it.
+//! Each fake node has its own session, certificate and connection, in a few shared processes. This process subscribes
+//! to the updates.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use cell_tests::{Cut, Event, Island, Watcher};
+use cell_tests::{Event, IsolatedHost, Partition, Watcher};
 
 use crate::Settings;
 use crate::cell::{self, Cell, Plan};
@@ -17,32 +17,32 @@ use crate::stats::quantile;
 use crate::table::{Aim, Row};
 
 const SESSIONS: usize = 1000;
-/// Processes that are killed, by how many sessions they hold.
+/// The number of sessions in each process that is killed.
 const KILLED: [usize; 4] = [1, 10, 100, 300];
-/// Sessions on the host whose link is cut.
+/// Sessions on the host that is partitioned.
 const FAR: usize = 100;
 const ROUNDS: usize = 3;
 const CHANGES: usize = 5;
 const SETTLED: Duration = Duration::from_secs(10);
 const WITHIN: Duration = Duration::from_secs(120);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The cell, and who watches it.
-struct Stage {
+/// The cell and its watcher.
+struct Testbed {
     cell: Cell,
     fleet: Fleet,
-    island: Island,
+    isolated: IsolatedHost,
     watcher: Watcher,
     live_at: String,
     groups: BTreeMap<String, Vec<String>>,
 }
 
-impl Stage {
-    async fn set(settings: &Settings) -> anyhow::Result<Stage> {
-        let island = Island::new();
+impl Testbed {
+    async fn set(settings: &Settings) -> anyhow::Result<Testbed> {
+        let isolated = IsolatedHost::new();
         let (mut cell, _) = Cell::new(settings, Plan::fake(1)).await?;
         cell.kill().await?;
-        let near = island.near();
+        let near = isolated.near();
         let live_at = format!("{near}:{}", cell::free_address()?.port());
         let mut fleet = Fleet::new(&settings.binary, cell.home(), &live_at);
         let listen = cell.address().to_string();
@@ -59,26 +59,26 @@ impl Stage {
         }
         group("far".into(), FAR);
         group("rest".into(), SESSIONS);
-        let mut stage = Stage { cell, fleet, island, watcher, live_at, groups };
-        for name in stage.groups.keys().cloned().collect::<Vec<_>>() {
-            stage.start(&name).await?;
+        let mut testbed = Testbed { cell, fleet, isolated, watcher, live_at, groups };
+        for name in testbed.groups.keys().cloned().collect::<Vec<_>>() {
+            testbed.start(&name).await?;
         }
-        Ok(stage)
+        Ok(testbed)
     }
 
     async fn start(&mut self, group: &str) -> anyhow::Result<()> {
-        let on = (group == "far").then_some(&self.island);
-        let at = if on.is_some() { self.island.far() } else { self.island.near() };
+        let on = (group == "far").then_some(&self.isolated);
+        let at = if on.is_some() { self.isolated.far() } else { self.isolated.near() };
         let nodes = self.groups[group].clone();
         self.fleet.agents(group, &nodes, &at, on).await?;
         self.all(&nodes, "alive").await
     }
 
-    fn everybody(&self) -> Vec<String> {
+    fn all_nodes(&self) -> Vec<String> {
         self.groups.values().flatten().cloned().collect()
     }
 
-    /// Waits until this is said of all these nodes.
+    /// Waits until all these nodes have this status.
     async fn all(&self, nodes: &[String], status: &str) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
@@ -91,68 +91,69 @@ impl Stage {
             if begun.elapsed() > WITHIN {
                 bail!("{missing} of {} are not {status}; {:?}", nodes.len(), self.watcher.ended());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// How long after `since` each of `nodes` was first said to be one of `wanted`, in milliseconds.
-    fn heard(&self, since: Instant, nodes: &[String], wanted: impl Fn(&Event) -> bool) -> Vec<f64> {
+    /// Milliseconds from `since` to the first update of each of `nodes` that matches `wanted`.
+    fn latencies(&self, since: Instant, nodes: &[String], wanted: impl Fn(&Event) -> bool) -> Vec<f64> {
         let mut first: BTreeMap<String, f64> = BTreeMap::new();
         for event in self.watcher.events().into_iter().filter(|event| event.at >= since && wanted(event)) {
             let ms = event.at.duration_since(since).as_secs_f64() * 1e3;
-            first.entry(event.who).or_insert(ms);
+            first.entry(event.process).or_insert(ms);
         }
         nodes.iter().filter_map(|node| first.get(&format!("agent/{node}")).copied()).collect()
     }
 
-    /// How many others than `nodes` were doubted since then.
+    /// Number of updates since then that suspected a process other than `nodes`.
     fn doubted(&self, since: Instant, nodes: &[String]) -> usize {
-        let own = |event: &Event| nodes.iter().any(|node| event.who == format!("agent/{node}"));
+        let own = |event: &Event| nodes.iter().any(|node| event.process == format!("agent/{node}"));
         let events = self.watcher.events();
         events.iter().filter(|event| event.at >= since && event.status != "alive" && !own(event)).count()
     }
 }
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let mut stage = Stage::set(settings).await?;
-    let mut rows = quiet(&stage, settings.quiet_seconds).await?;
-    rows.extend(killed(&mut stage).await?);
-    rows.extend(cut(&stage).await?);
-    rows.extend(changed(&stage).await?);
-    rows.extend(restarted(&mut stage).await?);
-    let Stage { cell, fleet, .. } = stage;
+    let mut testbed = Testbed::set(settings).await?;
+    let mut rows = quiet(&testbed, settings.quiet_seconds).await?;
+    rows.extend(killed(&mut testbed).await?);
+    rows.extend(cut(&testbed).await?);
+    rows.extend(changed(&testbed).await?);
+    rows.extend(restarted(&mut testbed).await?);
+    let Testbed { cell, fleet, .. } = testbed;
     drop(fleet);
     cell.end().await?;
     Ok(rows)
 }
 
-fn ms(what: &str, values: &mut [f64], aim: f64, how: String) -> [Row; 2] {
+fn ms(label: &str, values: &mut [f64], aim: f64, how: String) -> [Row; 2] {
     [0.5, 0.99].map(|q| {
         let name = if q < 0.9 { "p50" } else { "p99" };
-        Row::new(format!("{what}, {name}"), quantile(values, q), "ms").aim(Aim::AtMost(aim)).against(how.clone())
+        Row::new(format!("{label}, {name}"), quantile(values, q), "ms").aim(Aim::AtMost(aim)).against(how.clone())
     })
 }
 
-async fn killed(stage: &mut Stage) -> anyhow::Result<Vec<Row>> {
+async fn killed(testbed: &mut Testbed) -> anyhow::Result<Vec<Row>> {
     let (mut suspected, mut dead, mut others) = (Vec::new(), Vec::new(), 0);
     let mut by_size: BTreeMap<usize, Vec<f64>> = BTreeMap::new();
     for _ in 0..ROUNDS {
         for many in KILLED {
             let group = format!("of-{many}");
-            let nodes = stage.groups[&group].clone();
-            let since = stage.fleet.kill(&group);
-            stage.all(&nodes, "dead").await?;
-            let heard = stage.heard(since, &nodes, |event| event.status != "alive");
-            by_size.entry(many).or_default().extend(&heard);
-            suspected.extend(heard);
-            dead.extend(stage.heard(since, &nodes, |event| event.status == "dead"));
-            others += stage.doubted(since, &nodes);
-            stage.start(&group).await?;
+            let nodes = testbed.groups[&group].clone();
+            let since = testbed.fleet.kill(&group);
+            testbed.all(&nodes, "dead").await?;
+            let latencies_ms = testbed.latencies(since, &nodes, |event| event.status != "alive");
+            by_size.entry(many).or_default().extend(&latencies_ms);
+            suspected.extend(latencies_ms);
+            dead.extend(testbed.latencies(since, &nodes, |event| event.status == "dead"));
+            others += testbed.doubted(since, &nodes);
+            testbed.start(&group).await?;
         }
     }
     let sizes = by_size.into_iter().map(|(many, mut took)| format!("{many}: {:.0}", quantile(&mut took, 0.99)));
     let how = format!(
-        "{} ends in {} kills; p99 to suspected by sessions of the process: {} ms; others doubted meanwhile: {others}",
+        "{} sessions ended in {} kills; p99 to suspected by sessions of the process: {} ms; others suspected \
+         meanwhile: {others}",
         dead.len(),
         ROUNDS * KILLED.len(),
         sizes.collect::<Vec<_>>().join(", ")
@@ -163,34 +164,35 @@ async fn killed(stage: &mut Stage) -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
-async fn cut(stage: &Stage) -> anyhow::Result<Vec<Row>> {
+async fn cut(testbed: &Testbed) -> anyhow::Result<Vec<Row>> {
     let (mut unreachable, mut back, mut others, mut dead) = (Vec::new(), Vec::new(), 0, 0);
-    let nodes = stage.groups["far"].clone();
+    let nodes = testbed.groups["far"].clone();
     for _ in 0..ROUNDS {
         let since = Instant::now();
-        stage.island.cut(Cut::Both);
-        stage.all(&nodes, "unreachable").await?;
-        unreachable.extend(stage.heard(since, &nodes, |event| event.status == "unreachable"));
-        others += stage.doubted(since, &nodes);
+        testbed.isolated.cut(Partition::Both);
+        testbed.all(&nodes, "unreachable").await?;
+        unreachable.extend(testbed.latencies(since, &nodes, |event| event.status == "unreachable"));
+        others += testbed.doubted(since, &nodes);
         let since = Instant::now();
-        stage.island.heal();
-        stage.all(&nodes, "alive").await?;
-        back.extend(stage.heard(since, &nodes, |event| event.status == "alive"));
-        dead += stage.heard(since, &nodes, |event| event.status == "dead").len();
+        testbed.isolated.heal();
+        testbed.all(&nodes, "alive").await?;
+        back.extend(testbed.latencies(since, &nodes, |event| event.status == "alive"));
+        dead += testbed.latencies(since, &nodes, |event| event.status == "dead").len();
         tokio::time::sleep(SETTLED).await;
     }
-    let how = format!("{FAR} sessions, {ROUNDS} cuts; others doubted meanwhile: {others}; seen dead: {dead}");
+    let how =
+        format!("{FAR} sessions, {ROUNDS} partitions; others suspected meanwhile: {others}; reported dead: {dead}");
     let mut rows = ms("cut link to unreachable", &mut unreachable, 2000.0, how.clone()).to_vec();
     rows.push(Row::new("healed link to alive, p99", quantile(&mut back, 0.99), "ms").against(how));
     Ok(rows)
 }
 
-async fn quiet(stage: &Stage, seconds: u64) -> anyhow::Result<Vec<Row>> {
+async fn quiet(testbed: &Testbed, seconds: u64) -> anyhow::Result<Vec<Row>> {
     tokio::time::sleep(SETTLED).await;
     let sample = || -> anyhow::Result<_> {
-        let all = stage.fleet.used_by_others(&[])?.written_bytes;
-        let (live, main) = (stage.fleet.used("live")?, stage.fleet.used("main")?);
-        Ok((live, main, stage.fleet.used_by_others(&["live", "main"])?, all, probe::carried()?))
+        let all = testbed.fleet.used_by_others(&[])?.written_bytes;
+        let (live, main) = (testbed.fleet.used("live")?, testbed.fleet.used("main")?);
+        Ok((live, main, testbed.fleet.used_by_others(&["live", "main"])?, all, probe::carried()?))
     };
     let (live, main, agents, written, (bytes, packets)) = sample()?;
     let begun = Instant::now();
@@ -198,7 +200,7 @@ async fn quiet(stage: &Stage, seconds: u64) -> anyhow::Result<Vec<Row>> {
     let span = begun.elapsed().as_secs_f64();
     let (live_after, main_after, agents_after, written_after, (bytes_after, packets_after)) = sample()?;
     let share = |ms: f64| ms / 10.0 / span;
-    let how = format!("{SESSIONS} sessions, {span:.0} s in which nothing happens");
+    let how = format!("{SESSIONS} sessions, idle for {span:.0} s");
     let rate = |after: u64, before: u64| (after - before) as f64 / span;
     Ok(vec![
         Row::new("written to disk when nothing happens", (written_after - written) as f64, "B")
@@ -213,61 +215,62 @@ async fn quiet(stage: &Stage, seconds: u64) -> anyhow::Result<Vec<Row>> {
     ])
 }
 
-async fn changed(stage: &Stage) -> anyhow::Result<Vec<Row>> {
-    let nodes = stage.everybody();
-    let (mut answered, mut asked) = (Vec::new(), Vec::new());
+async fn changed(testbed: &Testbed) -> anyhow::Result<Vec<Row>> {
+    let nodes = testbed.all_nodes();
+    let (mut answered, mut from_start) = (Vec::new(), Vec::new());
     for number in 0..CHANGES {
         let value = (10 + number).to_string();
         let begun = Instant::now();
-        let set = stage.cell.operator(&["config", "set", "coordinator.works_max", &value]).await?;
+        let set = testbed.cell.operator(&["config", "set", "coordinator.works_max", &value]).await?;
         let took = begun.elapsed().as_secs_f64() * 1e3;
         let revision = set["revision"].as_u64().unwrap_or_default();
         let waited = Instant::now();
-        let heard = loop {
-            let heard = stage.heard(begun, &nodes, |event| event.config >= revision);
-            if heard.len() == nodes.len() {
-                break heard;
+        let latencies_ms = loop {
+            let latencies_ms = testbed.latencies(begun, &nodes, |event| event.config >= revision);
+            if latencies_ms.len() == nodes.len() {
+                break latencies_ms;
             }
             if waited.elapsed() > WITHIN {
-                bail!("{} of {} sessions run the change", heard.len(), nodes.len());
+                bail!("{} of {} sessions run the change", latencies_ms.len(), nodes.len());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
-        answered.extend(heard.iter().map(|ms| (ms - took).max(0.0)));
-        asked.extend(heard);
+        answered.extend(latencies_ms.iter().map(|ms| (ms - took).max(0.0)));
+        from_start.extend(latencies_ms);
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     let how = format!(
-        "{CHANGES} changes, {} sessions tell that they run it; from the start of the operator's command p99 {:.0} ms",
+        "{CHANGES} changes, {} sessions report that they applied it; from the start of the operator's command \
+         p99 {:.0} ms",
         nodes.len(),
-        quantile(&mut asked, 0.99)
+        quantile(&mut from_start, 0.99)
     );
     Ok(ms("configuration set to running", &mut answered, 200.0, how).to_vec())
 }
 
-async fn restarted(stage: &mut Stage) -> anyhow::Result<Vec<Row>> {
-    let nodes = stage.everybody();
-    let before = stage.watcher.now();
-    let since = stage.fleet.kill("live");
-    let at = stage.live_at.clone();
-    stage.fleet.serve("live", "liveness", &["--rpc-listen", &at]).await?;
+async fn restarted(testbed: &mut Testbed) -> anyhow::Result<Vec<Row>> {
+    let nodes = testbed.all_nodes();
+    let before = testbed.watcher.now();
+    let since = testbed.fleet.kill("live");
+    let at = testbed.live_at.clone();
+    testbed.fleet.serve("live", "liveness", &["--rpc-listen", &at]).await?;
     let ready = since.elapsed().as_secs_f64() * 1e3;
-    stage.watcher = Watcher::new(stage.cell.home(), &at);
-    stage.all(&nodes, "alive").await?;
-    let mut heard = stage.heard(since, &nodes, |event| event.status == "alive");
-    let now = stage.watcher.now();
+    testbed.watcher = Watcher::new(testbed.cell.home(), &at);
+    testbed.all(&nodes, "alive").await?;
+    let mut latencies_ms = testbed.latencies(since, &nodes, |event| event.status == "alive");
+    let now = testbed.watcher.now();
     let same = |node: &&String| {
-        let who = format!("agent/{node}");
-        now.get(&who).map(|event| event.session) == before.get(&who).map(|event| event.session)
+        let identity = format!("agent/{node}");
+        now.get(&identity).map(|event| event.session) == before.get(&identity).map(|event| event.session)
     };
-    let anew = nodes.iter().filter(|node| !same(node)).count();
-    let doubted = stage.doubted(since, &[]);
+    let new_sessions = nodes.iter().filter(|node| !same(node)).count();
+    let doubted = testbed.doubted(since, &[]);
     let how = format!(
-        "kill -9 and start of the only instance, ready after {ready:.0} ms; seen other than alive: {doubted}; sessions begun \
-         anew: {anew}"
+        "kill -9 and start of the only instance, ready after {ready:.0} ms; reported other than alive: \
+         {doubted}; new sessions: {new_sessions}"
     );
     Ok(vec![
-        Row::new("instance restarted, half are back", quantile(&mut heard, 0.5), "ms").against(how.clone()),
-        Row::new("instance restarted, all are back", quantile(&mut heard, 1.0), "ms").against(how),
+        Row::new("instance restarted, half are back", quantile(&mut latencies_ms, 0.5), "ms").against(how.clone()),
+        Row::new("instance restarted, all are back", quantile(&mut latencies_ms, 1.0), "ms").against(how),
     ])
 }

@@ -1,6 +1,8 @@
-//! Servers that move: one real guest while it runs, by turns with one that is moved by hand with plain QEMU, and a whole fake node.
+//! Server migration: live migration of one real guest, alternating with a manual one under plain QEMU, and the drain of
+//! a fake node.
 //!
-//! Both guests tick on their consoles. A guest was held from the last tick at the source to the first at the destination, as their host sees it.
+//! Both guests print ticks on their consoles. Downtime is the time from the last tick at the source to the first at the
+//! destination, as seen by the host.
 
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
@@ -10,7 +12,7 @@ use anyhow::{anyhow, bail};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::real_server::{PAUSE, SAYS_WITHIN, Server};
+use super::real_server::{OUTPUT_WITHIN, PAUSE, Server};
 use crate::Settings;
 use crate::api::{Admin, text};
 use crate::cell::{Cell, Plan};
@@ -20,9 +22,9 @@ use crate::table::{Aim, Row};
 
 const ROUNDS: usize = 5;
 const MEMORY_MIB: u32 = 256;
-/// Servers of the node that is drained, and moves of a fake server that are timed.
+/// Number of servers on the drained node, and of timed migrations of a fake server.
 const DRAINED: usize = 200;
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const SCRIPT: &str = "#!/bin/sh\n(echo bench: ready.; while usleep 20000; do echo .; done) > /dev/ttyS0 2>&1 &\n";
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
@@ -36,18 +38,19 @@ async fn hosts(cell: &Cell) -> anyhow::Result<[String; 2]> {
     Ok([text(&nodes, "/0/name")?, text(&nodes, "/1/name")?])
 }
 
-/// Milliseconds from the request until the server is on `host`.
-async fn moved(server: &mut Server, host: &str) -> anyhow::Result<f64> {
+/// Live-migrates a server, and returns the milliseconds from the request until it is on `host`.
+async fn live_migrate(server: &mut Server, host: &str) -> anyhow::Result<f64> {
     let path = format!("/compute/v2.1/servers/{}", server.id);
     let begun = Instant::now();
     let action = json!({ "os-migrateLive": { "host": host, "block_migration": "auto" } });
     server.ask(Method::POST, &format!("{path}/action"), &action).await?;
     while server.ask(Method::GET, &path, &Value::Null).await?["server"]["OS-EXT-SRV-ATTR:host"] != host {
-        if begun.elapsed() > SAYS_WITHIN {
-            bail!("the server does not come to {host}");
+        if begun.elapsed() > OUTPUT_WITHIN {
+            bail!("the server did not migrate to {host}");
         }
-        // A console reaches its file at once only while somebody reads it. A guest that is held may have none to read.
-        let _ticks = server.said().await;
+        // Console output only reaches its file promptly while a client reads it. A paused guest may have no console to
+        // read.
+        let _ticks = server.console_log().await;
         tokio::time::sleep(PAUSE).await;
     }
     let took = begun.elapsed().as_secs_f64() * 1000.0;
@@ -55,9 +58,9 @@ async fn moved(server: &mut Server, host: &str) -> anyhow::Result<f64> {
     Ok(took)
 }
 
-/// Waits until what a move has left behind is gone.
+/// Waits until the cleanup after a migration has finished.
 async fn cleared(cell: &Cell) -> anyhow::Result<()> {
-    while cell.operator(&["work", "list"]).await?.as_array().is_some_and(|works| !works.is_empty()) {
+    while cell.operator(&["work", "list"]).await?.as_array().is_some_and(|operations| !operations.is_empty()) {
         tokio::time::sleep(PAUSE).await;
     }
     Ok(())
@@ -70,7 +73,7 @@ async fn fake(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let mut server = Server::start(&mut admin, (&hosts[0], "m1.tiny"), "").await?;
     let mut took = Vec::new();
     for round in 1..=DRAINED {
-        took.push(moved(&mut server, &hosts[round % 2]).await?);
+        took.push(live_migrate(&mut server, &hosts[round % 2]).await?);
         cleared(&cell).await?;
     }
     let network = admin.large_network().await?;
@@ -87,15 +90,15 @@ async fn fake(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     cell.operator(&["node", "drain", &hosts[0], "--at-once", "8"]).await?;
     let drain = begun.elapsed().as_secs_f64();
     cell.end().await?;
-    let middle = format!("median {:.0} ms of {DRAINED} moves of a fake server", median(&took));
+    let middle = format!("median {:.0} ms of {DRAINED} migrations of a fake server", median(&took));
     Ok(vec![
-        Row::new("what the workflow adds to a live move, p99", quantile(&mut took, 0.99), "ms").against(middle),
+        Row::new("workflow overhead of a live migration, p99", quantile(&mut took, 0.99), "ms").against(middle),
         Row::new(format!("drain of a fake node with {DRAINED} servers"), drain, "s").against("eight at a time"),
     ])
 }
 
-/// Watches two consoles; the milliseconds in which neither had a tick.
-fn held(from: PathBuf, to: PathBuf) -> JoinHandle<anyhow::Result<f64>> {
+/// Watches two consoles, and returns the milliseconds in which neither had a tick.
+fn watch_downtime(from: PathBuf, to: PathBuf) -> JoinHandle<anyhow::Result<f64>> {
     let size = |path: &Path| std::fs::metadata(path).map_or(0, |it| it.len());
     std::thread::spawn(move || {
         let (begun, mut last, mut ticks) = (Instant::now(), Instant::now(), size(&from));
@@ -103,10 +106,10 @@ fn held(from: PathBuf, to: PathBuf) -> JoinHandle<anyhow::Result<f64>> {
             if size(&from) > ticks {
                 (last, ticks) = (Instant::now(), size(&from));
             }
-            if begun.elapsed() > SAYS_WITHIN {
-                bail!("the guest does not tick where it has gone");
+            if begun.elapsed() > OUTPUT_WITHIN {
+                bail!("the guest does not tick on the destination");
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(last.elapsed().as_secs_f64() * 1000.0)
     })
@@ -124,19 +127,21 @@ async fn real(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     std::fs::create_dir_all(&dir)?;
     std::fs::copy(own, &config)?;
     let mut bare = Guest::start(&dir.join("0"), (&system, &config), &["-m", &memory])?;
-    server.says("bench: ready.").await?;
-    super::volumes::says(&bare, "bench: ready.").await?;
+    server.wait_for_output("bench: ready.").await?;
+    super::volumes::wait_for_output(&bare, "bench: ready.").await?;
     let id = server.id.clone();
     let console = |host: &str| cell.home().join("agents").join(host).join("guests").join(&id).join("console.log");
-    let ended = |watch: JoinHandle<anyhow::Result<f64>>| watch.join().map_err(|_| anyhow!("the watch has panicked"))?;
-    let (mut total, mut hold, mut bare_total, mut bare_hold) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let ended = |watch: JoinHandle<anyhow::Result<f64>>| {
+        watch.join().map_err(|_| anyhow!("the watcher thread has panicked"))?
+    };
+    let (mut total, mut downtime, mut bare_total, mut bare_downtime) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for round in 1..=ROUNDS {
-        let watch = held(console(&hosts[(round - 1) % 2]), console(&hosts[round % 2]));
-        total.push(moved(&mut server, &hosts[round % 2]).await?);
+        let watch = watch_downtime(console(&hosts[(round - 1) % 2]), console(&hosts[round % 2]));
+        total.push(live_migrate(&mut server, &hosts[round % 2]).await?);
         while !watch.is_finished() {
-            server.said().await?;
+            server.console_log().await?;
         }
-        hold.push(ended(watch)?);
+        downtime.push(ended(watch)?);
         cleared(&cell).await?;
 
         let begun = Instant::now();
@@ -145,20 +150,20 @@ async fn real(settings: &Settings) -> anyhow::Result<Vec<Row>> {
             (&system, &config),
             &["-m", &memory, "-S", "-incoming", "defer"],
         )?;
-        let watch = held(bare.console(), next.console());
-        bare.move_to(&mut next)?;
+        let watch = watch_downtime(bare.console(), next.console());
+        bare.migrate_to(&mut next)?;
         bare_total.push(begun.elapsed().as_secs_f64() * 1000.0);
-        bare_hold.push(ended(watch)?);
+        bare_downtime.push(ended(watch)?);
         bare = next;
     }
     drop(bare);
     std::fs::remove_dir_all(&dir)?;
     cell.end().await?;
-    let times = |ours: &[f64], bare: &[f64], what: &str, aim| {
+    let times = |ours: &[f64], bare: &[f64], label: &str, aim| {
         let against = format!("{:.0} ms, and {:.0} ms with plain QEMU", median(ours), median(bare));
-        Row::new(format!("live move of {MEMORY_MIB} MiB: {what}"), median(ours) / median(bare), "x")
+        Row::new(format!("live migration of {MEMORY_MIB} MiB: {label}"), median(ours) / median(bare), "x")
             .aim(Aim::AtMost(aim))
             .against(against)
     };
-    Ok(vec![times(&total, &bare_total, "in all", 1.15), times(&hold, &bare_hold, "held", 1.3)])
+    Ok(vec![times(&total, &bare_total, "in all", 1.15), times(&downtime, &bare_downtime, "held", 1.3)])
 }

@@ -1,8 +1,8 @@
-//! Packets of servers: on one host, across hosts, through routers, from and to outside.
+//! Server traffic: on one host, across hosts, through routers, and to and from external networks.
 //!
-//! Hosts are network namespaces on one cable, and the agent's own code makes the networks there ([`node_net::lab`]). Beside each
-//! path stands a bare one, which the kernel's devices make without any rule of ours. Both are measured in turns: what disturbs
-//! one disturbs the other.
+//! Hosts are network namespaces on one link, with networks created by the agent's own code ([`node_net::lab`]). Each
+//! path has a baseline of bare kernel devices without our rules. The two are measured alternately, so that noise
+//! affects both.
 
 mod bare;
 mod ours;
@@ -10,37 +10,37 @@ mod traffic;
 
 use std::time::Duration;
 
-use traffic::Way;
+use traffic::TrafficPath;
 
 use crate::stats::{median, quantile};
 use crate::table::{Aim, Row};
 
-/// What fits a cable of 1,500 with VXLAN around it.
+/// The MTU that fits a 1,500-byte link with VXLAN encapsulation.
 const MTU: u16 = 1450;
-/// What fits with VXLAN and WireGuard around it.
+/// The same with VXLAN and WireGuard.
 const ENCRYPTED_MTU: u16 = 1350;
 
 const ROUNDS: usize = 4;
-/// Connections at a time, where there are several.
+/// Number of parallel connections in the multi-connection test.
 const SEVERAL: usize = 4;
-/// Of what the bare path carries.
+/// Target share of the baseline's throughput.
 const SHARE: f64 = 0.9;
-/// What may come on top of the bare path's round trip.
+/// Maximum round-trip time on top of the baseline's.
 const ADDED_US: f64 = 100.0;
-/// So long nothing is measured, that whoever ends this run is heard.
+/// Pause between measurements, so that an interrupt of this run is handled.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A path of ours and the bare one beside it.
+/// One of our paths and its baseline.
 struct Pair {
-    what: &'static str,
+    label: &'static str,
     peer: &'static str,
-    ours: Way,
-    bare: Way,
+    ours: TrafficPath,
+    bare: TrafficPath,
 }
 
 pub async fn measure() -> anyhow::Result<Vec<Row>> {
     let mut rows = Vec::new();
-    let pair = |what, peer, ours, bare| Pair { what, peer, ours, bare };
+    let pair = |label, peer, ours, bare| Pair { label, peer, ours, bare };
     rows.extend(pair("one host", "two namespaces on a bridge", ours::near(), bare::near()).measure().await?);
     let plain = "VXLAN between two bridges";
     rows.extend(pair("two hosts", plain, ours::across(MTU), bare::across(MTU)).measure().await?);
@@ -49,7 +49,7 @@ pub async fn measure() -> anyhow::Result<Vec<Row>> {
     rows.extend(pair("two networks of two hosts", routed, ours::routed(MTU), bare::routed(MTU)).measure().await?);
     let outside = "a host that forwards";
     rows.extend(pair("floating IP, from outside", outside, ours::floating(), bare::from_outside()).measure().await?);
-    rows.extend(pair("a router's address, to outside", outside, ours::shared(), bare::to_outside()).measure().await?);
+    rows.extend(pair("SNAT, to outside", outside, ours::snat(), bare::to_outside()).measure().await?);
     match bare::encrypted(ENCRYPTED_MTU) {
         Some(bare) => {
             let peer = "VXLAN in WireGuard";
@@ -60,54 +60,54 @@ pub async fn measure() -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// What both came to in each round.
+/// The results of both paths in each round.
 #[derive(Default)]
-struct Turns {
+struct Samples {
     ours: Vec<f64>,
     bare: Vec<f64>,
 }
 
-impl Turns {
+impl Samples {
     fn add(&mut self, [ours, bare]: [f64; 2]) {
         self.ours.push(ours);
         self.bare.push(bare);
     }
 
-    /// Our median beside the bare path's.
+    /// Our median compared with the baseline's.
     fn beside(&self) -> String {
-        format!("{:.0} µs beside {:.0} µs", median(&self.ours), median(&self.bare))
+        format!("{:.0} µs against {:.0} µs", median(&self.ours), median(&self.bare))
     }
 }
 
 impl Pair {
     async fn measure(self) -> anyhow::Result<Vec<Row>> {
-        let (mut one, mut several, mut packets) = <(Turns, Turns, Turns)>::default();
-        let (mut half, mut most) = <(Turns, Turns)>::default();
+        let (mut one, mut several, mut packets) = <(Samples, Samples, Samples)>::default();
+        let (mut half, mut most) = <(Samples, Samples)>::default();
         for _ in 0..ROUNDS {
-            one.add(self.in_turn(|way| way.stream(1)).await?);
-            several.add(self.in_turn(|way| way.stream(SEVERAL)).await?);
-            packets.add(self.in_turn(Way::packets).await?);
-            let [mut ours, mut bare] = self.in_turn(Way::round_trips).await?;
+            one.add(self.alternately(|path| path.stream(1)).await?);
+            several.add(self.alternately(|path| path.stream(SEVERAL)).await?);
+            packets.add(self.alternately(TrafficPath::packets).await?);
+            let [mut ours, mut bare] = self.alternately(TrafficPath::round_trips).await?;
             half.add([quantile(&mut ours, 0.5), quantile(&mut bare, 0.5)]);
             most.add([quantile(&mut ours, 0.99), quantile(&mut bare, 0.99)]);
         }
-        let row = |what: &str, unit, turns: &Turns| {
-            let row = Row::new(format!("{}: {what}", self.what), median(&turns.ours), unit);
-            row.aim(Aim::OfPeer(SHARE)).peer(&turns.ours, &turns.bare).against(self.peer)
+        let row = |label: &str, unit, samples: &Samples| {
+            let row = Row::new(format!("{}: {label}", self.label), median(&samples.ours), unit);
+            row.aim(Aim::OfPeer(SHARE)).peer(&samples.ours, &samples.bare).against(self.peer)
         };
         let added: Vec<f64> = half.ours.iter().zip(&half.bare).map(|(ours, bare)| ours - bare).collect();
         Ok(vec![
             row("one connection", "Gbit/s", &one),
             row(&format!("{SEVERAL} connections"), "Gbit/s", &several),
             row("small packets", "/s", &packets),
-            Row::new(format!("{}: added to a round trip", self.what), median(&added), "µs")
+            Row::new(format!("{}: added to a round trip", self.label), median(&added), "µs")
                 .aim(Aim::AtMost(ADDED_US))
                 .against(format!("median {}, p99 {}", half.beside(), most.beside())),
         ])
     }
 
     /// Measures the bare path and then ours; ours is the first result.
-    async fn in_turn<T>(&self, measure: impl Fn(&Way) -> anyhow::Result<T>) -> anyhow::Result<[T; 2]> {
+    async fn alternately<T>(&self, measure: impl Fn(&TrafficPath) -> anyhow::Result<T>) -> anyhow::Result<[T; 2]> {
         let bare = measure(&self.bare)?;
         tokio::time::sleep(PAUSE).await;
         let ours = measure(&self.ours)?;

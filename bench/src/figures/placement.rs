@@ -1,12 +1,12 @@
-//! Placement: who could give what is asked for, taking it, and how that grows.
+//! Placement: allocation candidates, allocations, and how they scale.
 //!
-//! [`questions`] and [`takings`] ask a cell over HTTPS, with a thousand providers and with ten thousand; [`growth`] asks the engine
-//! behind it in this process, for more kinds of cells than anybody can set up. Another part of placement is another file here and
-//! a line below.
+//! [`candidate_queries`] and [`allocations`] call a cell over HTTPS, with a thousand and with ten thousand providers.
+//! [`growth`] calls the engine in this process, for more cell shapes than can be deployed. To benchmark another part of
+//! placement, add a file here and a line below.
 
+mod allocations;
+mod candidate_queries;
 mod growth;
-mod questions;
-mod takings;
 
 use std::path::Path;
 
@@ -23,7 +23,7 @@ use crate::http_client::{Connection, Endpoint};
 use crate::load;
 use crate::table::Row;
 
-/// How many providers there are, one after the other.
+/// The provider counts, in order.
 const PROVIDERS: [usize; 2] = [1_000, 10_000];
 /// Providers in one transaction.
 const TOGETHER: usize = 50;
@@ -31,51 +31,56 @@ const TOGETHER: usize = 50;
 const AT_ONCE: usize = 16;
 /// Traits of each, as a node has them.
 const TRAITS: usize = 50;
-/// What a question and a taking name.
+/// The resource classes in queries and allocations.
 const CLASSES: [(&str, u64); 3] = [("VCPU", 1 << 20), ("MEMORY_MB", 1 << 30), ("DISK_GB", 1 << 30)];
-/// The version of the API that is spoken.
+/// The microversion in use.
 const VERSION: &str = "placement 1.39";
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let mut rows = growth::measure(settings)?;
     let mut cell = Cell::settled(settings, Plan::fake(1)).await?;
-    let mut there = 0;
+    let mut existing = 0;
     for count in PROVIDERS {
         cell.kill().await?;
-        fill(cell.home(), there..count).await?;
-        there = count;
+        fill(cell.home(), existing..count).await?;
+        existing = count;
         cell.start().await?;
         let admin = Admin::of(&cell).await?;
-        rows.extend(questions::measure(&admin, count).await?);
-        rows.extend(takings::measure(settings, &admin, count).await?);
+        rows.extend(candidate_queries::measure(&admin, count).await?);
+        rows.extend(allocations::measure(settings, &admin, count).await?);
     }
     cell.end().await?;
     Ok(rows)
 }
 
-/// Connections that speak the API's newest version.
+/// Connections that use the latest microversion.
 async fn connect(endpoint: &Endpoint, token: &str, clients: usize) -> anyhow::Result<Vec<Connection>> {
     let mut connections = load::connect(endpoint, Some(token), clients).await?;
-    connections.iter_mut().for_each(|one| one.speak("openstack-api-version", HeaderValue::from_static(VERSION)));
+    connections.iter_mut().for_each(|one| one.set_header("openstack-api-version", HeaderValue::from_static(VERSION)));
     Ok(connections)
 }
 
-/// The id of a provider: nobody draws such ones.
+/// The id of a provider; it cannot collide with random ids.
 fn id(number: usize) -> ProviderId {
     ProviderId::from_uuid(Uuid::from_u128(0xbeef << 112 | number as u128))
 }
 
 /// A provider like a node, with plenty of everything.
 fn provider(number: usize) -> Provider {
-    let stocks = CLASSES.iter().map(|(class, total)| ((*class).to_owned(), Inventory::plain(*total, 1000)));
+    let inventories = CLASSES.iter().map(|(class, total)| ((*class).to_owned(), Inventory::plain(*total, 1000)));
     Provider {
-        inventories: stocks.collect(),
-        traits: placement::catalog::Kind::Trait.standard().iter().take(TRAITS).map(|name| (*name).to_owned()).collect(),
+        inventories: inventories.collect(),
+        traits: placement::catalog::CatalogKind::Trait
+            .standard()
+            .iter()
+            .take(TRAITS)
+            .map(|name| (*name).to_owned())
+            .collect(),
         ..Provider::new(id(number), format!("bench-{number}"))
     }
 }
 
-/// Puts providers into the store of a cell that does not run.
+/// Writes providers into the store of a stopped cell.
 async fn fill(home: &Path, numbers: std::ops::Range<usize>) -> anyhow::Result<()> {
     let store = store_embedded::open(&home.join("store/cell.db"), |reason| eprintln!("the store failed: {reason}"))?;
     let numbers: Vec<usize> = numbers.collect();

@@ -1,8 +1,9 @@
-//! A network with a thousand ports on a hundred nodes, and one more: how soon every node knows where it is, and what that costs.
+//! Adds one port to a network with a thousand ports on a hundred nodes: how soon every node knows its location, and at
+//! which cost.
 //!
-//! A node answers when it knows, and its process counts these answers. A server without a port costs something too: what is
-//! told of a port is the difference. Nodes whose ports let in the members of a security group are told of these as well, so there
-//! are two networks, one of which has a group that nobody names.
+//! A node acknowledges each update, and its process counts the acknowledgements. A server without a port has a cost
+//! too, so the port's cost is the difference. Nodes whose ports allow the members of a security group also get updates
+//! of its members, so there are two networks, one with a group that no rule references.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -25,28 +26,28 @@ use crate::table::{Aim, Row};
 const NODES: usize = 100;
 const PORTS: usize = 1000;
 const CLIENTS: usize = 16;
-/// Servers whose ports are waited for, and as many that are only paid for.
+/// Number of servers for the propagation time, and again for the cost.
 const CHANGES: usize = 5;
-/// One change is over before the next begins: after nodes were told who is in a group, nobody is told of groups for a while.
+/// Pause that keeps changes separate: after a push of group members, further group pushes are delayed for a while.
 const APART: Duration = Duration::from_secs(3);
-/// Nodes write down what they know of others when there was no news for ten seconds.
+/// Nodes persist their state about other nodes after ten seconds without updates.
 const AT_REST: Duration = Duration::from_secs(12);
-/// How long the cell is watched when nothing happens.
+/// How long the idle cell is observed.
 const QUIET: Duration = Duration::from_secs(20);
 const WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// Since then servers can be without a network.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The first microversion that allows servers without a network.
 const VERSION: &str = "compute 2.37";
 
 const SERVED: &str = "mainstay_rpc_served_seconds_count";
 
-struct Stage {
+struct Testbed {
     cell: Cell,
     metrics: Metrics,
     connection: Connection,
 }
 
-/// What a server costs the control process and the network between processes.
+/// The cost of a server in control process CPU and inter-process traffic.
 #[derive(Clone, Copy)]
 struct Cost {
     cpu_ms: f64,
@@ -58,68 +59,70 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let mut admin = Admin::of(&cell).await?;
     admin.lift_quotas().await?;
     let mut connection = admin.connect().await?;
-    connection.speak("openstack-api-version", HeaderValue::from_static(VERSION));
+    connection.set_header("openstack-api-version", HeaderValue::from_static(VERSION));
     let metrics = Metrics::of(&cell).await?;
-    let mut stage = Stage { cell, metrics, connection };
-    stage.settle().await?;
-    let before = stage.quiet().await?;
+    let mut testbed = Testbed { cell, metrics, connection };
+    testbed.settle().await?;
+    let before = testbed.quiet().await?;
 
     let mut rows = Vec::new();
     let closed = admin.closed_group().await?;
-    // The port's own node has it from the order that builds the server. It is told only of the group.
-    for (group, what, own) in [(closed, "a port more", 0), ("default", "a port more, whose group all let in", 1)] {
+    // The port's own node gets it with the build command, and only needs the group update.
+    for (group, label, own) in
+        [(closed, "one more port", 0), ("default", "one more port, in a group that all ports allow", 1)]
+    {
         let network = admin.large_network().await?;
         let body = admin.server_in(&json!([{ "uuid": network }]), group);
         fill(&mut admin, CLIENTS, &body, PORTS).await?;
-        stage.settle().await?;
+        testbed.settle().await?;
         let nodes = nodes_of(&mut admin).await?;
         let mut known_ms = Vec::new();
         for _ in 0..CHANGES {
-            known_ms.push(stage.until_known(&body, nodes - 1 + own).await?);
-            stage.settle().await?;
+            known_ms.push(testbed.until_known(&body, nodes - 1 + own).await?);
+            testbed.settle().await?;
         }
-        let alone = stage.cost(&admin.server_in(&json!("none"), "default")).await?;
-        let cost = stage.cost(&body).await?;
+        let alone = testbed.cost(&admin.server_in(&json!("none"), "default")).await?;
+        let cost = testbed.cost(&body).await?;
         let how = format!("{PORTS} ports on {nodes} nodes, {CHANGES} servers, from the request for each");
-        let beside = format!("{CHANGES} servers, less what they cost without a port");
+        let beside = format!("{CHANGES} servers, minus their cost without a port");
         rows.extend([
-            Row::new(format!("{what}: all nodes know"), median(&known_ms), "ms").aim(Aim::AtMost(500.0)).against(how),
-            Row::new(format!("{what}: told"), (cost.bytes - alone.bytes) / 1e3, "kB")
+            Row::new(format!("{label}: all nodes know"), median(&known_ms), "ms").aim(Aim::AtMost(500.0)).against(how),
+            Row::new(format!("{label}: told"), (cost.bytes - alone.bytes) / 1e3, "kB")
                 .aim(Aim::AtMost(20.0))
                 .against(format!("bytes on `lo`, headers included; {beside}")),
-            Row::new(format!("{what}: CPU of the control process"), cost.cpu_ms - alone.cpu_ms, "ms")
+            Row::new(format!("{label}: CPU of the control process"), cost.cpu_ms - alone.cpu_ms, "ms")
                 .aim(Aim::AtMost(50.0))
                 .against(beside),
         ]);
     }
-    stage.settle().await?;
+    testbed.settle().await?;
     drain(&mut admin).await?;
     drop(admin);
-    let after = stage.quiet().await?;
+    let after = testbed.quiet().await?;
     rows.extend(idle(&before, &after));
-    stage.cell.end().await?;
+    testbed.cell.end().await?;
     Ok(rows)
 }
 
-/// On how many nodes there are servers.
+/// The number of nodes that have servers.
 async fn nodes_of(admin: &mut Admin) -> anyhow::Result<usize> {
     let list = admin.get("/compute/v2.1/servers/detail?limit=1000").await?;
-    let servers = list["servers"].as_array().context("no list of servers came")?;
+    let servers = list["servers"].as_array().context("the response has no list of servers")?;
     let hosts = servers.iter().filter_map(|server| server["OS-EXT-SRV-ATTR:host"].as_str());
     Ok(hosts.collect::<BTreeSet<_>>().len())
 }
 
-/// What happens in a cell while nobody asks anything of it.
-struct Quiet {
+/// The activity of an idle cell.
+struct IdleActivity {
     calls: f64,
     written: u64,
     packets: f64,
     bytes: f64,
 }
 
-fn idle(before: &Quiet, after: &Quiet) -> Vec<Row> {
+fn idle(before: &IdleActivity, after: &IdleActivity) -> Vec<Row> {
     let how = format!("{} s, {PORTS} ports in each of two networks, {NODES} nodes", QUIET.as_secs());
-    let beside = "beside the same cell before it had networks";
+    let beside = "compared with the same cell before it had networks";
     vec![
         Row::new("idle: calls between processes", after.calls, "")
             .aim(Aim::AtMost(0.0))
@@ -132,23 +135,23 @@ fn idle(before: &Quiet, after: &Quiet) -> Vec<Row> {
     ]
 }
 
-impl Stage {
-    /// How many times nodes have answered that they know of something.
-    async fn told(&self) -> anyhow::Result<f64> {
+impl Testbed {
+    /// The number of network updates that nodes have acknowledged.
+    async fn acknowledged(&self) -> anyhow::Result<f64> {
         self.metrics.sum(SERVED, |labels| labels.contains("/ApplyNetworks\"")).await
     }
 
-    /// Waits until nodes are told nothing more.
+    /// Waits until no more updates are pushed to nodes.
     async fn settle(&self) -> anyhow::Result<()> {
-        let (begun, mut last) = (Instant::now(), self.told().await?);
+        let (begun, mut last) = (Instant::now(), self.acknowledged().await?);
         loop {
             tokio::time::sleep(APART).await;
-            let now = self.told().await?;
+            let now = self.acknowledged().await?;
             if now == last {
                 return Ok(());
             }
             if begun.elapsed() > WITHIN {
-                bail!("nodes are told of networks on and on");
+                bail!("network updates to the nodes do not stop");
             }
             last = now;
         }
@@ -158,25 +161,25 @@ impl Stage {
         self.connection.ask(Method::POST, "/compute/v2.1/servers", body.clone()).await?.is(202).map(drop)
     }
 
-    /// One more server; the milliseconds until so many nodes have answered that they know of its port.
+    /// Creates a server, and returns the milliseconds until `nodes` nodes have acknowledged its port.
     async fn until_known(&mut self, body: &Bytes, nodes: usize) -> anyhow::Result<f64> {
-        let before = self.told().await?;
+        let before = self.acknowledged().await?;
         let begun = Instant::now();
         self.create(body).await?;
         loop {
-            let told = self.told().await? - before;
-            if told >= nodes as f64 {
+            let acknowledged = self.acknowledged().await? - before;
+            if acknowledged >= nodes as f64 {
                 break;
             }
             if begun.elapsed() > WITHIN {
-                bail!("{told} of {nodes} nodes were told of a port");
+                bail!("{acknowledged} of {nodes} nodes received the port");
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(begun.elapsed().as_secs_f64() * 1e3)
     }
 
-    /// What a server costs, its share of what the cell does meanwhile included.
+    /// The cost of a server, including its share of the cell's background activity.
     async fn cost(&mut self, body: &Bytes) -> anyhow::Result<Cost> {
         let (cpu, bytes) = (probe::used(self.cell.control()?)?.cpu_ms, probe::lo_bytes()?);
         for _ in 0..CHANGES {
@@ -188,7 +191,7 @@ impl Stage {
         Ok(Cost { cpu_ms, bytes: each((probe::lo_bytes()? - bytes) as f64) })
     }
 
-    /// Waits until what was asked before has reached its last place on disk, if it ever does.
+    /// Waits until earlier requests cause no more disk writes, or until the timeout.
     async fn rest(&self) -> anyhow::Result<()> {
         let (begun, mut last) = (Instant::now(), self.written()?);
         while begun.elapsed() < WITHIN {
@@ -207,14 +210,14 @@ impl Stage {
         self.cell.used().map(|(control, agents)| control.written_bytes + agents.written_bytes)
     }
 
-    async fn quiet(&self) -> anyhow::Result<Quiet> {
+    async fn quiet(&self) -> anyhow::Result<IdleActivity> {
         self.rest().await?;
         let calls = || self.metrics.sum(SERVED, |labels| !labels.contains("/mainstay.liveness."));
         let (calls_before, written_before, (bytes, packets)) = (calls().await?, self.written()?, probe::carried()?);
         tokio::time::sleep(QUIET).await;
         let (bytes_after, packets_after) = probe::carried()?;
         let rate = |after: u64, before: u64| (after - before) as f64 / QUIET.as_secs_f64();
-        Ok(Quiet {
+        Ok(IdleActivity {
             written: self.written()? - written_before,
             calls: calls().await? - calls_before,
             packets: rate(packets_after, packets),

@@ -1,4 +1,4 @@
-//! Reads through the API beside bare axum, which answers with the very same bytes: the same client, in turns.
+//! API reads compared with bare axum returning identical bytes, alternating with the same client.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::cell::{Cell, Plan};
 use crate::http_client::{Connection, Endpoint};
 use crate::load;
 use crate::peers::axum::{MANY, ONE};
-use crate::serve::{Certificates, Served, Which};
+use crate::serve::{Certificates, ServerKind, ServerProcess};
 use crate::stats::{median, quantile};
 use crate::table::{Aim, Row};
 
@@ -37,24 +37,24 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let mut connection = admin.connect().await?;
     std::fs::write(dir.join(ONE), connection.get(&one).await?.is(200)?.body)?;
     std::fs::write(dir.join(MANY), connection.get(LIST).await?.is(200)?.body)?;
-    let peer = Served::start(Which::Axum, dir)?;
+    let peer = ServerProcess::start(ServerKind::Axum, dir)?;
     let endpoint = Endpoint::new(peer.address, &std::fs::read(dir.join("authority.crt"))?)?;
 
     let mut ours = load::connect(&admin.endpoint, Some(&admin.token), CLIENTS).await?;
     let mut bare = load::connect(&endpoint, Some(&admin.token), CLIENTS).await?;
     let mut rows = Vec::new();
-    for (what, path, file, aim) in
+    for (label, path, file, aim) in
         [("GET /servers/{id}", one.as_str(), ONE, 15_000.0), ("GET /servers/detail of 200 servers", LIST, MANY, 300.0)]
     {
         let bytes = std::fs::metadata(dir.join(file))?.len();
-        rows.extend(compare(what, path, bytes, aim, &mut ours, &mut bare).await?);
+        rows.extend(compare(label, path, bytes, aim, &mut ours, &mut bare).await?);
     }
     cell.end().await?;
     Ok(rows)
 }
 
 async fn compare(
-    what: &str,
+    label: &str,
     path: &str,
     bytes: u64,
     aim: f64,
@@ -78,7 +78,7 @@ async fn compare(
         quantile(&mut took_ms, 0.99),
         own_ms / count as f64,
     );
-    let row = Row::new(what, median(&of_ours), "/s").aim(Aim::AtLeast(aim)).peer(&of_ours, &of_bare).against(how);
+    let row = Row::new(label, median(&of_ours), "/s").aim(Aim::AtLeast(aim)).peer(&of_ours, &of_bare).against(how);
     Ok(vec![row])
 }
 

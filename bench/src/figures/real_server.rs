@@ -1,4 +1,4 @@
-//! A server with a real guest, and what its tenant asks about its volumes.
+//! A server with a real guest, and its tenant's volume requests.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use crate::cell::Cell;
 use crate::http_client::Connection;
 
 pub(super) const PAUSE: Duration = Duration::from_millis(5);
-pub(super) const SAYS_WITHIN: Duration = Duration::from_secs(300);
+pub(super) const OUTPUT_WITHIN: Duration = Duration::from_secs(300);
 /// The size of volumes.
 const GIB: u64 = 1;
 
@@ -24,7 +24,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// One of the flavor with this name that runs `script`, on `host`.
+    /// Creates a server with the named flavor on `host`, with `script` as user data.
     pub(super) async fn start(admin: &mut Admin, (host, flavor): (&str, &str), script: &str) -> anyhow::Result<Server> {
         let mut body: Value = serde_json::from_slice(&admin.server_in(&json!("none"), "default"))?;
         body["server"]["config_drive"] = json!(true);
@@ -38,14 +38,14 @@ impl Server {
         Ok(server)
     }
 
-    /// None yet: it is the one whose id it is given.
+    /// A handle without a server; the caller sets its id.
     pub(super) async fn connected(admin: &mut Admin) -> anyhow::Result<Server> {
         let mut connection = admin.connect().await?;
-        connection.speak("openstack-api-version", http::HeaderValue::from_static("compute 2.67"));
+        connection.set_header("openstack-api-version", http::HeaderValue::from_static("compute 2.67"));
         Ok(Server { connection, id: String::new() })
     }
 
-    /// Its system and its disk of configuration, on `host` of this cell.
+    /// Its base image and its config drive on `host` of this cell.
     pub(super) fn files(&self, cell: &Cell, host: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
         let agent = cell.home().join("agents").join(host);
         let images = std::fs::read_dir(agent.join("images"))?.filter_map(Result::ok).map(|entry| entry.path());
@@ -57,7 +57,7 @@ impl Server {
         self.becomes(&format!("/volume/v3/volumes/{volume}"), "/volume/status", status).await
     }
 
-    /// The last answer to what it was asked.
+    /// Sends a request that must succeed, and returns the body.
     pub(super) async fn ask(&mut self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let answer = self.connection.ask(method, path, body.into()).await?;
@@ -67,31 +67,31 @@ impl Server {
         Ok(answer.json().unwrap_or_default())
     }
 
-    pub(super) async fn said(&mut self) -> anyhow::Result<String> {
+    pub(super) async fn console_log(&mut self) -> anyhow::Result<String> {
         let path = format!("/compute/v2.1/servers/{}/action", self.id);
         text(&self.ask(Method::POST, &path, &json!({ "os-getConsoleOutput": {} })).await?, "/output")
     }
 
-    pub(super) async fn says(&mut self, what: &str) -> anyhow::Result<String> {
+    pub(super) async fn wait_for_output(&mut self, expected: &str) -> anyhow::Result<String> {
         let begun = Instant::now();
-        while begun.elapsed() < SAYS_WITHIN {
-            let said = self.said().await?;
-            if said.contains(what) {
-                return Ok(said);
+        while begun.elapsed() < OUTPUT_WITHIN {
+            let output = self.console_log().await?;
+            if output.contains(expected) {
+                return Ok(output);
             }
             tokio::time::sleep(PAUSE).await;
         }
-        bail!("the guest never said `{what}`: {}", self.said().await?)
+        bail!("the guest never printed `{expected}`: {}", self.console_log().await?)
     }
 
-    pub(super) async fn becomes(&mut self, path: &str, place: &str, status: &str) -> anyhow::Result<()> {
+    pub(super) async fn becomes(&mut self, path: &str, pointer: &str, status: &str) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
             let shown = self.ask(Method::GET, path, &Value::Null).await?;
-            if shown.pointer(place) == Some(&json!(status)) {
+            if shown.pointer(pointer) == Some(&json!(status)) {
                 return Ok(());
             }
-            if begun.elapsed() > SAYS_WITHIN {
+            if begun.elapsed() > OUTPUT_WITHIN {
                 bail!("it is not {status}: {shown}");
             }
             tokio::time::sleep(PAUSE).await;
@@ -109,7 +109,7 @@ impl Server {
         self.ask(Method::POST, &path, &json!({ "volumeAttachment": { "volumeId": volume } })).await.map(drop)
     }
 
-    /// Makes a snapshot; the seconds until it is there.
+    /// Takes a snapshot, and returns the seconds until it is available.
     pub(super) async fn snapshot(&mut self, volume: &str) -> anyhow::Result<f64> {
         let begun = Instant::now();
         let body = json!({ "snapshot": { "volume_id": volume, "force": true } });

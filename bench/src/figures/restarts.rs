@@ -1,7 +1,7 @@
-//! An agent is killed under many real guests: for how long it is away, and whether any of them notices.
+//! Kills an agent with many real guests: how long it is down, and whether any guest is affected.
 //!
-//! Each guest says which boot this is, and then for how long it has been up, every two seconds. One that was restarted says the first again,
-//! and one that was held leaves a gap.
+//! Each guest prints a boot marker, and then its uptime every two seconds. A restarted guest prints the marker again,
+//! and a paused one leaves a gap.
 
 use std::time::{Duration, Instant};
 
@@ -16,19 +16,19 @@ const GUESTS: usize = 50;
 const ROUNDS: usize = 3;
 const BEAT: Duration = Duration::from_secs(2);
 const READY: &str = "bench: ready.";
-/// It waits without starting a program: fifty emulated guests that do would fill two processors.
+/// It sleeps with a shell builtin: fifty emulated guests that spawn `sleep` would saturate two CPUs.
 const SCRIPT: &str = "#!/bin/sh\nmkfifo /tmp/never\n(echo bench: ready.; while :; do read -t 2 _ <> /tmp/never; \
                       read up _ < /proc/uptime; echo \"up $up\"; done) > /dev/ttyS0 2>&1 &\n";
 
-async fn act(server: &mut Server, verb: &str) -> anyhow::Result<()> {
+async fn server_action(server: &mut Server, verb: &str) -> anyhow::Result<()> {
     let path = format!("/compute/v2.1/servers/{}/action", server.id);
     server.ask(http::Method::POST, &path, &serde_json::json!({ verb: null })).await.map(drop)
 }
 
-/// What a guest has said of its time, in seconds; nothing if it has not booted exactly once.
+/// The uptimes that a guest has printed, in seconds; empty unless it booted exactly once.
 async fn beats(server: &mut Server) -> anyhow::Result<Vec<f64>> {
-    let said = server.said().await?;
-    let lines = said.lines().filter(|_| said.matches(READY).count() == 1);
+    let output = server.console_log().await?;
+    let lines = output.lines().filter(|_| output.matches(READY).count() == 1);
     Ok(lines.filter_map(|line| line.trim().strip_prefix("up ")?.parse().ok()).collect())
 }
 
@@ -53,9 +53,9 @@ pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
             Server::start(&mut admin, (&host, "many"), SCRIPT).await?,
         ];
         for server in &mut pair {
-            server.says(READY).await?;
-            // So the others boot sooner.
-            act(server, "pause").await?;
+            server.wait_for_output(READY).await?;
+            // Pause it so that the others boot faster.
+            server_action(server, "pause").await?;
             ids.push(server.id.clone());
         }
     }
@@ -63,7 +63,7 @@ pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     tokio::time::sleep(BEAT).await;
     for id in &ids {
         one.id.clone_from(id);
-        act(&mut one, "unpause").await?;
+        server_action(&mut one, "unpause").await?;
     }
     tokio::time::sleep(5 * BEAT).await;
     for id in &ids {

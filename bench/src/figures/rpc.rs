@@ -1,8 +1,8 @@
-//! Calls over our stack beside calls over bare tonic: the same service, the same order to build a guest, mutual TLS.
+//! Calls over our RPC stack compared with bare tonic: the same service, the same build command, mutual TLS.
 //!
-//! Ours has more around it: the peer's identity and the table of who may call what, a deadline in and out, a limit of
-//! calls in progress, a trace with a span on both sides, a metric of each call. The client is this process in both cases,
-//! with one connection, and the server a process of its own.
+//! Ours adds peer identity and the authorization table, deadline propagation, a concurrency limit, a trace span on both
+//! sides, and per-call metrics. In both cases the client is this process, with one connection, and the server is a
+//! separate process.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,8 +13,8 @@ use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::agent_service_server::{AgentService, AgentServiceServer};
 use proto::agent::v1::{
     ApplyNetworksRequest, ApplyNetworksResponse, Build, ConverseRequest, ConverseResponse, FindPortRequest,
-    FindPortResponse, GuestSpec, GuestState, ListGuestsRequest, ListGuestsResponse, PerformRequest, PerformResponse,
-    ReadConsoleRequest, ReadConsoleResponse, TakeStockRequest, TakeStockResponse, WorkRef, perform_request,
+    FindPortResponse, GuestSpec, GuestState, ListGuestsRequest, ListGuestsResponse, OperationRef, PerformRequest,
+    PerformResponse, ReadConsoleRequest, ReadConsoleResponse, TakeStockRequest, TakeStockResponse, perform_request,
 };
 use rpc::tls::{Listener, TlsPeers};
 use rpc::{Limits, Peers as _, Server, Target};
@@ -24,7 +24,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::peers;
-use crate::serve::{self, Certificates, Leave, Pem, Served, Which};
+use crate::serve::{self, Certificates, Leave, Pem, ServerKind, ServerProcess};
 use crate::stats::median;
 use crate::table::{Aim, Row};
 
@@ -33,13 +33,13 @@ const ROUNDS: usize = 15;
 const ROUND: Duration = Duration::from_millis(600);
 const WARM_UP: Duration = Duration::from_millis(500);
 const CALL_WITHIN: Duration = Duration::from_secs(30);
-/// Bytes of the documents that an order to build carries.
+/// Size of the documents in a build command.
 const DOCUMENT_BYTES: usize = 600;
 
 pub async fn measure() -> anyhow::Result<Vec<Row>> {
     let certificates = Certificates::new()?;
     let dir = certificates.dir.path();
-    let (ours, bare) = (Served::start(Which::Rpc, dir)?, Served::start(Which::Tonic, dir)?);
+    let (ours, bare) = (ServerProcess::start(ServerKind::Rpc, dir)?, ServerProcess::start(ServerKind::Tonic, dir)?);
     let world = serve::world();
     let ring = Ring::new(&world, "bench");
     let peers = TlsPeers::new(&world, serve::client(), &Pem::read(dir, "client")?.credentials()?)?;
@@ -50,9 +50,9 @@ pub async fn measure() -> anyhow::Result<Vec<Row>> {
     let call_ours = async || {
         let cx = Cx::root(&ring, Some("req-bench".into()), world.now() + CALL_WITHIN);
         let (cx, _span) = cx.span("order");
-        AgentServiceClient::new(peers.channel(&target, &cx)).perform(order()).await
+        AgentServiceClient::new(peers.channel(&target, &cx)).perform(build_command()).await
     };
-    let call_bare = async || client.clone().perform(order()).await;
+    let call_bare = async || client.clone().perform(build_command()).await;
     rate(WARM_UP, &call_ours).await?;
     rate(WARM_UP, &call_bare).await?;
     let (mut of_ours, mut of_bare) = (Vec::new(), Vec::new());
@@ -61,14 +61,14 @@ pub async fn measure() -> anyhow::Result<Vec<Row>> {
         of_bare.push(rate(ROUND, &call_bare).await?);
     }
     let how = format!(
-        "bare tonic with mutual TLS: an order of {} B, {CONCURRENT} calls at a time on one connection, {ROUNDS} rounds \
-         in turns",
-        prost::Message::encoded_len(&order())
+        "bare tonic with mutual TLS: a command of {} B, {CONCURRENT} calls at a time on one connection, \
+         {ROUNDS} alternating rounds",
+        prost::Message::encoded_len(&build_command())
     );
     Ok(vec![Row::new("RPC calls", median(&of_ours), "/s").aim(Aim::OfPeer(0.7)).peer(&of_ours, &of_bare).against(how)])
 }
 
-/// Calls in a second.
+/// Calls per second.
 async fn rate<F>(span: Duration, call: &F) -> anyhow::Result<f64>
 where
     F: AsyncFn() -> Result<Response<PerformResponse>, Status>,
@@ -86,8 +86,8 @@ where
     Ok(counts.iter().sum::<u64>() as f64 / begun.elapsed().as_secs_f64())
 }
 
-/// An order as a create sends it, without networks.
-pub fn order() -> PerformRequest {
+/// A build command as a create sends it, without networks.
+pub fn build_command() -> PerformRequest {
     let document = "x".repeat(DOCUMENT_BYTES);
     let spec = GuestSpec {
         id: vec![7; 16].into(),
@@ -103,15 +103,15 @@ pub fn order() -> PerformRequest {
         keys: Vec::new(),
         networks: Vec::new(),
         ports: Vec::new(),
-        work: Some(WorkRef { work: vec![9; 16].into(), epoch: 1, step: 2, floor: 3, created: 4 }),
+        operation: Some(OperationRef { operation: vec![9; 16].into(), epoch: 1, step: 2, floor: 3, created: 4 }),
         guest: vec![7; 16].into(),
-        act: Some(perform_request::Act::Build(Build { spec: Some(spec), ..Build::default() })),
+        action: Some(perform_request::Action::Build(Build { spec: Some(spec), ..Build::default() })),
     }
 }
 
-/// A node that has always done already what it is told.
+/// A node that reports every command as already done.
 pub struct Echo {
-    /// The port that it serves at, which every answer names.
+    /// Its listening port, which every response includes.
     pub port: u16,
 }
 
@@ -126,12 +126,12 @@ impl AgentService for Echo {
         Err(Status::unimplemented("not measured"))
     }
 
-    async fn perform(&self, _order: Request<PerformRequest>) -> Result<Response<PerformResponse>, Status> {
+    async fn perform(&self, _build_command: Request<PerformRequest>) -> Result<Response<PerformResponse>, Status> {
         Ok(Response::new(PerformResponse {
             state: GuestState::Running.into(),
             run: self.port.into(),
             port: 0,
-            reception: None,
+            migration_ports: None,
         }))
     }
 
@@ -139,58 +139,58 @@ impl AgentService for Echo {
         &self,
         _: Request<proto::agent::v1::DescribeGuestRequest>,
     ) -> Result<Response<proto::agent::v1::DescribeGuestResponse>, Status> {
-        Err(Status::unimplemented("only orders are measured"))
+        Err(Status::unimplemented("only commands are measured"))
     }
 
     async fn steer_move(
         &self,
         _: Request<proto::agent::v1::SteerMoveRequest>,
     ) -> Result<Response<proto::agent::v1::SteerMoveResponse>, Status> {
-        Err(Status::unimplemented("only orders are measured"))
+        Err(Status::unimplemented("only commands are measured"))
     }
 
     async fn take_guest(
         &self,
         _: Request<proto::agent::v1::TakeGuestRequest>,
     ) -> Result<Response<proto::agent::v1::TakeGuestResponse>, Status> {
-        Err(Status::unimplemented("only orders are measured"))
+        Err(Status::unimplemented("only commands are measured"))
     }
 
     async fn set_password(
         &self,
         _: Request<proto::agent::v1::SetPasswordRequest>,
     ) -> Result<Response<proto::agent::v1::SetPasswordResponse>, Status> {
-        Err(Status::unimplemented("only orders are measured"))
+        Err(Status::unimplemented("only commands are measured"))
     }
 
     async fn apply_networks(
         &self,
         _request: Request<ApplyNetworksRequest>,
     ) -> Result<Response<ApplyNetworksResponse>, Status> {
-        Err(Status::unimplemented("only orders are measured"))
+        Err(Status::unimplemented("only commands are measured"))
     }
 
     async fn read_console(
         &self,
         _request: Request<ReadConsoleRequest>,
     ) -> Result<Response<ReadConsoleResponse>, Status> {
-        Err(Status::unimplemented("only orders are measured"))
+        Err(Status::unimplemented("only commands are measured"))
     }
 
     async fn list_guests(&self, _request: Request<ListGuestsRequest>) -> Result<Response<ListGuestsResponse>, Status> {
-        Err(Status::unimplemented("only orders are measured"))
+        Err(Status::unimplemented("only commands are measured"))
     }
 
     async fn find_port(&self, _request: Request<FindPortRequest>) -> Result<Response<FindPortResponse>, Status> {
-        Err(Status::unimplemented("only orders are measured"))
+        Err(Status::unimplemented("only commands are measured"))
     }
 
     async fn take_stock(&self, _request: Request<TakeStockRequest>) -> Result<Response<TakeStockResponse>, Status> {
-        Err(Status::unimplemented("only orders are measured"))
+        Err(Status::unimplemented("only commands are measured"))
     }
 }
 
-/// Serves by our stack, on a port of loopback, until the process ends.
+/// Serves with our stack on a loopback port until the process exits.
 pub async fn serve(dir: &Path) -> anyhow::Result<(SocketAddr, Leave)> {
     let world = serve::world();
     let ring = Ring::new(&world, "bench-node");
@@ -200,7 +200,7 @@ pub async fn serve(dir: &Path) -> anyhow::Result<(SocketAddr, Leave)> {
     let server = Server::new(&ring, &Metrics::default(), Limits::default(), routes.prepare());
     listener.serve(&world, server.clone(), &Pem::read(dir, "server")?.credentials()?)?;
     let leave = async move {
-        server.leave();
+        server.begin_shutdown();
         server.drained().await;
     };
     Ok((address, Box::pin(leave)))

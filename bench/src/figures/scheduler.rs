@@ -1,16 +1,16 @@
-//! The scheduler: how fast it decides, how often several are in each other's way, and how fast it plays what has been.
+//! The scheduler: decision rate, conflicts between several schedulers, and replay speed.
 //!
-//! [`decisions`], [`races`] and the replay are about the very tables and decisions of the service, in this process and on one
-//! thread. [`tried`] asks a whole cell what a policy costs that is only tried, and [`apart`] one with several schedulers.
+//! [`decisions`], [`races`] and the replay use the service's real tables and logic, on one thread of this process.
+//! [`shadow`] measures the cost of a shadow policy in a whole cell, and [`apart`] a cell with several schedulers.
 
 mod apart;
 mod decisions;
 mod races;
-mod tried;
+mod shadow;
 
 use std::time::Instant;
 
-use replay::{Cell, Made, generate, plot};
+use replay::{Cell, TraceSpec, generate, plot};
 use scheduler_core::{Policy, Weigher};
 
 use crate::Settings;
@@ -18,7 +18,7 @@ use crate::table::{Aim, Row};
 
 const PLOT: &str = "scheduler.svg";
 /// A month of a large cell.
-const MONTH: Made = Made { seed: 1, arrivals: 1_000_000, days: 30, load: 90 };
+const MONTH: TraceSpec = TraceSpec { seed: 1, arrivals: 1_000_000, days: 30, load: 90 };
 const HOSTS: u64 = 10_000;
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
@@ -30,7 +30,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     std::fs::write(&path, plot::svg(&plots))?;
     eprintln!("    plotted in {}", path.display());
     rows.push(month());
-    rows.extend(tried::measure(settings).await?);
+    rows.extend(shadow::measure(settings).await?);
     rows.extend(apart::measure(settings).await?);
     Ok(rows)
 }
@@ -42,8 +42,9 @@ fn month() -> Row {
     let mut policy = Policy::weighing(&[(Weigher::Pack, 1.0), (Weigher::Balance, 0.5)]);
     let outcome = replay::run(&trace, &cell, &mut policy, &|| begun.elapsed().as_nanos() as u64);
     let how = format!(
-        "{} servers on {HOSTS} hosts, one thread; {:.1} % of the processors refused; a decision took {:.1} µs, p99 {:.1} µs",
-        outcome.came,
+        "{} servers on {HOSTS} hosts, one thread; {:.1} % of the vCPUs refused; a decision took {:.1} µs, p99 \
+         {:.1} µs",
+        outcome.arrived,
         outcome.vcpus.1 as f64 * 100.0 / outcome.vcpus.0 as f64,
         outcome.latency_ns(500) as f64 / 1000.0,
         outcome.latency_ns(990) as f64 / 1000.0,

@@ -1,6 +1,7 @@
-//! Commits to the embedded store beside bare SQLite with group commit: the same bytes, the same sync mode.
+//! Commits to the embedded store compared with bare SQLite with group commit: the same bytes, the same sync mode.
 //!
-//! Ours decides more: preconditions, a bounded add that all commits share, revisions; and a watch is told of each.
+//! Ours does more: preconditions, a bounded add that all commits share, revisions, and a watch notification for each
+//! commit.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -23,7 +24,7 @@ const ROUND: Duration = Duration::from_millis(600);
 /// About the size of a server's record.
 const VALUE_BYTES: usize = 600;
 const WATCH_WITHIN: Duration = Duration::from_secs(10);
-/// A record that every commit needs to be as it was, as the record of a quota is.
+/// A record that every commit requires to be unchanged, like a quota's.
 const LIMIT: &str = "limit";
 const COUNTER: &str = "counter";
 
@@ -35,15 +36,15 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         of_bare.push(bare(&dir.path().join("bare.db")).await?);
     }
     let how = format!(
-        "bare SQLite with group commit: {COMMITTERS} committers, {VALUE_BYTES} B, log with full sync, {ROUNDS} rounds in \
-         turns; ours with two preconditions, one bounded add and a live watch"
+        "bare SQLite with group commit: {COMMITTERS} committers, {VALUE_BYTES} B, WAL with full sync, {ROUNDS} \
+         alternating rounds; ours with two preconditions, one bounded add and a live watch"
     );
     Ok(vec![
         Row::new("store commits", median(&of_ours), "/s").aim(Aim::OfPeer(0.8)).peer(&of_ours, &of_bare).against(how),
     ])
 }
 
-/// Commits in a second.
+/// Commits per second.
 async fn rate<F>(commit: F) -> anyhow::Result<f64>
 where
     F: AsyncFn(u64, Bytes) -> anyhow::Result<()>,
@@ -61,13 +62,13 @@ where
     Ok(next.get() as f64 / begun.elapsed().as_secs_f64())
 }
 
-/// Keys in no order, as those of servers are.
+/// Unordered keys, like those of servers.
 fn key(number: u64) -> String {
     format!("bench/{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 async fn ours(path: &Path) -> anyhow::Result<f64> {
-    let engine = store_embedded::open(path, |reason| eprintln!("the store broke: {reason}"))?;
+    let engine = store_embedded::open(path, |reason| eprintln!("the store failed: {reason}"))?;
     let mut limit = Txn::new();
     limit.create(Key::from(LIMIT), Bytes::from_static(b"1000000000"));
     let limit = engine.commit(limit).await?;
@@ -80,7 +81,7 @@ async fn ours(path: &Path) -> anyhow::Result<f64> {
         engine.commit(txn).await.map(drop).map_err(|error| anyhow!("{error}"))
     };
     let rate = rate(commit).await?;
-    // The watch was alive: it comes to a last commit.
+    // Check that the watch kept up: it must reach a final commit.
     watcher.until.send_replace(engine.head().await?.next());
     let mut last = Txn::new();
     last.remove(Key::from(LIMIT), limit);
@@ -93,7 +94,7 @@ async fn ours(path: &Path) -> anyhow::Result<f64> {
     Ok(rate)
 }
 
-/// A watch that is read as fast as it tells.
+/// A watch that is consumed as fast as it delivers.
 struct Watcher {
     task: tokio::task::JoinHandle<anyhow::Result<u64>>,
     until: tokio::sync::watch::Sender<Revision>,
@@ -101,14 +102,14 @@ struct Watcher {
 
 async fn watch(engine: &store::engine::Engine) -> anyhow::Result<Watcher> {
     let mut watch = engine.watch(&KeyRange::all(), engine.head().await?).await?;
-    let (until, told) = tokio::sync::watch::channel(Revision::from_u64(u64::MAX));
+    let (until, stop_at) = tokio::sync::watch::channel(Revision::from_u64(u64::MAX));
     let task = tokio::task::spawn_local(async move {
         let mut events = 0;
         loop {
             let batches = watch.next().await?;
             events += batches.iter().map(|batch| batch.events.len() as u64).sum::<u64>();
             let last = batches.last().map_or(Revision::ZERO, |batch: &Arc<_>| batch.revision);
-            if last >= *told.borrow() {
+            if last >= *stop_at.borrow() {
                 return Ok(events);
             }
         }

@@ -1,4 +1,4 @@
-//! Logins with a password beside bare argon2 on as many threads as there are processors: nothing else should bound them.
+//! Password logins compared with bare argon2 on one thread per CPU, which should be their only bottleneck.
 
 use std::time::Duration;
 

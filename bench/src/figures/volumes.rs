@@ -1,7 +1,8 @@
-//! Volumes: how many are made in a second, and with a real guest what it writes to one, how soon it sees and loses one, and what copies
-//! take. Beside it stands a guest of bare QEMU, with the same system and the same script, and the same kind of storage.
+//! Volumes: creation rate, and with a real guest write throughput, attach and detach latency, and copy times. The
+//! baseline is a guest of bare QEMU with the same image, script and kind of storage.
 //!
-//! Both guests measure by their own clocks what they write, and say on their consoles when a disk comes and goes. They take turns.
+//! Both guests time their writes with their own clocks, and report on their consoles when a disk appears and
+//! disappears. They run alternately.
 
 mod copies;
 mod storage;
@@ -13,7 +14,7 @@ use http::Method;
 use serde_json::json;
 
 use self::storage::Storage;
-use super::real_server::{PAUSE, SAYS_WITHIN, Server};
+use super::real_server::{OUTPUT_WITHIN, PAUSE, Server};
 use crate::Settings;
 use crate::api::{Admin, text};
 use crate::cell::{Cell, Plan};
@@ -22,18 +23,18 @@ use crate::peers::qemu::Guest;
 use crate::stats::median;
 use crate::table::{Aim, Row};
 
-/// How long volumes are made.
+/// Duration of the volume creation test.
 const CREATES: Duration = Duration::from_secs(10);
-/// Times that a disk is plugged in and out, by turns with the other guest.
+/// Number of attach and detach cycles, alternating with the other guest.
 const ROUNDS: usize = 5;
-/// Between two looks whether a guest still writes: looking takes processors from it.
+/// Polling interval while a guest writes: polling takes CPU time from it.
 const WRITES: Duration = Duration::from_secs(1);
-/// What a guest writes in each round, in MiB: by 4 KiB, and as a stream.
+/// MiB that a guest writes in each round: in 4 KiB blocks, and as a stream.
 const SMALL_MIB: f64 = 8.0;
 const STREAM_MIB: f64 = 512.0;
 
-/// Each time that a disk comes, it is written to, and the guest says how long that took. The sixth time, it is filled with data, and the
-/// guest says when each further write has ended.
+/// Each time a disk appears, the guest writes to it and reports the duration. The sixth time, it fills the disk and
+/// then reports the completion time of each further write.
 const SCRIPT: &str = r#"#!/bin/sh
 (
 say() { echo "bench: $*." > /dev/ttyS0; }
@@ -69,7 +70,7 @@ done
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let mut rows = vec![creates(settings).await?];
     let dir = tempfile::Builder::new().prefix("storage-").tempdir_in(&settings.dir)?;
-    for start in [Storage::disk, Storage::lent, Storage::pool] {
+    for start in [Storage::disk, Storage::exported, Storage::pool] {
         let storage = start(dir.path())?;
         let (mut cell, _) = Cell::with(settings, Plan { driver: "qemu", nodes: 2 }, storage.environment()).await?;
         cell.nodes_up().await?;
@@ -89,7 +90,7 @@ async fn creates(settings: &Settings) -> anyhow::Result<Row> {
     let load = load::run(&mut connections, CREATES, request, |answer| answer.is(202).map(drop)).await?;
     cell.end().await?;
     let how = format!("{} clients, {} s", settings.clients, CREATES.as_secs());
-    Ok(Row::new("volumes made", load.rate(), "/s").aim(Aim::AtLeast(500.0)).against(how))
+    Ok(Row::new("volumes created", load.rate(), "/s").aim(Aim::AtLeast(500.0)).against(how))
 }
 
 async fn with_a_guest(cell: &mut Cell, storage: &Storage) -> anyhow::Result<Vec<Row>> {
@@ -101,41 +102,42 @@ async fn with_a_guest(cell: &mut Cell, storage: &Storage) -> anyhow::Result<Vec<
     let (system, config) = server.files(cell, &host)?;
     let dir = cell.home().with_file_name("bare");
     let mut bare = Guest::start(&dir, (&system, &config), &["-m", "128M"])?;
-    server.says("bench: ready.").await?;
-    says(&bare, "bench: ready.").await?;
+    server.wait_for_output("bench: ready.").await?;
+    wait_for_output(&bare, "bench: ready.").await?;
     let data = storage.bare(&mut bare)?;
-    let (mut came, mut went, mut bare_came, mut bare_went) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut attach_ms, mut detach_ms, mut bare_attach_ms, mut bare_detach_ms) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for number in 1..=ROUNDS {
-        let (comes, goes) = (format!("bench: came {number}."), format!("bench: went {number}."));
+        let (attached_marker, detached_marker) = (format!("bench: came {number}."), format!("bench: went {number}."));
         let begun = Instant::now();
         server.attach(&volume).await?;
-        server.says(&comes).await?;
-        came.push(begun.elapsed().as_secs_f64() * 1000.0);
-        while server.said().await?.matches("bench: wrote").count() < number {
+        server.wait_for_output(&attached_marker).await?;
+        attach_ms.push(begun.elapsed().as_secs_f64() * 1000.0);
+        while server.console_log().await?.matches("bench: wrote").count() < number {
             tokio::time::sleep(WRITES).await;
         }
-        // What one has left to the kernel to write must not be the other's burden, nor that of the cell's store.
+        // One guest's writeback must not burden the other guest or the cell's store.
         rustix::fs::sync();
         let begun = Instant::now();
         server.detach(&volume).await?;
-        server.says(&goes).await?;
-        went.push(begun.elapsed().as_secs_f64() * 1000.0);
+        server.wait_for_output(&detached_marker).await?;
+        detach_ms.push(begun.elapsed().as_secs_f64() * 1000.0);
         server.volume_is(&volume, "available").await?;
 
         let begun = Instant::now();
         bare.plug(&data)?;
-        says(&bare, &comes).await?;
-        bare_came.push(begun.elapsed().as_secs_f64() * 1000.0);
-        while bare.said().matches("bench: wrote").count() < number {
+        wait_for_output(&bare, &attached_marker).await?;
+        bare_attach_ms.push(begun.elapsed().as_secs_f64() * 1000.0);
+        while bare.console_output().matches("bench: wrote").count() < number {
             tokio::time::sleep(WRITES).await;
         }
         rustix::fs::sync();
         let begun = Instant::now();
         bare.unplug()?;
-        says(&bare, &goes).await?;
-        bare_went.push(begun.elapsed().as_secs_f64() * 1000.0);
+        wait_for_output(&bare, &detached_marker).await?;
+        bare_detach_ms.push(begun.elapsed().as_secs_f64() * 1000.0);
     }
-    let (ours, theirs) = (written(&server.said().await?)?, written(&bare.said())?);
+    let (ours, theirs) = (written(&server.console_log().await?)?, written(&bare.console_output())?);
     drop(bare);
 
     let rates = |rounds: &[(f64, f64)], which: fn(&(f64, f64)) -> f64| rounds.iter().map(which).collect::<Vec<_>>();
@@ -152,12 +154,20 @@ async fn with_a_guest(cell: &mut Cell, storage: &Storage) -> anyhow::Result<Vec<
             .aim(Aim::OfPeer(0.9))
             .peer(&stream, &bare_stream)
             .against("the same"),
-        Row::new(format!("{name}: attach until the guest sees it, beyond bare QEMU"), added(&came, &bare_came), "ms")
-            .aim(Aim::AtMost(300.0))
-            .against(format!("which takes {:.0} ms", median(&bare_came))),
-        Row::new(format!("{name}: detach until it has lost it, beyond bare QEMU"), added(&went, &bare_went), "ms")
-            .aim(Aim::AtMost(300.0))
-            .against(format!("which takes {:.0} ms", median(&bare_went))),
+        Row::new(
+            format!("{name}: attach until the guest sees it, on top of bare QEMU"),
+            added(&attach_ms, &bare_attach_ms),
+            "ms",
+        )
+        .aim(Aim::AtMost(300.0))
+        .against(format!("which takes {:.0} ms", median(&bare_attach_ms))),
+        Row::new(
+            format!("{name}: detach until it has lost it, on top of bare QEMU"),
+            added(&detach_ms, &bare_detach_ms),
+            "ms",
+        )
+        .aim(Aim::AtMost(300.0))
+        .against(format!("which takes {:.0} ms", median(&bare_detach_ms))),
     ];
     if matches!(storage, Storage::Disk(_)) {
         let file = cell.home().join("agents").join(&host).join("volumes").join(&volume).join("disk.qcow2");
@@ -167,24 +177,24 @@ async fn with_a_guest(cell: &mut Cell, storage: &Storage) -> anyhow::Result<Vec<
     Ok(rows)
 }
 
-pub(super) async fn says(bare: &Guest, what: &str) -> anyhow::Result<String> {
+pub(super) async fn wait_for_output(bare: &Guest, expected: &str) -> anyhow::Result<String> {
     let begun = Instant::now();
-    while begun.elapsed() < SAYS_WITHIN {
-        let said = bare.said();
-        if said.contains(what) {
-            return Ok(said);
+    while begun.elapsed() < OUTPUT_WITHIN {
+        let output = bare.console_output();
+        if output.contains(expected) {
+            return Ok(output);
         }
         tokio::time::sleep(PAUSE).await;
     }
-    bail!("the guest of bare QEMU did not say `{what}`: {}", bare.said())
+    bail!("the guest of bare QEMU did not print `{expected}`: {}", bare.console_output())
 }
 
-/// Writes of 4 KiB a second and MiB a second of each round, as a guest has said.
-fn written(said: &str) -> anyhow::Result<Vec<(f64, f64)>> {
+/// 4 KiB writes per second and MiB per second of each round, parsed from a guest's console.
+fn written(output: &str) -> anyhow::Result<Vec<(f64, f64)>> {
     let round = |line: &str| -> anyhow::Result<(f64, f64)> {
         let times: Result<Vec<f64>, _> = line.trim().trim_end_matches('.').split(' ').map(str::parse).collect();
-        let [begun, small, stream] = times?[..] else { bail!("`{line}` is no round") };
+        let [begun, small, stream] = times?[..] else { bail!("`{line}` is not a round") };
         Ok((SMALL_MIB * 256.0 / (small - begun), STREAM_MIB / (stream - small)))
     };
-    said.lines().filter_map(|line| line.split_once("bench: wrote ")).map(|(_, times)| round(times)).collect()
+    output.lines().filter_map(|line| line.split_once("bench: wrote ")).map(|(_, times)| round(times)).collect()
 }

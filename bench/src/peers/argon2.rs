@@ -1,6 +1,6 @@
-//! Bare argon2id at the parameters of the product: the ceiling of logins with a password.
+//! Bare argon2id with the product's parameters: the upper bound for password logins.
 //!
-//! Like the product's, each thread keeps its block of memory, so that no page is faulted in twice.
+//! As in the product, each thread reuses its memory block, so that no page is faulted in twice.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use anyhow::anyhow;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use identity::password::{MEMORY_KIB, PASSES};
 
-/// Hashes in a second, by so many threads.
+/// Hashes per second on `threads` threads.
 pub fn hashes(threads: usize, span: Duration) -> anyhow::Result<f64> {
     let begun = Instant::now();
     let counts = std::thread::scope(|scope| {

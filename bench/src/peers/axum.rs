@@ -1,6 +1,6 @@
-//! Bare axum over HTTPS: routes of the same shape that answer with the same bytes, and nothing that looks at them.
+//! Bare axum over HTTPS: routes of the same shape that return the same bytes, without any processing.
 //!
-//! What is put is written by bare SQLite with group commit before it is answered, if the directory says where.
+//! If the directory names a database, `PUT` bodies are written to bare SQLite with group commit before the response.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -23,16 +23,16 @@ use tokio_rustls::TlsAcceptor;
 use crate::peers::sqlite::Sqlite;
 use crate::serve::Pem;
 
-/// Files in the directory: what is answered for one server, and for the list.
+/// Files in the directory: the responses for one server and for the list.
 pub const ONE: &str = "one.json";
 /// See [`ONE`].
 pub const MANY: &str = "many.json";
-/// Holds the path of the file in which it is kept what is put.
-pub const KEPT: &str = "kept";
+/// A file that contains the path of the database for `PUT` bodies.
+pub const DATABASE_PATH: &str = "kept";
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
-/// Serves on a port of loopback until the process ends.
+/// Serves on a loopback port until the process exits.
 pub async fn serve(dir: &Path) -> anyhow::Result<SocketAddr> {
     let (one, many) = (Bytes::from(std::fs::read(dir.join(ONE))?), Bytes::from(std::fs::read(dir.join(MANY))?));
     let found = one.clone();
@@ -43,10 +43,13 @@ pub async fn serve(dir: &Path) -> anyhow::Result<SocketAddr> {
         .route("/compute/v2.1/servers/detail", get(listed))
         .route("/compute/v2.1/servers/{id}", get(shown))
         .route("/placement/allocation_candidates", get(candidates));
-    let kept = std::fs::read_to_string(dir.join(KEPT)).ok().map(|path| Sqlite::create(Path::new(&path))).transpose()?;
-    let router = match kept {
-        Some(kept) => {
-            router.merge(Router::new().route("/placement/allocations/{consumer}", put(keep)).with_state(kept))
+    let database = std::fs::read_to_string(dir.join(DATABASE_PATH))
+        .ok()
+        .map(|path| Sqlite::create(Path::new(&path)))
+        .transpose()?;
+    let router = match database {
+        Some(database) => {
+            router.merge(Router::new().route("/placement/allocations/{consumer}", put(persist)).with_state(database))
         }
         None => router,
     };
@@ -69,8 +72,8 @@ pub async fn serve(dir: &Path) -> anyhow::Result<SocketAddr> {
     Ok(address)
 }
 
-async fn keep(State(kept): State<Sqlite>, Segment(consumer): Segment<String>, body: Bytes) -> StatusCode {
-    match kept.commit(consumer.into(), body).await {
+async fn persist(State(database): State<Sqlite>, Segment(consumer): Segment<String>, body: Bytes) -> StatusCode {
+    match database.commit(consumer.into(), body).await {
         Ok(()) => StatusCode::NO_CONTENT,
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR,
     }
@@ -81,6 +84,6 @@ async fn connection(acceptor: TlsAcceptor, socket: TcpStream, router: Router) {
     let Ok(stream) = acceptor.accept(socket).await else { return };
     let mut http = auto::Builder::new(TokioExecutor::new());
     http.http1().timer(TokioTimer::new());
-    // How it ends is the client's business.
+    // Connection errors are reported by the client.
     let _ended = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)).await;
 }

@@ -1,7 +1,7 @@
-//! Bare etcd by tonic's own channel with mutual TLS: one transaction a create.
+//! Bare etcd over tonic's own channel with mutual TLS: one transaction per create.
 //!
-//! Without the counter it is all that etcd can do for one that sends create by create. With it, each reads the counter, and
-//! sends what it makes of it until nobody was faster: compare-and-swap as it is usually written.
+//! Without the counter, this is etcd's upper bound for unbatched creates. With it, each client reads the counter and
+//! retries its update until there is no conflict: a typical compare-and-swap loop.
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
@@ -29,10 +29,10 @@ pub struct Bare {
 }
 
 impl Bare {
-    /// Connects to all members, and writes the record of the limit. `own`: what is shown to them; nothing: in plain text.
+    /// Connects to all members, and writes the limit's record. `own` is the client certificate; `None` uses plaintext.
     pub async fn open(
         etcd: &test_servers::etcd::Etcd,
-        own: Option<&pki::Issued>,
+        own: Option<&pki::IssuedCertificate>,
         prefix: &str,
     ) -> anyhow::Result<Bare> {
         let tls = own.map(|own| {
@@ -48,7 +48,7 @@ impl Bare {
         let mut bare = Bare { client: KvClient::new(channel), prefix: prefix.to_owned(), limit: 0 };
         let request = pb::TxnRequest { success: vec![put(bare.key("limit"), Bytes::new())], ..Default::default() };
         let answer = bare.client.txn(request).await?.into_inner();
-        bare.limit = answer.header.context("an answer without a head")?.revision;
+        bare.limit = answer.header.context("the response has no header")?.revision;
         Ok(bare)
     }
 
@@ -56,7 +56,7 @@ impl Bare {
         format!("{}{name}", self.prefix).into()
     }
 
-    /// What a create writes, and what must be true of it.
+    /// The writes and preconditions of a create.
     fn create(&self, number: u64, record: &Bytes, log: &Bytes) -> pb::TxnRequest {
         let (one, two) = (self.key(&format!("server/{number:016x}")), self.key(&format!("log/{number:016x}")));
         let limit = TargetUnion::ModRevision(self.limit);
@@ -73,7 +73,7 @@ impl Bare {
         if answer.succeeded { Ok(()) } else { bail!("a create conflicts") }
     }
 
-    /// A create with it: tried until it succeeds, or until `over`.
+    /// A create with the counter, retried until it succeeds or `over` is true.
     pub async fn naive(
         &self,
         number: u64,
@@ -83,11 +83,11 @@ impl Bare {
     ) -> anyhow::Result<bool> {
         let counter = self.key("counter");
         let read = pb::RangeRequest { key: counter.clone(), ..Default::default() };
-        let mut there = self.client.clone().range(read.clone()).await?.into_inner().kvs.pop();
+        let mut current = self.client.clone().range(read.clone()).await?.into_inner().kvs.pop();
         while !over() {
-            let (value, modified) = match &there {
+            let (value, modified) = match &current {
                 None => (0, 0),
-                Some(there) => (u64::from_be_bytes(there.value.as_ref().try_into()?), there.mod_revision),
+                Some(current) => (u64::from_be_bytes(current.value.as_ref().try_into()?), current.mod_revision),
             };
             let mut request = self.create(number, record, log);
             request.compare.push(is(counter.clone(), CompareTarget::Mod, TargetUnion::ModRevision(modified)));
@@ -100,7 +100,7 @@ impl Bare {
             let Some(Response::ResponseRange(mut range)) = answer.responses.pop().and_then(|one| one.response) else {
                 bail!("a failed transaction did not read the counter");
             };
-            there = range.kvs.pop();
+            current = range.kvs.pop();
         }
         Ok(false)
     }

@@ -1,4 +1,4 @@
-//! A guest of QEMU as one starts it by hand: the same system and the same disk of configuration, on files as QEMU makes them.
+//! A manually started QEMU guest with the same image and config drive, on files with QEMU's defaults.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -12,17 +12,17 @@ use serde_json::{Value, json};
 const UP_WITHIN: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// The guest, which ends with this.
+/// The guest, which is killed on drop.
 pub struct Guest {
     dir: PathBuf,
     qemu: Child,
     monitor: BufReader<UnixStream>,
-    /// Whether one was ever plugged in.
+    /// Whether a disk was ever hot-plugged.
     has_disk: bool,
 }
 
 impl Guest {
-    /// Starts it in `dir` from a system, with a disk of configuration, and with `more` on its command line.
+    /// Starts it in `dir` from a base image, with a config drive, and with `more` on its command line.
     pub fn start(dir: &Path, (system, config): (&Path, &Path), more: &[&str]) -> anyhow::Result<Guest> {
         std::fs::create_dir_all(dir)?;
         let (disk, monitor) = (dir.join("disk.qcow2"), dir.join("monitor"));
@@ -52,7 +52,7 @@ impl Guest {
         };
         let mut guest = Guest { dir: dir.to_path_buf(), qemu, monitor: BufReader::new(stream), has_disk: false };
         guest.next()?;
-        guest.tell("qmp_capabilities", &json!({}))?;
+        guest.execute("qmp_capabilities", &json!({}))?;
         Ok(guest)
     }
 
@@ -61,43 +61,43 @@ impl Guest {
         self.dir.join("console")
     }
 
-    /// What it has said on its console.
-    pub fn said(&self) -> String {
+    /// Its console output so far.
+    pub fn console_output(&self) -> String {
         let text = std::fs::read(self.console()).unwrap_or_default();
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    /// Plugs in a raw disk with this data.
+    /// Hot-plugs a raw disk backed by `data`.
     pub fn plug(&mut self, data: &Value) -> anyhow::Result<()> {
-        // QEMU may not have let go of the last one yet, though the guest has.
+        // QEMU may not have released the previous disk yet, although the guest has.
         let begun = Instant::now();
-        while self.has_disk && self.tell("blockdev-del", &json!({ "node-name": "data" })).is_err() {
+        while self.has_disk && self.execute("blockdev-del", &json!({ "node-name": "data" })).is_err() {
             if begun.elapsed() > UP_WITHIN {
-                bail!("QEMU does not let go of a disk");
+                bail!("QEMU does not release the disk");
             }
             std::thread::sleep(PAUSE);
         }
         self.has_disk = true;
-        self.tell("blockdev-add", &json!({ "driver": "raw", "node-name": "data", "file": data }))?;
-        self.tell("device_add", &json!({ "driver": "virtio-blk-pci", "drive": "data", "id": "plugged" }))
+        self.execute("blockdev-add", &json!({ "driver": "raw", "node-name": "data", "file": data }))?;
+        self.execute("device_add", &json!({ "driver": "virtio-blk-pci", "drive": "data", "id": "plugged" }))
     }
 
-    /// Has the guest let go of it.
+    /// Hot-unplugs the disk.
     pub fn unplug(&mut self) -> anyhow::Result<()> {
-        self.tell("device_del", &json!({ "id": "plugged" }))
+        self.execute("device_del", &json!({ "id": "plugged" }))
     }
 
-    /// Gives QEMU's monitor a command.
-    pub fn tell(&mut self, command: &str, arguments: &Value) -> anyhow::Result<()> {
+    /// Executes a QMP command.
+    pub fn execute(&mut self, command: &str, arguments: &Value) -> anyhow::Result<()> {
         self.ask(command, arguments).map(drop)
     }
 
-    /// Asks until the answer is as wanted.
-    fn awaits(&mut self, question: &str, is_so: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
+    /// Repeats a QMP query until `is_ready` accepts the result.
+    fn poll_until(&mut self, question: &str, is_ready: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
             let answer = self.ask(question, &json!({}))?;
-            if is_so(&answer) {
+            if is_ready(&answer) {
                 return Ok(());
             }
             if begun.elapsed() > UP_WITHIN {
@@ -107,51 +107,52 @@ impl Guest {
         }
     }
 
-    /// Moves it with its disk to `to`, which was started with `-S -incoming defer`, encrypted. Before QEMU 9 an emulated guest must be held.
-    pub fn move_to(&mut self, to: &mut Guest) -> anyhow::Result<()> {
+    /// Migrates it with its disk over TLS to `to`, which was started with `-S -incoming defer`. Before QEMU 9 an
+    /// emulated guest must be paused.
+    pub fn migrate_to(&mut self, to: &mut Guest) -> anyhow::Result<()> {
         let disks = crate::cell::free_address()?;
         std::fs::write(to.dir.join("keys.psk"), format!("qemu:{}\n", "5a".repeat(32)))?;
         let dir = to.dir.clone();
         for (guest, endpoint) in [(&mut *self, "client"), (&mut *to, "server")] {
-            guest.tell(
+            guest.execute(
                 "object-add",
                 &json!({ "qom-type": "tls-creds-psk", "id": endpoint, "dir": dir, "endpoint": endpoint }),
             )?;
-            guest.tell("migrate-set-parameters", &json!({ "tls-creds": endpoint, "max-bandwidth": 1_u64 << 40 }))?;
+            guest.execute("migrate-set-parameters", &json!({ "tls-creds": endpoint, "max-bandwidth": 1_u64 << 40 }))?;
         }
         let (host, port) = (disks.ip().to_string(), disks.port().to_string());
-        to.tell(
+        to.execute(
             "nbd-server-start",
             &json!({ "addr": { "type": "inet", "data": { "host": host, "port": port } }, "tls-creds": "server" }),
         )?;
-        to.tell("block-export-add", &json!({ "type": "nbd", "id": "disk", "node-name": "disk", "writable": true }))?;
+        to.execute("block-export-add", &json!({ "type": "nbd", "id": "disk", "node-name": "disk", "writable": true }))?;
         let memory = format!("tcp:{}", crate::cell::free_address()?);
-        to.tell("migrate-incoming", &json!({ "uri": memory }))?;
+        to.execute("migrate-incoming", &json!({ "uri": memory }))?;
         let server = json!({ "type": "inet", "host": host, "port": port });
-        self.tell(
+        self.execute(
             "blockdev-add",
             &json!({ "driver": "nbd", "node-name": "there", "server": server, "export": "disk", "tls-creds": "client" }),
         )?;
-        self.tell(
+        self.execute(
             "blockdev-mirror",
             &json!({ "job-id": "mirror", "device": "disk", "target": "there", "sync": "top" }),
         )?;
-        self.awaits("query-block-jobs", |jobs| jobs[0]["ready"] == true)?;
-        self.tell(
+        self.poll_until("query-block-jobs", |jobs| jobs[0]["ready"] == true)?;
+        self.execute(
             "migrate-set-capabilities",
             &json!({ "capabilities": [{ "capability": "pause-before-switchover", "state": true }] }),
         )?;
         if self.ask("query-version", &json!({}))?["qemu"]["major"].as_u64() < Some(9) {
-            self.tell("stop", &json!({}))?;
+            self.execute("stop", &json!({}))?;
         }
-        self.tell("migrate", &json!({ "uri": memory }))?;
-        self.awaits("query-migrate", |it| it["status"] == "pre-switchover")?;
-        self.tell("block-job-cancel", &json!({ "device": "mirror" }))?;
-        self.awaits("query-block-jobs", |jobs| jobs[0].is_null())?;
-        self.tell("migrate-continue", &json!({ "state": "pre-switchover" }))?;
-        to.awaits("query-status", |it| it["status"] == "paused")?;
-        to.tell("nbd-server-stop", &json!({}))?;
-        to.tell("cont", &json!({}))
+        self.execute("migrate", &json!({ "uri": memory }))?;
+        self.poll_until("query-migrate", |it| it["status"] == "pre-switchover")?;
+        self.execute("block-job-cancel", &json!({ "device": "mirror" }))?;
+        self.poll_until("query-block-jobs", |jobs| jobs[0].is_null())?;
+        self.execute("migrate-continue", &json!({ "state": "pre-switchover" }))?;
+        to.poll_until("query-status", |it| it["status"] == "paused")?;
+        to.execute("nbd-server-stop", &json!({}))?;
+        to.execute("cont", &json!({}))
     }
 
     fn ask(&mut self, command: &str, arguments: &Value) -> anyhow::Result<Value> {
@@ -182,8 +183,8 @@ impl Drop for Guest {
     }
 }
 
-/// Runs a program to its end, which must be a good one.
+/// Runs a program, which must succeed.
 pub fn tool(command: &mut Command) -> anyhow::Result<()> {
     let status = command.status().with_context(|| format!("{command:?}"))?;
-    if status.success() { Ok(()) } else { bail!("{command:?} ended with {status}") }
+    if status.success() { Ok(()) } else { bail!("{command:?} exited with {status}") }
 }

@@ -1,8 +1,8 @@
-//! Bare SQLite with group commit: one thread, one file, whatever waits shares one transaction and one sync.
+//! Bare SQLite with group commit: one thread, one file, and one transaction and sync for all waiting commits.
 //!
-//! The same table, the same bytes, the same journal and sync modes, the same rule for copying the log, prepared
-//! statements; a counter that a group moves is one row written once, as ours does it. What is missing is all that makes
-//! it a store: nothing is decided, watched or read.
+//! It has the same table, bytes, journal and sync modes and checkpoint rule as ours, and prepared statements. As in
+//! ours, a group's counter updates are one row written once. It lacks the store's features: preconditions, watches and
+//! reads.
 
 use std::path::Path;
 
@@ -10,19 +10,19 @@ use bytes::Bytes;
 use rusqlite::{Connection, OpenFlags, params};
 use tokio::sync::{mpsc, oneshot};
 
-/// Commits that share one transaction at most, as ours.
+/// Maximum number of commits per transaction, as in ours.
 const GROUP_MAX: usize = 512;
-/// Pages in the log after which it is copied into the file, as ours.
+/// WAL pages after which a checkpoint runs, as in ours.
 const CHECKPOINT_PAGES: u32 = 4096;
 
-/// A row to insert, and whom to tell that it is durable.
+/// A row to insert, and the channel that is notified once it is durable.
 struct Insert {
     key: Bytes,
     value: Bytes,
     done: oneshot::Sender<()>,
 }
 
-/// A handle on the thread that writes, which ends with the last handle.
+/// A handle to the writer thread, which exits with the last handle.
 #[derive(Clone)]
 pub struct Sqlite {
     queue: mpsc::Sender<Insert>,
@@ -33,7 +33,7 @@ impl Sqlite {
     pub fn create(path: &Path) -> anyhow::Result<Sqlite> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let connection = Connection::open_with_flags(path, flags)?;
-        // In memory: as with ours, no other process reads along.
+        // Keeps the WAL index in memory: as with ours, no other process reads the file.
         connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
         connection.pragma_update(None, "journal_mode", "WAL")?;
         connection.pragma_update(None, "synchronous", "FULL")?;
@@ -60,7 +60,7 @@ impl Sqlite {
     }
 }
 
-/// Whoever waits learns of a failure by the thread's end.
+/// On failure the thread exits, which fails all waiting commits.
 fn write(connection: &Connection, mut waiting: mpsc::Receiver<Insert>) {
     let (mut revision, mut group) = (0i64, Vec::new());
     while waiting.blocking_recv_many(&mut group, GROUP_MAX) > 0 {

@@ -11,7 +11,7 @@ use crate::cell::free_address;
 use crate::figures::rpc::Echo;
 use crate::serve::{self, Leave, Pem};
 
-/// Serves on a port of loopback until the process ends.
+/// Serves on a loopback port until the process exits.
 pub async fn serve(dir: &Path) -> anyhow::Result<(SocketAddr, Leave)> {
     let pem = Pem::read(dir, "server")?;
     let identity = Identity::from_pem(&pem.own.certificate_pem, &pem.own.key_pem);
@@ -27,7 +27,7 @@ pub async fn serve(dir: &Path) -> anyhow::Result<(SocketAddr, Leave)> {
     }
     let leave = async move {
         drop(leave);
-        // However it ended, the process ends now.
+        // The process exits regardless of the result.
         let _ended = served.await;
     };
     Ok((address, Box::pin(leave)))
@@ -38,7 +38,7 @@ pub async fn connect(dir: &Path, address: SocketAddr) -> anyhow::Result<AgentSer
     Ok(AgentServiceClient::new(endpoint(dir, address)?.connect().await?))
 }
 
-/// Where a server is, and how it is spoken to.
+/// A server's endpoint with its TLS configuration.
 pub fn endpoint(dir: &Path, address: SocketAddr) -> anyhow::Result<Endpoint> {
     let pem = Pem::read(dir, "client")?;
     let tls = ClientTlsConfig::new()

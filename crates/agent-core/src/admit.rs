@@ -1,87 +1,89 @@
-//! Which orders are taken: fencing, idempotence, and what is decided without the driver.
+//! Admission of commands: fencing, idempotence, and decisions that need no driver call.
 
 use driver::{GuestId, Run};
 use planted::Bug;
 
-use crate::core::{Core, Effect, QUEUE_MAX, TICKETS_MAX, Then, Ticket};
-use crate::doing::Doing;
-use crate::entry::{Begun, Entry};
-use crate::order::{Act, Answer, Generation, Life, Order, Outcome, Reached, Refusal};
+use crate::command::{Action, Answer, Command, Generation, GuestStatus, Outcome, PowerState, Refusal};
+use crate::core::{Continuation, Core, Effect, QUEUE_MAX, TICKETS_MAX, Ticket};
+use crate::entry::{ActionBegun, Entry};
+use crate::running::RunningAction;
 
 impl Core {
-    pub(crate) fn order(&mut self, ticket: Ticket, order: Order, out: &mut Vec<Effect>) {
-        if let Some(refusal) = self.left_behind(Generation::of(order.epoch.0)) {
+    pub(crate) fn command(&mut self, ticket: Ticket, command: Command, out: &mut Vec<Effect>) {
+        if let Some(refusal) = self.check_generation(Generation::of(command.epoch.0)) {
             return out.push(Effect::Reply(ticket, Err(refusal)));
         }
-        let generation_rose = self.state.served(order.epoch.0);
-        let floor_rose = order.floor > self.state.floor;
+        let generation_rose = self.state.served(command.epoch.0);
+        let floor_rose = command.floor > self.state.floor;
         if floor_rose {
-            self.state.floor = order.floor;
+            self.state.floor = command.floor;
             self.forget();
         }
-        let known = self.state.works.get(&order.work);
-        if let Some(refusal) = fenced(known.map(|work| work.epoch), &order, self.state.floor) {
+        let known = self.state.operations.get(&command.operation);
+        if let Some(refusal) = fenced(known.map(|operation| operation.epoch), &command, self.state.floor) {
             return out.push(Effect::Reply(ticket, Err(refusal)));
         }
-        let rose = known.is_some_and(|work| order.epoch > work.epoch);
-        let begun_max = known.map(|work| work.step);
-        let ended = known.and_then(|work| work.ended.get(&order.step)).cloned();
-        if planted::is(Bug::ForgetsWhatFoundNothing)
-            && order.act.removes()
-            && !self.state.guests.contains_key(&order.guest)
+        let rose = known.is_some_and(|operation| command.epoch > operation.epoch);
+        let begun_max = known.map(|operation| operation.step);
+        let ended = known.and_then(|operation| operation.ended.get(&command.step)).cloned();
+        if planted::is(Bug::ForgetsNoOpRemoval)
+            && command.action.removes()
+            && !self.state.guests.contains_key(&command.guest)
         {
-            return out.push(Effect::Reply(ticket, Ok(Reached { life: Life::Absent, run: Run(0) })));
+            return out.push(Effect::Reply(ticket, Ok(GuestStatus { power_state: PowerState::Absent, run: Run(0) })));
         }
-        self.state.work(order.work, order.created, order.epoch);
+        self.state.operation(command.operation, command.created, command.epoch);
 
-        let ended = ended.filter(|outcome| !(order.act.outlives_guest() && outcome.gave_way()));
+        let ended = ended.filter(|outcome| !(command.action.outlives_guest() && outcome.was_abandoned()));
         if let Some(outcome) = ended.filter(|_| !planted::is(Bug::ForgetsEndedSteps)) {
-            return self.remembered(ticket, &order, outcome.answer(), rose || floor_rose || generation_rose, out);
+            return self.replay_answer(ticket, &command, outcome.answer(), rose || floor_rose || generation_rose, out);
         }
-        if self.join(ticket, &order, out) {
+        if self.join(ticket, &command, out) {
             if rose || generation_rose {
-                // The reply comes behind the end of the act in the log, and so behind this.
-                self.append(vec![seen(&order)], Then::Nothing, out);
+                // The reply follows the end of the action in the log, and therefore this entry too.
+                self.append(vec![seen_entry(&command)], Continuation::Nothing, out);
             }
             return;
         }
-        if begun_max.is_some_and(|begun| order.step < begun) && !planted::is(Bug::TakesOvertakenOrders) {
-            let reason = "a later step of this work was begun here: this order has been overtaken";
+        if begun_max.is_some_and(|begun| command.step < begun) && !planted::is(Bug::AcceptsStaleCommands) {
+            let reason = "a later step of this operation has begun on this node: this command is superseded";
             return out.push(Effect::Reply(ticket, Err(Refusal::No(reason.into()))));
         }
-        self.take(ticket, order, out);
+        self.enqueue(ticket, command, out);
     }
 
-    /// Why somebody of `generation` has nothing to say here, if it is so: the cell went on without him.
-    pub(crate) fn left_behind(&self, generation: Generation) -> Option<Refusal> {
+    /// The refusal for a sender of `generation`, if the cell has moved on to a later generation.
+    pub(crate) fn check_generation(&self, generation: Generation) -> Option<Refusal> {
         let served = self.state.generation;
         (generation < served).then(|| {
-            // Not "no": what it asks may have been done before, and who is told so might return what it claimed.
+            // Not "no": the command may have been executed before, and on "no" the sender might release its claims.
             Refusal::Unknown(format!(
-                "this node has served generation {} of the cell, and this order is of generation {}: it comes from a control \
-                 plane that the cell has left, or from one that was restored from a backup without knowing of that",
+                "this node has served generation {} of the cell, and this command is of generation {}: it \
+                 comes from a control plane that the cell has left, or from one that was restored from a \
+                 backup without knowing of that",
                 served.0, generation.0
             ))
         })
     }
 
-    fn remembered(&mut self, ticket: Ticket, order: &Order, answer: Answer, log: bool, out: &mut Vec<Effect>) {
+    fn replay_answer(&mut self, ticket: Ticket, command: &Command, answer: Answer, log: bool, out: &mut Vec<Effect>) {
         if log {
-            self.append(vec![seen(order)], Then::Answer(vec![ticket], answer), out);
+            self.append(vec![seen_entry(command)], Continuation::Answer(vec![ticket], answer), out);
         } else {
             out.push(Effect::Reply(ticket, answer));
         }
     }
 
-    /// Lets `ticket` wait for the act or the waiting order that is this very step.
-    fn join(&mut self, ticket: Ticket, order: &Order, out: &mut Vec<Effect>) -> bool {
-        let tickets = match self.doing.get_mut(&order.guest) {
-            Some(doing) if doing.is_step(order.work, order.step) => &mut doing.tickets,
+    /// Adds `ticket` to the running action or queued command for the same step, if there is one.
+    fn join(&mut self, ticket: Ticket, command: &Command, out: &mut Vec<Effect>) -> bool {
+        let tickets = match self.actions.get_mut(&command.guest) {
+            Some(running) if running.is_step(command.operation, command.step) => &mut running.tickets,
             Some(_) | None => {
-                let queue = self.queues.get_mut(&order.guest).into_iter().flatten();
-                let mut same = queue.filter(|(other, _)| other.work == order.work && other.step == order.step);
+                let queue = self.queues.get_mut(&command.guest).into_iter().flatten();
+                let mut same =
+                    queue.filter(|(other, _)| other.operation == command.operation && other.step == command.step);
                 let Some((waiting, tickets)) = same.next() else { return false };
-                waiting.epoch = waiting.epoch.max(order.epoch);
+                waiting.epoch = waiting.epoch.max(command.epoch);
                 tickets
             }
         };
@@ -93,171 +95,188 @@ impl Core {
         true
     }
 
-    fn take(&mut self, ticket: Ticket, order: Order, out: &mut Vec<Effect>) {
-        let guest = order.guest;
-        if !self.doing.contains_key(&guest) {
-            let step = order.step;
-            let work = self.state.work(order.work, order.created, order.epoch);
-            work.step = work.step.max(step);
-            return self.begin(order, vec![ticket], out);
+    fn enqueue(&mut self, ticket: Ticket, command: Command, out: &mut Vec<Effect>) {
+        let guest = command.guest;
+        if !self.actions.contains_key(&guest) {
+            let step = command.step;
+            let operation = self.state.operation(command.operation, command.created, command.epoch);
+            operation.step = operation.step.max(step);
+            return self.begin(command, vec![ticket], out);
         }
         let queue = self.queues.entry(guest).or_default();
         if queue.len() >= QUEUE_MAX {
-            let reason = "too many orders wait for this guest";
+            let reason = "too many commands are queued for this guest";
             return out.push(Effect::Reply(ticket, Err(Refusal::NotNow(reason.into()))));
         }
-        let removes = order.act.removes();
-        let work = self.state.work(order.work, order.created, order.epoch);
-        work.step = work.step.max(order.step);
-        self.queues.entry(guest).or_default().push_back((order, vec![ticket]));
+        let removes = command.action.removes();
+        let operation = self.state.operation(command.operation, command.created, command.epoch);
+        operation.step = operation.step.max(command.step);
+        self.queues.entry(guest).or_default().push_back((command, vec![ticket]));
         if removes {
-            self.make_way(guest, out);
+            self.yield_to_removal(guest, out);
         }
     }
 
-    /// Begins the next order that waits for `guest`.
-    pub(crate) fn next_order(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
-        while !self.doing.contains_key(&guest) {
-            let Some((order, tickets)) = self.queues.get_mut(&guest).and_then(std::collections::VecDeque::pop_front)
+    /// Begins the next queued command for `guest`.
+    pub(crate) fn next_command(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
+        while !self.actions.contains_key(&guest) {
+            let Some((command, tickets)) = self.queues.get_mut(&guest).and_then(std::collections::VecDeque::pop_front)
             else {
                 self.queues.remove(&guest);
                 return;
             };
-            let known = self.state.works.get(&order.work).map(|work| work.epoch);
-            let fenced = || fenced(known, &order, self.state.floor);
-            match self.left_behind(Generation::of(order.epoch.0)).or_else(fenced) {
+            let known = self.state.operations.get(&command.operation).map(|operation| operation.epoch);
+            let fenced = || fenced(known, &command, self.state.floor);
+            match self.check_generation(Generation::of(command.epoch.0)).or_else(fenced) {
                 Some(refusal) => self.answer(tickets, &Err(refusal), out),
-                None => self.begin(order, tickets, out),
+                None => self.begin(command, tickets, out),
             }
         }
     }
 
-    fn begin(&mut self, order: Order, tickets: Vec<Ticket>, out: &mut Vec<Effect>) {
-        let order = self.resolved(order);
-        match self.decide(&order) {
+    fn begin(&mut self, command: Command, tickets: Vec<Ticket>, out: &mut Vec<Effect>) {
+        let command = self.resolved(command);
+        match self.decide(&command) {
             Decision::Now(outcome) => {
                 let answer = outcome.answer();
-                // Not as the end of an act: news of the guest may be on its way into the log, and this says nothing new.
-                let ended = Entry::Work {
-                    work: order.work,
-                    created: order.created,
-                    epoch: order.epoch,
-                    step: order.step,
-                    ended: vec![(order.step, outcome)],
+                // Not logged as the end of an action: an event of the guest may be on its way into the log, and this
+                // entry adds nothing to its state.
+                let ended = Entry::Operation {
+                    operation: command.operation,
+                    created: command.created,
+                    epoch: command.epoch,
+                    step: command.step,
+                    ended: vec![(command.step, outcome)],
                 };
-                self.append(vec![seen(&order), ended], Then::Answer(tickets, answer), out);
+                self.append(vec![seen_entry(&command), ended], Continuation::Answer(tickets, answer), out);
             }
             Decision::Later(reason) => self.answer(tickets, &Err(Refusal::NotNow(reason)), out),
-            Decision::Act(run) => {
-                let begun = Begun {
-                    work: order.work,
-                    epoch: order.epoch,
-                    step: order.step,
-                    created: order.created,
-                    floor: order.floor,
-                    guest: order.guest,
-                    act: order.act,
+            Decision::Action(run) => {
+                let begun = ActionBegun {
+                    operation: command.operation,
+                    epoch: command.epoch,
+                    step: command.step,
+                    created: command.created,
+                    floor: command.floor,
+                    guest: command.guest,
+                    action: command.action,
                     run,
-                    networks: order.networks.into_iter().filter(|network| self.is_news(network)).collect(),
-                    ports: order.ports.into_iter().filter(|port| self.state.described.port_is_news(port)).collect(),
+                    networks: command.networks.into_iter().filter(|network| self.must_log(network)).collect(),
+                    ports: command.ports.into_iter().filter(|port| self.state.described.port_changed(port)).collect(),
                 };
                 let entry = Entry::Begun(begun.clone());
-                self.doing.insert(order.guest, Doing::new(begun, tickets));
-                self.append(vec![entry], Then::Begun(order.guest), out);
+                self.actions.insert(command.guest, RunningAction::new(begun, tickets));
+                self.append(vec![entry], Continuation::Begun(command.guest), out);
             }
         }
     }
 
-    /// What an order comes to, as far as it can be said without the driver.
-    fn decide(&mut self, order: &Order) -> Decision {
-        let decided = self.decide_moves(order).or_else(|| self.decide_volumes(order));
-        if let Some(decision) = decided.or_else(|| self.decide_cards(order)) {
+    /// Decides a command, as far as possible without the driver.
+    fn decide(&mut self, command: &Command) -> Decision {
+        let decided = self.decide_migration(command).or_else(|| self.decide_volumes(command));
+        if let Some(decision) = decided.or_else(|| self.decide_nics(command)) {
             return decision;
         }
-        let guest = self.state.guests.get(&order.guest);
-        let (life, run) = guest.map_or((Life::Absent, Run(0)), |guest| (guest.life, guest.run));
-        let done = |life| Decision::Now(Outcome::Done(Reached { life, run: if life.is_up() { run } else { Run(0) } }));
-        let refused = |reason: &str| Decision::Now(Outcome::Refused { reason: reason.into(), left: life });
-        match (&order.act, life) {
-            (Act::Build(spec), life) => {
-                // The ports of a guest that is arriving come when it is taken: until then they are those of its source.
-                let nics = if spec.arrival().is_some() { &[] } else { spec.nics.as_slice() };
-                if let Some(reason) = self.taken(order).filter(|_| !life.is_up()) {
+        let guest = self.state.guests.get(&command.guest);
+        let (power_state, run) = guest.map_or((PowerState::Absent, Run(0)), |guest| (guest.power_state, guest.run));
+        let done = |power_state| {
+            Decision::Now(Outcome::Done(GuestStatus {
+                power_state,
+                run: if power_state.is_up() { run } else { Run(0) },
+            }))
+        };
+        let refused = |reason: &str| Decision::Now(Outcome::Refused { reason: reason.into(), left: power_state });
+        match (&command.action, power_state) {
+            (Action::Build(spec), power_state) => {
+                // An incoming guest's ports arrive when it is activated; until then they belong to the source.
+                let nics = if spec.incoming_migration().is_some() { &[] } else { spec.nics.as_slice() };
+                if let Some(reason) = self.address_conflict(command).filter(|_| !power_state.is_up()) {
                     refused(&reason)
-                } else if spec.id != order.guest {
-                    refused("the order names one guest and describes another")
-                } else if let Some(reason) = self.misdescribed(order, nics) {
+                } else if spec.id != command.guest {
+                    refused("the command names one guest and describes another")
+                } else if let Some(reason) = self.misdescribed(command, nics) {
                     refused(&reason)
-                } else if life.is_up() {
-                    Decision::Act(run)
+                } else if power_state.is_up() {
+                    Decision::Action(run)
                 } else {
-                    Decision::Act(self.state.next_run())
+                    Decision::Action(self.state.next_run())
                 }
             }
-            (Act::Destroy { .. } | Act::Erase { .. }, _) => Decision::Act(Run(0)),
+            (Action::Destroy { .. } | Action::Erase { .. }, _) => Decision::Action(Run(0)),
             (
-                Act::Start
-                | Act::Stop(_)
-                | Act::Reboot(_)
-                | Act::Pause
-                | Act::Unpause
-                | Act::Snapshot(_)
-                | Act::Attach(_)
-                | Act::Refit(_)
-                | Act::Suspend
-                | Act::Plug(_),
-                Life::Absent,
+                Action::Start
+                | Action::Stop(_)
+                | Action::Reboot(_)
+                | Action::Pause
+                | Action::Unpause
+                | Action::Snapshot(_)
+                | Action::Attach(_)
+                | Action::Reconfigure(_)
+                | Action::Suspend
+                | Action::Plug(_),
+                PowerState::Absent,
             ) => refused("this node has no such guest"),
-            (Act::Refit(refit), _) => match self.misdescribed(order, &refit.spec.nics) {
-                _ if refit.spec.id != order.guest => refused("the order names one guest and describes another"),
+            (Action::Reconfigure(reconfigure), _) => match self.misdescribed(command, &reconfigure.spec.nics) {
+                _ if reconfigure.spec.id != command.guest => {
+                    refused("the command names one guest and describes another")
+                }
                 Some(reason) => refused(&reason),
-                None if refit.starts => Decision::Act(self.state.next_run()),
-                None => Decision::Act(run),
+                None if reconfigure.starts => Decision::Action(self.state.next_run()),
+                None => Decision::Action(run),
             },
-            (Act::Start, Life::Running | Life::Paused) => done(life),
-            (Act::Start, Life::Stopped) | (Act::Reboot(_), Life::Stopped | Life::Running | Life::Paused) => {
-                Decision::Act(self.state.next_run())
+            (Action::Start, PowerState::Running | PowerState::Paused) => done(power_state),
+            (Action::Start, PowerState::Stopped)
+            | (Action::Reboot(_), PowerState::Stopped | PowerState::Running | PowerState::Paused) => {
+                Decision::Action(self.state.next_run())
             }
-            (Act::Stop(_), Life::Stopped) => done(Life::Stopped),
-            (Act::Pause, Life::Paused) | (Act::Unpause, Life::Running) => done(life),
-            (Act::Pause | Act::Unpause | Act::Suspend, Life::Stopped) => refused("the guest does not run"),
-            (Act::Stop(_) | Act::Suspend, Life::Running | Life::Paused)
-            | (Act::Pause, Life::Running)
-            | (Act::Unpause, Life::Paused)
-            | (Act::Snapshot(_) | Act::Attach(_) | Act::Plug(_), Life::Stopped | Life::Running | Life::Paused)
+            (Action::Stop(_), PowerState::Stopped) => done(PowerState::Stopped),
+            (Action::Pause, PowerState::Paused) | (Action::Unpause, PowerState::Running) => done(power_state),
+            (Action::Pause | Action::Unpause | Action::Suspend, PowerState::Stopped) => {
+                refused("the guest does not run")
+            }
+            (Action::Stop(_) | Action::Suspend, PowerState::Running | PowerState::Paused)
+            | (Action::Pause, PowerState::Running)
+            | (Action::Unpause, PowerState::Paused)
             | (
-                Act::Detach { .. }
-                | Act::Grow { .. }
-                | Act::Unplug { .. }
-                | Act::Copy { .. }
-                | Act::Upload { .. }
-                | Act::Move(_)
-                | Act::Lend(_),
+                Action::Snapshot(_) | Action::Attach(_) | Action::Plug(_),
+                PowerState::Stopped | PowerState::Running | PowerState::Paused,
+            )
+            | (
+                Action::Detach { .. }
+                | Action::Grow { .. }
+                | Action::Unplug { .. }
+                | Action::Copy { .. }
+                | Action::Upload { .. }
+                | Action::Migrate(_)
+                | Action::Export(_),
                 _,
-            ) => Decision::Act(run),
+            ) => Decision::Action(run),
         }
     }
 }
 
 pub(crate) enum Decision {
-    /// It is so already, or cannot be.
+    /// The command is already satisfied, or never can be.
     Now(Outcome),
-    /// It cannot be as things stand, for this reason. Whoever asks again may be told otherwise.
+    /// It cannot be done in the current state, for this reason. A retry may succeed.
     Later(String),
-    /// It takes the driver; the run that it starts or is about.
-    Act(Run),
+    /// It needs the driver; holds the run that it starts or refers to.
+    Action(Run),
 }
 
-fn seen(order: &Order) -> Entry {
-    Entry::Seen { work: order.work, epoch: order.epoch, created: order.created, floor: order.floor }
+fn seen_entry(command: &Command) -> Entry {
+    Entry::Seen { operation: command.operation, epoch: command.epoch, created: command.created, floor: command.floor }
 }
 
-fn fenced(known: Option<crate::order::Epoch>, order: &Order, floor: u64) -> Option<Refusal> {
+fn fenced(known: Option<crate::command::Epoch>, command: &Command, floor: u64) -> Option<Refusal> {
     match known {
-        None if order.created < floor => {
-            Some(Refusal::No(format!("the work has ended: it began at {}, and all before {floor} has", order.created)))
+        None if command.created < floor => Some(Refusal::No(format!(
+            "the operation has ended: it began at {}, and all operations before {floor} have ended",
+            command.created
+        ))),
+        Some(now) if command.epoch < now => {
+            Some(Refusal::No(format!("stale epoch {}, now {}", command.epoch.0, now.0)))
         }
-        Some(now) if order.epoch < now => Some(Refusal::No(format!("stale epoch {}, now {}", order.epoch.0, now.0))),
         Some(_) | None => None,
     }
 }

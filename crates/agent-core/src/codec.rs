@@ -1,4 +1,4 @@
-//! Entries as the log stores them. The domain's types on one side, `mainstay.agent.state.v1` on the other.
+//! Converts log entries between the domain types and `mainstay.agent.state.v1`.
 
 mod first;
 
@@ -7,37 +7,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use driver::{Data, NetworkId, PortId, Run, VolumeId};
+use driver::{NetworkId, PortId, Run, VolumeId, VolumeLocation};
 use ids::uuid::Uuid;
-use node_spec::Unreadable;
+use node_spec::DecodeError;
 use prost::Message;
 use proto::agent::state::v1 as stored;
 
-use crate::entry::{Begun, Entry};
-use crate::order::{Act, Epoch, Generation, ImageId, Life, Outcome, Reached, Step};
+use crate::command::{Action, Epoch, Generation, GuestStatus, ImageId, Outcome, PowerState, Step};
+use crate::entry::{ActionBegun, Entry};
 
-/// A record of the log cannot be understood: it was damaged, or written by a release that this one does not know.
+/// A log record cannot be decoded: it is damaged, or was written by an unknown release.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the node's log has a record that this release cannot read: {0}")]
 pub struct CodecError(pub(crate) Cow<'static, str>);
 
-impl From<Unreadable> for CodecError {
-    fn from(error: Unreadable) -> CodecError {
+impl From<DecodeError> for CodecError {
+    fn from(error: DecodeError) -> CodecError {
         CodecError(error.to_string().into())
     }
 }
 
 type Result<T> = std::result::Result<T, CodecError>;
 
-/// The bytes of `entry` of the node `node`.
+/// Encodes `entry` of the node `node`.
 pub fn encode(node: &str, entry: &Entry) -> Bytes {
     stored::Record { node: node.to_owned(), entry: Some(put_entry(entry)) }.encode_to_vec().into()
 }
 
-/// The node and the entry that `bytes` are.
+/// Decodes a record into its node and entry.
 ///
 /// # Errors
-/// If they are none that this release knows.
+/// If this release cannot decode the bytes.
 pub fn decode(bytes: Bytes) -> Result<(String, Entry)> {
     let record = stored::Record::decode(bytes).map_err(|_| CodecError("not a protobuf message of a record".into()))?;
     let entry = take_entry(record.entry.ok_or_else(|| CodecError("a kind of record of a newer release".into()))?)?;
@@ -59,18 +59,18 @@ fn put_entry(entry: &Entry) -> stored::record::Entry {
         Entry::GroupGone(group) => To::GroupGone(put_id(group.as_uuid())),
         Entry::Begun(begun) => To::Begun(put_begun(begun)),
         Entry::Undoing { guest, reason } => {
-            To::Undoing(stored::Undoing { guest: put_id(guest.as_uuid()), reason: reason.clone() })
+            To::Undoing(stored::UndoBegun { guest: put_id(guest.as_uuid()), reason: reason.clone() })
         }
-        Entry::Ended { work, step, guest, outcome, networks_gone } => To::Ended(stored::Ended {
-            work: put_id(work.as_uuid()),
+        Entry::Ended { operation, step, guest, outcome, networks_gone } => To::Ended(stored::ActionEnded {
+            operation: put_id(operation.as_uuid()),
             step: step.0,
             guest: put_id(guest.as_uuid()),
             outcome: Some(put_outcome(outcome)),
             networks_gone: put_networks(networks_gone),
         }),
-        Entry::Seen { work, epoch, created, floor } => {
-            let work = put_id(work.as_uuid());
-            To::Seen(stored::Seen { work, epoch: epoch.0, created: *created, floor: *floor })
+        Entry::Seen { operation, epoch, created, floor } => {
+            let operation = put_id(operation.as_uuid());
+            To::Seen(stored::EpochSeen { operation, epoch: epoch.0, created: *created, floor: *floor })
         }
         Entry::RunRaised { guest, run } => {
             To::RunRaised(stored::RunRaised { guest: put_id(guest.as_uuid()), run: run.0 })
@@ -78,20 +78,22 @@ fn put_entry(entry: &Entry) -> stored::record::Entry {
         Entry::RunEnded { guest, run, cause } => {
             To::RunEnded(stored::RunEnded { guest: put_id(guest.as_uuid()), run: run.0, cause: cause.clone() })
         }
-        Entry::Reported { guest, run } => To::Reported(stored::Reported { guest: put_id(guest.as_uuid()), run: run.0 }),
-        Entry::Guest { spec, run, life, news } => To::Guest(stored::Guest {
+        Entry::Reported { guest, run } => {
+            To::Reported(stored::RunEndReported { guest: put_id(guest.as_uuid()), run: run.0 })
+        }
+        Entry::Guest { spec, run, power_state, unreported_end: news } => To::Guest(stored::Guest {
             guest_spec: Some((&**spec).into()),
             run: run.0,
-            life: put_life(*life).into(),
-            news: news.as_ref().map(|(run, cause)| stored::RunEnded {
+            power_state: put_power_state(*power_state).into(),
+            unreported_end: news.as_ref().map(|(run, cause)| stored::RunEnded {
                 guest: put_id(spec.id.as_uuid()),
                 run: run.0,
                 cause: cause.clone(),
             }),
             spec: None,
         }),
-        Entry::Work { work, created, epoch, step, ended } => To::Work(stored::Work {
-            work: put_id(work.as_uuid()),
+        Entry::Operation { operation, created, epoch, step, ended } => To::Operation(stored::Operation {
+            operation: put_id(operation.as_uuid()),
             created: *created,
             epoch: epoch.0,
             step: step.0,
@@ -100,8 +102,8 @@ fn put_entry(entry: &Entry) -> stored::record::Entry {
     }
 }
 
-fn put_ended_step((step, outcome): &(Step, Outcome)) -> stored::Ended {
-    stored::Ended { step: step.0, outcome: Some(put_outcome(outcome)), ..stored::Ended::default() }
+fn put_ended_step((step, outcome): &(Step, Outcome)) -> stored::ActionEnded {
+    stored::ActionEnded { step: step.0, outcome: Some(put_outcome(outcome)), ..stored::ActionEnded::default() }
 }
 
 fn take_entry(entry: stored::record::Entry) -> Result<Entry> {
@@ -127,14 +129,14 @@ fn take_entry(entry: stored::record::Entry) -> Result<Entry> {
             Entry::Undoing { guest: driver::GuestId::from_uuid(take_id(&undoing.guest)?), reason: undoing.reason }
         }
         From::Ended(ended) => Entry::Ended {
-            work: crate::WorkId::from_uuid(take_id(&ended.work)?),
+            operation: crate::OperationId::from_uuid(take_id(&ended.operation)?),
             step: Step(ended.step),
             guest: driver::GuestId::from_uuid(take_id(&ended.guest)?),
             outcome: take_outcome(ended.outcome)?,
             networks_gone: take_networks(&ended.networks_gone)?,
         },
         From::Seen(seen) => Entry::Seen {
-            work: crate::WorkId::from_uuid(take_id(&seen.work)?),
+            operation: crate::OperationId::from_uuid(take_id(&seen.operation)?),
             epoch: Epoch(seen.epoch),
             created: seen.created,
             floor: seen.floor,
@@ -147,98 +149,98 @@ fn take_entry(entry: stored::record::Entry) -> Result<Entry> {
             run: Run(ended.run),
             cause: ended.cause,
         },
-        From::Reported(told) => {
-            Entry::Reported { guest: driver::GuestId::from_uuid(take_id(&told.guest)?), run: Run(told.run) }
+        From::Reported(reported) => {
+            Entry::Reported { guest: driver::GuestId::from_uuid(take_id(&reported.guest)?), run: Run(reported.run) }
         }
         From::Guest(known) => Entry::Guest {
-            life: take_life(known.life)?,
+            power_state: take_power_state(known.power_state)?,
             spec: {
                 let spec = known.guest_spec.or_else(|| known.spec.map(first::guest));
                 Arc::new(spec.ok_or_else(|| CodecError("a guest without a description".into()))?.try_into()?)
             },
             run: Run(known.run),
-            news: known.news.map(|news| (Run(news.run), news.cause)),
+            unreported_end: known.unreported_end.map(|news| (Run(news.run), news.cause)),
         },
-        From::Work(work) => Entry::Work {
-            work: crate::WorkId::from_uuid(take_id(&work.work)?),
-            created: work.created,
-            epoch: Epoch(work.epoch),
-            step: Step(work.step),
-            ended: work.ended.into_iter().map(take_ended_step).collect::<Result<_>>()?,
+        From::Operation(operation) => Entry::Operation {
+            operation: crate::OperationId::from_uuid(take_id(&operation.operation)?),
+            created: operation.created,
+            epoch: Epoch(operation.epoch),
+            step: Step(operation.step),
+            ended: operation.ended.into_iter().map(take_ended_step).collect::<Result<_>>()?,
         },
     })
 }
 
-fn take_ended_step(ended: stored::Ended) -> Result<(Step, Outcome)> {
+fn take_ended_step(ended: stored::ActionEnded) -> Result<(Step, Outcome)> {
     Ok((Step(ended.step), take_outcome(ended.outcome)?))
 }
 
-fn put_begun(begun: &Begun) -> stored::Begun {
-    use stored::begun::Act as To;
+fn put_begun(begun: &ActionBegun) -> stored::ActionBegun {
+    use stored::action_begun::Action as To;
     let millis = |span: &Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     let (mut erased, mut pool) = (&[][..], None);
-    let act = match &begun.act {
-        Act::Build(spec) => To::BuildGuest((&**spec).into()),
-        Act::Destroy { networks, volumes } => {
+    let action = match &begun.action {
+        Action::Build(spec) => To::BuildGuest((&**spec).into()),
+        Action::Destroy { networks, volumes } => {
             erased = volumes;
             To::Destroy(stored::NetworkIds { ids: put_networks(networks) })
         }
-        Act::Start => To::Start(stored::Unit {}),
-        Act::Stop(grace) => To::StopGraceMs(grace.as_ref().map_or(0, millis)),
-        Act::Reboot(None) => To::RebootHard(stored::Unit {}),
-        Act::Reboot(Some(grace)) => To::RebootGraceMs(millis(grace)),
-        Act::Pause => To::Pause(stored::Unit {}),
-        Act::Unpause => To::Unpause(stored::Unit {}),
-        Act::Snapshot(image) => To::Snapshot(put_id(image.as_uuid())),
-        Act::Attach(volume) => To::Attach((&**volume).into()),
-        Act::Detach { volume, grace, erase, turn } => To::Detach(stored::Detach {
+        Action::Start => To::Start(stored::Unit {}),
+        Action::Stop(grace) => To::StopGraceMs(grace.as_ref().map_or(0, millis)),
+        Action::Reboot(None) => To::RebootHard(stored::Unit {}),
+        Action::Reboot(Some(grace)) => To::RebootGraceMs(millis(grace)),
+        Action::Pause => To::Pause(stored::Unit {}),
+        Action::Unpause => To::Unpause(stored::Unit {}),
+        Action::Snapshot(image) => To::Snapshot(put_id(image.as_uuid())),
+        Action::Attach(volume) => To::Attach((&**volume).into()),
+        Action::Detach { volume, grace, erase, attachment_epoch } => To::Detach(stored::Detach {
             volume: put_id(volume.as_uuid()),
             grace_ms: grace.as_ref().map_or(0, millis),
             erase: *erase,
-            turn: *turn,
+            attachment_epoch: *attachment_epoch,
         }),
-        Act::Grow { volume: Data { volume, pool: of_it }, gib } => {
-            pool = of_it.as_ref();
+        Action::Grow { volume: VolumeLocation { volume, pool: volume_pool }, gib } => {
+            pool = volume_pool.as_ref();
             To::Grow(stored::Grow { volume: put_id(volume.as_uuid()), gib: *gib })
         }
-        Act::Erase { pool: of_it } => {
-            pool = of_it.as_ref();
+        Action::Erase { pool: volume_pool } => {
+            pool = volume_pool.as_ref();
             To::Erase(stored::Unit {})
         }
-        Act::Copy { from, to } => To::Copy(stored::Copy {
+        Action::Copy { from, to } => To::Copy(stored::Copy {
             from: put_id(from.volume.as_uuid()),
             volume: Some((&**to).into()),
-            from_pool: from.beside(to),
+            from_pool: from.source_pool_for(to),
         }),
-        Act::Upload { volume: Data { volume, pool: of_it }, image, format, unmade } => {
-            pool = of_it.as_ref();
+        Action::Upload { volume: VolumeLocation { volume, pool: volume_pool }, image, format, unallocated } => {
+            pool = volume_pool.as_ref();
             To::Upload(stored::Upload {
                 volume: put_id(volume.as_uuid()),
                 image: put_id(image.as_uuid()),
                 format: proto::agent::v1::ImageFormat::from(*format).into(),
-                unmade: unmade.as_deref().map(Into::into),
+                unallocated: unallocated.as_deref().map(Into::into),
             })
         }
-        Act::Lend(loan) => To::Lend(loan.into()),
-        Act::Refit(refit) => To::Refit((&**refit).into()),
-        Act::Suspend => To::Suspend(stored::Unit {}),
-        Act::Move(step) => To::Move(step.into()),
-        Act::Plug(nic) => To::Plug((&**nic).into()),
-        Act::Unplug { port, network, grace } => To::Unplug(stored::Unplug {
+        Action::Export(export) => To::Export(export.into()),
+        Action::Reconfigure(reconfigure) => To::Reconfigure((&**reconfigure).into()),
+        Action::Suspend => To::Suspend(stored::Unit {}),
+        Action::Migrate(step) => To::Migration(step.into()),
+        Action::Plug(nic) => To::Plug((&**nic).into()),
+        Action::Unplug { port, network, grace } => To::Unplug(stored::Unplug {
             port: put_id(port.as_uuid()),
             network: put_id(network.as_uuid()),
             grace_ms: grace.as_ref().map_or(0, millis),
         }),
     };
-    stored::Begun {
-        work: put_id(begun.work.as_uuid()),
+    stored::ActionBegun {
+        operation: put_id(begun.operation.as_uuid()),
         epoch: begun.epoch.0,
         step: begun.step.0,
         created: begun.created,
         floor: begun.floor,
         guest: put_id(begun.guest.as_uuid()),
         run: begun.run.0,
-        act: Some(act),
+        action: Some(action),
         network_states: begun.networks.iter().map(Into::into).collect(),
         port_states: begun.ports.iter().map(Into::into).collect(),
         volumes: erased.iter().map(|volume| put_id(volume.as_uuid())).collect(),
@@ -260,54 +262,56 @@ fn take_volume(id: &Bytes) -> Result<VolumeId> {
     Ok(VolumeId::from_uuid(take_id(id)?))
 }
 
-/// 0: none is given.
+/// 0 means none.
 fn take_grace(millis: u64) -> Option<Duration> {
     (millis > 0).then(|| Duration::from_millis(millis))
 }
 
-fn take_begun(begun: stored::Begun) -> Result<Begun> {
-    use stored::begun::Act as From;
+fn take_begun(begun: stored::ActionBegun) -> Result<ActionBegun> {
+    use stored::action_begun::Action as From;
     let pool = node_spec::volume::pool(begun.pool);
-    let act = match begun.act.ok_or_else(|| CodecError("an act of a newer release".into()))? {
-        From::BuildGuest(spec) => Act::Build(Arc::new(spec.try_into()?)),
-        From::Build(spec) => Act::Build(Arc::new(first::guest(spec).try_into()?)),
+    let action = match begun.action.ok_or_else(|| CodecError("an action of a newer release".into()))? {
+        From::BuildGuest(spec) => Action::Build(Arc::new(spec.try_into()?)),
+        From::Build(spec) => Action::Build(Arc::new(first::guest(spec).try_into()?)),
         From::Destroy(networks) => {
             let volumes = begun.volumes.iter().map(take_volume).collect::<Result<_>>()?;
-            Act::Destroy { networks: take_networks(&networks.ids)?, volumes }
+            Action::Destroy { networks: take_networks(&networks.ids)?, volumes }
         }
-        From::Start(stored::Unit {}) => Act::Start,
-        From::StopGraceMs(grace) => Act::Stop(take_grace(grace)),
-        From::RebootHard(stored::Unit {}) => Act::Reboot(None),
-        From::RebootGraceMs(grace) => Act::Reboot(Some(Duration::from_millis(grace))),
-        From::Pause(stored::Unit {}) => Act::Pause,
-        From::Unpause(stored::Unit {}) => Act::Unpause,
-        From::Snapshot(image) => Act::Snapshot(ImageId::from_uuid(take_id(&image)?)),
-        From::Attach(volume) => Act::Attach(Arc::new(volume.try_into()?)),
-        From::Detach(detach) => Act::Detach {
+        From::Start(stored::Unit {}) => Action::Start,
+        From::StopGraceMs(grace) => Action::Stop(take_grace(grace)),
+        From::RebootHard(stored::Unit {}) => Action::Reboot(None),
+        From::RebootGraceMs(grace) => Action::Reboot(Some(Duration::from_millis(grace))),
+        From::Pause(stored::Unit {}) => Action::Pause,
+        From::Unpause(stored::Unit {}) => Action::Unpause,
+        From::Snapshot(image) => Action::Snapshot(ImageId::from_uuid(take_id(&image)?)),
+        From::Attach(volume) => Action::Attach(Arc::new(volume.try_into()?)),
+        From::Detach(detach) => Action::Detach {
             volume: take_volume(&detach.volume)?,
             grace: take_grace(detach.grace_ms),
             erase: detach.erase,
-            turn: detach.turn,
+            attachment_epoch: detach.attachment_epoch,
         },
-        From::Grow(grow) => Act::Grow { volume: Data { volume: take_volume(&grow.volume)?, pool }, gib: grow.gib },
-        From::Erase(stored::Unit {}) => Act::Erase { pool },
+        From::Grow(grow) => {
+            Action::Grow { volume: VolumeLocation { volume: take_volume(&grow.volume)?, pool }, gib: grow.gib }
+        }
+        From::Erase(stored::Unit {}) => Action::Erase { pool },
         From::Copy(copy) => {
             let to = copy.volume.ok_or_else(|| CodecError("a copy without a description".into()))?;
             let to = Arc::new(node_spec::Volume::try_from(to)?);
-            Act::Copy { from: to.copied_from(take_volume(&copy.from)?, copy.from_pool), to }
+            Action::Copy { from: to.copied_from(take_volume(&copy.from)?, copy.from_pool), to }
         }
-        From::Upload(upload) => Act::Upload {
+        From::Upload(upload) => Action::Upload {
             format: upload.format().try_into()?,
-            volume: Data { volume: take_volume(&upload.volume)?, pool },
+            volume: VolumeLocation { volume: take_volume(&upload.volume)?, pool },
             image: ImageId::from_uuid(take_id(&upload.image)?),
-            unmade: upload.unmade.map(TryInto::try_into).transpose()?.map(Arc::new),
+            unallocated: upload.unallocated.map(TryInto::try_into).transpose()?.map(Arc::new),
         },
-        From::Lend(loan) => Act::Lend(loan.into()),
-        From::Refit(refit) => Act::Refit(Arc::new(refit.try_into()?)),
-        From::Suspend(stored::Unit {}) => Act::Suspend,
-        From::Move(step) => Act::Move(step.try_into()?),
-        From::Plug(nic) => Act::Plug(Arc::new(nic.try_into()?)),
-        From::Unplug(unplug) => Act::Unplug {
+        From::Export(export) => Action::Export(export.into()),
+        From::Reconfigure(reconfigure) => Action::Reconfigure(Arc::new(reconfigure.try_into()?)),
+        From::Suspend(stored::Unit {}) => Action::Suspend,
+        From::Migration(step) => Action::Migrate(step.try_into()?),
+        From::Plug(nic) => Action::Plug(Arc::new(nic.try_into()?)),
+        From::Unplug(unplug) => Action::Unplug {
             port: PortId::from_uuid(take_id(&unplug.port)?),
             network: NetworkId::from_uuid(take_id(&unplug.network)?),
             grace: take_grace(unplug.grace_ms),
@@ -316,14 +320,14 @@ fn take_begun(begun: stored::Begun) -> Result<Begun> {
     let networks = begun.networks.into_iter().map(first::network).chain(begun.network_states);
     let ports =
         begun.ports.into_iter().map(first::port).collect::<Result<Vec<_>>>()?.into_iter().chain(begun.port_states);
-    Ok(Begun {
-        work: crate::WorkId::from_uuid(take_id(&begun.work)?),
+    Ok(ActionBegun {
+        operation: crate::OperationId::from_uuid(take_id(&begun.operation)?),
         epoch: Epoch(begun.epoch),
         step: Step(begun.step),
         created: begun.created,
         floor: begun.floor,
         guest: driver::GuestId::from_uuid(take_id(&begun.guest)?),
-        act,
+        action,
         run: Run(begun.run),
         networks: networks.map(TryInto::try_into).collect::<std::result::Result<_, _>>()?,
         ports: ports.map(TryInto::try_into).collect::<std::result::Result<_, _>>()?,
@@ -333,16 +337,18 @@ fn take_begun(begun: stored::Begun) -> Result<Begun> {
 fn put_outcome(outcome: &Outcome) -> stored::Outcome {
     let empty = stored::Outcome::default();
     match outcome {
-        Outcome::Done(Reached { life, run }) => stored::Outcome { life: put_life(*life).into(), run: run.0, ..empty },
-        Outcome::Refused { reason, left } => {
-            stored::Outcome { life: put_life(*left).into(), refused: told(reason), ..empty }
+        Outcome::Done(GuestStatus { power_state, run }) => {
+            stored::Outcome { power_state: put_power_state(*power_state).into(), run: run.0, ..empty }
         }
-        Outcome::Abandoned { reason } => stored::Outcome { abandoned: told(reason), ..empty },
+        Outcome::Refused { reason, left } => {
+            stored::Outcome { power_state: put_power_state(*left).into(), refused: non_empty(reason), ..empty }
+        }
+        Outcome::Abandoned { reason } => stored::Outcome { abandoned: non_empty(reason), ..empty },
     }
 }
 
-/// A reason that is never empty: emptiness says that there is none.
-fn told(reason: &str) -> String {
+/// Ensures a non-empty reason, because an empty one means that there is none.
+fn non_empty(reason: &str) -> String {
     if reason.is_empty() { "no reason was given".to_owned() } else { reason.to_owned() }
 }
 
@@ -351,30 +357,30 @@ fn take_outcome(outcome: Option<stored::Outcome>) -> Result<Outcome> {
     if !outcome.abandoned.is_empty() {
         return Ok(Outcome::Abandoned { reason: outcome.abandoned });
     }
-    let life = take_life(outcome.life)?;
+    let power_state = take_power_state(outcome.power_state)?;
     Ok(if outcome.refused.is_empty() {
-        Outcome::Done(Reached { life, run: Run(outcome.run) })
+        Outcome::Done(GuestStatus { power_state, run: Run(outcome.run) })
     } else {
-        Outcome::Refused { reason: outcome.refused, left: life }
+        Outcome::Refused { reason: outcome.refused, left: power_state }
     })
 }
 
-fn put_life(life: Life) -> stored::Life {
-    match life {
-        Life::Absent => stored::Life::Absent,
-        Life::Stopped => stored::Life::Stopped,
-        Life::Running => stored::Life::Running,
-        Life::Paused => stored::Life::Paused,
+fn put_power_state(power_state: PowerState) -> stored::PowerState {
+    match power_state {
+        PowerState::Absent => stored::PowerState::Absent,
+        PowerState::Stopped => stored::PowerState::Stopped,
+        PowerState::Running => stored::PowerState::Running,
+        PowerState::Paused => stored::PowerState::Paused,
     }
 }
 
-fn take_life(life: i32) -> Result<Life> {
-    match stored::Life::try_from(life) {
-        Ok(stored::Life::Absent) => Ok(Life::Absent),
-        Ok(stored::Life::Stopped) => Ok(Life::Stopped),
-        Ok(stored::Life::Running) => Ok(Life::Running),
-        Ok(stored::Life::Paused) => Ok(Life::Paused),
-        Ok(stored::Life::Unspecified) | Err(_) => Err(CodecError("a state of a guest of a newer release".into())),
+fn take_power_state(power_state: i32) -> Result<PowerState> {
+    match stored::PowerState::try_from(power_state) {
+        Ok(stored::PowerState::Absent) => Ok(PowerState::Absent),
+        Ok(stored::PowerState::Stopped) => Ok(PowerState::Stopped),
+        Ok(stored::PowerState::Running) => Ok(PowerState::Running),
+        Ok(stored::PowerState::Paused) => Ok(PowerState::Paused),
+        Ok(stored::PowerState::Unspecified) | Err(_) => Err(CodecError("a state of a guest of a newer release".into())),
     }
 }
 

@@ -1,13 +1,13 @@
-//! When a log is worth rewriting.
+//! When to compact the log.
 
-/// Below this a log is never rewritten: reading it takes no time worth saving.
+/// A log below this size is never rewritten: it is fast enough to read.
 const REWRITE_BYTES_MIN: u64 = 1024 * 1024;
-/// How many times what it last had to hold a log may grow. Two: a rewrite costs as much again as was appended, and
-/// opening a log costs at most twice what it must.
+/// The factor by which a log may grow over its last live size. With two, a rewrite costs as much as the appends did,
+/// and opening a log costs at most twice the minimum.
 const REWRITE_FACTOR: u64 = 2;
 
-/// Whether a log of `log_bytes`, of which `live_bytes` were needed when it was last rewritten (0: never since it was
-/// opened), should be rewritten.
+/// Whether a log of `log_bytes` should be rewritten. `live_bytes` is its size after the last rewrite; 0: none since it
+/// was opened.
 pub fn rewrite_due(log_bytes: u64, live_bytes: u64) -> bool {
     log_bytes > REWRITE_BYTES_MIN.max(live_bytes.saturating_mul(REWRITE_FACTOR))
 }

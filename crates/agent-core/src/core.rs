@@ -1,73 +1,74 @@
-//! The state machine of one node: what it is fed, what it asks for, and where each input goes.
+//! The state machine of one node: its inputs, its effects, and the dispatch of each input.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use driver::{
-    Data, Departure, DiskChange, DriverError, Found, GuestId, GuestSpec, ImageFormat, Loan, NetworkId, NetworkState,
-    Nic, Observed, PortId, Power, Run, StopCause, Volume, VolumeId,
+    DiskChange, DriverError, FoundGuest, GuestId, GuestSpec, ImageFormat, NetworkId, NetworkState, Nic, ObservedState,
+    OutgoingMigration, PortId, Power, Run, StopCause, Volume, VolumeExport, VolumeId, VolumeLocation,
 };
 use world::Mono;
 
-use crate::across::{Across, Others};
+use crate::command::{Answer, Command, Generation, ImageId, OperationId, PowerState, Refusal, StatusReport};
 use crate::described::Descriptions;
-use crate::doing::Doing;
 use crate::entry::Entry;
 use crate::nets::{Net, NetworkCall};
-use crate::order::{Answer, Generation, ImageId, Life, Note, Order, Refusal, WorkId};
+use crate::remote::{RemoteCache, RemoteSnapshot};
+use crate::running::RunningAction;
 use crate::state::{Guest, State};
 
-/// Orders for one guest that may wait while another is done.
+/// The maximum number of commands queued for one guest.
 pub(crate) const QUEUE_MAX: usize = 8;
-/// Orders that may wait while the node finds out what exists.
+/// The maximum number of commands queued during initial discovery.
 pub(crate) const EARLY_MAX: usize = 1024;
-/// Callers that may wait for one act. A caller that gives up is not seen here, so the oldest are let go.
+/// The maximum number of callers waiting for one action. A caller that gives up is not visible here, so the oldest are
+/// dropped.
 pub(crate) const TICKETS_MAX: usize = 64;
 
-/// Names an append; its durability is told by [`Input::Appended`].
+/// Identifies an append; [`Input::Appended`] reports that it is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AppendId(pub u64);
 
-/// Names a call of the driver; its result is told by [`Input::Called`].
+/// Identifies a driver call; [`Input::Called`] reports its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallId(pub u64);
 
-/// A caller who waits; the shell's number for it.
+/// Identifies a waiting caller; assigned by the shell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// What a core is fed.
+/// An input of the core.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// An order came in.
-    Order(Ticket, Order),
-    /// Networks are to be as described.
+    /// A command was received.
+    Command(Ticket, Command),
+    /// Network descriptions were received.
     Networks(Ticket, Descriptions),
-    /// An append is durable. Told in the order in which the appends were asked for.
+    /// An append is durable. Reported in the order in which the appends were requested.
     Appended(AppendId),
-    /// An append was refused for want of space; nothing of it will be read back.
+    /// An append was refused for lack of space; none of it will be read back.
     AppendFull(AppendId),
-    /// A call of the driver has ended.
+    /// A driver call has returned.
     Called(CallId, Result<(), DriverError>),
-    /// How a guest stands ([`Effect::Look`]); `None`: nothing of it is there.
-    Looked(CallId, Result<Option<Observed>, DriverError>),
-    /// What exists on the node.
-    Found(Result<Vec<Found>, DriverError>),
+    /// A guest's observed state ([`Effect::Observe`]); `None`: it does not exist.
+    Observed(CallId, Result<Option<ObservedState>, DriverError>),
+    /// The guests found on the node.
+    Found(Result<Vec<FoundGuest>, DriverError>),
     /// A guest ended by itself.
     Ended(GuestId, Run, StopCause),
-    /// A guest stands still without an order, for this reason; `None`: it goes on.
+    /// A guest has stalled without a command, for this reason; `None`: it has resumed.
     Stalled(GuestId, Run, Option<String>),
-    /// The cell has taken note that a run ended.
+    /// The cell has acknowledged the end of a run.
     Reported(GuestId, Run),
-    /// A coordinator of this generation of the cell is there.
+    /// The node has connected to a coordinator of this cell generation.
     Served(Generation),
-    /// A coordinator says which guests of this node belong to servers that are elsewhere now.
-    Seated(BTreeSet<GuestId>),
-    /// The moment asked for by [`Effect::WakeAt`] has come.
+    /// A coordinator lists the guests of this node whose servers have been placed on other nodes.
+    PlacedElsewhere(BTreeSet<GuestId>),
+    /// The time requested by [`Effect::WakeAt`] has come.
     Tick,
 }
 
-/// A call of the driver.
+/// A driver call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     /// `Driver::ensure_network`.
@@ -84,186 +85,187 @@ pub enum Op {
     Pause(GuestId, bool),
     /// `Driver::ensure_suspended`.
     Suspend(GuestId),
-    /// `Driver::ensure_remade`.
-    Remake(Arc<GuestSpec>, DiskChange),
+    /// `Driver::ensure_reconfigured`.
+    Reconfigure(Arc<GuestSpec>, DiskChange),
     /// `Driver::ensure_confirmed`.
     Confirm(GuestId),
     /// `Driver::ensure_sent`.
-    Send(Arc<GuestSpec>, Box<Departure>),
-    /// `Driver::ensure_staying`.
-    Stay(GuestId, Power),
-    /// `Driver::ensure_taken`.
-    Take(Arc<GuestSpec>, Power),
+    Send(Arc<GuestSpec>, Box<OutgoingMigration>),
+    /// `Driver::ensure_rolled_back`.
+    RollBack(GuestId, Power),
+    /// `Driver::ensure_activated`.
+    Activate(Arc<GuestSpec>, Power),
     /// `Driver::ensure_absent`.
     Absent(GuestId),
-    /// `Driver::export_disk`, then the upload of what it wrote as the content of the image.
+    /// `Driver::export_disk`, then an upload of the file as the image's content.
     Snapshot(GuestId, ImageId),
     /// `Driver::ensure_attached`.
     Attach(Arc<GuestSpec>, Arc<Volume>),
     /// `Driver::ensure_detached`.
     Detach(GuestId, VolumeId, Option<std::time::Duration>),
-    /// `Driver::ensure_size`, with the guest that has it.
-    Grow(Option<GuestId>, Data, u64),
-    /// `Driver::ensure_copied`, with the guest that has the volume that is copied.
-    Copy(Option<GuestId>, Data, Arc<Volume>),
-    /// `Driver::export_volume`, with the guest that has it, then the upload of what it wrote as the content of the image.
-    Upload(Option<GuestId>, Data, (ImageId, ImageFormat)),
-    /// The same with `Driver::export_unmade`.
-    UploadUnmade(Arc<Volume>, (ImageId, ImageFormat)),
-    /// `Driver::ensure_lent`.
-    Lend(VolumeId, Loan),
-    /// `Driver::ensure_no_volume`, within the act on this guest.
-    Erase(GuestId, Data),
-    /// `Driver::ensure_card`.
+    /// `Driver::ensure_size`, with the guest that the volume is attached to.
+    Grow(Option<GuestId>, VolumeLocation, u64),
+    /// `Driver::ensure_copied`, with the guest that the source volume is attached to.
+    Copy(Option<GuestId>, VolumeLocation, Arc<Volume>),
+    /// `Driver::export_volume`, with the guest that the volume is attached to, then an upload of the file as the
+    /// image's content.
+    Upload(Option<GuestId>, VolumeLocation, (ImageId, ImageFormat)),
+    /// The same with `Driver::export_unallocated`.
+    UploadUnallocated(Arc<Volume>, (ImageId, ImageFormat)),
+    /// `Driver::ensure_exported`.
+    Export(VolumeId, VolumeExport),
+    /// `Driver::ensure_no_volume`, as part of the action on this guest.
+    Erase(GuestId, VolumeLocation),
+    /// `Driver::ensure_nic`.
     Plug(Arc<GuestSpec>, Arc<Nic>),
-    /// `Driver::ensure_no_card`.
+    /// `Driver::ensure_no_nic`.
     Unplug(GuestId, Arc<Nic>, Option<std::time::Duration>),
 }
 
-/// What a core asks for. Effects are begun in the order in which they are given.
+/// An effect that the core requests. Effects are started in the order given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Append these entries, all or none of which may survive a crash only as a prefix.
+    /// Append these entries. A crash may preserve any prefix of them.
     Append(AppendId, Vec<Entry>),
     /// Call the driver.
     Call(CallId, Op),
-    /// Ask the driver what exists ([`Input::Found`]).
+    /// List the driver's guests ([`Input::Found`]).
     Find,
-    /// Ask the driver how a guest stands ([`Input::Looked`]).
-    Look(CallId, GuestId),
-    /// Answer an order.
+    /// Query the driver for a guest's state ([`Input::ObservedState`]).
+    Observe(CallId, GuestId),
+    /// Answer a command.
     Reply(Ticket, Answer),
-    /// Answer a call about networks: with the ports that were left out because their guest is not known here.
+    /// Answer a network call, with the ports that were skipped because their guest is not known here.
     ReplyNetworks(Ticket, Result<Vec<PortId>, Refusal>),
-    /// Tell the cell, again until it has taken note ([`Input::Reported`]). Replaces what is still to be told of the guest.
-    Report(Note),
-    /// Tell the destination of a guest that it has left, until that has answered or [`Core::has_left`] says so no more.
-    HandOver(GuestId, Box<Departure>),
-    /// The guests that were there at the start are seen to: the node may attend.
+    /// Report to the cell until it acknowledges ([`Input::Reported`]). Replaces any pending report on the guest.
+    Report(StatusReport),
+    /// Notify the destination that a guest has departed, until it answers or [`Core::has_left`] becomes false.
+    HandOver(GuestId, Box<OutgoingMigration>),
+    /// The guests found at startup have been handled: the node may connect to coordinators.
     Ready,
     /// Feed [`Input::Tick`] at this moment.
     WakeAt(Mono),
 }
 
-/// What goes on when an append is durable.
+/// The next step once an append is durable.
 #[derive(Clone, Debug)]
-pub(crate) enum Then {
+pub(crate) enum Continuation {
     Nothing,
     Begun(GuestId),
     Raised(GuestId),
     Undoing(GuestId),
     Ended(GuestId),
     Resumed(GuestId),
-    News(GuestId),
+    RunEnded(GuestId),
     Answer(Vec<Ticket>, Answer),
     Networks(Ticket, BTreeSet<NetworkId>, Vec<PortId>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    Act(GuestId),
+    Action(GuestId),
     Network(NetworkId),
     Find,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallFor {
-    Act(GuestId),
+    Action(GuestId),
     Network(NetworkId),
 }
 
 pub(crate) enum Phase {
-    /// The driver was asked what exists; what came in meanwhile waits.
+    /// The driver is listing its guests; inputs received meanwhile are queued.
     Finding { tries: u32, early: Vec<Input> },
-    /// Guests are started again after a boot; the boot is recorded when none is left.
+    /// Guests are being restarted after a host boot; the boot is recorded when none is left.
     Up { resuming: BTreeSet<GuestId> },
 }
 
-/// The decisions of one node.
+/// The decision logic of one node.
 pub struct Core {
     pub(crate) now: Mono,
     pub(crate) boot: String,
-    /// Whether guests that ran are started again after the machine was booted.
+    /// Whether guests that were running are restarted after a host boot.
     pub(crate) resume_after_boot: bool,
-    /// Guests that must not be started after the boot; nothing: no coordinator has said it yet.
+    /// Guests that must not be started after the boot; `None`: no coordinator has sent the list yet.
     pub(crate) elsewhere: Option<BTreeSet<GuestId>>,
-    /// Guests whose start waits for that.
-    pub(crate) unseated: BTreeSet<GuestId>,
+    /// Guests whose start waits for that list.
+    pub(crate) awaiting_placement: BTreeSet<GuestId>,
     pub(crate) state: State,
     pub(crate) phase: Phase,
-    pub(crate) doing: BTreeMap<GuestId, Doing>,
-    pub(crate) queues: BTreeMap<GuestId, VecDeque<(Order, Vec<Ticket>)>>,
+    pub(crate) actions: BTreeMap<GuestId, RunningAction>,
+    pub(crate) queues: BTreeMap<GuestId, VecDeque<(Command, Vec<Ticket>)>>,
     pub(crate) nets: BTreeMap<NetworkId, Net>,
-    pub(crate) across: Across,
-    /// Calls about networks, and what each still waits for.
+    pub(crate) remote: RemoteCache,
+    /// Pending network calls, with the networks that each still waits for.
     pub(crate) network_calls: BTreeMap<Ticket, NetworkCall>,
-    pub(crate) strangers: BTreeMap<GuestId, Observed>,
-    /// Guests that stand still without an order, and why. The driver tells it anew after each start of the agent.
+    pub(crate) unknown_guests: BTreeMap<GuestId, ObservedState>,
+    /// Stalled guests, with the reasons. The driver reports them again after each agent start.
     pub(crate) stalled: BTreeMap<GuestId, (Run, String)>,
-    pub(crate) appends: BTreeMap<AppendId, (Vec<Entry>, Then)>,
-    /// Refusals that the log had no room for: they ride on the next append.
-    pub(crate) unsaid: Vec<Entry>,
-    /// Those that ride on one that is under way.
-    riding: BTreeMap<AppendId, Vec<Entry>>,
+    pub(crate) appends: BTreeMap<AppendId, (Vec<Entry>, Continuation)>,
+    /// Refusals that did not fit into the log; they are added to the next append.
+    pub(crate) unlogged: Vec<Entry>,
+    /// Those that were added to an append in progress.
+    piggybacked: BTreeMap<AppendId, Vec<Entry>>,
     pub(crate) calls: BTreeMap<CallId, CallFor>,
     timers: BTreeSet<(Mono, Timer)>,
     next: u64,
 }
 
 impl Core {
-    /// A node whose log says `state`, on a machine in its boot `boot`. Networks are made and the driver is asked at once.
-    /// `resume_after_boot`: guests that ran in the boot before are started again; else they are told to be off. `others`: what was
-    /// known of other nodes in an earlier boot.
+    /// Opens a node with the logged `state`, on a host in the boot `boot`. Networks are applied and the driver is
+    /// queried at once. `resume_after_boot`: guests that ran in the previous boot are restarted; otherwise they are
+    /// reported as stopped. `snapshot`: the state of other nodes saved in an earlier boot.
     pub fn open(
         now: Mono,
         mut state: State,
-        others: &Others,
+        snapshot: &RemoteSnapshot,
         (boot, resume_after_boot): (&str, bool),
         out: &mut Vec<Effect>,
     ) -> Core {
-        let unfinished: BTreeSet<_> = state.unfinished.values().map(|begun| begun.work).collect();
-        state.forget_ended(|work| unfinished.contains(&work));
+        let unfinished: BTreeSet<_> = state.unfinished.values().map(|begun| begun.operation).collect();
+        state.forget_ended(|operation| unfinished.contains(&operation));
         state.described.forget_unnamed();
-        // Within a boot, what the driver has made of news may be newer than what is remembered of it.
+        // Within one boot, the driver's setup may be newer than the saved snapshot.
         let is_new_boot = state.boot != boot;
         let mut core = Core {
             now,
             boot: boot.to_owned(),
             resume_after_boot,
             elsewhere: None,
-            unseated: BTreeSet::new(),
+            awaiting_placement: BTreeSet::new(),
             state,
             phase: Phase::Finding { tries: 0, early: Vec::new() },
-            doing: BTreeMap::new(),
+            actions: BTreeMap::new(),
             queues: BTreeMap::new(),
             nets: BTreeMap::new(),
-            across: if is_new_boot { Across::recall(others) } else { Across::default() },
+            remote: if is_new_boot { RemoteCache::from_snapshot(snapshot) } else { RemoteCache::default() },
             network_calls: BTreeMap::new(),
-            strangers: BTreeMap::new(),
+            unknown_guests: BTreeMap::new(),
             stalled: BTreeMap::new(),
             appends: BTreeMap::new(),
-            unsaid: Vec::new(),
-            riding: BTreeMap::new(),
+            unlogged: Vec::new(),
+            piggybacked: BTreeMap::new(),
             calls: BTreeMap::new(),
             timers: BTreeSet::new(),
             next: 0,
         };
-        core.make_known_networks(out);
+        core.apply_known_networks(out);
         out.push(Effect::Find);
         core
     }
 
-    /// Feeds one input; what must be done about it is appended to `out`.
+    /// Feeds one input, and appends the resulting effects to `out`.
     pub fn on(&mut self, now: Mono, input: Input, out: &mut Vec<Effect>) {
         self.now = now;
         match input {
-            Input::Order(ticket, _) if self.early_is_full() => out.push(Effect::Reply(ticket, Err(too_early()))),
+            Input::Command(ticket, _) if self.early_is_full() => out.push(Effect::Reply(ticket, Err(too_early()))),
             Input::Networks(ticket, _) if self.early_is_full() => {
                 out.push(Effect::ReplyNetworks(ticket, Err(too_early())));
             }
-            Input::Order(ticket, order) => match &mut self.phase {
-                Phase::Finding { early, .. } => early.push(Input::Order(ticket, order)),
-                Phase::Up { .. } => self.order(ticket, order, out),
+            Input::Command(ticket, command) => match &mut self.phase {
+                Phase::Finding { early, .. } => early.push(Input::Command(ticket, command)),
+                Phase::Up { .. } => self.command(ticket, command, out),
             },
             Input::Networks(ticket, networks) => match &mut self.phase {
                 Phase::Finding { early, .. } => early.push(Input::Networks(ticket, networks)),
@@ -277,28 +279,28 @@ impl Core {
             Input::Appended(id) => self.appended(id, out),
             Input::AppendFull(id) => self.append_full(id, out),
             Input::Called(id, result) => match self.calls.remove(&id) {
-                Some(CallFor::Act(guest)) => self.act_called(guest, result, out),
+                Some(CallFor::Action(guest)) => self.action_called(guest, result, out),
                 Some(CallFor::Network(network)) => self.network_called(network, result, out),
                 None => {}
             },
-            Input::Looked(id, result) => match self.calls.remove(&id) {
-                Some(CallFor::Act(guest)) => self.looked(guest, result, out),
+            Input::Observed(id, result) => match self.calls.remove(&id) {
+                Some(CallFor::Action(guest)) => self.observed(guest, result, out),
                 Some(CallFor::Network(_)) | None => {}
             },
             Input::Found(result) => self.found(result, out),
             Input::Reported(guest, run) => self.reported(guest, run, out),
             Input::Served(generation) => self.serve(generation, out),
-            Input::Seated(elsewhere) => self.seated(elsewhere, out),
+            Input::PlacedElsewhere(elsewhere) => self.placement_received(elsewhere, out),
             Input::Tick => self.tick(out),
         }
     }
 
-    /// Pins a later generation of the cell: what earlier ones say is refused from here on.
+    /// Pins a later cell generation: commands of earlier generations are refused from here on.
     fn serve(&mut self, generation: Generation, out: &mut Vec<Effect>) {
         if generation > self.state.generation {
             self.state.generation = generation;
             let counters = Entry::Counters { floor: self.state.floor, run: self.state.run, generation };
-            self.append(vec![counters], Then::Nothing, out);
+            self.append(vec![counters], Continuation::Nothing, out);
         }
     }
 
@@ -309,78 +311,86 @@ impl Core {
         }
     }
 
-    /// What the log says; for rewriting it and for tests.
+    /// The logged state; for compaction and for tests.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// What a guest of this node is.
+    /// The specification of a guest of this node.
     pub fn described(&self, guest: GuestId) -> Option<Arc<GuestSpec>> {
         self.spec(guest)
     }
 
-    /// What is known of other nodes: to be kept for the next boot.
-    pub fn others(&self) -> Others {
-        self.across.others()
+    /// A snapshot of the state of other nodes, to be saved for the next boot.
+    pub fn remote_snapshot(&self) -> RemoteSnapshot {
+        self.remote.snapshot()
     }
 
-    /// The other node on which `port` of `network` is, as far as this one was told.
+    /// The other node that has `port` of `network`, as far as this node knows.
     pub fn elsewhere(&self, network: NetworkId, port: PortId) -> Option<String> {
-        self.across.place(network, port).map(|place| place.node.to_string())
+        self.remote.location(network, port).map(|location| location.node.to_string())
     }
 
-    /// Whether nothing is under way.
+    /// Whether nothing is in progress.
     pub fn is_idle(&self) -> bool {
-        self.doing.is_empty() && self.appends.is_empty() && self.calls.is_empty() && self.timers.is_empty()
+        self.actions.is_empty() && self.appends.is_empty() && self.calls.is_empty() && self.timers.is_empty()
     }
 
-    /// Everything on this node, as it is believed to stand.
-    pub fn notes(&self) -> Vec<Note> {
-        let known = self.state.guests.iter().map(|(id, guest)| self.note(*id, guest));
-        let strangers = self.strangers.iter().map(|(id, observed)| {
-            let (life, run) = seen(*observed);
+    /// The believed state of every guest on this node.
+    pub fn reports(&self) -> Vec<StatusReport> {
+        let known = self.state.guests.iter().map(|(id, guest)| self.report_of(*id, guest));
+        let unknown_guests = self.unknown_guests.iter().map(|(id, observed)| {
+            let (power_state, run) = state_and_run(*observed);
             let (cause, stalled, name) = (String::new(), String::new(), String::new());
-            Note { guest: *id, life, run, cause, stalled, known: false, name }
+            StatusReport { guest: *id, power_state, run, cause, stalled, known: false, name }
         });
-        known.chain(strangers).collect()
+        known.chain(unknown_guests).collect()
     }
 
-    /// A guest of the log, as it is believed to stand.
-    pub(crate) fn note(&self, id: GuestId, guest: &Guest) -> Note {
-        // A cause belongs to the run that ended by it. The next run may have its number already and not yet begin.
-        let (run, cause) = match &guest.news {
-            Some((ended, cause)) if !guest.life.is_up() => (*ended, cause.clone()),
+    /// The believed state of a guest in the log.
+    pub(crate) fn report_of(&self, id: GuestId, guest: &Guest) -> StatusReport {
+        // A cause belongs to the run that it ended. The next run may already have a number without having started.
+        let (run, cause) = match &guest.unreported_end {
+            Some((ended, cause)) if !guest.power_state.is_up() => (*ended, cause.clone()),
             Some(_) | None => (guest.run, String::new()),
         };
-        let stalled = self.stalled.get(&id).filter(|(of, _)| *of == run && guest.life == Life::Running);
+        let stalled = self.stalled.get(&id).filter(|(of, _)| *of == run && guest.power_state == PowerState::Running);
         let stalled = stalled.map(|(_, why)| why.clone()).unwrap_or_default();
-        Note { guest: id, life: guest.life, run, cause, stalled, known: true, name: guest.spec.name.clone() }
+        StatusReport {
+            guest: id,
+            power_state: guest.power_state,
+            run,
+            cause,
+            stalled,
+            known: true,
+            name: guest.spec.name.clone(),
+        }
     }
 
-    pub(crate) fn append(&mut self, entries: Vec<Entry>, then: Then, out: &mut Vec<Effect>) {
+    pub(crate) fn append(&mut self, entries: Vec<Entry>, then: Continuation, out: &mut Vec<Effect>) {
         self.next += 1;
         let id = AppendId(self.next);
         self.appends.insert(id, (entries.clone(), then));
-        if self.unsaid.is_empty() {
+        if self.unlogged.is_empty() {
             return out.push(Effect::Append(id, entries));
         }
-        let riding = std::mem::take(&mut self.unsaid);
-        out.push(Effect::Append(id, riding.iter().cloned().chain(entries).collect()));
-        self.riding.insert(id, riding);
+        let piggybacked = std::mem::take(&mut self.unlogged);
+        out.push(Effect::Append(id, piggybacked.iter().cloned().chain(entries).collect()));
+        self.piggybacked.insert(id, piggybacked);
     }
 
-    pub(crate) fn call(&mut self, whom: CallFor, op: Op, out: &mut Vec<Effect>) {
+    pub(crate) fn call(&mut self, purpose: CallFor, op: Op, out: &mut Vec<Effect>) {
         self.next += 1;
         let id = CallId(self.next);
-        self.calls.insert(id, whom);
+        self.calls.insert(id, purpose);
         out.push(Effect::Call(id, op));
     }
 
-    pub(crate) fn look(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
+    pub(crate) fn observe(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
         self.next += 1;
         let id = CallId(self.next);
-        self.calls.insert(id, CallFor::Act(guest));
-        out.push(Effect::Look(id, guest));
+        self.calls.insert(id, CallFor::Action(guest));
+        out.push(Effect::Observe(id, guest));
     }
 
     pub(crate) fn wake(&mut self, when: Mono, timer: Timer, out: &mut Vec<Effect>) {
@@ -399,8 +409,8 @@ impl Core {
             }
             self.timers.remove(&(when, timer));
             match timer {
-                Timer::Act(guest) => self.rested(guest, out),
-                Timer::Network(network) => self.network_rested(network, out),
+                Timer::Action(guest) => self.backoff_elapsed(guest, out),
+                Timer::Network(network) => self.network_backoff_elapsed(network, out),
                 Timer::Find => out.push(Effect::Find),
             }
         }
@@ -408,42 +418,46 @@ impl Core {
 
     fn appended(&mut self, id: AppendId, out: &mut Vec<Effect>) {
         let Some((entries, then)) = self.appends.remove(&id) else { return };
-        self.riding.remove(&id);
+        self.piggybacked.remove(&id);
         for entry in &entries {
             let touched = self.state.touched(entry);
             self.state.apply(entry);
             self.networks_follow(entry, touched, out);
         }
         match then {
-            Then::Nothing => {}
-            Then::Begun(guest) => self.begun(guest, out),
-            Then::Raised(guest) => self.raised(guest, out),
-            Then::Undoing(guest) => self.undo(guest, out),
-            Then::Ended(guest) | Then::Resumed(guest) => self.recorded(guest, out),
-            Then::News(guest) => self.news_recorded(guest, out),
-            Then::Answer(tickets, answer) => self.answer(tickets, &answer, out),
-            Then::Networks(ticket, networks, unknown) => self.networks_told(ticket, networks, unknown, out),
+            Continuation::Nothing => {}
+            Continuation::Begun(guest) => self.begun(guest, out),
+            Continuation::Raised(guest) => self.raised(guest, out),
+            Continuation::Undoing(guest) => self.undo(guest, out),
+            Continuation::Ended(guest) | Continuation::Resumed(guest) => self.recorded(guest, out),
+            Continuation::RunEnded(guest) => self.end_recorded(guest, out),
+            Continuation::Answer(tickets, answer) => self.answer(tickets, &answer, out),
+            Continuation::Networks(ticket, networks, unknown) => self.networks_logged(ticket, networks, unknown, out),
         }
     }
 
     fn append_full(&mut self, id: AppendId, out: &mut Vec<Effect>) {
         let Some((entries, then)) = self.appends.remove(&id) else { return };
-        self.unsaid.extend(self.riding.remove(&id).unwrap_or_default());
+        self.unlogged.extend(self.piggybacked.remove(&id).unwrap_or_default());
         let full = "the node's disk is full: its log cannot be written";
         match then {
-            Then::Nothing => {}
-            Then::Begun(guest) => self.not_begun(guest, full, out),
-            // It stays unfinished; the same append is tried again.
-            Then::Raised(guest) | Then::Undoing(guest) | Then::Ended(guest) | Then::Resumed(guest) => {
+            Continuation::Nothing => {}
+            Continuation::Begun(guest) => self.not_begun(guest, full, out),
+            // The action stays unfinished; the same append is retried.
+            Continuation::Raised(guest)
+            | Continuation::Undoing(guest)
+            | Continuation::Ended(guest)
+            | Continuation::Resumed(guest) => {
                 self.not_recorded(guest, entries, then, full, out);
             }
-            // It can be told all the same: after a restart the guest is not found, which says the same.
-            Then::News(guest) => {
+            // It can be reported anyway: after a restart the guest is not found running, which leads to the same
+            // report.
+            Continuation::RunEnded(guest) => {
                 entries.iter().for_each(|entry| self.state.apply(entry));
-                self.news_recorded(guest, out);
+                self.end_recorded(guest, out);
             }
-            Then::Answer(tickets, _) => self.answer(tickets, &Err(Refusal::NotNow(full.into())), out),
-            Then::Networks(ticket, ..) => {
+            Continuation::Answer(tickets, _) => self.answer(tickets, &Err(Refusal::NotNow(full.into())), out),
+            Continuation::Networks(ticket, ..) => {
                 out.push(Effect::ReplyNetworks(ticket, Err(Refusal::NotNow(full.into()))));
             }
         }
@@ -453,26 +467,26 @@ impl Core {
         out.extend(tickets.into_iter().map(|ticket| Effect::Reply(ticket, answer.clone())));
     }
 
-    /// Forgets what lies below the floor and is not under way.
+    /// Forgets operations below the floor that are not in progress.
     pub(crate) fn forget(&mut self) {
-        let Core { state, doing, queues, .. } = self;
-        state.forget_ended(|work: WorkId| {
-            doing.values().any(|doing| doing.is_of(work))
-                || queues.values().flatten().any(|(order, _)| order.work == work)
+        let Core { state, actions: running, queues, .. } = self;
+        state.forget_ended(|operation: OperationId| {
+            running.values().any(|running| running.is_of(operation))
+                || queues.values().flatten().any(|(command, _)| command.operation == operation)
         });
     }
 }
 
-/// Not "nothing happened": the same order may have come before a crash.
+/// Not "nothing happened": the same command may have arrived before a crash.
 fn too_early() -> Refusal {
-    Refusal::Unknown("the node is still finding out what runs on it".into())
+    Refusal::Unknown("the node is still discovering its guests".into())
 }
 
-/// What an observation says of life and run.
-pub(crate) fn seen(observed: Observed) -> (Life, Run) {
+/// The power state and run of an observation.
+pub(crate) fn state_and_run(observed: ObservedState) -> (PowerState, Run) {
     match observed {
-        Observed::Running(run) => (Life::Running, run),
-        Observed::Paused(run) => (Life::Paused, run),
-        Observed::Stopped => (Life::Stopped, Run(0)),
+        ObservedState::Running(run) => (PowerState::Running, run),
+        ObservedState::Paused(run) => (PowerState::Paused, run),
+        ObservedState::Stopped => (PowerState::Stopped, Run(0)),
     }
 }

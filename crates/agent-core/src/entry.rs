@@ -1,90 +1,90 @@
-//! What the log says, one fact at a time.
+//! The entries of the log.
 
 use std::sync::Arc;
 
 use driver::{GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState, Run};
 
-use crate::order::{Act, Epoch, Generation, Life, Outcome, Step, WorkId};
-use node_spec::{Revised, RouterState};
+use crate::command::{Action, Epoch, Generation, OperationId, Outcome, PowerState, Step};
+use node_spec::{RouterState, Versioned};
 
-/// An act that has begun.
+/// An action that has begun.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Begun {
-    /// The work.
-    pub work: WorkId,
+pub struct ActionBegun {
+    /// The operation.
+    pub operation: OperationId,
     /// Its owner's epoch.
     pub epoch: Epoch,
     /// The step.
     pub step: Step,
-    /// The creation revision of the work.
+    /// The creation revision of the operation.
     pub created: u64,
-    /// The floor that came with the order.
+    /// The floor sent with the command.
     pub floor: u64,
     /// The guest.
     pub guest: GuestId,
-    /// What is done.
-    pub act: Act,
-    /// The run that the act starts or keeps; 0: it starts none.
+    /// The action.
+    pub action: Action,
+    /// The run that the action starts or keeps; 0: it starts none.
     pub run: Run,
-    /// Networks as they must be here with it, where the log does not say so already. In one record with the rest, so
-    /// that no crash leaves a network that no act answers for.
-    pub networks: Vec<Revised<NetworkSpec>>,
+    /// The desired state of its networks, unless already in the log. Part of the same record, so that no crash leaves a
+    /// network that no action is responsible for.
+    pub networks: Vec<Versioned<NetworkSpec>>,
     /// The guest's ports, likewise.
-    pub ports: Vec<Revised<PortState>>,
+    pub ports: Vec<Versioned<PortState>>,
 }
 
 /// One record of a node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// The machine's boot in which the guests were last seen to.
+    /// The host boot during which the guests were last managed.
     Boot(String),
     /// The format level of the cell. It concerns the whole log, not one node.
     Format(release::Format),
-    /// Numbers that only rise, as a rewritten log starts with them.
+    /// Monotonic counters, with which a compacted log starts.
     Counters {
-        /// Works created below it have ended.
+        /// Low-water mark: operations created below this revision have ended.
         floor: u64,
-        /// The highest number given to a run here.
+        /// The highest run number assigned on this node.
         run: Run,
-        /// The highest generation of the cell that was served here.
+        /// The highest cell generation that this node has served.
         generation: Generation,
     },
-    /// A network as it must be here, but for its ports.
-    Network(Revised<NetworkSpec>),
-    /// A port of a guest of this node. Says nothing if the guest is gone.
-    Port(Revised<PortState>),
-    /// The members of a group that rules name.
-    Group(Revised<GroupState>),
-    /// A router that joins networks here.
-    Router(Revised<RouterState>),
-    /// No rule here names the group any more.
+    /// The desired state of a network, without its ports.
+    Network(Versioned<NetworkSpec>),
+    /// A port of a guest of this node. Ignored if the guest is gone.
+    Port(Versioned<PortState>),
+    /// The members of a group that rules refer to.
+    Group(Versioned<GroupState>),
+    /// A router that connects networks on this node.
+    Router(Versioned<RouterState>),
+    /// No rule here refers to the group any more.
     GroupGone(GroupId),
-    /// An act begins.
-    Begun(Begun),
-    /// The act under way cannot be done: it is undone from here on, also by the next process.
+    /// An action begins.
+    Begun(ActionBegun),
+    /// The running action cannot complete, and is undone from here on, even by the next process.
     Undoing {
         /// The guest.
         guest: GuestId,
         /// Why.
         reason: String,
     },
-    /// An act has ended.
+    /// An action has ended.
     Ended {
-        /// The work.
-        work: WorkId,
+        /// The operation.
+        operation: OperationId,
         /// The step.
         step: Step,
         /// The guest.
         guest: GuestId,
-        /// How.
+        /// The outcome.
         outcome: Outcome,
-        /// Networks that went with it.
+        /// Networks removed with it.
         networks_gone: Vec<NetworkId>,
     },
-    /// A newer owner or floor was seen by an order that began nothing.
+    /// A command that began no action carried a newer owner epoch or floor.
     Seen {
-        /// The work.
-        work: WorkId,
+        /// The operation.
+        operation: OperationId,
         /// Its owner's epoch.
         epoch: Epoch,
         /// Its creation revision.
@@ -92,7 +92,7 @@ pub enum Entry {
         /// The floor.
         floor: u64,
     },
-    /// A guest is about to be started under a new number, within the act that is under way or after a boot.
+    /// A guest is about to be started under a new run number, within the running action or after a boot.
     RunRaised {
         /// The guest.
         guest: GuestId,
@@ -105,31 +105,31 @@ pub enum Entry {
         guest: GuestId,
         /// The run.
         run: Run,
-        /// Why, for people.
+        /// The human-readable cause.
         cause: String,
     },
-    /// The cell knows that a run ended.
+    /// The cell has acknowledged the end of a run.
     Reported {
         /// The guest.
         guest: GuestId,
         /// The run.
         run: Run,
     },
-    /// A guest as it stood when the log was rewritten.
+    /// The state of a guest when the log was compacted.
     Guest {
-        /// What it is.
+        /// Its specification.
         spec: Arc<GuestSpec>,
         /// Its newest run.
         run: Run,
-        /// How it stands.
-        life: Life,
-        /// An end that the cell does not know yet.
-        news: Option<(Run, String)>,
+        /// Its power state.
+        power_state: PowerState,
+        /// The end of a run that the cell has not acknowledged yet.
+        unreported_end: Option<(Run, String)>,
     },
-    /// A work as it stood when the log was rewritten.
-    Work {
-        /// The work.
-        work: WorkId,
+    /// The state of an operation when the log was compacted.
+    Operation {
+        /// The operation.
+        operation: OperationId,
         /// Its creation revision.
         created: u64,
         /// The highest epoch seen.

@@ -1,9 +1,9 @@
-//! What a node decides, without doing anything itself.
+//! The decision logic of a node, without I/O.
 //!
-//! [`Core`] is fed [`Input`]s (orders, results of what it asked for, news of guests) and answers with [`Effect`]s
-//! (append to the log, call the driver, reply, report). The shell does them and feeds back what came of it. Nothing is
-//! called before the log says durably that it will be ([`Entry::Begun`]), and nobody is told of an end before the log
-//! knows it ([`Entry::Ended`]); so a crash at any moment leaves a log from which the next [`Core`] goes on.
+//! [`Core`] is fed [`Input`]s (commands, results of its effects, guest events) and returns [`Effect`]s (append to the
+//! log, call the driver, reply, report). The shell executes them and feeds back the results. No call is made before its
+//! intent is durable in the log ([`Entry::ActionBegun`]), and no outcome is reported before it is logged
+//! ([`Entry::Ended`]); so after a crash at any moment, the next [`Core`] can continue from the log.
 //!
 //! ```text
 //!   order ──▶ Begun ──(durable)──▶ networks ▶ prepare ▶ run ──▶ Ended ──(durable)──▶ reply
@@ -11,45 +11,48 @@
 //!                                      └─▶ undo: absent, networks away ──▶ Ended: refused
 //! ```
 //!
-//! - [`State`] is what the log says, and what a rewritten log will say: entries are applied to it when they are
-//!   durable. Three numbers run ahead of the log, because running ahead only refuses more: epochs, the floor and the
-//!   generation of the cell.
-//! - A guest has one act at a time; further orders for it wait in a short queue. A removal that waits makes the act
-//!   before it give up at its next boundary.
-//! - A guest's description in the log says which volumes it has, from before it is given one until after it has let go; so no two
-//!   guests ever have one volume.
-//! - It also says whether the guest may run here: not while it is arriving, nor after it has left. After a boot of the machine nothing is
-//!   started until a coordinator has said which guests are elsewhere now.
-//! - Networks are told in parts (the network, each port, the members of groups) and made whole, one call at a time each;
-//!   acts wait until theirs are as new as they need.
+//! - [`State`] is the logged state, and the content of a compacted log: entries are applied to it once they are
+//!   durable. Three numbers run ahead of the log, because that can only reject more: epochs, the floor (the low-water
+//!   mark of operations) and the cell generation.
+//! - A guest has one action at a time; further commands for it wait in a short queue. A queued removal makes the
+//!   running action give up at its next stage boundary.
+//! - A guest's logged specification lists a volume from before it is attached until after it is released; so two guests
+//!   never share a volume.
+//! - It also determines whether the guest may run here: not while it is incoming, nor after it has departed. After a
+//!   host boot nothing is started until a coordinator has listed the guests that were placed on other nodes.
+//! - Networks are received in parts (the network, each port, group members) and applied whole, with one call at a time
+//!   per network; actions wait until their networks are new enough.
 //!
-//! Deliberately absent: I/O, clocks, tasks, and wire types.
+//! Out of scope: I/O, clocks, tasks and wire types.
 
-mod across;
-mod act;
+mod action;
 mod admit;
-mod cards;
 mod codec;
+mod command;
 mod compact;
 mod core;
 mod described;
-mod doing;
 mod entry;
-mod moves;
+mod migration;
 mod nets;
-mod news;
-mod order;
+mod nics;
 mod recover;
+mod remote;
+mod reports;
+mod running;
 mod state;
 #[cfg(test)]
 mod tests;
 mod volumes;
 
-pub use across::Others;
 pub use codec::{CodecError, decode, encode};
+pub use command::{
+    Action, Answer, Command, Epoch, Generation, GuestStatus, ImageId, OperationId, Outcome, PowerState, Refusal,
+    StatusReport, Step,
+};
 pub use compact::rewrite_due;
 pub use core::{AppendId, CallId, Core, Effect, Input, Op, Ticket};
 pub use described::Descriptions;
-pub use entry::{Begun, Entry};
-pub use order::{Act, Answer, Epoch, Generation, ImageId, Life, Note, Order, Outcome, Reached, Refusal, Step, WorkId};
+pub use entry::{ActionBegun, Entry};
+pub use remote::RemoteSnapshot;
 pub use state::State;

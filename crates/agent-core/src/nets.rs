@@ -1,55 +1,54 @@
-//! The networks of the node: one call at a time each, and who waits for it.
+//! The node's networks: one driver call at a time for each, and their waiters.
 //!
-//! What a network must be is in [`crate::State`]; here is what the node is known to have. Each change of any part of a
-//! network gives it a new version; what changes while an older version is being made is made next, once, however much
-//! has changed.
+//! The desired state is in [`crate::State`]; this module tracks the applied state. Each change to any part of a network
+//! increments its version. Changes that arrive while an older version is being applied are applied next, in one call.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use driver::{DriverError, GuestId, NetworkId, NetworkSpec, PortId};
 
-use crate::act::pause;
-use crate::core::{CallFor, Core, Effect, Op, Then, Ticket, Timer};
+use crate::action::backoff;
+use crate::command::Refusal;
+use crate::core::{CallFor, Continuation, Core, Effect, Op, Ticket, Timer};
 use crate::described::Descriptions;
 use crate::entry::Entry;
-use crate::order::Refusal;
-use node_spec::{Places, Revised, Underlay};
+use node_spec::{PortLocations, Underlay, Versioned};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Made {
-    /// Not known to be either: before the first call, and after a failed one.
+enum AppliedState {
+    /// Unknown: before the first call, and after a failed one.
     Unknown,
-    /// As it had to be at this version.
+    /// Applied at this version.
     At(u64),
-    /// Gone.
+    /// Removed.
     Gone,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Waiter {
-    Act(GuestId),
+    Action(GuestId),
     Call(Ticket),
 }
 
-/// A call about networks.
+/// A pending network call.
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkCall {
-    /// What it still waits for.
+    /// The network versions that it still waits for.
     pending: Vec<(NetworkId, u64)>,
-    /// Ports that were left out.
+    /// Ports that were skipped.
     unknown: Vec<PortId>,
 }
 
 /// One network on this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Net {
-    /// Counts changes of what it must be, in this process.
+    /// Counts changes of its desired state in this process.
     version: u64,
-    made: Made,
-    /// The call under way, by what it leads to.
-    busy: Option<Made>,
-    /// Whether it is to go. A description that becomes durable meanwhile takes that back.
+    applied: AppliedState,
+    /// The call in progress, identified by its target state.
+    busy: Option<AppliedState>,
+    /// Whether it is to be removed. A description that becomes durable meanwhile cancels that.
     leaving: bool,
     tries: u32,
     waiting: BTreeSet<Waiter>,
@@ -57,35 +56,43 @@ pub(crate) struct Net {
 
 impl Net {
     fn fresh() -> Net {
-        Net { version: 0, made: Made::Unknown, busy: None, leaving: false, tries: 0, waiting: BTreeSet::new() }
+        Net {
+            version: 0,
+            applied: AppliedState::Unknown,
+            busy: None,
+            leaving: false,
+            tries: 0,
+            waiting: BTreeSet::new(),
+        }
     }
 }
 
 impl Core {
-    /// Whether a description that came with an order must be logged: newer, or its network may just be leaving the log.
-    pub(crate) fn is_news(&mut self, network: &Revised<NetworkSpec>) -> bool {
-        let newer = self.state.described.network_is_news(network);
-        newer || self.nets.get(&network.what.id).is_some_and(|net| net.leaving)
+    /// Whether a description sent with a command must be logged: it is newer, or its network may be about to leave the
+    /// log.
+    pub(crate) fn must_log(&mut self, network: &Versioned<NetworkSpec>) -> bool {
+        let newer = self.state.described.network_changed(network);
+        newer || self.nets.get(&network.value.id).is_some_and(|net| net.leaving)
     }
 
-    /// What the log says was wanted when the agent ended is made again: the machine may have been booted since.
-    pub(crate) fn make_known_networks(&mut self, out: &mut Vec<Effect>) {
+    /// Reapplies the logged networks, because the host may have booted since the agent last ran.
+    pub(crate) fn apply_known_networks(&mut self, out: &mut Vec<Effect>) {
         let known: Vec<_> = self.state.described.networks.keys().copied().collect();
         known.into_iter().for_each(|network| self.drive(network, out));
     }
 
-    /// Keeps up with an entry that became durable and changed the networks `touched`.
+    /// Reacts to an entry that became durable and changed the networks `touched`.
     pub(crate) fn networks_follow(&mut self, entry: &Entry, touched: BTreeSet<NetworkId>, out: &mut Vec<Effect>) {
         match entry {
-            Entry::Network(network) => self.network_wanted(network.what.id),
-            Entry::Begun(begun) => begun.networks.iter().for_each(|network| self.network_wanted(network.what.id)),
+            Entry::Network(network) => self.network_wanted(network.value.id),
+            Entry::Begun(begun) => begun.networks.iter().for_each(|network| self.network_wanted(network.value.id)),
             Entry::Ended { networks_gone, .. } => {
                 for network in networks_gone {
-                    // While a call is under way the entry stays: two calls for one network must not meet.
+                    // Keep the entry while a call is in progress: two calls for one network must not overlap.
                     if self.nets.get(network).is_some_and(|net| net.busy.is_none() && net.waiting.is_empty()) {
                         self.nets.remove(network);
                     }
-                    self.forget_elsewhere(*network);
+                    self.forget_remote_ports(*network);
                 }
             }
             Entry::Boot(_)
@@ -101,7 +108,7 @@ impl Core {
             | Entry::RunEnded { .. }
             | Entry::Reported { .. }
             | Entry::Guest { .. }
-            | Entry::Work { .. } => {}
+            | Entry::Operation { .. } => {}
         }
         for network in touched {
             if let Some(net) = self.nets.get_mut(&network) {
@@ -113,12 +120,13 @@ impl Core {
         }
     }
 
-    /// With a network goes what was told of it elsewhere, and of those that routers joined to it, unless others here need it.
-    fn forget_elsewhere(&mut self, gone: NetworkId) {
+    /// Forgets the remote ports of a removed network, and of the networks routed to it, unless other local networks
+    /// need them.
+    fn forget_remote_ports(&mut self, gone: NetworkId) {
         let described = &self.state.described;
         let needed = |network| described.concerned_by(network).iter().any(|it| described.networks.contains_key(it));
         for network in described.behind_routers_of(gone).into_iter().filter(|network| !needed(*network)) {
-            self.across.leave(network, needed);
+            self.remote.leave(network, needed);
         }
     }
 
@@ -126,58 +134,60 @@ impl Core {
         self.nets.entry(network).or_insert_with(Net::fresh).leaving = false;
     }
 
-    /// Counts changes of what `network` must be.
+    /// The version of the desired state of `network`.
     pub(crate) fn version_of(&self, network: NetworkId) -> u64 {
         self.nets.get(&network).map_or(0, |net| net.version)
     }
 
-    /// A call describes networks without a guest.
-    pub(crate) fn describe(&mut self, ticket: Ticket, told: Descriptions, out: &mut Vec<Effect>) {
-        if let Some(refusal) = told.generation().and_then(|generation| self.left_behind(generation)) {
+    /// Handles network descriptions sent without a guest command.
+    pub(crate) fn describe(&mut self, ticket: Ticket, update: Descriptions, out: &mut Vec<Effect>) {
+        if let Some(refusal) = update.generation().and_then(|generation| self.check_generation(generation)) {
             return out.push(Effect::ReplyNetworks(ticket, Err(refusal)));
         }
-        let of_ports = told.ports.iter().map(|port| port.what.network);
-        let across = self.hear_of_others(told.underlay, &told.places, out);
-        let mut networks: BTreeSet<_> = told.networks.iter().map(|network| network.what.id).chain(of_ports).collect();
-        let known = |port: &Revised<driver::PortState>| self.state.has_card(&port.what);
-        let (ports, strange): (Vec<_>, Vec<_>) = told.ports.into_iter().partition(known);
-        let unknown = strange.iter().map(|port| port.what.id).collect();
+        let of_ports = update.ports.iter().map(|port| port.value.network);
+        let touched = self.apply_remote_updates(update.underlay, &update.locations, out);
+        let mut networks: BTreeSet<_> =
+            update.networks.iter().map(|network| network.value.id).chain(of_ports).collect();
+        let known = |port: &Versioned<driver::PortState>| self.state.has_nic(&port.value);
+        let (ports, orphans): (Vec<_>, Vec<_>) = update.ports.into_iter().partition(known);
+        let unknown = orphans.iter().map(|port| port.value.id).collect();
 
-        // One that no guest is on would never be taken away again: what was told may have overtaken a removal.
-        let used: Vec<_> = told.networks.into_iter().filter(|one| self.is_used(one.what.id)).collect();
-        let mut news: Vec<_> = used.into_iter().filter(|one| self.is_news(one)).map(Entry::Network).collect();
+        // A network without guests would never be removed again: the description may have overtaken a removal.
+        let used: Vec<_> = update.networks.into_iter().filter(|one| self.is_used(one.value.id)).collect();
+        let mut entries: Vec<_> = used.into_iter().filter(|one| self.must_log(one)).map(Entry::Network).collect();
         let described = &mut self.state.described;
-        let groups = told.groups.into_iter().filter(|group| described.group_is_news(group)).collect::<Vec<_>>();
-        networks.extend(groups.iter().flat_map(|group| described.networks_naming(group.what.id)));
-        news.extend(groups.into_iter().map(Entry::Group));
-        news.extend(ports.into_iter().filter(|port| described.port_is_news(port)).map(Entry::Port));
-        let routers = told.routers.into_iter().filter(|router| described.router_is_news(router)).collect::<Vec<_>>();
-        networks.extend(routers.iter().flat_map(|router| described.joined_by(&router.what.id)));
-        news.extend(routers.into_iter().map(Entry::Router));
-        let gone = told.groups_gone.into_iter().filter(|(group, revision)| described.group_may_go(*group, *revision));
-        news.extend(gone.map(|(group, _)| Entry::GroupGone(group)));
-        networks.extend(across);
-        if news.is_empty() {
-            self.networks_told(ticket, networks, unknown, out);
+        let groups = update.groups.into_iter().filter(|group| described.group_changed(group)).collect::<Vec<_>>();
+        networks.extend(groups.iter().flat_map(|group| described.networks_naming(group.value.id)));
+        entries.extend(groups.into_iter().map(Entry::Group));
+        entries.extend(ports.into_iter().filter(|port| described.port_changed(port)).map(Entry::Port));
+        let routers = update.routers.into_iter().filter(|router| described.router_changed(router)).collect::<Vec<_>>();
+        networks.extend(routers.iter().flat_map(|router| described.joined_by(&router.value.id)));
+        entries.extend(routers.into_iter().map(Entry::Router));
+        let gone =
+            update.groups_gone.into_iter().filter(|(group, revision)| described.group_is_removable(*group, *revision));
+        entries.extend(gone.map(|(group, _)| Entry::GroupGone(group)));
+        networks.extend(touched);
+        if entries.is_empty() {
+            self.networks_logged(ticket, networks, unknown, out);
         } else {
-            self.append(news, Then::Networks(ticket, networks, unknown), out);
+            self.append(entries, Continuation::Networks(ticket, networks, unknown), out);
         }
     }
 
-    /// Takes over what was told of other nodes, and makes it; the networks that it changes.
-    fn hear_of_others(
+    /// Applies updates about other nodes, and returns the networks that they change.
+    fn apply_remote_updates(
         &mut self,
         underlay: Option<Underlay>,
-        places: &[Places],
+        locations: &[PortLocations],
         out: &mut Vec<Effect>,
     ) -> BTreeSet<NetworkId> {
         let described = &self.state.described;
         let mut touched = BTreeSet::new();
-        if underlay.is_some_and(|underlay| self.across.underlay(underlay)) {
+        if underlay.is_some_and(|underlay| self.remote.underlay(underlay)) {
             touched.extend(described.networks.keys().copied());
         }
-        for told in places.iter().filter(|told| self.across.places(told)) {
-            touched.extend(described.concerned_by(told.network));
+        for update in locations.iter().filter(|update| self.remote.locations(update)) {
+            touched.extend(described.concerned_by(update.network));
         }
         touched.retain(|network| described.networks.contains_key(network));
         for network in &touched {
@@ -191,8 +201,8 @@ impl Core {
         touched
     }
 
-    /// The log knows what a call described.
-    pub(crate) fn networks_told(
+    /// The descriptions of a call are durable in the log.
+    pub(crate) fn networks_logged(
         &mut self,
         ticket: Ticket,
         networks: BTreeSet<NetworkId>,
@@ -203,31 +213,33 @@ impl Core {
         self.await_networks(ticket, NetworkCall { pending, unknown }, out);
     }
 
-    /// Answers `ticket` when all that it waits for is made; when one fails, with that.
+    /// Answers `ticket` once all its networks are applied, or with the first failure.
     fn await_networks(&mut self, ticket: Ticket, mut call: NetworkCall, out: &mut Vec<Effect>) {
-        call.pending.retain(|(network, version)| !self.is_made(*network, *version));
+        call.pending.retain(|(network, version)| !self.is_applied(*network, *version));
         let Some((first, _)) = call.pending.first().copied() else {
             return out.push(Effect::ReplyNetworks(ticket, Ok(call.unknown)));
         };
-        // All are driven at once; the answer hangs on each in turn.
+        // All are applied concurrently; the answer waits for them one by one.
         call.pending.iter().for_each(|(network, _)| self.drive(*network, out));
         self.network_calls.insert(ticket, call);
         self.await_network(first, Waiter::Call(ticket), out);
     }
 
-    /// Whether `network` is at least as new as `version` here. One that is no longer wanted holds nobody up.
-    pub(crate) fn is_made(&self, network: NetworkId, version: u64) -> bool {
-        match self.nets.get(&network).map(|net| net.made) {
-            Some(Made::At(made)) => made >= version,
-            Some(Made::Unknown | Made::Gone) | None => !self.state.described.networks.contains_key(&network),
+    /// Whether `network` is applied at `version` or later. A network that is no longer wanted blocks no waiter.
+    pub(crate) fn is_applied(&self, network: NetworkId, version: u64) -> bool {
+        match self.nets.get(&network).map(|net| net.applied) {
+            Some(AppliedState::At(applied)) => applied >= version,
+            Some(AppliedState::Unknown | AppliedState::Gone) | None => {
+                !self.state.described.networks.contains_key(&network)
+            }
         }
     }
 
     pub(crate) fn is_gone(&self, network: NetworkId) -> bool {
-        self.nets.get(&network).is_some_and(|net| net.made == Made::Gone && net.busy.is_none())
+        self.nets.get(&network).is_some_and(|net| net.applied == AppliedState::Gone && net.busy.is_none())
     }
 
-    /// Those of `networks` that are gone and stay gone: from now on a description of one of them is news.
+    /// Those of `networks` that are removed and unused. From here on, a description of one of them counts as a change.
     pub(crate) fn gone_networks(&mut self, mut networks: Vec<NetworkId>) -> Vec<NetworkId> {
         networks.retain(|network| self.is_gone(*network) && !self.is_used(*network));
         for network in &networks {
@@ -238,37 +250,37 @@ impl Core {
         networks
     }
 
-    /// Tells `waiter` when something has changed about `network`.
+    /// Notifies `waiter` when the state of `network` changes.
     pub(crate) fn await_network(&mut self, network: NetworkId, waiter: Waiter, out: &mut Vec<Effect>) {
         self.nets.entry(network).or_insert_with(Net::fresh).waiting.insert(waiter);
         self.drive(network, out);
     }
 
-    /// Lets `network` go and tells `waiter` when it has.
+    /// Removes `network`, and notifies `waiter` when that is done.
     pub(crate) fn remove_network(&mut self, network: NetworkId, waiter: Waiter, out: &mut Vec<Effect>) {
         self.nets.entry(network).or_insert_with(Net::fresh).leaving = true;
         self.await_network(network, waiter, out);
     }
 
-    /// Makes the call that `network` needs next, if it needs one and none is under way.
+    /// Starts the next call for `network`, if it needs one and none is in progress.
     fn drive(&mut self, network: NetworkId, out: &mut Vec<Effect>) {
         let net = self.nets.entry(network).or_insert_with(Net::fresh);
         if net.busy.is_some() {
             return;
         }
         let op = if net.leaving {
-            if net.made == Made::Gone {
+            if net.applied == AppliedState::Gone {
                 return;
             }
-            net.busy = Some(Made::Gone);
-            net.made = Made::Unknown;
+            net.busy = Some(AppliedState::Gone);
+            net.applied = AppliedState::Unknown;
             Op::NoNetwork(network)
         } else {
-            if net.made == Made::At(net.version) {
+            if net.applied == AppliedState::At(net.version) {
                 return;
             }
-            let Some(wanted) = self.state.described.whole(network, net.version, &self.across) else { return };
-            net.busy = Some(Made::At(net.version));
+            let Some(wanted) = self.state.described.assemble(network, net.version, &self.remote) else { return };
+            net.busy = Some(AppliedState::At(net.version));
             Op::Network(Arc::new(wanted))
         };
         self.call(CallFor::Network(network), op, out);
@@ -283,41 +295,41 @@ impl Core {
         let Some(net) = self.nets.get_mut(&network) else { return };
         let Some(to) = net.busy.take() else { return };
         if result.is_ok() {
-            net.made = to;
+            net.applied = to;
             net.tries = 0;
         } else {
-            net.made = Made::Unknown;
+            net.applied = AppliedState::Unknown;
             net.tries += 1;
-            // A removal is tried again by the act that wants it; a description is wanted whoever waits for it.
+            // A removal is retried by the action that needs it; a description is retried even without waiters.
             if !net.leaving {
-                let when = self.now + pause(net.tries);
+                let when = self.now + backoff(net.tries);
                 self.wake(when, Timer::Network(network), out);
             }
         }
         let waiting = self.nets.get_mut(&network).map(|net| std::mem::take(&mut net.waiting)).unwrap_or_default();
         for waiter in waiting {
             match waiter {
-                Waiter::Act(guest) => self.networks_changed(guest, result.clone(), out),
+                Waiter::Action(guest) => self.networks_changed(guest, result.clone(), out),
                 Waiter::Call(ticket) => {
                     let Some(call) = self.network_calls.remove(&ticket) else { continue };
                     match &result {
                         Ok(()) => self.await_networks(ticket, call, out),
                         Err(error) => {
-                            let refusal = Refusal::Unknown(format!("network {network} is not made yet: {error}"));
+                            let refusal = Refusal::Unknown(format!("network {network} is not set up yet: {error}"));
                             out.push(Effect::ReplyNetworks(ticket, Err(refusal)));
                         }
                     }
                 }
             }
         }
-        // What has changed meanwhile may have nobody who waits for it.
+        // Changes that arrived meanwhile may have no waiter.
         if result.is_ok() && self.nets.get(&network).is_some_and(|net| !net.leaving) {
             self.drive(network, out);
         }
     }
 
-    pub(crate) fn network_rested(&mut self, network: NetworkId, out: &mut Vec<Effect>) {
-        // A removal is tried again by the act that wants it.
+    pub(crate) fn network_backoff_elapsed(&mut self, network: NetworkId, out: &mut Vec<Effect>) {
+        // A removal is retried by the action that needs it.
         if self.nets.get(&network).is_some_and(|net| !net.leaving) {
             self.drive(network, out);
         }

@@ -1,49 +1,51 @@
-//! After a start of the agent: what the log says meets what is found.
+//! Recovery after an agent start: reconciles the log with the guests found.
 //!
-//! Guests that run are adopted. An act that had begun goes on where it can, and is undone where it cannot: by the same
-//! stages as ever. A guest that should run and does not is told of, or started again if the machine itself was booted
-//! and the guest is to come back. After a boot nothing is started until a coordinator has said which guests are elsewhere by now: the
-//! node may have been fenced. What the log does not know is kept, and shown.
+//! Running guests are adopted. An action that had begun continues where possible and is undone otherwise, through the
+//! usual stages. A guest that should run and does not is reported, or is restarted if the host has booted and guests
+//! are to resume. After a boot nothing is started until a coordinator has listed the guests placed on other nodes,
+//! because the node may have been fenced. Guests unknown to the log are left alone and reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driver::{DriverError, Found, GuestId, Observed, Run, Stand, StopCause};
+use driver::{DriverError, FoundGuest, GuestId, MigrationState, ObservedState, Run, StopCause};
 use planted::Bug;
 
-use crate::act::pause;
-use crate::core::{CallFor, Core, Effect, Op, Phase, Then, Timer, seen};
-use crate::doing::{Doing, Stage};
-use crate::entry::{Begun, Entry};
+use crate::action::backoff;
+use crate::core::{CallFor, Continuation, Core, Effect, Op, Phase, Timer, state_and_run};
+use crate::entry::{ActionBegun, Entry};
+use crate::running::{RunningAction, Stage};
 
 const BOOTED: &str = "the machine that it ran on was restarted";
 const ELSEWHERE: &str = "its server has started on another node meanwhile";
-const AWAY: &str = "it ended while the agent of its node was away";
+const AGENT_WAS_DOWN: &str = "it ended while the agent of its node was down";
 
 impl Core {
-    pub(crate) fn found(&mut self, result: Result<Vec<Found>, DriverError>, out: &mut Vec<Effect>) {
+    pub(crate) fn found(&mut self, result: Result<Vec<FoundGuest>, DriverError>, out: &mut Vec<Effect>) {
         let Phase::Finding { tries, early } = &mut self.phase else { return };
         let found = match result {
             Ok(found) => found,
             Err(_) => {
                 *tries += 1;
-                let when = self.now + pause(*tries);
+                let when = self.now + backoff(*tries);
                 return self.wake(when, Timer::Find, out);
             }
         };
         let early = std::mem::take(early);
-        let found: BTreeMap<GuestId, Observed> = found.into_iter().map(|found| (found.guest, found.observed)).collect();
+        let found: BTreeMap<GuestId, ObservedState> =
+            found.into_iter().map(|found| (found.guest, found.observed)).collect();
         self.phase = Phase::Up { resuming: BTreeSet::new() };
         for observed in found.values() {
-            // A number that was given is not given again, whatever has become of the log.
-            self.state.run = self.state.run.max(seen(*observed).1);
+            // Never reuse a run number, even if the log was lost.
+            self.state.run = self.state.run.max(state_and_run(*observed).1);
         }
-        let leaves = |guest: &GuestId| self.state.unfinished.get(guest).is_some_and(|begun| begun.act.removes());
+        let leaves = |guest: &GuestId| self.state.unfinished.get(guest).is_some_and(|begun| begun.action.removes());
         let known = |guest: &GuestId| self.state.guests.contains_key(guest) || leaves(guest);
-        self.strangers = found.iter().filter(|(guest, _)| !known(guest)).map(|(guest, seen)| (*guest, *seen)).collect();
+        self.unknown_guests =
+            found.iter().filter(|(guest, _)| !known(guest)).map(|(guest, seen)| (*guest, *seen)).collect();
 
-        if planted::is(Bug::DestroysStrangers) {
-            for guest in self.strangers.keys().copied().collect::<Vec<_>>() {
-                self.call(CallFor::Act(guest), Op::Absent(guest), out);
+        if planted::is(Bug::DestroysUnknownGuests) {
+            for guest in self.unknown_guests.keys().copied().collect::<Vec<_>>() {
+                self.call(CallFor::Action(guest), Op::Absent(guest), out);
             }
         }
         for guest in self.state.guests.keys().copied().collect::<Vec<_>>() {
@@ -60,19 +62,19 @@ impl Core {
         }
     }
 
-    /// A coordinator has said which guests are elsewhere.
-    pub(crate) fn seated(&mut self, elsewhere: BTreeSet<GuestId>, out: &mut Vec<Effect>) {
+    /// A coordinator has listed the guests that were placed on other nodes.
+    pub(crate) fn placement_received(&mut self, elsewhere: BTreeSet<GuestId>, out: &mut Vec<Effect>) {
         self.elsewhere.get_or_insert(elsewhere);
-        for guest in std::mem::take(&mut self.unseated) {
+        for guest in std::mem::take(&mut self.awaiting_placement) {
             self.resume(guest, out);
         }
     }
 
-    /// Starts a guest that a boot has stopped, as soon as it is known to be this node's.
+    /// Starts a guest stopped by a host boot, once it is known to still belong to this node.
     pub(crate) fn resume(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
         match &self.elsewhere {
             _ if planted::is(Bug::ResumesUnasked) => self.advance(guest, out),
-            None => drop(self.unseated.insert(guest)),
+            None => drop(self.awaiting_placement.insert(guest)),
             Some(elsewhere) if elsewhere.contains(&guest) => self.give_up(guest, ELSEWHERE.to_owned(), out),
             Some(_) => self.advance(guest, out),
         }
@@ -88,78 +90,83 @@ impl Core {
         self.state.boot != self.boot
     }
 
-    fn adopt(&mut self, id: GuestId, observed: Option<Observed>, out: &mut Vec<Effect>) {
+    fn adopt(&mut self, id: GuestId, observed: Option<ObservedState>, out: &mut Vec<Effect>) {
         let (booted, busy) = (self.booted(), self.state.unfinished.contains_key(&id));
         let Some(guest) = self.state.guests.get_mut(&id) else { return };
-        let (life, run) = observed.map_or((crate::Life::Stopped, Run(0)), seen);
-        if life.is_up() {
+        let (power_state, run) = observed.map_or((crate::PowerState::Stopped, Run(0)), state_and_run);
+        if power_state.is_up() {
             if !busy {
                 guest.run = run;
             }
-            guest.life = life;
+            guest.power_state = power_state;
             return;
         }
         if busy {
             return;
         }
-        let (run, cause) = (guest.run, if booted { BOOTED } else { AWAY });
-        if !guest.life.is_up() {
-            return self.tell(id, out);
+        let (run, cause) = (guest.run, if booted { BOOTED } else { AGENT_WAS_DOWN });
+        if !guest.power_state.is_up() {
+            return self.report_end(id, out);
         }
-        if booted && self.resume_after_boot && guest.spec.stand == Stand::Here {
+        if booted && self.resume_after_boot && guest.spec.migration_state == MigrationState::Resident {
             let run = self.state.next_run();
             self.will_resume(id);
-            self.doing.insert(id, Doing::after_boot(run));
-            self.append(vec![Entry::RunRaised { guest: id, run }], Then::Raised(id), out);
+            self.actions.insert(id, RunningAction::after_boot(run));
+            self.append(vec![Entry::RunRaised { guest: id, run }], Continuation::Raised(id), out);
         } else if !planted::is(Bug::SilentAboutEnds) {
-            self.append(vec![Entry::RunEnded { guest: id, run, cause: cause.to_owned() }], Then::News(id), out);
+            self.append(
+                vec![Entry::RunEnded { guest: id, run, cause: cause.to_owned() }],
+                Continuation::RunEnded(id),
+                out,
+            );
         }
     }
 
-    fn roll_forward(&mut self, begun: Begun, found: &BTreeMap<GuestId, Observed>, out: &mut Vec<Effect>) {
+    fn roll_forward(&mut self, begun: ActionBegun, found: &BTreeMap<GuestId, ObservedState>, out: &mut Vec<Effect>) {
         let guest = begun.guest;
-        let (life, run) = found.get(&guest).copied().map_or((crate::Life::Stopped, Run(0)), seen);
-        let stood = self.state.guests.get(&guest).map(|guest| (guest.life, guest.run));
-        let mut doing = Doing::new(begun.clone(), Vec::new());
+        let (power_state, run) = found.get(&guest).copied().map_or((crate::PowerState::Stopped, Run(0)), state_and_run);
+        let logged_state = self.state.guests.get(&guest).map(|guest| (guest.power_state, guest.run));
+        let mut running = RunningAction::new(begun.clone(), Vec::new());
         if let Some(reason) = self.state.undoing.get(&guest) {
-            doing.undoing = Some(reason.clone());
-            self.doing.insert(guest, doing);
+            running.undoing = Some(reason.clone());
+            self.actions.insert(guest, running);
             return self.undo(guest, out);
         }
-        if !begun.act.starts() {
-            if let Some((stood, run)) = stood
-                && stood.is_up()
-                && !life.is_up()
+        if !begun.action.starts() {
+            if let Some((logged_state, run)) = logged_state
+                && logged_state.is_up()
+                && !power_state.is_up()
             {
-                doing.news = Some((run, StopCause::Died((if self.booted() { BOOTED } else { AWAY }).to_owned())));
+                running.pending_end =
+                    Some((run, StopCause::Died((if self.booted() { BOOTED } else { AGENT_WAS_DOWN }).to_owned())));
             }
-            self.doing.insert(guest, doing);
+            self.actions.insert(guest, running);
             return self.advance(guest, out);
         }
-        if life.is_up() && run == begun.run {
-            // It was started: what is left is to see that all of it is there.
-            self.doing.insert(guest, doing);
+        if power_state.is_up() && run == begun.run {
+            // It was started; it only remains to ensure that all its resources exist.
+            self.actions.insert(guest, running);
             return self.enter(guest, Stage::Networks, out);
         }
-        // Whether it was started and has ended, or never was, cannot be told: it is started under a number of its own.
-        doing.halt_first = life.is_up();
+        // It is unknown whether it started and ended, or never started; so it starts under a new run number.
+        running.halt_first = power_state.is_up();
         let run = if planted::is(Bug::StartsUnderTheOldNumber) { begun.run } else { self.state.next_run() };
-        doing.raise(run);
+        running.raise(run);
         if self.booted() {
             self.will_resume(guest);
         }
-        self.doing.insert(guest, doing);
-        self.append(vec![Entry::RunRaised { guest, run }], Then::Raised(guest), out);
+        self.actions.insert(guest, running);
+        self.append(vec![Entry::RunRaised { guest, run }], Continuation::Raised(guest), out);
     }
 
-    /// Records the boot of the machine once every guest has been seen to.
+    /// Records the host boot once every guest has been handled.
     pub(crate) fn boot_is_over(&mut self, out: &mut Vec<Effect>) {
         let over = match &self.phase {
             Phase::Finding { .. } => false,
             Phase::Up { resuming } => resuming.is_empty(),
         };
         if over && self.booted() {
-            self.append(vec![Entry::Boot(self.boot.clone())], Then::Nothing, out);
+            self.append(vec![Entry::Boot(self.boot.clone())], Continuation::Nothing, out);
         }
     }
 }

@@ -1,15 +1,15 @@
-//! What the log says, taken together.
+//! The state that results from replaying the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run};
 
-use crate::described::Described;
-use crate::entry::{Begun, Entry};
-use crate::order::{Act, Epoch, Generation, Life, Outcome, Step, WorkId};
-use crate::{cards, moves, volumes};
-use node_spec::Revised;
+use crate::command::{Action, Epoch, Generation, OperationId, Outcome, PowerState, Step};
+use crate::described::NetworkStore;
+use crate::entry::{ActionBegun, Entry};
+use crate::{migration, nics, volumes};
+use node_spec::Versioned;
 
 /// A guest of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,14 +17,14 @@ pub(crate) struct Guest {
     pub(crate) spec: Arc<GuestSpec>,
     /// Its newest run.
     pub(crate) run: Run,
-    pub(crate) life: Life,
-    /// An end that the cell does not know yet.
-    pub(crate) news: Option<(Run, String)>,
+    pub(crate) power_state: PowerState,
+    /// The end of a run that the cell has not acknowledged yet.
+    pub(crate) unreported_end: Option<(Run, String)>,
 }
 
-/// A work that has sent orders here.
+/// An operation that has sent commands to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Work {
+pub(crate) struct Operation {
     pub(crate) created: u64,
     pub(crate) epoch: Epoch,
     /// The highest step accepted.
@@ -32,28 +32,28 @@ pub(crate) struct Work {
     pub(crate) ended: BTreeMap<Step, Outcome>,
 }
 
-/// What a node's log says. Replaying the entries of [`State::live`] gives an equal state.
+/// A node's logged state. Replaying the entries of [`State::live`] yields an equal state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     pub(crate) boot: String,
     pub(crate) floor: u64,
-    /// The highest generation of the cell that was served: what an earlier one says is of a past that the cell has left.
+    /// The highest cell generation served; commands of earlier generations are stale.
     pub(crate) generation: Generation,
-    /// The highest number given to a run. One count for the node: numbers rise for a guest even when it is removed and
-    /// built here again.
+    /// The highest run number assigned. One counter for the node, so a guest's numbers increase even if it is removed
+    /// and built here again.
     pub(crate) run: Run,
-    pub(crate) described: Described,
-    pub(crate) works: BTreeMap<WorkId, Work>,
-    /// The works by age, so that the floor passes them in order.
-    ages: BTreeSet<(u64, WorkId)>,
+    pub(crate) described: NetworkStore,
+    pub(crate) operations: BTreeMap<OperationId, Operation>,
+    /// The operations by age, so that the floor passes them in order.
+    ages: BTreeSet<(u64, OperationId)>,
     pub(crate) guests: BTreeMap<GuestId, Guest>,
-    pub(crate) unfinished: BTreeMap<GuestId, Begun>,
-    /// Why those of them that are being undone are.
+    pub(crate) unfinished: BTreeMap<GuestId, ActionBegun>,
+    /// The reasons of the unfinished actions that are being undone.
     pub(crate) undoing: BTreeMap<GuestId, String>,
 }
 
 impl State {
-    /// Takes in one durable entry.
+    /// Applies one durable entry.
     pub fn apply(&mut self, entry: &Entry) {
         match entry {
             Entry::Boot(boot) => self.boot.clone_from(boot),
@@ -81,13 +81,13 @@ impl State {
             Entry::GroupGone(group) => self.described.group_gone(*group),
             Entry::Begun(begun) => self.begun(begun),
             Entry::Undoing { guest, reason } => drop(self.undoing.insert(*guest, reason.clone())),
-            Entry::Ended { work, step, guest, outcome, networks_gone } => {
+            Entry::Ended { operation, step, guest, outcome, networks_gone } => {
                 networks_gone.iter().for_each(|network| self.described.network_gone(*network));
-                self.ended(*work, *step, *guest, outcome);
+                self.ended(*operation, *step, *guest, outcome);
             }
-            Entry::Seen { work, epoch, created, floor } => {
+            Entry::Seen { operation, epoch, created, floor } => {
                 self.counters(*floor, Run(0));
-                self.work(*work, *created, *epoch);
+                self.operation(*operation, *created, *epoch);
             }
             Entry::RunRaised { guest, run } => {
                 self.counters(0, *run);
@@ -102,38 +102,43 @@ impl State {
                 if let Some(guest) = self.guests.get_mut(guest)
                     && guest.run == *run
                 {
-                    guest.life = Life::Stopped;
-                    guest.news = Some((*run, cause.clone()));
+                    guest.power_state = PowerState::Stopped;
+                    guest.unreported_end = Some((*run, cause.clone()));
                 }
             }
             Entry::Reported { guest, run } => {
                 if let Some(guest) = self.guests.get_mut(guest) {
-                    guest.news.take_if(|(told, _)| *told <= *run);
+                    guest.unreported_end.take_if(|(ended_run, _)| *ended_run <= *run);
                 }
             }
-            Entry::Guest { spec, run, life, news } => {
+            Entry::Guest { spec, run, power_state, unreported_end } => {
                 self.counters(0, *run);
-                let guest = Guest { spec: Arc::clone(spec), run: *run, life: *life, news: news.clone() };
+                let guest = Guest {
+                    spec: Arc::clone(spec),
+                    run: *run,
+                    power_state: *power_state,
+                    unreported_end: unreported_end.clone(),
+                };
                 self.guests.insert(spec.id, guest);
             }
-            Entry::Work { work, created, epoch, step, ended } => {
-                let known = self.work(*work, *created, *epoch);
+            Entry::Operation { operation, created, epoch, step, ended } => {
+                let known = self.operation(*operation, *created, *epoch);
                 known.step = known.step.max(*step);
                 known.ended.extend(ended.iter().cloned());
             }
         }
     }
 
-    /// A port that was told of just when its guest, or its card, went stays forgotten.
-    fn port(&mut self, port: &Revised<PortState>) {
-        if self.has_card(&port.what) {
+    /// A port described just as its guest or NIC was removed stays forgotten.
+    fn port(&mut self, port: &Versioned<PortState>) {
+        if self.has_nic(&port.value) {
             self.described.port(port);
         }
     }
 
-    /// Whether the guest of `port` is here, and has it.
-    pub(crate) fn has_card(&self, port: &PortState) -> bool {
-        self.guests.get(&port.guest).is_some_and(|guest| cards::has(&guest.spec, port.id))
+    /// Whether the guest of `port` is on this node and has that port.
+    pub(crate) fn has_nic(&self, port: &PortState) -> bool {
+        self.guests.get(&port.guest).is_some_and(|guest| nics::has(&guest.spec, port.id))
     }
 
     fn counters(&mut self, floor: u64, run: Run) {
@@ -141,7 +146,7 @@ impl State {
         self.run = self.run.max(run);
     }
 
-    /// Takes note of the generation in which `number`, an epoch or a revision, was made. Whether it is a later one.
+    /// Records the generation of `number`, an epoch or a revision. Returns whether it is a later one.
     pub(crate) fn served(&mut self, number: u64) -> bool {
         let generation = Generation::of(number);
         let later = generation > self.generation;
@@ -149,133 +154,143 @@ impl State {
         later
     }
 
-    /// The work, made or raised to `epoch`.
-    pub(crate) fn work(&mut self, work: WorkId, created: u64, epoch: Epoch) -> &mut Work {
+    /// The operation, created or raised to `epoch`.
+    pub(crate) fn operation(&mut self, operation: OperationId, created: u64, epoch: Epoch) -> &mut Operation {
         self.served(epoch.0);
-        self.ages.insert((created, work));
-        let known =
-            self.works.entry(work).or_insert_with(|| Work { created, epoch, step: Step(0), ended: BTreeMap::new() });
+        self.ages.insert((created, operation));
+        let known = self.operations.entry(operation).or_insert_with(|| Operation {
+            created,
+            epoch,
+            step: Step(0),
+            ended: BTreeMap::new(),
+        });
         known.epoch = known.epoch.max(epoch);
         known
     }
 
-    fn begun(&mut self, begun: &Begun) {
+    fn begun(&mut self, begun: &ActionBegun) {
         self.counters(begun.floor, begun.run);
-        let work = self.work(begun.work, begun.created, begun.epoch);
-        work.step = work.step.max(begun.step);
-        match &begun.act {
-            Act::Build(spec) => {
-                let fresh = Guest { spec: Arc::clone(spec), run: begun.run, life: Life::Stopped, news: None };
+        let operation = self.operation(begun.operation, begun.created, begun.epoch);
+        operation.step = operation.step.max(begun.step);
+        match &begun.action {
+            Action::Build(spec) => {
+                let fresh = Guest {
+                    spec: Arc::clone(spec),
+                    run: begun.run,
+                    power_state: PowerState::Stopped,
+                    unreported_end: None,
+                };
                 let guest = self.guests.entry(begun.guest).or_insert(fresh);
                 guest.spec = volumes::built(&guest.spec.volumes, spec);
                 guest.run = begun.run;
             }
-            Act::Start | Act::Reboot(_) => {
+            Action::Start | Action::Reboot(_) => {
                 if let Some(guest) = self.guests.get_mut(&begun.guest) {
                     guest.run = begun.run;
                 }
             }
-            Act::Refit(refit) => {
+            Action::Reconfigure(reconfigure) => {
                 if let Some(guest) = self.guests.get_mut(&begun.guest) {
-                    (guest.spec, guest.run) = (moves::refitted(&guest.spec, &refit.spec), begun.run);
+                    (guest.spec, guest.run) = (migration::reconfigured(&guest.spec, &reconfigure.spec), begun.run);
                 }
             }
-            Act::Move(step) => {
+            Action::Migrate(step) => {
                 if let Some(guest) = self.guests.get_mut(&begun.guest) {
-                    moves::begun(&mut guest.spec, step);
+                    migration::begun(&mut guest.spec, step);
                 }
             }
-            Act::Attach(volume) => {
+            Action::Attach(volume) => {
                 if let Some(guest) = self.guests.get_mut(&begun.guest) {
-                    volumes::comes(&mut guest.spec, volume);
+                    volumes::add(&mut guest.spec, volume);
                 }
             }
-            Act::Plug(nic) => {
+            Action::Plug(nic) => {
                 if let Some(guest) = self.guests.get_mut(&begun.guest) {
-                    cards::comes(&mut guest.spec, nic);
+                    nics::add(&mut guest.spec, nic);
                 }
             }
-            Act::Unplug { .. }
-            | Act::Suspend
-            | Act::Destroy { .. }
-            | Act::Stop(_)
-            | Act::Pause
-            | Act::Unpause
-            | Act::Snapshot(_)
-            | Act::Detach { .. }
-            | Act::Grow { .. }
-            | Act::Copy { .. }
-            | Act::Upload { .. }
-            | Act::Lend(_)
-            | Act::Erase { .. } => {}
+            Action::Unplug { .. }
+            | Action::Suspend
+            | Action::Destroy { .. }
+            | Action::Stop(_)
+            | Action::Pause
+            | Action::Unpause
+            | Action::Snapshot(_)
+            | Action::Detach { .. }
+            | Action::Grow { .. }
+            | Action::Copy { .. }
+            | Action::Upload { .. }
+            | Action::Export(_)
+            | Action::Erase { .. } => {}
         }
         begun.networks.iter().for_each(|network| self.described.network(network));
         begun.ports.iter().for_each(|port| self.port(port));
-        self.unfinished.insert(begun.guest, Begun { networks: Vec::new(), ports: Vec::new(), ..begun.clone() });
+        self.unfinished.insert(begun.guest, ActionBegun { networks: Vec::new(), ports: Vec::new(), ..begun.clone() });
     }
 
-    fn ended(&mut self, work: WorkId, step: Step, guest: GuestId, outcome: &Outcome) {
+    fn ended(&mut self, operation: OperationId, step: Step, guest: GuestId, outcome: &Outcome) {
         let begun = self.unfinished.remove(&guest);
         self.undoing.remove(&guest);
-        if let Some(work) = self.works.get_mut(&work) {
-            work.ended.insert(step, outcome.clone());
+        if let Some(operation) = self.operations.get_mut(&operation) {
+            operation.ended.insert(step, outcome.clone());
         }
         let left = match outcome {
-            Outcome::Done(reached) => reached.life,
+            Outcome::Done(reached) => reached.power_state,
             Outcome::Refused { left, .. } => *left,
-            // The removal that follows, or the next start of the agent, finds out.
+            // The removal that follows, or the next agent start, determines the state.
             Outcome::Abandoned { .. } => return,
         };
-        if left == Life::Absent {
+        if left == PowerState::Absent {
             if let Some(gone) = self.guests.remove(&guest) {
                 self.described.guest_gone(&gone.spec);
             }
         } else if let Some(guest) = self.guests.get_mut(&guest) {
             if let Some(begun) = &begun {
                 let done = matches!(outcome, Outcome::Done(_));
-                volumes::settle(&mut guest.spec, &begun.act, done);
+                volumes::settle(&mut guest.spec, &begun.action, done);
                 if done {
-                    moves::done(&mut guest.spec, &begun.act);
+                    migration::done(&mut guest.spec, &begun.action);
                 }
-                let gone = cards::gone_with(&begun.act, done).and_then(|port| cards::goes(&mut guest.spec, port));
+                let gone = nics::removed_by(&begun.action, done).and_then(|port| nics::remove(&mut guest.spec, port));
                 if let Some(nic) = gone {
-                    self.described.card_gone(&nic);
+                    self.described.nic_gone(&nic);
                 }
             }
             if let Outcome::Refused { reason, .. } = outcome
-                && guest.life.is_up()
+                && guest.power_state.is_up()
                 && !left.is_up()
             {
-                // A reboot that stopped the guest and could not start it: the refusal alone says that all is as it was.
-                guest.news = Some((guest.run, reason.clone()));
+                // A reboot stopped the guest and could not start it; the refusal alone would imply that nothing
+                // changed.
+                guest.unreported_end = Some((guest.run, reason.clone()));
             }
-            guest.life = left;
+            guest.power_state = left;
             if left.is_up() {
-                // What was to be told of an earlier run is overtaken.
-                guest.news = None;
+                // A pending report on an earlier run is obsolete.
+                guest.unreported_end = None;
             }
         }
     }
 
-    /// The networks that `entry`, which is about to be taken in, changes on this node.
+    /// The local networks that `entry`, which is about to be applied, changes.
     pub(crate) fn touched(&self, entry: &Entry) -> BTreeSet<NetworkId> {
         match entry {
-            Entry::Network(network) => BTreeSet::from([network.what.id]),
-            Entry::Port(port) => BTreeSet::from([port.what.network]),
-            Entry::Group(group) => self.described.networks_naming(group.what.id),
-            Entry::Router(router) => self.described.joined_by(&router.what.id),
+            Entry::Network(network) => BTreeSet::from([network.value.id]),
+            Entry::Port(port) => BTreeSet::from([port.value.network]),
+            Entry::Group(group) => self.described.networks_naming(group.value.id),
+            Entry::Router(router) => self.described.joined_by(&router.value.id),
             Entry::Begun(begun) => {
-                let ports = begun.ports.iter().map(|port| port.what.network);
-                begun.networks.iter().map(|network| network.what.id).chain(ports).collect()
+                let ports = begun.ports.iter().map(|port| port.value.network);
+                begun.networks.iter().map(|network| network.value.id).chain(ports).collect()
             }
             Entry::Ended { guest, outcome, networks_gone, .. } => {
                 let (left, done) = match outcome {
-                    Outcome::Done(reached) => (reached.life, true),
+                    Outcome::Done(reached) => (reached.power_state, true),
                     Outcome::Refused { left, .. } => (*left, false),
                     Outcome::Abandoned { .. } => return BTreeSet::new(),
                 };
-                let gone = self.unfinished.get(guest).and_then(|begun| cards::gone_with(&begun.act, done));
-                let leaves = |nic: &&Nic| left == Life::Absent || gone == Some(nic.port);
+                let gone = self.unfinished.get(guest).and_then(|begun| nics::removed_by(&begun.action, done));
+                let leaves = |nic: &&Nic| left == PowerState::Absent || gone == Some(nic.port);
                 let nics = self.guests.get(guest).into_iter().flat_map(|guest| &guest.spec.nics).filter(leaves);
                 nics.map(|nic| nic.network).filter(|network| !networks_gone.contains(network)).collect()
             }
@@ -289,40 +304,40 @@ impl State {
             | Entry::RunEnded { .. }
             | Entry::Reported { .. }
             | Entry::Guest { .. }
-            | Entry::Work { .. } => BTreeSet::new(),
+            | Entry::Operation { .. } => BTreeSet::new(),
         }
     }
 
-    /// The next number for a run.
+    /// The next run number.
     pub(crate) fn next_run(&mut self) -> Run {
         self.run = Run(self.run.0 + 1);
         self.run
     }
 
-    /// Forgets works below the floor, but not those that `busy` still needs.
-    pub(crate) fn forget_ended(&mut self, busy: impl Fn(WorkId) -> bool) {
+    /// Forgets operations below the floor, except those that `busy` still needs.
+    pub(crate) fn forget_ended(&mut self, busy: impl Fn(OperationId) -> bool) {
         let below: Vec<_> =
-            self.ages.range(..(self.floor, WorkId::from_uuid(ids::uuid::Uuid::nil()))).copied().collect();
-        for (created, work) in below {
-            if !busy(work) {
-                self.ages.remove(&(created, work));
-                self.works.remove(&work);
+            self.ages.range(..(self.floor, OperationId::from_uuid(ids::uuid::Uuid::nil()))).copied().collect();
+        for (created, operation) in below {
+            if !busy(operation) {
+                self.ages.remove(&(created, operation));
+                self.operations.remove(&operation);
             }
         }
     }
 
-    /// The highest generation of the cell that was served here.
+    /// The highest cell generation that this node has served.
     pub fn generation(&self) -> Generation {
         self.generation
     }
 
-    /// The entries that a rewritten log needs to give this state again.
+    /// The entries that a compacted log needs to reproduce this state.
     pub fn live(&self) -> Vec<Entry> {
         let counters = Entry::Counters { floor: self.floor, run: self.run, generation: self.generation };
         let mut entries = vec![Entry::Boot(self.boot.clone()), counters];
         entries.extend(self.described.live_networks());
-        entries.extend(self.works.iter().map(|(work, known)| Entry::Work {
-            work: *work,
+        entries.extend(self.operations.iter().map(|(operation, known)| Entry::Operation {
+            operation: *operation,
             created: known.created,
             epoch: known.epoch,
             step: known.step,
@@ -331,8 +346,8 @@ impl State {
         entries.extend(self.guests.values().map(|guest| Entry::Guest {
             spec: Arc::clone(&guest.spec),
             run: guest.run,
-            life: guest.life,
-            news: guest.news.clone(),
+            power_state: guest.power_state,
+            unreported_end: guest.unreported_end.clone(),
         }));
         entries.extend(self.described.live_ports());
         entries.extend(self.unfinished.values().cloned().map(Entry::Begun));

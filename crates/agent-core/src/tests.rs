@@ -1,4 +1,4 @@
-//! The core against a small world: a log that can lose what was not synced, and a driver that can fail.
+//! Tests of the core against a small model: a log that can lose unsynced entries, and a driver that can fail.
 
 mod codec;
 mod model;

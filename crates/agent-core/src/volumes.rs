@@ -1,75 +1,78 @@
-//! Volumes: which guest has which, and what acts do about them.
+//! Volumes: their attachments, and how actions change them.
 //!
-//! A guest has a volume, as its description in the log says, from the beginning of the act that brings it until the end of the one
-//! that takes it away. In between the guest may write to it or not; another guest never may. A volume stays `fresh` until its first
-//! act has succeeded: if that is undone, or gives way to a removal, the data that was made for it goes.
+//! A volume is in a guest's logged specification from the start of the attach action until the end of the detach
+//! action. In between, the guest may or may not write to it; another guest never may. A volume stays `fresh` until its
+//! first action has succeeded: if that is undone, or yields to a removal, the data created for it is deleted.
 //!
-//! A volume in a pool can be taken from a guest while its node is away. The log then says that the guest has it when it has not; what
-//! counts is the number of the attachment, which the pool keeps. So such volumes are not refused here because of another guest, and a
-//! later attachment takes the place of an earlier one. The same goes for a volume that another node lends.
+//! A volume in a pool can be taken from a guest while its node is unreachable. The log then wrongly lists it as
+//! attached; the attachment epoch stored in the pool is authoritative. So such volumes are not refused here because of
+//! another guest, and a later attachment replaces an earlier one. The same holds for a volume that another node
+//! exports.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use driver::{Data, GuestId, GuestSpec, Run, Volume, VolumeId};
+use driver::{GuestId, GuestSpec, Run, Volume, VolumeId, VolumeLocation};
 
 use crate::admit::Decision;
+use crate::command::{Action, Command, GuestStatus, Outcome, PowerState};
 use crate::core::{CallFor, Core, Effect, Op};
-use crate::doing::Stage;
-use crate::order::{Act, Life, Order, Outcome, Reached};
+use crate::running::Stage;
 
-/// What a guest is once a build of `spec` has begun. What it has already it keeps, as it is: only detaching takes it away.
+/// A guest's specification once a build of `spec` has begun. It keeps its existing volumes unchanged: only a detach
+/// removes them.
 pub(crate) fn built(had: &[Volume], spec: &Arc<GuestSpec>) -> Arc<GuestSpec> {
-    let had: Vec<&Volume> = had.iter().filter(|had| !spec.volumes.iter().any(|volume| volume.follows(had))).collect();
+    let had: Vec<&Volume> =
+        had.iter().filter(|had| !spec.volumes.iter().any(|volume| volume.supersedes(had))).collect();
     let new = spec.volumes.iter().filter(|volume| had.iter().all(|had| had.id != volume.id));
     let volumes: Vec<Volume> = had.iter().copied().chain(new).cloned().collect();
     if volumes == spec.volumes { Arc::clone(spec) } else { Arc::new(GuestSpec { volumes, ..(**spec).clone() }) }
 }
 
-/// The guest is being given `volume`.
-pub(crate) fn comes(spec: &mut Arc<GuestSpec>, volume: &Volume) {
+/// Adds `volume` to the guest's specification.
+pub(crate) fn add(spec: &mut Arc<GuestSpec>, volume: &Volume) {
     match had(spec, volume.id) {
-        Some(had) if !volume.follows(had) => {}
+        Some(had) if !volume.supersedes(had) => {}
         Some(_) => change(spec, volume.id, |had| had.clone_from(volume)),
         None => Arc::make_mut(spec).volumes.push(volume.clone()),
     }
 }
 
-/// `act` has ended, and the guest is still there. `done`: it has succeeded, else it was undone.
-pub(crate) fn settle(spec: &mut Arc<GuestSpec>, act: &Act, done: bool) {
-    match act {
-        // Of a guest that is arriving only those are made whose data comes with it.
-        Act::Build(built) if done && let Some(arrival) = built.arrival() => {
-            arrival.volumes.iter().for_each(|id| change(spec, *id, |volume| volume.fresh = false));
+/// `action` has ended, and the guest still exists. `done`: it succeeded; otherwise it was undone.
+pub(crate) fn settle(spec: &mut Arc<GuestSpec>, action: &Action, done: bool) {
+    match action {
+        // For an incoming guest, only the volumes whose data is transferred with it are created.
+        Action::Build(built) if done && let Some(incoming) = built.incoming_migration() => {
+            incoming.volumes.iter().for_each(|id| change(spec, *id, |volume| volume.fresh = false));
         }
-        Act::Build(_) | Act::Start | Act::Reboot(_) | Act::Refit(_) if done => {
+        Action::Build(_) | Action::Start | Action::Reboot(_) | Action::Reconfigure(_) if done => {
             if spec.volumes.iter().any(|volume| volume.fresh) {
                 Arc::make_mut(spec).volumes.iter_mut().for_each(|volume| volume.fresh = false);
             }
         }
-        Act::Attach(new) if done => change(spec, new.id, |volume| volume.fresh = false),
-        Act::Attach(new) => Arc::make_mut(spec).volumes.retain(|volume| volume.id != new.id),
-        Act::Detach { volume: old, .. } if done => Arc::make_mut(spec).volumes.retain(|volume| volume.id != *old),
-        Act::Grow { volume, gib } if done => change(spec, volume.volume, |volume| volume.gib = *gib),
-        Act::Build(_)
-        | Act::Start
-        | Act::Reboot(_)
-        | Act::Detach { .. }
-        | Act::Grow { .. }
-        | Act::Destroy { .. }
-        | Act::Stop(_)
-        | Act::Pause
-        | Act::Unpause
-        | Act::Snapshot(_)
-        | Act::Plug(_)
-        | Act::Unplug { .. }
-        | Act::Copy { .. }
-        | Act::Upload { .. }
-        | Act::Lend(_)
-        | Act::Refit(_)
-        | Act::Suspend
-        | Act::Move(_)
-        | Act::Erase { .. } => {}
+        Action::Attach(new) if done => change(spec, new.id, |volume| volume.fresh = false),
+        Action::Attach(new) => Arc::make_mut(spec).volumes.retain(|volume| volume.id != new.id),
+        Action::Detach { volume: old, .. } if done => Arc::make_mut(spec).volumes.retain(|volume| volume.id != *old),
+        Action::Grow { volume, gib } if done => change(spec, volume.volume, |volume| volume.gib = *gib),
+        Action::Build(_)
+        | Action::Start
+        | Action::Reboot(_)
+        | Action::Detach { .. }
+        | Action::Grow { .. }
+        | Action::Destroy { .. }
+        | Action::Stop(_)
+        | Action::Pause
+        | Action::Unpause
+        | Action::Snapshot(_)
+        | Action::Plug(_)
+        | Action::Unplug { .. }
+        | Action::Copy { .. }
+        | Action::Upload { .. }
+        | Action::Export(_)
+        | Action::Reconfigure(_)
+        | Action::Suspend
+        | Action::Migrate(_)
+        | Action::Erase { .. } => {}
     }
 }
 
@@ -83,203 +86,219 @@ fn had(spec: &GuestSpec, id: VolumeId) -> Option<&Volume> {
     spec.volumes.iter().find(|volume| volume.id == id)
 }
 
-/// The volume that an order to erase is about.
-fn named_by(order_is_about: GuestId) -> VolumeId {
-    VolumeId::from_uuid(*order_is_about.as_uuid())
+/// The volume that an erase command targets.
+fn named_by(target: GuestId) -> VolumeId {
+    VolumeId::from_uuid(*target.as_uuid())
 }
 
-/// Volumes that `act` brings, changes or removes: no other guest may have them.
-fn claimed(guest: GuestId, act: &Act) -> Vec<VolumeId> {
-    match act {
-        Act::Build(spec) => spec.volumes.iter().map(|volume| volume.id).collect(),
-        Act::Destroy { volumes, .. } => volumes.clone(),
-        Act::Attach(volume) => vec![volume.id],
-        Act::Detach { volume, erase: true, .. } => vec![*volume],
-        Act::Grow { volume, .. } | Act::Upload { volume, .. } => vec![volume.volume],
-        Act::Erase { .. } => vec![named_by(guest)],
-        Act::Copy { from, to } => vec![from.volume, to.id],
-        Act::Lend(loan) => loan.key.iter().map(|_| named_by(guest)).collect(),
-        Act::Detach { erase: false, .. }
-        | Act::Refit(_)
-        | Act::Suspend
-        | Act::Move(_)
-        | Act::Start
-        | Act::Stop(_)
-        | Act::Reboot(_)
-        | Act::Pause
-        | Act::Unpause
-        | Act::Plug(_)
-        | Act::Unplug { .. }
-        | Act::Snapshot(_) => Vec::new(),
+/// Volumes that `action` attaches, changes or deletes: no other guest may have them.
+fn claimed(guest: GuestId, action: &Action) -> Vec<VolumeId> {
+    match action {
+        Action::Build(spec) => spec.volumes.iter().map(|volume| volume.id).collect(),
+        Action::Destroy { volumes, .. } => volumes.clone(),
+        Action::Attach(volume) => vec![volume.id],
+        Action::Detach { volume, erase: true, .. } => vec![*volume],
+        Action::Grow { volume, .. } | Action::Upload { volume, .. } => vec![volume.volume],
+        Action::Erase { .. } => vec![named_by(guest)],
+        Action::Copy { from, to } => vec![from.volume, to.id],
+        Action::Export(export) => export.key.iter().map(|_| named_by(guest)).collect(),
+        Action::Detach { erase: false, .. }
+        | Action::Reconfigure(_)
+        | Action::Suspend
+        | Action::Migrate(_)
+        | Action::Start
+        | Action::Stop(_)
+        | Action::Reboot(_)
+        | Action::Pause
+        | Action::Unpause
+        | Action::Plug(_)
+        | Action::Unplug { .. }
+        | Action::Snapshot(_) => Vec::new(),
     }
 }
 
 impl Core {
-    /// What an order comes to on account of volumes; `None`: they decide nothing.
-    pub(crate) fn decide_volumes(&self, order: &Order) -> Option<Decision> {
-        let known = self.state.guests.get(&order.guest);
-        let (life, run) = known.map_or((Life::Absent, Run(0)), |guest| (guest.life, guest.run));
-        let done = || Decision::Now(Outcome::Done(Reached { life, run: if life.is_up() { run } else { Run(0) } }));
-        let refused = |reason: String| Decision::Now(Outcome::Refused { reason, left: life });
+    /// Decides a command based on volumes; `None`: they do not affect it.
+    pub(crate) fn decide_volumes(&self, command: &Command) -> Option<Decision> {
+        let known = self.state.guests.get(&command.guest);
+        let (power_state, run) = known.map_or((PowerState::Absent, Run(0)), |guest| (guest.power_state, guest.run));
+        let done = || {
+            Decision::Now(Outcome::Done(GuestStatus {
+                power_state,
+                run: if power_state.is_up() { run } else { Run(0) },
+            }))
+        };
+        let refused = |reason: String| Decision::Now(Outcome::Refused { reason, left: power_state });
 
-        let claimed = claimed(order.guest, &order.act);
-        if let Some(reason) = claimed.iter().find_map(|volume| self.in_use(*volume, order.guest)) {
-            // What insists is not refused for good: the other guest may let go. What only reads is meant for whoever has it.
-            let waits = order.act.insists() || matches!(order.act, Act::Copy { .. } | Act::Upload { .. });
+        let claimed = claimed(command.guest, &command.action);
+        if let Some(reason) = claimed.iter().find_map(|volume| self.in_use(*volume, command.guest)) {
+            // An action that insists is not refused permanently: the other guest may release the volume. A read-only
+            // action must be resent to the guest that has it.
+            let waits =
+                command.action.insists() || matches!(command.action, Action::Copy { .. } | Action::Upload { .. });
             return Some(if waits { Decision::Later(reason) } else { refused(reason) });
         }
-        if let Some(volume) = claimed.iter().find(|volume| self.is_acted_on(**volume, order.guest)) {
-            return Some(Decision::Later(format!("something else is being done to the volume {volume}")));
+        if let Some(volume) = claimed.iter().find(|volume| self.is_busy(**volume, command.guest)) {
+            return Some(Decision::Later(format!("another action is in progress on the volume {volume}")));
         }
         let had = |volume| known.and_then(|guest| had(&guest.spec, volume));
-        match &order.act {
-            // One that is still fresh came with an act that gave way to a removal: it may not be there.
-            Act::Attach(volume) => had(volume.id).filter(|had| !had.fresh && !volume.follows(had)).map(|_| done()),
-            Act::Detach { volume, turn, .. } if *turn > 0 && had(*volume).is_some_and(|had| had.turn != *turn) => {
+        match &command.action {
+            // A volume that is still fresh came with an action that yielded to a removal, and may not exist.
+            Action::Attach(volume) => {
+                had(volume.id).filter(|had| !had.fresh && !volume.supersedes(had)).map(|_| done())
+            }
+            Action::Detach { volume, attachment_epoch, .. }
+                if *attachment_epoch > 0
+                    && had(*volume).is_some_and(|had| had.attachment_epoch != *attachment_epoch) =>
+            {
                 Some(done())
             }
-            Act::Detach { volume, erase: false, .. } => (!self.may_have(order.guest, *volume)).then(done),
-            Act::Grow { volume, gib } => match had(volume.volume) {
+            Action::Detach { volume, erase: false, .. } => (!self.may_have(command.guest, *volume)).then(done),
+            Action::Grow { volume, gib } => match had(volume.volume) {
                 Some(volume) if volume.gib > *gib => {
-                    Some(refused(format!("the volume has {} GiB, and is not made smaller", volume.gib)))
+                    Some(refused(format!("the volume has {} GiB, and cannot shrink", volume.gib)))
                 }
                 Some(volume) if volume.gib == *gib => Some(done()),
                 Some(_) | None => None,
             },
-            Act::Copy { from: Data { volume, .. }, .. } | Act::Upload { volume: Data { volume, .. }, .. } => {
-                let is_here = named_by(order.guest) == *volume || had(*volume).is_some_and(|volume| !volume.fresh);
-                // It has changed hands, or is about to: who asks again names the right one.
-                (!is_here).then(|| Decision::Later(format!("the guest does not have the volume {volume} now")))
+            Action::Copy { from: VolumeLocation { volume, .. }, .. }
+            | Action::Upload { volume: VolumeLocation { volume, .. }, .. } => {
+                let is_here = named_by(command.guest) == *volume || had(*volume).is_some_and(|volume| !volume.fresh);
+                // It is attached to another guest, or is about to be; a retry names the right one.
+                (!is_here).then(|| Decision::Later(format!("the volume {volume} is not attached to the guest")))
             }
-            Act::Erase { .. } => known.map(|_| refused("the order is about a volume and names a guest".into())),
-            Act::Detach { erase: true, .. }
-            | Act::Refit(_)
-            | Act::Suspend
-            | Act::Move(_)
-            | Act::Build(_)
-            | Act::Destroy { .. }
-            | Act::Start
-            | Act::Stop(_)
-            | Act::Reboot(_)
-            | Act::Pause
-            | Act::Unpause
-            | Act::Plug(_)
-            | Act::Unplug { .. }
-            | Act::Lend(_)
-            | Act::Snapshot(_) => None,
+            Action::Erase { .. } => known.map(|_| refused("the command targets a volume but names a guest".into())),
+            Action::Detach { erase: true, .. }
+            | Action::Reconfigure(_)
+            | Action::Suspend
+            | Action::Migrate(_)
+            | Action::Build(_)
+            | Action::Destroy { .. }
+            | Action::Start
+            | Action::Stop(_)
+            | Action::Reboot(_)
+            | Action::Pause
+            | Action::Unpause
+            | Action::Plug(_)
+            | Action::Unplug { .. }
+            | Action::Export(_)
+            | Action::Snapshot(_) => None,
         }
     }
 
     /// Why `guest` cannot have `volume`, if another guest of this node has it.
     fn in_use(&self, volume: VolumeId, guest: GuestId) -> Option<String> {
         let mut others = self.state.guests.iter().filter(|(id, _)| **id != guest);
-        let (id, holder) = others.find(|(_, other)| had(&other.spec, volume).is_some_and(Volume::is_here))?;
+        let (id, holder) = others.find(|(_, other)| had(&other.spec, volume).is_some_and(Volume::is_local))?;
         Some(format!("the volume {volume} is in use by the guest {id} ({}) of this node", holder.spec.name))
     }
 
-    fn is_acted_on(&self, volume: VolumeId, guest: GuestId) -> bool {
-        let mut others = self.doing.iter().filter(|(id, _)| **id != guest);
-        others.any(|(id, doing)| doing.act().is_some_and(|act| claimed(*id, act).contains(&volume)))
+    fn is_busy(&self, volume: VolumeId, guest: GuestId) -> bool {
+        let mut others = self.actions.iter().filter(|(id, _)| **id != guest);
+        others.any(|(id, running)| running.action().is_some_and(|action| claimed(*id, action).contains(&volume)))
     }
 
-    /// Whether `guest` has `volume`, as far as is known: of a guest that the log does not know, nothing is.
+    /// Whether `guest` may have `volume` attached. A guest unknown to the log may have any volume.
     fn may_have(&self, guest: GuestId, volume: VolumeId) -> bool {
         let known = self.state.guests.get(&guest);
-        known.map_or(self.strangers.contains_key(&guest), |guest| had(&guest.spec, volume).is_some())
+        known.map_or(self.unknown_guests.contains_key(&guest), |guest| had(&guest.spec, volume).is_some())
     }
 
-    pub(crate) fn attaching(&self, guest: GuestId) -> Option<Op> {
-        let Some(Act::Attach(volume)) = self.doing.get(&guest)?.act() else { return None };
+    pub(crate) fn attach_op(&self, guest: GuestId) -> Option<Op> {
+        let Some(Action::Attach(volume)) = self.actions.get(&guest)?.action() else { return None };
         Some(Op::Attach(self.spec(guest)?, Arc::clone(volume)))
     }
 
-    pub(crate) fn growing(&self, guest: GuestId) -> Option<Op> {
-        let Some(Act::Grow { volume, gib }) = self.doing.get(&guest)?.act() else { return None };
+    pub(crate) fn grow_op(&self, guest: GuestId) -> Option<Op> {
+        let Some(Action::Grow { volume, gib }) = self.actions.get(&guest)?.action() else { return None };
         Some(Op::Grow(self.may_have(guest, volume.volume).then_some(guest), volume.clone(), *gib))
     }
 
-    pub(crate) fn copying(&self, guest: GuestId) -> Option<Op> {
-        let act = self.doing.get(&guest)?.act()?;
+    pub(crate) fn copy_op(&self, guest: GuestId) -> Option<Op> {
+        let action = self.actions.get(&guest)?.action()?;
         let holder = |volume| self.may_have(guest, volume).then_some(guest);
-        if let Act::Copy { from, to } = act {
+        if let Action::Copy { from, to } = action {
             return Some(Op::Copy(holder(from.volume), from.clone(), Arc::clone(to)));
         }
-        let Act::Upload { volume, image, format, unmade } = act else { return None };
-        Some(match unmade {
-            Some(unmade) => Op::UploadUnmade(Arc::clone(unmade), (*image, *format)),
+        let Action::Upload { volume, image, format, unallocated } = action else { return None };
+        Some(match unallocated {
+            Some(unallocated) => Op::UploadUnallocated(Arc::clone(unallocated), (*image, *format)),
             None => Op::Upload(holder(volume.volume), volume.clone(), (*image, *format)),
         })
     }
 
-    pub(crate) fn lending(&self, guest: GuestId) -> Option<Op> {
-        let Some(Act::Lend(loan)) = self.doing.get(&guest)?.act() else { return None };
-        Some(Op::Lend(named_by(guest), loan.clone()))
+    pub(crate) fn export_op(&self, guest: GuestId) -> Option<Op> {
+        let Some(Action::Export(export)) = self.actions.get(&guest)?.action() else { return None };
+        Some(Op::Export(named_by(guest), export.clone()))
     }
 
-    /// Takes the volume that the act is about away from `guest`.
-    pub(crate) fn take_away(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
-        let Some(doing) = self.doing.get(&guest) else { return };
-        let op = match doing.act() {
-            Some(Act::Attach(volume)) => Some(Op::Detach(guest, volume.id, None)),
-            Some(Act::Detach { volume, .. }) if self.may_have(guest, *volume) => {
-                Some(Op::Detach(guest, *volume, doing.grace()))
+    /// Detaches the action's volume from `guest`.
+    pub(crate) fn detach_volume(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
+        let Some(running) = self.actions.get(&guest) else { return };
+        let op = match running.action() {
+            Some(Action::Attach(volume)) => Some(Op::Detach(guest, volume.id, None)),
+            Some(Action::Detach { volume, .. }) if self.may_have(guest, *volume) => {
+                Some(Op::Detach(guest, *volume, running.grace()))
             }
             Some(_) | None => None,
         };
         match op {
-            Some(op) => self.call(CallFor::Act(guest), op, out),
+            Some(op) => self.call(CallFor::Action(guest), op, out),
             None => self.advance(guest, out),
         }
     }
 
-    /// Removes the next volume whose data goes with the act on `guest`.
+    /// Deletes the next volume that the action on `guest` must delete.
     pub(crate) fn erase_next(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
-        let Some(doing) = self.doing.get(&guest) else { return };
-        let next = doing.act().and_then(|act| self.going(guest, act).into_iter().nth(doing.erased));
+        let Some(running) = self.actions.get(&guest) else { return };
+        let next =
+            running.action().and_then(|action| self.volumes_to_erase(guest, action).into_iter().nth(running.erased));
         match next {
-            Some(data) => self.call(CallFor::Act(guest), Op::Erase(guest, data), out),
+            Some(data) => self.call(CallFor::Action(guest), Op::Erase(guest, data), out),
             None => self.advance(guest, out),
         }
     }
 
-    /// Whether the stage that has come to its end removed a volume. There may be more to remove.
+    /// Whether the finished stage deleted a volume. There may be more to delete.
     pub(crate) fn has_erased(&mut self, guest: GuestId) -> bool {
-        let Some(doing) = self.doing.get_mut(&guest).filter(|doing| doing.stage == Stage::Erase) else { return false };
-        (doing.erased, doing.tries) = (doing.erased + 1, 0);
+        let Some(running) = self.actions.get_mut(&guest).filter(|running| running.stage == Stage::Erase) else {
+            return false;
+        };
+        (running.erased, running.tries) = (running.erased + 1, 0);
         true
     }
 
-    /// The volumes whose data goes with `act`: the same ones, in the same order, until it has ended.
-    fn going(&self, guest: GuestId, act: &Act) -> BTreeSet<Data> {
+    /// The volumes that `action` deletes: the same ones, in the same order, until it has ended.
+    fn volumes_to_erase(&self, guest: GuestId, action: &Action) -> BTreeSet<VolumeLocation> {
         let had = self.state.guests.get(&guest).map(|guest| guest.spec.volumes.as_slice()).unwrap_or_default();
-        let fresh = had.iter().filter(|volume| volume.fresh).map(Volume::data);
+        let fresh = had.iter().filter(|volume| volume.fresh).map(Volume::location);
         let data = |id: &VolumeId| {
             let known = had.iter().find(|volume| volume.id == *id);
-            known.map_or(Data { volume: *id, pool: None }, Volume::data)
+            known.map_or(VolumeLocation { volume: *id, pool: None }, Volume::location)
         };
-        match act {
-            // Fresh ones are what is left of an act that gave way, or of the build that is undone.
-            Act::Destroy { volumes, .. } => fresh.chain(volumes.iter().map(data)).collect(),
-            Act::Build(_) => fresh.collect(),
-            Act::Attach(volume) => volume.fresh.then(|| volume.data()).into_iter().collect(),
-            Act::Detach { volume, erase, .. } => erase.then(|| data(volume)).into_iter().collect(),
-            Act::Erase { pool } => BTreeSet::from([Data { volume: named_by(guest), pool: pool.clone() }]),
-            // Only where it is undone. What a copy was to replace stays.
-            Act::Copy { to, .. } => to.fresh.then(|| to.data()).into_iter().collect(),
-            Act::Start
-            | Act::Stop(_)
-            | Act::Reboot(_)
-            | Act::Pause
-            | Act::Unpause
-            | Act::Snapshot(_)
-            | Act::Plug(_)
-            | Act::Unplug { .. }
-            | Act::Upload { .. }
-            | Act::Lend(_)
-            | Act::Refit(_)
-            | Act::Suspend
-            | Act::Move(_)
-            | Act::Grow { .. } => BTreeSet::new(),
+        match action {
+            // Fresh volumes are leftovers of an abandoned action, or of the build being undone.
+            Action::Destroy { volumes, .. } => fresh.chain(volumes.iter().map(data)).collect(),
+            Action::Build(_) => fresh.collect(),
+            Action::Attach(volume) => volume.fresh.then(|| volume.location()).into_iter().collect(),
+            Action::Detach { volume, erase, .. } => erase.then(|| data(volume)).into_iter().collect(),
+            Action::Erase { pool } => BTreeSet::from([VolumeLocation { volume: named_by(guest), pool: pool.clone() }]),
+            // Only when it is undone. Data that the copy was to replace is kept.
+            Action::Copy { to, .. } => to.fresh.then(|| to.location()).into_iter().collect(),
+            Action::Start
+            | Action::Stop(_)
+            | Action::Reboot(_)
+            | Action::Pause
+            | Action::Unpause
+            | Action::Snapshot(_)
+            | Action::Plug(_)
+            | Action::Unplug { .. }
+            | Action::Upload { .. }
+            | Action::Export(_)
+            | Action::Reconfigure(_)
+            | Action::Suspend
+            | Action::Migrate(_)
+            | Action::Grow { .. } => BTreeSet::new(),
         }
     }
 }

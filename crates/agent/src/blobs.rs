@@ -1,4 +1,4 @@
-//! Image content between this node and the image service.
+//! Transfer of image content between this node and the image service.
 
 use std::path::Path;
 use std::pin::pin;
@@ -18,12 +18,12 @@ use rpc::{Channel, Peers, Target, Verdict};
 use telemetry::{Cx, Ring};
 use tokio::sync::oneshot;
 
-use crate::files::{Files, Pieces};
+use crate::files::{Chunks, Files};
 
-/// A transfer that takes longer is given up: whatever was wrong, it is tried anew.
+/// The timeout of a transfer, after which it is retried.
 const TRANSFER_MAX: Duration = Duration::from_secs(3600);
 
-/// Moves image content for one node.
+/// Transfers image content for one node.
 pub struct Blobs {
     ring: Arc<Ring>,
     peers: Arc<dyn Peers>,
@@ -33,13 +33,14 @@ pub struct Blobs {
 }
 
 /// [`Blobs`] within a trace.
-pub(crate) struct Within<'a> {
+pub(crate) struct TracedBlobs<'a> {
     blobs: &'a Blobs,
     cx: Cx,
 }
 
 impl Blobs {
-    /// Content of `files` from and to `targets`, the first that answers; then from each image service of `directory`.
+    /// Transfers `files` from and to the first of `targets` that answers; fetches then fall back to each image service
+    /// in `directory`.
     pub fn new(
         ring: &Arc<Ring>,
         peers: &Arc<dyn Peers>,
@@ -51,19 +52,19 @@ impl Blobs {
         Blobs { ring, peers, targets: targets.to_vec(), directory: Arc::clone(directory), files }
     }
 
-    /// Whom to ask for content: whoever is best, and if that one cannot have it, each of those that take calls. One may
-    /// reach a holder that another does not.
+    /// The sources of content: the preferred targets, then each image service that accepts calls. One service may reach
+    /// a replica that another cannot.
     fn sources(&self) -> impl Iterator<Item = Target> {
         let listed = self.directory.of(Role::Api).into_iter().filter(|listing| listing.takes_calls());
         self.targets.clone().into_iter().chain(listed.filter_map(|listing| listing.target()))
     }
 
-    /// The same, seen in the trace of `cx`.
-    pub(crate) fn within(&self, cx: Option<&Cx>) -> Within<'_> {
-        Within { blobs: self, cx: self.long(cx) }
+    /// The same, recorded in the trace of `cx`.
+    pub(crate) fn traced(&self, cx: Option<&Cx>) -> TracedBlobs<'_> {
+        TracedBlobs { blobs: self, cx: self.long(cx) }
     }
 
-    /// The trace of `cx` with a deadline of its own: who waits for an order need not wait for an image.
+    /// The trace of `cx` with its own deadline: the transfer may outlast the caller of a command.
     fn long(&self, cx: Option<&Cx>) -> Cx {
         let deadline = self.ring.world().now() + TRANSFER_MAX;
         match cx {
@@ -91,10 +92,10 @@ impl Blobs {
     }
 
     async fn upload_to(&self, target: &Target, cx: &Cx, image: ImageId, path: &Path) -> Result<(), DriverError> {
-        let pieces = self.files.read(path).map_err(|error| unreadable(&error))?;
+        let chunks = self.files.read(path).map_err(|error| unreadable(&error))?;
         let (broken, breakage) = oneshot::channel();
         let first = UploadRequest { image: Bytes::copy_from_slice(image.as_uuid().as_bytes()), data: Bytes::new() };
-        let rest = futures_util::stream::unfold((pieces, Some(broken)), next_piece);
+        let rest = futures_util::stream::unfold((chunks, Some(broken)), next_chunk);
         let requests = futures_util::StreamExt::chain(futures_util::stream::iter([first]), rest);
         let mut client = self.client(target, cx);
         let call = pin!(client.upload(requests));
@@ -107,20 +108,19 @@ impl Blobs {
         });
         match select(call, breakage).await {
             Either::Left((Ok(_), _)) => Ok(()),
-            Either::Left((Err(status), _)) => Err(refusal("the image service did not take the snapshot", status)),
+            Either::Left((Err(status), _)) => Err(refusal("the image service did not accept the snapshot", status)),
             Either::Right((error, _)) => Err(unreadable(&error)),
         }
     }
 }
 
-type Reading = (Pieces, Option<oneshot::Sender<std::io::Error>>);
+type UploadState = (Chunks, Option<oneshot::Sender<std::io::Error>>);
 
-/// The next piece of an upload. Where the file cannot be read the stream stands still: its end would say that the
-/// content is whole.
-async fn next_piece((mut pieces, broken): Reading) -> Option<(UploadRequest, Reading)> {
-    match pieces.recv().await {
+/// The next chunk of an upload. On a read error the stream stalls, because ending it would signal complete content.
+async fn next_chunk((mut chunks, broken): UploadState) -> Option<(UploadRequest, UploadState)> {
+    match chunks.recv().await {
         None => None,
-        Some(Ok(data)) => Some((UploadRequest { image: Bytes::new(), data }, (pieces, broken))),
+        Some(Ok(data)) => Some((UploadRequest { image: Bytes::new(), data }, (chunks, broken))),
         Some(Err(error)) => {
             if let Some(broken) = broken {
                 let _call_ended = broken.send(error);
@@ -134,9 +134,9 @@ fn unreadable(error: &std::io::Error) -> DriverError {
     DriverError::Failed(format!("the exported disk cannot be read: {error}"))
 }
 
-fn refusal(what: &str, status: tonic::Status) -> DriverError {
+fn refusal(context: &str, status: tonic::Status) -> DriverError {
     let error = rpc::Error::from(status);
-    let text = format!("{what}: {}", error.reason);
+    let text = format!("{context}: {}", error.reason);
     match error.verdict {
         Verdict::No => DriverError::Refused(text),
         Verdict::NotNow | Verdict::Unknown => DriverError::Failed(text),
@@ -144,14 +144,14 @@ fn refusal(what: &str, status: tonic::Status) -> DriverError {
 }
 
 #[async_trait]
-impl ImageSource for Within<'_> {
+impl ImageSource for TracedBlobs<'_> {
     async fn fetch(&self, image: &ImageRef, into: &Path) -> Result<(), DriverError> {
         let (cx, mut span) = self.cx.span("agent.fetch");
         let mut last = DriverError::Failed("no image service is known to this node".into());
         for target in self.blobs.sources() {
             match span.note(self.fetch_from(&target, &cx, image, into).await) {
                 Ok(()) => return Ok(()),
-                // The next may have room for nothing either, but may have the image.
+                // The next source may fail in the same way, but it may have the image.
                 Err(error) => last = error,
             }
         }
@@ -159,24 +159,24 @@ impl ImageSource for Within<'_> {
     }
 }
 
-impl Within<'_> {
+impl TracedBlobs<'_> {
     async fn fetch_from(&self, target: &Target, cx: &Cx, image: &ImageRef, into: &Path) -> Result<(), DriverError> {
         let lost = |status| refusal(&format!("image {} could not be fetched", image.sha256), status);
         let request = FetchRequest { sha256: image.sha256.clone() };
         let mut stream = self.blobs.client(target, cx).fetch(request).await.map_err(lost)?.into_inner();
-        let (pieces, written) = self.blobs.files.write(into).map_err(|error| unwritable(&error))?;
+        let (chunks, written) = self.blobs.files.write(into).map_err(|error| unwritable(&error))?;
         let mut bytes = 0;
-        while let Some(piece) = stream.message().await.map_err(lost)? {
-            bytes += piece.data.len() as u64;
-            if bytes > image.size_bytes || pieces.send(piece.data).await.is_err() {
+        while let Some(chunk) = stream.message().await.map_err(lost)? {
+            bytes += chunk.data.len() as u64;
+            if bytes > image.size_bytes || chunks.send(chunk.data).await.is_err() {
                 break;
             }
         }
-        drop(pieces);
+        drop(chunks);
         match written.await {
             Ok(Ok(())) if bytes == image.size_bytes => Ok(()),
             Ok(Ok(())) => Err(DriverError::Refused(format!(
-                "image {} is corrupt: the image service sent {bytes} bytes or more, and it has {}",
+                "image {} is corrupt: the image service sent {bytes} bytes or more, and its size is {}",
                 image.sha256, image.size_bytes
             ))),
             Ok(Err(error)) => Err(unwritable(&error)),

@@ -1,7 +1,8 @@
-//! Where image content lies on a node, between its driver and the network: whole files, in and out.
+//! The node's files of image content, between its driver and the network. Files are read and written whole.
 //!
-//! What is moved, to whom, and what an error means is decided by those who call this; a [`Files`] only has the bytes. The
-//! product's are [`OnDisk`], on threads of their own: a disk must not hold up the node's tasks.
+//! Callers decide which content is transferred, where to, and how errors are handled; a [`Files`] only stores bytes.
+//! The production implementation is [`OnDisk`], which uses its own threads so that a disk cannot block the node's
+//! tasks.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -11,32 +12,32 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 
-/// The pieces of a file, in order. The last is followed by nothing, a failure by nothing either.
-pub type Pieces = mpsc::Receiver<std::io::Result<Bytes>>;
+/// The chunks of a file, in order. The stream ends after the last chunk or the first error.
+pub type Chunks = mpsc::Receiver<std::io::Result<Bytes>>;
 
-/// Where pieces go; and, when that is dropped, what came of the file.
-pub type Writing = (mpsc::Sender<Bytes>, oneshot::Receiver<std::io::Result<()>>);
+/// The sender for a file's chunks, and the result, delivered once the sender is dropped.
+pub type FileWriter = (mpsc::Sender<Bytes>, oneshot::Receiver<std::io::Result<()>>);
 
 /// The files of a node that hold image content.
 #[async_trait]
 pub trait Files: Send + Sync {
-    /// Empties the directory, if it is there.
+    /// Empties the directory, if it exists.
     fn clear(&self, dir: &Path) -> std::io::Result<()>;
 
-    /// Makes the directory, unless it is there.
-    fn make_dir(&self, dir: &Path) -> std::io::Result<()>;
+    /// Creates the directory, unless it exists.
+    fn create_dir(&self, dir: &Path) -> std::io::Result<()>;
 
     /// Reads the file at `path`.
-    fn read(&self, path: &Path) -> std::io::Result<Pieces>;
+    fn read(&self, path: &Path) -> std::io::Result<Chunks>;
 
-    /// Makes the file at `path` anew; its content is durable when the result says so.
-    fn write(&self, path: &Path) -> std::io::Result<Writing>;
+    /// Creates or truncates the file at `path`; its content is durable once the result is `Ok`.
+    fn write(&self, path: &Path) -> std::io::Result<FileWriter>;
 
-    /// Removes the file at `path`, if it is there.
+    /// Removes the file at `path`, if it exists.
     async fn remove(&self, path: &Path) -> std::io::Result<()>;
 }
 
-/// The machine's own files.
+/// The host's file system.
 pub struct OnDisk;
 
 #[async_trait]
@@ -48,15 +49,15 @@ impl Files for OnDisk {
         }
     }
 
-    fn make_dir(&self, dir: &Path) -> std::io::Result<()> {
+    fn create_dir(&self, dir: &Path) -> std::io::Result<()> {
         std::fs::create_dir_all(dir)
     }
 
-    fn read(&self, path: &Path) -> std::io::Result<Pieces> {
+    fn read(&self, path: &Path) -> std::io::Result<Chunks> {
         read(path)
     }
 
-    fn write(&self, path: &Path) -> std::io::Result<Writing> {
+    fn write(&self, path: &Path) -> std::io::Result<FileWriter> {
         write(path)
     }
 
@@ -68,44 +69,44 @@ impl Files for OnDisk {
     }
 }
 
-/// Bytes moved at a time.
-const PIECE_BYTES: usize = 256 * 1024;
-/// Pieces between the disk and the network.
-const PIECES_AHEAD: usize = 4;
+/// The chunk size in bytes.
+const CHUNK_BYTES: usize = 256 * 1024;
+/// Chunks buffered between the disk and the network.
+const CHUNKS_AHEAD: usize = 4;
 
-fn read(path: &Path) -> std::io::Result<Pieces> {
+fn read(path: &Path) -> std::io::Result<Chunks> {
     let mut file = File::open(path)?;
-    let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
+    let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
     std::thread::Builder::new().name("agent read".into()).spawn(move || {
         loop {
-            let mut piece = BytesMut::zeroed(PIECE_BYTES);
-            let item = match file.read(&mut piece) {
+            let mut chunk = BytesMut::zeroed(CHUNK_BYTES);
+            let item = match file.read(&mut chunk) {
                 Ok(0) => return,
                 Ok(length) => {
-                    piece.truncate(length);
-                    Ok(piece.freeze())
+                    chunk.truncate(length);
+                    Ok(chunk.freeze())
                 }
                 Err(error) => Err(error),
             };
             let ends = item.is_err();
-            // Nobody waits for the rest, or there is none.
+            // The receiver has gone, or the read failed.
             if sender.blocking_send(item).is_err() || ends {
                 return;
             }
         }
     })?;
-    Ok(pieces)
+    Ok(chunks)
 }
 
-/// When the sender is dropped, the file is synced and the result told.
-fn write(path: &Path) -> std::io::Result<Writing> {
+/// When the sender is dropped, the file is synced and the result is sent.
+fn write(path: &Path) -> std::io::Result<FileWriter> {
     let mut file = File::create(path)?;
-    let (sender, mut pieces) = mpsc::channel::<Bytes>(PIECES_AHEAD);
+    let (sender, mut chunks) = mpsc::channel::<Bytes>(CHUNKS_AHEAD);
     let (done, result) = oneshot::channel();
     std::thread::Builder::new().name("agent write".into()).spawn(move || {
         let mut write = || {
-            while let Some(piece) = pieces.blocking_recv() {
-                file.write_all(&piece)?;
+            while let Some(chunk) = chunks.blocking_recv() {
+                file.write_all(&chunk)?;
             }
             file.sync_all()
         };

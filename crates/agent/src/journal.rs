@@ -1,8 +1,8 @@
 //! The write-ahead log of an agent process.
 //!
-//! One task writes: it takes all that waits, makes it durable with one sync, and tells each node. Between two writes it
-//! rewrites the log when it has grown; nodes have then taken in exactly what the log holds, so what they say of
-//! themselves replaces it.
+//! One task writes: it takes all pending appends, makes them durable with one sync, and notifies each node. Between two
+//! writes it compacts the log if that has grown; the nodes have then applied exactly the log's content, so their states
+//! can replace it.
 //!
 //! The log also records the format level of the cell. Older releases cannot read that record, and refuse to start.
 
@@ -18,7 +18,7 @@ use telemetry::Span;
 use tokio::sync::{Notify, Semaphore, watch};
 use world::{DiskError, Log, World};
 
-use crate::neighbours::Memory;
+use crate::neighbours::NeighbourStore;
 use crate::node::Node;
 
 /// The log of the process.
@@ -27,10 +27,10 @@ const LOG: &str = "agent.wal";
 /// The log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The disk does not give it.
+    /// The disk failed.
     #[error("the agent's log cannot be opened")]
     Disk(#[from] DiskError),
-    /// It holds what this release cannot read.
+    /// It contains a record that this release cannot read.
     #[error("the agent's log cannot be read: start the release that wrote it")]
     Codec(#[from] CodecError),
     /// Its format level is newer than this release supports.
@@ -41,23 +41,23 @@ pub enum OpenError {
 /// The log of the process, shared by its nodes.
 pub struct Journal {
     log: Arc<dyn Log>,
-    pub(crate) neighbours: Arc<Memory>,
+    pub(crate) neighbours: Arc<NeighbourStore>,
     waiting: Mutex<Vec<Write>>,
     wake: Notify,
     members: Mutex<BTreeMap<String, Member>>,
     failure: Mutex<Option<DiskError>>,
     /// Closed when the disk has failed.
-    sound: Semaphore,
-    /// The format level of the cell, which the log is to record.
+    healthy: Semaphore,
+    /// The format level of the cell, to be recorded in the log.
     cell_format: Mutex<Format>,
     /// The level that is durable in the log.
     format: watch::Sender<Format>,
 }
 
 enum Member {
-    /// In the log, and not started in this process: it is kept as it is.
-    Away(Box<State>),
-    Here(Weak<Node>),
+    /// In the log but not started in this process; its state is retained unchanged.
+    Inactive(Box<State>),
+    Active(Weak<Node>),
 }
 
 struct Write {
@@ -69,7 +69,7 @@ struct Write {
 }
 
 impl Journal {
-    /// Opens the log of this process and reads what it says of every node.
+    /// Opens the log of this process and replays the state of every node.
     ///
     /// # Errors
     /// If the disk fails, or the log was written by a release that this one does not know.
@@ -86,14 +86,14 @@ impl Journal {
         }
         let journal = Arc::new(Journal {
             log,
-            neighbours: Memory::open(world).await?,
+            neighbours: NeighbourStore::open(world).await?,
             waiting: Mutex::default(),
             wake: Notify::new(),
             members: Mutex::new(
-                states.into_iter().map(|(node, state)| (node, Member::Away(Box::new(state)))).collect(),
+                states.into_iter().map(|(node, state)| (node, Member::Inactive(Box::new(state)))).collect(),
             ),
             failure: Mutex::default(),
-            sound: Semaphore::new(0),
+            healthy: Semaphore::new(0),
             cell_format: Mutex::new(format),
             format: watch::Sender::new(format),
         });
@@ -118,26 +118,26 @@ impl Journal {
         self.format.subscribe()
     }
 
-    /// Completes when the disk has failed: what was written last is unknown, so the process must end and start again.
+    /// Completes when the disk has failed: the outcome of the last write is unknown, so the process must restart.
     pub async fn failed(&self) -> DiskError {
-        let _closed = self.sound.acquire().await;
+        let _closed = self.healthy.acquire().await;
         let failure = self.failure.lock().clone();
         failure.unwrap_or(DiskError::Failed { log: LOG.into(), reason: "the log was closed".into() })
     }
 
-    /// What the log says of `node`, for its start.
+    /// The logged state of `node`, for its start.
     pub(crate) fn take(&self, node: &str) -> State {
         match self.members.lock().remove(node) {
-            Some(Member::Away(state)) => *state,
-            Some(Member::Here(_)) | None => State::default(),
+            Some(Member::Inactive(state)) => *state,
+            Some(Member::Active(_)) | None => State::default(),
         }
     }
 
     pub(crate) fn join(&self, name: &str, node: &Arc<Node>) {
-        self.members.lock().insert(name.to_owned(), Member::Here(Arc::downgrade(node)));
+        self.members.lock().insert(name.to_owned(), Member::Active(Arc::downgrade(node)));
     }
 
-    /// Lets `entries` be written. Never waits: what may wait here is bounded by what the cores take on.
+    /// Queues `entries` for writing. Never blocks: the cores' admission limits bound the queue.
     pub(crate) fn append(&self, node: &Arc<Node>, id: AppendId, entries: &[Entry], span: Option<Span>) {
         let records = entries.iter().map(|entry| agent_core::encode(node.name(), entry)).collect();
         self.waiting.lock().push(Write { node: Arc::clone(node), id, records, span });
@@ -145,7 +145,7 @@ impl Journal {
     }
 
     async fn write(self: Arc<Self>) {
-        // What was needed when the log was last rewritten; 0: that is not known yet.
+        // The log's size after the last compaction; 0: not known yet.
         let mut live_bytes = 0;
         loop {
             if let Err(error) = self.write_format().await {
@@ -161,7 +161,7 @@ impl Journal {
             }
             if agent_core::rewrite_due(self.log.bytes(), live_bytes) {
                 match self.log.rewrite(self.live()).await {
-                    // When there is no room, the old log stands; it is tried again when it has grown as much again.
+                    // On a full disk the old log remains; compaction is retried once it has doubled again.
                     Ok(()) | Err(DiskError::Full { .. }) => live_bytes = self.log.bytes(),
                     Err(error @ DiskError::Failed { .. }) => return self.fail(error),
                 }
@@ -177,23 +177,23 @@ impl Journal {
         }
         match self.log.append(vec![format_record(format)]).await {
             Ok(()) => self.format.send_modify(|durable| *durable = format),
-            // It is tried again before the next batch.
+            // It is retried before the next batch.
             Err(DiskError::Full { .. }) => {}
             Err(error @ DiskError::Failed { .. }) => return Err(error),
         }
         Ok(())
     }
 
-    /// Whether the log can go on.
+    /// Returns whether the log is still usable.
     async fn write_batch(&self, batch: Vec<Write>) -> bool {
         let mut records = Vec::new();
-        let mut told = Vec::with_capacity(batch.len());
+        let mut waiters = Vec::with_capacity(batch.len());
         for mut write in batch {
             records.append(&mut write.records);
-            told.push((write.node, write.id, write.span));
+            waiters.push((write.node, write.id, write.span));
         }
         if planted::is(Bug::ActsBeforeTheLog) {
-            for (node, id, _) in told.drain(..) {
+            for (node, id, _) in waiters.drain(..) {
                 node.feed(Input::Appended(id));
             }
         }
@@ -206,7 +206,7 @@ impl Journal {
                 return false;
             }
         };
-        for (node, id, span) in told {
+        for (node, id, span) in waiters {
             drop(span);
             node.feed(input(id));
         }
@@ -214,9 +214,9 @@ impl Journal {
     }
 
     fn fail(&self, error: DiskError) {
-        tracing::error!(%error, "the agent's log has failed; this process must start again");
+        tracing::error!(%error, "the agent's log has failed; this process must restart");
         *self.failure.lock() = Some(error);
-        self.sound.close();
+        self.healthy.close();
     }
 
     fn live(&self) -> Vec<Bytes> {
@@ -228,8 +228,8 @@ impl Journal {
                 records.extend(entries.iter().map(|entry| agent_core::encode(name, entry)));
             };
             match member {
-                Member::Away(state) => add(state.live()),
-                Member::Here(node) => {
+                Member::Inactive(state) => add(state.live()),
+                Member::Active(node) => {
                     if let Some(node) = node.upgrade() {
                         add(node.live());
                     }

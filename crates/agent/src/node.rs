@@ -1,12 +1,14 @@
-//! One node: its core, and what the core asks for.
+//! One node: its core, and the execution of the core's effects.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use agent_core::{Answer, Core, Descriptions, Effect, Entry, Input, Note, Order, Others, Refusal, Ticket};
-use driver::{Driver, GuestId, GuestSpec, NetworkId, PortId, Posted, Posting, Run, StopCause, Watcher};
+use agent_core::{
+    Answer, Command, Core, Descriptions, Effect, Entry, Input, Refusal, RemoteSnapshot, StatusReport, Ticket,
+};
+use driver::{Driver, GuestId, GuestSpec, NetworkId, PortId, PostFuture, PostOutcome, Run, StopCause, Watcher};
 use names::Directory;
 use parking_lot::Mutex;
 use proto::agent::v1::KnownNetworks;
@@ -15,36 +17,37 @@ use telemetry::{Cx, Ring, Span};
 use tokio::sync::{Semaphore, oneshot};
 use world::{BoxFuture, Mono, World};
 
-use crate::attend::Outbox;
 use crate::blobs::Blobs;
 use crate::files::Files;
 use crate::journal::Journal;
-use crate::offer::{Offer, Own};
+use crate::offer::{Offer, OfferOverrides};
+use crate::session::Outbox;
 use crate::{hand_over, ops};
 
-/// What a node is made of.
+/// The configuration of a node.
 pub struct Config {
-    /// Its name: that of its identity.
+    /// Its name, as in its identity.
     pub name: String,
-    /// Where it answers calls, as address:port (in one process or simulation: empty).
+    /// Its RPC endpoint, as address:port; empty within one process or a simulation.
     pub endpoint: String,
-    /// The boot of its machine.
+    /// The boot id of its host.
     pub boot_id: String,
-    /// Whether guests that ran when the machine went down are started again after its boot.
+    /// Whether guests that ran when the host went down are restarted after it boots.
     pub resume_after_boot: bool,
     /// The release that this process runs.
     pub release: String,
-    /// What runs its guests.
+    /// The driver that runs its guests.
     pub driver: Arc<dyn Driver>,
-    /// How it reaches others, as itself.
+    /// Its connections to peers, under its own identity.
     pub peers: Arc<dyn Peers>,
-    /// Where it finds the coordinators, which it attends.
+    /// The directory in which it finds its coordinators.
     pub directory: Arc<Directory>,
-    /// Completes when this process has its name: until then another may be the node, and it attends nobody.
+    /// Completes when this process owns its name. Until then another process may be the node, so it connects to no
+    /// coordinator.
     pub named: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
-    /// Who holds image content.
+    /// The services that store image content.
     pub images: Vec<Target>,
-    /// A directory of its own for what is being uploaded.
+    /// Its private directory for files being uploaded.
     pub scratch: PathBuf,
     /// The files of that directory, and of the driver's image cache.
     pub files: Arc<dyn Files>,
@@ -59,45 +62,45 @@ pub struct Node {
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) outbox: Outbox,
     pub(crate) offer: Offer,
-    /// Under which it attends; 0 until a coordinator has told what came before.
-    pub(crate) life: AtomicU64,
-    /// The revision up to which this process was told everything of networks.
+    /// The incarnation under which it connects; 0 until a coordinator has reported the previous one.
+    pub(crate) incarnation: AtomicU64,
+    /// The revision up to which this process has received the complete network state.
     known: AtomicU64,
     journal: Arc<Journal>,
     inner: Mutex<Inner>,
-    /// Closed when the guests that were there at the start have been seen to.
+    /// Closed when the guests found at startup have been handled.
     ready: Semaphore,
 }
 
 struct Inner {
     core: Core,
     ticket: u64,
-    orders: BTreeMap<Ticket, (GuestId, oneshot::Sender<Answer>)>,
+    commands: BTreeMap<Ticket, (GuestId, oneshot::Sender<Answer>)>,
     networks: BTreeMap<Ticket, oneshot::Sender<Result<Vec<PortId>, Refusal>>>,
-    /// On whose behalf each guest is acted on, so that the trace shows it.
+    /// The request context of each guest's action, for tracing.
     contexts: BTreeMap<GuestId, (Ticket, Cx)>,
 }
 
 impl Node {
-    /// Starts the node from what `journal` says of it: makes its networks, adopts its guests, goes on with what was
-    /// under way, and then attends.
+    /// Starts the node from its state in `journal`: applies its networks, adopts its guests, continues unfinished
+    /// actions, and then connects to coordinators.
     pub fn start(world: &World, journal: &Arc<Journal>, config: Config) -> Arc<Node> {
         if let Err(error) = config.files.clear(&config.scratch) {
-            tracing::warn!(node = config.name, %error, "what an earlier run exported cannot be removed");
+            tracing::warn!(node = config.name, %error, "the exports of an earlier run cannot be removed");
         }
         let state = journal.take(&config.name);
-        let others = journal.neighbours.recall(&config.name);
+        let snapshot = journal.neighbours.load(&config.name);
         let mut effects = Vec::new();
-        let core = Core::open(world.now(), state, &others, (&config.boot_id, config.resume_after_boot), &mut effects);
+        let core = Core::open(world.now(), state, &snapshot, (&config.boot_id, config.resume_after_boot), &mut effects);
         let inner =
-            Inner { core, ticket: 0, orders: BTreeMap::new(), networks: BTreeMap::new(), contexts: BTreeMap::new() };
+            Inner { core, ticket: 0, commands: BTreeMap::new(), networks: BTreeMap::new(), contexts: BTreeMap::new() };
         let blobs = Blobs::new(&config.ring, &config.peers, &config.images, &config.directory, &config.files);
         let node = Arc::new(Node {
             world: world.clone(),
             blobs: Arc::new(blobs),
             outbox: Outbox::default(),
             offer: Offer::default(),
-            life: AtomicU64::new(0),
+            incarnation: AtomicU64::new(0),
             known: AtomicU64::new(0),
             journal: Arc::clone(journal),
             inner: Mutex::new(inner),
@@ -105,7 +108,7 @@ impl Node {
             config,
         });
         journal.join(&node.config.name, &node);
-        node.config.driver.watch(Arc::new(Ears(Arc::downgrade(&node))));
+        node.config.driver.watch(Arc::new(DriverEvents(Arc::downgrade(&node))));
         node.run(&mut node.inner.lock(), effects);
         node
     }
@@ -115,55 +118,55 @@ impl Node {
         &self.config.name
     }
 
-    /// From now on the node offers what its operator says here beside what its driver says, and tells the cell.
-    pub fn offers(&self, own: Own) {
+    /// Sets the operator's additions to the driver's capacity, and sends the new offer to the cell.
+    pub fn offers(&self, own: OfferOverrides) {
         self.offer.replace(own);
     }
 
-    /// Completes when the guests that were there at the start have been seen to: adopted, or being acted on.
+    /// Completes when the guests found at startup have been handled: adopted, or being acted on.
     pub async fn ready(&self) {
         let _closed = self.ready.acquire().await;
     }
 
-    /// Everything on the node, as it is believed to stand.
-    pub fn notes(&self) -> Vec<Note> {
-        self.inner.lock().core.notes()
+    /// The believed state of every guest on the node.
+    pub fn reports(&self) -> Vec<StatusReport> {
+        self.inner.lock().core.reports()
     }
 
-    /// Whether nothing is under way on it.
+    /// Whether nothing is in progress on it.
     pub fn is_idle(&self) -> bool {
         self.inner.lock().core.is_idle()
     }
 
-    /// Does what `order` says, and answers when it is done. A caller that goes away changes nothing.
-    pub async fn perform(self: &Arc<Self>, cx: &Cx, order: Order) -> Answer {
+    /// Executes `command`, and answers on completion. A caller that disconnects does not cancel it.
+    pub async fn perform(self: &Arc<Self>, cx: &Cx, command: Command) -> Answer {
         let (sender, answer) = oneshot::channel();
         {
             let inner = &mut *self.inner.lock();
             inner.ticket += 1;
             let ticket = Ticket(inner.ticket);
-            inner.contexts.insert(order.guest, (ticket, cx.clone()));
-            inner.orders.insert(ticket, (order.guest, sender));
-            self.feed_locked(inner, Input::Order(ticket, order));
+            inner.contexts.insert(command.guest, (ticket, cx.clone()));
+            inner.commands.insert(ticket, (command.guest, sender));
+            self.feed_locked(inner, Input::Command(ticket, command));
         }
-        answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is ending".into())))
+        answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is shutting down".into())))
     }
 
-    /// Makes networks as described, and answers when they are: with the ports that were left out because their guest is
-    /// not known here.
-    pub async fn apply_networks(self: &Arc<Self>, told: Descriptions) -> Result<Vec<PortId>, Refusal> {
+    /// Applies the described networks, and answers on completion with the ports that were skipped because their guest
+    /// is not known here.
+    pub async fn apply_networks(self: &Arc<Self>, descriptions: Descriptions) -> Result<Vec<PortId>, Refusal> {
         let (sender, answer) = oneshot::channel();
         {
             let inner = &mut *self.inner.lock();
             inner.ticket += 1;
             let ticket = Ticket(inner.ticket);
             inner.networks.insert(ticket, sender);
-            self.feed_locked(inner, Input::Networks(ticket, told));
+            self.feed_locked(inner, Input::Networks(ticket, descriptions));
         }
-        answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is ending".into())))
+        answer.await.unwrap_or_else(|_| Err(Refusal::Unknown("the agent is shutting down".into())))
     }
 
-    /// The other node on which `port` is, as far as this one knows.
+    /// The other node that has `port`, as far as this node knows.
     pub(crate) fn elsewhere(&self, network: NetworkId, port: PortId) -> Option<String> {
         self.inner.lock().core.elsewhere(network, port)
     }
@@ -172,28 +175,28 @@ impl Node {
         self.inner.lock().core.described(guest)
     }
 
-    pub(crate) fn order_to_take(&self, guest: GuestId, key: &str) -> Option<Order> {
-        self.inner.lock().core.order_to_take(guest, key)
+    pub(crate) fn activation_command(&self, guest: GuestId, key: &str) -> Option<Command> {
+        self.inner.lock().core.activation_command(guest, key)
     }
 
-    pub(crate) fn has_left(&self, guest: GuestId, seat: u64) -> bool {
-        self.inner.lock().core.has_left(guest, seat)
+    pub(crate) fn has_left(&self, guest: GuestId, placement_epoch: u64) -> bool {
+        self.inner.lock().core.has_left(guest, placement_epoch)
     }
 
-    /// What is known of other nodes.
-    pub(crate) fn others(&self) -> Others {
-        self.inner.lock().core.others()
+    /// A snapshot of the state of other nodes.
+    pub(crate) fn remote_snapshot(&self) -> RemoteSnapshot {
+        self.inner.lock().core.remote_snapshot()
     }
 
-    /// Keeps that for the next boot.
-    pub(crate) fn keep_others(self: &Arc<Self>) {
-        self.journal.neighbours.keep(self);
+    /// Saves that snapshot for the next boot.
+    pub(crate) fn save_remote_snapshot(self: &Arc<Self>) {
+        self.journal.neighbours.save_soon(self);
     }
 
-    /// Up to which revision everything was told, `now` included, which counts if it was meant for this process.
-    pub(crate) fn knows(&self, now: Option<KnownNetworks>) -> u64 {
-        let life = self.life.load(Ordering::Relaxed);
-        let now = now.filter(|now| now.life == life).map_or(0, |now| now.revision);
+    /// The revision up to which the network state is complete, including `now` if it was meant for this incarnation.
+    pub(crate) fn synced_revision(&self, now: Option<KnownNetworks>) -> u64 {
+        let incarnation = self.incarnation.load(Ordering::Relaxed);
+        let now = now.filter(|now| now.incarnation == incarnation).map_or(0, |now| now.revision);
         self.known.fetch_max(now, Ordering::Relaxed).max(now)
     }
 
@@ -216,7 +219,7 @@ impl Node {
         self.run(inner, effects);
     }
 
-    /// Begins every effect, in order; nothing here waits.
+    /// Starts every effect in order, without waiting for any.
     fn run(self: &Arc<Self>, inner: &mut Inner, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
@@ -237,17 +240,17 @@ impl Node {
                     self.world.spawn("agent find", async move {
                         let found = node.config.driver.find().await;
                         if let Err(error) = &found {
-                            tracing::warn!(node = node.name(), %error, "what runs on the node cannot be found out yet");
+                            tracing::warn!(node = node.name(), %error, "the guests on the node cannot be listed yet");
                         }
                         node.feed(Input::Found(found));
                     });
                 }
-                Effect::Look(id, guest) => {
+                Effect::Observe(id, guest) => {
                     let node = Arc::clone(self);
                     self.world.spawn("agent look", async move {
                         let found = node.config.driver.find().await;
-                        let of = |all: Vec<driver::Found>| all.into_iter().find(|found| found.guest == guest);
-                        node.feed(Input::Looked(id, found.map(|all| of(all).map(|found| found.observed))));
+                        let of = |all: Vec<driver::FoundGuest>| all.into_iter().find(|found| found.guest == guest);
+                        node.feed(Input::Observed(id, found.map(|all| of(all).map(|found| found.observed))));
                     });
                 }
                 Effect::Reply(ticket, answer) => inner.reply(ticket, answer),
@@ -256,13 +259,14 @@ impl Node {
                         let _caller_left = sender.send(answer);
                     }
                 }
-                Effect::Report(note) => self.outbox.put(note),
-                Effect::HandOver(guest, departure) => {
-                    self.world.spawn("agent hand over", hand_over::tell(Arc::clone(self), guest, departure));
+                Effect::Report(report) => self.outbox.put(report),
+                Effect::HandOver(guest, outgoing) => {
+                    self.world
+                        .spawn("agent hand over", hand_over::notify_destination(Arc::clone(self), guest, outgoing));
                 }
                 Effect::Ready => {
                     self.ready.close();
-                    self.attend();
+                    self.connect();
                 }
                 Effect::WakeAt(when) => self.wake_at(when),
             }
@@ -280,7 +284,7 @@ impl Node {
 
 impl Inner {
     fn reply(&mut self, ticket: Ticket, answer: Answer) {
-        let Some((guest, sender)) = self.orders.remove(&ticket) else { return };
+        let Some((guest, sender)) = self.commands.remove(&ticket) else { return };
         if self.contexts.get(&guest).is_some_and(|(latest, _)| *latest == ticket) {
             self.contexts.remove(&guest);
         }
@@ -288,7 +292,7 @@ impl Inner {
     }
 }
 
-/// A span for an append that belongs to an act which somebody waits for.
+/// A span for an append that belongs to an action with a waiting caller.
 fn log_span(inner: &Inner, entries: &[Entry]) -> Option<Span> {
     let (guest, name) = entries.iter().find_map(|entry| match entry {
         Entry::Begun(begun) => Some((begun.guest, "agent.log.begun")),
@@ -307,15 +311,15 @@ fn log_span(inner: &Inner, entries: &[Entry]) -> Option<Span> {
         | Entry::RunEnded { .. }
         | Entry::Reported { .. }
         | Entry::Guest { .. }
-        | Entry::Work { .. } => None,
+        | Entry::Operation { .. } => None,
     })?;
     inner.contexts.get(&guest).map(|(_, cx)| cx.span(name).1)
 }
 
-/// What the driver tells on its own.
-struct Ears(Weak<Node>);
+/// Receives the driver's unsolicited events.
+struct DriverEvents(Weak<Node>);
 
-impl Watcher for Ears {
+impl Watcher for DriverEvents {
     fn ended(&self, guest: GuestId, run: Run, cause: StopCause) {
         if let Some(node) = self.0.upgrade() {
             node.feed(Input::Ended(guest, run, cause));
@@ -334,12 +338,12 @@ impl Watcher for Ears {
         }
     }
 
-    fn posted(&self, guest: GuestId, password: String) -> Posting {
+    fn posted(&self, guest: GuestId, password: String) -> PostFuture {
         let node = self.0.upgrade();
         Box::pin(async move {
             match node {
-                Some(node) => node.keep_password(guest, password).await,
-                None => Posted::NotNow,
+                Some(node) => node.store_password(guest, password).await,
+                None => PostOutcome::Retry,
             }
         })
     }

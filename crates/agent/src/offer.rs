@@ -1,6 +1,6 @@
-//! What a node offers: what its driver says that it has and can do, and what its operator adds or holds back.
+//! A node's offer: the capacity and traits that its driver reports, with its operator's additions and exclusions.
 //!
-//! It has a number that rises with each change, so that an older word which arrives late is known for what it is.
+//! Its number increases with each change, so that an older offer that arrives late is recognized as stale.
 
 use std::collections::BTreeSet;
 
@@ -8,18 +8,18 @@ use driver::{Capacity, Part};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// What the operator of a node says beside its driver.
+/// The operator's overrides of the driver's capacity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Own {
-    /// Traits that the node has as well.
+pub struct OfferOverrides {
+    /// Additional traits.
     pub adds: BTreeSet<String>,
-    /// Traits that it has and does not offer: so that guests can move between unlike nodes, say.
+    /// Traits to hide, for example so that guests can migrate between different hardware.
     pub withholds: BTreeSet<String>,
-    /// Parts that stand for themselves.
+    /// Additional child resource providers.
     pub parts: Vec<Part>,
 }
 
-/// What is offered, beside what the driver says.
+/// The overrides and the offer's number.
 #[derive(Default)]
 pub(crate) struct Offer {
     state: Mutex<State>,
@@ -28,43 +28,43 @@ pub(crate) struct Offer {
 
 #[derive(Default)]
 struct State {
-    own: Own,
+    overrides: OfferOverrides,
     number: u64,
 }
 
 impl Offer {
-    /// The operator says something else.
-    pub(crate) fn replace(&self, own: Own) {
+    /// Replaces the operator's overrides.
+    pub(crate) fn replace(&self, overrides: OfferOverrides) {
         let mut state = self.state.lock();
-        if state.own == own {
+        if state.overrides == overrides {
             return;
         }
-        state.own = own;
+        state.overrides = overrides;
         drop(state);
         self.raise();
     }
 
-    /// The driver says something else.
+    /// Marks the offer as changed, such as after a change in the driver's capacity.
     pub(crate) fn raise(&self) {
         self.state.lock().number += 1;
         self.changed.notify_waiters();
     }
 
-    /// All that is offered, given what the driver says `now`, with the number of the offer. The driver is asked after the number
-    /// was read: what changes in between is in the offer already, and is told again.
-    pub(crate) fn whole(&self, now: impl FnOnce() -> Capacity) -> (u64, Capacity) {
-        let (own, number) = {
+    /// The complete offer and its number, based on the driver's capacity `now`. The driver is queried after the number
+    /// is read, so a change in between is already in this offer, and is sent again.
+    pub(crate) fn current(&self, now: impl FnOnce() -> Capacity) -> (u64, Capacity) {
+        let (overrides, number) = {
             let state = self.state.lock();
-            (state.own.clone(), state.number)
+            (state.overrides.clone(), state.number)
         };
         let mut capacity = now();
-        capacity.traits.extend(own.adds);
-        capacity.traits.retain(|name| !own.withholds.contains(name));
-        capacity.parts.extend(own.parts);
+        capacity.traits.extend(overrides.adds);
+        capacity.traits.retain(|name| !overrides.withholds.contains(name));
+        capacity.parts.extend(overrides.parts);
         (number, capacity)
     }
 
-    /// Waits until the number is not `seen` any more.
+    /// Waits until the number differs from `seen`.
     pub(crate) async fn changed(&self, seen: u64) {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operator_adds_and_withholds_and_each_change_has_a_number() {
+    fn overrides_apply_and_each_change_is_numbered() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
         let driver = || Capacity {
             vcpus: 1,
@@ -97,14 +97,18 @@ mod tests {
             parts: Vec::new(),
         };
         let offer = Offer::default();
-        assert_eq!(offer.whole(driver), (0, driver()));
-        let own = Own { adds: names(&["CUSTOM_RACK_7"]), withholds: names(&["HW_CPU_X86_AVX2"]), parts: Vec::new() };
-        offer.replace(own.clone());
-        let (number, capacity) = offer.whole(driver);
+        assert_eq!(offer.current(driver), (0, driver()));
+        let overrides = OfferOverrides {
+            adds: names(&["CUSTOM_RACK_7"]),
+            withholds: names(&["HW_CPU_X86_AVX2"]),
+            parts: Vec::new(),
+        };
+        offer.replace(overrides.clone());
+        let (number, capacity) = offer.current(driver);
         assert_eq!((number, capacity.traits), (1, names(&["CUSTOM_RACK_7", "HW_CPU_X86_AVX"])));
-        offer.replace(own);
-        assert_eq!(offer.whole(driver).0, 1, "nothing has changed");
+        offer.replace(overrides);
+        assert_eq!(offer.current(driver).0, 1, "nothing has changed");
         offer.raise();
-        assert_eq!(offer.whole(driver).0, 2);
+        assert_eq!(offer.current(driver).0, 2);
     }
 }

@@ -1,11 +1,11 @@
-//! What the cell may ask of a node: decode, hand on, encode.
+//! The node's RPC service: decodes requests, delegates them, and encodes responses.
 
 use std::pin::Pin;
 use std::sync::Arc;
 
-use agent_core::{Act, Refusal};
+use agent_core::{Action, Refusal};
 use bytes::Bytes;
-use driver::{Conversation, DriverError, GuestId, NetworkId, PortId, VolumeId, Wish};
+use driver::{ConsoleSession, DriverError, GuestId, MigrationControl, NetworkId, PortId, VolumeId};
 use futures_util::Stream;
 use proto::agent::v1::agent_service_server::{AgentService, AgentServiceServer};
 use proto::agent::v1::{
@@ -19,14 +19,14 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::node::Node;
 use crate::wire;
 
-/// The most of a console that is told at once.
+/// The maximum number of console bytes in one response.
 const CONSOLE_BYTES_MAX: usize = 1024 * 1024;
-/// The largest order: user data and the descriptions of a guest's networks.
-const ORDER_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The maximum size of a command, which includes user data and the guest's networks.
+const COMMAND_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The service of `node`, to be mounted behind an `rpc::Server` with the node's own certificate.
 pub fn service(node: &Arc<Node>) -> AgentServiceServer<impl AgentService> {
-    AgentServiceServer::new(Agent(Arc::clone(node))).max_decoding_message_size(ORDER_BYTES_MAX)
+    AgentServiceServer::new(Agent(Arc::clone(node))).max_decoding_message_size(COMMAND_BYTES_MAX)
 }
 
 struct Agent(Arc<Node>);
@@ -38,24 +38,25 @@ impl AgentService for Agent {
         let request = request.into_inner();
         for known in &request.keys {
             let volume = VolumeId::from_uuid(wire::id(&known.volume).map_err(bad)?);
-            self.0.config.driver.learn_key(volume, &known.key).map_err(undone)?;
+            self.0.config.driver.set_volume_key(volume, &known.key).map_err(driver_status)?;
         }
-        let order = wire::order(request).map_err(bad)?;
-        let lends = matches!(&order.act, Act::Lend(loan) if loan.key.is_some());
-        let lent = lends.then(|| VolumeId::from_uuid(*order.guest.as_uuid()));
-        let arrives = matches!(&order.act, Act::Build(spec) if spec.arrival().is_some()).then_some(order.guest);
-        let reached = self.0.perform(&cx.about(&order.guest), order).await.map_err(refused)?;
-        let port = match lent {
-            // It may have been lent to somebody else since: then it is asked for again, or not any more.
-            Some(volume) => self.0.config.driver.lent_at(volume).await.map_err(undone)?.into(),
+        let command = wire::command(request).map_err(bad)?;
+        let starts_export = matches!(&command.action, Action::Export(export) if export.key.is_some());
+        let exported = starts_export.then(|| VolumeId::from_uuid(*command.guest.as_uuid()));
+        let incoming = matches!(&command.action, Action::Build(spec) if spec.incoming_migration().is_some())
+            .then_some(command.guest);
+        let reached = self.0.perform(&cx.about(&command.guest), command).await.map_err(refused)?;
+        let port = match exported {
+            // It may have been exported to another guest since; the caller then retries, or no longer needs it.
+            Some(volume) => self.0.config.driver.export_port(volume).await.map_err(driver_status)?.into(),
             None => 0,
         };
-        let reception = match arrives {
-            // One that is not received any more is not reached either, and the move comes to its end by that.
-            Some(guest) => self.0.config.driver.reception(guest).await.ok().map(Into::into),
+        let migration_ports = match incoming {
+            // A guest that is no longer being received is unreachable for the source, which ends the migration.
+            Some(guest) => self.0.config.driver.migration_ports(guest).await.ok().map(Into::into),
             None => None,
         };
-        Ok(Response::new(PerformResponse { port, reception, ..wire::reached(reached) }))
+        Ok(Response::new(PerformResponse { port, migration_ports, ..wire::reached(reached) }))
     }
 
     async fn describe_guest(
@@ -66,7 +67,7 @@ impl AgentService for Agent {
         let spec =
             self.0.described(guest).ok_or_else(|| Status::from(rpc::Error::no("this node has no such guest")))?;
         Ok(Response::new(DescribeGuestResponse {
-            hardware: self.0.config.driver.hardware(guest).await.map_err(undone)?,
+            hardware: self.0.config.driver.hardware(guest).await.map_err(driver_status)?,
             config_drive: spec.config_drive,
             meta_data: spec.meta_data.clone(),
             network_data: spec.network_data.clone(),
@@ -74,8 +75,12 @@ impl AgentService for Agent {
     }
 
     async fn steer_move(&self, request: Request<SteerMoveRequest>) -> Result<Response<SteerMoveResponse>, Status> {
-        let SteerMoveRequest { guest, seat, abort, force } = request.into_inner();
-        let progress = self.0.config.driver.steer(wire::guest(&guest).map_err(bad)?, seat, Wish { abort, force });
+        let SteerMoveRequest { guest, placement_epoch, abort, force } = request.into_inner();
+        let progress = self.0.config.driver.control_migration(
+            wire::guest(&guest).map_err(bad)?,
+            placement_epoch,
+            MigrationControl { abort, force },
+        );
         Ok(Response::new(progress.into()))
     }
 
@@ -83,9 +88,9 @@ impl AgentService for Agent {
         let cx = rpc::cx_of(&request)?;
         let TakeGuestRequest { guest, key } = request.into_inner();
         let guest = wire::guest(&guest).map_err(bad)?;
-        let unknown = || Status::from(rpc::Error::no("no guest is arriving with this key"));
-        let order = self.0.order_to_take(guest, &key).ok_or_else(unknown)?;
-        self.0.perform(&cx.about(&guest), order).await.map_err(refused)?;
+        let unknown = || Status::from(rpc::Error::no("no incoming guest has this key"));
+        let command = self.0.activation_command(guest, &key).ok_or_else(unknown)?;
+        self.0.perform(&cx.about(&guest), command).await.map_err(refused)?;
         Ok(Response::new(TakeGuestResponse {}))
     }
 
@@ -95,7 +100,7 @@ impl AgentService for Agent {
     ) -> Result<Response<SetPasswordResponse>, Status> {
         let SetPasswordRequest { guest, user, password } = request.into_inner();
         let guest = wire::guest(&guest).map_err(bad)?;
-        self.0.config.driver.set_password(guest, &user, &password).await.map_err(undone)?;
+        self.0.config.driver.set_password(guest, &user, &password).await.map_err(driver_status)?;
         Ok(Response::new(SetPasswordResponse {}))
     }
 
@@ -105,13 +110,13 @@ impl AgentService for Agent {
     ) -> Result<Response<ApplyNetworksResponse>, Status> {
         let mut request = request.into_inner();
         let known = request.known.take();
-        let is_of_others = request.underlay.is_some() || !request.places.is_empty();
-        let told = wire::descriptions(request).map_err(bad)?;
-        let unknown = self.0.apply_networks(told).await.map_err(refused)?;
-        if is_of_others {
-            self.0.keep_others();
+        let has_remote_state = request.underlay.is_some() || !request.locations.is_empty();
+        let descriptions = wire::descriptions(request).map_err(bad)?;
+        let unknown = self.0.apply_networks(descriptions).await.map_err(refused)?;
+        if has_remote_state {
+            self.0.save_remote_snapshot();
         }
-        let known = self.0.knows(known.filter(|_| unknown.is_empty()));
+        let known = self.0.synced_revision(known.filter(|_| unknown.is_empty()));
         let ports_unknown = unknown.iter().map(|port| Bytes::copy_from_slice(port.as_uuid().as_bytes())).collect();
         Ok(Response::new(ApplyNetworksResponse { ports_unknown, known }))
     }
@@ -123,7 +128,7 @@ impl AgentService for Agent {
         let request = request.into_inner();
         let guest = GuestId::from_uuid(wire::id(&request.guest).map_err(bad)?);
         let bytes = usize::try_from(request.bytes_max).unwrap_or(usize::MAX).min(CONSOLE_BYTES_MAX);
-        let text = self.0.config.driver.console(guest, bytes).await.map_err(undone)?;
+        let text = self.0.config.driver.console(guest, bytes).await.map_err(driver_status)?;
         Ok(Response::new(ReadConsoleResponse { text }))
     }
 
@@ -133,26 +138,28 @@ impl AgentService for Agent {
         &self,
         request: Request<Streaming<ConverseRequest>>,
     ) -> Result<Response<Self::ConverseStream>, Status> {
-        let mut said = request.into_inner();
-        let first = said.message().await?.ok_or_else(|| Status::from(rpc::Error::no("nobody is named")))?;
+        let mut requests = request.into_inner();
+        let first =
+            requests.message().await?.ok_or_else(|| Status::from(rpc::Error::no("the request names no guest")))?;
         let guest = GuestId::from_uuid(wire::id(&first.guest).map_err(bad)?);
-        let seat = wire::seat(first.kind()).map_err(bad)?;
-        let Conversation { say, heard } = self.0.config.driver.converse(guest, seat).await.map_err(undone)?;
+        let console_type = wire::console_type(first.kind()).map_err(bad)?;
+        let ConsoleSession { input, output } =
+            self.0.config.driver.open_console(guest, console_type).await.map_err(driver_status)?;
         self.0.world.spawn("conversation", async move {
-            while let Ok(Some(piece)) = said.message().await {
-                if say.send(piece.data).await.is_err() {
+            while let Ok(Some(chunk)) = requests.message().await {
+                if input.send(chunk.data).await.is_err() {
                     return;
                 }
             }
         });
-        let heard = futures_util::stream::unfold(heard, |mut heard| async move {
-            heard.recv().await.map(|data| (Ok(ConverseResponse { data }), heard))
+        let output = futures_util::stream::unfold(output, |mut output| async move {
+            output.recv().await.map(|data| (Ok(ConverseResponse { data }), output))
         });
-        Ok(Response::new(Box::pin(heard)))
+        Ok(Response::new(Box::pin(output)))
     }
 
     async fn list_guests(&self, _request: Request<ListGuestsRequest>) -> Result<Response<ListGuestsResponse>, Status> {
-        let guests = self.0.notes().iter().map(wire::report).collect();
+        let guests = self.0.reports().iter().map(wire::report).collect();
         Ok(Response::new(ListGuestsResponse { guests }))
     }
 
@@ -160,8 +167,8 @@ impl AgentService for Agent {
         let request = request.into_inner();
         let network = NetworkId::from_uuid(wire::id(&request.network).map_err(bad)?);
         let port = PortId::from_uuid(wire::id(&request.port).map_err(bad)?);
-        let taps = self.0.config.driver.take_stock().await.map_err(undone)?.taps;
-        // Where there are no taps at all, none is missing.
+        let taps = self.0.config.driver.inventory().await.map_err(driver_status)?.taps;
+        // A driver without taps has no missing tap.
         let has_device = taps.is_none_or(|taps| taps.contains(&port));
         let node = self.0.elsewhere(network, port).unwrap_or_default();
         Ok(Response::new(FindPortResponse { has_device, node }))
@@ -169,16 +176,16 @@ impl AgentService for Agent {
 
     async fn take_stock(&self, request: Request<TakeStockRequest>) -> Result<Response<TakeStockResponse>, Status> {
         let driver = &self.0.config.driver;
-        let mut stock = wire::stock(driver.take_stock().await.map_err(undone)?);
+        let mut inventory = wire::inventory(driver.inventory().await.map_err(driver_status)?);
         for pool in request.into_inner().pools {
             let found = driver.volumes_in(&pool).await;
-            stock.pools.push(wire::stocked_pool(pool, found));
+            inventory.pools.push(wire::pool_inventory(pool, found));
         }
-        Ok(Response::new(stock))
+        Ok(Response::new(inventory))
     }
 }
 
-fn undone(error: DriverError) -> Status {
+fn driver_status(error: DriverError) -> Status {
     let error = match error {
         DriverError::Refused(reason) => rpc::Error::no(reason),
         DriverError::Failed(reason) => rpc::Error::not_now(reason),

@@ -1,36 +1,36 @@
-//! A whole agent over a real log: orders through the guard, deaths of the process, coordinators that come and go.
+//! A whole agent on a real log: commands through the guard, process crashes, and coordinators that disconnect.
 //!
-//! A process is a runtime of its own; its death is the end of that runtime, in which nothing is told to anybody.
+//! Each process is a separate runtime; killing it shuts that runtime down without notifying any peer.
 
 mod cell;
 
 use std::sync::Arc;
 
-use driver::{Observed, Run, StopCause};
-use driver_fake::{Fault, Operation};
+use driver::{ObservedState, Run, StopCause};
+use driver_fake::{DriverCall, Fault};
 use proto::agent::v1::agent_service_client::AgentServiceClient;
-use proto::agent::v1::perform_request::Act;
+use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{
     ApplyNetworksRequest, Destroy, GuestState, ListGuestsRequest, NetworkState, PerformResponse, ReadConsoleRequest,
     Snapshot,
 };
 use rpc::{Error, Verdict};
 
-use crate::Own;
-use cell::{Cell, Process, build, guest, network, order};
+use crate::OfferOverrides;
+use cell::{Cell, Process, build, command, guest, network};
 
-fn perform(process: &Process, node: usize, step: u64, number: u128, act: Act) -> Result<PerformResponse, Error> {
+fn perform(process: &Process, node: usize, step: u64, number: u128, action: Action) -> Result<PerformResponse, Error> {
     let mut client = AgentServiceClient::new(process.channel(node));
-    let request = order(step, number, act);
+    let request = command(step, number, action);
     process.run(async move { client.perform(request).await.map(tonic::Response::into_inner).map_err(Error::from) })
 }
 
 fn running(run: u64) -> PerformResponse {
-    PerformResponse { state: GuestState::Running.into(), run, port: 0, reception: None }
+    PerformResponse { state: GuestState::Running.into(), run, port: 0, migration_ports: None }
 }
 
 #[test]
-fn an_order_is_done_once_and_remembered_by_the_next_process() {
+fn command_runs_once_across_restarts() {
     let cell = Cell::new();
     let process = cell.start(&["n1", "n2"]);
     assert_eq!(perform(&process, 0, 1, 11, build(11)), Ok(running(1)));
@@ -38,39 +38,42 @@ fn an_order_is_done_once_and_remembered_by_the_next_process() {
     process.kill();
 
     let process = cell.start(&["n1", "n2"]);
-    assert_eq!(perform(&process, 0, 1, 11, build(11)), Ok(running(1)), "the same order has the same answer");
-    assert_eq!(cell.machine.guests("n1").into_iter().collect::<Vec<_>>(), [(guest(11), Observed::Running(Run(1)))]);
-    assert_eq!(cell.machine.calls(Operation::Start), 2, "and nothing was done for it");
+    assert_eq!(perform(&process, 0, 1, 11, build(11)), Ok(running(1)), "the same command has the same answer");
+    assert_eq!(
+        cell.machine.guests("n1").into_iter().collect::<Vec<_>>(),
+        [(guest(11), ObservedState::Running(Run(1)))]
+    );
+    assert_eq!(cell.machine.calls(DriverCall::Start), 2, "and nothing was done for it");
     let mut client = AgentServiceClient::new(process.channel(0));
     let list = process.run(async move { client.list_guests(ListGuestsRequest {}).await }).unwrap().into_inner();
     assert_eq!(list.guests.iter().map(|guest| (guest.run, guest.known)).collect::<Vec<_>>(), [(1, true)]);
 
-    let destroy = Act::Destroy(Destroy { networks: vec![network().id], ..Destroy::default() });
-    let absent = PerformResponse { state: GuestState::Absent.into(), run: 0, port: 0, reception: None };
+    let destroy = Action::Destroy(Destroy { networks: vec![network().id], ..Destroy::default() });
+    let absent = PerformResponse { state: GuestState::Absent.into(), run: 0, port: 0, migration_ports: None };
     assert_eq!(perform(&process, 0, 3, 11, destroy), Ok(absent));
     assert!(cell.machine.guests("n1").is_empty() && cell.machine.networks("n1").is_empty());
     assert_eq!(cell.machine.guests("n2").len(), 1, "the other node of the process is another node");
 }
 
 #[test]
-fn a_process_that_dies_within_a_build_goes_on_with_it() {
+fn interrupted_build_continues_after_restart() {
     let cell = Cell::new();
-    cell.machine.faults(|faults| faults.fail(Operation::Start, Fault::Hang, 1));
+    cell.machine.faults(|faults| faults.fail(DriverCall::Start, Fault::Hang, 1));
     let process = cell.start(&["n1"]);
     let mut client = AgentServiceClient::new(process.channel(0));
-    process.runtime().spawn(async move { client.perform(order(1, 11, build(11))).await });
-    cell.until(|| cell.machine.calls(Operation::Start) == 1, "the guest is being started");
+    process.runtime().spawn(async move { client.perform(command(1, 11, build(11))).await });
+    cell.until(|| cell.machine.calls(DriverCall::Start) == 1, "the guest is being started");
     process.kill();
 
     let process = cell.start(&["n1"]);
-    // Nobody asks: what had begun is done.
-    cell.until(|| cell.machine.guests("n1").get(&guest(11)) == Some(&Observed::Running(Run(2))), "the guest runs");
+    // The unfinished build continues without a new command.
+    cell.until(|| cell.machine.guests("n1").get(&guest(11)) == Some(&ObservedState::Running(Run(2))), "the guest runs");
     assert_eq!(perform(&process, 0, 1, 11, build(11)), Ok(running(2)));
     assert_eq!(cell.machine.ran_twice(), []);
 }
 
 #[test]
-fn what_cannot_be_says_why_and_leaves_nothing() {
+fn refused_command_gives_a_reason_and_leaves_nothing() {
     let cell = Cell::new();
     let process = cell.start(&["n1"]);
     cell.machine.faults(|faults| faults.disk_full = true);
@@ -79,7 +82,7 @@ fn what_cannot_be_says_why_and_leaves_nothing() {
     assert!(cell.machine.guests("n1").is_empty() && cell.machine.networks("n1").is_empty());
 
     cell.machine.faults(|faults| faults.disk_full = false);
-    let mut nonsense = order(2, 12, build(12));
+    let mut nonsense = command(2, 12, build(12));
     nonsense.guest = bytes::Bytes::from_static(b"short");
     let mut client = AgentServiceClient::new(process.channel(0));
     let error = process.run(async move { client.perform(nonsense).await }).unwrap_err();
@@ -87,46 +90,46 @@ fn what_cannot_be_says_why_and_leaves_nothing() {
 }
 
 #[test]
-fn a_node_attends_again_and_reports_until_it_is_heard() {
+fn node_reconnects_and_reports_until_acknowledged() {
     let cell = Cell::new();
     let process = cell.start(&["n1"]);
     assert_eq!(perform(&process, 0, 1, 11, build(11)), Ok(running(1)));
-    cell.until(|| cell.seen.attended("n1") == 1, "it attends");
-    cell.seen.hang_up();
-    cell.until(|| cell.seen.attended("n1") == 2, "it attends again, and tells what is there");
-    assert_eq!(cell.seen.last_attendance().guests.len(), 1);
+    cell.until(|| cell.control_plane.connections("n1") == 1, "it connects");
+    cell.control_plane.hang_up();
+    cell.until(|| cell.control_plane.connections("n1") == 2, "it reconnects, and reports its guests");
+    assert_eq!(cell.control_plane.last_connect_request().guests.len(), 1);
 
-    cell.seen.refuse_reports(3);
+    cell.control_plane.refuse_reports(3);
     assert!(cell.machine.end("n1", guest(11), StopCause::PoweredOff));
-    cell.until(|| !cell.seen.reports().is_empty(), "the end is reported");
-    let report = cell.seen.reports().remove(0);
+    cell.until(|| !cell.control_plane.reports().is_empty(), "the end is reported");
+    let report = cell.control_plane.reports().remove(0);
     assert_eq!(
         (report.state(), report.run, report.cause.as_str()),
         (GuestState::Stopped, 1, "the guest powered itself off")
     );
-    cell.until(|| process.node(0).notes()[0].cause.is_empty(), "it has written down that it was heard");
+    cell.until(|| process.node(0).reports()[0].cause.is_empty(), "it has logged the acknowledgement");
     process.kill();
     let process = cell.start(&["n1"]);
     process.run(process.node(0).ready());
-    cell.until(|| cell.seen.attended("n1") == 3, "it attends");
-    assert_eq!(cell.seen.reports().len(), 1, "what was heard is not told again");
+    cell.until(|| cell.control_plane.connections("n1") == 3, "it connects");
+    assert_eq!(cell.control_plane.reports().len(), 1, "an acknowledged report is not resent");
 }
 
 #[test]
-fn what_a_node_can_do_is_told_when_it_changes_until_it_is_heard() {
+fn changed_offer_is_sent_until_acknowledged() {
     let cell = Cell::new();
     let process = cell.start(&["n1"]);
-    cell.until(|| cell.seen.attended("n1") == 1, "it attends");
-    assert!(cell.seen.last_attendance().traits.contains(&"COMPUTE_NODE".to_owned()));
-    cell.seen.refuse_reports(2);
-    cell.machine.can_do("n1", &["HW_CPU_X86_AVX"]);
-    cell.until(|| !cell.seen.offers().is_empty(), "it is told");
-    let own = Own { adds: ["CUSTOM_RACK_7".to_owned()].into(), ..Own::default() };
+    cell.until(|| cell.control_plane.connections("n1") == 1, "it connects");
+    assert!(cell.control_plane.last_connect_request().traits.contains(&"COMPUTE_NODE".to_owned()));
+    cell.control_plane.refuse_reports(2);
+    cell.machine.set_traits("n1", &["HW_CPU_X86_AVX"]);
+    cell.until(|| !cell.control_plane.offers().is_empty(), "the offer is sent");
+    let own = OfferOverrides { adds: ["CUSTOM_RACK_7".to_owned()].into(), ..OfferOverrides::default() };
     process.node(0).offers(own);
-    cell.until(|| cell.seen.offers().len() == 2, "and what its operator adds");
-    let told: Vec<_> = cell.seen.offers().into_iter().map(|told| (told.offer, told.traits)).collect();
+    cell.until(|| cell.control_plane.offers().len() == 2, "the operator's additions are sent");
+    let offers: Vec<_> = cell.control_plane.offers().into_iter().map(|offers| (offers.offer, offers.traits)).collect();
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-    assert_eq!(told, [(1, names(&["HW_CPU_X86_AVX"])), (2, names(&["CUSTOM_RACK_7", "HW_CPU_X86_AVX"]))]);
+    assert_eq!(offers, [(1, names(&["HW_CPU_X86_AVX"])), (2, names(&["CUSTOM_RACK_7", "HW_CPU_X86_AVX"]))]);
 }
 
 #[test]
@@ -138,8 +141,8 @@ fn a_log_that_grows_is_rewritten_and_loses_nothing() {
         let builds: Vec<_> = (0..guests)
             .map(|number| {
                 let mut client = AgentServiceClient::new(process.channel(0));
-                let order = order(round * 1000 + number, u128::from(number) + 10, build(u128::from(number) + 10));
-                process.runtime().spawn(async move { client.perform(order).await })
+                let command = command(round * 1000 + number, u128::from(number) + 10, build(u128::from(number) + 10));
+                process.runtime().spawn(async move { client.perform(command).await })
             })
             .collect();
         process.run(async {
@@ -148,7 +151,7 @@ fn a_log_that_grows_is_rewritten_and_loses_nothing() {
             }
         });
         for number in 0..guests - 2 {
-            let destroy = Act::Destroy(Destroy::default());
+            let destroy = Action::Destroy(Destroy::default());
             perform(&process, 0, round * 1000 + 500 + number, u128::from(number) + 10, destroy).unwrap();
         }
     }
@@ -156,15 +159,15 @@ fn a_log_that_grows_is_rewritten_and_loses_nothing() {
     let written = rounds * guests * cell::USER_DATA_BYTES as u64;
     assert!(bytes < written / 2, "{bytes} bytes are left of at least {written}");
     process.kill();
-    // A node that is not started is kept through rewrites too: n1 only.
+    // A node that is not started is retained through rewrites too: start only n1.
     let process = cell.start(&["n1"]);
     process.run(process.node(0).ready());
-    assert_eq!(process.node(0).notes().len(), 2);
+    assert_eq!(process.node(0).reports().len(), 2);
     assert_eq!(cell.machine.ran_twice(), []);
 }
 
 #[test]
-fn networks_are_told_of_without_an_order_and_remembered() {
+fn networks_are_applied_without_a_command_and_persist() {
     let cell = Cell::new();
     let process = cell.start(&["n1"]);
     let apply = |process: &Process, revision| {
@@ -176,35 +179,35 @@ fn networks_are_told_of_without_an_order_and_remembered() {
     apply(&process, 2).unwrap();
     assert!(cell.machine.networks("n1").is_empty(), "no guest is on it");
     perform(&process, 0, 1, 11, build(11)).unwrap();
-    cell.machine.faults(|faults| faults.fail(Operation::Network, Fault::Failed("busy".into()), 1));
+    cell.machine.faults(|faults| faults.fail(DriverCall::Network, Fault::Failed("busy".into()), 1));
     assert_eq!(Error::from(apply(&process, 3).unwrap_err()).verdict, Verdict::Unknown);
     apply(&process, 3).unwrap();
     process.kill();
     cell.machine.boot("n1");
     let _process = cell.start(&["n1"]);
-    cell.until(|| cell.machine.networks("n1").len() == 1, "the network is made again after a boot");
+    cell.until(|| cell.machine.networks("n1").len() == 1, "the network is applied again after a boot");
 }
 
 #[test]
 fn images_are_fetched_and_verified_and_snapshots_uploaded() {
     let cell = Cell::on_disk();
     let process = cell.start(&["n1"]);
-    cell.seen.hold(b"abd");
+    cell.control_plane.set_content(b"abd");
     let refused = perform(&process, 0, 1, 11, build(11)).unwrap_err();
     assert!(refused.reason.contains("corrupt"), "{refused}");
-    cell.seen.hold(b"longer than it says");
+    cell.control_plane.set_content(b"longer than it says");
     let refused = perform(&process, 0, 2, 11, build(11)).unwrap_err();
     assert!(refused.reason.contains("corrupt"), "{refused}");
-    cell.seen.hold(b"");
+    cell.control_plane.set_content(b"");
     let refused = perform(&process, 0, 3, 11, build(11)).unwrap_err();
     assert!(refused.reason.contains("no such image"), "{refused}");
-    cell.seen.hold(b"abc");
+    cell.control_plane.set_content(b"abc");
     assert!(perform(&process, 0, 4, 11, build(11)).is_ok());
 
     let image = bytes::Bytes::from_static(&[7; 16]);
-    let snapshot = Act::Snapshot(Snapshot { image: image.clone() });
+    let snapshot = Action::Snapshot(Snapshot { image: image.clone() });
     assert!(perform(&process, 0, 5, 11, snapshot).is_ok());
-    let uploads = cell.seen.uploads();
+    let uploads = cell.control_plane.uploads();
     assert_eq!(
         uploads.iter().map(|(id, content)| (id, &content[..4])).collect::<Vec<_>>(),
         [(&image, &b"QFI\xfb"[..])]
@@ -225,7 +228,7 @@ fn a_disk_that_an_earlier_run_exported_is_removed() {
     std::fs::create_dir_all(cell.scratch()).unwrap();
     std::fs::write(&left, b"half a disk").unwrap();
     let _process = cell.start(&["n1"]);
-    assert!(!left.exists(), "nobody would ever ask for it again");
+    assert!(!left.exists(), "a leftover export is never used again");
 }
 
 #[test]

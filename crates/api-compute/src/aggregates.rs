@@ -1,10 +1,10 @@
-//! Aggregates: hosts that an administrator puts together, perhaps as an availability zone.
+//! Host aggregates, optionally exposed as availability zones.
 
 use std::sync::Arc;
 
 use api::body::{ByName, Name, Nullable, OrNull, Text};
 use api::time::iso_micro;
-use api::{Body, Caller, Dialect, Fault, Json, Microversion, One, Path, Place, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Microversion, One, Path, Repeat, ReplayPath, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use nodes::aggregate::{self, Aggregate, AggregateChange};
@@ -18,11 +18,11 @@ use crate::{Compute, fault};
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .get("/os-aggregates", list)
-        .post("/os-aggregates", create, Repeat::made(Aggregate::TABLE, StatusCode::OK))
+        .post("/os-aggregates", create, Repeat::creates(Aggregate::TABLE, StatusCode::OK))
         .get("/os-aggregates/{id}", show)
         .put("/os-aggregates/{id}", update)
         .delete("/os-aggregates/{id}", delete)
-        .post("/os-aggregates/{id}/action", act, Repeat::changed(Place::Parent))
+        .post("/os-aggregates/{id}/action", run_action, Repeat::updates(ReplayPath::Parent))
         .post("/os-aggregates/{id}/images", cache_images, Repeat::harmless())
 }
 
@@ -49,8 +49,8 @@ fn shown(aggregate: &Aggregate, version: Microversion) -> Value {
 }
 
 api::body! {
-    /// An aggregate to be made.
-    struct New in "aggregate" {
+    /// An aggregate to create.
+    struct NewAggregate in "aggregate" {
         "name" => name: Name,
         /// The availability zone that its hosts are in.
         "availability_zone" => zone: OrNull<ZoneName>,
@@ -59,7 +59,7 @@ api::body! {
 
 api::body! {
     /// Changes to an aggregate.
-    struct Changed in "aggregate" {
+    struct AggregateUpdate in "aggregate" {
         "name" => name: Option<Name>,
         /// null: none.
         "availability_zone" => zone: Nullable<ZoneName>,
@@ -82,7 +82,7 @@ api::body! {
 }
 
 api::body! {
-    /// What is to be done to an aggregate: exactly one member.
+    /// An action on an aggregate: exactly one member.
     struct Action {
         "add_host" => added: Option<Host>,
         "remove_host" => removed: Option<Host>,
@@ -105,14 +105,14 @@ async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Body(New { name, zone }): Body<One<New>>,
+    Body(NewAggregate { name, zone }): Body<One<NewAggregate>>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-aggregates:create")?;
     let (call, mut span) = cloud.open(&cx, "POST /os-aggregates", None);
-    let made = cloud.hosts.create_aggregate(&call, &name, zone.as_deref()).await;
-    let made = span.note(made).map_err(fault::host)?;
-    let mut out = shown(&made, cx.microversion);
-    // Nova's answer to this request has neither.
+    let created = cloud.hosts.create_aggregate(&call, &name, zone.as_deref()).await;
+    let created = span.note(created).map_err(fault::host)?;
+    let mut out = shown(&created, cx.microversion);
+    // Nova's response to this request has neither.
     if let Value::Object(members) = &mut out {
         members.remove("hosts");
         members.remove("metadata");
@@ -151,7 +151,7 @@ async fn update(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(Changed { name, zone }): Body<One<Changed>>,
+    Body(AggregateUpdate { name, zone }): Body<One<AggregateUpdate>>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-aggregates:update")?;
     let changes = name.map(AggregateChange::Name).into_iter().chain(zone.map(AggregateChange::Zone));
@@ -170,7 +170,7 @@ async fn delete(State(cloud): Cloud, cx: RequestCx, caller: Caller, Path(id): Pa
 }
 
 /// `POST /os-aggregates/{id}/action`
-async fn act(
+async fn run_action(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
@@ -191,5 +191,5 @@ async fn act(
 async fn cache_images(cx: RequestCx, caller: Caller) -> Result<(), Fault> {
     since(cx.microversion, 81)?;
     common::admin(&caller, "compute:aggregates:images")?;
-    Err(fault::not_yet("put images into the caches of hosts ahead of time"))
+    Err(fault::not_yet("pre-cache images on hosts"))
 }

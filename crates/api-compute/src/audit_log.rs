@@ -1,6 +1,6 @@
-//! `GET /os-instance_usage_audit_log`: which hosts have written down what their servers used in the last month.
+//! `GET /os-instance_usage_audit_log`: which hosts have run the usage audit for the last month.
 //!
-//! None does, as in a cloud of Nova's where that is not switched on: usage is counted when somebody asks for it.
+//! None has, as in a Nova cloud with that audit disabled: usage is computed on request.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What all handlers share: the context of a call, the administrator's door, links, ids for old clients.
+//! Helpers shared by all handlers: the call context, the administrator check, links, ids for old clients.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use telemetry::{Cx, RequestId, Span, SpanId, TraceId};
 
 use crate::Compute;
 
-/// What all handlers are given.
+/// The shared state of all handlers.
 pub(crate) type Cloud = State<Arc<Compute>>;
 
 impl Compute {
-    /// The context of a call, and its span; `about`: the id of what it is about, if that is known.
+    /// The context of a call, and its span; `about` is the id of its resource, if known.
     pub(crate) fn open(&self, request: &RequestCx, name: &'static str, about: Option<&str>) -> (Cx, Span) {
         let id: RequestId = request.request_id.as_str().into();
         let about = |cx: Cx| match about {
@@ -24,15 +24,15 @@ impl Compute {
             None => cx.span(name),
         };
         if let Some((trace, parent)) = request.client_trace {
-            // A client's word is not trusted to name our trace: but in its own there is a span that knows our request.
-            let theirs = Cx::continued(
+            // A client's trace id is not trusted as ours, but its trace gets a span that names our request.
+            let client_cx = Cx::continued(
                 &self.ring,
                 TraceId(trace),
                 SpanId(parent),
                 Some(RequestId::clone(&id)),
                 request.deadline,
             );
-            drop(about(theirs));
+            drop(about(client_cx));
         }
         about(Cx::root(&self.ring, Some(id), request.deadline))
     }
@@ -44,7 +44,7 @@ impl Compute {
     }
 }
 
-/// Refuses everybody but administrators, in Nova's words.
+/// Rejects callers that are not administrators, with Nova's message.
 pub(crate) fn admin(caller: &Caller, rule: &str) -> Result<(), Fault> {
     if caller.is_admin() {
         return Ok(());
@@ -52,7 +52,7 @@ pub(crate) fn admin(caller: &Caller, rule: &str) -> Result<(), Fault> {
     Err(Fault::forbidden(format!("Policy doesn't allow {rule} to be performed.")))
 }
 
-/// Refuses those who may only look.
+/// Rejects read-only callers.
 pub(crate) fn member(caller: &Caller) -> Result<(), Fault> {
     caller.project()?;
     if caller.is_admin() { Ok(()) } else { Ok(caller.require("member")?) }
@@ -77,9 +77,9 @@ pub(crate) fn links(public_url: &str, path: &str) -> Value {
 }
 
 /// How many entries a page has.
-pub(crate) const LIMIT: Param = Param::new("limit", "The most entries of the answer, up to 1000.");
+pub(crate) const LIMIT: Param = Param::new("limit", "The maximum number of entries, up to 1000.");
 /// Where a page begins.
-pub(crate) const MARKER: Param = Param::new("marker", "The last entry of the page before.");
+pub(crate) const MARKER: Param = Param::new("marker", "The last entry of the previous page.");
 
 /// The link to the next page of a list: the same query, with `marker` in it.
 pub(crate) fn next(cx: &RequestCx, path: &str, pairs: &[(String, String)], marker: &str) -> Value {
@@ -87,14 +87,14 @@ pub(crate) fn next(cx: &RequestCx, path: &str, pairs: &[(String, String)], marke
     json!([{ "rel": "next", "href": next_url(&base, pairs, marker) }])
 }
 
-/// A number for clients of the time when things had numbers: 31 bits of the id.
+/// A numeric id for old clients: 31 bits of the UUID.
 pub(crate) fn number_of(id: &Uuid) -> u64 {
     u64::from((id.as_u128() & 0x7fff_ffff) as u32)
 }
 
-/// The words for true and false, as clients write them.
+/// Parses a boolean as clients write it.
 pub(crate) fn truth(word: &str) -> Option<bool> {
-    api::schema::truth(&Value::from(word))
+    api::schema::parse_bool(&Value::from(word))
 }
 
 /// All values of a query parameter, in their order.
@@ -107,23 +107,28 @@ pub(crate) fn last<'a>(pairs: &'a [(String, String)], name: &str) -> Option<&'a 
     pairs.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
 }
 
-/// Refuses what is in a query and is not known there, which versions before `minor` ignore.
-pub(crate) fn known<P: Parameters>(pairs: &[(String, String)], version: Microversion, minor: u16) -> Result<(), Fault> {
-    let unknown = pairs.iter().find(|(name, _)| !P::ALL.iter().any(|known| known.name == name));
+/// Rejects unknown query parameters, which microversions before `minor` ignore.
+pub(crate) fn check_known_params<P: Parameters>(
+    pairs: &[(String, String)],
+    version: Microversion,
+    minor: u16,
+) -> Result<(), Fault> {
+    let unknown =
+        pairs.iter().find(|(name, _)| !P::ALL.iter().any(|check_known_params| check_known_params.name == name));
     match unknown.filter(|_| version.at_least(2, minor)) {
         Some((name, _)) => Err(unexpected(name)),
         None => Ok(()),
     }
 }
 
-/// A query has a parameter that there is not.
+/// The error for an unknown query parameter.
 pub(crate) fn unexpected(name: &str) -> Fault {
     Fault::bad_request(format!(
         "Invalid input for query parameters {name}. Additional properties are not allowed ('{name}' was unexpected)"
     ))
 }
 
-/// The marker names nothing that is in the list.
+/// The error for a marker that is not in the list.
 pub(crate) fn no_marker(marker: &str) -> Fault {
     Fault::bad_request(format!("marker [{marker}] not found"))
 }

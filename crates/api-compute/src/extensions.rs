@@ -1,4 +1,4 @@
-//! The list of extensions: what was an addition once and is served here. Clients of today ask for microversions.
+//! The list of legacy extensions that are served here. Current clients use microversions.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::Compute;
 
-/// Alias and name of those whose whole behaviour is there.
+/// Alias and name of the fully implemented extensions.
 const EXTENSIONS: [(&str, &str); 28] = [
     ("os-admin-actions", "AdminActions"),
     ("os-aggregates", "Aggregates"),

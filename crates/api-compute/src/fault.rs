@@ -1,4 +1,4 @@
-//! Every error of the cloud floor meets its status here.
+//! Maps every error of the cloud layer to its HTTP status.
 
 use api::Fault;
 use images::{ChangeError, ImageError};
@@ -26,7 +26,7 @@ pub(crate) fn accept(error: AcceptError) -> Fault {
     }
 }
 
-/// Why a host or an aggregate is not changed.
+/// Errors of changing a host or an aggregate.
 pub(crate) fn host(error: HostError) -> Fault {
     let message = error.to_string();
     match error {
@@ -38,7 +38,7 @@ pub(crate) fn host(error: HostError) -> Fault {
     }
 }
 
-/// What goes wrong with the networks of a request about a server: the request names them, so what is missing is a 400.
+/// Networking errors in a server request. The request names the resources, so a missing one is a 400.
 pub(crate) fn network(error: NetError) -> Fault {
     let message = error.to_string();
     match error {
@@ -71,12 +71,12 @@ pub(crate) fn network(error: NetError) -> Fault {
     }
 }
 
-/// For a request about servers that makes new ones: what it names and is not there is its own mistake.
+/// Errors of a create request: a missing resource that it references is a 400.
 pub(crate) fn create(error: AcceptError) -> Fault {
     if matches!(error, AcceptError::NotFound { .. }) { Fault::bad_request(error.to_string()) } else { accept(error) }
 }
 
-/// The most characters of a value that a refusal quotes.
+/// The maximum number of characters of a value that an error quotes.
 const QUOTED_CHARS_MAX: usize = 128;
 
 /// A member of a body has the right form and an impossible value.
@@ -85,12 +85,12 @@ pub(crate) fn invalid(name: &str, value: impl std::fmt::Display, why: &str) -> F
     Fault::bad_request(format!("Invalid input for field/attribute {name}. Value: {value}. {why}"))
 }
 
-/// What the cell cannot do yet.
-pub(crate) fn not_yet(what: &str) -> Fault {
-    Fault::not_implemented(format!("This cloud cannot {what} yet."))
+/// The error for an unsupported feature.
+pub(crate) fn not_yet(feature: &str) -> Fault {
+    Fault::not_implemented(format!("This cloud cannot {feature} yet."))
 }
 
-/// Why an image cannot be had or changed.
+/// Errors of reading or changing an image.
 pub(crate) fn image(error: ImageError) -> Fault {
     let message = error.to_string();
     match error {

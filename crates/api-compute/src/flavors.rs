@@ -1,4 +1,4 @@
-//! Flavors: one is shown, made, changed and deleted.
+//! Showing, creating, updating and deleting flavors.
 
 mod access;
 mod list;
@@ -7,15 +7,15 @@ mod specs;
 use std::sync::Arc;
 
 use ::servers::Flavor;
-use api::body::{Any, Name, OrNull, Text, Truth};
-use api::{Body, Caller, Dialect, Fault, Json, One, Path, Place, Repeat, RequestCx, Routes};
+use api::body::{Any, LenientBool, Name, OrNull, Text};
+use api::{Body, Caller, Dialect, Fault, Json, One, Path, Repeat, ReplayPath, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use store::{Reader, Record};
 
 use crate::common::{self, Cloud, since};
-use crate::kinds::{Amount, Stated, text_of};
+use crate::kinds::{Amount, RequiredOrNull, text_of};
 use crate::{Compute, fault};
 
 /// The longest id, in bytes.
@@ -24,18 +24,18 @@ const ID_BYTES_MAX: usize = 255;
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .get("/flavors", list::brief)
-        .post("/flavors", create, Repeat::made(Flavor::TABLE, StatusCode::OK))
+        .post("/flavors", create, Repeat::creates(Flavor::TABLE, StatusCode::OK))
         .get("/flavors/detail", list::detail)
         .get("/flavors/{id}", show)
         .put("/flavors/{id}", update)
         .delete("/flavors/{id}", delete)
         .get("/flavors/{id}/os-extra_specs", specs::list)
-        .post("/flavors/{id}/os-extra_specs", specs::add, Repeat::changed(Place::Same))
+        .post("/flavors/{id}/os-extra_specs", specs::add, Repeat::updates(ReplayPath::Same))
         .get("/flavors/{id}/os-extra_specs/{key}", specs::show)
         .put("/flavors/{id}/os-extra_specs/{key}", specs::set)
         .delete("/flavors/{id}/os-extra_specs/{key}", specs::remove)
         .get("/flavors/{id}/os-flavor-access", access::list)
-        .post("/flavors/{id}/action", access::act, Repeat::changed(Place::Beside("os-flavor-access")))
+        .post("/flavors/{id}/action", access::run_action, Repeat::updates(ReplayPath::Sibling("os-flavor-access")))
 }
 
 /// The flavor, if the caller may see it.
@@ -89,43 +89,43 @@ async fn show(
 }
 
 api::body! {
-    /// A flavor to be made.
-    struct New in "flavor" {
+    /// A flavor to create.
+    struct NewFlavor in "flavor" {
         "name" => name: Name,
-        /// Text or a number. Without it, and for `auto`, one is drawn.
+        /// A string or a number. If omitted or `auto`, an id is generated.
         "id" => id: OrNull<Any>,
-        /// The same as `id`, which counts if both are there.
+        /// The same as `id`, which takes precedence.
         "flavorid" => old_id: OrNull<Any>,
         "vcpus" => vcpus: Amount<1>,
         /// Memory in MiB.
         "ram" => ram_mib: Amount<1>,
         /// Root disk in GiB; 0: as large as the image.
         "disk" => disk_gib: Amount<0>,
-        /// Further disk in GiB.
+        /// Ephemeral disk in GiB.
         "OS-FLV-EXT-DATA:ephemeral" => ephemeral_gib: Option<Amount<0>>,
         /// Swap in MiB.
         "swap" => swap_mib: Option<Amount<0>>,
-        /// A number or its text. It is kept and shown.
+        /// A number, or a string with one. It is only stored and shown.
         "rxtx_factor" => rxtx_factor: OrNull<Any>,
         /// Whether all projects may use it.
-        "os-flavor-access:is_public" => public: Option<Truth>,
+        "os-flavor-access:is_public" => public: Option<LenientBool>,
         "description" => description: OrNull<Text<0, 65_535>> = since(2, 55),
     }
 }
 
 api::body! {
     /// Changes to a flavor.
-    struct Changed in "flavor" {
+    struct FlavorUpdate in "flavor" {
         /// null: none.
-        "description" => description: Stated<Text<0, 65_535>>,
+        "description" => description: RequiredOrNull<Text<0, 65_535>>,
     }
 }
 
-/// The id that is asked for, or a new one.
-fn id_of(asked: Option<Value>, cloud: &Compute) -> Result<String, Fault> {
-    let wrong = |value: &str| fault::invalid("id", value, "It has letters, digits, spaces and .-_ only");
-    let Some(asked) = asked else { return Ok(ids::random_uuid(&cloud.world).to_string()) };
-    let id = text_of(asked).ok_or_else(|| wrong("neither text nor a number"))?;
+/// The requested id, or a generated one.
+fn id_of(requested: Option<Value>, cloud: &Compute) -> Result<String, Fault> {
+    let wrong = |value: &str| fault::invalid("id", value, "It may contain only letters, digits, spaces and .-_");
+    let Some(requested) = requested else { return Ok(ids::random_uuid(&cloud.world).to_string()) };
+    let id = text_of(requested).ok_or_else(|| wrong("neither text nor a number"))?;
     if id == "auto" {
         return Ok(ids::random_uuid(&cloud.world).to_string());
     }
@@ -134,17 +134,17 @@ fn id_of(asked: Option<Value>, cloud: &Compute) -> Result<String, Fault> {
     if good { Ok(id) } else { Err(wrong(&id)) }
 }
 
-/// A network factor in thousandths.
-fn rxtx_milli(asked: Option<Value>) -> Result<u32, Fault> {
-    let Some(asked) = asked else { return Ok(1000) };
-    let factor: Option<f64> = text_of(asked).and_then(|text| text.parse().ok());
+/// The RX/TX factor in thousandths.
+fn rxtx_milli(requested: Option<Value>) -> Result<u32, Fault> {
+    let Some(requested) = requested else { return Ok(1000) };
+    let factor: Option<f64> = text_of(requested).and_then(|text| text.parse().ok());
     match factor.filter(|factor| (0.001..=4_000_000.0).contains(factor)) {
         Some(factor) => Ok((factor * 1000.0) as u32),
         None => Err(Fault::bad_request("Invalid input for field/attribute rxtx_factor")),
     }
 }
 
-fn described(new: New, cloud: &Compute) -> Result<Flavor, Fault> {
+fn flavor_from(new: NewFlavor, cloud: &Compute) -> Result<Flavor, Fault> {
     let amount = |value: i64| u64::try_from(value).unwrap_or(0);
     Ok(Flavor {
         id: id_of(new.id.or(new.old_id), cloud)?,
@@ -166,10 +166,10 @@ async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Body(new): Body<One<New>>,
+    Body(new): Body<One<NewFlavor>>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-flavor-manage:create")?;
-    let flavor = described(new, &cloud)?;
+    let flavor = flavor_from(new, &cloud)?;
     let (call, mut span) = cloud.open(&cx, "POST /flavors", Some(&flavor.id));
     span.note(cloud.servers.create_flavor(&call, &flavor).await).map_err(fault::accept)?;
     Ok(Json(json!({ "flavor": whole(&flavor, &cx) })))
@@ -181,7 +181,7 @@ async fn update(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(Changed { description }): Body<One<Changed>>,
+    Body(FlavorUpdate { description }): Body<One<FlavorUpdate>>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 55)?;
     common::admin(&caller, "os_compute_api:os-flavor-manage:update")?;

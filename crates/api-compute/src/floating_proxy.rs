@@ -1,4 +1,4 @@
-//! Floating IPs, for clients that speak versions before 2.36. Everything is decided where the networking API has it decided.
+//! Floating IPs, for microversions before 2.36. Requests use the same logic as the networking API.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use axum::extract::State;
 use http::StatusCode;
 use networks::floating::{self, FloatingTerm, NewFloatingIp};
 use networks::keys::{EXTERNAL, FLOATING, NETWORKS};
-use networks::{FloatingIp, FloatingIpId, NetError, Network, NetworkId, Port, RoutingError, Who, plan};
+use networks::{FloatingIp, FloatingIpId, NetError, Network, NetworkId, Port, Requester, RoutingError, plan};
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
@@ -22,21 +22,21 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .get("/os-floating-ip-pools", pools)
         .get("/os-floating-ips", list)
-        .post("/os-floating-ips", allocate, Repeat::made(FloatingIp::TABLE, StatusCode::OK))
+        .post("/os-floating-ips", allocate, Repeat::creates(FloatingIp::TABLE, StatusCode::OK))
         .get("/os-floating-ips/{id}", show)
         .delete("/os-floating-ips/{id}", release)
 }
 
-fn who(cx: &RequestCx, caller: &Caller) -> Result<Who, Fault> {
+fn requester(cx: &RequestCx, caller: &Caller) -> Result<Requester, Fault> {
     until(cx.microversion, UNTIL)?;
-    Ok(Who { project: caller.project()?.clone(), admin: caller.is_admin() })
+    Ok(Requester { project: caller.project()?.clone(), admin: caller.is_admin() })
 }
 
-/// Nova says of what is not there that it is not found, also if the body names it, and of a pool without addresses too.
-pub(crate) fn refused(error: NetError) -> Fault {
+/// Nova returns 404 for a missing resource even if the body names it, and for an exhausted pool.
+pub(crate) fn to_fault(error: NetError) -> Fault {
     if matches!(error, NetError::NotFound { .. } | NetError::NoAddress(_)) {
         Fault::not_found(error.to_string())
-    } else if matches!(error, NetError::Routing(RoutingError::LeadsElsewhere(_))) {
+    } else if matches!(error, NetError::Routing(RoutingError::NotAssociated(_))) {
         Fault::conflict(error.to_string())
     } else {
         fault::network(error)
@@ -64,7 +64,7 @@ fn shown(reader: &Reader<'_>, ip: &FloatingIp) -> Result<Value, DecodeError> {
 
 /// `GET /os-floating-ip-pools`: the external networks.
 async fn pools(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
-    who(&cx, &caller)?;
+    requester(&cx, &caller)?;
     let pools = cloud.view.read(|reader| {
         let pool = |found: Result<(Network, _), _>| found.map(|(network, _)| json!({ "name": network.standard.name }));
         reader.by::<Network>(NETWORKS, EXTERNAL).map(pool).collect::<Result<Vec<_>, DecodeError>>()
@@ -74,9 +74,9 @@ async fn pools(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Jso
 
 /// `GET /os-floating-ips`
 async fn list(State(cloud): Cloud, cx: RequestCx, caller: Caller) -> Result<Json<Value>, Fault> {
-    let who = who(&cx, &caller)?;
+    let requester = requester(&cx, &caller)?;
     let found = cloud.view.read(|reader| {
-        let own = FloatingTerm::Project(&who.project).text();
+        let own = FloatingTerm::Project(&requester.project).text();
         reader
             .by::<FloatingIp>(FLOATING, &own)
             .map(|found| shown(reader, &found?.0))
@@ -97,20 +97,20 @@ async fn show(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    let (who, id) = (who(&cx, &caller)?, id_of(&id)?);
-    let found = cloud.networks.read(|reader| plan::seen::<FloatingIp>(reader, &who, &id)).await;
-    answer(&cloud, &found.map_err(refused)?.0).await
+    let (requester, id) = (requester(&cx, &caller)?, id_of(&id)?);
+    let found = cloud.networks.read(|reader| plan::visible::<FloatingIp>(reader, &requester, &id)).await;
+    answer(&cloud, &found.map_err(to_fault)?.0).await
 }
 
 api::body! {
-    /// Where a floating IP is to come from.
+    /// The pool to allocate a floating IP from.
     struct Pool {
         /// The name or id of an external network; without it the only one, or the default one.
         "pool" => pool: OrNull<Text<1, 255>>,
     }
 }
 
-/// The external network that is meant.
+/// The external network with this name or id, or else the default.
 fn pool_named(reader: &Reader<'_>, name: Option<&str>) -> Result<Option<NetworkId>, DecodeError> {
     let mut all: Vec<Network> =
         reader.by::<Network>(NETWORKS, EXTERNAL).map(|found| found.map(|(it, _)| it)).collect::<Result<_, _>>()?;
@@ -129,12 +129,12 @@ async fn allocate(
     caller: Caller,
     Body(Pool { pool }): Body<Pool>,
 ) -> Result<Json<Value>, Fault> {
-    let who = who(&cx, &caller)?;
+    let requester = requester(&cx, &caller)?;
     common::member(&caller)?;
     let network = cloud.view.read(|reader| pool_named(reader, pool.as_deref())).await??;
     let network = network.ok_or_else(|| Fault::not_found("Floating IP pool not found."))?;
-    let made = cloud.networks.decide(&who, |plan| floating::create(plan, NewFloatingIp::of(network)));
-    answer(&cloud, &made.await.map_err(refused)?).await
+    let created = cloud.networks.decide(&requester, |plan| floating::create(plan, NewFloatingIp::of(network)));
+    answer(&cloud, &created.await.map_err(to_fault)?).await
 }
 
 /// `DELETE /os-floating-ips/{id}`
@@ -144,8 +144,8 @@ async fn release(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
-    let (who, id) = (who(&cx, &caller)?, id_of(&id)?);
+    let (requester, id) = (requester(&cx, &caller)?, id_of(&id)?);
     common::member(&caller)?;
-    cloud.networks.decide(&who, |plan| floating::delete(plan, id)).await.map_err(refused)?;
+    cloud.networks.decide(&requester, |plan| floating::delete(plan, id)).await.map_err(to_fault)?;
     Ok(StatusCode::ACCEPTED)
 }

@@ -7,7 +7,8 @@ use ::servers::list::ALL;
 use ::servers::{Server, ServerGroup, group};
 use api::body::{List, Name, Text};
 use api::{
-    Asked, Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, Repeat, RequestCx, Routes,
+    Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx,
+    Routes,
 };
 use axum::extract::State;
 use http::StatusCode;
@@ -23,14 +24,14 @@ const PAGE_ENTRIES_MAX: usize = 1000;
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .get("/os-server-groups", list)
-        .post("/os-server-groups", create, Repeat::made(ServerGroup::TABLE, StatusCode::OK))
+        .post("/os-server-groups", create, Repeat::creates(ServerGroup::TABLE, StatusCode::OK))
         .get("/os-server-groups/{id}", show)
         .delete("/os-server-groups/{id}", delete)
 }
 
 fn shown(reader: &Reader<'_>, group: &ServerGroup, version: Microversion) -> Value {
     let id = group.id.to_string();
-    // The keys of its members say enough: none of the servers is decoded.
+    // The members' keys suffice: no server is decoded.
     let members = reader.keys_by(::servers::BY_GROUP, &id);
     let members = members.filter_map(|key| key.to_text().strip_prefix(Server::TABLE).map(str::to_owned));
     let mut out = json!({ "id": id, "name": group.name, "members": members.collect::<Vec<_>>() });
@@ -51,14 +52,14 @@ fn shown(reader: &Reader<'_>, group: &ServerGroup, version: Microversion) -> Val
     out
 }
 
-/// What a list of server groups can be asked for.
+/// The query parameters of the server group list.
 struct ListParameters;
 
 impl Parameters for ListParameters {
     const ALL: &'static [Param] = &[
-        Param::new("all_projects", "Those of all projects, whatever its value is. For administrators."),
+        Param::new("all_projects", "Groups of all projects, regardless of the value. For administrators."),
         LIMIT,
-        Param::new("offset", "How many are left out at the beginning."),
+        Param::new("offset", "The number of entries to skip."),
     ];
 }
 
@@ -67,9 +68,9 @@ async fn list(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    common::known::<ListParameters>(&pairs, cx.microversion, 75)?;
+    common::check_known_params::<ListParameters>(&pairs, cx.microversion, 75)?;
     let (limit, offset) = common::window(&pairs, PAGE_ENTRIES_MAX)?;
     let all = caller.is_admin() && common::last(&pairs, "all_projects").is_some();
     let project = caller.project()?;
@@ -83,7 +84,7 @@ async fn list(
 }
 
 api::body! {
-    /// What a policy is told.
+    /// The rules of a policy.
     struct Rules {
         /// How many of its servers a host may have. For anti-affinity only.
         "max_server_per_host" => max_per_host: Option<Amount<1>>,
@@ -91,18 +92,18 @@ api::body! {
 }
 
 api::body! {
-    /// A server group to be made.
-    struct New in "server_group" {
+    /// A server group to create.
+    struct NewServerGroup in "server_group" {
         "name" => name: Name,
-        /// `affinity`, `anti-affinity`, `soft-affinity` or `soft-anti-affinity`. It must be there.
+        /// `affinity`, `anti-affinity`, `soft-affinity` or `soft-anti-affinity`. Required.
         "policy" => policy: Option<Text<1, 64>> = since(2, 64),
         "rules" => rules: Option<Rules> = since(2, 64),
-        /// One policy, which must be there.
+        /// Exactly one policy. Required.
         "policies" => policies: Option<List<Text<1, 64>, 1, 1>> = until(2, 64),
     }
 }
 
-fn policy(new: &New, version: Microversion) -> Result<&str, Fault> {
+fn policy(new: &NewServerGroup, version: Microversion) -> Result<&str, Fault> {
     let old = || new.policies.as_ref().and_then(|policies| policies.first());
     let missing = || Fault::bad_request("Invalid input for field/attribute server_group. A policy is required");
     let policy = new.policy.as_ref().or_else(old).ok_or_else(missing)?.as_str();
@@ -118,15 +119,15 @@ async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Body(new): Body<One<New>>,
+    Body(new): Body<One<NewServerGroup>>,
 ) -> Result<Json<Value>, Fault> {
     let policy = policy(&new, cx.microversion)?;
     let most = new.rules.as_ref().and_then(|rules| rules.max_per_host);
     let most = most.map(|most| u32::try_from(most).unwrap_or(u32::MAX));
     let (call, mut span) = cloud.open(&cx, "POST /os-server-groups", None);
-    let made = cloud.servers.create_group(&call, &caller, &new.name, policy, most).await;
-    let made = span.note(made).map_err(fault::accept)?;
-    let shown = cloud.view.read(|reader| shown(reader, &made, cx.microversion)).await?;
+    let created = cloud.servers.create_group(&call, &caller, &new.name, policy, most).await;
+    let created = span.note(created).map_err(fault::accept)?;
+    let shown = cloud.view.read(|reader| shown(reader, &created, cx.microversion)).await?;
     Ok(Json(json!({ "server_group": shown })))
 }
 

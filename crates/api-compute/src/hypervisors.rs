@@ -5,8 +5,8 @@ mod hosts;
 use std::sync::Arc;
 
 use ::servers::{Server, VmState};
-use api::paging::{Page, Paged, fill};
-use api::{Asked, Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, RequestCx, Routes};
+use api::paging::{Page, ResultPage, fill};
+use api::{Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use placement::provider::{DISK_GB, MEMORY_MB, VCPU, used_key};
 use placement::{Node, Provider, ProviderId};
@@ -31,7 +31,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .merge(hosts::routes())
 }
 
-/// A node with what it gives and what runs on it.
+/// A node with its inventory, usage and servers.
 struct Hypervisor {
     node: Node,
     vcpus: (u64, u64),
@@ -42,19 +42,19 @@ struct Hypervisor {
 }
 
 impl Hypervisor {
-    /// Looks up what is shown of a node; its servers only if they are asked for, because there may be many.
+    /// Reads a node's details; its servers only on request, because there may be many.
     fn gather(reader: &Reader<'_>, node: Node, presence: &Presence, servers: bool) -> Result<Hypervisor, DecodeError> {
         let provider = reader.get::<Provider>(&node.provider)?.map(|(provider, _)| provider);
         let amount = |class: &str| {
             let total = provider.as_ref().and_then(|provider| provider.inventories.get(class));
             (total.map_or(0, |inventory| inventory.total), reader.counter(&used_key(node.provider, class)))
         };
-        let on_it = servers.then(|| reader.by::<Server>(::servers::BY_NODE, &node.name)).into_iter().flatten();
+        let hosted = servers.then(|| reader.by::<Server>(::servers::BY_NODE, &node.name)).into_iter().flatten();
         Ok(Hypervisor {
             vcpus: amount(VCPU),
             memory_mib: amount(MEMORY_MB),
             disk_gib: amount(DISK_GB),
-            servers: on_it.map(|found| found.map(|(server, _)| server)).collect::<Result<_, _>>()?,
+            servers: hosted.map(|found| found.map(|(server, _)| server)).collect::<Result<_, _>>()?,
             up: is_up(presence, &node.name),
             node,
         })
@@ -65,7 +65,7 @@ impl Hypervisor {
         if version.at_least(2, 53) { json!(self.node.provider.to_string()) } else { json!(number_of(&self.node.id)) }
     }
 
-    /// The same, as it stands in paths and markers.
+    /// The same, as used in paths and markers.
     fn id_text(&self, version: Microversion) -> String {
         if version.at_least(2, 53) { self.node.provider.to_string() } else { number_of(&self.node.id).to_string() }
     }
@@ -84,7 +84,7 @@ impl Hypervisor {
         out["servers"] = self.servers.iter().map(server).collect();
     }
 
-    /// How long its host is up, in the words of `uptime`; not of one that is down.
+    /// Its host's uptime, formatted like `uptime`; `None` if it is down.
     fn uptime(&self, now: Wall) -> Option<String> {
         self.node.booted().filter(|_| self.up).map(|booted| uptime(booted, now))
     }
@@ -118,7 +118,7 @@ impl Hypervisor {
     }
 }
 
-/// What the command `uptime` prints first.
+/// The first part of the output of `uptime`.
 fn uptime(booted: Wall, now: Wall) -> String {
     let minute = |seconds: u64| (seconds / 3600 % 24, seconds / 60 % 60);
     let ((hour, past), up) = (minute(now.as_secs()), now.as_secs().saturating_sub(booted.as_secs()));
@@ -155,11 +155,11 @@ fn node_of(reader: &Reader<'_>, id: &str, version: Microversion) -> Result<Optio
         let node = provider.map(|(provider, _)| reader.get::<Node>(&provider.name)).transpose()?.flatten();
         return match node.filter(|(node, _)| node.provider.to_string() == id) {
             Some((node, _)) => Ok(Some(node)),
-            // Hypervisors once had the ids of their services, and clients have them written down.
+            // Earlier releases used the service's id for a hypervisor, and clients may have stored it.
             None => nodes::by_id(reader, id),
         };
     }
-    // Only old clients know numbers, so no index holds them.
+    // Only old clients use numeric ids, so they are not indexed.
     for found in reader.all::<Node>() {
         let (node, _) = found?;
         if number_of(&node.id).to_string() == id {
@@ -171,14 +171,14 @@ fn node_of(reader: &Reader<'_>, id: &str, version: Microversion) -> Result<Optio
 
 const WITH_SERVERS: Param = Param::new("with_servers", "Whether its servers are shown. Since 2.53.");
 
-/// What is asked about one hypervisor.
+/// The query parameters for showing a hypervisor.
 struct ShowParameters;
 
 impl Parameters for ShowParameters {
     const ALL: &'static [Param] = &[WITH_SERVERS];
 }
 
-/// What a list of hypervisors can be asked for. It has pages since 2.33.
+/// The query parameters of the hypervisor list. Paging exists since 2.33.
 struct ListParameters;
 
 impl Parameters for ListParameters {
@@ -191,9 +191,9 @@ async fn brief(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    asked: Asked<ListParameters>,
+    query: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    list(&cloud, &cx, &caller, &asked.pairs, false).await
+    list(&cloud, &cx, &caller, &query.pairs, false).await
 }
 
 /// `GET /os-hypervisors/detail`
@@ -201,9 +201,9 @@ async fn detail(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    asked: Asked<ListParameters>,
+    query: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    list(&cloud, &cx, &caller, &asked.pairs, true).await
+    list(&cloud, &cx, &caller, &query.pairs, true).await
 }
 
 async fn list(
@@ -215,13 +215,13 @@ async fn list(
 ) -> Result<Json<Value>, Fault> {
     common::admin(caller, "os_compute_api:os-hypervisors:list")?;
     let version = cx.microversion;
-    common::known::<ListParameters>(pairs, version, 53)?;
+    common::check_known_params::<ListParameters>(pairs, version, 53)?;
     let with_servers = wants_servers(pairs, version)?;
-    // Until 2.88 the whole form counts what runs.
+    // Until 2.88 the detailed form counts running servers.
     let reads_servers = with_servers || (whole && !version.at_least(2, 88));
     let presence = presence(cloud);
     let found = cloud.view.read(|reader| {
-        let Paged { entries, more } = page_of(reader, pairs, version)?;
+        let ResultPage { entries, more } = page_of(reader, pairs, version)?;
         let found = entries.into_iter().map(|node| Hypervisor::gather(reader, node, &presence, reads_servers));
         Ok::<_, Fault>((found.collect::<Result<Vec<_>, _>>()?, more))
     });
@@ -243,18 +243,18 @@ async fn list(
 }
 
 /// The nodes of a page, by name: they are read from the marker on, until it is full.
-fn page_of(reader: &Reader<'_>, pairs: &[(String, String)], version: Microversion) -> Result<Paged<Node>, Fault> {
+fn page_of(reader: &Reader<'_>, pairs: &[(String, String)], version: Microversion) -> Result<ResultPage<Node>, Fault> {
     let pattern = common::last(pairs, "hypervisor_hostname_pattern").filter(|_| version.at_least(2, 53));
-    let is_meant = |key: &Key| pattern.is_none_or(|pattern| name_in(key).contains(pattern));
+    let is_match = |key: &Key| pattern.is_none_or(|pattern| name_in(key).contains(pattern));
     let page = if version.at_least(2, 33) { common::page(pairs) } else { Page::default() };
     let limit = page.limit(PAGE_ENTRIES_MAX)?;
     let marker = page.marker();
     let mut range = Node::all();
     if let Some(marker) = marker {
-        let key = node_of(reader, marker, version)?.map(|node| node.key()).filter(is_meant);
+        let key = node_of(reader, marker, version)?.map(|node| node.key()).filter(is_match);
         range = range.after(&key.ok_or_else(|| common::no_marker(marker))?);
     }
-    let nodes = reader.range(range).filter(|(key, _)| is_meant(key));
+    let nodes = reader.range(range).filter(|(key, _)| is_match(key));
     let found = fill(nodes.map(|(_, entry)| Ok::<_, DecodeError>(Node::decode_entry(entry)?.0)), limit)?;
     match pattern.filter(|_| found.entries.is_empty() && marker.is_none()) {
         Some(pattern) => Err(Fault::not_found(format!("No hypervisor matching '{pattern}' could be found."))),
@@ -284,10 +284,10 @@ async fn show(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Asked { pairs, .. }: Asked<ShowParameters>,
+    QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-hypervisors:show")?;
-    common::known::<ShowParameters>(&pairs, cx.microversion, 53)?;
+    common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 53)?;
     let servers = wants_servers(&pairs, cx.microversion)?;
     let one = one(&cloud, &cx, &id).await?;
     let mut out = one.whole(cx.microversion, cloud.world.wall());
@@ -297,15 +297,16 @@ async fn show(
     Ok(Json(json!({ "hypervisor": out })))
 }
 
-/// `GET /os-hypervisors/{pattern}/search`, `…/{pattern}/servers` and `…/{id}/uptime`, as long as there were such.
+/// `GET /os-hypervisors/{pattern}/search`, `…/{pattern}/servers` and `…/{id}/uptime`, in the microversions that have
+/// them.
 async fn below(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Path((id, what)): Path<(String, String)>,
+    Path((id, subresource)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let version = cx.microversion;
-    match what.as_str() {
+    match subresource.as_str() {
         "uptime" => {
             until(version, 88)?;
             common::admin(&caller, "os_compute_api:os-hypervisors:uptime")?;
@@ -313,7 +314,7 @@ async fn below(
             let uptime = one.uptime(cloud.world.wall());
             let Some(uptime) = uptime else {
                 return Err(Fault::bad_request(format!(
-                    "The hypervisor of {} does not tell its uptime.",
+                    "The hypervisor of {} does not report its uptime.",
                     one.node.name
                 )));
             };
@@ -323,14 +324,14 @@ async fn below(
         }
         "search" | "servers" => {
             until(version, 53)?;
-            common::admin(&caller, &format!("os_compute_api:os-hypervisors:{what}"))?;
+            common::admin(&caller, &format!("os_compute_api:os-hypervisors:{subresource}"))?;
             let found = all(&cloud, |name| name.contains(&id)).await?;
             if found.is_empty() {
                 return Err(Fault::not_found(format!("No hypervisor matching '{id}' could be found.")));
             }
             let shown = found.iter().map(|one| {
                 let mut out = one.named(version);
-                if what == "servers" && !one.servers.is_empty() {
+                if subresource == "servers" && !one.servers.is_empty() {
                     one.with_servers(&mut out);
                 }
                 out

@@ -1,13 +1,15 @@
-//! Images, for clients that speak versions before 2.36: they come with servers' snapshots and are shown in the old form.
+//! Images in Nova's legacy format, for microversions before 2.36, whose clients use them for server snapshots.
 //!
-//! Everything is decided where the image API has it decided; metadata (to 2.38) are custom properties there.
-//! Deliberately absent: everything else that an image is; the image API has it.
+//! Requests use the same logic as the image API; metadata items (until 2.38) are custom properties there. All other
+//! image features are only in the image API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::time::rfc3339;
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Place, Repeat, RequestCx, Routes};
+use api::{
+    Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, ReplayPath, RequestCx, Routes,
+};
 use axum::extract::State;
 use http::StatusCode;
 use images::{Change, Image, ImageId, Project, Status, UpdateError, Viewer, Visibility};
@@ -18,7 +20,7 @@ use crate::metadata::{Item, Items, check_items, no_item};
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
-/// Properties under which a snapshot says what it is, and of which server.
+/// The properties that hold a snapshot's type and its server.
 const KIND: &str = "image_type";
 const SERVER: &str = "instance_uuid";
 
@@ -29,7 +31,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .get("/images/{id}", show)
         .delete("/images/{id}", delete)
         .get("/images/{id}/metadata", metadata)
-        .post("/images/{id}/metadata", merge, Repeat::changed(Place::Same))
+        .post("/images/{id}/metadata", merge, Repeat::updates(ReplayPath::Same))
         .put("/images/{id}/metadata", replace)
         .get("/images/{id}/metadata/{key}", metadata_item)
         .put("/images/{id}/metadata/{key}", set)
@@ -55,7 +57,7 @@ fn id_of(text: &str) -> Result<ImageId, Fault> {
 fn status(image: &Image) -> (&'static str, u8) {
     match image.status {
         Status::Queued => ("SAVING", 25),
-        Status::Saving(_) | Status::Staged(_) => ("SAVING", 50),
+        Status::Saving(_) | Status::StagedData(_) => ("SAVING", 50),
         Status::Active(_) => ("ACTIVE", 100),
         Status::Deactivated(_) => ("UNKNOWN", 100),
     }
@@ -89,7 +91,7 @@ fn whole(cx: &RequestCx, image: &Image) -> Value {
     out
 }
 
-/// What a list of images can be asked for.
+/// The query parameters of the image list.
 struct ListParameters;
 
 impl Parameters for ListParameters {
@@ -159,7 +161,7 @@ async fn brief(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     list(&cloud, &cx, &caller, (&pairs, "images"), named).await
 }
@@ -169,7 +171,7 @@ async fn detail(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     list(&cloud, &cx, &caller, (&pairs, "images/detail"), whole).await
 }
@@ -215,28 +217,28 @@ async fn metadata(
 async fn change(
     cloud: &Compute,
     (cx, caller, id): (&RequestCx, &Caller, &str),
-    wish: impl Fn(&Image) -> Result<Vec<Change>, Fault> + Send,
+    mutate: impl Fn(&Image) -> Result<Vec<Change>, Fault> + Send,
 ) -> Result<BTreeMap<String, String>, Fault> {
     until(cx.microversion, 39)?;
-    let changed = cloud.images.update(&viewer(caller), id_of(id)?, wish).await;
+    let changed = cloud.images.update(&viewer(caller), id_of(id)?, mutate).await;
     let image = changed.map_err(|error| match error {
-        UpdateError::Wish(fault) => fault,
+        UpdateError::Rejected(fault) => fault,
         UpdateError::Image(error) => fault::image(error),
     })?;
     Ok(image.properties)
 }
 
-/// Sets items beside those that stay.
+/// Sets items, leaving the others unchanged.
 async fn set_more(
     cloud: &Compute,
     (cx, caller, id): (&RequestCx, &Caller, &str),
     items: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, Fault> {
     until(cx.microversion, 39)?;
-    let there = get(cloud, caller, id).await?.properties;
-    let new = items.keys().filter(|name| !there.contains_key(*name)).count();
+    let existing = get(cloud, caller, id).await?.properties;
+    let new = items.keys().filter(|name| !existing.contains_key(*name)).count();
     if new > 0 {
-        check_items(cloud, caller, there.len() + new).await?;
+        check_items(cloud, caller, existing.len() + new).await?;
     }
     change(cloud, (cx, caller, id), |_| Ok(set_all(items))).await
 }
@@ -245,7 +247,7 @@ fn set_all(all: &BTreeMap<String, String>) -> Vec<Change> {
     all.iter().map(|(name, value)| Change::SetProperty(name.clone(), value.clone())).collect()
 }
 
-/// `POST /images/{id}/metadata`: more, or others under the same names.
+/// `POST /images/{id}/metadata`: adds items, replacing those with the same keys.
 async fn merge(
     State(cloud): Cloud,
     cx: RequestCx,
@@ -295,9 +297,9 @@ async fn set(
     Path((id, key)): Path<(String, String)>,
     Body(item): Body<Item>,
 ) -> Result<Json<Value>, Fault> {
-    let given = item.named(&key)?;
-    set_more(&cloud, (&cx, &caller, &id), &given).await?;
-    Ok(Json(json!({ "meta": given })))
+    let items = item.named(&key)?;
+    set_more(&cloud, (&cx, &caller, &id), &items).await?;
+    Ok(Json(json!({ "meta": items })))
 }
 
 /// `DELETE /images/{id}/metadata/{key}`

@@ -1,4 +1,4 @@
-//! Key pairs: a user's own, whatever the project.
+//! Key pairs, which belong to a user regardless of the project.
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use api::body::{Name, Text};
 use api::paging::{Page, fill};
 use api::time::iso_micro;
 use api::{
-    Asked, Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, Repeat, RequestCx, Routes,
+    Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx,
+    Routes,
 };
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -26,15 +27,15 @@ const PAGE_ENTRIES_MAX: usize = 1000;
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .get("/os-keypairs", list)
-        .post("/os-keypairs", create, Repeat::made_again(KeyPair::TABLE))
-        .again("/os-keypairs", again)
+        .post("/os-keypairs", create, Repeat::creates_custom(KeyPair::TABLE))
+        .replay("/os-keypairs", replay)
         .get("/os-keypairs/{name}", show)
         .delete("/os-keypairs/{name}", delete)
 }
 
-/// Whose key pairs: the caller's, or for administrators since 2.10 those of whom they name.
-fn owner(caller: &Caller, version: Microversion, asked: Option<&str>) -> Result<UserId, Fault> {
-    match asked {
+/// The owner of the key pairs: the caller, or since 2.10 the user that an administrator names.
+fn owner(caller: &Caller, version: Microversion, requested: Option<&str>) -> Result<UserId, Fault> {
+    match requested {
         Some(user) if version.at_least(2, 10) && user != caller.user_id.as_str() => {
             common::admin(caller, "os_compute_api:os-keypairs")?;
             user.parse().map_err(|_| Fault::not_found(format!("User {user} could not be found.")))
@@ -53,18 +54,19 @@ fn shown(pair: &KeyPair, version: Microversion) -> Value {
 
 const USER: Param = Param::new("user_id", "The user, if it is another. For administrators. Since 2.10.");
 
-/// What is asked about one key pair.
+/// The query parameters for one key pair.
 struct ShowParameters;
 
 impl Parameters for ShowParameters {
     const ALL: &'static [Param] = &[USER];
 }
 
-/// What a list of key pairs can be asked for. It has pages since 2.35.
+/// The query parameters of the key pair list. Paging exists since 2.35.
 struct ListParameters;
 
 impl Parameters for ListParameters {
-    const ALL: &'static [Param] = &[USER, LIMIT, Param::new("marker", "The name of the last one of the page before.")];
+    const ALL: &'static [Param] =
+        &[USER, LIMIT, Param::new("marker", "The name of the last entry of the previous page.")];
 }
 
 /// `GET /os-keypairs`
@@ -72,10 +74,10 @@ async fn list(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     let version = cx.microversion;
-    common::known::<ListParameters>(&pairs, version, 75)?;
+    common::check_known_params::<ListParameters>(&pairs, version, 75)?;
     let user = owner(&caller, version, common::last(&pairs, "user_id"))?;
     let page = if version.at_least(2, 35) { common::page(&pairs) } else { Page::default() };
     let limit = page.limit(PAGE_ENTRIES_MAX)?;
@@ -103,13 +105,14 @@ impl Choice for KeyKind {
 }
 
 api::body! {
-    /// A key pair to be made or kept.
-    struct New in "keypair" {
+    /// A key pair to generate or import.
+    struct NewKeyPairBody in "keypair" {
         "name" => name: Name,
-        /// In the form of OpenSSH, or a certificate as PEM. It must be there since 2.92; before, a pair is made without it.
+        /// An OpenSSH public key, or a PEM certificate. Required since 2.92; before, a pair is generated if it is
+        /// omitted.
         "public_key" => public_key: Option<Text<1, 16_384>>,
         "type" => kind: Option<OneOf<KeyKind>> = since(2, 2),
-        /// Whose it is to be. For administrators.
+        /// The user that is to own it. For administrators.
         "user_id" => user: Option<Text<1, 255>> = since(2, 10),
     }
 }
@@ -119,7 +122,7 @@ async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Body(New { name, public_key, kind, user }): Body<One<New>>,
+    Body(NewKeyPairBody { name, public_key, kind, user }): Body<One<NewKeyPairBody>>,
 ) -> Result<Response, Fault> {
     let version = cx.microversion;
     let kind = kind.unwrap_or(KeyKind::Ssh);
@@ -135,34 +138,34 @@ async fn create(
     let (call, mut span) = cloud.open(&cx, "POST /os-keypairs", None);
     let (pair, private_key) = match public_key {
         Some(text) => {
-            let kept = cloud.servers.import_key(&call, whose, &name, kind, &text).await;
-            (span.note(kept).map_err(fault::accept)?, None)
+            let imported = cloud.servers.import_key(&call, whose, &name, kind, &text).await;
+            (span.note(imported).map_err(fault::accept)?, None)
         }
         None if more => return Err(Fault::bad_request("'public_key' is a required property")),
         None => {
-            let made = cloud.servers.generate_key(&call, whose, &name, kind).await;
-            let made = span.note(made).map_err(fault::accept)?;
-            (made.pair, Some(made.private_key))
+            let generated = cloud.servers.generate_key(&call, whose, &name, kind).await;
+            let generated = span.note(generated).map_err(fault::accept)?;
+            (generated.pair, Some(generated.private_key))
         }
     };
-    Ok(made(&pair, version, private_key))
+    Ok(created_response(&pair, version, private_key))
 }
 
-/// `POST /os-keypairs` that has happened. A private key that was made here is with the answer that was lost.
-async fn again(
+/// Replays `POST /os-keypairs` for a repeated request. A generated private key was only in the lost response.
+async fn replay(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Body(New { name, user, .. }): Body<One<New>>,
+    Body(NewKeyPairBody { name, user, .. }): Body<One<NewKeyPairBody>>,
 ) -> Result<Response, Fault> {
     let version = cx.microversion;
     let user = owner(&caller, version, user.as_deref())?;
     let found = cloud.view.read(|reader| keypairs::required(reader, &user, &name)).await?;
     let (pair, _) = found.map_err(fault::accept)?;
-    Ok(made(&pair, version, None))
+    Ok(created_response(&pair, version, None))
 }
 
-fn made(pair: &KeyPair, version: Microversion, private_key: Option<String>) -> Response {
+fn created_response(pair: &KeyPair, version: Microversion, private_key: Option<String>) -> Response {
     let mut out = shown(pair, version);
     out["user_id"] = Value::from(pair.user.as_str());
     if let Some(key) = private_key {
@@ -178,9 +181,9 @@ async fn show(
     cx: RequestCx,
     caller: Caller,
     Path(name): Path<String>,
-    Asked { pairs, .. }: Asked<ShowParameters>,
+    QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
-    common::known::<ShowParameters>(&pairs, cx.microversion, 75)?;
+    common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
     let user = owner(&caller, cx.microversion, common::last(&pairs, "user_id"))?;
     let found = cloud.view.read(|reader| keypairs::required(reader, &user, &name)).await?;
     let (pair, _) = found.map_err(fault::accept)?;
@@ -201,9 +204,9 @@ async fn delete(
     cx: RequestCx,
     caller: Caller,
     Path(name): Path<String>,
-    Asked { pairs, .. }: Asked<ShowParameters>,
+    QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<StatusCode, Fault> {
-    common::known::<ShowParameters>(&pairs, cx.microversion, 75)?;
+    common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
     let user = owner(&caller, cx.microversion, common::last(&pairs, "user_id"))?;
     let (call, mut span) = cloud.open(&cx, "DELETE /os-keypairs/{name}", None);
     span.note(cloud.servers.delete_key(&call, &user, &name).await).map_err(fault::accept)?;

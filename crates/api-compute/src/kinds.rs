@@ -1,26 +1,26 @@
-//! What members of bodies are written as, beyond the kinds of [`api::body!`].
+//! Field types for request bodies, in addition to those of [`api::body!`].
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use api::body::{Any, ByName, Count, Ignored, Kind, OrNull, Parsed, Spelled, Text, Value};
+use api::body::{Any, BodyType, ByName, Count, IgnoredMembers, OrNull, ParsedText, Text, TextFormat, Value};
 use api::schema::{Form, Object, Schema};
 
-/// A value that is not looked at.
-pub(crate) type Anything = Ignored;
-/// Short texts under short names.
+/// An ignored value.
+pub(crate) type Anything = IgnoredMembers;
+/// Short keys with short string values.
 pub(crate) type Metadata = ByName<Text<0, 255>, 255>;
-/// An amount: Nova keeps all of them in 32 bits.
+/// An amount: Nova stores all of them in 32 bits.
 pub(crate) type Amount<const MIN: i64> = Count<MIN, { i32::MAX as i64 }>;
 
 macro_rules! spelled {
     ($($name:ident = $what:literal),+ $(,)?) => {
         $(
             pub(crate) struct $name;
-            impl Spelled for $name {
-                const WHAT: &'static str = $what;
+            impl TextFormat for $name {
+                const NAME: &'static str = $what;
             }
         )+
     };
@@ -29,52 +29,52 @@ macro_rules! spelled {
 spelled!(Uuid = "UUID", Address = "IP address", Ipv4 = "IPv4 address", Ipv6 = "IPv6 address");
 
 /// The id of a `T`.
-pub(crate) type Id<T> = Parsed<T, Uuid>;
+pub(crate) type Id<T> = ParsedText<T, Uuid>;
 /// An address.
-pub(crate) type Ip = Parsed<IpAddr, Address>;
-/// The IPv4 address by which a server is reached.
-pub(crate) type AccessV4 = Parsed<Reached<Ipv4Addr>, Ipv4>;
-/// The IPv6 address by which a server is reached.
-pub(crate) type AccessV6 = Parsed<Reached<Ipv6Addr>, Ipv6>;
+pub(crate) type Ip = ParsedText<IpAddr, Address>;
+/// A server's IPv4 access address.
+pub(crate) type AccessV4 = ParsedText<AccessAddress<Ipv4Addr>, Ipv4>;
+/// A server's IPv6 access address.
+pub(crate) type AccessV6 = ParsedText<AccessAddress<Ipv6Addr>, Ipv6>;
 
-/// An address by which something is reached; an empty text says that there is none.
+/// An access address; an empty string means none.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reached<A>(pub(crate) Option<A>);
+pub(crate) struct AccessAddress<A>(pub(crate) Option<A>);
 
-impl<A: FromStr> FromStr for Reached<A> {
+impl<A: FromStr> FromStr for AccessAddress<A> {
     type Err = A::Err;
-    fn from_str(text: &str) -> Result<Reached<A>, A::Err> {
-        if text.is_empty() { Ok(Reached(None)) } else { text.parse().map(|address| Reached(Some(address))) }
+    fn from_str(text: &str) -> Result<AccessAddress<A>, A::Err> {
+        if text.is_empty() { Ok(AccessAddress(None)) } else { text.parse().map(|address| AccessAddress(Some(address))) }
     }
 }
 
-/// What one of a few words says.
+/// An enumeration that is parsed from one of a few words.
 pub(crate) trait Choice: Sized {
     /// The words, as a regular expression.
     const WORDS: &'static str;
-    /// What a word says; `None`: it is none of them.
+    /// Parses a word; `None` if it is not one of them.
     fn of(word: &str) -> Option<Self>;
 }
 
 /// One of a few words.
 pub(crate) struct OneOf<T>(PhantomData<T>);
 
-impl<T: Choice> Kind for OneOf<T> {
+impl<T: Choice> BodyType for OneOf<T> {
     type Out = T;
     const SCHEMA: Schema = Schema::Text(
         0,
         usize::MAX,
-        Some(&Form { what: "word", pattern: T::WORDS, fits: |text| T::of(text).is_some() }),
+        Some(&Form { name: "word", pattern: T::WORDS, matches: |text| T::of(text).is_some() }),
     );
     fn read(value: Value) -> Option<T> {
         T::of(value.as_str()?)
     }
 }
 
-/// It must be there; null means none.
-pub(crate) struct Stated<K>(PhantomData<K>);
+/// A required member; null means none.
+pub(crate) struct RequiredOrNull<K>(PhantomData<K>);
 
-impl<K: Kind> Kind for Stated<K> {
+impl<K: BodyType> BodyType for RequiredOrNull<K> {
     type Out = Option<K::Out>;
     const SCHEMA: Schema = OrNull::<K>::SCHEMA;
     fn read(value: Value) -> Option<Option<K::Out>> {
@@ -85,15 +85,15 @@ impl<K: Kind> Kind for Stated<K> {
 /// The name of an availability zone. It has no colon, because `zone:host` is split there.
 pub(crate) struct ZoneName;
 
-impl Kind for ZoneName {
+impl BodyType for ZoneName {
     type Out = String;
     const SCHEMA: Schema = Schema::Text(
         1,
         255,
         Some(&Form {
-            what: "name of a zone without colons and without spaces at its ends",
+            name: "name of a zone without colons and without spaces at its ends",
             pattern: "",
-            fits: |text| !text.contains(':') && text.trim() == text,
+            matches: |text| !text.contains(':') && text.trim() == text,
         }),
     );
     fn read(value: Value) -> Option<String> {
@@ -101,10 +101,10 @@ impl Kind for ZoneName {
     }
 }
 
-/// The most characters of a tag.
+/// The maximum number of characters in a tag.
 pub(crate) const TAG_CHARS_MAX: usize = 60;
 
-/// A tag of a server. It has no slash and no comma, because it stands in paths and lists.
+/// A tag of a server. It has no slash and no comma, because it appears in paths and lists.
 pub(crate) struct Tag;
 
 impl Tag {
@@ -114,10 +114,10 @@ impl Tag {
     }
 }
 
-impl Kind for Tag {
+impl BodyType for Tag {
     type Out = String;
     const SCHEMA: Schema =
-        Schema::Text(1, TAG_CHARS_MAX, Some(&Form { what: "tag", pattern: "^[^,/]*$", fits: Tag::fits }));
+        Schema::Text(1, TAG_CHARS_MAX, Some(&Form { name: "tag", pattern: "^[^,/]*$", matches: Tag::fits }));
     fn read(value: Value) -> Option<String> {
         Text::<1, TAG_CHARS_MAX>::read(value)
     }
@@ -126,13 +126,13 @@ impl Kind for Tag {
 /// Extra specs of a flavor: texts and numbers by key.
 pub(crate) struct ExtraSpecs;
 
-impl Kind for ExtraSpecs {
+impl BodyType for ExtraSpecs {
     type Out = BTreeMap<String, Value>;
     const SCHEMA: Schema = Schema::Object(&Object::map(
         &Form {
-            what: "key of an extra spec",
+            name: "key of an extra spec",
             pattern: "^[a-zA-Z0-9_:. -]{1,255}$",
-            fits: |key| {
+            matches: |key| {
                 let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b':' | b'.' | b' ');
                 (1..=255).contains(&key.len()) && key.bytes().all(plain)
             },
@@ -145,7 +145,7 @@ impl Kind for ExtraSpecs {
     }
 }
 
-/// A text, or a number as the text that says it; `None`: it is neither.
+/// A string, or a number converted to one; `None` for other values.
 pub(crate) fn text_of(value: Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text),
@@ -162,20 +162,20 @@ mod tests {
 
     use super::*;
 
-    fn read<K: Kind>(value: Value) -> Option<K::Out> {
+    fn read<K: BodyType>(value: Value) -> Option<K::Out> {
         check(&value, &K::SCHEMA, Microversion(2, 1)).ok()?;
         Some(K::read(value).expect("it has passed the check"))
     }
 
     #[test]
-    fn kinds_read_what_they_let_pass() {
-        assert_eq!(read::<AccessV4>(json!("")).map(|reached| reached.0), Some(None));
+    fn kinds_parse_every_value_their_schema_accepts() {
+        assert_eq!(read::<AccessV4>(json!("")).map(|address| address.0), Some(None));
         assert_eq!(
-            read::<AccessV4>(json!("192.0.2.1")).map(|reached| reached.0),
+            read::<AccessV4>(json!("192.0.2.1")).map(|address| address.0),
             Some(Some(Ipv4Addr::new(192, 0, 2, 1)))
         );
         assert!(read::<AccessV4>(json!("::1")).is_none());
-        assert_eq!(read::<Stated<Text<0, 3>>>(json!(null)), Some(None));
+        assert_eq!(read::<RequiredOrNull<Text<0, 3>>>(json!(null)), Some(None));
         assert_eq!(read::<ZoneName>(json!("east")), Some("east".to_owned()));
         assert!(read::<ZoneName>(json!("east:node-1")).is_none());
         assert!(read::<Tag>(json!("a,b")).is_none() && read::<Tag>(json!("red")).is_some());

@@ -1,14 +1,14 @@
-//! The compute API, as Nova's clients speak it (v2.1 with microversions).
+//! The compute API, compatible with Nova v2.1 with microversions.
 //!
-//! Thin: a handler decodes, asks who is calling, has one function of the cloud floor decide, and encodes. [`discovery`]
-//! goes to `/compute`, [`routes`] to `/compute/v2.1`.
+//! Handlers are thin: each decodes the request, identifies the caller, calls one function of the cloud layer, and
+//! encodes the result. [`discovery`] is served at `/compute`, [`routes`] at `/compute/v2.1`.
 //!
 //! Bodies and queries are declared as data ([`api::body!`], [`api::Parameters`]): the same declaration checks a request and
 //! describes it at `/openapi.json`.
 //!
-//! Images, networks, floating IPs and security groups are shown to clients of the versions that had them ([`images_proxy`],
-//! [`networks_proxy`], [`floating_proxy`], [`security_groups`], [`volumes_proxy`]). Actions that the cell cannot do yet answer 501:
-//! never a success that is none.
+//! Images, networks, floating IPs and security groups are proxied for the microversions that had them
+//! ([`images_proxy`], [`networks_proxy`], [`floating_proxy`], [`security_groups`], [`volumes_proxy`]). Unsupported
+//! actions return 501, never a false success.
 
 mod aggregates;
 mod audit_log;
@@ -46,20 +46,20 @@ use images::Images;
 use names::Directory;
 use networks::Networks;
 use nodes::Hosts;
-use store::{Rider, Rides, View};
+use store::{CommitHook, Hookable, View};
 use telemetry::Ring;
 use volumes::Volumes;
 use world::World;
 
-/// The oldest version, spoken with clients that name none.
+/// The oldest microversion, used for clients that name none.
 pub const VERSION_MIN: Microversion = Microversion(2, 1);
-/// The newest version whose meaning is kept for everything that is served here.
+/// The newest microversion whose semantics hold for everything served here.
 pub const VERSION_MAX: Microversion = Microversion(2, 96);
 
-/// What all handlers are given. Share it in an [`Arc`].
+/// The shared state of all handlers. Share it in an [`Arc`].
 #[derive(Clone)]
 pub struct Compute {
-    /// Servers and what they refer to.
+    /// Servers and their related resources.
     pub servers: Servers,
     /// Hosts and aggregates.
     pub hosts: Hosts,
@@ -67,33 +67,33 @@ pub struct Compute {
     pub images: Arc<Images>,
     /// Networks, for addresses.
     pub networks: Networks,
-    /// Volumes, for servers that have them.
+    /// Volumes, for attachments.
     pub volumes: Volumes,
-    /// Who belongs to which project, for quotas and usage.
+    /// Projects and their users, for quotas and usage.
     pub identity: Arc<Identity>,
     /// The view that all of them read.
     pub view: Arc<View>,
     /// The world of this process.
     pub world: World,
-    /// Where spans go.
+    /// The buffer for trace spans.
     pub ring: Arc<Ring>,
     /// How other processes are reached.
     pub peers: Arc<dyn rpc::Peers>,
     /// Where coordinators are found.
     pub coordinator: rpc::Target,
-    /// Who is there.
+    /// The directory of running processes.
     pub directory: Arc<Directory>,
 }
 
-impl Rides for Compute {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> Compute {
+impl Hookable for Compute {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Compute {
         Compute {
-            servers: self.servers.riding(rider),
-            hosts: self.hosts.riding(rider),
-            images: self.images.riding(rider),
-            networks: self.networks.riding(rider),
-            volumes: self.volumes.riding(rider),
-            identity: self.identity.riding(rider),
+            servers: self.servers.with_commit_hook(commit_hook),
+            hosts: self.hosts.with_commit_hook(commit_hook),
+            images: self.images.with_commit_hook(commit_hook),
+            networks: self.networks.with_commit_hook(commit_hook),
+            volumes: self.volumes.with_commit_hook(commit_hook),
+            identity: self.identity.with_commit_hook(commit_hook),
             ..self.clone()
         }
     }

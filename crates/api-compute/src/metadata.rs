@@ -1,4 +1,4 @@
-//! What servers and images have in common about metadata: the bodies of its calls, and one answer.
+//! Metadata handling shared by servers and images: the request bodies, and one error.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ api::body! {
 }
 
 api::body! {
-    /// One item of metadata, under the name that the path has too.
+    /// One metadata item, whose key matches the path.
     pub(crate) struct Item {
         "meta" => item: Metadata,
     }
@@ -39,7 +39,7 @@ impl Item {
 /// Refuses more items for an image than the caller's project may have.
 pub(crate) async fn check_items(cloud: &Compute, caller: &Caller, items: usize) -> Result<(), Fault> {
     let project = caller.project.as_ref().map_or("", |scope| scope.id.as_str());
-    let quota = cloud.view.read(|reader| quota::in_force(reader, project)).await??;
+    let quota = cloud.view.read(|reader| quota::effective_limits(reader, project)).await??;
     limits::check_metadata(&quota, items).map_err(fault::accept)
 }
 

@@ -1,8 +1,8 @@
-//! Networks, for clients that speak versions before 2.36.
+//! Networks, for microversions before 2.36.
 
 use std::sync::Arc;
 
-use ::networks::{Network, NetworkId, Who, plan};
+use ::networks::{Network, NetworkId, Requester, plan};
 use api::{Caller, Dialect, Fault, Json, Path, RequestCx, Routes};
 use axum::extract::State;
 use serde_json::{Value, json};
@@ -22,26 +22,26 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .get("/os-tenant-networks/{id}", show_short)
 }
 
-/// What Nova's own networks had and these have not, or say elsewhere.
-const UNKNOWN: [&str; 9] =
+/// Attributes of nova-network that these networks lack, or expose elsewhere.
+const NULL_ATTRIBUTES: [&str; 9] =
     ["cidr", "netmask", "gateway", "broadcast", "dns1", "dns2", "cidr_v6", "gateway_v6", "netmask_v6"];
 
 fn whole(network: &Network) -> Value {
     let mut out = json!({ "id": network.id.to_string(), "label": network.standard.name });
-    for name in UNKNOWN {
+    for name in NULL_ATTRIBUTES {
         out[name] = Value::Null;
     }
     out
 }
 
 fn short(network: &Network) -> Value {
-    // Nova writes the word here.
+    // Nova writes the string "None" here.
     json!({ "id": network.id.to_string(), "label": network.standard.name, "cidr": "None" })
 }
 
-fn who(cx: &RequestCx, caller: &Caller) -> Result<Who, Fault> {
+fn requester(cx: &RequestCx, caller: &Caller) -> Result<Requester, Fault> {
     until(cx.microversion, UNTIL)?;
-    Ok(Who { project: caller.project()?.clone(), admin: caller.is_admin() })
+    Ok(Requester { project: caller.project()?.clone(), admin: caller.is_admin() })
 }
 
 async fn visible(
@@ -50,12 +50,12 @@ async fn visible(
     caller: &Caller,
     form: fn(&Network) -> Value,
 ) -> Result<Json<Value>, Fault> {
-    let who = who(cx, caller)?;
+    let requester = requester(cx, caller)?;
     let found = cloud.view.read(|reader| {
-        if who.admin {
+        if requester.admin {
             return reader.all::<Network>().map(|found| found.map(|(network, _)| form(&network))).collect();
         }
-        Ok::<_, DecodeError>(plan::usable_networks(reader, &who.project)?.iter().map(form).collect::<Vec<_>>())
+        Ok::<_, DecodeError>(plan::usable_networks(reader, &requester.project)?.iter().map(form).collect::<Vec<_>>())
     });
     Ok(Json(json!({ "networks": found.await?? })))
 }
@@ -67,10 +67,10 @@ async fn one(
     id: &str,
     form: fn(&Network) -> Value,
 ) -> Result<Json<Value>, Fault> {
-    let who = who(cx, caller)?;
+    let requester = requester(cx, caller)?;
     let missing = || Fault::not_found("Network not found");
     let id: NetworkId = id.parse().map_err(|_| missing())?;
-    let found = cloud.view.read(|reader| plan::seen::<Network>(reader, &who, &id)).await?;
+    let found = cloud.view.read(|reader| plan::visible::<Network>(reader, &requester, &id)).await?;
     let (network, _) = found.map_err(|_| missing())?;
     Ok(Json(json!({ "network": form(&network) })))
 }

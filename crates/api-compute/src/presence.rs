@@ -1,4 +1,4 @@
-//! What liveness says of the agents of nodes: services, hypervisors, zones and servers all show it.
+//! The liveness of node agents, as shown by services, hypervisors, zones and servers.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +9,28 @@ use serde_json::{Value, json};
 
 use crate::Compute;
 
-/// The status of each node's agent; of those that are not named, nothing is known.
+/// The status of each node's agent; unlisted nodes are unknown.
 pub(crate) type Presence = BTreeMap<String, Status>;
 
 /// The status of all agents.
 pub(crate) fn presence(cloud: &Compute) -> Presence {
     let agents = cloud.directory.of(Role::Agent);
-    agents.into_iter().map(|listing| (listing.who.name.clone(), listing.status.clone())).collect()
+    agents.into_iter().map(|listing| (listing.identity.name.clone(), listing.status.clone())).collect()
 }
 
-/// Whether the agent of `node` is there.
+/// Whether the agent of `node` is alive.
 pub(crate) fn is_up(presence: &Presence, node: &str) -> bool {
     presence.get(node).is_some_and(|status| *status == Status::Alive)
 }
 
-/// The last sign of life of a process with this status, as services show it.
+/// When a process with this status was last known to be alive, as services show it.
 pub(crate) fn updated_at(cloud: &Compute, status: Option<&Status>) -> Value {
-    let seen = status.and_then(|status| match status {
-        // Its session exists now: the end of one is told at once, unless nothing is told at all.
+    let last_seen = status.and_then(|status| match status {
+        // Its session exists: the end of one is reported immediately, unless the directory gets no updates at all.
         Status::Alive => cloud.directory.complete_from().map(|_| cloud.world.wall()),
         Status::Suspected { .. } | Status::Unreachable { .. } | Status::Dead { .. } | Status::Left { .. } => {
             status.since()
         }
     });
-    json!(seen.map(iso_micro))
+    json!(last_seen.map(iso_micro))
 }

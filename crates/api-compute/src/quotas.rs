@@ -7,13 +7,15 @@ mod limits;
 use std::sync::Arc;
 
 use ::servers::accept::limits::used;
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, RequestCx, Routes};
+use api::{
+    Body, Caller, Dialect, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, RequestCx, Routes,
+};
 use axum::extract::State;
 use http::StatusCode;
 use identity::ProjectId;
 use identity::record::Project;
 use networks::quota::Resource;
-use placement::quota::{self, DEFAULTS, InForce};
+use placement::quota::{self, DEFAULTS, EffectiveLimits};
 use serde_json::{Map, Value, json};
 use store::Reader;
 
@@ -21,10 +23,10 @@ use crate::common::{self, Cloud};
 use crate::{Compute, fault};
 use limits::OfProject;
 
-/// The resources of the networking API that Nova spoke for once. Limits on them are kept and shown here, and change nothing.
+/// The networking resources that Nova used to manage. Their limits are only stored and shown here.
 const OF_NETWORKS: [&str; 4] = ["fixed_ips", "floating_ips", "security_groups", "security_group_rules"];
 
-/// What limits can be asked for. Since 2.75 everything else is refused.
+/// The query parameters for showing quotas. Since 2.75 all others are rejected.
 struct ShowParameters;
 
 impl Parameters for ShowParameters {
@@ -43,7 +45,7 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .put("/os-quota-class-sets/{class}", classes::update)
 }
 
-/// The project with this id; a request that names none that exists is a mistake of its own.
+/// The project with this id; an unknown project is a 400.
 pub(crate) async fn existing(cloud: &Compute, id: &str) -> Result<ProjectId, Fault> {
     let wrong = || Fault::bad_request(format!("Project ID {id} is not a valid project."));
     let project: ProjectId = id.parse().map_err(|_| wrong())?;
@@ -51,33 +53,33 @@ pub(crate) async fn existing(cloud: &Compute, id: &str) -> Result<ProjectId, Fau
     found.map(|_| project).ok_or_else(wrong)
 }
 
-/// What a version knows beside servers and what belongs to them.
+/// The legacy quota resources that a microversion includes.
 #[derive(Clone, Copy, Debug)]
-struct Known {
-    /// Networks' resources.
+struct LegacyResources {
+    /// Networking resources.
     networks: bool,
-    /// Files that a server is given.
+    /// Injected files.
     files: bool,
 }
 
-impl Known {
-    fn to(version: Microversion) -> Known {
-        Known { networks: !version.at_least(2, 36), files: !version.at_least(2, 57) }
+impl LegacyResources {
+    fn for_version(version: Microversion) -> LegacyResources {
+        LegacyResources { networks: !version.at_least(2, 36), files: !version.at_least(2, 57) }
     }
 }
 
 /// The resources that have limits.
-fn resources(known: Known) -> impl Iterator<Item = &'static str> {
-    let own = DEFAULTS.iter().map(|(name, _)| *name).filter(move |name| known.files || !name.starts_with("injected_"));
-    own.chain(OF_NETWORKS.into_iter().filter(move |_| known.networks))
+fn resources(legacy: LegacyResources) -> impl Iterator<Item = &'static str> {
+    let own = DEFAULTS.iter().map(|(name, _)| *name).filter(move |name| legacy.files || !name.starts_with("injected_"));
+    own.chain(OF_NETWORKS.into_iter().filter(move |_| legacy.networks))
 }
 
-fn limit(in_force: &InForce, resource: &str) -> i64 {
+fn limit(in_force: &EffectiveLimits, resource: &str) -> i64 {
     in_force.limit(resource).map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX))
 }
 
 fn set_of(version: Microversion, value: impl Fn(&str) -> Value) -> Map<String, Value> {
-    resources(Known::to(version)).map(|name| (name.to_owned(), value(name))).collect()
+    resources(LegacyResources::for_version(version)).map(|name| (name.to_owned(), value(name))).collect()
 }
 
 fn may_see(caller: &Caller, project: &str) -> Result<(), Fault> {
@@ -96,15 +98,15 @@ async fn show(
     cx: RequestCx,
     caller: Caller,
     Path(project): Path<String>,
-    Asked { pairs, .. }: Asked<ShowParameters>,
+    QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
     may_see(&caller, &project)?;
-    common::known::<ShowParameters>(&pairs, cx.microversion, 75)?;
+    common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
     Ok(named(current(&cloud, &cx, &project).await?, &project))
 }
 
 async fn current(cloud: &Compute, cx: &RequestCx, project: &str) -> Result<Map<String, Value>, Fault> {
-    let in_force = cloud.view.read(|reader| quota::in_force(reader, project)).await??;
+    let in_force = cloud.view.read(|reader| quota::effective_limits(reader, project)).await??;
     Ok(set_of(cx.microversion, |name| json!(limit(&in_force, name))))
 }
 
@@ -114,12 +116,12 @@ async fn detail(
     cx: RequestCx,
     caller: Caller,
     Path(project): Path<String>,
-    Asked { pairs, .. }: Asked<ShowParameters>,
+    QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
     may_see(&caller, &project)?;
-    common::known::<ShowParameters>(&pairs, cx.microversion, 75)?;
+    common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
     let set = cloud.view.read(|reader| {
-        let in_force = quota::in_force(reader, &project)?;
+        let in_force = quota::effective_limits(reader, &project)?;
         let shown = |name: &str| {
             json!({ "limit": limit(&in_force, name), "in_use": in_use(reader, &project, name), "reserved": 0 })
         };
@@ -151,7 +153,7 @@ async fn defaults(
     Ok(named(set_of(cx.microversion, |name| json!(defaults.limit(name))), &project))
 }
 
-/// What a change of limits can be asked for.
+/// The query parameters of a quota update.
 struct ChangeParameters;
 
 impl Parameters for ChangeParameters {
@@ -159,8 +161,8 @@ impl Parameters for ChangeParameters {
 }
 
 /// A change for one user must not become one for all.
-fn of_no_user(pairs: &[(String, String)], version: Microversion) -> Result<(), Fault> {
-    common::known::<ChangeParameters>(pairs, version, 75)?;
+fn reject_user_quota(pairs: &[(String, String)], version: Microversion) -> Result<(), Fault> {
+    common::check_known_params::<ChangeParameters>(pairs, version, 75)?;
     match common::last(pairs, "user_id") {
         None => Ok(()),
         Some(_) => Err(Fault::bad_request("Quotas of single users within a project are not supported by this cloud.")),
@@ -173,13 +175,13 @@ async fn update(
     cx: RequestCx,
     caller: Caller,
     Path(project): Path<String>,
-    Asked { pairs, .. }: Asked<ChangeParameters>,
-    Body(asked): Body<One<OfProject>>,
+    QueryParams { pairs, .. }: QueryParams<ChangeParameters>,
+    Body(request): Body<One<OfProject>>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-quota-sets:update")?;
-    of_no_user(&pairs, cx.microversion)?;
+    reject_user_quota(&pairs, cx.microversion)?;
     existing(&cloud, &project).await?;
-    let (limits, force) = (asked.wanted(), asked.force.unwrap_or(false));
+    let (limits, force) = (request.wanted(), request.force.unwrap_or(false));
     let (call, mut span) = cloud.open(&cx, "PUT /os-quota-sets/{project}", Some(&project));
     span.note(cloud.servers.set_limits(&call, &project, &limits, force).await).map_err(fault::accept)?;
     Ok(Json(json!({ "quota_set": current(&cloud, &cx, &project).await? })))
@@ -191,10 +193,10 @@ async fn reset(
     cx: RequestCx,
     caller: Caller,
     Path(project): Path<String>,
-    Asked { pairs, .. }: Asked<ChangeParameters>,
+    QueryParams { pairs, .. }: QueryParams<ChangeParameters>,
 ) -> Result<StatusCode, Fault> {
     common::admin(&caller, "os_compute_api:os-quota-sets:delete")?;
-    of_no_user(&pairs, cx.microversion)?;
+    reject_user_quota(&pairs, cx.microversion)?;
     let (call, mut span) = cloud.open(&cx, "DELETE /os-quota-sets/{project}", Some(&project));
     span.note(cloud.servers.reset_limits(&call, &project).await).map_err(fault::accept)?;
     Ok(StatusCode::ACCEPTED)

@@ -1,19 +1,18 @@
-//! Security groups, for clients that speak versions before 2.36, and as servers show them in all.
+//! Security groups, for microversions before 2.36, and as servers show them in all.
 //!
-//! Everything is decided where the networking API has it decided. Deliberately absent: rules for what goes out, which this old form
-//! cannot say.
+//! Requests use the same logic as the networking API. Egress rules are omitted: this legacy format cannot express them.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use api::body::{Any, Ignored, OrNull, Text};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, One, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::body::{Any, IgnoredMembers, OrNull, Text};
+use api::{Body, Caller, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use ipnet::IpNet;
 use networks::group::{self, NewRule};
 use networks::keys::{GROUPS, GroupTerm};
-use networks::{GroupId, NetError, Remote, RuleDirection, SecurityGroup, SecurityRule, Who, plan};
+use networks::{GroupId, NetError, Remote, Requester, RuleDirection, SecurityGroup, SecurityRule, plan};
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
@@ -28,28 +27,28 @@ const UNTIL: u16 = 36;
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .get("/os-security-groups", list)
-        .post("/os-security-groups", create, Repeat::made(SecurityGroup::TABLE, StatusCode::OK))
+        .post("/os-security-groups", create, Repeat::creates(SecurityGroup::TABLE, StatusCode::OK))
         .get("/os-security-groups/{id}", show)
         .put("/os-security-groups/{id}", update)
         .delete("/os-security-groups/{id}", delete)
-        .post("/os-security-group-rules", create_rule, Repeat::again())
-        .again("/os-security-group-rules", rule_again)
+        .post("/os-security-group-rules", create_rule, Repeat::custom())
+        .replay("/os-security-group-rules", replay_create_rule)
         .delete("/os-security-group-rules/{id}", delete_rule)
 }
 
-fn who(caller: &Caller) -> Result<Who, Fault> {
-    Ok(Who { project: caller.project()?.clone(), admin: caller.is_admin() })
+fn requester(caller: &Caller) -> Result<Requester, Fault> {
+    Ok(Requester { project: caller.project()?.clone(), admin: caller.is_admin() })
 }
 
-/// On whose behalf something is changed.
-fn editor(cx: &RequestCx, caller: &Caller) -> Result<Who, Fault> {
+/// The requester of a change.
+fn editor(cx: &RequestCx, caller: &Caller) -> Result<Requester, Fault> {
     until(cx.microversion, UNTIL)?;
     common::member(caller)?;
-    who(caller)
+    requester(caller)
 }
 
-/// Nova answers 400 to most of what the networking API calls a conflict.
-fn refused(error: NetError) -> Fault {
+/// Nova returns 400 for most errors that the networking API reports as conflicts.
+fn to_fault(error: NetError) -> Fault {
     if matches!(error, NetError::NotFound { .. }) {
         Fault::not_found(error.to_string())
     } else if matches!(error, NetError::InUse { .. } | NetError::RuleExists(_)) {
@@ -63,7 +62,7 @@ fn id_of<T: std::str::FromStr>(text: &str) -> Result<T, Fault> {
     text.parse().map_err(|_| Fault::bad_request("Security group id should be uuid"))
 }
 
-/// A group with those of its rules that this form can say.
+/// A group with the rules that this format can express.
 pub(crate) fn shown(reader: &Reader<'_>, group: &SecurityGroup) -> Result<Value, DecodeError> {
     let incoming = group.rules.iter().filter(|rule| rule.direction == RuleDirection::Ingress);
     let rules = incoming.map(|rule| shown_rule(reader, group, rule)).collect::<Result<Vec<_>, _>>()?;
@@ -109,14 +108,14 @@ async fn answer(cloud: &Compute, group: &SecurityGroup) -> Result<Json<Value>, F
     Ok(Json(json!({ "security_group": shown })))
 }
 
-/// What a list of security groups can be asked for.
+/// The query parameters of the security group list.
 struct ListParameters;
 
 impl Parameters for ListParameters {
     const ALL: &'static [Param] = &[
-        Param::new("all_tenants", "Those of all projects, whatever its value is. For administrators."),
-        Param::new("limit", "The most entries of the answer, up to 1000."),
-        Param::new("offset", "How many are left out at the beginning."),
+        Param::new("all_tenants", "Groups of all projects, regardless of the value. For administrators."),
+        Param::new("limit", "The maximum number of entries, up to 1000."),
+        Param::new("offset", "The number of entries to skip."),
     ];
 }
 
@@ -125,16 +124,20 @@ async fn list(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, UNTIL)?;
-    let who = who(&caller)?;
+    let requester = requester(&caller)?;
     let (limit, offset) = common::window(&pairs, PAGE_ENTRIES_MAX)?;
-    let all = who.admin && common::last(&pairs, "all_tenants").is_some();
-    // A project has a default group from the first moment that anybody looks.
-    cloud.networks.decide(&who, |plan| plan.default_group(&who.project).map(drop)).await.map_err(refused)?;
+    let all = requester.admin && common::last(&pairs, "all_tenants").is_some();
+    // A project's default group is created on first access.
+    cloud
+        .networks
+        .decide(&requester, |plan| plan.default_group(&requester.project).map(drop))
+        .await
+        .map_err(to_fault)?;
     let found = cloud.view.read(|reader| {
-        let term = GroupTerm::Project(&who.project).text();
+        let term = GroupTerm::Project(&requester.project).text();
         let mut found = if all {
             reader.all::<SecurityGroup>().map(|found| found.map(|(group, _)| group)).collect::<Result<Vec<_>, _>>()?
         } else {
@@ -144,9 +147,9 @@ async fn list(
                 .collect::<Result<_, _>>()?
         };
         found.sort_by(|one, other| {
-            let place =
+            let sort_key =
                 |group: &SecurityGroup| (group.standard.project.to_string(), group.standard.name.clone(), group.id);
-            place(one).cmp(&place(other))
+            sort_key(one).cmp(&sort_key(other))
         });
         found.iter().skip(offset).take(limit).map(|group| shown(reader, group)).collect::<Result<Vec<_>, DecodeError>>()
     });
@@ -161,17 +164,17 @@ async fn show(
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     until(cx.microversion, UNTIL)?;
-    let (who, id) = (who(&caller)?, id_of::<GroupId>(&id)?);
-    let found = cloud.networks.read(|reader| plan::seen::<SecurityGroup>(reader, &who, &id)).await;
-    answer(&cloud, &found.map_err(refused)?.0).await
+    let (requester, id) = (requester(&caller)?, id_of::<GroupId>(&id)?);
+    let found = cloud.networks.read(|reader| plan::visible::<SecurityGroup>(reader, &requester, &id)).await;
+    answer(&cloud, &found.map_err(to_fault)?.0).await
 }
 
 api::body! {
-    /// A security group as it is to be.
-    struct New in "security_group" {
+    /// The attributes of a security group.
+    struct SecurityGroupBody in "security_group" {
         "name" => name: Text<0, 255>,
         "description" => description: Text<0, 255>,
-        "*" => _rest: Ignored,
+        "*" => _rest: IgnoredMembers,
     }
 }
 
@@ -180,11 +183,12 @@ async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Body(New { name, description, .. }): Body<One<New>>,
+    Body(SecurityGroupBody { name, description, .. }): Body<One<SecurityGroupBody>>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&cx, &caller)?;
-    let made = cloud.networks.decide(&who, |plan| group::create(plan, name.clone(), description.clone(), None));
-    answer(&cloud, &made.await.map_err(refused)?).await
+    let requester = editor(&cx, &caller)?;
+    let created =
+        cloud.networks.decide(&requester, |plan| group::create(plan, name.clone(), description.clone(), None));
+    answer(&cloud, &created.await.map_err(to_fault)?).await
 }
 
 /// `PUT /os-security-groups/{id}`
@@ -193,11 +197,11 @@ async fn update(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(New { name, description, .. }): Body<One<New>>,
+    Body(SecurityGroupBody { name, description, .. }): Body<One<SecurityGroupBody>>,
 ) -> Result<Json<Value>, Fault> {
-    let (who, id) = (editor(&cx, &caller)?, id_of::<GroupId>(&id)?);
+    let (requester, id) = (editor(&cx, &caller)?, id_of::<GroupId>(&id)?);
     let update = |plan: &mut plan::Plan<'_>| group::update(plan, id, Some(name.clone()), Some(description.clone()));
-    answer(&cloud, &cloud.networks.decide(&who, update).await.map_err(refused)?).await
+    answer(&cloud, &cloud.networks.decide(&requester, update).await.map_err(to_fault)?).await
 }
 
 /// `DELETE /os-security-groups/{id}`
@@ -207,19 +211,19 @@ async fn delete(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
-    let (who, id) = (editor(&cx, &caller)?, id_of::<GroupId>(&id)?);
-    cloud.networks.decide(&who, |plan| group::delete(plan, id)).await.map_err(refused)?;
+    let (requester, id) = (editor(&cx, &caller)?, id_of::<GroupId>(&id)?);
+    cloud.networks.decide(&requester, |plan| group::delete(plan, id)).await.map_err(to_fault)?;
     Ok(StatusCode::ACCEPTED)
 }
 
 api::body! {
-    /// What is to be let in. It needs a protocol and ports, unless it names a group.
+    /// An ingress rule. It needs a protocol and ports, unless it names a group.
     struct Rule in "security_group_rule" {
-        /// The group that lets it in.
+        /// The group that the rule belongs to.
         "parent_group_id" => parent: Id<GroupId>,
-        /// The group that it comes from.
+        /// The source group.
         "group_id" => group: OrNull<Id<GroupId>>,
-        /// The addresses that it comes from, if it names no group; all of IPv4 by default.
+        /// The source addresses, if it names no group; all of IPv4 by default.
         "cidr" => cidr: OrNull<Text<0, 64>>,
         /// `tcp`, `udp` or `icmp`.
         "ip_protocol" => protocol: Option<Any>,
@@ -227,20 +231,20 @@ api::body! {
         "from_port" => from: Option<Any>,
         /// The last port, or an ICMP code; -1: all.
         "to_port" => to: Option<Any>,
-        "*" => _rest: Ignored,
+        "*" => _rest: IgnoredMembers,
     }
 }
 
 impl Rule {
     /// The rule as the networking API knows it.
-    fn wanted(&self) -> Result<NewRule, Fault> {
+    fn to_new_rule(&self) -> Result<NewRule, Fault> {
         let text = |value: &Option<Value>| value.clone().and_then(text_of).filter(|text| !text.is_empty());
         let protocol = text(&self.protocol).map(|protocol| protocol.to_ascii_lowercase());
         let (from, to) = (port("from_port", text(&self.from))?, port("to_port", text(&self.to))?);
-        let is_whole = protocol.is_some() && from.is_some() && to.is_some();
+        let is_complete = protocol.is_some() && from.is_some() && to.is_some();
         let remote = match (self.group, self.cidr.as_deref().filter(|cidr| !cidr.is_empty())) {
             (Some(group), _) => Remote::Group(group),
-            (None, _) if !is_whole => {
+            (None, _) if !is_complete => {
                 return Err(Fault::bad_request("Not enough parameters to build a valid rule."));
             }
             (None, None) => Remote::Any,
@@ -269,7 +273,7 @@ impl Rule {
 }
 
 fn port(name: &str, text: Option<String>) -> Result<Option<i32>, Fault> {
-    let wrong = |_| Fault::bad_request(format!("Invalid input for {name}: it is no whole number."));
+    let wrong = |_| Fault::bad_request(format!("Invalid input for {name}: it is not an integer."));
     text.map(|text| text.parse().map_err(wrong)).transpose()
 }
 
@@ -285,21 +289,25 @@ async fn create_rule(
     caller: Caller,
     Body(rule): Body<One<Rule>>,
 ) -> Result<Json<Value>, Fault> {
-    let (who, new) = (editor(&cx, &caller)?, rule.wanted()?);
-    let made = cloud.networks.decide(&who, |plan| {
-        let made = group::add_rules(plan, std::slice::from_ref(&new))?;
-        let (group, _) = plan::owned::<SecurityGroup>(plan.reader(), plan.who(), &new.group)?;
-        Ok(made.into_iter().next().map(|(_, rule)| (group, rule)))
+    let (requester, new) = (editor(&cx, &caller)?, rule.to_new_rule()?);
+    let created = cloud.networks.decide(&requester, |plan| {
+        let created = group::add_rules(plan, std::slice::from_ref(&new))?;
+        let (group, _) = plan::owned::<SecurityGroup>(plan.reader(), plan.requester(), &new.group)?;
+        Ok(created.into_iter().next().map(|(_, rule)| (group, rule)))
     });
-    let made = made.await.map_err(refused)?;
-    answer_rule(&cloud, made.ok_or_else(|| Fault::internal("no rule was made"))?).await
+    let created = created.await.map_err(to_fault)?;
+    answer_rule(&cloud, created.ok_or_else(|| Fault::internal("no rule was created"))?).await
 }
 
-/// `POST /os-security-group-rules` that has happened.
-async fn rule_again(State(cloud): Cloud, caller: Caller, Body(rule): Body<One<Rule>>) -> Result<Json<Value>, Fault> {
-    let (who, new) = (who(&caller)?, rule.wanted()?);
-    let found = cloud.networks.read(|reader| group::rule_like(reader, &who, new.clone())).await;
-    answer_rule(&cloud, found.map_err(refused)?).await
+/// Replays `POST /os-security-group-rules` for a repeated request.
+async fn replay_create_rule(
+    State(cloud): Cloud,
+    caller: Caller,
+    Body(rule): Body<One<Rule>>,
+) -> Result<Json<Value>, Fault> {
+    let (requester, new) = (requester(&caller)?, rule.to_new_rule()?);
+    let found = cloud.networks.read(|reader| group::rule_like(reader, &requester, new.clone())).await;
+    answer_rule(&cloud, found.map_err(to_fault)?).await
 }
 
 /// `DELETE /os-security-group-rules/{id}`
@@ -309,8 +317,8 @@ async fn delete_rule(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Fault> {
-    let who = editor(&cx, &caller)?;
+    let requester = editor(&cx, &caller)?;
     let id = id_of(&id)?;
-    cloud.networks.decide(&who, |plan| group::delete_rule(plan, id, None)).await.map_err(refused)?;
+    cloud.networks.decide(&requester, |plan| group::delete_rule(plan, id, None)).await.map_err(to_fault)?;
     Ok(StatusCode::ACCEPTED)
 }

@@ -13,8 +13,8 @@ mod order;
 mod params;
 mod parts;
 mod records;
+mod render;
 mod request;
-mod shown;
 mod tags;
 mod volumes;
 
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use ::servers::Server;
 use ::volumes::Attachment;
-use api::{Dialect, Place, Repeat, Routes};
+use api::{Dialect, Repeat, ReplayPath, Routes};
 use http::StatusCode;
 use store::Record;
 
@@ -31,17 +31,17 @@ use crate::Compute;
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova)
         .get("/servers", list::brief)
-        .post("/servers", create::create, Repeat::made_again(Server::TABLE))
-        .again("/servers", create::again)
+        .post("/servers", create::create, Repeat::creates_custom(Server::TABLE))
+        .replay("/servers", create::again)
         .get("/servers/detail", list::detail)
         .get("/servers/{id}", records::show)
         .put("/servers/{id}", records::update)
         .delete("/servers/{id}", records::delete)
-        .post("/servers/{id}/action", action::act, Repeat::again())
+        .post("/servers/{id}/action", action::run_action, Repeat::custom())
         .takes(Some(action::BODY), None)
-        .again("/servers/{id}/action", action::again)
+        .replay("/servers/{id}/action", action::replay)
         .get("/servers/{id}/metadata", metadata::list)
-        .post("/servers/{id}/metadata", metadata::merge, Repeat::changed(Place::Same))
+        .post("/servers/{id}/metadata", metadata::merge, Repeat::updates(ReplayPath::Same))
         .put("/servers/{id}/metadata", metadata::replace)
         .get("/servers/{id}/metadata/{key}", metadata::show)
         .put("/servers/{id}/metadata/{key}", metadata::set)
@@ -57,24 +57,28 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .get("/servers/{id}/ips", parts::addresses)
         .get("/servers/{id}/ips/{label}", parts::addresses_on)
         .get("/servers/{id}/os-interface", interfaces::list)
-        .post("/servers/{id}/os-interface", interfaces::attach, Repeat::again())
-        .again("/servers/{id}/os-interface", interfaces::again)
+        .post("/servers/{id}/os-interface", interfaces::attach, Repeat::custom())
+        .replay("/servers/{id}/os-interface", interfaces::again)
         .get("/servers/{id}/os-interface/{port}", interfaces::show)
         .delete("/servers/{id}/os-interface/{port}", interfaces::detach)
         .get("/servers/{id}/os-security-groups", parts::security_groups)
         .get("/servers/{id}/os-volume_attachments", volumes::list)
-        .post("/servers/{id}/os-volume_attachments", volumes::attach, Repeat::made(Attachment::TABLE, StatusCode::OK))
+        .post(
+            "/servers/{id}/os-volume_attachments",
+            volumes::attach,
+            Repeat::creates(Attachment::TABLE, StatusCode::OK),
+        )
         .get("/servers/{id}/os-volume_attachments/{volume}", volumes::show)
         .put("/servers/{id}/os-volume_attachments/{volume}", volumes::update)
         .delete("/servers/{id}/os-volume_attachments/{volume}", volumes::detach)
         .get("/servers/{id}/migrations", migrations::list)
         .get("/servers/{id}/migrations/{number}", migrations::show)
         .delete("/servers/{id}/migrations/{number}", migrations::abort)
-        .post("/servers/{id}/migrations/{number}/action", migrations::force, Repeat::again())
-        .again("/servers/{id}/migrations/{number}/action", migrations::forced)
+        .post("/servers/{id}/migrations/{number}/action", migrations::force, Repeat::custom())
+        .replay("/servers/{id}/migrations/{number}/action", migrations::replay_force)
         .get("/servers/{id}/diagnostics", parts::diagnostics)
-        .post("/servers/{id}/remote-consoles", consoles::create, Repeat::again())
-        .again("/servers/{id}/remote-consoles", consoles::again)
+        .post("/servers/{id}/remote-consoles", consoles::create, Repeat::custom())
+        .replay("/servers/{id}/remote-consoles", consoles::again)
         .get("/servers/{id}/os-server-password", parts::password)
         .delete("/servers/{id}/os-server-password", parts::clear_password)
         .get("/os-migrations", migrations::all)

@@ -1,10 +1,10 @@
-//! Compute services: one `nova-compute` a node, and one for each coordinator and scheduler, as Nova names them. Each is up
-//! while liveness says that its process is there.
+//! Compute services, under Nova's names: one `nova-compute` per node, and one service per coordinator and scheduler.
+//! Each is up while its process is alive.
 
 use std::sync::Arc;
 
-use api::body::{OrNull, Text, Truth};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, RequestCx, Routes};
+use api::body::{LenientBool, OrNull, Text};
+use api::{Body, Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use ids::uuid::Uuid;
 use names::{Listing, Status};
@@ -48,13 +48,13 @@ fn shown(cloud: &Compute, node: &Node, status: Option<&Status>, version: Microve
     out
 }
 
-/// What Nova calls the processes that play these roles.
+/// Nova's binary names for these roles.
 const CENTRAL: [(Role, &str); 2] = [(Role::Coordinator, "nova-conductor"), (Role::Scheduler, "nova-scheduler")];
 
-/// The zone of the processes that are no node.
+/// The zone of control plane processes.
 pub(crate) const INTERNAL_ZONE: &str = "internal";
 
-/// The processes of the cell that are no node, with what Nova calls them.
+/// The cell's control plane processes, with their Nova binary names.
 pub(crate) fn central_processes(cloud: &Compute) -> Vec<(Arc<Listing>, &'static str)> {
     let of = |(role, binary): &(Role, &'static str)| {
         let binary = *binary;
@@ -63,14 +63,14 @@ pub(crate) fn central_processes(cloud: &Compute) -> Vec<(Arc<Listing>, &'static 
     CENTRAL.iter().flat_map(of).collect()
 }
 
-/// The same as services.
+/// The control plane processes, rendered as services.
 fn central(cloud: &Compute, version: Microversion) -> Vec<Value> {
     let show = |(listing, binary): (Arc<Listing>, &str)| {
-        let id = central_id(binary, &listing.who.name);
+        let id = central_id(binary, &listing.identity.name);
         let mut out = json!({
             "id": if version.at_least(2, 53) { json!(id.to_string()) } else { json!(number_of(&id)) },
             "binary": binary,
-            "host": listing.who.name,
+            "host": listing.identity.name,
             "zone": INTERNAL_ZONE,
             "status": "enabled",
             "state": if listing.status == Status::Alive { "up" } else { "down" },
@@ -85,7 +85,7 @@ fn central(cloud: &Compute, version: Microversion) -> Vec<Value> {
     central_processes(cloud).into_iter().map(show).collect()
 }
 
-/// The same id in every answer of every process: drawn from the names.
+/// An id derived from the names, so that every process returns the same one.
 fn central_id(binary: &str, host: &str) -> Uuid {
     let hash = |seed: u64| {
         let bytes = binary.bytes().chain([b'/']).chain(host.bytes());
@@ -104,7 +104,7 @@ async fn hosts(cloud: &Compute, name: Option<&str>) -> Result<Vec<Node>, Fault> 
     Ok(found.await??)
 }
 
-/// What a list of services can be asked for. Since 2.75 everything else is refused.
+/// Query parameters of the service list. Since 2.75 any other is rejected.
 struct ListParameters;
 
 impl Parameters for ListParameters {
@@ -119,10 +119,10 @@ async fn list(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-services:list")?;
-    common::known::<ListParameters>(&pairs, cx.microversion, 75)?;
+    common::check_known_params::<ListParameters>(&pairs, cx.microversion, 75)?;
     let (host, binary) = (common::last(&pairs, "host"), common::last(&pairs, "binary"));
     let found = if binary.is_none_or(|binary| binary == BINARY) { hosts(&cloud, host).await? } else { Vec::new() };
     let presence = presence(&cloud);
@@ -138,32 +138,33 @@ async fn list(
 
 /// Whether new servers may be placed on a host.
 #[derive(Clone, Copy, Debug)]
-enum Placing {
+enum ServiceStatus {
     Enabled,
     Disabled,
 }
 
-impl Choice for Placing {
+impl Choice for ServiceStatus {
     const WORDS: &'static str = "^(enabled|disabled)$";
-    fn of(word: &str) -> Option<Placing> {
+    fn of(word: &str) -> Option<ServiceStatus> {
         match word {
-            "enabled" => Some(Placing::Enabled),
-            "disabled" => Some(Placing::Disabled),
+            "enabled" => Some(ServiceStatus::Enabled),
+            "disabled" => Some(ServiceStatus::Disabled),
             _ => None,
         }
     }
 }
 
 api::body! {
-    /// A change of a service. Since 2.53 the path names the service; before, it names the change, and the body the service.
-    struct Changed {
-        "status" => placing: Option<OneOf<Placing>> = since(2, 53),
+    /// A service update. Since 2.53 the path names the service; before, the path names the action and the body names
+    /// the service.
+    struct ServiceUpdate {
+        "status" => placing: Option<OneOf<ServiceStatus>> = since(2, 53),
         "disabled_reason" => reason: OrNull<Text<1, 255>>,
-        /// Not possible yet.
-        "forced_down" => forced_down: Option<Truth>,
-        /// It must be there.
+        /// Not supported yet.
+        "forced_down" => forced_down: Option<LenientBool>,
+        /// Required.
         "host" => host: Option<Text<1, 255>> = until(2, 53),
-        /// Only `nova-compute`, which must be there.
+        /// Required; must be `nova-compute`.
         "binary" => binary: Option<Text<1, 255>> = until(2, 53),
     }
 }
@@ -173,27 +174,27 @@ async fn update(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Path(what): Path<String>,
-    Body(changed): Body<Changed>,
+    Path(id_or_verb): Path<String>,
+    Body(request): Body<ServiceUpdate>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-services:update")?;
     if cx.microversion.at_least(2, 53) {
-        by_id(&cloud, &cx, &what, changed).await
+        by_id(&cloud, &cx, &id_or_verb, request).await
     } else {
-        by_verb(&cloud, &cx, &what, changed).await
+        by_verb(&cloud, &cx, &id_or_verb, request).await
     }
 }
 
-async fn by_id(cloud: &Compute, cx: &RequestCx, id: &str, changed: Changed) -> Result<Json<Value>, Fault> {
+async fn by_id(cloud: &Compute, cx: &RequestCx, id: &str, request: ServiceUpdate) -> Result<Json<Value>, Fault> {
     let found = cloud.view.read(|reader| nodes::by_id(reader, id)).await??;
     let node = found.ok_or_else(|| Fault::not_found(format!("Service {id} could not be found.")))?;
-    if changed.forced_down.is_some() {
+    if request.forced_down.is_some() {
         return Err(fault::not_yet("force a service down"));
     }
-    let disabled = match (changed.placing, changed.reason) {
-        (Some(Placing::Disabled), reason) => Some(reason.unwrap_or_default()),
-        (Some(Placing::Enabled), None) => None,
-        (Some(Placing::Enabled), Some(_)) => {
+    let disabled = match (request.placing, request.reason) {
+        (Some(ServiceStatus::Disabled), reason) => Some(reason.unwrap_or_default()),
+        (Some(ServiceStatus::Enabled), None) => None,
+        (Some(ServiceStatus::Enabled), Some(_)) => {
             return Err(Fault::bad_request("Specifying disabled_reason when status is enabled is not allowed."));
         }
         (None, _) => {
@@ -207,18 +208,18 @@ async fn by_id(cloud: &Compute, cx: &RequestCx, id: &str, changed: Changed) -> R
     Ok(Json(json!({ "service": shown(cloud, &node, status.as_ref(), cx.microversion) })))
 }
 
-async fn by_verb(cloud: &Compute, cx: &RequestCx, verb: &str, changed: Changed) -> Result<Json<Value>, Fault> {
+async fn by_verb(cloud: &Compute, cx: &RequestCx, verb: &str, request: ServiceUpdate) -> Result<Json<Value>, Fault> {
     let missing = |name: &str| Fault::bad_request(format!("'{name}' is a required property"));
     let disabled = match verb {
         "enable" => None,
         "disable" => Some(String::new()),
-        "disable-log-reason" => Some(changed.reason.ok_or_else(|| missing("disabled_reason"))?),
+        "disable-log-reason" => Some(request.reason.ok_or_else(|| missing("disabled_reason"))?),
         "force-down" if cx.microversion.at_least(2, 11) => return Err(fault::not_yet("force a service down")),
         _ => return Err(Fault::not_found("Unknown action")),
     };
-    let host = changed.host.ok_or_else(|| missing("host"))?;
-    let binary = changed.binary.ok_or_else(|| missing("binary"))?;
-    if changed.forced_down.is_some() {
+    let host = request.host.ok_or_else(|| missing("host"))?;
+    let binary = request.binary.ok_or_else(|| missing("binary"))?;
+    if request.forced_down.is_some() {
         return Err(Fault::bad_request("Additional properties are not allowed ('forced_down' was unexpected)"));
     }
     if binary != BINARY {
@@ -242,5 +243,5 @@ async fn set(cloud: &Compute, cx: &RequestCx, name: &str, disabled: Option<&str>
 /// `DELETE /os-services/{id}`
 async fn delete(caller: Caller) -> Result<(), Fault> {
     common::admin(&caller, "os_compute_api:os-services:delete")?;
-    Err(fault::not_yet("forget a host"))
+    Err(fault::not_yet("delete a compute service"))
 }

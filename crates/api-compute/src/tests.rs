@@ -1,4 +1,4 @@
-//! The router as clients meet it, over the memory store, with a coordinator that no node attends.
+//! Tests of the router as clients see it, over the memory store, with a coordinator that has no connected nodes.
 
 mod cloud;
 mod creating;
@@ -6,8 +6,8 @@ mod declared;
 mod deleted;
 mod floating;
 mod interfaces;
+mod legacy;
 mod limits;
-mod old;
 mod pages;
 mod repeats;
 mod starting;
@@ -30,24 +30,24 @@ const ADMIN: &str = "admin:admin";
 const BLUE: &str = "blue:member";
 
 #[tokio::test]
-async fn a_server_that_is_accepted_has_a_record_and_a_work() {
+async fn accepted_server_has_record_and_operation() {
     let cloud = Cloud::new().await;
     let id = cloud.server(BLUE, "web", json!({ "metadata": { "made": "here" }, "tags": ["red"] })).await;
-    assert_eq!(cloud.works(), 1);
+    assert_eq!(cloud.operations(), 1);
     let shown = cloud.get(BLUE, "2.96", &format!("/servers/{id}")).await.is(200)["server"].clone();
     assert_eq!((&shown["status"], &shown["OS-EXT-STS:task_state"]), (&json!("BUILD"), &json!("spawning")));
     assert_eq!((&shown["metadata"], &shown["tags"]), (&json!({ "made": "here" }), &json!(["red"])));
     assert_eq!(shown["flavor"]["original_name"], "m1.tiny");
     assert!(shown.get("OS-EXT-SRV-ATTR:host").is_none(), "{shown}");
-    // Another project, and one who may only look.
+    // Another project, and a reader.
     cloud.get("red:member", "2.1", &format!("/servers/{id}")).await.is(404);
     cloud.send("blue:reader", "2.1", "DELETE", &format!("/servers/{id}"), Value::Null).await.is(403);
     cloud.get(ADMIN, "2.96", &format!("/servers/{id}")).await.is(200);
-    // What was asked, and by which request.
+    // The action is recorded.
     let actions = cloud.get(BLUE, "2.96", &format!("/servers/{id}/os-instance-actions")).await.is(200);
     assert_eq!(actions["instanceActions"][0]["action"], "create");
     cloud.send(BLUE, "2.1", "DELETE", &format!("/servers/{id}"), Value::Null).await.is(204);
-    assert_eq!(cloud.works(), 2);
+    assert_eq!(cloud.operations(), 2);
 }
 
 #[tokio::test]
@@ -60,10 +60,10 @@ async fn create_with_unknown_commit_is_accepted_once() {
 }
 
 #[tokio::test]
-async fn a_server_looks_as_its_version_says() {
+async fn server_fields_depend_on_microversion() {
     let cloud = Cloud::new().await;
     let id = cloud.server(BLUE, "web", json!({})).await;
-    for (version, there, not_there) in [
+    for (version, present, absent) in [
         ("2.1", "OS-EXT-STS:vm_state", "locked"),
         ("2.9", "locked", "description"),
         ("2.19", "description", "tags"),
@@ -74,7 +74,7 @@ async fn a_server_looks_as_its_version_says() {
         ("2.96", "pinned_availability_zone", "host_status"),
     ] {
         let shown = cloud.get(BLUE, version, &format!("/servers/{id}")).await.is(200)["server"].clone();
-        assert!(shown.get(there).is_some() && shown.get(not_there).is_none(), "{version}: {shown}");
+        assert!(shown.get(present).is_some() && shown.get(absent).is_none(), "{version}: {shown}");
     }
     let shown = cloud.get(ADMIN, "2.16", &format!("/servers/{id}")).await.is(200)["server"].clone();
     assert_eq!(shown["flavor"]["id"], "1");
@@ -86,23 +86,23 @@ async fn a_server_looks_as_its_version_says() {
 }
 
 #[tokio::test]
-async fn a_server_shows_the_groups_that_its_ports_have() {
+async fn server_shows_security_groups_of_its_ports() {
     let cloud = Cloud::new().await;
     let path = format!("/servers/{}", cloud.server(BLUE, "web", json!({})).await);
     cloud.build(&path[9..]).await;
     let groups = async || cloud.get(BLUE, "2.1", &path).await.is(200)["server"].get("security_groups").cloned();
-    assert_eq!(groups().await, None, "it has no card");
+    assert_eq!(groups().await, None, "it has no NIC");
     cloud.plug(&path[9..]).await;
     assert_eq!(groups().await, Some(json!([{ "name": "default" }])));
     let remove = json!({ "removeSecurityGroup": { "name": "default" } });
     cloud.send(BLUE, "2.1", "POST", &format!("{path}/action"), remove).await.is(202);
-    assert_eq!(groups().await, None, "its last group was taken from it");
+    assert_eq!(groups().await, None, "its last group was removed");
     let listed = cloud.get(BLUE, "2.1", "/servers/detail").await.is(200)["servers"][0].clone();
     assert!(listed.get("security_groups").is_none(), "{listed}");
 }
 
 #[tokio::test]
-async fn a_body_that_is_wrong_is_refused_with_the_right_status() {
+async fn invalid_create_body_gets_the_right_status() {
     let cloud = Cloud::new().await;
     let image = cloud.image.clone();
     let good = json!({ "name": "x", "flavorRef": "1", "imageRef": image, "networks": "none" });
@@ -134,7 +134,7 @@ async fn a_body_that_is_wrong_is_refused_with_the_right_status() {
         server.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
         cloud.send(BLUE, version, "POST", "/servers", json!({ "server": server })).await.is(status);
     }
-    assert_eq!(cloud.live_servers().await, 0, "a request that was refused leaves nothing");
+    assert_eq!(cloud.live_servers().await, 0, "a rejected request creates nothing");
     cloud.send(BLUE, "2.96", "POST", "/servers", json!({ "server": good, "more": 1 })).await.is(400);
     let disk = json!({ "boot_index": 0, "source_type": "image", "destination_type": "local", "uuid": image });
     let mut server = good.clone();
@@ -150,7 +150,7 @@ async fn lists_are_filtered_sorted_and_paged() {
         ids.push(cloud.server(BLUE, name, json!({})).await);
     }
     cloud.server("red:member", "r1", json!({})).await;
-    for (who, query, want) in [
+    for (token, query, want) in [
         (BLUE, "", "b2 b1 a1"),
         (BLUE, "?name=^b", "b2 b1"),
         (BLUE, "?name=B", "b2 b1"),
@@ -169,10 +169,10 @@ async fn lists_are_filtered_sorted_and_paged() {
         (ADMIN, "?all_tenants&project_id=red", "r1"),
         (ADMIN, "?all_tenants=true&host=node-1", ""),
     ] {
-        let body = cloud.get(who, "2.1", &format!("/servers/detail{query}")).await.is(200);
+        let body = cloud.get(token, "2.1", &format!("/servers/detail{query}")).await.is(200);
         let names: Vec<&str> =
             body["servers"].as_array().unwrap().iter().map(|s| s["name"].as_str().unwrap()).collect();
-        assert_eq!(names.join(" "), want, "{who} {query}");
+        assert_eq!(names.join(" "), want, "{token} {query}");
     }
     let page = cloud.get(BLUE, "2.1", "/servers?limit=1").await.is(200);
     let next = page["servers_links"][0]["href"].as_str().unwrap().to_owned();
@@ -201,25 +201,25 @@ async fn server_actions_depend_on_its_state() {
     let id = cloud.server(BLUE, "web", json!({})).await;
     let path = format!("/servers/{id}");
     let action = format!("{path}/action");
-    let act = |version: &'static str, body: Value| cloud.send(BLUE, version, "POST", &action, body);
-    act("2.1", json!({ "os-stop": null })).await.is(409);
-    act("2.1", json!({ "rebuild": { "imageRef": cloud.image } })).await.is(409);
-    act("2.17", json!({ "trigger_crash_dump": null })).await.is(501);
-    act("2.1", json!({ "dance": null })).await.is(400);
-    act("2.1", json!({ "reboot": { "type": "GENTLE" } })).await.is(400);
-    act("2.1", json!({ "os-resetState": { "state": "error" } })).await.is(403);
-    act("2.1", json!({ "os-getConsoleOutput": {} })).await.is(409);
-    act("2.44", json!({ "addFixedIp": {} })).await.is(400);
+    let post_action = |version: &'static str, body: Value| cloud.send(BLUE, version, "POST", &action, body);
+    post_action("2.1", json!({ "os-stop": null })).await.is(409);
+    post_action("2.1", json!({ "rebuild": { "imageRef": cloud.image } })).await.is(409);
+    post_action("2.17", json!({ "trigger_crash_dump": null })).await.is(501);
+    post_action("2.1", json!({ "dance": null })).await.is(400);
+    post_action("2.1", json!({ "reboot": { "type": "GENTLE" } })).await.is(400);
+    post_action("2.1", json!({ "os-resetState": { "state": "error" } })).await.is(403);
+    post_action("2.1", json!({ "os-getConsoleOutput": {} })).await.is(409);
+    post_action("2.44", json!({ "addFixedIp": {} })).await.is(400);
     cloud.build(&id).await;
-    act("2.1", json!({ "os-start": null })).await.is(409);
-    let image = act("2.45", json!({ "createImage": { "name": "snap" } })).await.is(202)["image_id"].clone();
+    post_action("2.1", json!({ "os-start": null })).await.is(409);
+    let image = post_action("2.45", json!({ "createImage": { "name": "snap" } })).await.is(202)["image_id"].clone();
     assert_eq!(image.as_str().unwrap().len(), 36);
-    act("2.45", json!({ "os-stop": null })).await.is(409);
-    act("2.73", json!({ "lock": { "locked_reason": "mine" } })).await.is(202);
+    post_action("2.45", json!({ "os-stop": null })).await.is(409);
+    post_action("2.73", json!({ "lock": { "locked_reason": "mine" } })).await.is(202);
     cloud.send(BLUE, "2.1", "DELETE", &path, Value::Null).await.is(409);
     let shown = cloud.get(BLUE, "2.73", &path).await.is(200);
     assert_eq!(shown["server"]["locked_reason"], "mine");
-    act("2.1", json!({ "unlock": null })).await.is(202);
+    post_action("2.1", json!({ "unlock": null })).await.is(202);
     let change = json!({ "server": { "name": "new", "accessIPv4": "192.0.2.1", "description": "d" } });
     let shown = cloud.send(BLUE, "2.19", "PUT", &path, change).await.is(200)["server"].clone();
     assert_eq!((&shown["name"], &shown["accessIPv4"]), (&json!("new"), &json!("192.0.2.1")));
@@ -244,7 +244,7 @@ async fn server_actions_depend_on_its_state() {
 }
 
 #[tokio::test]
-async fn flavors_are_made_by_administrators_and_shared_with_care() {
+async fn admins_create_flavors_and_grant_access() {
     let cloud = Cloud::new().await;
     let flavors = cloud.get(BLUE, "2.1", "/flavors").await.is(200);
     assert_eq!(flavors["flavors"].as_array().unwrap().len(), 4);
@@ -252,8 +252,8 @@ async fn flavors_are_made_by_administrators_and_shared_with_care() {
         "name": "big", "ram": "64", "vcpus": 1, "disk": 1, "id": 9, "os-flavor-access:is_public": "False",
     } });
     cloud.send(BLUE, "2.1", "POST", "/flavors", new.clone()).await.is(403);
-    let made = cloud.send(ADMIN, "2.1", "POST", "/flavors", new.clone()).await.is(200)["flavor"].clone();
-    assert_eq!((&made["id"], &made["swap"]), (&json!("9"), &json!("")));
+    let created = cloud.send(ADMIN, "2.1", "POST", "/flavors", new.clone()).await.is(200)["flavor"].clone();
+    assert_eq!((&created["id"], &created["swap"]), (&json!("9"), &json!("")));
     cloud.send(ADMIN, "2.1", "POST", "/flavors", new).await.is(409);
     cloud.get(BLUE, "2.1", "/flavors/9").await.is(404);
     let grant = |verb: &str| json!({ verb: { "tenant": "blue" } });
@@ -275,15 +275,15 @@ async fn flavors_are_made_by_administrators_and_shared_with_care() {
 }
 
 #[tokio::test]
-async fn keys_groups_and_quotas_are_kept() {
+async fn key_pairs_groups_and_quotas_are_stored() {
     let cloud = Cloud::new().await;
-    let made = cloud.send(BLUE, "2.2", "POST", "/os-keypairs", json!({ "keypair": { "name": "k" } })).await.is(201);
-    assert!(made["keypair"]["private_key"].as_str().unwrap().starts_with("-----BEGIN RSA PRIVATE KEY-----"));
-    // As it is in a file.
-    let public = format!("{}\n", made["keypair"]["public_key"].as_str().unwrap());
+    let created = cloud.send(BLUE, "2.2", "POST", "/os-keypairs", json!({ "keypair": { "name": "k" } })).await.is(201);
+    assert!(created["keypair"]["private_key"].as_str().unwrap().starts_with("-----BEGIN RSA PRIVATE KEY-----"));
+    // With a trailing newline, as in a file.
+    let public = format!("{}\n", created["keypair"]["public_key"].as_str().unwrap());
     let import = json!({ "keypair": { "name": "i", "public_key": public } });
-    let kept = cloud.send(BLUE, "2.92", "POST", "/os-keypairs", import.clone()).await.is(201);
-    assert_eq!(kept["keypair"]["fingerprint"], made["keypair"]["fingerprint"]);
+    let imported = cloud.send(BLUE, "2.92", "POST", "/os-keypairs", import.clone()).await.is(201);
+    assert_eq!(imported["keypair"]["fingerprint"], created["keypair"]["fingerprint"]);
     assert_eq!(cloud.get(BLUE, "2.1", "/os-keypairs/i").await.is(200)["keypair"]["public_key"], public);
     cloud.send(BLUE, "2.1", "POST", "/os-keypairs", import).await.is(409);
     cloud.send(BLUE, "2.92", "POST", "/os-keypairs", json!({ "keypair": { "name": "n" } })).await.is(400);
@@ -292,8 +292,8 @@ async fn keys_groups_and_quotas_are_kept() {
     cloud.get(BLUE, "2.1", "/os-keypairs/k").await.is(404);
 
     let group = json!({ "server_group": { "name": "g", "policy": "anti-affinity" } });
-    let made = cloud.send(BLUE, "2.64", "POST", "/os-server-groups", group).await.is(200)["server_group"].clone();
-    let id = made["id"].as_str().unwrap();
+    let created = cloud.send(BLUE, "2.64", "POST", "/os-server-groups", group).await.is(200)["server_group"].clone();
+    let id = created["id"].as_str().unwrap();
     assert_eq!(
         cloud.get(BLUE, "2.1", &format!("/os-server-groups/{id}")).await.is(200)["server_group"]["policies"],
         json!(["anti-affinity"])
@@ -342,7 +342,7 @@ async fn keys_groups_and_quotas_are_kept() {
 }
 
 #[tokio::test]
-async fn key_pairs_go_with_their_user() {
+async fn key_pairs_are_deleted_with_their_user() {
     let cloud = Cloud::new().await;
     let domain = Domain {
         id: "people".parse().unwrap(),
@@ -357,16 +357,16 @@ async fn key_pairs_go_with_their_user() {
     let domain = cloud.identity.create_domain(domain).await.unwrap();
     let new = NewUser { name: "anna".into(), enabled: true, ..NewUser::default() };
     let user = cloud.identity.create_user(&domain.id, new).await.unwrap().id;
-    // More than one transaction removes: between two of them, what is left is what is counted.
+    // More pairs than one transaction removes: between transactions, the counter must match the remaining pairs.
     let pairs: u64 = 100;
-    let made = cloud.send(BLUE, "2.2", "POST", "/os-keypairs", json!({ "keypair": { "name": "k" } })).await.is(201);
-    let public = &made["keypair"]["public_key"];
+    let created = cloud.send(BLUE, "2.2", "POST", "/os-keypairs", json!({ "keypair": { "name": "k" } })).await.is(201);
+    let public = &created["keypair"]["public_key"];
     for number in 0..pairs {
         let name = format!("k{number}");
         let pair = json!({ "keypair": { "name": name, "public_key": public, "user_id": user.as_str() } });
         cloud.send(ADMIN, "2.10", "POST", "/os-keypairs", pair).await.is(201);
     }
-    assert_eq!(cloud.keys_with(user.as_str()), 102, "the user, the pairs, and how many there are");
+    assert_eq!(cloud.keys_with(user.as_str()), 102, "the user, the pairs, and their counter");
     let part = cloud.view.read(|reader| ::servers::keypair::remove_of_user(reader, &user, 50)).await.unwrap().unwrap();
     cloud.view.store().commit(part).await.unwrap();
     let counted =
@@ -415,8 +415,8 @@ async fn hosts_are_shown_disabled_and_put_into_zones() {
     cloud.get(ADMIN, "2.88", "/os-hypervisors/statistics").await.is(404);
 
     let body = json!({ "aggregate": { "name": "rack", "availability_zone": "east" } });
-    let made = cloud.send(ADMIN, "2.1", "POST", "/os-aggregates", body.clone()).await.is(200);
-    let path = format!("/os-aggregates/{}", made["aggregate"]["id"]);
+    let created = cloud.send(ADMIN, "2.1", "POST", "/os-aggregates", body.clone()).await.is(200);
+    let path = format!("/os-aggregates/{}", created["aggregate"]["id"]);
     cloud.send(ADMIN, "2.1", "POST", "/os-aggregates", body).await.is(409);
     let action = format!("{path}/action");
     let add = json!({ "add_host": { "host": "node-1" } });
@@ -425,9 +425,9 @@ async fn hosts_are_shown_disabled_and_put_into_zones() {
     cloud.send(ADMIN, "2.1", "POST", &action, add).await.is(409);
     let zones = cloud.get(BLUE, "2.1", "/os-availability-zone").await.is(200);
     assert_eq!(zones["availabilityZoneInfo"][0]["zoneName"], "east");
-    let told = cloud.get(ADMIN, "2.1", "/os-availability-zone/detail").await.is(200);
-    let host = &told["availabilityZoneInfo"][0]["hosts"]["node-1"]["nova-compute"];
-    assert_eq!((&host["available"], &host["active"]), (&json!(false), &json!(true)), "enabled, and not heard of");
+    let detail = cloud.get(ADMIN, "2.1", "/os-availability-zone/detail").await.is(200);
+    let host = &detail["availabilityZoneInfo"][0]["hosts"]["node-1"]["nova-compute"];
+    assert_eq!((&host["available"], &host["active"]), (&json!(false), &json!(true)), "enabled, but never seen alive");
     cloud.send(ADMIN, "2.1", "DELETE", &path, Value::Null).await.is(400);
     let remove = json!({ "remove_host": { "host": "node-1" } });
     cloud.send(ADMIN, "2.1", "POST", &action, remove).await.is(200);
@@ -448,7 +448,7 @@ async fn only_versions_and_description_need_no_token() {
 }
 
 #[tokio::test]
-async fn hardware_of_an_image_is_refused_or_kept_in_snapshots() {
+async fn image_hardware_is_rejected_or_copied_to_snapshots() {
     let cloud = Cloud::new().await;
     let set = async |metadata: Value| {
         let path = format!("/images/{}/metadata", cloud.image);
@@ -458,14 +458,14 @@ async fn hardware_of_an_image_is_refused_or_kept_in_snapshots() {
     let server = cloud.server(BLUE, "web", json!({})).await;
     cloud.build(&server).await;
     let snap = json!({ "createImage": { "name": "snap" } });
-    let made = cloud.send(BLUE, "2.45", "POST", &format!("/servers/{server}/action"), snap).await.is(202);
-    let path = format!("/images/{}", made["image_id"].as_str().unwrap());
+    let created = cloud.send(BLUE, "2.45", "POST", &format!("/servers/{server}/action"), snap).await.is(202);
+    let path = format!("/images/{}", created["image_id"].as_str().unwrap());
     let image = cloud.get(BLUE, "2.1", &path).await.is(200)["image"].clone();
     assert_eq!(image["metadata"]["hw_qemu_guest_agent"], "true");
 
     set(json!({ "hw_tpm_version": "2.0" })).await;
-    let wanted = json!({ "name": "n", "flavorRef": "1", "imageRef": cloud.image, "networks": "none" });
-    let refused = cloud.send(BLUE, "2.96", "POST", "/servers", json!({ "server": wanted })).await.is(400);
+    let request = json!({ "name": "n", "flavorRef": "1", "imageRef": cloud.image, "networks": "none" });
+    let refused = cloud.send(BLUE, "2.96", "POST", "/servers", json!({ "server": request })).await.is(400);
     assert!(refused.to_string().contains("hw_tpm_version=2.0 cannot be met"), "{refused}");
 }
 
@@ -475,8 +475,8 @@ async fn old_clients_see_images_and_change_their_metadata() {
     let server = cloud.server(BLUE, "web", json!({})).await;
     cloud.build(&server).await;
     let snap = json!({ "createImage": { "name": "snap", "metadata": { "a": "1" } } });
-    let made = cloud.send(BLUE, "2.45", "POST", &format!("/servers/{server}/action"), snap).await.is(202);
-    let path = format!("/images/{}", made["image_id"].as_str().unwrap());
+    let created = cloud.send(BLUE, "2.45", "POST", &format!("/servers/{server}/action"), snap).await.is(202);
+    let path = format!("/images/{}", created["image_id"].as_str().unwrap());
     let image = cloud.get(BLUE, "2.1", &path).await.is(200)["image"].clone();
     assert_eq!((&image["status"], &image["server"]["id"]), (&json!("SAVING"), &json!(server)));
     assert_eq!(image["metadata"]["a"], "1");

@@ -1,14 +1,14 @@
-//! What projects have used: hours of servers, times what they have. Deleted servers count as long as they are remembered.
+//! Project usage: server hours, multiplied by their resources. Deleted servers count as long as they are retained.
 //!
-//! Pages are pages of servers, as with Nova: a project with many servers stands on several, and clients add up what they say.
+//! Pagination is by server, as in Nova: a project with many servers spans several pages, which clients add up.
 
 use std::sync::Arc;
 
-use ::servers::list::{Which, Whose, in_order, known};
+use ::servers::list::{Existence, ListScope, find_with_deleted, in_order};
 use ::servers::{Server, ServerId};
-use api::paging::{Page, Paged, fill};
+use api::paging::{Page, ResultPage, fill};
 use api::time::iso_micro;
-use api::{Asked, Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, RequestCx, Routes};
+use api::{Caller, Dialect, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use serde_json::{Value, json};
 use store::Reader;
@@ -17,34 +17,35 @@ use world::Wall;
 use crate::Compute;
 use crate::common::{self, Cloud, LIMIT};
 
-/// What is looked back upon if no start is given, in microseconds: 28 days.
-const SPAN_US: u64 = 28 * 24 * 3600 * 1_000_000;
+/// The default period if no start is given, in microseconds: 28 days.
+const DEFAULT_PERIOD_US: u64 = 28 * 24 * 3600 * 1_000_000;
 const PAGE_ENTRIES_MAX: usize = 1000;
 
 pub(crate) fn routes() -> Routes<Arc<Compute>> {
     Routes::new(Dialect::Nova).get("/os-simple-tenant-usage", list).get("/os-simple-tenant-usage/{project}", show)
 }
 
-struct Span {
+struct UsagePeriod {
     now: Wall,
     start: Wall,
     end: Wall,
 }
 
-impl Span {
-    fn parse(pairs: &[(String, String)], now: Wall) -> Result<Span, Fault> {
-        let moment = |name: &str| -> Result<Option<Wall>, Fault> {
+impl UsagePeriod {
+    fn parse(pairs: &[(String, String)], now: Wall) -> Result<UsagePeriod, Fault> {
+        let time_param = |name: &str| -> Result<Option<Wall>, Fault> {
             let Some(text) = common::last(pairs, name).filter(|text| !text.is_empty()) else { return Ok(None) };
             let day = format!("{text}T00:00:00");
             let parsed = api::time::parse(text).or_else(|| api::time::parse(&day));
             parsed.map(Some).ok_or_else(|| Fault::bad_request(format!("Datetime is in invalid format: {text}")))
         };
-        let end = moment("end")?.unwrap_or(now);
-        let start = moment("start")?.unwrap_or(Wall::from_micros(end.as_micros().saturating_sub(SPAN_US)));
+        let end = time_param("end")?.unwrap_or(now);
+        let start =
+            time_param("start")?.unwrap_or(Wall::from_micros(end.as_micros().saturating_sub(DEFAULT_PERIOD_US)));
         if start > end {
             return Err(Fault::bad_request("Invalid start time. The start time cannot occur after the end time."));
         }
-        Ok(Span { now, start, end: end.min(now.max(start)) })
+        Ok(UsagePeriod { now, start, end: end.min(now.max(start)) })
     }
 
     fn hours(&self, server: &Server) -> f64 {
@@ -53,13 +54,13 @@ impl Span {
         until.as_micros().saturating_sub(from.as_micros()) as f64 / 3.6e9
     }
 
-    /// Whether the hours of a server count: it has run, and within this span.
+    /// Whether a server's hours count: it was launched before the end of the period.
     fn counts(&self, server: &Server) -> bool {
         server.launched.is_some_and(|launched| launched <= self.end)
     }
 }
 
-/// Which page of servers is wanted. There are pages since 2.40.
+/// The requested page of servers. Pagination exists since 2.40.
 fn page_in(pairs: &[(String, String)], version: Microversion) -> Result<(Page, usize), Fault> {
     if !version.at_least(2, 40) {
         return Ok((Page::default(), usize::MAX));
@@ -69,36 +70,36 @@ fn page_in(pairs: &[(String, String)], version: Microversion) -> Result<(Page, u
     Ok((page, limit))
 }
 
-/// The servers of a page whose hours count, project by project.
+/// One page of the servers whose hours count, grouped by project.
 fn servers_of(
     reader: &Reader<'_>,
-    whose: Whose<'_>,
+    owner: ListScope<'_>,
     (page, limit): &(Page, usize),
-    span: &Span,
-) -> Result<Paged<Server>, Fault> {
-    let after = page.marker().map(|marker| marked(reader, whose, marker)).transpose()?;
+    span: &UsagePeriod,
+) -> Result<ResultPage<Server>, Fault> {
+    let after = page.marker().map(|marker| marker_server(reader, owner, marker)).transpose()?;
     let start = span.start;
-    let all = in_order(reader, Which::All, whose, after.as_ref(), span.now, move |listed| {
+    let all = in_order(reader, Existence::All, owner, after.as_ref(), span.now, move |listed| {
         listed.deleted.is_none_or(|deleted| deleted > start)
     });
     let counted = all.filter(|found| !matches!(found, Ok(server) if !span.counts(server)));
     Ok(fill(counted, *limit)?)
 }
 
-/// The last server of the page before, which may have been deleted since.
-fn marked(reader: &Reader<'_>, whose: Whose<'_>, marker: &str) -> Result<Server, Fault> {
+/// The last server of the previous page, which may have been deleted since.
+fn marker_server(reader: &Reader<'_>, owner: ListScope<'_>, marker: &str) -> Result<Server, Fault> {
     let found = match marker.parse::<ServerId>() {
-        Ok(id) => known(reader, &id)?,
+        Ok(id) => find_with_deleted(reader, &id)?,
         Err(_) => None,
     };
-    let is_here = |server: &Server| match whose {
-        Whose::Project(project) => server.project.as_str() == project,
-        Whose::All | Whose::EachProject => true,
+    let in_scope = |server: &Server| match owner {
+        ListScope::Project(project) => server.project.as_str() == project,
+        ListScope::All | ListScope::EachProject => true,
     };
-    found.filter(is_here).ok_or_else(|| common::no_marker(marker))
+    found.filter(in_scope).ok_or_else(|| common::no_marker(marker))
 }
 
-fn usage(project: &str, servers: &[Server], span: &Span, detailed: bool) -> Value {
+fn usage(project: &str, servers: &[Server], span: &UsagePeriod, detailed: bool) -> Value {
     let (mut hours, mut memory, mut vcpus, mut disk) = (0.0, 0.0, 0.0, 0.0);
     let mut each = Vec::new();
     for server in servers {
@@ -142,20 +143,20 @@ fn usage(project: &str, servers: &[Server], span: &Span, detailed: bool) -> Valu
 
 const START: Param = Param::new("start", "A time or a day; 28 days before the end by default.");
 const END: Param = Param::new("end", "A time or a day; now by default.");
-const LAST: Param = Param::new("marker", "The last server of the page before. Since 2.40.");
+const MARKER: Param = Param::new("marker", "The last server on the previous page. Since 2.40.");
 
-/// What the usage of all projects can be asked for. It has pages since 2.40.
+/// Query parameters for the usage of all projects. Paginated since 2.40.
 struct ListParameters;
 
 impl Parameters for ListParameters {
-    const ALL: &'static [Param] = &[START, END, Param::new("detailed", "1: with each server."), LIMIT, LAST];
+    const ALL: &'static [Param] = &[START, END, Param::new("detailed", "1: include each server."), LIMIT, MARKER];
 }
 
-/// What the usage of one project can be asked for.
+/// Query parameters for the usage of one project.
 struct ShowParameters;
 
 impl Parameters for ShowParameters {
-    const ALL: &'static [Param] = &[START, END, LIMIT, LAST];
+    const ALL: &'static [Param] = &[START, END, LIMIT, MARKER];
 }
 
 /// `GET /os-simple-tenant-usage`
@@ -163,14 +164,14 @@ async fn list(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-simple-tenant-usage:list")?;
-    common::known::<ListParameters>(&pairs, cx.microversion, 75)?;
-    let span = Span::parse(&pairs, cloud.world.wall())?;
+    common::check_known_params::<ListParameters>(&pairs, cx.microversion, 75)?;
+    let span = UsagePeriod::parse(&pairs, cloud.world.wall())?;
     let detailed = common::last(&pairs, "detailed") == Some("1");
     let page = page_in(&pairs, cx.microversion)?;
-    let found = cloud.view.read(|reader| servers_of(reader, Whose::EachProject, &page, &span)).await??;
+    let found = cloud.view.read(|reader| servers_of(reader, ListScope::EachProject, &page, &span)).await??;
     let projects = found.entries.chunk_by(|one, next| one.project == next.project);
     let shown = projects.map(|servers| usage(servers[0].project.as_str(), servers, &span, detailed));
     let mut body = json!({ "tenant_usages": shown.collect::<Vec<_>>() });
@@ -186,17 +187,17 @@ async fn show(
     cx: RequestCx,
     caller: Caller,
     Path(project): Path<String>,
-    Asked { pairs, .. }: Asked<ShowParameters>,
+    QueryParams { pairs, .. }: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
     let own = caller.project.as_ref().is_some_and(|scope| scope.id.as_str() == project);
     if !own {
         common::admin(&caller, "os_compute_api:os-simple-tenant-usage:show")?;
     }
-    common::known::<ShowParameters>(&pairs, cx.microversion, 75)?;
-    let span = Span::parse(&pairs, cloud.world.wall())?;
+    common::check_known_params::<ShowParameters>(&pairs, cx.microversion, 75)?;
+    let span = UsagePeriod::parse(&pairs, cloud.world.wall())?;
     let page = page_in(&pairs, cx.microversion)?;
-    let found = cloud.view.read(|reader| servers_of(reader, Whose::Project(&project), &page, &span)).await??;
-    // Clients ask on until there is nothing more.
+    let found = cloud.view.read(|reader| servers_of(reader, ListScope::Project(&project), &page, &span)).await??;
+    // Clients keep paging until the result is empty.
     let Some(last) = found.entries.last() else { return Ok(Json(json!({ "tenant_usage": {} }))) };
     let mut body = json!({ "tenant_usage": usage(&project, &found.entries, &span, true) });
     if found.more {

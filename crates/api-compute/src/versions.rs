@@ -1,4 +1,4 @@
-//! Which versions there are and where.
+//! API version discovery.
 
 use api::{Json, RequestCx};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Availability zones, as the records of nodes have them.
+//! Availability zones, derived from node records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

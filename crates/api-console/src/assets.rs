@@ -1,4 +1,4 @@
-//! What browsers load: pages, with what they may do, and the files that these name.
+//! Static content: pages with their security policies, and the files that they reference.
 
 use std::io::Write;
 use std::sync::{Arc, OnceLock};
@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 
 use crate::{Console, gate};
 
-/// The addresses of pages. Each gets the same document, whose script draws the page.
+/// The page paths. Each serves the same document, whose script renders the page.
 pub(crate) const PAGES: [&str; 14] = [
     "/",
     "/servers",
@@ -30,7 +30,8 @@ pub(crate) const PAGES: [&str; 14] = [
     "/project",
 ];
 
-/// No script but ours runs, no text becomes markup, and nothing is loaded from elsewhere or shown within another's page.
+/// The CSP: only our scripts run, no string becomes markup, nothing is loaded from other origins, and the page cannot
+/// be framed.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
                       frame-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; trusted-types 'none'";
@@ -39,12 +40,12 @@ struct Asset {
     name: &'static str,
     kind: &'static str,
     content: &'static str,
-    /// Its tag and its compressed form, from when somebody first asks.
-    packed: OnceLock<(String, Bytes)>,
+    /// Its ETag and gzipped content, computed on first request.
+    compressed: OnceLock<(String, Bytes)>,
 }
 
 const fn file(name: &'static str, kind: &'static str, content: &'static str) -> Asset {
-    Asset { name, kind, content, packed: OnceLock::new() }
+    Asset { name, kind, content, compressed: OnceLock::new() }
 }
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -61,21 +62,24 @@ static ASSETS: [Asset; 7] = [
 ];
 
 impl Asset {
-    fn packed(&self) -> &(String, Bytes) {
-        self.packed.get_or_init(|| {
+    fn compressed(&self) -> &(String, Bytes) {
+        self.compressed.get_or_init(|| {
             let digest = ring::digest::digest(&ring::digest::SHA256, self.content.as_bytes());
-            let mut packer = GzEncoder::new(Vec::new(), Compression::default());
-            let packed = packer.write_all(self.content.as_bytes()).and_then(|()| packer.finish());
-            (format!("W/\"{}\"", hex::encode(&digest.as_ref()[..12])), packed.expect("a Vec grows as needed").into())
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+            let compressed = encoder.write_all(self.content.as_bytes()).and_then(|()| encoder.finish());
+            (
+                format!("W/\"{}\"", hex::encode(&digest.as_ref()[..12])),
+                compressed.expect("a Vec grows as needed").into(),
+            )
         })
     }
 }
 
-fn names(headers: &HeaderMap, name: HeaderName, word: &str) -> bool {
+fn header_contains(headers: &HeaderMap, name: HeaderName, word: &str) -> bool {
     headers.get(name).and_then(|value| value.to_str().ok()).is_some_and(|value| value.contains(word))
 }
 
-/// A document that may do what `policy` says.
+/// An HTML response with the content security policy `policy`.
 pub(crate) fn document(policy: &'static str, html: String) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
@@ -87,20 +91,20 @@ pub(crate) fn document(policy: &'static str, html: String) -> Response {
     (headers, html).into_response()
 }
 
-/// `GET` of a page, by a browser. Programs get at these addresses what the APIs say.
+/// `GET` of a page by a browser. Other clients are forwarded to the APIs at these paths.
 pub(crate) async fn page(State(console): State<Arc<Console>>, request: Request) -> Response {
-    if request.method() == Method::GET && names(request.headers(), header::ACCEPT, "text/html") {
+    if request.method() == Method::GET && header_contains(request.headers(), header::ACCEPT, "text/html") {
         return document(POLICY, include_str!("../web/app/page.html").to_owned());
     }
     gate::call(&console, request).await
 }
 
 /// `GET /console/{asset}`
-pub(crate) async fn asset(Path(name): Path<String>, asked: HeaderMap) -> Response {
+pub(crate) async fn asset(Path(name): Path<String>, request_headers: HeaderMap) -> Response {
     let Some(asset) = ASSETS.iter().find(|asset| asset.name == name) else {
         return StatusCode::NOT_FOUND.into_response();
     };
-    let (tag, packed) = asset.packed();
+    let (tag, compressed) = asset.compressed();
     let headers = [
         (header::CONTENT_TYPE, asset.kind),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -108,10 +112,10 @@ pub(crate) async fn asset(Path(name): Path<String>, asked: HeaderMap) -> Respons
         (header::VARY, "accept-encoding"),
         (header::ETAG, tag),
     ];
-    if names(&asked, header::IF_NONE_MATCH, tag) {
+    if header_contains(&request_headers, header::IF_NONE_MATCH, tag) {
         (StatusCode::NOT_MODIFIED, headers).into_response()
-    } else if names(&asked, header::ACCEPT_ENCODING, "gzip") {
-        (headers, [(header::CONTENT_ENCODING, "gzip")], packed.clone()).into_response()
+    } else if header_contains(&request_headers, header::ACCEPT_ENCODING, "gzip") {
+        (headers, [(header::CONTENT_ENCODING, "gzip")], compressed.clone()).into_response()
     } else {
         (headers, asset.content).into_response()
     }

@@ -1,6 +1,6 @@
-//! What only the cell knows, asked of a coordinator with the calls of the operator's commands.
+//! Cell-internal information, fetched from a coordinator with the same RPCs as the operator CLI.
 //!
-//! Three questions are open to tenants, about what the APIs show them. Their answers name no node.
+//! Three queries are open to tenants, about resources that the APIs show them. Their responses name no node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,24 +18,24 @@ use rpc::Channel;
 use serde_json::{Value, json};
 use telemetry::Cx;
 
-use crate::refusal::Refusal;
+use crate::error::ConsoleError;
 use crate::visitor::{Operator, Visitor};
 use crate::{Console, gate};
 
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(30);
-const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Tenants ask about no more servers than this: the size of the cell is not theirs to know.
+const RPC_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// The most servers that a tenant may simulate, so that it cannot probe the cell's size.
 const TENANTS_COUNT_MAX: u32 = 20;
 const SERVERS: &str = "/compute/v2.1/servers";
 
 type Cell = State<Arc<Console>>;
-type Answer<T> = Result<Json<T>, Refusal>;
+type JsonResult<T> = Result<Json<T>, ConsoleError>;
 
-/// A handler that passes an operator's question on, and its answer back.
+/// A handler that proxies an operator's request to a coordinator.
 macro_rules! passed_on {
     ($client:ident, $call:ident, $question:ty) => {
-        async |State(console): Cell, _: Operator, Query(question): Query<$question>| -> Answer<_> {
-            let mut client = $client::new(channel(&console)).max_decoding_message_size(ANSWER_BYTES_MAX);
+        async |State(console): Cell, _: Operator, Query(question): Query<$question>| -> JsonResult<_> {
+            let mut client = $client::new(channel(&console)).max_decoding_message_size(RESPONSE_BYTES_MAX);
             Ok(Json(client.$call(question).await.map_err(rpc::Error::from)?.into_inner()))
         }
     };
@@ -51,66 +51,69 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .route("/audit", post(passed_on!(OperatorServiceClient, audit, wire::AuditRequest)))
         .route("/why-not", get(passed_on!(PlacementsServiceClient, judge_placement, wire::JudgePlacementRequest)))
         .route("/retry", post(retry))
-        .route("/why", get(why))
-        .route("/what-if", get(what_if))
+        .route("/why", get(explain_placement))
+        .route("/what-if", get(simulate))
         .route("/reach", get(reach))
 }
 
 fn channel(console: &Console) -> Channel {
-    let cx = Cx::root(&console.ring, None, console.world.now() + ANSWER_WAIT_MAX);
+    let cx = Cx::root(&console.ring, None, console.world.now() + RPC_TIMEOUT);
     console.peers.channel(&console.coordinator, &cx)
 }
 
 async fn retry(
     State(console): Cell,
     Operator(operator): Operator,
-    Query(asked): Query<wire::RetryWorkRequest>,
-) -> Answer<()> {
-    tracing::info!(operator, work = asked.id, "an operation is retried from the console");
-    OperatorServiceClient::new(channel(&console)).retry_work(asked).await.map_err(rpc::Error::from)?;
+    Query(request): Query<wire::RetryWorkRequest>,
+) -> JsonResult<()> {
+    tracing::info!(operator, work = request.id, "an operation is retried from the console");
+    OperatorServiceClient::new(channel(&console)).retry_work(request).await.map_err(rpc::Error::from)?;
     Ok(Json(()))
 }
 
-async fn why(
+async fn explain_placement(
     State(console): Cell,
     visitor: Visitor,
-    Query(asked): Query<wire::ExplainPlacementRequest>,
-) -> Answer<wire::ExplainPlacementResponse> {
-    gate::sees(&console, &visitor, SERVERS, &asked.server).await?;
-    let told = PlacementsServiceClient::new(channel(&console)).explain_placement(asked).await;
-    let told = told.map_err(rpc::Error::from)?.into_inner();
+    Query(request): Query<wire::ExplainPlacementRequest>,
+) -> JsonResult<wire::ExplainPlacementResponse> {
+    gate::require_visible(&console, &visitor, SERVERS, &request.server).await?;
+    let response = PlacementsServiceClient::new(channel(&console)).explain_placement(request).await;
+    let response = response.map_err(rpc::Error::from)?.into_inner();
     if visitor.operator.is_some() {
-        return Ok(Json(told));
+        return Ok(Json(response));
     }
     let when = |decision: &Decision| Decision { at_us: decision.at_us, ..Decision::default() };
     Ok(Json(wire::ExplainPlacementResponse {
-        decisions: told.decisions.iter().map(when).collect(),
-        required_traits: told.required_traits,
-        forbidden_traits: told.forbidden_traits,
-        hints: told.hints,
+        decisions: response.decisions.iter().map(when).collect(),
+        required_traits: response.required_traits,
+        forbidden_traits: response.forbidden_traits,
+        hints: response.hints,
         ..wire::ExplainPlacementResponse::default()
     }))
 }
 
-async fn what_if(
+async fn simulate(
     State(console): Cell,
     visitor: Visitor,
-    Query(mut asked): Query<wire::SimulatePlacementRequest>,
-) -> Answer<Value> {
+    Query(mut request): Query<wire::SimulatePlacementRequest>,
+) -> JsonResult<Value> {
     if visitor.operator.is_none() {
         let project = visitor.caller.project().ok().filter(|project| visitor.caller.may_change(project));
-        asked.project = project.ok_or_else(|| Refusal::forbidden("This needs the role member."))?.to_string();
-        if asked.count > TENANTS_COUNT_MAX {
-            return Err(Refusal(StatusCode::BAD_REQUEST, format!("Ask about {TENANTS_COUNT_MAX} servers at most.")));
+        request.project = project.ok_or_else(|| ConsoleError::forbidden("This needs the role member."))?.to_string();
+        if request.count > TENANTS_COUNT_MAX {
+            return Err(ConsoleError(
+                StatusCode::BAD_REQUEST,
+                format!("Simulate at most {TENANTS_COUNT_MAX} servers."),
+            ));
         }
-        gate::sees(&console, &visitor, "/compute/v2.1/flavors", &asked.flavor).await?;
-        if !asked.image.is_empty() {
-            gate::sees(&console, &visitor, "/image/v2/images", &asked.image).await?;
+        gate::require_visible(&console, &visitor, "/compute/v2.1/flavors", &request.flavor).await?;
+        if !request.image.is_empty() {
+            gate::require_visible(&console, &visitor, "/image/v2/images", &request.image).await?;
         }
     }
-    let told = PlacementsServiceClient::new(channel(&console)).simulate_placement(asked).await;
+    let response = PlacementsServiceClient::new(channel(&console)).simulate_placement(request).await;
     let SimulateResponse { placed, refusals, .. } =
-        told.map_err(rpc::Error::from)?.into_inner().fit.unwrap_or_default();
+        response.map_err(rpc::Error::from)?.into_inner().fit.unwrap_or_default();
     let fit: u32 = placed.values().sum();
     Ok(Json(match visitor.operator {
         Some(_) => json!({ "fit": fit, "placed": placed, "refusals": refusals }),
@@ -121,25 +124,25 @@ async fn what_if(
 async fn reach(
     State(console): Cell,
     visitor: Visitor,
-    Query(asked): Query<wire::ExplainReachRequest>,
-) -> Answer<wire::ExplainReachResponse> {
-    gate::sees(&console, &visitor, SERVERS, &asked.from).await?;
-    gate::sees(&console, &visitor, SERVERS, &asked.to).await?;
-    let told = ReachServiceClient::new(channel(&console)).explain_reach(asked).await;
-    let told = told.map_err(rpc::Error::from)?.into_inner();
-    Ok(Json(if visitor.operator.is_some() { told } else { without_nodes(told) }))
+    Query(request): Query<wire::ExplainReachRequest>,
+) -> JsonResult<wire::ExplainReachResponse> {
+    gate::require_visible(&console, &visitor, SERVERS, &request.from).await?;
+    gate::require_visible(&console, &visitor, SERVERS, &request.to).await?;
+    let response = ReachServiceClient::new(channel(&console)).explain_reach(request).await;
+    let response = response.map_err(rpc::Error::from)?.into_inner();
+    Ok(Json(if visitor.operator.is_some() { response } else { without_nodes(response) }))
 }
 
-fn without_nodes(mut told: wire::ExplainReachResponse) -> wire::ExplainReachResponse {
-    const OF_HOSTS: &str = "the hosts of these servers are not set up for it; tell an operator";
-    for end in told.from.iter_mut().chain(&mut told.to) {
+fn without_nodes(mut response: wire::ExplainReachResponse) -> wire::ExplainReachResponse {
+    const OF_HOSTS: &str = "the hosts of these servers are not set up for it; contact an operator";
+    for end in response.from.iter_mut().chain(&mut response.to) {
         end.node.clear();
     }
-    for stopped in told.tries.iter_mut().filter(|it| !it.reached && !it.stopped_by_tenants) {
+    for stopped in response.tries.iter_mut().filter(|it| !it.reached && !it.stopped_by_tenants) {
         stopped.because = vec![OF_HOSTS.to_owned()];
     }
-    told.hosts = told.hosts.first().map(|_| OF_HOSTS.to_owned()).into_iter().collect();
-    told
+    response.hosts = response.hosts.first().map(|_| OF_HOSTS.to_owned()).into_iter().collect();
+    response
 }
 
 #[cfg(test)]
@@ -147,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tenants_learn_that_hosts_are_in_the_way_and_not_which() {
+    fn tenant_reach_response_hides_node_names() {
         let end = |node: &str| Some(wire::ReachEnd { node: node.to_owned(), ..wire::ReachEnd::default() });
         let tried = |reached, stopped_by_tenants, because: &str| wire::Reach {
             reached,
@@ -155,7 +158,7 @@ mod tests {
             because: vec![because.to_owned()],
             ..wire::Reach::default()
         };
-        let told = without_nodes(wire::ExplainReachResponse {
+        let response = without_nodes(wire::ExplainReachResponse {
             from: end("rack-7"),
             to: end(""),
             tries: vec![
@@ -166,8 +169,8 @@ mod tests {
             hosts: vec!["rack-9 lacks the port".to_owned()],
             traffic: String::new(),
         });
-        assert!(!format!("{told:?}").contains("rack"), "{told:?}");
-        let reasons: Vec<&str> = told.tries.iter().map(|it| it.because[0].as_str()).collect();
-        assert_eq!(reasons, ["a rule", "no rule", &told.hosts[0]]);
+        assert!(!format!("{response:?}").contains("rack"), "{response:?}");
+        let reasons: Vec<&str> = response.tries.iter().map(|it| it.because[0].as_str()).collect();
+        assert_eq!(reasons, ["a rule", "no rule", &response.hosts[0]]);
     }
 }

@@ -1,8 +1,8 @@
-//! A server's console: a page and a connection behind one address, which carries a ticket that is good once.
+//! A server's console: a page and a WebSocket at one URL, which carries a single-use ticket.
 //!
-//! `GET /console?token=…` is a page with the guest's screen (noVNC) or a terminal on its serial port (xterm.js). The same address as a
-//! WebSocket leads to the guest: by way of a coordinator, since processes of the API may not call nodes. The ticket is used up by that.
-//! Other programs, such as dashboards, use the WebSocket alone. The compute API says who gets a ticket.
+//! `GET /console?token=…` is a page with the guest's screen (noVNC) or a terminal on its serial port (xterm.js). A
+//! WebSocket to the same URL connects to the guest through a coordinator, since API processes may not call nodes, and
+//! consumes the ticket. Other clients, such as dashboards, use only the WebSocket. The compute API authorizes tickets.
 
 use std::sync::Arc;
 
@@ -11,44 +11,44 @@ use axum::extract::{FromRequestParts, Query, Request, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde::Deserialize;
-use servers::Seat;
+use servers::ConsoleType;
 
 use crate::visitor::Visitor;
 use crate::{Console, assets, relay};
 
-/// The only one of the protocols that dashboards ask for.
+/// The only supported WebSocket subprotocol of those that dashboards request.
 const PROTOCOL: &str = "binary";
 
 const PAGE: &str = include_str!("../web/guest/page.html");
 
-/// What the page may do: load what is here, and connect to here. Dashboards show it within their own.
+/// The CSP: the page may load from and connect to this origin only. Dashboards may frame it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; connect-src 'self'; \
                       img-src data: blob:; base-uri 'none'; form-action 'none'";
 
 #[derive(Deserialize)]
-pub(crate) struct Asked {
+pub(crate) struct ConsoleQuery {
     #[serde(default)]
     token: String,
-    /// Set by our own pages: the connection ends with their login.
+    /// Set by the console's own pages: the connection ends with their login.
     within: Option<String>,
 }
 
 /// `GET /console`
 pub(crate) async fn open(
     State(console): State<Arc<Console>>,
-    Query(asked): Query<Asked>,
+    Query(query): Query<ConsoleQuery>,
     request: Request,
 ) -> Response {
     let (mut parts, _) = request.into_parts();
     let Ok(socket) = WebSocketUpgrade::from_request_parts(&mut parts, &()).await else {
-        return match console.servers.console_seat(&asked.token, console.world.wall()).await {
-            Ok(Some(Seat::Screen)) => assets::document(POLICY, PAGE.replace("SEAT", "screen")),
-            Ok(Some(Seat::Serial)) => assets::document(POLICY, PAGE.replace("SEAT", "serial")),
+        return match console.servers.ticket_console_type(&query.token, console.world.wall()).await {
+            Ok(Some(ConsoleType::Screen)) => assets::document(POLICY, PAGE.replace("SEAT", "screen")),
+            Ok(Some(ConsoleType::Serial)) => assets::document(POLICY, PAGE.replace("SEAT", "serial")),
             Ok(None) => used_up(),
             Err(error) => unavailable(&error),
         };
     };
-    let visitor = match asked.within {
+    let visitor = match query.within {
         Some(_) => Visitor::of_socket(&console, &parts).await.map(Some),
         None => Ok(None),
     };
@@ -56,7 +56,7 @@ pub(crate) async fn open(
         Ok(visitor) => visitor,
         Err(refusal) => return refusal.into_response(),
     };
-    match console.servers.use_console_ticket(&asked.token, console.world.wall()).await {
+    match console.servers.use_console_ticket(&query.token, console.world.wall()).await {
         Ok(Some(ticket)) => {
             let socket = socket.protocols([PROTOCOL]);
             socket.on_upgrade(move |socket| async move { relay::relay(&console, ticket, visitor, socket).await })
@@ -67,7 +67,7 @@ pub(crate) async fn open(
 }
 
 fn used_up() -> Response {
-    let text = "This address was used already, or is too old. Ask for a new one: openstack console url show SERVER\n";
+    let text = "This URL was used already, or has expired. Request a new one: openstack console url show SERVER\n";
     (StatusCode::FORBIDDEN, text).into_response()
 }
 

@@ -1,21 +1,22 @@
-//! The console in a browser: pages for tenants and operators, and the screens and serial ports of their servers.
+//! The web console: pages for tenants and operators, and the screens and serial ports of their servers.
 //!
-//! The pages are a client like any other. They call the OpenStack APIs through the `gate`, which adds the token that a cookie holds
-//! (`session`, `visitor`). What only the cell knows they ask of a coordinator, as the operator's commands do (`cell`). One stream (`live`)
-//! says what has changed (`news`), and a page then asks for that again. `guest` and `relay` lead to servers.
+//! The pages are an ordinary API client. They call the OpenStack APIs through `gate`, which adds the token from a
+//! cookie (`session`, `visitor`). They fetch cell-internal information from a coordinator, as the operator CLI does
+//! (`cell`). One stream (`live`) reports changes (`notification`), and a page then refetches the affected data. `guest`
+//! and `relay` connect to server consoles.
 //!
-//! What browsers load is in `assets`, which `npm run build` in `web` makes. Nothing comes from elsewhere.
+//! The static files are in `assets`, built by `npm run build` in `web`. Nothing is loaded from other origins.
 //!
-//! Deliberately absent: who may see or do what with a resource, which its API says; any state that another process would miss.
+//! Deliberately absent: authorization of resources, which their APIs do, and any state that other processes would need.
 
 mod assets;
 mod audience;
 mod cell;
+mod error;
 mod gate;
 mod guest;
 mod live;
-mod news;
-mod refusal;
+mod notification;
 mod relay;
 mod session;
 mod visitor;
@@ -33,12 +34,12 @@ use telemetry::Ring;
 use tokio::sync::watch;
 use world::World;
 
-/// The most bytes of a body that is read here, and not by an API.
+/// The maximum size of a body that the console itself reads, rather than an API.
 const BODY_BYTES_MAX: usize = 16 << 10;
 
-/// What the console needs.
+/// The console's dependencies.
 pub struct Console {
-    /// The OpenStack APIs. They also answer whatever is not for the console.
+    /// The OpenStack APIs. They also serve all requests that are not for the console.
     pub site: Router,
     /// The cell's name.
     pub cell: String,
@@ -46,25 +47,25 @@ pub struct Console {
     pub public_url: String,
     /// The certificate of the cell's authority, for clients' configurations.
     pub authority: String,
-    /// Knows tokens, and who is an operator.
+    /// Verifies tokens and identifies operators.
     pub identity: Arc<Identity>,
-    /// Knows tickets for servers.
+    /// Resolves console tickets of servers.
     pub servers: Servers,
     /// How coordinators are reached.
     pub peers: Arc<dyn Peers>,
-    /// Those that are there.
+    /// The available coordinators.
     pub coordinator: Target,
-    /// Who is alive.
+    /// The liveness directory.
     pub directory: Arc<Directory>,
-    /// Changes when this process stops: streams end then, and go on at another one.
+    /// Changes when this process stops. Streams then end, and reconnect to another process.
     pub stopping: watch::Receiver<()>,
-    /// Where spans go.
+    /// The buffer for trace spans.
     pub ring: Arc<Ring>,
-    /// Its time.
+    /// The clock.
     pub world: World,
 }
 
-/// The console in front of its site.
+/// The console's router, in front of the APIs.
 pub fn router(console: Console) -> Router {
     let (site, console) = (console.site.clone(), Arc::new(console));
     let pages = assets::PAGES.iter().fold(Router::new(), |pages, path| pages.route(path, any(assets::page)));
@@ -73,7 +74,7 @@ pub fn router(console: Console) -> Router {
         .route("/console/{asset}", get(assets::asset))
         .route("/console/authority.crt", get(assets::authority))
         .route("/console/session", get(session::show).post(session::begin).delete(session::end))
-        .route("/console/api/{*path}", any(gate::pass))
+        .route("/console/api/{*path}", any(gate::proxy))
         .nest("/console/cell", cell::routes())
         .merge(live::routes(&console))
         .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
@@ -81,7 +82,7 @@ pub fn router(console: Console) -> Router {
         .fallback_service(site)
 }
 
-/// The address at which an operator logs in with `ticket`. Browsers send nobody what stands behind `#`.
+/// The URL at which an operator logs in with `ticket`. Browsers never send the fragment to a server.
 pub fn login_address(public_url: &str, ticket: &str) -> String {
     format!("{public_url}/#ticket={ticket}")
 }

@@ -1,4 +1,4 @@
-//! Between a browser's WebSocket and a guest.
+//! The relay between a browser's WebSocket and a guest's console.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -17,83 +17,83 @@ use tokio::sync::mpsc;
 use crate::Console;
 use crate::visitor::Visitor;
 
-/// How long a guest may take to be reached.
-const REACH: Duration = Duration::from_secs(20);
-/// A connection on which nobody types is kept by this: others on the way close silent ones.
+/// The timeout for connecting to a guest.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The keepalive interval, since intermediaries close idle connections.
 const PING: Duration = Duration::from_secs(30);
-/// Pieces of what was typed that wait for the guest.
-const TYPED_MAX: usize = 64;
+/// The maximum input chunks queued for the guest.
+const INPUT_CHUNKS_MAX: usize = 64;
 
-/// Carries bytes both ways until either side ends, or the login of the `visitor`.
+/// Relays bytes in both directions until either side closes or the login of the `visitor` ends.
 pub(crate) async fn relay(console: &Console, ticket: ConsoleTicket, visitor: Option<Visitor>, socket: WebSocket) {
-    let (mut shown, typed) = socket.split();
-    let cx = Cx::root(&console.ring, None, console.world.now() + REACH).about(&ticket.server);
-    let (say, said) = mpsc::channel(TYPED_MAX);
+    let (mut sink, input) = socket.split();
+    let cx = Cx::root(&console.ring, None, console.world.now() + CONNECT_TIMEOUT).about(&ticket.server);
+    let (input_tx, input_rx) = mpsc::channel(INPUT_CHUNKS_MAX);
     let first = ConverseRequest {
         server: Bytes::copy_from_slice(ticket.server.as_uuid().as_bytes()),
-        kind: ticket.seat.on_the_wire().into(),
+        kind: ticket.console_type.to_wire().into(),
         data: Bytes::new(),
     };
-    let requests = futures_util::stream::iter([first]).chain(unfold(said, next_said));
+    let requests = futures_util::stream::iter([first]).chain(unfold(input_rx, next_input));
     let mut client = ServersServiceClient::new(console.peers.channel(&console.coordinator, &cx));
-    let mut heard = match client.converse(requests).await {
+    let mut output = match client.converse(requests).await {
         Ok(answer) => answer.into_inner(),
         Err(status) => {
             let reason = rpc::Error::from(status).reason;
-            return close(&mut shown, &reason).await;
+            return close(&mut sink, &reason).await;
         }
     };
-    let typing = listen(typed, say);
-    let showing = async {
+    let inbound = forward_input(input, input_tx);
+    let outbound = async {
         loop {
-            match console.world.timeout(PING, heard.message()).await {
-                Ok(Ok(Some(piece))) => {
-                    if shown.send(Message::Binary(piece.data)).await.is_err() {
+            match console.world.timeout(PING, output.message()).await {
+                Ok(Ok(Some(chunk))) => {
+                    if sink.send(Message::Binary(chunk.data)).await.is_err() {
                         return;
                     }
                 }
-                Ok(Ok(None) | Err(_)) => return close(&mut shown, "the server's console has ended").await,
+                Ok(Ok(None) | Err(_)) => return close(&mut sink, "the server's console has ended").await,
                 Err(_) => {
-                    if shown.send(Message::Ping(Bytes::new())).await.is_err() {
+                    if sink.send(Message::Ping(Bytes::new())).await.is_err() {
                         return;
                     }
                 }
             }
         }
     };
-    let leaving = async {
+    let logout = async {
         match &visitor {
-            Some(visitor) => visitor.leaves(console).await,
+            Some(visitor) => visitor.session_ended(console).await,
             None => pending().await,
         }
     };
-    let (typing, showing, leaving) = (pin!(typing), pin!(showing), pin!(leaving));
-    let _each_ends_all = select(leaving, select(typing, showing)).await;
+    let (inbound, outbound, logout) = (pin!(inbound), pin!(outbound), pin!(logout));
+    let _each_ends_all = select(logout, select(inbound, outbound)).await;
 }
 
-async fn next_said(mut said: mpsc::Receiver<Bytes>) -> Option<(ConverseRequest, mpsc::Receiver<Bytes>)> {
-    let data = said.recv().await?;
-    Some((ConverseRequest { data, ..ConverseRequest::default() }, said))
+async fn next_input(mut input_rx: mpsc::Receiver<Bytes>) -> Option<(ConverseRequest, mpsc::Receiver<Bytes>)> {
+    let data = input_rx.recv().await?;
+    Some((ConverseRequest { data, ..ConverseRequest::default() }, input_rx))
 }
 
-/// Hands on what is typed, until the browser has gone.
-async fn listen(mut typed: SplitStream<WebSocket>, say: mpsc::Sender<Bytes>) {
-    while let Some(Ok(message)) = typed.next().await {
+/// Forwards input until the browser disconnects.
+async fn forward_input(mut input: SplitStream<WebSocket>, input_tx: mpsc::Sender<Bytes>) {
+    while let Some(Ok(message)) = input.next().await {
         let data = match message {
             Message::Binary(data) => data,
             Message::Text(text) => Bytes::from(text),
             Message::Ping(_) | Message::Pong(_) => continue,
             Message::Close(_) => return,
         };
-        if say.send(data).await.is_err() {
+        if input_tx.send(data).await.is_err() {
             return;
         }
     }
 }
 
-async fn close(shown: &mut SplitSink<WebSocket, Message>, reason: &str) {
-    // A reason has room for 123 bytes.
+async fn close(sink: &mut SplitSink<WebSocket, Message>, reason: &str) {
+    // A close reason is limited to 123 bytes.
     let reason: String = reason.chars().take(60).collect();
     let frame = CloseFrame { code: close_code::AWAY, reason: reason.into() };
-    let _it_may_have_gone = shown.send(Message::Close(Some(frame))).await;
+    let _it_may_have_gone = sink.send(Message::Close(Some(frame))).await;
 }

@@ -1,4 +1,4 @@
-//! Logging in and out. The identity API decides; its token goes into the cookie and never to a script.
+//! Login and logout. The identity API authenticates; its token is stored in the cookie and never exposed to scripts.
 
 use std::sync::Arc;
 
@@ -12,23 +12,23 @@ use identity::login::LoginError;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::refusal::Refusal;
+use crate::error::ConsoleError;
 use crate::visitor::{FromPage, Visitor};
 use crate::{Console, gate};
 
-/// What somebody logs in with.
+/// The credentials of a login.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Login {
-    /// Proofs, as the identity API takes them.
+    /// An `identity` object, as the identity API accepts it.
     Identity(Value),
-    /// The present login, for the project with this id.
+    /// Rescopes the current login to the project with this id.
     Project(String),
     /// An operator's ticket.
     Ticket(String),
 }
 
-fn shown(console: &Console, Visitor { caller, operator, .. }: &Visitor) -> impl IntoResponse + use<> {
+fn session_response(console: &Console, Visitor { caller, operator, .. }: &Visitor) -> impl IntoResponse + use<> {
     let project = caller.project.as_ref().map(|it| json!({ "id": it.id.as_str(), "name": it.name }));
     let session = json!({
         "user": { "id": caller.user_id.as_str(), "name": caller.user_name, "domain": caller.user_domain.1 },
@@ -44,7 +44,7 @@ fn shown(console: &Console, Visitor { caller, operator, .. }: &Visitor) -> impl 
 
 /// `GET /console/session`
 pub(crate) async fn show(State(console): State<Arc<Console>>, visitor: Visitor) -> Response {
-    shown(&console, &visitor).into_response()
+    session_response(&console, &visitor).into_response()
 }
 
 /// `POST /console/session`
@@ -54,29 +54,33 @@ pub(crate) async fn begin(
     Json(login): Json<Login>,
 ) -> Result<Response, Response> {
     let token = match login {
-        Login::Identity(identity) => issued(&console, &json!({ "identity": identity })).await?,
+        Login::Identity(identity) => issue_token(&console, &json!({ "identity": identity })).await?,
         Login::Project(id) => {
             let identity = json!({ "methods": ["token"], "token": { "id": before.as_deref().unwrap_or_default() } });
-            issued(&console, &json!({ "identity": identity, "scope": { "project": { "id": id } } })).await?
+            issue_token(&console, &json!({ "identity": identity, "scope": { "project": { "id": id } } })).await?
         }
-        Login::Ticket(ticket) => console.identity.login_operator(&ticket).await.map_err(not_let_in)?,
+        Login::Ticket(ticket) => console.identity.login_operator(&ticket).await.map_err(ticket_error)?,
     };
     let visitor = Visitor::with(&console, Some(token)).await.map_err(IntoResponse::into_response)?;
-    // Other tabs notice by this that they are somebody else now.
-    if let Err(Refusal(_, reason)) = revoke(&console, before).await {
+    // The revocation lets other tabs notice that the login has changed.
+    if let Err(ConsoleError(_, reason)) = revoke(&console, before).await {
         tracing::warn!(reason, "the token of an earlier login in the console stays valid until it expires");
     }
-    Ok(([(header::SET_COOKIE, console.cookie(Some(&visitor.token)))], shown(&console, &visitor)).into_response())
+    Ok(([(header::SET_COOKIE, console.cookie(Some(&visitor.token)))], session_response(&console, &visitor))
+        .into_response())
 }
 
 /// `DELETE /console/session`
-pub(crate) async fn end(State(console): State<Arc<Console>>, FromPage(token): FromPage) -> Result<Response, Refusal> {
+pub(crate) async fn end(
+    State(console): State<Arc<Console>>,
+    FromPage(token): FromPage,
+) -> Result<Response, ConsoleError> {
     revoke(&console, token).await?;
     Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, console.cookie(None))]).into_response())
 }
 
-/// The token that the identity API gives for `auth`, or its refusal.
-async fn issued(console: &Console, auth: &Value) -> Result<String, Response> {
+/// The token that the identity API issues for `auth`, or its error response.
+async fn issue_token(console: &Console, auth: &Value) -> Result<String, Response> {
     let request = Request::post("/identity/v3/auth/tokens?nocatalog").header(header::CONTENT_TYPE, "application/json");
     let request = request.body(Body::from(json!({ "auth": auth }).to_string())).expect("its head is constant");
     let response = gate::call(console, request).await;
@@ -84,22 +88,22 @@ async fn issued(console: &Console, auth: &Value) -> Result<String, Response> {
     token.ok_or(response)
 }
 
-fn not_let_in(error: LoginError) -> Response {
+fn ticket_error(error: LoginError) -> Response {
     let why = if let LoginError::Refused(why) | LoginError::Forbidden(why) = error {
         why.to_owned()
-    } else if matches!(error, LoginError::Unfinished(_) | LoginError::PasswordExpired(_)) {
+    } else if matches!(error, LoginError::Incomplete(_) | LoginError::PasswordExpired(_)) {
         format!("operators act as the user admin, and {error}")
     } else {
-        return Refusal::not_now(error).into_response();
+        return ConsoleError::unavailable(error).into_response();
     };
-    let text = format!("This address logs nobody in: {why}. `mainstay console login` prints a new one.");
-    Refusal(StatusCode::UNAUTHORIZED, text).into_response()
+    let text = format!("This login URL was rejected: {why}. `mainstay console login` prints a new one.");
+    ConsoleError(StatusCode::UNAUTHORIZED, text).into_response()
 }
 
-async fn revoke(console: &Console, token: Option<String>) -> Result<(), Refusal> {
+async fn revoke(console: &Console, token: Option<String>) -> Result<(), ConsoleError> {
     match console.identity.inspect(&token.unwrap_or_default()).await {
-        Ok(verified) => console.identity.revoke(&verified).await.map_err(Refusal::not_now),
+        Ok(verified) => console.identity.revoke(&verified).await.map_err(ConsoleError::unavailable),
         Err(AuthError::Invalid(_)) => Ok(()),
-        Err(AuthError::NotNow(reason)) => Err(Refusal::not_now(reason)),
+        Err(AuthError::Unavailable(reason)) => Err(ConsoleError::unavailable(reason)),
     }
 }

@@ -1,4 +1,4 @@
-//! Who is looking: a page of this origin, with a token in a cookie that scripts cannot read.
+//! Authentication of console requests: a same-origin page, with a token in a cookie that scripts cannot read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,20 +9,20 @@ use http::{HeaderMap, HeaderValue, header};
 use identity::{AuthError, Caller};
 
 use crate::Console;
-use crate::refusal::Refusal;
+use crate::error::ConsoleError;
 
-/// Forms and links of other sites cannot send this header, and their scripts are never allowed to.
-const MARK: &str = "x-mainstay-console";
-/// Between two looks at whether a login still holds, while the store changes.
-const LOOK_PAUSE: Duration = Duration::from_millis(250);
+/// The CSRF header: other sites' forms and links cannot send it, and their scripts are never allowed to.
+const CSRF_HEADER: &str = "x-mainstay-console";
+/// The minimum interval between revalidations of a login while the store changes.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Console {
-    /// Cookies belong to a host, whatever the port, and a host may have several cells.
+    /// Cookies belong to a host regardless of port, and a host may have several cells.
     fn cookie_name(&self) -> String {
         format!("__Host-mainstay-{}", self.cell.replace(|it: char| !it.is_ascii_alphanumeric(), "-"))
     }
 
-    /// What has a browser keep `token`, or forget what it has.
+    /// The `Set-Cookie` value that stores `token`, or clears the cookie.
     pub(crate) fn cookie(&self, token: Option<&str>) -> String {
         let (value, end) = token.map_or(("", "; Max-Age=0"), |token| (token, ""));
         format!("{}={value}; Path=/; Secure; HttpOnly; SameSite=Strict{end}", self.cookie_name())
@@ -35,8 +35,8 @@ impl Console {
         pairs.find(|(found, _)| *found == name).map(|(_, token)| token.to_owned())
     }
 
-    /// Refuses what a page of another origin sends. Other ports and subdomains get the cookie from a browser too.
-    fn check_origin(&self, parts: &Parts) -> Result<(), Refusal> {
+    /// Rejects cross-origin requests. Browsers also send the cookie for other ports and subdomains.
+    fn check_origin(&self, parts: &Parts) -> Result<(), ConsoleError> {
         let text = |name| parts.headers.get(name).map(HeaderValue::as_bytes);
         let host = parts.uri.authority().map(|it| it.as_str().as_bytes()).or_else(|| text("host"));
         let is_own = |origin: &[u8]| {
@@ -46,26 +46,28 @@ impl Console {
         if text("origin").is_none_or(is_own) && text("sec-fetch-site").is_none_or(|site| site == b"same-origin") {
             return Ok(());
         }
-        Err(Refusal::forbidden("This comes from a page of another origin. Behind a proxy, set --public-url."))
+        Err(ConsoleError::forbidden("This comes from a page of another origin. Behind a proxy, set --public-url."))
     }
 }
 
-/// A request of one of our pages, with the token of its cookie. Nobody has verified that yet.
+/// A request from a console page, with the still unverified token from its cookie.
 pub(crate) struct FromPage(pub(crate) Option<String>);
 
 impl FromRequestParts<Arc<Console>> for FromPage {
-    type Rejection = Refusal;
+    type Rejection = ConsoleError;
 
-    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<FromPage, Refusal> {
-        if !parts.headers.contains_key(MARK) {
-            return Err(Refusal::forbidden("Only the console's pages ask this. Programs use the APIs, with a token."));
+    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<FromPage, ConsoleError> {
+        if !parts.headers.contains_key(CSRF_HEADER) {
+            return Err(ConsoleError::forbidden(
+                "Only the console's pages may use this path. Other clients use the APIs, with a token.",
+            ));
         }
         console.check_origin(parts)?;
         Ok(FromPage(console.token_in(&parts.headers)))
     }
 }
 
-/// Somebody who is logged in.
+/// A logged-in user.
 #[derive(Clone)]
 pub(crate) struct Visitor {
     pub(crate) token: String,
@@ -75,53 +77,54 @@ pub(crate) struct Visitor {
 }
 
 impl Visitor {
-    pub(crate) async fn with(console: &Console, token: Option<String>) -> Result<Visitor, Refusal> {
-        let token = token.ok_or_else(Refusal::logged_out)?;
+    pub(crate) async fn with(console: &Console, token: Option<String>) -> Result<Visitor, ConsoleError> {
+        let token = token.ok_or_else(ConsoleError::logged_out)?;
         let caller = console.identity.authenticate(&token).await?;
-        let operator = console.identity.operator_of(&caller).await.map_err(Refusal::not_now)?;
+        let operator = console.identity.operator_of(&caller).await.map_err(ConsoleError::unavailable)?;
         Ok(Visitor { token, caller, operator })
     }
 
-    /// Who opens a WebSocket, to which browsers add no headers.
-    pub(crate) async fn of_socket(console: &Console, parts: &Parts) -> Result<Visitor, Refusal> {
+    /// Authenticates a WebSocket request, to which pages cannot add headers.
+    pub(crate) async fn of_socket(console: &Console, parts: &Parts) -> Result<Visitor, ConsoleError> {
         console.check_origin(parts)?;
         Visitor::with(console, console.token_in(&parts.headers)).await
     }
 
     /// Completes when the login has ended, or its roles have changed.
-    pub(crate) async fn leaves(&self, console: &Console) {
+    pub(crate) async fn session_ended(&self, console: &Console) {
         let (world, view) = (&console.world, console.servers.view());
         loop {
             let seen = view.revision();
             match console.identity.authenticate(&self.token).await {
                 Ok(caller) if caller.roles == self.caller.roles => {}
-                Err(AuthError::NotNow(_)) => {}
+                Err(AuthError::Unavailable(_)) => {}
                 Ok(_) | Err(AuthError::Invalid(_)) => return,
             }
             let left = Duration::from_micros(self.caller.expires.as_micros().saturating_sub(world.wall().as_micros()));
             let _either_is_a_reason_to_look = world.timeout(left, view.advanced(seen)).await;
-            world.sleep(LOOK_PAUSE).await;
+            world.sleep(RECHECK_INTERVAL).await;
         }
     }
 }
 
 impl FromRequestParts<Arc<Console>> for Visitor {
-    type Rejection = Refusal;
+    type Rejection = ConsoleError;
 
-    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<Visitor, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<Visitor, ConsoleError> {
         let FromPage(token) = FromPage::from_request_parts(parts, console).await?;
         Visitor::with(console, token).await
     }
 }
 
-/// An operator. The role `admin` is not enough for that.
+/// An operator. The role `admin` is not sufficient.
 pub(crate) struct Operator(pub(crate) String);
 
 impl FromRequestParts<Arc<Console>> for Operator {
-    type Rejection = Refusal;
+    type Rejection = ConsoleError;
 
-    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<Operator, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<Operator, ConsoleError> {
         let operator = Visitor::from_request_parts(parts, console).await?.operator.map(Operator);
-        operator.ok_or_else(|| Refusal::forbidden("This is for operators. They log in with `mainstay console login`."))
+        operator
+            .ok_or_else(|| ConsoleError::forbidden("This is for operators. They log in with `mainstay console login`."))
     }
 }

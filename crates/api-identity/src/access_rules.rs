@@ -1,20 +1,20 @@
-//! `/users/{id}/access_rules`: what application credentials of a user may ask for. They are made together with a credential,
-//! and stay when it goes.
+//! `/users/{id}/access_rules`: the requests that a user's application credentials may make. Rules are created with a
+//! credential, and outlive it.
 
 use std::sync::Arc;
 
-use api::body::{Ignored, OrNull};
-use api::{Asked, Caller, Dialect, Fault, Json, Param, Parameters, Path, RequestCx, Routes};
+use api::body::{IgnoredMembers, OrNull};
+use api::{Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
-use identity::ops::access_rules::WantedRule;
+use identity::ops::access_rules::RuleRequest;
 use identity::record::AccessRule;
 use serde_json::{Value, json};
 
-use crate::kinds::AnyText;
+use crate::field_types::AnyText;
 use crate::params::{LIMIT, MARKER};
-use crate::resource::{Field, Shown, fields};
+use crate::resource::{Field, Resource, fields};
 use crate::{Cloud, list, policy, resource};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
@@ -30,7 +30,7 @@ struct Rule {
     record: AccessRule,
 }
 
-impl Shown for Rule {
+impl Resource for Rule {
     const ONE: &'static str = "access_rule";
     const MANY: &'static str = "access_rules";
     const FIELDS: &'static [&'static [Field<Rule>]] = &[fields![
@@ -46,7 +46,7 @@ impl Shown for Rule {
 }
 
 /// A rule as a part of an application credential.
-pub(crate) fn brief(rule: &AccessRule) -> Value {
+pub(crate) fn summary(rule: &AccessRule) -> Value {
     let AccessRule { id, service, method, path } = rule;
     json!({ "id": id, "service": service, "method": method, "path": path })
 }
@@ -65,27 +65,28 @@ impl Parameters for Filters {
 }
 
 api::body! {
-    /// Requests that an application credential may make: a new rule, or one of the user's by its id.
+    /// Requests that an application credential may make: a new rule, or the id of an existing one.
     pub(crate) struct NewRule {
         "id" => id: OrNull<AnyText>,
         /// The type of the service, as in the catalog.
         "service" => service: OrNull<AnyText>,
         /// `DELETE`, `GET`, `HEAD`, `PATCH`, `POST` or `PUT`.
         "method" => method: OrNull<AnyText>,
-        /// The path below the service: `/v2.1/servers`. `*` and `{name}` stand for one part of it, `**` for any number.
+        /// The path relative to the service root, such as `/v2.1/servers`. `*` and `{name}` match one segment, `**` any
+        /// number.
         "path" => path: OrNull<AnyText>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 impl NewRule {
-    pub(crate) fn wanted(self) -> WantedRule {
+    pub(crate) fn into_request(self) -> RuleRequest {
         let NewRule { id, service, method, path, .. } = self;
-        WantedRule { id, service, method, path }
+        RuleRequest { id, service, method, path }
     }
 }
 
-/// The rules of a user, for those who may see them.
+/// The rules of a user, if the caller may see them.
 async fn rules(caller: &Caller, cloud: &Identity, user: &str, action: &str) -> Result<Vec<Rule>, Fault> {
     policy::owner_or_reader(caller, user, action)?;
     policy::refuse_trust(caller)?;
@@ -98,10 +99,10 @@ async fn list(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(user): Path<String>,
-    asked: Asked<Filters>,
+    query: QueryParams<Filters>,
 ) -> Result<Json<Value>, Fault> {
     let rules = rules(&caller, &cloud, &user, "list_access_rules").await?;
-    list::given(&cx, &format!("/users/{user}/access_rules"), &asked, rules)
+    list::from_items(&cx, &format!("/users/{user}/access_rules"), &query, rules)
 }
 
 async fn show(

@@ -1,11 +1,11 @@
-//! `/role_assignments`: who has which role where, as given or as it takes effect.
+//! `/role_assignments`: direct or effective role assignments.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use api::{Asked, Caller, Dialect, Fault, Json, Param, Parameters, RequestCx, Routes};
+use api::{Caller, Dialect, Fault, Json, Param, Parameters, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use identity::ops::assignments::{Assignment, AssignmentFilter};
 use identity::record::{Actor, Domain, Grant, Group, Project, Role, Target, User};
@@ -14,12 +14,12 @@ use serde_json::{Value, json};
 use store::{DecodeError, Key, Reader, Record};
 
 use crate::params::{get, is_on};
-use crate::policy::Within;
+use crate::policy::PolicyScope;
 use crate::resource::base;
 use crate::{Cloud, policy};
 
-/// Assignments whose names are looked up at once: others wait meanwhile.
-const NAMED_AT_ONCE: usize = 500;
+/// Assignments whose names are looked up per read, which blocks updates of the view.
+const NAMES_PER_READ: usize = 500;
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone).get("/role_assignments", list)
@@ -30,35 +30,37 @@ struct Filters;
 
 impl Parameters for Filters {
     const ALL: &'static [Param] = &[
-        Param::new("user.id", "The user who has the role."),
-        Param::new("group.id", "The group that has the role. Not together with `effective`."),
+        Param::new("user.id", "The user that has the role."),
+        Param::new("group.id", "The group that has the role. Cannot be combined with `effective`."),
         Param::new("role.id", "The role."),
-        Param::new("scope.project.id", "The project in which it is had."),
-        Param::new("scope.domain.id", "The domain in which it is had."),
-        Param::new("scope.system", "Only roles that are had in the whole cloud."),
+        Param::new("scope.project.id", "The project on which the role is assigned."),
+        Param::new("scope.domain.id", "The domain on which the role is assigned."),
+        Param::new("scope.system", "Only system role assignments."),
         Param::new(
             "scope.OS-INHERIT:inherited_to",
-            "`projects`: only roles that projects inherit; with `effective`, only those that they have inherited.",
+            "`projects`: only inheritable assignments; with `effective`, only inherited ones.",
         ),
-        Param::new(
-            "effective",
-            "Shows what users have in effect, through groups, other roles and projects above as well.",
-        ),
-        Param::new("include_names", "Shows names beside ids."),
-        Param::new("include_subtree", "Shows also those in all projects below the one in `scope.project.id`."),
+        Param::new("effective", "Lists users' effective roles, including group, implied and inherited roles."),
+        Param::new("include_names", "Includes names as well as ids."),
+        Param::new("include_subtree", "Includes assignments on all projects below `scope.project.id`."),
     ];
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
     let within = policy::reads(&caller, "list_role_assignments")?;
-    let effective = is_on(&asked.pairs, "effective");
-    if effective && get(&asked.pairs, "group.id").is_some() {
+    let effective = is_on(&params.pairs, "effective");
+    if effective && get(&params.pairs, "group.id").is_some() {
         return Err(Fault::bad_request("Combining effective and group filter will always result in an empty list."));
     }
-    if is_on(&asked.pairs, "include_subtree") && get(&asked.pairs, "scope.project.id").is_none() {
+    if is_on(&params.pairs, "include_subtree") && get(&params.pairs, "scope.project.id").is_none() {
         return Err(Fault::bad_request("scope.project.id must be specified if include_subtree is also specified."));
     }
-    let filter = match wanted(&asked.pairs) {
+    let filter = match parse_filter(&params.pairs) {
         Some(filter) => narrow(&within, &cloud, filter).await?,
         None => None,
     };
@@ -68,23 +70,23 @@ async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<F
         Some(filter) => cloud.assignments(&filter).await?,
     };
     let mut names = Names::default();
-    if is_on(&asked.pairs, "include_names") {
-        for some in found.chunks(NAMED_AT_ONCE) {
+    if is_on(&params.pairs, "include_names") {
+        for some in found.chunks(NAMES_PER_READ) {
             let more = |reader: &Reader<'_>| {
                 let mut more = Names::default();
                 more.add_all(reader, some)?;
                 Ok(more)
             };
-            names.0.extend(cloud.ask(more).await?.0);
+            names.0.extend(cloud.query(more).await?.0);
         }
     }
-    let shown: Vec<Value> = found.iter().map(|assignment| shape(&cx, assignment, &names)).collect();
+    let shown: Vec<Value> = found.iter().map(|assignment| assignment_json(&cx, assignment, &names)).collect();
     let link = format!("{}/role_assignments", base(&cx));
     Ok(Json(json!({ "role_assignments": shown, "links": { "self": link, "next": null, "previous": null } })))
 }
 
-/// What the filters want; `None`: nothing can pass them.
-fn wanted(pairs: &[(String, String)]) -> Option<AssignmentFilter> {
+/// Parses the filters; `None`: they can match nothing.
+fn parse_filter(pairs: &[(String, String)]) -> Option<AssignmentFilter> {
     fn id<I: FromStr>(pairs: &[(String, String)], name: &str) -> Option<Option<I>> {
         get(pairs, name).map(str::parse::<I>).transpose().ok()
     }
@@ -94,7 +96,7 @@ fn wanted(pairs: &[(String, String)]) -> Option<AssignmentFilter> {
     let system = get(pairs, "scope.system").map(|_| Target::System);
     let actors: Vec<Actor> = user.into_iter().chain(group).collect();
     let targets: Vec<Target> = project.into_iter().chain(domain).chain(system).collect();
-    // An assignment has one of each.
+    // An assignment has one actor and one target.
     if actors.len() > 1 || targets.len() > 1 {
         return None;
     }
@@ -107,9 +109,9 @@ fn wanted(pairs: &[(String, String)]) -> Option<AssignmentFilter> {
     })
 }
 
-/// The same filter for what the caller may read: in a domain, and in the projects there. `None`: it asks for something else.
+/// Restricts the filter to the caller's domain and its projects. `None`: the filter's target is outside it.
 async fn narrow(
-    within: &Within,
+    within: &PolicyScope,
     cloud: &Identity,
     filter: AssignmentFilter,
 ) -> Result<Option<AssignmentFilter>, Fault> {
@@ -121,7 +123,7 @@ async fn narrow(
         Some(Target::Domain(id) | Target::ProjectsOf(id)) => id == own,
         Some(Target::Project(id) | Target::ProjectsBelow(id)) => {
             cloud
-                .ask(|reader| Ok(reader.get::<Project>(id)?.is_some_and(|(project, _)| project.domain == *own)))
+                .query(|reader| Ok(reader.get::<Project>(id)?.is_some_and(|(project, _)| project.domain == *own)))
                 .await?
         }
         Some(Target::System) => false,
@@ -129,12 +131,12 @@ async fn narrow(
     Ok(is_within.then_some(filter))
 }
 
-/// What things are called and in which domain they are, by the keys of their records: for `include_names`.
+/// Names and domains by record key, for `include_names`.
 #[derive(Default)]
 struct Names(BTreeMap<Key, (String, Option<DomainId>)>);
 
 impl Names {
-    /// Adds the names of all that these assignments speak of.
+    /// Adds the names of all resources that these assignments refer to.
     fn add_all(&mut self, reader: &Reader<'_>, assignments: &[Assignment]) -> Result<(), DecodeError> {
         for Assignment { grant, .. } in assignments {
             match &grant.actor {
@@ -153,19 +155,19 @@ impl Names {
         Ok(())
     }
 
-    /// Adds a thing, and the domain that it is in.
+    /// Adds a resource and its domain.
     fn add<R: Record>(
         &mut self,
         reader: &Reader<'_>,
         id: &impl Display,
-        called: fn(R) -> (String, Option<DomainId>),
+        describe: fn(R) -> (String, Option<DomainId>),
     ) -> Result<(), DecodeError> {
         let key = R::key_of(id);
         if self.0.contains_key(&key) {
             return Ok(());
         }
         let Some((record, _)) = reader.get::<R>(id)? else { return Ok(()) };
-        let (name, domain) = called(record);
+        let (name, domain) = describe(record);
         if let Some(domain) = &domain {
             self.add(reader, domain, |it: Domain| (it.name, None))?;
         }
@@ -184,9 +186,9 @@ impl Names {
     }
 }
 
-fn shape(cx: &RequestCx, assignment: &Assignment, names: &Names) -> Value {
+fn assignment_json(cx: &RequestCx, assignment: &Assignment, names: &Names) -> Value {
     let Assignment { grant, through } = assignment;
-    let (who, actor) = match &grant.actor {
+    let (actor_kind, actor) = match &grant.actor {
         Actor::User(id) => ("user", names.object::<User>(id.as_str())),
         Actor::Group(id) => ("group", names.object::<Group>(id.as_str())),
     };
@@ -208,7 +210,7 @@ fn shape(cx: &RequestCx, assignment: &Assignment, names: &Names) -> Value {
             links["prior_role"] = json!(format!("{}/prior_role/{}/implies/{}", base(cx), through.role, grant.role));
         }
     }
-    json!({ who: actor, "scope": scope, "role": names.object::<Role>(grant.role.as_str()), "links": links })
+    json!({ actor_kind: actor, "scope": scope, "role": names.object::<Role>(grant.role.as_str()), "links": links })
 }
 
 fn link(cx: &RequestCx, grant: &Grant) -> String {

@@ -1,4 +1,4 @@
-//! `/auth`: tokens and their catalog. What one can get a token for is in [`scopes`].
+//! `/auth`: tokens and their catalog. The available scopes are in [`scopes`].
 
 mod body;
 mod receipt;
@@ -8,18 +8,18 @@ mod scopes;
 use std::sync::Arc;
 
 use api::extract::TOKEN_BYTES_MAX;
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::header::{AGE, WARNING};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use identity::login::{LoginError, Proof};
-use identity::token::Place;
-use identity::{AuthError, Identity, Verified};
+use identity::token::TokenScope;
+use identity::{AuthError, Identity, VerifiedToken};
 use serde_json::{Value, json};
-use store::Stale;
+use store::Staleness;
 use world::Wall;
 
-use crate::kinds::Wrapped;
+use crate::field_types::Envelope;
 use crate::params::{get, is_on};
 use crate::resource::base;
 use crate::{Cloud, policy};
@@ -38,43 +38,45 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
 }
 
 const SUBJECT_TOKEN: Param =
-    Param { is_header: true, ..Param::new("X-Subject-Token", "The token that the request is about.") };
-const NO_CATALOG: Param = Param::new("nocatalog", "Leaves the catalog out.");
+    Param { is_header: true, ..Param::new("X-Subject-Token", "The token to validate or revoke.") };
+const NO_CATALOG: Param = Param::new("nocatalog", "Omits the catalog.");
 
-/// Parameters of a request for a token.
+/// Parameters of token issuance.
 struct Issue;
 
 impl Parameters for Issue {
     const ALL: &'static [Param] = &[NO_CATALOG, receipt::PARAM];
 }
 
-/// Parameters of a question about a token.
+/// Parameters of token validation.
 struct Validation;
 
 impl Parameters for Validation {
     const ALL: &'static [Param] = &[
         SUBJECT_TOKEN,
         NO_CATALOG,
-        Param::new("allow_expired", "Tells also of a token that has ended within the last 48 hours."),
+        Param::new("allow_expired", "Also accepts a token that expired within the last 48 hours."),
         Param {
             is_header: true,
-            ..Param::new(ACCESS_RULES, "`1`: the service obeys access rules. Without it their tokens are not found.")
+            ..Param::new(
+                ACCESS_RULES,
+                "`1`: the service enforces access rules. Without it, tokens with access rules are not found.",
+            )
         },
     ];
 }
 
-/// Parameters of the return of a token.
+/// Parameters of token revocation.
 struct Subject;
 
 impl Parameters for Subject {
     const ALL: &'static [Param] = &[SUBJECT_TOKEN];
 }
 
-type TokenAnswer = (StatusCode, HeaderMap, Json<Value>);
+type TokenResponse = (StatusCode, HeaderMap, Json<Value>);
 
-/// What an answer that may be out of date says, in the words of RFC 7234: how many seconds ago it was known to be so, and
-/// that this could not be checked.
-fn told(stale: Option<&Stale>, now: Wall) -> HeaderMap {
+/// The RFC 7234 headers of a possibly stale response: its age in seconds, and a warning that revalidation failed.
+fn staleness_headers(stale: Option<&Staleness>, now: Wall) -> HeaderMap {
     let mut headers = HeaderMap::new();
     if let Some(stale) = stale {
         headers.insert(AGE, HeaderValue::from(now.as_secs().saturating_sub(stale.as_of.as_secs())));
@@ -93,76 +95,79 @@ async fn issue(
     State(cloud): Cloud,
     cx: RequestCx,
     headers: HeaderMap,
-    asked: Asked<Issue>,
-    Body(request): Body<Wrapped<request::Request>>,
-) -> Result<TokenAnswer, Fault> {
-    let (mut proofs, wish) = request.read(&cx)?;
+    params: QueryParams<Issue>,
+    Body(request): Body<Envelope<request::Request>>,
+) -> Result<TokenResponse, Fault> {
+    let (mut proofs, scope) = request.read(&cx)?;
     proofs.extend(receipt::sent(&headers).map(Proof::Receipt));
-    let (token, verified) = match cloud.login(&proofs, &wish).await {
+    let (token, verified) = match cloud.login(&proofs, &scope).await {
         Ok(issued) => issued,
-        Err(LoginError::Unfinished(receipt)) => return receipt::answer(&receipt),
-        Err(error) => return Err(refusal(&cx, error)),
+        Err(LoginError::Incomplete(receipt)) => return receipt::response(&receipt),
+        Err(error) => return Err(login_fault(&cx, error)),
     };
-    let (headers, body) = answer(&cloud, &cx, &verified, &asked.pairs).await?;
+    let (headers, body) = token_response(&cloud, &cx, &verified, &params.pairs).await?;
     Ok((StatusCode::CREATED, with_token(headers, &token)?, Json(body)))
 }
 
-/// The client learns little of the reason, operators do.
-pub(crate) fn refusal(cx: &RequestCx, error: LoginError) -> Fault {
+/// Maps a login error. The client gets few details; the log has the full reason.
+pub(crate) fn login_fault(cx: &RequestCx, error: LoginError) -> Fault {
     tracing::info!(request_id = %cx.request_id, %error, "no token was issued");
     match error {
-        LoginError::Refused(_) | LoginError::Unfinished(_) => Fault::unauthorized(REFUSED),
-        // Whoever is told so knows the password. Horizon then asks for a new one.
+        LoginError::Refused(_) | LoginError::Incomplete(_) => Fault::unauthorized(REFUSED),
+        // Only a client that knows the password sees this. Horizon then prompts for a new one.
         LoginError::PasswordExpired(_) => Fault::unauthorized(error.to_string()),
         LoginError::NoAccessKey => Fault::not_found(error.to_string()),
         LoginError::Forbidden(why) => Fault::forbidden(why),
         LoginError::Busy(_) => Fault::unavailable("Too many logins at the moment. Try again soon."),
-        // What is wrong is for the operator, who finds it in the log.
-        LoginError::NoKey(_) | LoginError::NotNow(_) => {
+        // The cause is logged for the operator.
+        LoginError::NoKey(_) | LoginError::Unavailable(_) => {
             Fault::unavailable("No token can be issued at the moment. Try again soon.")
         }
-        LoginError::Uncounted(error) => error.into(),
+        LoginError::TrustUse(error) => error.into(),
         LoginError::Read(error) => error.into(),
         LoginError::Damaged(error) => error.into(),
     }
 }
 
-pub(crate) async fn answer(
+pub(crate) async fn token_response(
     cloud: &Identity,
     cx: &RequestCx,
-    verified: &Verified,
+    verified: &VerifiedToken,
     pairs: &[(String, String)],
 ) -> Result<(HeaderMap, Value), Fault> {
-    if verified.claims.place == Place::Nowhere || get(pairs, "nocatalog").is_some() {
+    if verified.claims.scope == TokenScope::Unscoped || get(pairs, "nocatalog").is_some() {
         return Ok((HeaderMap::new(), body::token(verified, None)));
     }
     let (catalog, stale) = cloud.catalog(&verified.caller).await?;
-    Ok((told(stale.as_ref(), cloud.world().wall()), body::token(verified, Some((&catalog, &cx.platform.public_url)))))
+    Ok((
+        staleness_headers(stale.as_ref(), cloud.world().wall()),
+        body::token(verified, Some((&catalog, &cx.platform.public_url))),
+    ))
 }
 
 fn no_subject() -> Fault {
     Fault::not_found("Could not find token in the header X-Subject-Token.")
 }
 
-/// The token that a request is about, which only its owner and administrators may ask about. `ended`: also one that has ended.
+/// The subject token, which only its owner and administrators may inspect. `allow_expired` also accepts an expired one.
 async fn subject(
     caller: &Caller,
     cloud: &Identity,
     headers: &HeaderMap,
-    ended: bool,
-) -> Result<(String, Arc<Verified>), Fault> {
+    allow_expired: bool,
+) -> Result<(String, Arc<VerifiedToken>), Fault> {
     let subject = headers.get(SUBJECT).and_then(|value| value.to_str().ok()).unwrap_or("");
     if subject.is_empty() || subject.len() > TOKEN_BYTES_MAX {
         return Err(no_subject());
     }
     let verified = match cloud.inspect(subject).await {
-        Err(AuthError::Invalid(_)) if ended => cloud.inspect_ended(subject).await,
+        Err(AuthError::Invalid(_)) if allow_expired => cloud.inspect_expired(subject).await,
         verified => verified,
     };
     let verified = match verified {
         Ok(verified) => verified,
         Err(AuthError::Invalid(_)) => return Err(no_subject()),
-        Err(error @ AuthError::NotNow(_)) => return Err(error.into()),
+        Err(error @ AuthError::Unavailable(_)) => return Err(error.into()),
     };
     let own = verified.caller.user_id == caller.user_id || caller.has_role("service");
     if !own {
@@ -171,8 +176,8 @@ async fn subject(
     Ok((subject.to_owned(), verified))
 }
 
-/// Whether whoever asks obeys access rules: a service that does not know them would permit everything.
-pub(crate) fn obeys_access_rules(headers: &HeaderMap) -> bool {
+/// Whether the calling service enforces access rules. One that ignores them would permit everything.
+pub(crate) fn enforces_access_rules(headers: &HeaderMap) -> bool {
     let version = headers.get(ACCESS_RULES).and_then(|value| value.to_str().ok()?.trim().parse::<f32>().ok());
     version.is_some_and(|version| version >= 1.0)
 }
@@ -182,14 +187,14 @@ async fn show(
     cx: RequestCx,
     State(cloud): Cloud,
     headers: HeaderMap,
-    asked: Asked<Validation>,
-) -> Result<TokenAnswer, Fault> {
-    let ended = is_on(&asked.pairs, "allow_expired");
-    let (token, verified) = subject(&caller, &cloud, &headers, ended).await?;
-    if !verified.caller.access_rules.is_empty() && !obeys_access_rules(&headers) {
+    params: QueryParams<Validation>,
+) -> Result<TokenResponse, Fault> {
+    let allow_expired = is_on(&params.pairs, "allow_expired");
+    let (token, verified) = subject(&caller, &cloud, &headers, allow_expired).await?;
+    if !verified.caller.access_rules.is_empty() && !enforces_access_rules(&headers) {
         return Err(no_subject());
     }
-    let (headers, body) = answer(&cloud, &cx, &verified, &asked.pairs).await?;
+    let (headers, body) = token_response(&cloud, &cx, &verified, &params.pairs).await?;
     Ok((StatusCode::OK, with_token(headers, &token)?, Json(body)))
 }
 
@@ -197,7 +202,7 @@ async fn revoke(
     caller: Caller,
     State(cloud): Cloud,
     headers: HeaderMap,
-    _: Asked<Subject>,
+    _: QueryParams<Subject>,
 ) -> Result<StatusCode, Fault> {
     let (_, verified) = subject(&caller, &cloud, &headers, false).await?;
     cloud.revoke(&verified).await?;
@@ -211,5 +216,5 @@ async fn catalog(caller: Caller, cx: RequestCx, State(cloud): Cloud) -> Result<(
     let (catalog, stale) = cloud.catalog(&caller).await?;
     let links = json!({ "self": format!("{}/auth/catalog", base(&cx)) });
     let body = json!({ "catalog": body::catalog(&catalog, &cx.platform.public_url), "links": links });
-    Ok((told(stale.as_ref(), cloud.world().wall()), Json(body)))
+    Ok((staleness_headers(stale.as_ref(), cloud.world().wall()), Json(body)))
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::body::{Flag, Ignored, List, OrNull};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::body::{Flag, IgnoredMembers, List, OrNull};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::ops::credentials::NewCredential;
@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use store::Record;
 
 use crate::access_rules::{self, NewRule};
-use crate::kinds::{AnyText, Clearable, Wrapped};
+use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::params::{LIMIT, MARKER, get};
-use crate::resource::{Field, Shown, fields, object, one};
+use crate::resource::{Field, Resource, fields, object, one};
 use crate::roles::{self, RoleRef};
 use crate::{Cloud, list, policy};
 
@@ -25,7 +25,7 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
         .post(
             "/users/{user_id}/application_credentials",
             create,
-            Repeat::made(ApplicationCredential::TABLE, StatusCode::CREATED),
+            Repeat::creates(ApplicationCredential::TABLE, StatusCode::CREATED),
         )
         .get("/users/{user_id}/application_credentials/{credential_id}", show)
         .delete("/users/{user_id}/application_credentials/{credential_id}", delete)
@@ -37,7 +37,7 @@ struct Credential {
     roles: Vec<Role>,
 }
 
-impl Shown for Credential {
+impl Resource for Credential {
     const ONE: &'static str = "application_credential";
     const MANY: &'static str = "application_credentials";
     const FIELDS: &'static [&'static [Field<Credential>]] = &[
@@ -58,7 +58,7 @@ impl Shown for Credential {
         ],
         &[Field::optional("access_rules", |it| {
             let rules = &it.record.access_rules;
-            json!((!rules.is_empty()).then(|| rules.iter().map(access_rules::brief).collect::<Vec<_>>()))
+            json!((!rules.is_empty()).then(|| rules.iter().map(access_rules::summary).collect::<Vec<_>>()))
         })],
     ];
 
@@ -82,26 +82,26 @@ impl Parameters for Filters {
 }
 
 api::body! {
-    /// An application credential to be made.
-    struct New in "application_credential" {
-        /// 1 to 255 characters, which no other credential of the user has.
+    /// An application credential to create.
+    struct CreateRequest in "application_credential" {
+        /// 1 to 255 characters, unique among the user's credentials.
         "name" => name: AnyText,
-        "description" => description: Clearable,
-        /// Without it one is made, and shown this once.
+        "description" => description: ClearableText,
+        /// Generated if omitted, and shown only once.
         "secret" => secret: OrNull<AnyText>,
-        /// What it may at most. Without them, or with none, all that the user has in the project.
+        /// The upper bound of its roles. If omitted or empty, all of the user's roles on the project.
         "roles" => roles: OrNull<List<RoleRef>>,
-        /// A time in UTC. Made with an application credential, it ends no later than that.
+        /// A time in UTC. If created with an application credential, no later than that credential's expiry.
         "expires_at" => expires: OrNull<AnyText>,
-        /// Whether it may make and remove other credentials.
+        /// Whether it may create and delete other credentials.
         "unrestricted" => unrestricted: OrNull<Flag>,
-        /// The requests that it may make. Without them, or with none, all that whoever makes it may.
+        /// The requests that it may make. If omitted or empty, all that its creator may make.
         "access_rules" => access_rules: OrNull<List<NewRule>>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
-/// A credential may make and remove others only if it was made to.
+/// Only an unrestricted credential may create and delete others.
 async fn refuse_restricted(caller: &Caller, cloud: &Identity) -> Result<(), Fault> {
     let Some(id) = &caller.application_credential else { return Ok(()) };
     if cloud.get::<ApplicationCredential>("application credential", id).await?.unrestricted {
@@ -116,17 +116,17 @@ async fn list(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(user): Path<String>,
-    asked: Asked<Filters>,
+    params: QueryParams<Filters>,
 ) -> Result<Json<Value>, Fault> {
     policy::owner_or_reader(&caller, &user, "list_application_credentials")?;
     policy::refuse_trust(&caller)?;
     let mut credentials = cloud.credentials_of(&user).await?;
-    if let Some(name) = get(&asked.pairs, "name") {
+    if let Some(name) = get(&params.pairs, "name") {
         credentials.retain(|credential| credential.name == name);
     }
     let roles = cloud.all::<Role>().await?;
     let credentials: Vec<_> = credentials.into_iter().map(|record| Credential::new(record, &roles)).collect();
-    list::page(&cx, &format!("/users/{user}/application_credentials"), &asked.pairs, credentials)
+    list::page(&cx, &format!("/users/{user}/application_credentials"), &params.pairs, credentials)
 }
 
 async fn show(
@@ -149,14 +149,14 @@ async fn create(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(user): Path<String>,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::owner(&caller, &user, "create_application_credential")?;
     policy::refuse_trust(&caller)?;
     refuse_restricted(&caller, &cloud).await?;
-    let ended = || Fault::bad_request("Invalid input for field 'expires_at': a time in UTC is expected");
-    let expires = new.expires.map(|text| api::time::parse(&text).ok_or_else(ended)).transpose()?;
-    let roles = new.roles.filter(|roles| !roles.is_empty()).map(roles::wanted).transpose()?;
+    let invalid_time = || Fault::bad_request("Invalid input for field 'expires_at': a time in UTC is expected");
+    let expires = new.expires.map(|text| api::time::parse(&text).ok_or_else(invalid_time)).transpose()?;
+    let roles = new.roles.filter(|roles| !roles.is_empty()).map(roles::ids_or_names).transpose()?;
     let (credential, secret) = cloud
         .create_credential(NewCredential {
             user: caller.user_id.clone(),
@@ -167,9 +167,9 @@ async fn create(
             roles,
             expires,
             unrestricted: new.unrestricted.unwrap_or(false),
-            access_rules: new.access_rules.unwrap_or_default().into_iter().map(NewRule::wanted).collect(),
-            within: caller.roles.clone(),
-            made_with: caller.application_credential.clone(),
+            access_rules: new.access_rules.unwrap_or_default().into_iter().map(NewRule::into_request).collect(),
+            caller_roles: caller.roles.clone(),
+            parent: caller.application_credential.clone(),
         })
         .await?;
     let mut object = object(&cx, &Credential::new(credential, &cloud.all::<Role>().await?));

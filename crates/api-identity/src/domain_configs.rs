@@ -1,7 +1,7 @@
-//! `/domains/{id}/config`: settings of domains for drivers that Keystone has and this cloud does not, such as LDAP.
+//! `/domains/{id}/config`: domain-specific configuration for Keystone drivers that this cloud lacks, such as LDAP.
 //!
-//! They are kept and shown for programs that expect that. They change nothing, above all not who can log in. Secrets among them
-//! are taken and not kept.
+//! It is stored and returned for clients that expect it. It has no effect, in particular none on authentication.
+//! Secrets are accepted but not stored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use api::{Body, Caller, Dialect, Fault, Json, Path, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
-use identity::ops::configs::{KNOWN, Part};
+use identity::ops::configs::{ConfigSelector, KNOWN};
 use identity::record::config::Options;
 use serde_json::{Map, Value, json};
 
@@ -34,14 +34,14 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
         .delete("/domains/{domain_id}/config/{group}/{option}", delete_option)
 }
 
-/// What everybody may read of the default domain: the rules for passwords.
+/// The password rules, which every user may read for the default domain.
 const COMPLIANCE: &str = "security_compliance";
 const COMPLIANCE_OPTIONS: [&str; 2] = ["password_regex", "password_regex_description"];
 
 api::body! {
     /// Settings of a domain.
     struct Settings {
-        /// Objects with settings, by group; or the one setting that the path names.
+        /// Objects with options, by group; or the single option that the path names.
         "config" => config: ByName<Any, 255>,
     }
 }
@@ -51,7 +51,7 @@ fn grouped(config: BTreeMap<String, Value>) -> Result<Options, Fault> {
     let mut options = Options::new();
     for (group, value) in config {
         let Value::Object(members) = value else {
-            let text = format!("Invalid input for field 'config': the group {group:.64} is no object of options");
+            let text = format!("Invalid input for field 'config': the group {group:.64} is not an object of options");
             return Err(Fault::bad_request(text));
         };
         options.extend(members.into_iter().map(|(name, value)| ((group.clone(), name), value.to_string())));
@@ -59,7 +59,7 @@ fn grouped(config: BTreeMap<String, Value>) -> Result<Options, Fault> {
     Ok(options)
 }
 
-fn answer(config: impl Into<Value>) -> Json<Value> {
+fn response(config: impl Into<Value>) -> Json<Value> {
     Json(json!({ "config": config.into() }))
 }
 
@@ -73,7 +73,7 @@ fn objects(options: Options) -> Map<String, Value> {
     all
 }
 
-/// What holds for a domain without settings: its users are this cloud's own.
+/// The default value of an option: users are stored in this cloud.
 fn default_of(group: &str, name: &str) -> Value {
     if (group, name) == ("identity", "driver") { json!("sql") } else { Value::Null }
 }
@@ -85,28 +85,28 @@ fn defaults_of(group: &str, names: &[&str]) -> Value {
 async fn defaults(caller: Caller) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_domain_config_default")?;
     let groups = KNOWN.iter().map(|(group, names)| ((*group).to_owned(), defaults_of(group, names)));
-    Ok(answer(groups.collect::<Map<_, _>>()))
+    Ok(response(groups.collect::<Map<_, _>>()))
 }
 
 async fn group_defaults(caller: Caller, Path(group): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_domain_config_default")?;
-    Part { group: Some(&group), name: None }.check()?;
+    ConfigSelector { group: Some(&group), name: None }.check()?;
     let names = KNOWN.iter().find(|(known, _)| *known == group).map(|(_, names)| *names).unwrap_or_default();
-    Ok(answer(json!({ group.as_str(): defaults_of(&group, names) })))
+    Ok(response(json!({ group.as_str(): defaults_of(&group, names) })))
 }
 
 async fn option_default(caller: Caller, Path((group, name)): Path<(String, String)>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_domain_config_default")?;
-    Part { group: Some(&group), name: Some(&name) }.check()?;
-    Ok(answer(json!({ name.as_str(): default_of(&group, &name) })))
+    ConfigSelector { group: Some(&group), name: Some(&name) }.check()?;
+    Ok(response(json!({ name.as_str(): default_of(&group, &name) })))
 }
 
 async fn show(caller: Caller, State(cloud): Cloud, Path(domain): Path<String>) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_domain_config")?;
-    Ok(answer(objects(cloud.domain_config(&domain, Part::default()).await?)))
+    Ok(response(objects(cloud.domain_config(&domain, ConfigSelector::default()).await?)))
 }
 
-/// Passwords follow no pattern here, which the answer says.
+/// Reports that no password pattern is enforced.
 fn compliance(domain: &str, name: Option<&str>) -> Result<Json<Value>, Fault> {
     let refuse = |text: &str| Err(Fault::forbidden(format!("Invalid domain specific configuration: {text}.")));
     if domain != "default" {
@@ -115,8 +115,8 @@ fn compliance(domain: &str, name: Option<&str>) -> Result<Json<Value>, Fault> {
         );
     }
     match name {
-        None => Ok(answer(json!({ COMPLIANCE: defaults_of(COMPLIANCE, &COMPLIANCE_OPTIONS) }))),
-        Some(name) if COMPLIANCE_OPTIONS.contains(&name) => Ok(answer(json!({ name: null }))),
+        None => Ok(response(json!({ COMPLIANCE: defaults_of(COMPLIANCE, &COMPLIANCE_OPTIONS) }))),
+        Some(name) if COMPLIANCE_OPTIONS.contains(&name) => Ok(response(json!({ name: null }))),
         Some(_) => refuse("Only password_regex and password_regex_description can be read"),
     }
 }
@@ -130,8 +130,8 @@ async fn show_group(
         return compliance(&domain, None);
     }
     policy::reader(&caller, "get_domain_config")?;
-    let part = Part { group: Some(&group), name: None };
-    Ok(answer(objects(cloud.domain_config(&domain, part).await?)))
+    let part = ConfigSelector { group: Some(&group), name: None };
+    Ok(response(objects(cloud.domain_config(&domain, part).await?)))
 }
 
 async fn show_option(
@@ -143,9 +143,9 @@ async fn show_option(
         return compliance(&domain, Some(&name));
     }
     policy::reader(&caller, "get_domain_config")?;
-    let part = Part { group: Some(&group), name: Some(&name) };
+    let part = ConfigSelector { group: Some(&group), name: Some(&name) };
     let found = objects(cloud.domain_config(&domain, part).await?);
-    Ok(answer(found.into_iter().next().map(|(_, option)| option).unwrap_or_default()))
+    Ok(response(found.into_iter().next().map(|(_, option)| option).unwrap_or_default()))
 }
 
 async fn replace(
@@ -161,16 +161,21 @@ async fn replace(
     Ok((status, current(&cloud, &domain).await?))
 }
 
-/// All settings that are shown, which may be none.
+/// All visible options, possibly none.
 async fn current(cloud: &Identity, domain: &str) -> Result<Json<Value>, Fault> {
-    match cloud.domain_config(domain, Part::default()).await {
-        Ok(options) => Ok(answer(objects(options))),
-        Err(identity::Error::NotFound { .. }) => Ok(answer(Map::new())),
+    match cloud.domain_config(domain, ConfigSelector::default()).await {
+        Ok(options) => Ok(response(objects(options))),
+        Err(identity::Error::NotFound { .. }) => Ok(response(Map::new())),
         Err(error) => Err(error.into()),
     }
 }
 
-async fn change(cloud: &Identity, domain: &str, part: Part<'_>, options: &Options) -> Result<Json<Value>, Fault> {
+async fn change(
+    cloud: &Identity,
+    domain: &str,
+    part: ConfigSelector<'_>,
+    options: &Options,
+) -> Result<Json<Value>, Fault> {
     cloud.update_domain_config(domain, part, options).await?;
     current(cloud, domain).await
 }
@@ -182,7 +187,7 @@ async fn update(
     Body(Settings { config }): Body<Settings>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_domain_config")?;
-    change(&cloud, &domain, Part::default(), &grouped(config)?).await
+    change(&cloud, &domain, ConfigSelector::default(), &grouped(config)?).await
 }
 
 async fn update_group(
@@ -192,7 +197,7 @@ async fn update_group(
     Body(Settings { config }): Body<Settings>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_domain_config")?;
-    change(&cloud, &domain, Part { group: Some(&group), name: None }, &grouped(config)?).await
+    change(&cloud, &domain, ConfigSelector { group: Some(&group), name: None }, &grouped(config)?).await
 }
 
 async fn update_option(
@@ -203,11 +208,11 @@ async fn update_option(
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_domain_config")?;
     let options = config.into_iter().map(|(name, value)| ((group.clone(), name), value.to_string())).collect();
-    change(&cloud, &domain, Part { group: Some(&group), name: Some(&name) }, &options).await
+    change(&cloud, &domain, ConfigSelector { group: Some(&group), name: Some(&name) }, &options).await
 }
 
 async fn delete(caller: Caller, State(cloud): Cloud, Path(domain): Path<String>) -> Result<StatusCode, Fault> {
-    remove(&caller, &cloud, &domain, Part::default()).await
+    remove(&caller, &cloud, &domain, ConfigSelector::default()).await
 }
 
 async fn delete_group(
@@ -215,7 +220,7 @@ async fn delete_group(
     State(cloud): Cloud,
     Path((domain, group)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
-    remove(&caller, &cloud, &domain, Part { group: Some(&group), name: None }).await
+    remove(&caller, &cloud, &domain, ConfigSelector { group: Some(&group), name: None }).await
 }
 
 async fn delete_option(
@@ -223,10 +228,15 @@ async fn delete_option(
     State(cloud): Cloud,
     Path((domain, group, name)): Path<(String, String, String)>,
 ) -> Result<StatusCode, Fault> {
-    remove(&caller, &cloud, &domain, Part { group: Some(&group), name: Some(&name) }).await
+    remove(&caller, &cloud, &domain, ConfigSelector { group: Some(&group), name: Some(&name) }).await
 }
 
-async fn remove(caller: &Caller, cloud: &Identity, domain: &str, part: Part<'_>) -> Result<StatusCode, Fault> {
+async fn remove(
+    caller: &Caller,
+    cloud: &Identity,
+    domain: &str,
+    part: ConfigSelector<'_>,
+) -> Result<StatusCode, Fault> {
     policy::admin(caller, "delete_domain_config")?;
     cloud.delete_domain_config(domain, part).await?;
     Ok(StatusCode::NO_CONTENT)

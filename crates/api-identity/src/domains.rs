@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::body::{Flag, OrNull, Rest, Set};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::ops::domains::DomainPatch;
@@ -12,22 +12,22 @@ use identity::{DomainId, Identity};
 use serde_json::Value;
 use store::{DecodeError, Reader, Record};
 
-use crate::kinds::{AnyText, Clearable, Options, Wrapped, options};
-use crate::list::{self, Listed, Query, Source};
+use crate::field_types::{AnyText, ClearableText, Envelope, Options, options};
+use crate::list::{self, Listable, Query, Source};
 use crate::params::{ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
-use crate::resource::{Field, Object, Shown, attachable, created, fields, kept, one};
+use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
 use crate::{Cloud, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/domains", list)
-        .post("/domains", create, Repeat::made(Domain::TABLE, StatusCode::CREATED))
+        .post("/domains", create, Repeat::creates(Domain::TABLE, StatusCode::CREATED))
         .get("/domains/{domain_id}", show)
         .patch("/domains/{domain_id}", update)
         .delete("/domains/{domain_id}", delete)
 }
 
-impl Shown for Domain {
+impl Resource for Domain {
     const ONE: &'static str = "domain";
     const MANY: &'static str = "domains";
     const FIELDS: &'static [&'static [Field<Domain>]] = &[fields![
@@ -39,12 +39,12 @@ impl Shown for Domain {
         "options" => |it| options(it.immutable),
     ]];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.extra.members()
     }
 }
 
-impl Listed for Domain {
+impl Listable for Domain {
     fn source(reader: &Reader<'_>, query: &Query<'_, Domain>) -> Result<Source, DecodeError> {
         Ok(match (query.exact("id"), query.exact("name")) {
             (Some(id), _) => Source::One(Some(id.to_owned())),
@@ -62,14 +62,14 @@ impl Parameters for Filters {
 }
 
 api::body! {
-    /// A domain to be made.
-    struct New in "domain" {
-        /// 1 to 64 characters, which no other domain has in any letter case.
+    /// A domain to create.
+    struct CreateRequest in "domain" {
+        /// 1 to 64 characters, unique among domains regardless of case.
         "name" => name: AnyText,
-        "description" => description: Clearable,
+        "description" => description: ClearableText,
         "enabled" => enabled: OrNull<Flag>,
         "tags" => tags: Option<Set<AnyText>>,
-        /// Its id. Without it one is drawn.
+        /// Its id. Generated if omitted.
         "explicit_domain_id" => id: OrNull<AnyText>,
         "options" => options: OrNull<Options>,
         "*" => extra: Rest,
@@ -78,11 +78,11 @@ api::body! {
 
 api::body! {
     /// Changes to a domain.
-    struct Changed in "domain" {
-        /// Only the one that it has.
+    struct UpdateRequest in "domain" {
+        /// Immutable; must match if present.
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,
-        "description" => description: Clearable,
+        "description" => description: ClearableText,
         /// A domain has to be disabled before it can be deleted.
         "enabled" => enabled: OrNull<Flag>,
         "tags" => tags: OrNull<Set<AnyText>>,
@@ -91,7 +91,7 @@ api::body! {
     }
 }
 
-/// The domain that a new thing goes to: the one named, else the one of the caller's scope.
+/// The domain of a new resource: the specified one, else that of the caller's scope.
 pub(crate) fn domain_for(caller: &Caller, wanted: Option<&str>) -> Result<DomainId, Fault> {
     if let Some(wanted) = wanted {
         return wanted
@@ -102,10 +102,15 @@ pub(crate) fn domain_for(caller: &Caller, wanted: Option<&str>) -> Result<Domain
     Ok(scope.map_or_else(|| caller.user_domain.0.clone(), |(id, _)| id.clone()))
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
     let within = policy::reads(&caller, "list_domains")?;
     let only = within.only().map(|domain| ("id", domain.as_str()));
-    list::table_where::<Domain, _>(&cloud, &cx, &asked, only).await
+    list::table_where::<Domain, _>(&cloud, &cx, &params, only).await
 }
 
 async fn show(
@@ -123,7 +128,7 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_domain")?;
     let id = match new.id {
@@ -137,7 +142,7 @@ async fn create(
         enabled: new.enabled.unwrap_or(true),
         deleting: false,
         tags: new.tags.unwrap_or_default(),
-        extra: Extra::new(attachable::<Domain>(new.extra)),
+        extra: Extra::new(extra_members::<Domain>(new.extra)),
         immutable: new.options.and_then(|options| options.immutable).flatten(),
     };
     Ok(created(&cx, &cloud.create_domain(domain).await?))
@@ -148,12 +153,12 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_domain")?;
-    kept("Domain ID", changed.id.as_deref(), Some(&id))?;
-    let Changed { name, description, enabled, tags, options, extra, .. } = changed;
-    let (name, extra) = (name.map(|name| name.trim().to_owned()), attachable::<Domain>(extra));
+    check_unchanged("Domain ID", changed.id.as_deref(), Some(&id))?;
+    let UpdateRequest { name, description, enabled, tags, options, extra, .. } = changed;
+    let (name, extra) = (name.map(|name| name.trim().to_owned()), extra_members::<Domain>(extra));
     let immutable = options.and_then(|options| options.immutable);
     let patch = DomainPatch { name, description, enabled, tags, extra, immutable };
     Ok(one(&cx, &cloud.update_domain(&id, &patch).await?))

@@ -1,9 +1,9 @@
-//! `/users/{id}/credentials/OS-EC2`: key pairs for services that speak EC2's or S3's protocol.
+//! `/users/{id}/credentials/OS-EC2`: key pairs for EC2- and S3-compatible services.
 
 use std::sync::Arc;
 
-use api::body::Ignored;
-use api::{Again, Body, Caller, Dialect, Fault, Json, Path, Repeat, RequestCx, Routes};
+use api::body::IgnoredMembers;
+use api::{Body, Caller, Dialect, Fault, Json, Path, Repeat, ReplayInfo, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::ops::user_credentials::NewUserCredential;
@@ -13,8 +13,8 @@ use identity::{Identity, ProjectId};
 use serde_json::{Value, json};
 use store::Record;
 
-use crate::kinds::AnyText;
-use crate::reach::Reach;
+use crate::credential_access::CredentialAccess;
+use crate::field_types::AnyText;
 use crate::resource::base;
 use crate::{Cloud, policy};
 
@@ -23,23 +23,23 @@ const ALL: &str = "/users/{user_id}/credentials/OS-EC2";
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get(ALL, list)
-        .post(ALL, create, Repeat::made_again(UserCredential::TABLE))
-        .again(ALL, again)
+        .post(ALL, create, Repeat::creates_custom(UserCredential::TABLE))
+        .replay(ALL, replay_create)
         .get("/users/{user_id}/credentials/OS-EC2/{access_key}", show)
         .delete("/users/{user_id}/credentials/OS-EC2/{access_key}", delete)
 }
 
 api::body! {
-    /// An EC2 credential to be made.
-    struct New {
+    /// An EC2 credential to create.
+    struct CreateRequest {
         /// The project that it is for.
         "tenant_id" => project: AnyText,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 fn object(cx: &RequestCx, cloud: &Identity, credential: &UserCredential) -> Result<Value, Fault> {
-    let blob = cloud.open_user_credential(credential)?;
+    let blob = cloud.decrypt_user_credential(credential)?;
     let text = |name: &str| ec2_text(&blob, name).unwrap_or_default();
     let access = text("access");
     let path: String = form_urlencoded::byte_serialize(access.as_bytes()).collect();
@@ -67,7 +67,7 @@ async fn own(
     };
     let found = found.filter(|credential| credential.user.as_str() == user && credential.is(EC2));
     let credential = found.ok_or_else(|| Fault::not_found(format!("Could not find credential: {access}.")))?;
-    Reach::of(caller, cloud).await?.check(&credential, action)?;
+    CredentialAccess::of(caller, cloud).await?.check(&credential, action)?;
     Ok(credential)
 }
 
@@ -79,7 +79,7 @@ async fn list(
 ) -> Result<Json<Value>, Fault> {
     policy::owner_or_admin(&caller, &user, "ec2_list_credentials")?;
     cloud.get::<User>("user", &user).await?;
-    let reach = Reach::of(&caller, &cloud).await?;
+    let reach = CredentialAccess::of(&caller, &cloud).await?;
     let mut credentials = cloud.user_credentials_of(&user).await?;
     credentials.retain(|credential| credential.is(EC2) && reach.covers(credential));
     let shown = credentials.iter().map(|credential| object(&cx, &cloud, credential)).collect::<Result<Vec<_>, _>>()?;
@@ -93,11 +93,11 @@ async fn create(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(user): Path<String>,
-    Body(New { project, .. }): Body<New>,
+    Body(CreateRequest { project, .. }): Body<CreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::member_or_admin(&caller, &user, "ec2_create_credential")?;
     let project = cloud.get::<Project>("project", &project).await?.id;
-    let reach = Reach::of(&caller, &cloud).await?;
+    let reach = CredentialAccess::of(&caller, &cloud).await?;
     reach.check_new(EC2, Some(&project))?;
     let new = NewUserCredential {
         user: cloud.get::<User>("user", &user).await?.id,
@@ -105,26 +105,30 @@ async fn create(
         kind: EC2.to_owned(),
         blob: cloud.new_ec2_pair(),
         extra: serde_json::Map::new(),
-        made_with: reach.maker(),
+        parent: reach.parent_id(),
     };
-    made(&cx, &cloud, &cloud.create_user_credential(new).await?)
+    created_response(&cx, &cloud, &cloud.create_user_credential(new).await?)
 }
 
-fn made(cx: &RequestCx, cloud: &Identity, credential: &UserCredential) -> Result<(StatusCode, Json<Value>), Fault> {
+fn created_response(
+    cx: &RequestCx,
+    cloud: &Identity,
+    credential: &UserCredential,
+) -> Result<(StatusCode, Json<Value>), Fault> {
     Ok((StatusCode::CREATED, Json(json!({ "credential": object(cx, cloud, credential)? }))))
 }
 
-/// `POST` that has happened: what it made, as it is now.
-async fn again(
+/// Replays a completed `POST`: returns the current credential.
+async fn replay_create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
     Path(user): Path<String>,
-    before: Again,
+    before: ReplayInfo,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::member_or_admin(&caller, &user, "ec2_create_credential")?;
     let id = before.ids().next().unwrap_or_default();
-    made(&cx, &cloud, &cloud.get::<UserCredential>("credential", id).await?)
+    created_response(&cx, &cloud, &cloud.get::<UserCredential>("credential", id).await?)
 }
 
 async fn show(

@@ -1,10 +1,10 @@
-//! `/OS-EP-FILTER/endpoint_groups`: endpoints that have something in common. Which projects they are for is in
+//! `/OS-EP-FILTER/endpoint_groups`: sets of endpoints selected by a filter. Their project associations are in
 //! [`crate::project_endpoints`].
 
 use std::sync::Arc;
 
 use api::body::{Nullable, Text};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
@@ -14,36 +14,36 @@ use serde_json::{Map, Value, json};
 use store::Record;
 
 use crate::endpoints::interface;
-use crate::kinds::{AnyText, Clearable, Wrapped};
-use crate::list::{self, Listed};
+use crate::field_types::{AnyText, ClearableText, Envelope};
+use crate::list::{self, Listable};
 use crate::params::{LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
-use crate::resource::{Field, Shown, created, fields, filled, one};
+use crate::resource::{Field, Resource, created, fields, non_empty, one};
 use crate::{Cloud, fresh_id, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/OS-EP-FILTER/endpoint_groups", list)
-        .post("/OS-EP-FILTER/endpoint_groups", create, Repeat::made(EndpointGroup::TABLE, StatusCode::CREATED))
+        .post("/OS-EP-FILTER/endpoint_groups", create, Repeat::creates(EndpointGroup::TABLE, StatusCode::CREATED))
         .get("/OS-EP-FILTER/endpoint_groups/{endpoint_group_id}", show)
         .patch("/OS-EP-FILTER/endpoint_groups/{endpoint_group_id}", update)
         .delete("/OS-EP-FILTER/endpoint_groups/{endpoint_group_id}", delete)
 }
 
-impl Shown for EndpointGroup {
+impl Resource for EndpointGroup {
     const ONE: &'static str = "endpoint_group";
     const MANY: &'static str = "endpoint_groups";
     const EXTENSION: &'static str = "/OS-EP-FILTER";
     const FIELDS: &'static [&'static [Field<EndpointGroup>]] = &[fields![
         "id" => |it| it.id,
         "name" => |it| it.name,
-        "description" => |it| filled(&it.description),
-        "filters" => |it| shown(&it.filter),
+        "description" => |it| non_empty(&it.description),
+        "filters" => |it| filter_json(&it.filter),
     ]];
 }
 
-impl Listed for EndpointGroup {}
+impl Listable for EndpointGroup {}
 
-fn shown(filter: &EndpointFilter) -> Map<String, Value> {
+fn filter_json(filter: &EndpointFilter) -> Map<String, Value> {
     let service = filter.service.as_ref().map(|id| json!(id));
     let region = filter.region.as_ref().map(|id| json!(id));
     let interface = filter.interface.map(|interface| json!(interface.as_str()));
@@ -59,8 +59,8 @@ impl Parameters for Filters {
 }
 
 api::body! {
-    /// What the endpoints of a group have in common.
-    struct Common {
+    /// The criteria that select a group's endpoints.
+    struct Criteria {
         "service_id" => service: Option<AnyText>,
         /// null: endpoints without a region.
         "region_id" => region: Nullable<AnyText>,
@@ -70,33 +70,38 @@ api::body! {
 }
 
 api::body! {
-    /// An endpoint group to be made.
-    struct New in "endpoint_group" {
+    /// An endpoint group to create.
+    struct CreateRequest in "endpoint_group" {
         "name" => name: Text<1, 255>,
-        "description" => description: Clearable,
-        /// At least one of them.
-        "filters" => filter: Common,
+        "description" => description: ClearableText,
+        /// At least one criterion.
+        "filters" => filter: Criteria,
     }
 }
 
 api::body! {
     /// Changes to an endpoint group.
-    struct Changed in "endpoint_group" {
+    struct UpdateRequest in "endpoint_group" {
         "name" => name: Option<Text<1, 255>>,
-        "description" => description: Clearable,
-        /// All that the endpoints have in common from now on.
-        "filters" => filter: Option<Common>,
+        "description" => description: ClearableText,
+        /// Replaces all criteria.
+        "filters" => filter: Option<Criteria>,
     }
 }
 
-fn filter(common: Common) -> Result<EndpointFilter, Fault> {
-    let Common { service, region, interface: kind } = common;
+fn filter(criteria: Criteria) -> Result<EndpointFilter, Fault> {
+    let Criteria { service, region, interface: kind } = criteria;
     Ok(EndpointFilter { service, region, interface: kind.as_deref().map(interface).transpose()? })
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoint_groups")?;
-    list::table::<EndpointGroup, _>(&cloud, &cx, &asked).await
+    list::table::<EndpointGroup, _>(&cloud, &cx, &params).await
 }
 
 async fn show(
@@ -113,7 +118,7 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_endpoint_group")?;
     let group = EndpointGroup {
@@ -130,11 +135,11 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_endpoint_group")?;
-    let Changed { name, description, filter: common } = changed;
-    let patch = GroupPatch { name, description, filter: common.map(filter).transpose()? };
+    let UpdateRequest { name, description, filter: criteria } = changed;
+    let patch = GroupPatch { name, description, filter: criteria.map(filter).transpose()? };
     Ok(one(&cx, &cloud.update_endpoint_group(&id, &patch).await?))
 }
 

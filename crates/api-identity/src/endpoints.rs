@@ -1,9 +1,9 @@
-//! `/endpoints`: where services are reached.
+//! `/endpoints`: the addresses of services.
 
 use std::sync::Arc;
 
 use api::body::{Flag, Nullable, OrNull, Rest};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
@@ -12,22 +12,22 @@ use identity::record::{Endpoint, Extra, Interface, Service};
 use serde_json::{Value, json};
 use store::Record;
 
-use crate::kinds::{AnyText, Wrapped};
-use crate::list::{self, Listed};
+use crate::field_types::{AnyText, Envelope};
+use crate::list::{self, Listable};
 use crate::params::{LIMIT, MARKER, SORT_DIR, SORT_KEY};
-use crate::resource::{Field, Object, Shown, attachable, created, fields, kept, one};
+use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
 use crate::{Cloud, fresh_id, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/endpoints", list)
-        .post("/endpoints", create, Repeat::made(Endpoint::TABLE, StatusCode::CREATED))
+        .post("/endpoints", create, Repeat::creates(Endpoint::TABLE, StatusCode::CREATED))
         .get("/endpoints/{endpoint_id}", show)
         .patch("/endpoints/{endpoint_id}", update)
         .delete("/endpoints/{endpoint_id}", delete)
 }
 
-impl Shown for Endpoint {
+impl Resource for Endpoint {
     const ONE: &'static str = "endpoint";
     const MANY: &'static str = "endpoints";
     const FIELDS: &'static [&'static [Field<Endpoint>]] = &[fields![
@@ -40,17 +40,17 @@ impl Shown for Endpoint {
         "enabled" => |it| it.enabled,
     ]];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.extra.members()
     }
 
-    /// The address is the one that the catalog names.
+    /// Shows the same URL as the catalog.
     fn complete(&self, cx: &RequestCx, object: &mut Object) {
         object.insert("url".to_owned(), json!(self.url_at(&cx.platform.public_url)));
     }
 }
 
-impl Listed for Endpoint {}
+impl Listable for Endpoint {}
 
 /// Parameters of the list of endpoints.
 struct Filters;
@@ -58,7 +58,7 @@ struct Filters;
 impl Parameters for Filters {
     const ALL: &'static [Param] = &[
         Param::new("interface", "`public`, `internal` or `admin`."),
-        Param::new("service_id", "The service that is reached there."),
+        Param::new("service_id", "The service."),
         Param::new("region_id", "The region."),
         Param::new("region", "The old name of `region_id`."),
         LIMIT,
@@ -69,14 +69,14 @@ impl Parameters for Filters {
 }
 
 api::body! {
-    /// An endpoint to be made.
-    struct New in "endpoint" {
+    /// An endpoint to create.
+    struct CreateRequest in "endpoint" {
         "service_id" => service: AnyText,
         /// `public`, `internal` or `admin`.
         "interface" => interface: AnyText,
-        /// `$(public_endpoint)s` in it stands for the address at which the API was asked.
+        /// `$(public_endpoint)s` is a placeholder for the address at which the client reached the API.
         "url" => url: AnyText,
-        /// Made if there is no such region.
+        /// The region is created if it does not exist.
         "region_id" => region: OrNull<AnyText>,
         /// The old name of `region_id`.
         "region" => old_region: OrNull<AnyText>,
@@ -88,14 +88,14 @@ api::body! {
 
 api::body! {
     /// Changes to an endpoint.
-    struct Changed in "endpoint" {
-        /// Only the one that it has.
+    struct UpdateRequest in "endpoint" {
+        /// Immutable; must match if present.
         "id" => id: OrNull<AnyText>,
         "service_id" => service: OrNull<AnyText>,
         /// `public`, `internal` or `admin`.
         "interface" => interface: OrNull<AnyText>,
         "url" => url: OrNull<AnyText>,
-        /// Made if there is no such region; null: none.
+        /// The region is created if it does not exist; null: none.
         "region_id" => region: Nullable<AnyText>,
         /// The old name of `region_id`.
         "region" => old_region: Nullable<AnyText>,
@@ -109,9 +109,14 @@ pub(crate) fn interface(text: &str) -> Result<Interface, Fault> {
     text.parse().map_err(|error| Fault::bad_request(format!("Invalid input for field 'interface': {error}")))
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_endpoints")?;
-    list::table::<Endpoint, _>(&cloud, &cx, &asked).await
+    list::table::<Endpoint, _>(&cloud, &cx, &params).await
 }
 
 async fn show(
@@ -128,7 +133,7 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_endpoint")?;
     if cloud.all::<Service>().await?.iter().all(|service| service.id != new.service) {
@@ -141,7 +146,7 @@ async fn create(
         interface: interface(&new.interface)?,
         url: new.url,
         enabled: new.enabled.unwrap_or(true),
-        extra: Extra::new(attachable::<Endpoint>(new.extra)),
+        extra: Extra::new(extra_members::<Endpoint>(new.extra)),
     };
     Ok(created(&cx, &cloud.create_endpoint(endpoint).await?))
 }
@@ -151,11 +156,11 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_endpoint")?;
-    kept("Endpoint ID", changed.id.as_deref(), Some(&id))?;
-    // A client that sends back the address which it was shown does not mean to change it.
+    check_unchanged("Endpoint ID", changed.id.as_deref(), Some(&id))?;
+    // A client that sends back the expanded URL does not intend to change it.
     let shown = cloud.get::<Endpoint>("endpoint", &id).await?.url_at(&cx.platform.public_url);
     let patch = EndpointPatch {
         service: changed.service,
@@ -163,7 +168,7 @@ async fn update(
         interface: changed.interface.as_deref().map(interface).transpose()?,
         url: changed.url.filter(|url| *url != shown),
         enabled: changed.enabled,
-        extra: attachable::<Endpoint>(changed.extra),
+        extra: extra_members::<Endpoint>(changed.extra),
     };
     Ok(one(&cx, &cloud.update_endpoint(&id, &patch).await?))
 }

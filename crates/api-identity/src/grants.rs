@@ -1,9 +1,9 @@
-//! Giving roles and taking them away: `/projects/{p}/users/{u}/roles/{r}` and the five paths like it; and `/OS-INHERIT`, where
-//! roles are given that all projects below inherit.
+//! Assigning and revoking roles: `/projects/{p}/users/{u}/roles/{r}` and the five similar paths, and `/OS-INHERIT` for
+//! roles that all projects below inherit.
 
 use std::sync::Arc;
 
-use api::{Asked, Caller, Dialect, Fault, Json, Path, RequestCx, Routes};
+use api::{Caller, Dialect, Fault, Json, Path, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
@@ -13,8 +13,8 @@ use serde_json::Value;
 use crate::params::ByName;
 use crate::{Cloud, list, policy};
 
-/// Where, who, what; for the system there is no second id.
-type Where = (TargetKind, ActorKind);
+/// The kinds of target and actor in a grant's path. The system has no id in the path.
+type GrantRoute = (TargetKind, ActorKind);
 
 #[derive(Clone, Copy)]
 enum TargetKind {
@@ -38,24 +38,28 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
     use TargetKind::{Domain, Project, ProjectsBelow, ProjectsOf, System};
     let mut routes = Routes::new(Dialect::Keystone);
     let targets = [Project, Domain, System, ProjectsBelow, ProjectsOf];
-    for place in targets.into_iter().flat_map(|target| [(target, User), (target, Group)]) {
-        let (path, one) = (path(place, ""), path(place, "/{role_id}"));
+    for route in targets.into_iter().flat_map(|target| [(target, User), (target, Group)]) {
+        let (path, one) = (path(route, ""), path(route, "/{role_id}"));
         routes = routes
             .get(
                 &path,
-                move |caller: Caller, cx: RequestCx, cloud: Cloud, ids: Path<Vec<String>>, asked: Asked<ByName>| {
-                    list(place, caller, cx, cloud, ids, asked)
-                },
+                move |caller: Caller,
+                      cx: RequestCx,
+                      cloud: Cloud,
+                      ids: Path<Vec<String>>,
+                      params: QueryParams<ByName>| { list(route, caller, cx, cloud, ids, params) },
             )
-            .get(&one, move |caller: Caller, cloud: Cloud, ids: Path<Vec<String>>| check(place, caller, cloud, ids))
-            .put(&one, move |caller: Caller, cloud: Cloud, ids: Path<Vec<String>>| give(place, caller, cloud, ids))
-            .delete(&one, move |caller: Caller, cloud: Cloud, ids: Path<Vec<String>>| take(place, caller, cloud, ids));
+            .get(&one, move |caller: Caller, cloud: Cloud, ids: Path<Vec<String>>| check(route, caller, cloud, ids))
+            .put(&one, move |caller: Caller, cloud: Cloud, ids: Path<Vec<String>>| assign(route, caller, cloud, ids))
+            .delete(&one, move |caller: Caller, cloud: Cloud, ids: Path<Vec<String>>| {
+                revoke(route, caller, cloud, ids)
+            });
     }
     routes
 }
 
 /// The path of the roles, or with `role` of one of them.
-fn path((target, actor): Where, role: &str) -> String {
+fn path((target, actor): GrantRoute, role: &str) -> String {
     let (target, end) = match target {
         TargetKind::Project => ("/projects/{project_id}", ""),
         TargetKind::Domain => ("/domains/{domain_id}", ""),
@@ -70,8 +74,8 @@ fn path((target, actor): Where, role: &str) -> String {
     format!("{target}{actor}/roles{role}{end}")
 }
 
-/// The parts of the path as what they name. What cannot be an id names nothing.
-fn read((target, actor): Where, ids: &[String]) -> Result<(Target, Actor, Option<&String>), Fault> {
+/// Parses the ids in the path. A malformed id yields 404.
+fn read((target, actor): GrantRoute, ids: &[String]) -> Result<(Target, Actor, Option<&String>), Fault> {
     let none = || Fault::not_found("The resource could not be found.");
     let mut ids = ids.iter();
     let mut next = || ids.next().ok_or_else(none);
@@ -89,63 +93,63 @@ fn read((target, actor): Where, ids: &[String]) -> Result<(Target, Actor, Option
     Ok((target, actor, ids.next()))
 }
 
-fn grant(place: Where, ids: &[String]) -> Result<Grant, Fault> {
+fn grant(route: GrantRoute, ids: &[String]) -> Result<Grant, Fault> {
     let none = || Fault::not_found("The resource could not be found.");
-    let (target, actor, role) = read(place, ids)?;
+    let (target, actor, role) = read(route, ids)?;
     Ok(Grant { actor, target, role: role.ok_or_else(none)?.parse().map_err(|_| none())? })
 }
 
 async fn list(
-    place: Where,
+    route: GrantRoute,
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
     Path(ids): Path<Vec<String>>,
-    asked: Asked<ByName>,
+    params: QueryParams<ByName>,
 ) -> Result<Json<Value>, Fault> {
     let within = policy::reads(&caller, "list_grants")?;
-    let (target, actor, _) = read(place, &ids)?;
-    within.check_place(&cloud, (&actor, &target), "list_grants").await?;
-    let mut path = path(place, "");
+    let (target, actor, _) = read(route, &ids)?;
+    within.check_assignment_scope(&cloud, (&actor, &target), "list_grants").await?;
+    let mut path = path(route, "");
     for id in &ids {
         let (from, to) = (path.find('{').unwrap_or(0), path.find('}').map_or(0, |at| at + 1));
         path.replace_range(from..to, id);
     }
-    list::given(&cx, &path, &asked, cloud.roles_given(&actor, &target).await?)
+    list::from_items(&cx, &path, &params, cloud.assigned_roles(&actor, &target).await?)
 }
 
 async fn check(
-    place: Where,
+    route: GrantRoute,
     caller: Caller,
     State(cloud): Cloud,
     Path(ids): Path<Vec<String>>,
 ) -> Result<StatusCode, Fault> {
-    let (within, grant) = (policy::reads(&caller, "check_grant")?, grant(place, &ids)?);
-    within.check_place(&cloud, (&grant.actor, &grant.target), "check_grant").await?;
+    let (within, grant) = (policy::reads(&caller, "check_grant")?, grant(route, &ids)?);
+    within.check_assignment_scope(&cloud, (&grant.actor, &grant.target), "check_grant").await?;
     cloud.check_grant(&grant).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn give(
-    place: Where,
+async fn assign(
+    route: GrantRoute,
     caller: Caller,
     State(cloud): Cloud,
     Path(ids): Path<Vec<String>>,
 ) -> Result<StatusCode, Fault> {
-    let (within, grant) = (policy::manages(&caller, "create_grant")?, grant(place, &ids)?);
+    let (within, grant) = (policy::manages(&caller, "create_grant")?, grant(route, &ids)?);
     within.check_grant(&cloud, &grant, "create_grant").await?;
     cloud.grant(&grant).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn take(
-    place: Where,
+async fn revoke(
+    route: GrantRoute,
     caller: Caller,
     State(cloud): Cloud,
     Path(ids): Path<Vec<String>>,
 ) -> Result<StatusCode, Fault> {
-    let (within, grant) = (policy::manages(&caller, "revoke_grant")?, grant(place, &ids)?);
+    let (within, grant) = (policy::manages(&caller, "revoke_grant")?, grant(route, &ids)?);
     within.check_grant(&cloud, &grant, "revoke_grant").await?;
-    cloud.withdraw(&grant).await?;
+    cloud.revoke_grant(&grant).await?;
     Ok(StatusCode::NO_CONTENT)
 }

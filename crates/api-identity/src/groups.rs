@@ -1,9 +1,9 @@
-//! `/groups` and who is in them.
+//! `/groups` and their members.
 
 use std::sync::Arc;
 
 use api::body::{OrNull, Rest};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::index::GROUPS;
@@ -13,17 +13,17 @@ use serde_json::Value;
 use store::{DecodeError, Reader, Record};
 
 use crate::domains::domain_for;
-use crate::kinds::{AnyText, Clearable, Wrapped};
-use crate::list::{self, Listed, Query, Source, named_in_domain};
+use crate::field_types::{AnyText, ClearableText, Envelope};
+use crate::list::{self, Listable, Query, Source, named_in_domain};
 use crate::params::{DOMAIN, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
-use crate::policy::Within;
-use crate::resource::{Field, Object, Shown, attachable, created, fields, kept, one};
+use crate::policy::PolicyScope;
+use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
 use crate::{Cloud, policy, users};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/groups", list)
-        .post("/groups", create, Repeat::made(Group::TABLE, StatusCode::CREATED))
+        .post("/groups", create, Repeat::creates(Group::TABLE, StatusCode::CREATED))
         .get("/groups/{group_id}", show)
         .patch("/groups/{group_id}", update)
         .delete("/groups/{group_id}", delete)
@@ -33,7 +33,7 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
         .delete("/groups/{group_id}/users/{user_id}", remove)
 }
 
-impl Shown for Group {
+impl Resource for Group {
     const ONE: &'static str = "group";
     const MANY: &'static str = "groups";
     const FIELDS: &'static [&'static [Field<Group>]] = &[fields![
@@ -43,12 +43,12 @@ impl Shown for Group {
         "domain_id" => |it| it.domain.as_str(),
     ]];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.extra.members()
     }
 }
 
-impl Listed for Group {
+impl Listable for Group {
     fn source(reader: &Reader<'_>, query: &Query<'_, Group>) -> Result<Source, DecodeError> {
         named_in_domain(reader, query, (NameOf::Group, GROUPS))
     }
@@ -62,12 +62,12 @@ impl Parameters for Filters {
 }
 
 api::body! {
-    /// A group to be made.
-    struct New in "group" {
-        /// 1 to 64 characters, which no other group of the domain has.
+    /// A group to create.
+    struct CreateRequest in "group" {
+        /// 1 to 64 characters, unique within the domain.
         "name" => name: AnyText,
-        "description" => description: Clearable,
-        /// Without it the caller's.
+        "description" => description: ClearableText,
+        /// Defaults to the caller's domain.
         "domain_id" => domain: OrNull<AnyText>,
         "*" => extra: Rest,
     }
@@ -75,21 +75,26 @@ api::body! {
 
 api::body! {
     /// Changes to a group.
-    struct Changed in "group" {
-        /// Only the one that it has.
+    struct UpdateRequest in "group" {
+        /// Immutable; must match if present.
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,
-        "description" => description: Clearable,
-        /// Only the one that it is in.
+        "description" => description: ClearableText,
+        /// Immutable; must match if present.
         "domain_id" => domain: OrNull<AnyText>,
         "*" => extra: Rest,
     }
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
     let within = policy::reads(&caller, "list_groups")?;
     let only = within.only().map(|domain| ("domain_id", domain.as_str()));
-    list::table_where::<Group, _>(&cloud, &cx, &asked, only).await
+    list::table_where::<Group, _>(&cloud, &cx, &params, only).await
 }
 
 async fn show(
@@ -106,7 +111,7 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let within = policy::manages(&caller, "create_group")?;
     let domain = domain_for(&caller, new.domain.as_deref())?;
@@ -117,16 +122,16 @@ async fn create(
         name: new.name.trim().to_owned(),
         description: new.description.unwrap_or_default(),
         deleting: false,
-        extra: Extra::new(attachable::<Group>(new.extra)),
+        extra: Extra::new(extra_members::<Group>(new.extra)),
     };
     Ok(created(&cx, &cloud.create_group(group).await?))
 }
 
-/// Refuses who may not change this group, or who is in it.
-async fn change(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Result<Within, Fault> {
+/// Rejects a caller that may not change this group or its members.
+async fn authorize_change(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Result<PolicyScope, Fault> {
     let within = policy::manages(caller, action)?;
     let group = within.get::<Group>(cloud, id).await?;
-    within.check_reach(cloud, &Actor::Group(group.id), action).await?;
+    within.check_not_privileged(cloud, &Actor::Group(group.id), action).await?;
     Ok(within)
 }
 
@@ -135,18 +140,18 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
-    change(&caller, &cloud, &id, "update_group").await?;
+    authorize_change(&caller, &cloud, &id, "update_group").await?;
     let current = cloud.get::<Group>("group", &id).await?;
-    kept("Group ID", changed.id.as_deref(), Some(&id))?;
-    kept("Domain ID", changed.domain.as_deref(), Some(current.domain.as_str()))?;
-    let (name, extra) = (changed.name.map(|name| name.trim().to_owned()), attachable::<Group>(changed.extra));
+    check_unchanged("Group ID", changed.id.as_deref(), Some(&id))?;
+    check_unchanged("Domain ID", changed.domain.as_deref(), Some(current.domain.as_str()))?;
+    let (name, extra) = (changed.name.map(|name| name.trim().to_owned()), extra_members::<Group>(changed.extra));
     Ok(one(&cx, &cloud.update_group(&id, name, changed.description, &extra).await?))
 }
 
 async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
-    change(&caller, &cloud, &id, "delete_group").await?;
+    authorize_change(&caller, &cloud, &id, "delete_group").await?;
     cloud.delete_group(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -156,14 +161,16 @@ async fn members(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    asked: Asked<users::Filters>,
+    params: QueryParams<users::Filters>,
 ) -> Result<Json<Value>, Fault> {
     let within = policy::reads(&caller, "list_users_in_group")?;
     within.check::<Group>(&cloud, &id).await?;
-    let moments = users::Moments::asked(&asked.pairs)?;
+    let expiry_filter = users::TimeFilter::from_query(&params.pairs)?;
     let mut members = cloud.members(&id).await?;
-    members.retain(|user| within.has(&user.domain) && moments.as_ref().is_none_or(|moments| moments.admit(user)));
-    list::given(&cx, &format!("/groups/{id}/users"), &asked, members)
+    members.retain(|user| {
+        within.has(&user.domain) && expiry_filter.as_ref().is_none_or(|expiry_filter| expiry_filter.matches(user))
+    });
+    list::from_items(&cx, &format!("/groups/{id}/users"), &params, members)
 }
 
 async fn add(
@@ -171,7 +178,7 @@ async fn add(
     State(cloud): Cloud,
     Path((group, user)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
-    change(&caller, &cloud, &group, "add_user_to_group").await?.check::<User>(&cloud, &user).await?;
+    authorize_change(&caller, &cloud, &group, "add_user_to_group").await?.check::<User>(&cloud, &user).await?;
     cloud.add_member(&group, &user).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -196,7 +203,7 @@ async fn remove(
     State(cloud): Cloud,
     Path((group, user)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
-    change(&caller, &cloud, &group, "remove_user_from_group").await?.check::<User>(&cloud, &user).await?;
+    authorize_change(&caller, &cloud, &group, "remove_user_from_group").await?.check::<User>(&cloud, &user).await?;
     cloud.remove_member(&group, &user).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,4 +1,4 @@
-//! `/roles/{id}/implies` and `/role_inferences`: which role follows from which.
+//! `/roles/{id}/implies` and `/role_inferences`: implied roles.
 
 use std::sync::Arc;
 

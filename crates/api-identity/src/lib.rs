@@ -1,32 +1,32 @@
-//! Keystone's version 3 API over the crate `identity`: what openstackclient, openstacksdk and keystoneauth use of it.
+//! Keystone's v3 API on top of the crate `identity`: the parts that openstackclient, openstacksdk and keystoneauth use.
 //!
-//! Handlers decode, authorize ([`policy`]), call identity once, and encode. Each resource has a module with its attributes: as
-//! they are shown ([`resource`]), and as they are asked for ([`api::body!`], [`kinds`]). What all lists have in common is in
-//! [`list`]. [`discovery`] goes to `/identity`, [`routes`] to `/identity/v3`.
+//! Handlers decode, authorize ([`policy`]), call identity once, and encode. Each resource has a module that declares
+//! its response attributes ([`resource`]) and request bodies ([`api::body!`], [`field_types`]). Common list handling is
+//! in [`list`]. [`discovery`] is mounted at `/identity`, [`routes`] at `/identity/v3`.
 //!
-//! Deliberately absent: federation: its paths answer 404, and what a body asks for of it is refused by name.
+//! Deliberately unsupported: federation. Its paths return 404, and its body members are rejected by name.
 
 mod access_rules;
 mod assignments;
 mod auth;
 mod consumers;
+mod credential_access;
 mod credentials;
 mod domain_configs;
 mod domains;
 mod ec2_credentials;
 mod endpoint_groups;
 mod endpoints;
+mod field_types;
 mod grants;
 mod groups;
 mod implications;
-mod kinds;
 mod limits;
 mod list;
 mod params;
 mod policy;
 mod project_endpoints;
 mod projects;
-mod reach;
 mod regions;
 mod registered_limits;
 mod resource;
@@ -49,10 +49,10 @@ use api::{Dialect, Routes};
 use axum::extract::State;
 use identity::Identity;
 
-/// What all handlers are given.
+/// The state of all handlers.
 pub(crate) type Cloud = State<Arc<Identity>>;
 
-/// The versions, without a token: for `/identity`.
+/// Unauthenticated version discovery, for `/identity`.
 pub fn discovery() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone).get("/", versions::all)
 }
@@ -89,7 +89,7 @@ pub fn routes() -> Routes<Arc<Identity>> {
         .merge(consumers::routes())
 }
 
-/// An id for something new in the catalog.
+/// A random id for a new catalog resource.
 pub(crate) fn fresh_id(cloud: &Identity) -> String {
     identity::UserId::random(cloud.world()).to_string()
 }

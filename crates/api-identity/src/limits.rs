@@ -1,62 +1,62 @@
-//! `/limits`: how much a single project or domain may have of a service's resources.
+//! `/limits`: resource limits of individual projects and domains.
 //!
-//! For what this cloud counts itself, these are the quotas of compute and network by another name: whichever API sets one, both
-//! show it.
+//! For resources that this cloud counts, these are the compute and network quotas: a value set through either API
+//! appears in both.
 
 use std::sync::Arc;
 
 use api::body::{List, OrNull, Text};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
-use identity::ops::own_limits::{NewLimit, Whose};
-use identity::record::{Holder, Limit, Limited, Project};
+use identity::ops::project_limits::{LimitFilter, NewLimit};
+use identity::record::{Limit, LimitOwner, LimitScope, Project};
 use identity::{DomainId, Identity, ProjectId};
 use serde_json::{Value, json};
 
-use crate::kinds::{AnyText, Clearable, Wrapped};
+use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::params::{LIMIT, MARKER, SORT_DIR, SORT_KEY, get};
 use crate::registered_limits::Amount;
-use crate::resource::{Field, Shown, fields, filled, object, one};
+use crate::resource::{Field, Resource, fields, non_empty, object, one};
 use crate::{Cloud, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/limits", list)
-        .post("/limits", create, Repeat::again())
-        .again("/limits", again)
+        .post("/limits", create, Repeat::custom())
+        .replay("/limits", replay_create)
         .get("/limits/model", model)
         .get("/limits/{limit_id}", show)
         .patch("/limits/{limit_id}", update)
         .delete("/limits/{limit_id}", delete)
 }
 
-fn project(holder: &Holder) -> Option<&str> {
-    match holder {
-        Holder::Project(id) => Some(id.as_str()),
-        Holder::Domain(_) => None,
+fn project(owner: &LimitOwner) -> Option<&str> {
+    match owner {
+        LimitOwner::Project(id) => Some(id.as_str()),
+        LimitOwner::Domain(_) => None,
     }
 }
 
-fn domain(holder: &Holder) -> Option<&str> {
-    match holder {
-        Holder::Project(_) => None,
-        Holder::Domain(id) => Some(id.as_str()),
+fn domain(owner: &LimitOwner) -> Option<&str> {
+    match owner {
+        LimitOwner::Project(_) => None,
+        LimitOwner::Domain(id) => Some(id.as_str()),
     }
 }
 
-impl Shown for Limit {
+impl Resource for Limit {
     const ONE: &'static str = "limit";
     const MANY: &'static str = "limits";
     const FIELDS: &'static [&'static [Field<Limit>]] = &[fields![
         "id" => |it| it.id,
-        "project_id" => |it| project(&it.holder),
-        "domain_id" => |it| domain(&it.holder),
+        "project_id" => |it| project(&it.owner),
+        "domain_id" => |it| domain(&it.owner),
         "service_id" => |it| it.of.service,
         "region_id" => |it| it.of.region,
         "resource_name" => |it| it.of.resource,
         "resource_limit" => |it| it.limit,
-        "description" => |it| filled(&it.description),
+        "description" => |it| non_empty(&it.description),
     ]];
 }
 
@@ -67,9 +67,9 @@ impl Parameters for Filters {
     const ALL: &'static [Param] = &[
         Param::new("service_id", "The service."),
         Param::new("region_id", "The region."),
-        Param::new("resource_name", "What is limited."),
-        Param::new("project_id", "The project that may have so much."),
-        Param::new("domain_id", "The domain that may have so much."),
+        Param::new("resource_name", "The resource name."),
+        Param::new("project_id", "The project that the limit applies to."),
+        Param::new("domain_id", "The domain that the limit applies to."),
         LIMIT,
         MARKER,
         SORT_KEY,
@@ -78,86 +78,92 @@ impl Parameters for Filters {
 }
 
 api::body! {
-    /// A limit to be made.
-    struct New {
+    /// A limit to create.
+    struct CreateRequest {
         "service_id" => service: AnyText,
-        /// Without it the limit is for all regions.
+        /// If omitted, the limit applies to all regions.
         "region_id" => region: OrNull<AnyText>,
-        /// What is limited, in the service's own word.
+        /// The resource name, as defined by the service.
         "resource_name" => resource: Text<1, 255>,
-        /// -1: any amount.
+        /// -1: unlimited.
         "resource_limit" => limit: Amount,
         /// Either this or `domain_id`.
         "project_id" => project: OrNull<AnyText>,
         "domain_id" => domain: OrNull<AnyText>,
-        "description" => description: Clearable,
+        "description" => description: ClearableText,
     }
 }
 
 api::body! {
-    /// Limits to be made: all of them or none.
-    struct Several {
-        "limits" => limits: List<New, 1>,
+    /// Limits to create atomically.
+    struct BulkCreateRequest {
+        "limits" => limits: List<CreateRequest, 1>,
     }
 }
 
 api::body! {
     /// Changes to a limit.
-    struct Changed in "limit" {
+    struct UpdateRequest in "limit" {
         "resource_limit" => limit: Option<Amount>,
-        "description" => description: Clearable,
+        "description" => description: ClearableText,
     }
 }
 
-impl New {
+impl CreateRequest {
     fn read(self) -> Result<NewLimit, Fault> {
-        let wrong = |name: &str| Fault::bad_request(format!("Invalid input for field '{name}': it is no id"));
+        let wrong = |name: &str| Fault::bad_request(format!("Invalid input for field '{name}': it is not an id"));
         let text = |id: Option<String>| id.filter(|id| !id.is_empty());
-        let holder = match (text(self.project), text(self.domain)) {
-            (Some(project), None) => Holder::Project(project.parse().map_err(|_| wrong("project_id"))?),
-            (None, Some(domain)) => Holder::Domain(domain.parse().map_err(|_| wrong("domain_id"))?),
+        let owner = match (text(self.project), text(self.domain)) {
+            (Some(project), None) => LimitOwner::Project(project.parse().map_err(|_| wrong("project_id"))?),
+            (None, Some(domain)) => LimitOwner::Domain(domain.parse().map_err(|_| wrong("domain_id"))?),
             (None, None) | (Some(_), Some(_)) => {
                 return Err(Fault::bad_request("A limit needs either a project_id or a domain_id."));
             }
         };
-        let of = Limited { service: self.service, region: text(self.region), resource: self.resource };
-        Ok(NewLimit { holder, of, limit: self.limit, description: self.description.unwrap_or_default() })
+        let of = LimitScope { service: self.service, region: text(self.region), resource: self.resource };
+        Ok(NewLimit { owner, of, limit: self.limit, description: self.description.unwrap_or_default() })
     }
 }
 
-fn read(several: Several) -> Result<Vec<NewLimit>, Fault> {
-    several.limits.into_iter().map(New::read).collect()
+fn read(bulk: BulkCreateRequest) -> Result<Vec<NewLimit>, Fault> {
+    bulk.limits.into_iter().map(CreateRequest::read).collect()
 }
 
-/// Whose limits `caller` may see: administrators and services all, others those of their scope. `None`: nobody's.
-fn visible(caller: &Caller) -> Option<Whose> {
+/// The limits that `caller` may see: all for administrators and services, otherwise those in its scope. `None`: no
+/// limits.
+fn visible(caller: &Caller) -> Option<LimitFilter> {
     if caller.is_admin() || caller.is_system() || caller.has_role("service") {
-        return Some(Whose::All);
+        return Some(LimitFilter::All);
     }
     match (&caller.project, &caller.domain) {
-        (Some(project), _) => Some(Whose::Of(Holder::Project(project.id.clone()))),
-        (None, Some((domain, _))) => Some(Whose::Within(domain.clone())),
+        (Some(project), _) => Some(LimitFilter::Of(LimitOwner::Project(project.id.clone()))),
+        (None, Some((domain, _))) => Some(LimitFilter::Within(domain.clone())),
         (None, None) => None,
     }
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
-    let wanted = |name: &str| get(&asked.pairs, name);
-    // The limits of one holder are found without looking at all others.
-    let whose = match (visible(&caller), wanted("project_id"), wanted("domain_id")) {
-        (Some(Whose::All), Some(project), None) => {
-            project.parse::<ProjectId>().ok().map(|id| Whose::Of(Holder::Project(id)))
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
+    let param = |name: &str| get(&params.pairs, name);
+    // The limits of one owner are found without scanning all others.
+    let filter = match (visible(&caller), param("project_id"), param("domain_id")) {
+        (Some(LimitFilter::All), Some(project), None) => {
+            project.parse::<ProjectId>().ok().map(|id| LimitFilter::Of(LimitOwner::Project(id)))
         }
-        (Some(Whose::All), None, Some(domain)) => {
-            domain.parse::<DomainId>().ok().map(|id| Whose::Of(Holder::Domain(id)))
+        (Some(LimitFilter::All), None, Some(domain)) => {
+            domain.parse::<DomainId>().ok().map(|id| LimitFilter::Of(LimitOwner::Domain(id)))
         }
-        (whose, _, _) => whose,
+        (filter, _, _) => filter,
     };
-    let found = match whose {
-        Some(whose) => cloud.limits(&whose).await?,
+    let found = match filter {
+        Some(filter) => cloud.limits(&filter).await?,
         None => Vec::new(),
     };
-    list::given(&cx, "/limits", &asked, found)
+    list::from_items(&cx, "/limits", &params, found)
 }
 
 async fn show(
@@ -169,21 +175,21 @@ async fn show(
     let limit = cloud.limit(&id).await?;
     let is_visible = match visible(&caller) {
         None => false,
-        Some(Whose::All) => true,
-        Some(Whose::Of(holder)) => holder == limit.holder,
-        Some(Whose::Within(domain)) => match &limit.holder {
-            Holder::Domain(id) => *id == domain,
-            Holder::Project(id) => cloud.get::<Project>("project", id.as_str()).await?.domain == domain,
+        Some(LimitFilter::All) => true,
+        Some(LimitFilter::Of(owner)) => owner == limit.owner,
+        Some(LimitFilter::Within(domain)) => match &limit.owner {
+            LimitOwner::Domain(id) => *id == domain,
+            LimitOwner::Project(id) => cloud.get::<Project>("project", id.as_str()).await?.domain == domain,
         },
     };
-    // That of another project is answered as one that does not exist.
+    // Another project's limit is reported as not found.
     if !is_visible {
         return Err(Fault::not_found(format!("Could not find limit: {id}.")));
     }
     Ok(one(&cx, &limit))
 }
 
-fn made(cx: &RequestCx, limits: &[Limit]) -> (StatusCode, Json<Value>) {
+fn created_response(cx: &RequestCx, limits: &[Limit]) -> (StatusCode, Json<Value>) {
     let limits: Vec<_> = limits.iter().map(|limit| object(cx, limit)).collect();
     (StatusCode::CREATED, Json(json!({ Limit::MANY: limits })))
 }
@@ -192,20 +198,20 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(several): Body<Several>,
+    Body(bulk): Body<BulkCreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_limits")?;
-    Ok(made(&cx, &cloud.create_limits(&read(several)?).await?))
+    Ok(created_response(&cx, &cloud.create_limits(&read(bulk)?).await?))
 }
 
-/// `POST /limits` that has happened: what it made, as it is now.
-async fn again(
+/// Replays a completed `POST /limits`: returns the current limits.
+async fn replay_create(
     _caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(several): Body<Several>,
+    Body(bulk): Body<BulkCreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    Ok(made(&cx, &cloud.made_limits(&read(several)?).await?))
+    Ok(created_response(&cx, &cloud.created_limits(&read(bulk)?).await?))
 }
 
 async fn update(
@@ -213,7 +219,7 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_limit")?;
     Ok(one(&cx, &cloud.update_limit(&id, changed.limit, changed.description).await?))
@@ -226,6 +232,6 @@ async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> 
 }
 
 async fn model(_caller: Caller) -> Json<Value> {
-    let text = "A limit holds for one project or domain, whatever stands above and below it.";
+    let text = "A limit applies to one project or domain, regardless of the project hierarchy.";
     Json(json!({ "model": { "name": "flat", "description": text } }))
 }

@@ -1,13 +1,13 @@
-//! Lists as Keystone writes them: filtered, sorted, cut into pages if the client asks for pages.
+//! Keystone-style lists: filtered, sorted, and paginated on request.
 //!
-//! A list can be filtered and sorted by the attributes that it declares as parameters. Whatever else stands in a query changes
-//! nothing.
+//! A list can be filtered and sorted by the attributes that it declares as parameters. Other query parameters are
+//! ignored.
 //!
-//! Pages are read as [`api::list`] says; for that a resource names the [`Source`] of its records.
+//! Pages are read as described in [`api::list`], from the [`Source`] that each resource names.
 
-use api::list::{List, Order, Wish};
-use api::paging::{Page, Paged, next_url, no_marker, url};
-use api::{Asked, Fault, Json, Parameters, RequestCx};
+use api::list::{List, Order, PageRequest};
+use api::paging::{Page, ResultPage, next_url, no_marker, url};
+use api::{Fault, Json, Parameters, QueryParams, RequestCx};
 use identity::Identity;
 use identity::index::Term;
 use identity::record::NameOf;
@@ -15,25 +15,25 @@ use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
 use crate::params::{get, is_no};
-use crate::resource::{Field, Shown, base, object};
+use crate::resource::{Field, Resource, base, object};
 
 pub(crate) use store::Source;
 
-/// A stored resource, of which there is a list of all.
-pub(crate) trait Listed: Shown + Record {
-    /// Where the list looks for it. Filters are applied afterwards, so it may be too much.
+/// A stored resource that can be listed.
+pub(crate) trait Listable: Resource + Record {
+    /// The candidate records. Filters are applied afterwards, so a superset is fine.
     fn source(_reader: &Reader<'_>, _query: &Query<'_, Self>) -> Result<Source, DecodeError> {
         Ok(Source::All)
     }
 
-    /// Whether it is in the list, as far as that does not depend on single attributes.
+    /// Additional filtering that single-attribute comparisons cannot express.
     fn is_listed(&self, _query: &Query<'_, Self>) -> bool {
         true
     }
 }
 
-/// Where something is looked for that has a name within a domain.
-pub(crate) fn named_in_domain<T: Shown>(
+/// The source for a resource whose name is unique within a domain.
+pub(crate) fn named_in_domain<T: Resource>(
     reader: &Reader<'_>,
     query: &Query<'_, T>,
     (names, index): (NameOf, &'static str),
@@ -46,33 +46,37 @@ pub(crate) fn named_in_domain<T: Shown>(
     })
 }
 
-/// What a request wants of a list.
+/// The parsed query of a list request.
 pub(crate) struct Query<'a, T: 'static> {
     pairs: &'a [(String, String)],
     filters: Vec<Filter<'a, T>>,
-    wish: Wish,
+    page_request: PageRequest,
 }
 
-/// What an attribute is compared with, and how: `name__contains=x`.
+/// An attribute filter with its comparison, such as `name__contains=x`.
 struct Filter<'a, T: 'static> {
     field: &'static Field<T>,
     comparison: &'a str,
-    wanted: &'a str,
+    expected: &'a str,
 }
 
-impl<'a, T: Shown> Query<'a, T> {
-    fn of<P: Parameters>(asked: &'a Asked<P>) -> Result<Query<'a, T>, Fault> {
-        let pairs = asked.pairs.as_slice();
+impl<'a, T: Resource> Query<'a, T> {
+    fn of<P: Parameters>(params: &'a QueryParams<P>) -> Result<Query<'a, T>, Fault> {
+        let pairs = params.pairs.as_slice();
         let declared = |name: &str| {
             let is_declared = P::ALL.iter().any(|param| param.name == name && !param.is_ignored);
-            T::field(name).filter(|_| is_declared && !T::COMPARED_APART.contains(&name))
+            T::field(name).filter(|_| is_declared && !T::CUSTOM_FILTERS.contains(&name))
         };
-        let filter = |(name, wanted): &'a (String, String)| {
+        let filter = |(name, expected): &'a (String, String)| {
             let (name, comparison) = name.split_once("__").unwrap_or((name.as_str(), ""));
-            Some(Filter { field: declared(name)?, comparison, wanted: wanted.as_str() })
+            Some(Filter { field: declared(name)?, comparison, expected: expected.as_str() })
         };
         let sort_key = get(pairs, "sort_key").filter(|key| *key == "id" || declared(key).is_some());
-        Ok(Query { pairs, filters: pairs.iter().filter_map(filter).collect(), wish: wish(pairs, sort_key)? })
+        Ok(Query {
+            pairs,
+            filters: pairs.iter().filter_map(filter).collect(),
+            page_request: page_request(pairs, sort_key)?,
+        })
     }
 
     /// The value of a parameter.
@@ -80,23 +84,23 @@ impl<'a, T: Shown> Query<'a, T> {
         get(self.pairs, name)
     }
 
-    /// What an attribute has to be exactly, if the query says that: so an index can be asked.
+    /// The value of an exact-match filter on an attribute, if any, for use with an index.
     pub(crate) fn exact(&self, name: &str) -> Option<&'a str> {
         let is_exact = |filter: &&Filter<'a, T>| filter.field.name == name && filter.comparison.is_empty();
-        self.filters.iter().find(is_exact).map(|filter| filter.wanted)
+        self.filters.iter().find(is_exact).map(|filter| filter.expected)
     }
 
-    fn admits(&self, thing: &T) -> bool {
-        self.filters.iter().all(|filter| fits(&(filter.field.value)(thing), filter.comparison, filter.wanted))
+    fn matches(&self, item: &T) -> bool {
+        self.filters.iter().all(|filter| value_matches(&(filter.field.value)(item), filter.comparison, filter.expected))
     }
 }
 
-/// The page that is asked for, of a list that is sorted by an attribute or else by id.
-fn wish(pairs: &[(String, String)], sort_key: Option<&str>) -> Result<Wish, Fault> {
+/// The requested page of a list sorted by an attribute, or else by id.
+fn page_request(pairs: &[(String, String)], sort_key: Option<&str>) -> Result<PageRequest, Fault> {
     let descends = sort_key.is_some() && get(pairs, "sort_dir") == Some("desc");
     let text = |name: &str| get(pairs, name).map(str::to_owned);
     let page = Page { limit: text("limit"), marker: text("marker") };
-    Ok(Wish {
+    Ok(PageRequest {
         order: Order::new(sort_key.map(|key| (key.to_owned(), descends)).into_iter().collect(), descends),
         limit: page.limit(usize::MAX)?,
         marker: page.marker().map(str::to_owned),
@@ -104,124 +108,130 @@ fn wish(pairs: &[(String, String)], sort_key: Option<&str>) -> Result<Wish, Faul
     })
 }
 
-/// A table of the store, as a query sees it.
+/// A store table, filtered by a query.
 struct Table<'a, T: 'static> {
     reader: &'a Reader<'a>,
     query: &'a Query<'a, T>,
 }
 
-impl<T: Listed> List for Table<'_, T> {
+impl<T: Listable> List for Table<'_, T> {
     type Entry = T;
 
     fn read(&self, from: Option<&str>, back: bool) -> Result<impl Iterator<Item = Result<T, Fault>>, Fault> {
-        let things = self.reader.walk::<T>(vec![T::source(self.reader, self.query)?], from, back);
-        Ok(things.map(|thing| Ok(thing?)))
+        let items = self.reader.walk::<T>(vec![T::source(self.reader, self.query)?], from, back);
+        Ok(items.map(|item| Ok(item?)))
     }
 
     fn find(&self, id: &str) -> Result<Option<T>, Fault> {
-        Ok(self.reader.get::<T>(&id)?.map(|(thing, _)| thing))
+        Ok(self.reader.get::<T>(&id)?.map(|(item, _)| item))
     }
 
-    fn admits(&self, thing: &T) -> Result<bool, Fault> {
-        Ok(self.query.admits(thing) && thing.is_listed(self.query))
+    fn matches(&self, item: &T) -> Result<bool, Fault> {
+        Ok(self.query.matches(item) && item.is_listed(self.query))
     }
 
-    fn value(&self, thing: &T, attribute: &str) -> Result<Value, Fault> {
-        Ok(value(thing, attribute))
+    fn value(&self, item: &T, attribute: &str) -> Result<Value, Fault> {
+        Ok(value(item, attribute))
     }
 }
 
-fn value<T: Shown>(thing: &T, attribute: &str) -> Value {
-    T::field(attribute).map_or(Value::Null, |field| (field.value)(thing))
+fn value<T: Resource>(item: &T, attribute: &str) -> Value {
+    T::field(attribute).map_or(Value::Null, |field| (field.value)(item))
 }
 
-/// The answer with all of a table that are wanted.
-pub(crate) async fn table<T: Listed, P: Parameters>(
+/// Lists the matching records of a table.
+pub(crate) async fn table<T: Listable, P: Parameters>(
     cloud: &Identity,
     cx: &RequestCx,
-    asked: &Asked<P>,
+    params: &QueryParams<P>,
 ) -> Result<Json<Value>, Fault> {
-    table_where::<T, P>(cloud, cx, asked, None).await
+    table_where::<T, P>(cloud, cx, params, None).await
 }
 
-/// The same of only those with this value of an attribute, which the query does not have to name.
-pub(crate) async fn table_where<T: Listed, P: Parameters>(
+/// Like [`table`], with an additional exact-match filter that the query need not contain.
+pub(crate) async fn table_where<T: Listable, P: Parameters>(
     cloud: &Identity,
     cx: &RequestCx,
-    asked: &Asked<P>,
+    params: &QueryParams<P>,
     only: Option<(&'static str, &str)>,
 ) -> Result<Json<Value>, Fault> {
-    let mut query = Query::<T>::of(asked)?;
-    if let Some((name, wanted)) = only {
-        let field = T::field(name).expect("a list is limited by an attribute that it shows");
-        // The first one says where the list looks.
-        query.filters.insert(0, Filter { field, comparison: "", wanted });
+    let mut query = Query::<T>::of(params)?;
+    if let Some((name, expected)) = only {
+        let field = T::field(name).expect("a list is restricted by an attribute that it shows");
+        // The first filter selects the source.
+        query.filters.insert(0, Filter { field, comparison: "", expected });
     }
-    let found = cloud.ask(|reader| Ok(query.wish.read(&Table { reader, query: &query }))).await??;
-    answer(cx, &format!("{}/{}", T::EXTENSION, T::MANY), &asked.pairs, &query.wish, query.wish.page(found))
+    let found = cloud.query(|reader| Ok(query.page_request.read(&Table { reader, query: &query }))).await??;
+    response(
+        cx,
+        &format!("{}/{}", T::EXTENSION, T::MANY),
+        &params.pairs,
+        &query.page_request,
+        query.page_request.page(found),
+    )
 }
 
-/// The answer with those of `things` that are wanted.
-pub(crate) fn given<T: Shown, P: Parameters>(
+/// Lists the matching entries of `items`.
+pub(crate) fn from_items<T: Resource, P: Parameters>(
     cx: &RequestCx,
     path: &str,
-    asked: &Asked<P>,
-    mut things: Vec<T>,
+    params: &QueryParams<P>,
+    mut items: Vec<T>,
 ) -> Result<Json<Value>, Fault> {
-    let query = Query::<T>::of(asked)?;
-    things.retain(|thing| query.admits(thing));
-    answer(cx, path, &asked.pairs, &query.wish, query.wish.page_of(things, value))
+    let query = Query::<T>::of(params)?;
+    items.retain(|item| query.matches(item));
+    response(cx, path, &params.pairs, &query.page_request, query.page_request.page_of(items, value))
 }
 
-/// The answer with the page of `things` that is asked for, by id.
-pub(crate) fn page<T: Shown>(
-    cx: &RequestCx,
-    path: &str,
-    pairs: &[(String, String)],
-    things: Vec<T>,
-) -> Result<Json<Value>, Fault> {
-    let wish = wish(pairs, None)?;
-    answer(cx, path, pairs, &wish, wish.page_of(things, value))
-}
-
-fn answer<T: Shown>(
+/// Lists the requested page of `items`, sorted by id.
+pub(crate) fn page<T: Resource>(
     cx: &RequestCx,
     path: &str,
     pairs: &[(String, String)],
-    wish: &Wish,
-    paged: Option<Paged<T>>,
+    items: Vec<T>,
 ) -> Result<Json<Value>, Fault> {
-    let paged = paged.ok_or_else(|| no_marker(wish.marker.as_deref().unwrap_or_default()))?;
+    let page_request = page_request(pairs, None)?;
+    response(cx, path, pairs, &page_request, page_request.page_of(items, value))
+}
+
+fn response<T: Resource>(
+    cx: &RequestCx,
+    path: &str,
+    pairs: &[(String, String)],
+    page_request: &PageRequest,
+    paged: Option<ResultPage<T>>,
+) -> Result<Json<Value>, Fault> {
+    let paged = paged.ok_or_else(|| no_marker(page_request.marker.as_deref().unwrap_or_default()))?;
     let base = format!("{}{path}", base(cx));
     let next = paged.entries.last().filter(|_| paged.more).map(|last| next_url(&base, pairs, &last.id_text()));
     let this = url(&base, pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-    let mut answer = json!({ "links": { "next": next, "self": this, "previous": null } });
-    answer[T::MANY] = paged.entries.iter().map(|thing| object(cx, thing)).collect();
+    let mut body = json!({ "links": { "next": next, "self": this, "previous": null } });
+    body[T::MANY] = paged.entries.iter().map(|item| object(cx, item)).collect();
     if paged.more {
-        answer["truncated"] = json!(true);
+        body["truncated"] = json!(true);
     }
-    Ok(Json(answer))
+    Ok(Json(body))
 }
 
-fn fits(value: &Value, comparison: &str, wanted: &str) -> bool {
+fn value_matches(value: &Value, comparison: &str, expected: &str) -> bool {
     match value {
-        Value::Bool(value) => *value != is_no(wanted),
-        Value::String(value) => compare(value, comparison, wanted),
-        Value::Null => wanted.is_empty() || wanted == "None",
-        // What a list has to contain is for `Listed::is_listed`.
+        Value::Bool(value) => *value != is_no(expected),
+        Value::String(value) => compare(value, comparison, expected),
+        Value::Null => expected.is_empty() || expected == "None",
+        // Array attributes are filtered by `Listable::is_listed`.
         Value::Array(_) => true,
         Value::Number(_) | Value::Object(_) => false,
     }
 }
 
-fn compare(value: &str, comparison: &str, wanted: &str) -> bool {
+fn compare(value: &str, comparison: &str, expected: &str) -> bool {
     if let Some(insensitive) = comparison.strip_prefix('i') {
-        return compare(&value.to_lowercase(), insensitive, &wanted.to_lowercase());
+        return compare(&value.to_lowercase(), insensitive, &expected.to_lowercase());
     }
     match comparison {
-        "contains" => value.contains(wanted),
-        "startswith" => value.starts_with(wanted),
-        "endswith" => value.ends_with(wanted),
-        _ => value == wanted,
+        "contains" => value.contains(expected),
+        "startswith" => value.starts_with(expected),
+        "endswith" => value.ends_with(expected),
+        _ => value == expected,
     }
 }

@@ -1,47 +1,47 @@
-//! Who may do what here, by role and by what the token is for. These are Keystone's personas:
+//! Authorization by role and token scope, following Keystone's personas:
 //!
 //! | role | in a project | in a domain | in the system |
 //! | --- | --- | --- | --- |
 //! | `admin` | everything | as `manager`; everything if it administers the cloud anyway | everything |
-//! | `manager` | as everybody | manages what is in the domain | reads everything |
-//! | `member`, `reader` | as everybody | reads what is in the domain | reads everything |
+//! | `manager` | as any user | manages the domain's contents | reads everything |
+//! | `member`, `reader` | as any user | reads the domain's contents | reads everything |
 //!
-//! Everybody may do what concerns only themselves. [`within()`] is this table; the functions below ask it for a request, and
-//! [`Within`] goes on where a record decides.
+//! Any user may act on its own resources. [`within()`] implements this table, the functions below apply it to a
+//! request, and [`PolicyScope`] continues with checks that depend on a record.
 
 mod within;
 
 use api::Fault;
 use identity::Caller;
-use identity::beyond::MANAGER;
+use identity::privilege::MANAGER;
 use identity::token::Method;
 
-pub(crate) use self::within::Within;
+pub(crate) use self::within::PolicyScope;
 
 #[derive(Clone, Copy)]
 enum Right {
-    /// Users, groups, projects and assignments of roles; of the cloud all but secrets.
+    /// Read users, groups, projects and role assignments; at cloud scope, everything but secrets.
     Read,
-    /// To make, change and remove them.
+    /// Create, update and delete them.
     Manage,
 }
 
-/// Where the caller has this right.
-fn within(caller: &Caller, right: Right) -> Option<Within> {
+/// The scope in which the caller has this right.
+fn within(caller: &Caller, right: Right) -> Option<PolicyScope> {
     if caller.is_admin() {
-        return Some(Within::Cloud);
+        return Some(PolicyScope::Cloud);
     }
     let (manages, reads) = (caller.has_role(MANAGER), caller.has_role(MANAGER) || caller.has_role("reader"));
     match (&caller.domain, right) {
-        (Some((domain, _)), Right::Manage) if manages => Some(Within::Domain(domain.clone())),
-        (Some((domain, _)), Right::Read) if reads => Some(Within::Domain(domain.clone())),
-        (None, Right::Read) if reads && caller.is_system() => Some(Within::Cloud),
+        (Some((domain, _)), Right::Manage) if manages => Some(PolicyScope::Domain(domain.clone())),
+        (Some((domain, _)), Right::Read) if reads => Some(PolicyScope::Domain(domain.clone())),
+        (None, Right::Read) if reads && caller.is_system() => Some(PolicyScope::Cloud),
         (Some(_) | None, Right::Manage | Right::Read) => None,
     }
 }
 
-/// Refuses a token that a service has got for a signed request: that is for the service's own work, and for nothing here.
-pub(crate) fn known(caller: &Caller) -> Result<(), Fault> {
+/// Rejects a token that a service obtained for a signed request: it is for that service's own use, not for this API.
+pub(crate) fn refuse_ec2_token(caller: &Caller) -> Result<(), Fault> {
     if caller.methods.iter().any(|method| method == Method::Ec2Credential.as_str()) {
         return Err(Fault::forbidden("EC2 credential tokens cannot be used for authorization."));
     }
@@ -52,49 +52,49 @@ fn refuse(action: &str) -> Fault {
     Fault::forbidden(format!("You are not authorized to perform the requested action: identity:{action}."))
 }
 
-fn refuse_since(action: &str, why: &str) -> Fault {
+fn refuse_because(action: &str, why: &str) -> Fault {
     Fault::forbidden(format!("You are not authorized to perform the requested action: identity:{action}: {why}."))
 }
 
-/// Where the caller may manage what is in domains.
-pub(crate) fn manages(caller: &Caller, action: &str) -> Result<Within, Fault> {
-    known(caller)?;
+/// The scope in which the caller may manage the contents of domains.
+pub(crate) fn manages(caller: &Caller, action: &str) -> Result<PolicyScope, Fault> {
+    refuse_ec2_token(caller)?;
     within(caller, Right::Manage).ok_or_else(|| refuse(action))
 }
 
-/// Where the caller may read what is in domains.
-pub(crate) fn reads(caller: &Caller, action: &str) -> Result<Within, Fault> {
+/// The scope in which the caller may read the contents of domains.
+pub(crate) fn reads(caller: &Caller, action: &str) -> Result<PolicyScope, Fault> {
     reads_or(false, caller, action)
 }
 
-/// The same; `own`: it is about the caller itself, who may read that wherever it is.
-pub(crate) fn reads_or(own: bool, caller: &Caller, action: &str) -> Result<Within, Fault> {
-    known(caller)?;
-    if own { Ok(Within::Cloud) } else { within(caller, Right::Read).ok_or_else(|| refuse(action)) }
+/// Like [`reads`]; `own` marks the caller's own resource, which it may read in any domain.
+pub(crate) fn reads_or(own: bool, caller: &Caller, action: &str) -> Result<PolicyScope, Fault> {
+    refuse_ec2_token(caller)?;
+    if own { Ok(PolicyScope::Cloud) } else { within(caller, Right::Read).ok_or_else(|| refuse(action)) }
 }
 
-/// Where the caller may read roles: who manages a domain has to know those that every domain has.
-pub(crate) fn reads_roles(caller: &Caller, action: &str) -> Result<Within, Fault> {
+/// The scope in which the caller may read roles. A domain manager needs to see the global ones.
+pub(crate) fn reads_roles(caller: &Caller, action: &str) -> Result<PolicyScope, Fault> {
     match reads(caller, action)? {
-        Within::Cloud => Ok(Within::Cloud),
-        Within::Domain(_) => manages(caller, action),
+        PolicyScope::Cloud => Ok(PolicyScope::Cloud),
+        PolicyScope::Domain(_) => manages(caller, action),
     }
 }
 
-/// Who may read what belongs to the cloud and is not secret: administrators, and readers of the system.
+/// Allows reading non-secret cloud-wide resources: administrators and system readers.
 pub(crate) fn reader(caller: &Caller, action: &str) -> Result<(), Fault> {
     reader_or(false, caller, action)
 }
 
-/// The same, and whoever `own` says it is about.
+/// Like [`reader`], but also allows the owner if `own` is set.
 pub(crate) fn reader_or(own: bool, caller: &Caller, action: &str) -> Result<(), Fault> {
     match reads_or(own, caller, action)? {
-        Within::Cloud => Ok(()),
-        Within::Domain(_) => Err(refuse(action)),
+        PolicyScope::Cloud => Ok(()),
+        PolicyScope::Domain(_) => Err(refuse(action)),
     }
 }
 
-/// The user itself, and who may read what belongs to the cloud.
+/// Allows the user itself, administrators and system readers.
 pub(crate) fn owner_or_reader(caller: &Caller, user: &str, action: &str) -> Result<(), Fault> {
     reader_or(caller.user_id.as_str() == user, caller, action)
 }
@@ -104,15 +104,15 @@ pub(crate) fn admin(caller: &Caller, action: &str) -> Result<(), Fault> {
     admin_or(false, caller, action)
 }
 
-/// Administrators, and whoever `own` says it is about.
+/// Allows administrators, and the owner if `own` is set.
 pub(crate) fn admin_or(own: bool, caller: &Caller, action: &str) -> Result<(), Fault> {
-    known(caller)?;
+    refuse_ec2_token(caller)?;
     if own || caller.is_admin() { Ok(()) } else { Err(refuse(action)) }
 }
 
 /// Only the user itself.
 pub(crate) fn owner(caller: &Caller, user: &str, action: &str) -> Result<(), Fault> {
-    known(caller)?;
+    refuse_ec2_token(caller)?;
     if caller.user_id.as_str() == user { Ok(()) } else { Err(refuse(action)) }
 }
 
@@ -121,14 +121,14 @@ pub(crate) fn owner_or_admin(caller: &Caller, user: &str, action: &str) -> Resul
     admin_or(caller.user_id.as_str() == user, caller, action)
 }
 
-/// Refuses tokens that were got with a trust where something is made or read that would outlive the trust: their user may be
-/// the one who lends.
+/// Rejects trust tokens for creating or reading anything that would outlive the trust, since their user may be the
+/// trustor.
 pub(crate) fn refuse_trust(caller: &Caller) -> Result<(), Fault> {
     let text = "Cannot manage application credentials with a token issued via delegation.";
     if caller.trust.is_none() { Ok(()) } else { Err(Fault::forbidden(text)) }
 }
 
-/// The user itself if it is a member where its token is for, and administrators.
+/// Allows the user itself if it has the role `member` in its token's scope, and administrators.
 pub(crate) fn member_or_admin(caller: &Caller, user: &str, action: &str) -> Result<(), Fault> {
     admin_or(caller.user_id.as_str() == user && caller.has_role("member"), caller, action)
 }

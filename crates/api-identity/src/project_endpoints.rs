@@ -1,4 +1,4 @@
-//! `/OS-EP-FILTER`: which endpoints the catalogs of single projects have. A project with none of its own sees all.
+//! `/OS-EP-FILTER`: the endpoints in individual projects' catalogs. A project without associations sees all endpoints.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use api::{Caller, Dialect, Fault, Json, Path, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
-use identity::record::Choice;
+use identity::record::EndpointSelector;
 use serde_json::{Value, json};
 
 use crate::resource::base;
@@ -35,7 +35,7 @@ async fn projects_of_endpoint(
 ) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_projects_for_endpoint")?;
     let path = format!("/OS-EP-FILTER/endpoints/{id}/projects");
-    list::page(&cx, &path, &[], cloud.projects_with(&Choice::Endpoint(id)).await?)
+    list::page(&cx, &path, &[], cloud.projects_with(&EndpointSelector::Endpoint(id)).await?)
 }
 
 async fn endpoints(
@@ -55,7 +55,7 @@ async fn add_endpoint(
     Path((project, id)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "add_endpoint_to_project")?;
-    cloud.associate(&project, &Choice::Endpoint(id)).await?;
+    cloud.associate(&project, &EndpointSelector::Endpoint(id)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -65,7 +65,7 @@ async fn has_endpoint(
     Path((project, id)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::reader(&caller, "check_endpoint_in_project")?;
-    cloud.require_association(&project, &Choice::Endpoint(id)).await?;
+    cloud.require_association(&project, &EndpointSelector::Endpoint(id)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -75,7 +75,7 @@ async fn remove_endpoint(
     Path((project, id)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "remove_endpoint_from_project")?;
-    cloud.dissociate(&project, &Choice::Endpoint(id)).await?;
+    cloud.dissociate(&project, &EndpointSelector::Endpoint(id)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -109,7 +109,7 @@ async fn projects_of_group(
 ) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_projects_associated_with_endpoint_group")?;
     let path = format!("/OS-EP-FILTER/endpoint_groups/{id}/projects");
-    list::page(&cx, &path, &[], cloud.projects_with(&Choice::Group(id)).await?)
+    list::page(&cx, &path, &[], cloud.projects_with(&EndpointSelector::Group(id)).await?)
 }
 
 async fn add_group(
@@ -118,7 +118,7 @@ async fn add_group(
     Path((id, project)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "add_endpoint_group_to_project")?;
-    cloud.associate(&project, &Choice::Group(id)).await?;
+    cloud.associate(&project, &EndpointSelector::Group(id)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -129,7 +129,7 @@ async fn show_group(
     Path((id, project)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "get_endpoint_group_in_project")?;
-    cloud.require_association(&project, &Choice::Group(id.clone())).await?;
+    cloud.require_association(&project, &EndpointSelector::Group(id.clone())).await?;
     let itself = format!("{}/OS-EP-FILTER/endpoint_groups/{id}/projects/{project}", base(&cx));
     Ok(Json(json!({ "project_endpoint_group": {
         "endpoint_group_id": id, "project_id": project, "links": { "self": itself },
@@ -142,6 +142,6 @@ async fn remove_group(
     Path((id, project)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     policy::admin(&caller, "remove_endpoint_group_from_project")?;
-    cloud.dissociate(&project, &Choice::Group(id)).await?;
+    cloud.dissociate(&project, &EndpointSelector::Group(id)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,43 +1,45 @@
 //! `/projects`.
 
-mod relatives;
+mod hierarchy;
 mod roots;
 
 use std::sync::Arc;
 
 use api::body::{Flag, OrNull, Rest, Set};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Keyed, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{
+    Body, Caller, Dialect, Fault, IdempotentId, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes,
+};
 use axum::extract::State;
 use http::StatusCode;
 use identity::index::{PROJECTS, Term};
 use identity::ops::domains::DomainPatch;
+use identity::ops::hierarchy::Node;
 use identity::ops::projects::ProjectPatch;
-use identity::ops::relatives::Node;
 use identity::record::{Domain, Extra, NameOf, Project};
 use identity::{DomainId, Identity, ProjectId};
 use serde_json::{Value, json};
 use store::{DecodeError, Reader};
 
-use self::relatives::Relatives;
+use self::hierarchy::HierarchyParams;
 use self::roots::Root;
 use crate::domains::domain_for;
-use crate::kinds::{AnyText, Clearable, Options, Wrapped, options};
-use crate::list::{self, Listed, Query, Source, named_in_domain};
+use crate::field_types::{AnyText, ClearableText, Envelope, Options, options};
+use crate::list::{self, Listable, Query, Source, named_in_domain};
 use crate::params::{DOMAIN, ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY, get, is_on};
-use crate::resource::{Field, Object, Shown, attachable, created, fields, kept, object, one};
+use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, object, one};
 use crate::{Cloud, fresh_id, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/projects", list)
-        .post("/projects", create, Repeat::again())
-        .again("/projects", again)
+        .post("/projects", create, Repeat::custom())
+        .replay("/projects", replay_create)
         .get("/projects/{project_id}", show)
         .patch("/projects/{project_id}", update)
         .delete("/projects/{project_id}", delete)
 }
 
-impl Shown for Project {
+impl Resource for Project {
     const ONE: &'static str = "project";
     const MANY: &'static str = "projects";
     const FIELDS: &'static [&'static [Field<Project>]] = &[fields![
@@ -52,12 +54,12 @@ impl Shown for Project {
         "options" => |it| options(it.immutable),
     ]];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.extra.members()
     }
 }
 
-impl Listed for Project {
+impl Listable for Project {
     fn source(reader: &Reader<'_>, query: &Query<'_, Project>) -> Result<Source, DecodeError> {
         match (query.exact("name"), query.exact("parent_id")) {
             (None, Some(parent)) => Ok(Source::Term(PROJECTS, Term::Parent(parent).text())),
@@ -65,15 +67,14 @@ impl Listed for Project {
         }
     }
 
-    /// Whether it has the tags that are wanted.
+    /// Whether it passes the tag filters.
     fn is_listed(&self, query: &Query<'_, Project>) -> bool {
-        are_wanted(&self.tags, |name| query.get(name))
+        tags_match(&self.tags, |name| query.get(name))
     }
 }
 
-const PARENT: Param = Param::new("parent_id", "What it stands directly below: a project, or the domain.");
-const IS_DOMAIN: Param =
-    Param::new("is_domain", "With `true` domains, each as the project that it acts as; without it none of these.");
+const PARENT: Param = Param::new("parent_id", "The parent: a project, or the domain.");
+const IS_DOMAIN: Param = Param::new("is_domain", "If `true`, lists domains acting as projects; otherwise omits them.");
 
 /// Parameters of lists of projects.
 pub(crate) struct Filters;
@@ -92,10 +93,10 @@ impl Parameters for WithTags {
         PARENT,
         ENABLED,
         IS_DOMAIN,
-        Param::new("tags", "Tags, separated by commas: it has all of them."),
-        Param::new("tags-any", "Tags, separated by commas: it has one of them."),
-        Param::new("not-tags", "Tags, separated by commas: it does not have all of them."),
-        Param::new("not-tags-any", "Tags, separated by commas: it has none of them."),
+        Param::new("tags", "Comma-separated tags: the project has all of them."),
+        Param::new("tags-any", "Comma-separated tags: the project has at least one of them."),
+        Param::new("not-tags", "Comma-separated tags: the project does not have all of them."),
+        Param::new("not-tags-any", "Comma-separated tags: the project has none of them."),
         LIMIT,
         MARKER,
         SORT_KEY,
@@ -103,8 +104,8 @@ impl Parameters for WithTags {
     ];
 }
 
-/// Whether these tags are wanted. `value` finds a parameter of the query.
-fn are_wanted<'a>(tags: &[String], value: impl Fn(&str) -> Option<&'a str>) -> bool {
+/// Whether these tags pass the tag filters. `value` looks up a query parameter.
+fn tags_match<'a>(tags: &[String], value: impl Fn(&str) -> Option<&'a str>) -> bool {
     let has = |tag: &str| tags.iter().any(|have| have == tag);
     value("tags").is_none_or(|wanted| wanted.split(',').all(has))
         && value("tags-any").is_none_or(|wanted| wanted.split(',').any(has))
@@ -113,17 +114,17 @@ fn are_wanted<'a>(tags: &[String], value: impl Fn(&str) -> Option<&'a str>) -> b
 }
 
 api::body! {
-    /// A project to be made.
-    struct New in "project" {
-        /// 1 to 64 characters, which no other project of the domain has.
+    /// A project to create.
+    struct CreateRequest in "project" {
+        /// 1 to 64 characters, unique within the domain.
         "name" => name: AnyText,
-        "description" => description: Clearable,
-        /// Without it that of the parent, or of the caller.
+        "description" => description: ClearableText,
+        /// Defaults to the parent's or the caller's domain.
         "domain_id" => domain: OrNull<AnyText>,
-        /// The project above, or the domain.
+        /// The parent project, or the domain.
         "parent_id" => parent: OrNull<AnyText>,
         "enabled" => enabled: OrNull<Flag>,
-        /// Makes a domain, which acts as a project. It stands in no domain and below nothing.
+        /// Creates a domain that acts as a project. It has no domain and no parent.
         "is_domain" => is_domain: OrNull<Flag>,
         "tags" => tags: Option<Set<AnyText>>,
         "options" => options: OrNull<Options>,
@@ -133,18 +134,18 @@ api::body! {
 
 api::body! {
     /// Changes to a project.
-    struct Changed in "project" {
-        /// Only the one that it has.
+    struct UpdateRequest in "project" {
+        /// Immutable; must match if present.
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,
-        "description" => description: Clearable,
+        "description" => description: ClearableText,
         "enabled" => enabled: OrNull<Flag>,
         "tags" => tags: OrNull<Set<AnyText>>,
-        /// Only the one that it is in.
+        /// Immutable; must match if present.
         "domain_id" => domain: OrNull<AnyText>,
-        /// Only the one that it has.
+        /// Immutable; must match if present.
         "parent_id" => parent: OrNull<AnyText>,
-        /// Only what it is.
+        /// Immutable; must match if present.
         "is_domain" => is_domain: OrNull<Flag>,
         "options" => options: OrNull<Options>,
         "*" => extra: Rest,
@@ -155,16 +156,16 @@ async fn list(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    asked: Asked<WithTags>,
+    params: QueryParams<WithTags>,
 ) -> Result<Json<Value>, Fault> {
     let within = policy::reads(&caller, "list_projects")?;
-    if !is_on(&asked.pairs, "is_domain") {
+    if !is_on(&params.pairs, "is_domain") {
         let only = within.only().map(|domain| ("domain_id", domain.as_str()));
-        return list::table_where::<Project, _>(&cloud, &cx, &asked, only).await;
+        return list::table_where::<Project, _>(&cloud, &cx, &params, only).await;
     }
     let mut domains = cloud.all::<Domain>().await?;
-    domains.retain(|domain| within.has(&domain.id) && are_wanted(&domain.tags, |name| get(&asked.pairs, name)));
-    list::given(&cx, "/projects", &asked, domains.into_iter().map(Root).collect())
+    domains.retain(|domain| within.has(&domain.id) && tags_match(&domain.tags, |name| get(&params.pairs, name)));
+    list::from_items(&cx, "/projects", &params, domains.into_iter().map(Root).collect())
 }
 
 async fn show(
@@ -172,7 +173,7 @@ async fn show(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    asked: Asked<Relatives>,
+    params: QueryParams<HierarchyParams>,
 ) -> Result<Json<Value>, Fault> {
     let own = caller.project.as_ref().is_some_and(|project| project.id.as_str() == id);
     let node = policy::reads_or(own, &caller, "get_project")?.node(&cloud, &id).await?;
@@ -180,18 +181,17 @@ async fn show(
         Node::Project(project) => object(&cx, project),
         Node::Domain(domain) => object(&cx, &Root(domain.clone())),
     };
-    relatives::add((&cloud, &cx, &caller), &node, &asked.pairs, &mut shown).await?;
+    hierarchy::add((&cloud, &cx, &caller), &node, &params.pairs, &mut shown).await?;
     Ok(Json(json!({ Project::ONE: shown })))
 }
 
-/// The id is drawn alike by each try of a request with a key, so that [`again`] finds what was made, be it a project or a
-/// domain.
+/// The id is derived from the idempotency key, if any, so that [`replay_create`] finds the created project or domain.
 async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Keyed(key): Keyed,
-    Body(new): Body<Wrapped<New>>,
+    IdempotentId(key): IdempotentId,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let within = policy::manages(&caller, "create_project")?;
     let id = key.map_or_else(|| fresh_id(&cloud), |key| key.simple().to_string());
@@ -199,7 +199,7 @@ async fn create(
     let immutable = new.options.and_then(|options| options.immutable).flatten();
     let (name, enabled) = (new.name.trim().to_owned(), new.enabled.unwrap_or(true));
     let (description, tags) = (new.description.unwrap_or_default(), new.tags.unwrap_or_default());
-    let extra = Extra::new(attachable::<Project>(new.extra));
+    let extra = Extra::new(extra_members::<Project>(new.extra));
     if new.is_domain == Some(true) {
         policy::admin(&caller, "create_project")?;
         if new.domain.is_some() || new.parent.is_some() {
@@ -212,7 +212,7 @@ async fn create(
     if let (Some(parent), Some(_)) = (&new.parent, within.only()) {
         within.node(&cloud, parent).await?;
     }
-    let (domain, parent) = place(&caller, &cloud, new.domain.as_deref(), new.parent.as_deref()).await?;
+    let (domain, parent) = resolve_parent(&caller, &cloud, new.domain.as_deref(), new.parent.as_deref()).await?;
     within.check_new(&domain, "create_project")?;
     within.check_name(&domain, &name, "create_project")?;
     let id = id.parse().map_err(bad_id)?;
@@ -220,12 +220,12 @@ async fn create(
     Ok(created(&cx, &cloud.create_project(project).await?))
 }
 
-/// `POST /projects` that has happened: what it made, as it is now.
-async fn again(
+/// Replays a completed `POST /projects`: returns the current project.
+async fn replay_create(
     _caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Keyed(key): Keyed,
+    IdempotentId(key): IdempotentId,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let id = key.map(|key| key.simple().to_string()).unwrap_or_default();
     Ok(match cloud.node(&id).await? {
@@ -234,8 +234,8 @@ async fn again(
     })
 }
 
-/// Keystone's `parent_id` is a project, or a domain, which is no parent here.
-async fn place(
+/// Resolves domain and parent. Keystone's `parent_id` may be a domain, which is stored as no parent.
+async fn resolve_parent(
     caller: &Caller,
     cloud: &Identity,
     domain: Option<&str>,
@@ -263,7 +263,7 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     let within = policy::manages(&caller, "update_project")?;
     let node = within.changeable_node(&cloud, &id, "update_project").await?;
@@ -271,16 +271,16 @@ async fn update(
         Node::Project(project) => (Some(project.domain.as_str()), Some(project.parent_id()), false),
         Node::Domain(_) => (None, None, true),
     };
-    kept("Project ID", changed.id.as_deref(), Some(&id))?;
-    kept("Domain ID", changed.domain.as_deref(), domain)?;
+    check_unchanged("Project ID", changed.id.as_deref(), Some(&id))?;
+    check_unchanged("Domain ID", changed.domain.as_deref(), domain)?;
     if changed.parent.is_some() && changed.parent.as_deref() != parent {
         return Err(Fault::forbidden("Update of `parent_id` is not allowed."));
     }
     if changed.is_domain.is_some_and(|wanted| wanted != is_domain) {
         return Err(Fault::bad_request("Update of `is_domain` is not allowed."));
     }
-    let Changed { name, description, enabled, tags, options, extra, .. } = changed;
-    let (name, extra) = (name.map(|name| name.trim().to_owned()), attachable::<Project>(extra));
+    let UpdateRequest { name, description, enabled, tags, options, extra, .. } = changed;
+    let (name, extra) = (name.map(|name| name.trim().to_owned()), extra_members::<Project>(extra));
     let immutable = options.and_then(|options| options.immutable);
     Ok(match node {
         Node::Project(project) => {

@@ -3,31 +3,33 @@
 use std::sync::Arc;
 
 use api::body::{Nullable, OrNull, Rest};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Keyed, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{
+    Body, Caller, Dialect, Fault, IdempotentId, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes,
+};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::record::{Extra, Region};
 use serde_json::Value;
 
-use crate::kinds::{AnyText, Clearable, Wrapped};
-use crate::list::{self, Listed};
+use crate::field_types::{AnyText, ClearableText, Envelope};
+use crate::list::{self, Listable};
 use crate::params::{LIMIT, MARKER, SORT_DIR, SORT_KEY};
-use crate::resource::{Field, Object, Shown, attachable, created, fields, kept, one};
+use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
 use crate::{Cloud, fresh_id, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/regions", list)
-        .post("/regions", create, Repeat::again())
-        .again("/regions", again)
+        .post("/regions", create, Repeat::custom())
+        .replay("/regions", replay_create)
         .get("/regions/{region_id}", show)
         .put("/regions/{region_id}", put)
         .patch("/regions/{region_id}", update)
         .delete("/regions/{region_id}", delete)
 }
 
-impl Shown for Region {
+impl Resource for Region {
     const ONE: &'static str = "region";
     const MANY: &'static str = "regions";
     const FIELDS: &'static [&'static [Field<Region>]] = &[fields![
@@ -36,28 +38,28 @@ impl Shown for Region {
         "parent_region_id" => |it| it.parent,
     ]];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.extra.members()
     }
 }
 
-impl Listed for Region {}
+impl Listable for Region {}
 
 /// Parameters of the list of regions.
 struct Filters;
 
 impl Parameters for Filters {
     const ALL: &'static [Param] =
-        &[Param::new("parent_region_id", "The region that it is a part of."), LIMIT, MARKER, SORT_KEY, SORT_DIR];
+        &[Param::new("parent_region_id", "The parent region."), LIMIT, MARKER, SORT_KEY, SORT_DIR];
 }
 
 api::body! {
     /// A region, or changes to one.
     struct Fields in "region" {
-        /// 1 to 255 characters. Without it one is drawn. A region keeps the one that it has.
+        /// 1 to 255 characters. Generated if omitted. Immutable.
         "id" => id: OrNull<AnyText>,
-        "description" => description: Clearable,
-        /// The region that it is a part of; null: none.
+        "description" => description: ClearableText,
+        /// The parent region; null: none.
         "parent_region_id" => parent: Nullable<AnyText>,
         "*" => extra: Rest,
     }
@@ -67,9 +69,9 @@ async fn list(
     _caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    asked: Asked<Filters>,
+    params: QueryParams<Filters>,
 ) -> Result<Json<Value>, Fault> {
-    list::table::<Region, _>(&cloud, &cx, &asked).await
+    list::table::<Region, _>(&cloud, &cx, &params).await
 }
 
 async fn show(
@@ -81,14 +83,14 @@ async fn show(
     Ok(one(&cx, &cloud.get::<Region>("region", &id).await?))
 }
 
-/// The id that a new region gets. One that is drawn is drawn alike by each try of a request with a key, so that [`again`] finds
+/// The id of a new region. A generated id is derived from the idempotency key, if any, so that [`replay_create`] finds
 /// the region.
-fn id_for(cloud: &Identity, fields: &Fields, key: Keyed) -> String {
-    let drawn = || key.0.map_or_else(|| fresh_id(cloud), |key| key.simple().to_string());
-    fields.id.clone().filter(|id| !id.is_empty()).unwrap_or_else(drawn)
+fn id_for(cloud: &Identity, fields: &Fields, key: IdempotentId) -> String {
+    let generated = || key.0.map_or_else(|| fresh_id(cloud), |key| key.simple().to_string());
+    fields.id.clone().filter(|id| !id.is_empty()).unwrap_or_else(generated)
 }
 
-async fn make(
+async fn create_with_id(
     cx: &RequestCx,
     cloud: &Identity,
     id: String,
@@ -98,7 +100,7 @@ async fn make(
         id,
         description: fields.description.unwrap_or_default(),
         parent: fields.parent.flatten(),
-        extra: Extra::new(attachable::<Region>(fields.extra)),
+        extra: Extra::new(extra_members::<Region>(fields.extra)),
     };
     Ok(created(cx, &cloud.create_region(region).await?))
 }
@@ -107,20 +109,20 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    key: Keyed,
-    Body(region): Body<Wrapped<Fields>>,
+    key: IdempotentId,
+    Body(region): Body<Envelope<Fields>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_region")?;
-    make(&cx, &cloud, id_for(&cloud, &region, key), region).await
+    create_with_id(&cx, &cloud, id_for(&cloud, &region, key), region).await
 }
 
-/// `POST /regions` that has happened: what it made, as it is now.
-async fn again(
+/// Replays a completed `POST /regions`: returns the current region.
+async fn replay_create(
     _caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    key: Keyed,
-    Body(region): Body<Wrapped<Fields>>,
+    key: IdempotentId,
+    Body(region): Body<Envelope<Fields>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     Ok(created(&cx, &cloud.get::<Region>("region", &id_for(&cloud, &region, key)).await?))
 }
@@ -130,13 +132,13 @@ async fn put(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(region): Body<Wrapped<Fields>>,
+    Body(region): Body<Envelope<Fields>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_region")?;
     if region.id.as_ref().is_some_and(|other| *other != id) {
         return Err(Fault::bad_request("The id in the body is not the one in the path."));
     }
-    make(&cx, &cloud, id, region).await
+    create_with_id(&cx, &cloud, id, region).await
 }
 
 async fn update(
@@ -144,11 +146,11 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(region): Body<Wrapped<Fields>>,
+    Body(region): Body<Envelope<Fields>>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_region")?;
-    kept("Region ID", region.id.as_deref(), Some(&id))?;
-    let extra = attachable::<Region>(region.extra);
+    check_unchanged("Region ID", region.id.as_deref(), Some(&id))?;
+    let extra = extra_members::<Region>(region.extra);
     Ok(one(&cx, &cloud.update_region(&id, region.description, region.parent, &extra).await?))
 }
 

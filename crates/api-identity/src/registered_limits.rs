@@ -1,36 +1,38 @@
-//! `/registered_limits`: how much of a service's resources a project may have by default.
+//! `/registered_limits`: the default resource limits of projects.
 //!
-//! For what this cloud counts itself they are what compute and network take as the default quota. Others are kept for people
-//! and programs that read them. Those of single projects and domains are in [`crate::limits`].
+//! For resources that this cloud counts, these are the default compute and network quotas. Others are only stored for
+//! clients to read. Limits of individual projects and domains are in [`crate::limits`].
 
 use std::sync::Arc;
 
 use api::body::{Count, List, Nullable, OrNull, Text};
-use api::{Again, Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{
+    Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, ReplayInfo, RequestCx, Routes,
+};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
 use identity::ops::limits::LimitPatch;
-use identity::record::{Limited, RegisteredLimit};
+use identity::record::{LimitScope, RegisteredLimit};
 use serde_json::{Value, json};
 use store::Record;
 
-use crate::kinds::{AnyText, Clearable, Wrapped};
+use crate::field_types::{AnyText, ClearableText, Envelope};
 use crate::params::{LIMIT, MARKER, SORT_DIR, SORT_KEY};
-use crate::resource::{Field, Shown, fields, filled, object, one};
+use crate::resource::{Field, Resource, fields, non_empty, object, one};
 use crate::{Cloud, fresh_id, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/registered_limits", list)
-        .post("/registered_limits", create, Repeat::made_again(RegisteredLimit::TABLE))
-        .again("/registered_limits", again)
+        .post("/registered_limits", create, Repeat::creates_custom(RegisteredLimit::TABLE))
+        .replay("/registered_limits", replay_create)
         .get("/registered_limits/{registered_limit_id}", show)
         .patch("/registered_limits/{registered_limit_id}", update)
         .delete("/registered_limits/{registered_limit_id}", delete)
 }
 
-impl Shown for RegisteredLimit {
+impl Resource for RegisteredLimit {
     const ONE: &'static str = "registered_limit";
     const MANY: &'static str = "registered_limits";
     const FIELDS: &'static [&'static [Field<RegisteredLimit>]] = &[fields![
@@ -39,7 +41,7 @@ impl Shown for RegisteredLimit {
         "region_id" => |it| it.of.region,
         "resource_name" => |it| it.of.resource,
         "default_limit" => |it| it.default_limit,
-        "description" => |it| filled(&it.description),
+        "description" => |it| non_empty(&it.description),
     ]];
 }
 
@@ -50,7 +52,7 @@ impl Parameters for Filters {
     const ALL: &'static [Param] = &[
         Param::new("service_id", "The service."),
         Param::new("region_id", "The region."),
-        Param::new("resource_name", "What is limited."),
+        Param::new("resource_name", "The resource name."),
         LIMIT,
         MARKER,
         SORT_KEY,
@@ -58,38 +60,38 @@ impl Parameters for Filters {
     ];
 }
 
-/// How much; -1: any amount.
+/// A limit; -1: unlimited.
 pub(crate) type Amount = Count<-1, { i32::MAX as i64 }>;
 
 api::body! {
-    /// A registered limit to be made.
-    struct New {
+    /// A registered limit to create.
+    struct CreateRequest {
         "service_id" => service: AnyText,
-        /// Without it the limit is for all regions.
+        /// If omitted, the limit applies to all regions.
         "region_id" => region: OrNull<AnyText>,
-        /// What is limited, in the service's own word.
+        /// The resource name, as defined by the service.
         "resource_name" => resource: Text<1, 255>,
-        /// -1: any amount.
+        /// -1: unlimited.
         "default_limit" => default_limit: Amount,
-        "description" => description: Clearable,
+        "description" => description: ClearableText,
     }
 }
 
 api::body! {
-    /// Registered limits to be made: all of them or none.
-    struct Several {
-        "registered_limits" => limits: List<New, 1>,
+    /// Registered limits to create atomically.
+    struct BulkCreateRequest {
+        "registered_limits" => limits: List<CreateRequest, 1>,
     }
 }
 
 api::body! {
     /// Changes to a registered limit.
-    struct Changed in "registered_limit" {
+    struct UpdateRequest in "registered_limit" {
         "service_id" => service: Option<AnyText>,
         "region_id" => region: Nullable<AnyText>,
         "resource_name" => resource: Option<Text<1, 255>>,
         "default_limit" => default_limit: Option<Amount>,
-        "description" => description: Clearable,
+        "description" => description: ClearableText,
     }
 }
 
@@ -97,9 +99,9 @@ async fn list(
     _caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    asked: Asked<Filters>,
+    params: QueryParams<Filters>,
 ) -> Result<Json<Value>, Fault> {
-    list::given(&cx, "/registered_limits", &asked, cloud.registered_limits().await?)
+    list::from_items(&cx, "/registered_limits", &params, cloud.registered_limits().await?)
 }
 
 async fn show(
@@ -111,7 +113,7 @@ async fn show(
     Ok(one(&cx, &cloud.registered_limit(&id).await?))
 }
 
-fn made(cx: &RequestCx, limits: &[RegisteredLimit]) -> (StatusCode, Json<Value>) {
+fn created_response(cx: &RequestCx, limits: &[RegisteredLimit]) -> (StatusCode, Json<Value>) {
     let limits: Vec<_> = limits.iter().map(|limit| object(cx, limit)).collect();
     (StatusCode::CREATED, Json(json!({ RegisteredLimit::MANY: limits })))
 }
@@ -120,32 +122,32 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(Several { limits }): Body<Several>,
+    Body(BulkCreateRequest { limits }): Body<BulkCreateRequest>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_registered_limits")?;
-    let limit = |new: New| RegisteredLimit {
+    let limit = |new: CreateRequest| RegisteredLimit {
         id: fresh_id(&cloud),
-        of: Limited { service: new.service, region: new.region, resource: new.resource },
+        of: LimitScope { service: new.service, region: new.region, resource: new.resource },
         default_limit: new.default_limit,
         description: new.description.unwrap_or_default(),
     };
     let limits: Vec<_> = limits.into_iter().map(limit).collect();
     cloud.create_registered_limits(&limits).await?;
-    Ok(made(&cx, &limits))
+    Ok(created_response(&cx, &limits))
 }
 
-/// `POST /registered_limits` that has happened: what it made, as it is now.
-async fn again(
+/// Replays a completed `POST /registered_limits`: returns the current limits.
+async fn replay_create(
     _caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    before: Again,
+    before: ReplayInfo,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let mut limits = Vec::new();
     for id in before.ids() {
         limits.push(cloud.registered_limit(id).await?);
     }
-    Ok(made(&cx, &limits))
+    Ok(created_response(&cx, &limits))
 }
 
 async fn update(
@@ -153,10 +155,10 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_registered_limit")?;
-    let Changed { service, region, resource, default_limit, description } = changed;
+    let UpdateRequest { service, region, resource, default_limit, description } = changed;
     let patch = LimitPatch { service, region, resource, default_limit, description };
     Ok(one(&cx, &cloud.update_registered_limit(&id, &patch).await?))
 }

@@ -1,18 +1,18 @@
-//! A resource of the API: what it is called, and its attributes. From these follow what clients are shown, and by what a list
-//! can be filtered and sorted, if it declares the attribute as a parameter too ([`crate::list`]).
+//! An API resource: its names and attributes. They define the response body and, for attributes also declared as
+//! parameters, the filter and sort keys of lists ([`crate::list`]).
 
 use api::{Fault, Json, RequestCx};
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
-/// The attributes of one thing, as clients see them.
+/// The JSON attributes of one resource.
 pub(crate) type Object = Map<String, Value>;
 
 /// An attribute.
 pub(crate) struct Field<T> {
     pub(crate) name: &'static str,
     pub(crate) value: fn(&T) -> Value,
-    /// It is left out where it is null.
+    /// Whether it is omitted when null.
     is_optional: bool,
 }
 
@@ -26,7 +26,7 @@ impl<T> Field<T> {
     }
 }
 
-/// A list of attributes: `"name" => |thing| value`.
+/// A list of attributes: `"name" => |resource| value`.
 macro_rules! fields {
     ($($name:literal => |$it:pat_param| $value:expr),+ $(,)?) => {
         &[$($crate::resource::Field::new($name, |$it| ::serde_json::json!($value))),+]
@@ -34,19 +34,19 @@ macro_rules! fields {
 }
 pub(crate) use fields;
 
-/// Something that clients see.
-pub(crate) trait Shown: Sized + 'static {
+/// A resource as the API presents it.
+pub(crate) trait Resource: Sized + 'static {
     /// Its name in a body.
     const ONE: &'static str;
-    /// The name of several, in a body and in a path.
+    /// The plural name, in bodies and paths.
     const MANY: &'static str;
-    /// What stands before that in a path, if it belongs to an extension.
+    /// The path prefix, if the resource belongs to an extension.
     const EXTENSION: &'static str = "";
     /// Its attributes.
     const FIELDS: &'static [&'static [Field<Self>]];
 
-    /// Attributes whose parameters say more than a value. `Listed::is_listed` reads them.
-    const COMPARED_APART: &'static [&'static str] = &[];
+    /// Attributes whose parameters are more than a plain value. `Listable::is_listed` handles them.
+    const CUSTOM_FILTERS: &'static [&'static str] = &[];
 
     /// The attribute with this name.
     fn field(name: &str) -> Option<&'static Field<Self>> {
@@ -59,29 +59,33 @@ pub(crate) trait Shown: Sized + 'static {
         id.as_ref().and_then(Value::as_str).unwrap_or_default().to_owned()
     }
 
-    /// Its path, below that of the API.
+    /// Its path, relative to the API root.
     fn path(&self) -> String {
         format!("{}/{}/{}", Self::EXTENSION, Self::MANY, self.id_text())
     }
 
-    /// What clients have attached to it.
-    fn attached(&self) -> Object {
+    /// Its extra attributes.
+    fn extra_attributes(&self) -> Object {
         Object::new()
     }
 
-    /// Fills in what depends on the request.
+    /// Fills in the attributes that depend on the request.
     fn complete(&self, _cx: &RequestCx, _object: &mut Object) {}
 }
 
-/// What is to be attached to a `T`, of the members that its body does not know: all but what is ours to say.
-pub(crate) fn attachable<T: Shown>(mut rest: Object) -> Object {
+/// The extra attributes of a `T`: the unknown body members, minus those that the server defines.
+pub(crate) fn extra_members<T: Resource>(mut rest: Object) -> Object {
     rest.retain(|name, _| T::field(name).is_none() && name != "links");
     rest
 }
 
-/// Refuses a change of what a thing keeps for good. Clients that send a whole object back send it as it is.
-pub(crate) fn kept(what: &str, wanted: Option<&str>, has: Option<&str>) -> Result<(), Fault> {
-    if wanted.is_none() || wanted == has { Ok(()) } else { Err(Fault::bad_request(format!("Cannot change {what}"))) }
+/// Rejects a change of an immutable attribute. Clients that send back a whole object may include it unchanged.
+pub(crate) fn check_unchanged(label: &str, requested: Option<&str>, current: Option<&str>) -> Result<(), Fault> {
+    if requested.is_none() || requested == current {
+        Ok(())
+    } else {
+        Err(Fault::bad_request(format!("Cannot change {label}")))
+    }
 }
 
 /// `https://host:port/identity/v3`.
@@ -90,31 +94,31 @@ pub(crate) fn base(cx: &RequestCx) -> String {
 }
 
 /// The object with the link to itself.
-pub(crate) fn object<T: Shown>(cx: &RequestCx, thing: &T) -> Object {
-    // What is attached never covers what is ours.
-    let mut object = thing.attached();
+pub(crate) fn object<T: Resource>(cx: &RequestCx, resource: &T) -> Object {
+    // Extra attributes never shadow the server's.
+    let mut object = resource.extra_attributes();
     for field in T::FIELDS.iter().copied().flatten() {
-        let value = (field.value)(thing);
+        let value = (field.value)(resource);
         if !field.is_optional || !value.is_null() {
             object.insert(field.name.to_owned(), value);
         }
     }
-    thing.complete(cx, &mut object);
-    object.insert("links".to_owned(), json!({ "self": format!("{}{}", base(cx), thing.path()) }));
+    resource.complete(cx, &mut object);
+    object.insert("links".to_owned(), json!({ "self": format!("{}{}", base(cx), resource.path()) }));
     object
 }
 
 /// The object in its wrapper.
-pub(crate) fn one<T: Shown>(cx: &RequestCx, thing: &T) -> Json<Value> {
-    Json(json!({ T::ONE: object(cx, thing) }))
+pub(crate) fn one<T: Resource>(cx: &RequestCx, resource: &T) -> Json<Value> {
+    Json(json!({ T::ONE: object(cx, resource) }))
 }
 
 /// The object in its wrapper, for a 201.
-pub(crate) fn created<T: Shown>(cx: &RequestCx, thing: &T) -> (StatusCode, Json<Value>) {
-    (StatusCode::CREATED, one(cx, thing))
+pub(crate) fn created<T: Resource>(cx: &RequestCx, resource: &T) -> (StatusCode, Json<Value>) {
+    (StatusCode::CREATED, one(cx, resource))
 }
 
-/// A text, unless it is empty.
-pub(crate) fn filled(text: &str) -> Option<&str> {
+/// The text, unless it is empty.
+pub(crate) fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }

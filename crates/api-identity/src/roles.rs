@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::body::{Ignored, OrNull, Rest};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::body::{IgnoredMembers, OrNull, Rest};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::index::{ROLES, Term};
@@ -13,42 +13,42 @@ use identity::{DomainId, Identity, RoleId};
 use serde_json::Value;
 use store::{DecodeError, Reader, Record};
 
-use crate::kinds::{AnyText, Clearable, Options, Wrapped, options};
-use crate::list::{self, Listed, Query, Source};
+use crate::field_types::{AnyText, ClearableText, Envelope, Options, options};
+use crate::list::{self, Listable, Query, Source};
 use crate::params::{LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
-use crate::resource::{Field, Object, Shown, attachable, created, fields, filled, kept, one};
+use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, non_empty, one};
 use crate::{Cloud, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/roles", list)
-        .post("/roles", create, Repeat::made(Role::TABLE, StatusCode::CREATED))
+        .post("/roles", create, Repeat::creates(Role::TABLE, StatusCode::CREATED))
         .get("/roles/{role_id}", show)
         .patch("/roles/{role_id}", update)
         .delete("/roles/{role_id}", delete)
 }
 
-impl Shown for Role {
+impl Resource for Role {
     const ONE: &'static str = "role";
     const MANY: &'static str = "roles";
     const FIELDS: &'static [&'static [Field<Role>]] = &[fields![
         "id" => |it| it.id.as_str(),
         "name" => |it| it.name,
-        "description" => |it| filled(&it.description),
+        "description" => |it| non_empty(&it.description),
         "domain_id" => |it| it.domain.as_ref().map(DomainId::as_str),
         "options" => |it| options(it.immutable),
     ]];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.extra.members()
     }
 }
 
-impl Listed for Role {
+impl Listable for Role {
     fn source(reader: &Reader<'_>, query: &Query<'_, Role>) -> Result<Source, DecodeError> {
         let domain = match query.exact("domain_id") {
             None => "",
-            // Roles without a domain are meant, or those of a domain with this id.
+            // This means global roles, or those of a domain with this literal id.
             Some("" | "None") => return Ok(Source::All),
             Some(domain) => domain,
         };
@@ -58,7 +58,7 @@ impl Listed for Role {
         })
     }
 
-    /// Roles that are private to a domain are listed only for that domain.
+    /// Domain-specific roles are listed only for their domain.
     fn is_listed(&self, query: &Query<'_, Role>) -> bool {
         self.domain.is_none() || query.exact("domain_id").is_some()
     }
@@ -70,7 +70,7 @@ struct Filters;
 impl Parameters for Filters {
     const ALL: &'static [Param] = &[
         NAME,
-        Param::new("domain_id", "The domain that it is private to. Without it those that every domain has."),
+        Param::new("domain_id", "The domain of domain-specific roles. If omitted, global roles are listed."),
         LIMIT,
         MARKER,
         SORT_KEY,
@@ -79,12 +79,12 @@ impl Parameters for Filters {
 }
 
 api::body! {
-    /// A role to be made.
-    struct New in "role" {
-        /// 1 to 255 characters, which no other role of the domain has.
+    /// A role to create.
+    struct CreateRequest in "role" {
+        /// 1 to 255 characters, unique within the domain.
         "name" => name: AnyText,
-        "description" => description: Clearable,
-        /// The domain that it is private to. Without it every domain has the role.
+        "description" => description: ClearableText,
+        /// The domain of a domain-specific role. If omitted, the role is global.
         "domain_id" => domain: OrNull<AnyText>,
         "options" => options: OrNull<Options>,
         "*" => extra: Rest,
@@ -93,12 +93,12 @@ api::body! {
 
 api::body! {
     /// Changes to a role.
-    struct Changed in "role" {
-        /// Only the one that it has.
+    struct UpdateRequest in "role" {
+        /// Immutable; must match if present.
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,
-        "description" => description: Clearable,
-        /// Only the one that it is private to.
+        "description" => description: ClearableText,
+        /// Immutable; must match if present.
         "domain_id" => domain: OrNull<AnyText>,
         "options" => options: OrNull<Options>,
         "*" => extra: Rest,
@@ -110,21 +110,26 @@ api::body! {
     pub(crate) struct RoleRef {
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
-/// The ids or names by which roles are asked for.
-pub(crate) fn wanted(roles: Vec<RoleRef>) -> Result<Vec<String>, Fault> {
+/// The id or name of each role reference.
+pub(crate) fn ids_or_names(roles: Vec<RoleRef>) -> Result<Vec<String>, Fault> {
     let nameless = || Fault::bad_request("Invalid input for field 'roles': each needs an id or a name");
     roles.into_iter().map(|role| role.id.or(role.name).ok_or_else(nameless)).collect()
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
     let within = policy::reads_roles(&caller, "list_roles")?;
-    // Those that are private to no domain.
+    // Only global roles.
     let only = within.only().map(|_| ("domain_id", ""));
-    list::table_where::<Role, _>(&cloud, &cx, &asked, only).await
+    list::table_where::<Role, _>(&cloud, &cx, &params, only).await
 }
 
 async fn show(
@@ -145,7 +150,7 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_role")?;
     let bad = |error: identity::BadName| Fault::bad_request(error.to_string());
@@ -155,7 +160,7 @@ async fn create(
         description: new.description.unwrap_or_default(),
         domain: new.domain.map(|id| id.parse().map_err(bad)).transpose()?,
         deleting: false,
-        extra: Extra::new(attachable::<Role>(new.extra)),
+        extra: Extra::new(extra_members::<Role>(new.extra)),
         immutable: new.options.and_then(|options| options.immutable).flatten(),
     };
     Ok(created(&cx, &cloud.create_role(role).await?))
@@ -166,16 +171,16 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_role")?;
     let current = cloud.get::<Role>("role", &id).await?;
-    kept("Role ID", changed.id.as_deref(), Some(&id))?;
-    kept("Domain ID", changed.domain.as_deref(), current.domain.as_ref().map(DomainId::as_str))?;
+    check_unchanged("Role ID", changed.id.as_deref(), Some(&id))?;
+    check_unchanged("Domain ID", changed.domain.as_deref(), current.domain.as_ref().map(DomainId::as_str))?;
     let patch = RolePatch {
         name: changed.name,
         description: changed.description,
-        extra: attachable::<Role>(changed.extra),
+        extra: extra_members::<Role>(changed.extra),
         immutable: changed.options.and_then(|options| options.immutable),
     };
     Ok(one(&cx, &cloud.update_role(&id, &patch).await?))

@@ -1,9 +1,9 @@
-//! `/services`: the APIs that the catalog names.
+//! `/services`: the APIs in the catalog.
 
 use std::sync::Arc;
 
 use api::body::{Flag, OrNull, Rest};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
@@ -12,22 +12,22 @@ use identity::record::{Extra, Service};
 use serde_json::Value;
 use store::Record;
 
-use crate::kinds::{AnyText, Clearable, Wrapped};
-use crate::list::{self, Listed};
+use crate::field_types::{AnyText, ClearableText, Envelope};
+use crate::list::{self, Listable};
 use crate::params::{ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY};
-use crate::resource::{Field, Object, Shown, attachable, created, fields, kept, one};
+use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, one};
 use crate::{Cloud, fresh_id, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/services", list)
-        .post("/services", create, Repeat::made(Service::TABLE, StatusCode::CREATED))
+        .post("/services", create, Repeat::creates(Service::TABLE, StatusCode::CREATED))
         .get("/services/{service_id}", show)
         .patch("/services/{service_id}", update)
         .delete("/services/{service_id}", delete)
 }
 
-impl Shown for Service {
+impl Resource for Service {
     const ONE: &'static str = "service";
     const MANY: &'static str = "services";
     const FIELDS: &'static [&'static [Field<Service>]] = &[fields![
@@ -38,12 +38,12 @@ impl Shown for Service {
         "enabled" => |it| it.enabled,
     ]];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.extra.members()
     }
 }
 
-impl Listed for Service {}
+impl Listable for Service {}
 
 /// Parameters of the list of services.
 struct Filters;
@@ -61,12 +61,12 @@ impl Parameters for Filters {
 }
 
 api::body! {
-    /// A service to be made.
-    struct New in "service" {
+    /// A service to create.
+    struct CreateRequest in "service" {
         /// `compute`, `network` and the like: 1 to 255 bytes.
         "type" => kind: AnyText,
-        "name" => name: Clearable,
-        "description" => description: Clearable,
+        "name" => name: ClearableText,
+        "description" => description: ClearableText,
         /// Whether the catalog shows it.
         "enabled" => enabled: OrNull<Flag>,
         "*" => extra: Rest,
@@ -75,21 +75,26 @@ api::body! {
 
 api::body! {
     /// Changes to a service.
-    struct Changed in "service" {
-        /// Only the one that it has.
+    struct UpdateRequest in "service" {
+        /// Immutable; must match if present.
         "id" => id: OrNull<AnyText>,
         "type" => kind: OrNull<AnyText>,
-        "name" => name: Clearable,
-        "description" => description: Clearable,
+        "name" => name: ClearableText,
+        "description" => description: ClearableText,
         /// Whether the catalog shows it.
         "enabled" => enabled: OrNull<Flag>,
         "*" => extra: Rest,
     }
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
     policy::reader(&caller, "list_services")?;
-    list::table::<Service, _>(&cloud, &cx, &asked).await
+    list::table::<Service, _>(&cloud, &cx, &params).await
 }
 
 async fn show(
@@ -106,7 +111,7 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::admin(&caller, "create_service")?;
     let service = Service {
@@ -115,7 +120,7 @@ async fn create(
         name: new.name.unwrap_or_default(),
         description: new.description.unwrap_or_default(),
         enabled: new.enabled.unwrap_or(true),
-        extra: Extra::new(attachable::<Service>(new.extra)),
+        extra: Extra::new(extra_members::<Service>(new.extra)),
     };
     Ok(created(&cx, &cloud.create_service(service).await?))
 }
@@ -125,12 +130,12 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     policy::admin(&caller, "update_service")?;
-    kept("Service ID", changed.id.as_deref(), Some(&id))?;
-    let Changed { kind, name, description, enabled, extra, .. } = changed;
-    let patch = ServicePatch { kind, name, description, enabled, extra: attachable::<Service>(extra) };
+    check_unchanged("Service ID", changed.id.as_deref(), Some(&id))?;
+    let UpdateRequest { kind, name, description, enabled, extra, .. } = changed;
+    let patch = ServicePatch { kind, name, description, enabled, extra: extra_members::<Service>(extra) };
     Ok(one(&cx, &cloud.update_service(&id, &patch).await?))
 }
 

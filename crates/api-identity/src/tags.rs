@@ -1,8 +1,8 @@
-//! `/projects/{id}/tags`: words that people attach to projects.
+//! `/projects/{id}/tags`: project tags.
 
 use std::sync::Arc;
 
-use api::body::{Ignored, Set};
+use api::body::{IgnoredMembers, Set};
 use api::{Body, Caller, Dialect, Fault, Json, Path, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
@@ -10,7 +10,7 @@ use identity::Identity;
 use identity::ops::tags::TagChange;
 use serde_json::{Value, json};
 
-use crate::kinds::AnyText;
+use crate::field_types::AnyText;
 use crate::resource::base;
 use crate::{Cloud, policy};
 
@@ -25,10 +25,10 @@ pub(crate) fn routes() -> Routes<Arc<Identity>> {
 }
 
 api::body! {
-    /// All tags that a project has from now on.
+    /// The new, complete set of a project's tags.
     struct Tags {
         "tags" => tags: Set<AnyText>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -44,7 +44,7 @@ async fn write(caller: &Caller, cloud: &Identity, id: &str, change: TagChange) -
     Ok(cloud.change_tags(id, &change).await?)
 }
 
-fn answer(cx: &RequestCx, id: &str, tags: &[String]) -> Json<Value> {
+fn response(cx: &RequestCx, id: &str, tags: &[String]) -> Json<Value> {
     let itself = format!("{}/projects/{id}/tags", base(cx));
     Json(json!({ "tags": tags, "links": { "self": itself, "next": null, "previous": null } }))
 }
@@ -55,7 +55,7 @@ async fn list(
     State(cloud): Cloud,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    Ok(answer(&cx, &id, &read(&caller, &cloud, &id).await?))
+    Ok(response(&cx, &id, &read(&caller, &cloud, &id).await?))
 }
 
 async fn replace(
@@ -65,7 +65,7 @@ async fn replace(
     Path(id): Path<String>,
     Body(Tags { tags, .. }): Body<Tags>,
 ) -> Result<Json<Value>, Fault> {
-    Ok(answer(&cx, &id, &write(&caller, &cloud, &id, TagChange::Set(tags)).await?))
+    Ok(response(&cx, &id, &write(&caller, &cloud, &id, TagChange::Set(tags)).await?))
 }
 
 async fn clear(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {

@@ -1,19 +1,19 @@
-//! The API as clients see it, driven through the router over a store in memory.
+//! Tests of the API through the router, over a memory store.
 
 mod access_rules;
 mod catalog;
 mod credentials;
 mod inheritance;
-mod kept;
 mod limits;
 mod personas;
 mod projects;
+mod stored_data;
 mod trusts;
 
 use std::sync::Arc;
 
-use api::conformance::{Case, Family, happens_once, without_case};
-use api::{Dialect, Platform, Route, Routes, Site, Unobserved};
+use api::conformance::{Case, Family, assert_idempotent, without_case};
+use api::{Dialect, NoopObserver, Platform, Route, Routes, Site};
 use axum::Router;
 use axum::body::Body;
 use http::{Method, Request, StatusCode};
@@ -30,7 +30,7 @@ struct Cloud {
     routes: Vec<Route>,
 }
 
-struct Answer {
+struct TestResponse {
     status: StatusCode,
     headers: http::HeaderMap,
     body: Value,
@@ -40,22 +40,22 @@ async fn cloud() -> Cloud {
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), &std::env::temp_dir());
     let store = store::memory::open(&world);
     let view = View::open(&world, Arc::new(store.clone()), identity::indexes()).await.unwrap();
-    let (replays, kept) = (api::Replays::new(&world, &view), Arc::clone(&view));
+    let (replays, shared_view) = (api::Replays::new(&world, &view), Arc::clone(&view));
     let identity = Identity::new(&world, view, Passwords::start(1).unwrap());
     let identity = identity.with_ledgers(&[&networks::NetworkQuotas]);
     let (region, public_url) = ("RegionOne".to_owned(), "https://here:1".to_owned());
     let params = BootstrapParams { admin_password: "Secret-0".to_owned(), region: region.clone() };
     identity.bootstrap(&params).await.unwrap();
     let auth = Arc::clone(&identity) as Arc<_>;
-    let platform = Platform { world, auth, observer: Arc::new(Unobserved), region, public_url, replays };
-    // Another service, where the same tokens are good.
+    let platform = Platform { world, auth, observer: Arc::new(NoopObserver), region, public_url, replays };
+    // Another service that accepts the same tokens.
     let compute = Routes::new(Dialect::Nova).get("/servers", async |_: api::Caller| "{}");
     let site = Site::new(&platform)
         .nest("/identity", crate::discovery(), Arc::clone(&identity))
         .nest("/identity/v3", crate::routes(), identity)
         .nest("/compute/v2.1", compute, ());
     let (router, routes) = site.build();
-    Cloud { store, router, routes, view: kept }
+    Cloud { store, router, routes, view: shared_view }
 }
 
 fn login(user: &str, password: &str, project: &str) -> Value {
@@ -70,14 +70,14 @@ fn login(user: &str, password: &str, project: &str) -> Value {
 }
 
 impl Cloud {
-    async fn raw(&self, request: Request<Body>) -> Answer {
+    async fn raw(&self, request: Request<Body>) -> TestResponse {
         let (head, body) = self.router.clone().oneshot(request).await.unwrap().into_parts();
         let bytes = body.collect().await.unwrap().to_bytes();
         let body = if bytes.is_empty() { Value::Null } else { serde_json::from_slice(&bytes).unwrap() };
-        Answer { status: head.status, headers: head.headers, body }
+        TestResponse { status: head.status, headers: head.headers, body }
     }
 
-    async fn call(&self, token: &str, method: &str, path: &str, body: Value) -> Answer {
+    async fn call(&self, token: &str, method: &str, path: &str, body: Value) -> TestResponse {
         let request =
             Request::builder().method(method).uri(format!("/identity/v3{path}")).header("x-auth-token", token);
         let request = request.header("content-type", "application/json");
@@ -102,8 +102,8 @@ impl Cloud {
         self.token("admin", "Secret-0", "admin").await
     }
 
-    /// A request that is about another token, or carries one more.
-    async fn about(&self, token: &str, path: &str, headers: &[(&str, &str)]) -> Answer {
+    /// A GET with extra headers, such as a subject or service token.
+    async fn get_with(&self, token: &str, path: &str, headers: &[(&str, &str)]) -> TestResponse {
         let mut request = Request::builder().uri(path).header("x-auth-token", token);
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -111,8 +111,8 @@ impl Cloud {
         self.raw(request.body(Body::empty()).unwrap()).await
     }
 
-    /// Makes something with a name, and tells its id.
-    async fn make(&self, admin: &str, path: &str, kind: &str, body: Value) -> String {
+    /// Creates a resource and returns its id.
+    async fn create(&self, admin: &str, path: &str, kind: &str, body: Value) -> String {
         id(&self.check(admin, &format!("POST {path}"), json!({ kind: body }), 201).await, kind)
     }
 
@@ -141,7 +141,7 @@ async fn versions_are_found_without_a_token() {
 }
 
 #[tokio::test]
-async fn a_token_describes_itself_and_can_be_given_back() {
+async fn token_can_be_validated_and_revoked() {
     let cloud = cloud().await;
     let token = cloud.admin().await;
     let ask = |method: &'static str| {
@@ -167,7 +167,7 @@ async fn a_token_describes_itself_and_can_be_given_back() {
 }
 
 #[tokio::test]
-async fn a_user_is_made_let_in_and_removed() {
+async fn user_lifecycle() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let project = cloud.check(&admin, "POST /projects", json!({ "project": { "name": "blue" } }), 201).await;
@@ -175,7 +175,7 @@ async fn a_user_is_made_let_in_and_removed() {
     assert_eq!(again["error"]["title"], "Conflict");
     let user = json!({ "user": { "name": "anna", "password": "Secret-1", "email": "a@b.c", "team": "x" } });
     let user = cloud.check(&admin, "POST /users", user, 201).await;
-    assert_eq!(user["user"]["team"], "x", "what else is attached is kept");
+    assert_eq!(user["user"]["team"], "x", "extra attributes are stored");
     let (project, user) = (id(&project, "project"), id(&user, "user"));
     let roles = cloud.check(&admin, "GET /roles?name=member", Value::Null, 200).await;
     assert_eq!(roles["roles"].as_array().unwrap().len(), 1);
@@ -191,10 +191,10 @@ async fn a_user_is_made_let_in_and_removed() {
     let projects = cloud.check(&anna, "GET /auth/projects", Value::Null, 200).await;
     assert_eq!(projects["projects"][0]["id"], project.as_str());
 
-    let given = format!("GET /role_assignments?user.id={user}&include_names");
-    let given = cloud.check(&admin, &given, Value::Null, 200).await;
-    assert_eq!(given["role_assignments"][0]["role"]["name"], "member");
-    assert_eq!(given["role_assignments"][0]["scope"]["project"]["domain"]["name"], "Default");
+    let direct = format!("GET /role_assignments?user.id={user}&include_names");
+    let direct = cloud.check(&admin, &direct, Value::Null, 200).await;
+    assert_eq!(direct["role_assignments"][0]["role"]["name"], "member");
+    assert_eq!(direct["role_assignments"][0]["scope"]["project"]["domain"]["name"], "Default");
     let effective = format!("GET /role_assignments?user.id={user}&effective");
     let effective = cloud.check(&admin, &effective, Value::Null, 200).await;
     assert_eq!(effective["role_assignments"].as_array().unwrap().len(), 2, "member implies reader");
@@ -213,12 +213,12 @@ async fn a_user_is_made_let_in_and_removed() {
 async fn roles_take_effect_through_groups_and_other_roles() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
-    let make = async |path: &str, kind: &str| {
+    let create = async |path: &str, kind: &str| {
         let body = json!({ kind: { "name": "anna" } });
         id(&cloud.check(&admin, &format!("POST {path}"), body, 201).await, kind)
     };
-    let (user, group) = (make("/users", "user").await, make("/groups", "group").await);
-    let project = make("/projects", "project").await;
+    let (user, group) = (create("/users", "user").await, create("/groups", "group").await);
+    let project = create("/projects", "project").await;
     let (member, reader) = (cloud.role(&admin, "member").await, cloud.role(&admin, "reader").await);
     cloud.check(&admin, &format!("PUT /groups/{group}/users/{user}"), Value::Null, 204).await;
     cloud.check(&admin, &format!("HEAD /groups/{group}/users/{user}"), Value::Null, 204).await;
@@ -242,7 +242,7 @@ async fn roles_take_effect_through_groups_and_other_roles() {
 }
 
 #[tokio::test]
-async fn pages_lead_to_the_end_of_a_filtered_list() {
+async fn pages_cover_a_filtered_list() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let mut above = String::new();
@@ -286,7 +286,7 @@ async fn pages_lead_to_the_end_of_a_filtered_list() {
         }
         assert_eq!((found.len(), &found), (expected, &whole), "{filter}");
     }
-    // It is there, and not among those with the name.
+    // The marker exists, but does not match the name filter.
     cloud.check(&admin, &format!("GET /projects?name=web&marker={above}"), Value::Null, 400).await;
 }
 
@@ -297,31 +297,31 @@ async fn an_application_credential_logs_in() {
     let users = cloud.check(&admin, "GET /users?name=admin", Value::Null, 200).await;
     let path = format!("/users/{}/application_credentials", users["users"][0]["id"].as_str().unwrap());
     let new = json!({ "application_credential": { "name": "robot", "roles": [{ "name": "reader" }] } });
-    let made = cloud.check(&admin, &format!("POST {path}"), new, 201).await;
-    let made = &made["application_credential"];
+    let created = cloud.check(&admin, &format!("POST {path}"), new, 201).await;
+    let created = &created["application_credential"];
     let login = json!({ "auth": { "identity": {
         "methods": ["application_credential"],
-        "application_credential": { "id": made["id"], "secret": made["secret"] },
+        "application_credential": { "id": created["id"], "secret": created["secret"] },
     } } });
     let answer = cloud.call("", "POST", "/auth/tokens", login).await;
     assert_eq!(answer.status, 201, "{}", answer.body);
     assert_eq!(answer.body["token"]["roles"].as_array().unwrap().len(), 1);
     let token = answer.headers["x-subject-token"].to_str().unwrap();
     cloud.check(token, "GET /users", Value::Null, 403).await;
-    let path = format!("DELETE {path}/{}", made["id"].as_str().unwrap());
+    let path = format!("DELETE {path}/{}", created["id"].as_str().unwrap());
     cloud.check(token, &path, Value::Null, 403).await;
     cloud.check(&admin, &path, Value::Null, 204).await;
     cloud.check(token, "GET /auth/projects", Value::Null, 401).await;
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_the_clients_fault() {
+async fn invalid_requests_yield_4xx() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
-    let check = async |call: &str, body: Value, expected: u16, said: &str| {
+    let check = async |call: &str, body: Value, expected: u16, expected_text: &str| {
         let body = cloud.check(&admin, call, body, expected).await;
         let message = body["error"]["message"].as_str().unwrap().to_owned();
-        assert!(message.contains(said), "{call}: {message}");
+        assert!(message.contains(expected_text), "{call}: {message}");
     };
     check("POST /projects", json!({ "project": { "name": 5 } }), 400, "project/name").await;
     check("POST /projects", json!({ "project": {} }), 400, "name").await;
@@ -341,14 +341,14 @@ async fn what_makes_no_sense_is_the_clients_fault() {
 }
 
 #[tokio::test]
-async fn unknown_members_pass_and_nulls_take_away() {
+async fn unknown_members_are_stored_and_null_clears() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let project = json!({ "name": "p", "description": null, "enabled": null, "domain_id": null, "colour": "red" });
     let project = json!({ "project": project, "more": 1 });
     let project = cloud.check(&admin, "POST /projects", project, 201).await["project"].clone();
     assert_eq!((&project["description"], &project["enabled"]), (&json!(""), &json!(true)));
-    assert_eq!(project["colour"], "red", "what nobody knows is kept");
+    assert_eq!(project["colour"], "red", "unknown members are stored");
     let path = format!("PATCH /projects/{}", project["id"].as_str().unwrap());
     let changes = json!({ "project": { "colour": null, "shape": { "corners": 3 }, "links": 1, "is_domain": false } });
     let project = cloud.check(&admin, &path, changes, 200).await["project"].clone();
@@ -361,14 +361,14 @@ async fn unknown_members_pass_and_nulls_take_away() {
     let path = format!("PATCH /users/{}", user["id"].as_str().unwrap());
     let user = cloud.check(&admin, &path, nothing, 200).await["user"].clone();
     assert_eq!(user["name"], "u");
-    for gone in ["email", "default_project_id", "team"] {
-        assert_eq!(user.get(gone), None, "{gone}");
+    for cleared in ["email", "default_project_id", "team"] {
+        assert_eq!(user.get(cleared), None, "{cleared}");
     }
 }
 
-/// Every route, also those added later: without a token it is closed, and no nonsense makes it fail.
+/// Every route, including future ones, requires a token and survives malformed input.
 #[tokio::test]
-async fn every_route_is_closed_and_robust() {
+async fn every_route_needs_a_token_and_is_robust() {
     let open = ["POST /identity/v3/auth/tokens", "GET /identity", "GET /identity/v3", "GET /identity/v3/openapi.json"];
     let open_for_passwords = "POST /identity/v3/users/{user_id}/password";
     let cloud = cloud().await;
@@ -399,7 +399,7 @@ async fn every_route_is_closed_and_robust() {
 }
 
 #[tokio::test]
-async fn without_the_store_tokens_are_checked_and_changes_are_put_off() {
+async fn store_outage_validates_tokens_but_fails_crud() {
     let cloud = cloud().await;
     let token = cloud.token("admin", "Secret-0", "admin").await;
     cloud.store.close().await;
@@ -421,7 +421,7 @@ async fn without_the_store_tokens_are_checked_and_changes_are_put_off() {
 }
 
 #[tokio::test]
-async fn every_post_that_is_repeated_with_its_key_happens_once() {
+async fn every_post_is_idempotent_with_a_key() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let user = json!({ "user": { "name": "anna", "password": "Secret-1" } });
@@ -453,13 +453,13 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
     let endpoints = json!({ "endpoint_group": { "name": "g", "filters": { "interface": "public" } } });
     let cases = [
         case("/registered_limits", json!({ "registered_limits": [limit] }), "/registered_limits/0/id"),
-        // It needs the one before.
+        // Depends on the previous case.
         case("/limits", own_limit, "/limits/0/id"),
         case("/OS-EP-FILTER/endpoint_groups", endpoints, "/endpoint_group/id"),
         case("/OS-OAUTH1/consumers", json!({ "consumer": { "description": "c" } }), "/consumer/id"),
         case("/users", json!({ "user": { "name": "berta", "password": "Secret-1" } }), "/user/id"),
         case(&format!("/users/{user}/password"), secret.clone(), ""),
-        // Who has no token any more, since it was for the old password, finds out as well.
+        // The replay also works without a token, since the password change invalidated it.
         Case { token: String::new(), ..case(&format!("/users/{user}/password"), secret, "") },
         case("/regions", json!({ "region": { "id": "zwölf" } }), "/region/id"),
         case("/regions", json!({ "region": { "description": "its id is drawn" } }), "/region/id"),
@@ -477,12 +477,12 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
         case("/projects", json!({ "project": { "name": "top", "is_domain": true } }), "/project/id"),
         case("/roles", json!({ "role": { "name": "r" } }), "/role/id"),
         case("/domains", json!({ "domain": { "name": "d" } }), "/domain/id"),
-        // A token is not stored: each is one of its own.
+        // Tokens are not stored, so each request issues a new one.
         case("/auth/tokens", login("admin", "Secret-0", "admin"), ""),
     ];
     let family = Family { router: cloud.router.clone(), view: Arc::clone(&cloud.view) };
     for case in cases.iter().filter(|case| !case.token.is_empty()) {
-        happens_once(&family, case).await;
+        assert_idempotent(&family, case).await;
     }
     for case in cases.iter().filter(|case| case.token.is_empty()) {
         assert_eq!(family.repeat(case).await, (204, true));

@@ -1,34 +1,34 @@
-//! `/OS-TRUST/trusts`: users lend each other their roles.
+//! `/OS-TRUST/trusts`: delegation of roles between users.
 
 use std::sync::Arc;
 
-use api::body::{Count, Flag, Ignored, List, OrNull};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::body::{Count, Flag, IgnoredMembers, List, OrNull};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::Identity;
-use identity::ops::trusts::{NewTrust, TrustsOf};
+use identity::ops::trusts::{NewTrust, TrustFilter};
 use identity::record::{Role, Trust};
 use serde_json::{Value, json};
 use store::Record;
 
-use crate::kinds::{AnyText, Wrapped};
+use crate::field_types::{AnyText, Envelope};
 use crate::params::{LIMIT, MARKER, get};
-use crate::resource::{Field, Shown, base, fields, object, one};
+use crate::resource::{Field, Resource, base, fields, object, one};
 use crate::roles::{self, RoleRef};
 use crate::{Cloud, list, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/OS-TRUST/trusts", list)
-        .post("/OS-TRUST/trusts", create, Repeat::made(Trust::TABLE, StatusCode::CREATED))
+        .post("/OS-TRUST/trusts", create, Repeat::creates(Trust::TABLE, StatusCode::CREATED))
         .get("/OS-TRUST/trusts/{trust_id}", show)
         .delete("/OS-TRUST/trusts/{trust_id}", delete)
-        .get("/OS-TRUST/trusts/{trust_id}/roles", lent_roles)
-        .get("/OS-TRUST/trusts/{trust_id}/roles/{role_id}", lent_role)
+        .get("/OS-TRUST/trusts/{trust_id}/roles", list_roles)
+        .get("/OS-TRUST/trusts/{trust_id}/roles/{role_id}", show_role)
 }
 
-impl Shown for Trust {
+impl Resource for Trust {
     const ONE: &'static str = "trust";
     const MANY: &'static str = "trusts";
     const FIELDS: &'static [&'static [Field<Trust>]] = &[fields![
@@ -54,52 +54,52 @@ struct Filters;
 
 impl Parameters for Filters {
     const ALL: &'static [Param] = &[
-        Param::new("trustor_user_id", "The user who lends its roles. Only administrators may leave out both users."),
-        Param::new("trustee_user_id", "The user who borrows them."),
+        Param::new("trustor_user_id", "The delegating user. Only administrators may omit both users."),
+        Param::new("trustee_user_id", "The user that receives the roles."),
         LIMIT,
         MARKER,
     ];
 }
 
 api::body! {
-    /// A trust to be made.
-    struct New in "trust" {
-        /// The caller, whose roles are lent.
+    /// A trust to create.
+    struct CreateRequest in "trust" {
+        /// The caller, whose roles are delegated.
         "trustor_user_id" => trustor: AnyText,
-        /// The user who may log in with it.
+        /// The user that may log in with the trust.
         "trustee_user_id" => trustee: AnyText,
-        /// The project in which the roles are lent.
+        /// The project on which the roles are delegated.
         "project_id" => project: OrNull<AnyText>,
-        /// What is lent.
+        /// The delegated roles.
         "roles" => roles: OrNull<List<RoleRef>>,
-        /// Whether the trustee acts under the name of the trustor.
+        /// Whether the trustee impersonates the trustor.
         "impersonation" => impersonation: Flag,
         /// A time in UTC.
         "expires_at" => expires: OrNull<AnyText>,
-        /// For how many tokens it is good. Without it for any number.
+        /// The number of tokens that it may issue. Unlimited if omitted.
         "remaining_uses" => remaining_uses: OrNull<Count<1, { i32::MAX as i64 }>>,
-        /// Whether the trustee may make another trust from it.
+        /// Whether the trustee may redelegate it.
         "allow_redelegation" => redelegates: OrNull<Flag>,
-        /// How many more trusts can be made one from the other: at most 3.
+        /// The maximum redelegation depth: at most 3.
         "redelegation_count" => redelegation_count: OrNull<Count<0, { i32::MAX as i64 }>>,
-        /// The trust with which the caller's own token was got: it is known anyway.
+        /// The trust that the caller's token was obtained with. Optional, since the token identifies it.
         "redelegated_trust_id" => from: OrNull<AnyText>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
-/// Keystone gives a credential no say over trusts, whatever else it may do: it could lend itself what it was not made for.
+/// As in Keystone, application credentials may not manage trusts, since they could delegate more rights to themselves.
 fn refuse_credential(caller: &Caller) -> Result<(), Fault> {
     let text = "Using method 'application_credential' is not allowed for managing trusts.";
     if caller.application_credential.is_none() { Ok(()) } else { Err(Fault::forbidden(text)) }
 }
 
-/// A trust, for those who may see it.
-async fn seen(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Result<Trust, Fault> {
+/// A trust, if the caller may see it.
+async fn visible_trust(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Result<Trust, Fault> {
     let trust = cloud.trust(id).await?;
     policy::reader_or([&trust.trustor, &trust.trustee].contains(&&caller.user_id), caller, action)?;
     refuse_credential(caller)?;
-    // Tokens that were got with its last use are still good, but it gives no more.
+    // Tokens from its last use stay valid, but it issues no more.
     if trust.remaining_uses == Some(0) {
         return Err(Fault::not_found(format!("Could not find trust: {id}.")));
     }
@@ -117,33 +117,38 @@ fn links(cx: &RequestCx, trust: &Trust) -> Value {
 }
 
 /// A trust with its roles, which lists do not show.
-async fn whole(cx: &RequestCx, cloud: &Identity, trust: &Trust) -> Result<Json<Value>, Fault> {
-    let mut whole = object(cx, trust);
+async fn details(cx: &RequestCx, cloud: &Identity, trust: &Trust) -> Result<Json<Value>, Fault> {
+    let mut details = object(cx, trust);
     let roles = roles_of(cloud, trust).await?;
-    whole.insert("roles".to_owned(), roles.iter().map(|role| object(cx, role)).collect());
-    whole.insert("roles_links".to_owned(), links(cx, trust));
-    Ok(Json(json!({ Trust::ONE: whole })))
+    details.insert("roles".to_owned(), roles.iter().map(|role| object(cx, role)).collect());
+    details.insert("roles_links".to_owned(), links(cx, trust));
+    Ok(Json(json!({ Trust::ONE: details })))
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
-    let user = |name: &str| get(&asked.pairs, name);
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
+    let user = |name: &str| get(&params.pairs, name);
     let none = |_| Fault::not_found("Could not find user.");
     let of = match (user("trustor_user_id"), user("trustee_user_id")) {
         (Some(trustor), _) => {
             policy::owner_or_reader(&caller, trustor, "list_trusts_for_trustor")?;
-            TrustsOf::Trustor(trustor.parse().map_err(none)?)
+            TrustFilter::Trustor(trustor.parse().map_err(none)?)
         }
         (None, Some(trustee)) => {
             policy::owner_or_reader(&caller, trustee, "list_trusts_for_trustee")?;
-            TrustsOf::Trustee(trustee.parse().map_err(none)?)
+            TrustFilter::Trustee(trustee.parse().map_err(none)?)
         }
         (None, None) => {
             policy::reader(&caller, "list_trusts")?;
-            TrustsOf::Anybody
+            TrustFilter::All
         }
     };
     refuse_credential(&caller)?;
-    list::given(&cx, "/OS-TRUST/trusts", &asked, cloud.trusts(&of).await?)
+    list::from_items(&cx, "/OS-TRUST/trusts", &params, cloud.trusts(&of).await?)
 }
 
 async fn show(
@@ -152,44 +157,46 @@ async fn show(
     State(cloud): Cloud,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    let trust = seen(&caller, &cloud, &id, "get_trust").await?;
-    whole(&cx, &cloud, &trust).await
+    let trust = visible_trust(&caller, &cloud, &id, "get_trust").await?;
+    details(&cx, &cloud, &trust).await
 }
 
 async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::owner(&caller, &new.trustor, "create_trust")?;
     refuse_credential(&caller)?;
     if new.from.is_some() && new.from != caller.trust {
-        return Err(Fault::forbidden("Only a token that was got with a trust can be used to redelegate that trust."));
+        return Err(Fault::forbidden(
+            "Only a token that was obtained with a trust can be used to redelegate that trust.",
+        ));
     }
     let lacking = || Fault::bad_request("Invalid input for field 'project_id': a trust is for a project");
     let project = new.project.ok_or_else(lacking)?;
     let project = project.parse().map_err(|_| Fault::not_found(format!("Could not find project: {project}.")))?;
     let trustee =
         new.trustee.parse().map_err(|_| Fault::not_found(format!("Could not find user: {}.", new.trustee)))?;
-    let ended = || Fault::bad_request("Invalid input for field 'expires_at': a time in UTC is expected");
+    let invalid_time = || Fault::bad_request("Invalid input for field 'expires_at': a time in UTC is expected");
     let trust = NewTrust {
         trustor: caller.user_id.clone(),
         trustee,
         project,
-        roles: roles::wanted(new.roles.unwrap_or_default())?,
+        roles: roles::ids_or_names(new.roles.unwrap_or_default())?,
         impersonation: new.impersonation,
-        expires: new.expires.map(|text| api::time::parse(&text).ok_or_else(ended)).transpose()?,
+        expires: new.expires.map(|text| api::time::parse(&text).ok_or_else(invalid_time)).transpose()?,
         remaining_uses: new.remaining_uses.map(i64::unsigned_abs),
         redelegates: new.redelegates.unwrap_or(false),
         redelegation_count: new.redelegation_count.and_then(|count| u32::try_from(count).ok()),
         from: caller.trust.clone(),
     };
     let trust = cloud.create_trust(&trust).await?;
-    Ok((StatusCode::CREATED, whole(&cx, &cloud, &trust).await?))
+    Ok((StatusCode::CREATED, details(&cx, &cloud, &trust).await?))
 }
 
-/// Also of one that is used up: the tokens that were got with it end with it.
+/// Also deletes a used-up trust, which invalidates its tokens.
 async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     let trust = cloud.trust(&id).await?;
     policy::owner_or_admin(&caller, trust.trustor.as_str(), "delete_trust")?;
@@ -198,24 +205,24 @@ async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> 
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn lent_roles(
+async fn list_roles(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    let trust = seen(&caller, &cloud, &id, "list_roles_for_trust").await?;
+    let trust = visible_trust(&caller, &cloud, &id, "list_roles_for_trust").await?;
     let roles: Vec<_> = roles_of(&cloud, &trust).await?.iter().map(|role| object(&cx, role)).collect();
     Ok(Json(json!({ "roles": roles, "links": links(&cx, &trust) })))
 }
 
-async fn lent_role(
+async fn show_role(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
     Path((id, role)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
-    let trust = seen(&caller, &cloud, &id, "get_role_for_trust").await?;
+    let trust = visible_trust(&caller, &cloud, &id, "get_role_for_trust").await?;
     let found = roles_of(&cloud, &trust).await?.into_iter().find(|it| it.id.as_str() == role);
     Ok(one(&cx, &found.ok_or_else(|| Fault::not_found(format!("Could not find role: {role}.")))?))
 }

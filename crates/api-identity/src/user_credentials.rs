@@ -1,9 +1,9 @@
-//! `/credentials`: secrets that users keep here. EC2 key pairs have paths of their own, too ([`crate::ec2_credentials`]).
+//! `/credentials`: stored user secrets. EC2 key pairs also have their own paths ([`crate::ec2_credentials`]).
 
 use std::sync::Arc;
 
-use api::body::{Ignored, Nullable, OrNull, Rest};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::body::{IgnoredMembers, Nullable, OrNull, Rest};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::index::SECRETS_BY_USER;
@@ -13,24 +13,24 @@ use identity::{Identity, ProjectId, UserId};
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
 
-use crate::kinds::{AnyText, Wrapped};
-use crate::list::{self, Listed, Query, Source};
+use crate::credential_access::CredentialAccess;
+use crate::field_types::{AnyText, Envelope};
+use crate::list::{self, Listable, Query, Source};
 use crate::params::{LIMIT, MARKER, get};
-use crate::reach::Reach;
-use crate::resource::{Field, Object, Shown, attachable, fields, object};
+use crate::resource::{Field, Object, Resource, extra_members, fields, object};
 use crate::{Cloud, policy};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/credentials", list)
-        .post("/credentials", create, Repeat::made(UserCredential::TABLE, StatusCode::CREATED))
+        .post("/credentials", create, Repeat::creates(UserCredential::TABLE, StatusCode::CREATED))
         .get("/credentials/{credential_id}", show)
         .patch("/credentials/{credential_id}", update)
         .delete("/credentials/{credential_id}", delete)
 }
 
-/// All but the secret, which handlers add.
-impl Shown for UserCredential {
+/// All attributes but the secret, which the handlers add.
+impl Resource for UserCredential {
     const ONE: &'static str = "credential";
     const MANY: &'static str = "credentials";
     const FIELDS: &'static [&'static [Field<UserCredential>]] = &[fields![
@@ -40,12 +40,12 @@ impl Shown for UserCredential {
         "type" => |it| it.kind,
     ]];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.extra.members()
     }
 }
 
-impl Listed for UserCredential {
+impl Listable for UserCredential {
     fn source(_reader: &Reader<'_>, query: &Query<'_, UserCredential>) -> Result<Source, DecodeError> {
         Ok(match query.exact("user_id") {
             Some(user) => Source::Term(SECRETS_BY_USER, user.to_owned()),
@@ -59,33 +59,33 @@ struct Filters;
 
 impl Parameters for Filters {
     const ALL: &'static [Param] = &[
-        Param::new("user_id", "The user whose they are."),
-        Param::new("type", "What they are: `ec2`, `totp`, `cert`, or another word."),
+        Param::new("user_id", "The owning user."),
+        Param::new("type", "The credential type: `ec2`, `totp`, `cert`, or any other string."),
         LIMIT,
         MARKER,
     ];
 }
 
 api::body! {
-    /// A credential to be made.
-    struct New in "credential" {
+    /// A credential to create.
+    struct CreateRequest in "credential" {
         /// The secret. For `ec2` the text of a JSON object with `access` and `secret`, for `totp` base32.
         "blob" => blob: AnyText,
-        /// `ec2`, `totp`, `cert`, or another word.
+        /// `ec2`, `totp`, `cert`, or any other string.
         "type" => kind: AnyText,
-        /// The user whose it will be.
+        /// The owning user.
         "user_id" => user: AnyText,
         /// The project that it is for. An EC2 credential has one.
         "project_id" => project: OrNull<AnyText>,
-        /// It is drawn, or follows from the access key.
-        "id" => _id: Ignored,
+        /// Generated, or derived from the access key.
+        "id" => _id: IgnoredMembers,
         "*" => extra: Rest,
     }
 }
 
 api::body! {
-    /// Changes to a credential. Tokens from before are void.
-    struct Changed in "credential" {
+    /// Changes to a credential. They invalidate its existing tokens.
+    struct UpdateRequest in "credential" {
         "blob" => blob: Option<AnyText>,
         "type" => kind: Option<AnyText>,
         "user_id" => user: Option<AnyText>,
@@ -95,26 +95,26 @@ api::body! {
 }
 
 /// The credential as clients see it, with its secret.
-fn shown(cx: &RequestCx, cloud: &Identity, credential: &UserCredential) -> Result<Json<Value>, Fault> {
+fn credential_response(cx: &RequestCx, cloud: &Identity, credential: &UserCredential) -> Result<Json<Value>, Fault> {
     let mut object = object(cx, credential);
-    object.insert("blob".to_owned(), json!(cloud.open_user_credential(credential)?));
+    object.insert("blob".to_owned(), json!(cloud.decrypt_user_credential(credential)?));
     Ok(Json(json!({ UserCredential::ONE: object })))
 }
 
-/// Those of a list that are still there, with their secrets.
+/// Adds the secrets to list entries, and drops entries that were deleted meanwhile.
 async fn with_secrets(cloud: &Identity, objects: Vec<Value>) -> Result<Value, Fault> {
-    let found = cloud.ask(|reader| {
+    let found = cloud.query(|reader| {
         let find = |object: &Value| reader.get::<UserCredential>(&object["id"].as_str().unwrap_or_default());
         Ok(objects.iter().map(find).collect::<Result<Vec<_>, DecodeError>>()?)
     });
-    let mut shown = Vec::new();
+    let mut entries = Vec::new();
     for (mut object, found) in objects.iter().cloned().zip(found.await?) {
         if let Some((credential, _)) = found {
-            object["blob"] = json!(cloud.open_user_credential(&credential)?);
-            shown.push(object);
+            object["blob"] = json!(cloud.decrypt_user_credential(&credential)?);
+            entries.push(object);
         }
     }
-    Ok(Value::Array(shown))
+    Ok(Value::Array(entries))
 }
 
 fn user_in(id: &str) -> Result<UserId, Fault> {
@@ -129,27 +129,32 @@ fn project_in(id: &str) -> Result<ProjectId, Fault> {
 async fn own(caller: &Caller, cloud: &Identity, id: &str, action: &str) -> Result<UserCredential, Fault> {
     let found = cloud.get::<UserCredential>(UserCredential::ONE, id).await;
     if matches!(found, Err(identity::Error::NotFound { .. })) {
-        // Only administrators learn that there is none.
+        // Only administrators learn that it does not exist.
         policy::admin(caller, action)?;
     }
     let credential = found?;
     policy::owner_or_admin(caller, credential.user.as_str(), action)?;
-    Reach::of(caller, cloud).await?.check(&credential, action)?;
+    CredentialAccess::of(caller, cloud).await?.check(&credential, action)?;
     Ok(credential)
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
-    policy::known(&caller)?;
-    let reach = Reach::of(&caller, &cloud).await?;
-    let Json(mut answer) = if caller.is_admin() && reach.is_whole() {
-        list::table::<UserCredential, _>(&cloud, &cx, &asked).await?
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
+    policy::refuse_ec2_token(&caller)?;
+    let access = CredentialAccess::of(&caller, &cloud).await?;
+    let Json(mut answer) = if caller.is_admin() && access.is_unlimited() {
+        list::table::<UserCredential, _>(&cloud, &cx, &params).await?
     } else {
         let mut own = Vec::new();
-        if get(&asked.pairs, "user_id").is_none_or(|user| user == caller.user_id.as_str()) {
+        if get(&params.pairs, "user_id").is_none_or(|user| user == caller.user_id.as_str()) {
             own = cloud.user_credentials_of(caller.user_id.as_str()).await?;
-            own.retain(|credential| reach.covers(credential));
+            own.retain(|credential| access.covers(credential));
         }
-        list::given(&cx, "/credentials", &asked, own)?
+        list::from_items(&cx, "/credentials", &params, own)?
     };
     let objects = answer[UserCredential::MANY].as_array_mut().map(std::mem::take).unwrap_or_default();
     answer[UserCredential::MANY] = with_secrets(&cloud, objects).await?;
@@ -162,29 +167,29 @@ async fn show(
     State(cloud): Cloud,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    shown(&cx, &cloud, &own(&caller, &cloud, &id, "get_credential").await?)
+    credential_response(&cx, &cloud, &own(&caller, &cloud, &id, "get_credential").await?)
 }
 
 async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     policy::owner_or_admin(&caller, &new.user, "create_credential")?;
     let project = new.project.as_deref().map(project_in).transpose()?;
-    let reach = Reach::of(&caller, &cloud).await?;
-    reach.check_new(&new.kind, project.as_ref())?;
+    let access = CredentialAccess::of(&caller, &cloud).await?;
+    access.check_new(&new.kind, project.as_ref())?;
     let credential = NewUserCredential {
         user: user_in(&new.user)?,
         project,
         kind: new.kind,
         blob: new.blob,
-        extra: attachable::<UserCredential>(new.extra),
-        made_with: reach.maker(),
+        extra: extra_members::<UserCredential>(new.extra),
+        parent: access.parent_id(),
     };
-    let made = cloud.create_user_credential(credential).await?;
-    Ok((StatusCode::CREATED, shown(&cx, &cloud, &made)?))
+    let created = cloud.create_user_credential(credential).await?;
+    Ok((StatusCode::CREATED, credential_response(&cx, &cloud, &created)?))
 }
 
 async fn update(
@@ -192,11 +197,11 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     let current = own(&caller, &cloud, &id, "update_credential").await?;
     if let Some(user) = &changed.user {
-        // Nobody gives a secret to somebody else.
+        // Only an administrator may transfer a secret to another user.
         policy::owner_or_admin(&caller, user, "update_credential")?;
     }
     let patch = UserCredentialPatch {
@@ -204,12 +209,12 @@ async fn update(
         project: changed.project.map(|project| project.as_deref().map(project_in).transpose()).transpose()?,
         kind: changed.kind,
         blob: changed.blob,
-        extra: attachable::<UserCredential>(changed.extra),
+        extra: extra_members::<UserCredential>(changed.extra),
     };
     let kind = patch.kind.as_deref().unwrap_or(&current.kind);
     let project = patch.project.as_ref().unwrap_or(&current.project);
-    Reach::of(&caller, &cloud).await?.check_new(kind, project.as_ref())?;
-    shown(&cx, &cloud, &cloud.update_user_credential(&id, &patch).await?)
+    CredentialAccess::of(&caller, &cloud).await?.check_new(kind, project.as_ref())?;
+    credential_response(&cx, &cloud, &cloud.update_user_credential(&id, &patch).await?)
 }
 
 async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {

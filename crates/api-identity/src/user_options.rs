@@ -1,4 +1,4 @@
-//! `options` of users: exceptions from what is configured for passwords, and the methods with which a user has to log in.
+//! `options` of users: exemptions from the password policy, and multi-factor authentication rules.
 
 use api::body::{Flag, List, Nullable};
 use identity::record::UserOptions;
@@ -8,12 +8,12 @@ use identity::record::options::{
 };
 use serde_json::{Value, json};
 
-use crate::kinds::AnyText;
+use crate::field_types::AnyText;
 
 api::body! {
-    /// Options of a user. null takes one away.
+    /// Options of a user. null unsets one.
     pub(crate) struct Options {
-        /// A password that an administrator has set need not be changed before it lets in.
+        /// A password set by an administrator need not be changed at first use.
         "ignore_change_password_upon_first_use" => first_use: Nullable<Flag>,
         /// The password does not expire.
         "ignore_password_expiry" => expiry: Nullable<Flag>,
@@ -21,16 +21,16 @@ api::body! {
         "ignore_lockout_failure_attempts" => lockout: Nullable<Flag>,
         /// The user cannot change its password itself.
         "lock_password" => lock_password: Nullable<Flag>,
-        /// It is kept. Users stay enabled however long they do not log in.
+        /// Only stored. Users are never disabled for inactivity.
         "ignore_user_inactivity" => inactivity: Nullable<Flag>,
-        /// Whether the rules count. They do unless this is false.
+        /// Whether the MFA rules apply. They do unless this is false.
         "multi_factor_auth_enabled" => rules_enabled: Nullable<Flag>,
-        /// Lists of methods. A login needs all of one list.
+        /// Lists of methods. A login needs all methods of one list.
         "multi_factor_auth_rules" => rules: Nullable<List<List<AnyText, 1>>>,
     }
 }
 
-/// As identity understands them.
+/// Converts the options to a patch.
 pub(crate) fn patch(options: Option<Options>) -> OptionsPatch {
     let Some(options) = options else { return OptionsPatch::default() };
     let switches = [
@@ -45,11 +45,11 @@ pub(crate) fn patch(options: Option<Options>) -> OptionsPatch {
     OptionsPatch { switches, rules: options.rules }
 }
 
-/// Those that are set, as clients see them.
-pub(crate) fn shown(options: &UserOptions) -> Value {
-    let mut shown = json!(options.switches);
+/// Renders the options that are set.
+pub(crate) fn to_json(options: &UserOptions) -> Value {
+    let mut body = json!(options.switches);
     if let Some(rules) = &options.rules {
-        shown[RULES] = json!(rules);
+        body[RULES] = json!(rules);
     }
-    shown
+    body
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::body::{Flag, Ignored, Nullable, OrNull, Rest};
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::body::{Flag, IgnoredMembers, Nullable, OrNull, Rest};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use identity::index::USERS;
@@ -15,26 +15,26 @@ use store::{DecodeError, Reader, Record};
 use world::Wall;
 
 use crate::domains::domain_for;
-use crate::kinds::{AnyText, Clearable, Wrapped};
-use crate::list::{self, Listed, Query, Source, named_in_domain};
+use crate::field_types::{AnyText, ClearableText, Envelope};
+use crate::list::{self, Listable, Query, Source, named_in_domain};
 use crate::params::{ByName, DOMAIN, ENABLED, LIMIT, MARKER, NAME, SORT_DIR, SORT_KEY, get};
-use crate::resource::{Field, Object, Shown, attachable, created, fields, filled, kept, one};
+use crate::resource::{Field, Object, Resource, check_unchanged, created, extra_members, fields, non_empty, one};
 use crate::user_options::{self, Options};
 use crate::{Cloud, policy, projects};
 
 pub(crate) fn routes() -> Routes<Arc<Identity>> {
     Routes::new(Dialect::Keystone)
         .get("/users", list)
-        .post("/users", create, Repeat::made(User::TABLE, StatusCode::CREATED))
+        .post("/users", create, Repeat::creates(User::TABLE, StatusCode::CREATED))
         .get("/users/{user_id}", show)
         .patch("/users/{user_id}", update)
         .delete("/users/{user_id}", delete)
-        .post("/users/{user_id}/password", change_password, Repeat::done(StatusCode::NO_CONTENT).open())
+        .post("/users/{user_id}/password", change_password, Repeat::status_only(StatusCode::NO_CONTENT).open())
         .get("/users/{user_id}/groups", groups)
         .get("/users/{user_id}/projects", user_projects)
 }
 
-impl Shown for User {
+impl Resource for User {
     const ONE: &'static str = "user";
     const MANY: &'static str = "users";
     const FIELDS: &'static [&'static [Field<User>]] = &[
@@ -44,32 +44,32 @@ impl Shown for User {
             "domain_id" => |it| it.domain.as_str(),
             "enabled" => |it| it.enabled && !it.deleting,
             "password_expires_at" => |it| it.password_expires.map(api::time::iso_micro),
-            "options" => |it| user_options::shown(&it.options),
+            "options" => |it| user_options::to_json(&it.options),
         ],
         &[
-            Field::optional("description", |it| json!(filled(&it.description))),
-            Field::optional("email", |it| json!(filled(&it.email))),
+            Field::optional("description", |it| json!(non_empty(&it.description))),
+            Field::optional("email", |it| json!(non_empty(&it.email))),
             Field::optional("default_project_id", |it| json!(it.default_project.as_ref().map(ProjectId::as_str))),
         ],
     ];
 
-    const COMPARED_APART: &'static [&'static str] = &["password_expires_at"];
+    const CUSTOM_FILTERS: &'static [&'static str] = &["password_expires_at"];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.extra.members()
     }
 }
 
-impl Listed for User {
+impl Listable for User {
     fn source(reader: &Reader<'_>, query: &Query<'_, User>) -> Result<Source, DecodeError> {
         named_in_domain(reader, query, (NameOf::User, USERS))
     }
 
     fn is_listed(&self, query: &Query<'_, User>) -> bool {
-        // All users are this cloud's own.
-        let elsewhere = ["idp_id", "protocol_id", "unique_id"].iter().any(|name| query.get(name).is_some());
-        let wanted = query.get("password_expires_at").and_then(Moments::read);
-        !elsewhere && wanted.is_none_or(|moments| moments.admit(self))
+        // There are no federated users.
+        let federated = ["idp_id", "protocol_id", "unique_id"].iter().any(|name| query.get(name).is_some());
+        let wanted = query.get("password_expires_at").and_then(TimeFilter::read);
+        !federated && wanted.is_none_or(|filter| filter.matches(self))
     }
 }
 
@@ -85,9 +85,9 @@ impl Parameters for Filters {
             "password_expires_at",
             "When passwords expire: `lt`, `lte`, `gt`, `gte`, `eq` or `neq`, a colon, and a time in UTC.",
         ),
-        Param::new("idp_id", "Another identity provider. There is none, so nobody is found."),
-        Param::new("protocol_id", "A protocol of another identity provider. Nobody is found."),
-        Param::new("unique_id", "An id at another identity provider. Nobody is found."),
+        Param::new("idp_id", "A federated identity provider. Matches no user, as federation is not supported."),
+        Param::new("protocol_id", "A federation protocol. Matches no user."),
+        Param::new("unique_id", "A federated user id. Matches no user."),
         LIMIT,
         MARKER,
         SORT_KEY,
@@ -95,56 +95,56 @@ impl Parameters for Filters {
     ];
 }
 
-/// Moments before or after one: `lt:2026-11-22T12:00:00Z`.
-pub(crate) struct Moments<'a> {
+/// A comparison with a time, such as `lt:2026-11-22T12:00:00Z`.
+pub(crate) struct TimeFilter<'a> {
     comparison: &'a str,
     with: Wall,
 }
 
-impl Moments<'_> {
-    /// What a query says of the end of passwords, if it says anything.
-    pub(crate) fn asked(pairs: &[(String, String)]) -> Result<Option<Moments<'_>>, Fault> {
+impl TimeFilter<'_> {
+    /// Parses the `password_expires_at` filter, if present.
+    pub(crate) fn from_query(pairs: &[(String, String)]) -> Result<Option<TimeFilter<'_>>, Fault> {
         let wrong = "Invalid input for field 'password_expires_at': lt, lte, gt, gte, eq or neq, a colon and a time are expected";
-        let read = |text| Moments::read(text).ok_or_else(|| Fault::bad_request(wrong));
+        let read = |text| TimeFilter::read(text).ok_or_else(|| Fault::bad_request(wrong));
         get(pairs, "password_expires_at").map(read).transpose()
     }
 
-    /// Whether the password of `user` ends then.
-    pub(crate) fn admit(&self, user: &User) -> bool {
-        user.password_expires.is_some_and(|end| self.have(end))
+    /// Whether the password expiry of `user` passes the filter.
+    pub(crate) fn matches(&self, user: &User) -> bool {
+        user.password_expires.is_some_and(|end| self.compare(end))
     }
 
-    fn read(text: &str) -> Option<Moments<'_>> {
-        let (comparison, moment) = text.split_once(':')?;
+    fn read(text: &str) -> Option<TimeFilter<'_>> {
+        let (comparison, time) = text.split_once(':')?;
         let is_known = ["lt", "lte", "gt", "gte", "eq", "neq"].contains(&comparison);
-        api::time::parse(moment).filter(|_| is_known).map(|with| Moments { comparison, with })
+        api::time::parse(time).filter(|_| is_known).map(|with| TimeFilter { comparison, with })
     }
 
-    fn have(&self, moment: Wall) -> bool {
+    fn compare(&self, time: Wall) -> bool {
         match self.comparison {
-            "lt" => moment < self.with,
-            "lte" => moment <= self.with,
-            "gt" => moment > self.with,
-            "gte" => moment >= self.with,
-            "neq" => moment != self.with,
-            _ => moment == self.with,
+            "lt" => time < self.with,
+            "lte" => time <= self.with,
+            "gt" => time > self.with,
+            "gte" => time >= self.with,
+            "neq" => time != self.with,
+            _ => time == self.with,
         }
     }
 }
 
 api::body! {
-    /// A user to be made.
-    struct New in "user" {
-        /// 1 to 255 characters, which no other user of the domain has.
+    /// A user to create.
+    struct CreateRequest in "user" {
+        /// 1 to 255 characters, unique within the domain.
         "name" => name: AnyText,
-        "description" => description: Clearable,
-        "email" => email: Clearable,
-        /// Without it the caller's.
+        "description" => description: ClearableText,
+        "email" => email: ClearableText,
+        /// Defaults to the caller's domain.
         "domain_id" => domain: OrNull<AnyText>,
-        /// The project for logins that name none.
+        /// The project for logins that request no scope.
         "default_project_id" => default_project: OrNull<AnyText>,
         "enabled" => enabled: OrNull<Flag>,
-        /// Without it no password opens the user.
+        /// If omitted, password login is impossible.
         "password" => password: OrNull<AnyText>,
         "options" => options: OrNull<Options>,
         "*" => extra: Rest,
@@ -153,31 +153,31 @@ api::body! {
 
 api::body! {
     /// Changes to a user.
-    struct Changed in "user" {
-        /// Only the one that it has.
+    struct UpdateRequest in "user" {
+        /// Immutable; must match if present.
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,
-        "description" => description: Clearable,
-        "email" => email: Clearable,
-        /// Only the one that it is in.
+        "description" => description: ClearableText,
+        "email" => email: ClearableText,
+        /// Immutable; must match if present.
         "domain_id" => domain: OrNull<AnyText>,
-        /// null or an empty text: none.
+        /// null or an empty string: none.
         "default_project_id" => default_project: Nullable<AnyText>,
         "enabled" => enabled: OrNull<Flag>,
-        /// Tokens from before it was changed are void.
+        /// Changing it invalidates existing tokens.
         "password" => password: OrNull<AnyText>,
-        /// Those that are not named stay as they are.
+        /// Omitted options are unchanged.
         "options" => options: OrNull<Options>,
         "*" => extra: Rest,
     }
 }
 
 api::body! {
-    /// A new password, from somebody who knows the old one.
+    /// A password change, authorized by the old password.
     struct Passwords in "user" {
         "original_password" => old: AnyText,
         "password" => new: AnyText,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -187,11 +187,16 @@ fn project(id: Option<String>) -> Result<Option<ProjectId>, Fault> {
     id.filter(|id| !id.is_empty()).map(|id| id.parse().map_err(bad)).transpose()
 }
 
-async fn list(caller: Caller, cx: RequestCx, State(cloud): Cloud, asked: Asked<Filters>) -> Result<Json<Value>, Fault> {
+async fn list(
+    caller: Caller,
+    cx: RequestCx,
+    State(cloud): Cloud,
+    params: QueryParams<Filters>,
+) -> Result<Json<Value>, Fault> {
     let within = policy::reads(&caller, "list_users")?;
-    Moments::asked(&asked.pairs)?;
+    TimeFilter::from_query(&params.pairs)?;
     let only = within.only().map(|domain| ("domain_id", domain.as_str()));
-    list::table_where::<User, _>(&cloud, &cx, &asked, only).await
+    list::table_where::<User, _>(&cloud, &cx, &params, only).await
 }
 
 async fn show(
@@ -208,7 +213,7 @@ async fn create(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    Body(new): Body<Wrapped<New>>,
+    Body(new): Body<Envelope<CreateRequest>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let within = policy::manages(&caller, "create_user")?;
     let domain = domain_for(&caller, new.domain.as_deref())?;
@@ -221,7 +226,7 @@ async fn create(
         enabled: new.enabled.unwrap_or(true),
         default_project: project(new.default_project)?,
         password: new.password,
-        extra: attachable::<User>(new.extra),
+        extra: extra_members::<User>(new.extra),
         options: user_options::patch(new.options),
     };
     Ok(created(&cx, &cloud.create_user(&domain, user).await?))
@@ -232,14 +237,14 @@ async fn update(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(changed): Body<Wrapped<Changed>>,
+    Body(changed): Body<Envelope<UpdateRequest>>,
 ) -> Result<Json<Value>, Fault> {
     let within = policy::manages(&caller, "update_user")?;
     let current = within.get::<User>(&cloud, &id).await?;
-    within.check_reach(&cloud, &Actor::User(current.id.clone()), "update_user").await?;
+    within.check_not_privileged(&cloud, &Actor::User(current.id.clone()), "update_user").await?;
     within.check_name(&current.domain, changed.name.as_deref().unwrap_or_default(), "update_user")?;
-    kept("User ID", changed.id.as_deref(), Some(&id))?;
-    kept("Domain ID", changed.domain.as_deref(), Some(current.domain.as_str()))?;
+    check_unchanged("User ID", changed.id.as_deref(), Some(&id))?;
+    check_unchanged("Domain ID", changed.domain.as_deref(), Some(current.domain.as_str()))?;
     let patch = UserPatch {
         name: changed.name,
         description: changed.description,
@@ -247,7 +252,7 @@ async fn update(
         enabled: changed.enabled,
         default_project: changed.default_project.map(project).transpose()?,
         password: changed.password,
-        extra: attachable::<User>(changed.extra),
+        extra: extra_members::<User>(changed.extra),
         options: user_options::patch(changed.options),
     };
     Ok(one(&cx, &cloud.update_user(&id, &patch).await?))
@@ -256,16 +261,16 @@ async fn update(
 async fn delete(caller: Caller, State(cloud): Cloud, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     let within = policy::manages(&caller, "delete_user")?;
     let user = within.get::<User>(&cloud, &id).await?;
-    within.check_reach(&cloud, &Actor::User(user.id), "delete_user").await?;
+    within.check_not_privileged(&cloud, &Actor::User(user.id), "delete_user").await?;
     cloud.delete_user(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Needs no token, as with Keystone: whoever knows the old password may set a new one.
+/// Needs no token, as in Keystone: the old password authorizes the change.
 async fn change_password(
     State(cloud): Cloud,
     Path(id): Path<String>,
-    Body(Passwords { old, new, .. }): Body<Wrapped<Passwords>>,
+    Body(Passwords { old, new, .. }): Body<Envelope<Passwords>>,
 ) -> Result<StatusCode, Fault> {
     if cloud.change_password(&id, &old, &new).await? {
         Ok(StatusCode::NO_CONTENT)
@@ -279,13 +284,13 @@ async fn groups(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    asked: Asked<ByName>,
+    params: QueryParams<ByName>,
 ) -> Result<Json<Value>, Fault> {
     let within = policy::reads_or(caller.user_id.as_str() == id, &caller, "list_groups_for_user")?;
     within.check::<User>(&cloud, &id).await?;
     let mut groups = cloud.groups_of(&id).await?;
     groups.retain(|group| within.has(&group.domain));
-    list::given(&cx, &format!("/users/{id}/groups"), &asked, groups)
+    list::from_items(&cx, &format!("/users/{id}/groups"), &params, groups)
 }
 
 async fn user_projects(
@@ -293,11 +298,11 @@ async fn user_projects(
     cx: RequestCx,
     State(cloud): Cloud,
     Path(id): Path<String>,
-    asked: Asked<projects::Filters>,
+    params: QueryParams<projects::Filters>,
 ) -> Result<Json<Value>, Fault> {
     let within = policy::reads_or(caller.user_id.as_str() == id, &caller, "list_user_projects")?;
     within.check::<User>(&cloud, &id).await?;
     let mut projects = cloud.projects_of(&id).await?;
     projects.retain(|project| within.has(&project.domain));
-    list::given(&cx, &format!("/users/{id}/projects"), &asked, projects)
+    list::from_items(&cx, &format!("/users/{id}/projects"), &params, projects)
 }

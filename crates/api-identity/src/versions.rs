@@ -1,4 +1,4 @@
-//! Which versions there are and where.
+//! Version discovery.
 
 use api::{Json, RequestCx};
 use http::StatusCode;
@@ -16,7 +16,7 @@ fn version(cx: &RequestCx) -> Value {
     })
 }
 
-/// `GET /identity`: a choice of one, which is why it is a 300.
+/// `GET /identity`: the list of versions, with status 300.
 pub(crate) async fn all(cx: RequestCx) -> (StatusCode, Json<Value>) {
     (StatusCode::MULTIPLE_CHOICES, Json(json!({ "versions": { "values": [version(&cx)] } })))
 }

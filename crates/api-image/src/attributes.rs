@@ -1,12 +1,12 @@
-//! The attributes of an image that clients set, and its custom properties. Creation and patches share them.
+//! Client-settable image attributes and custom properties, shared by create and patch.
 
-use api::body::{Flag, Kind, List, Nullable, Rest, Text};
+use api::body::{BodyType, Flag, List, Nullable, Rest, Text};
 use api::schema::Schema;
 use api::{Fault, RequestCx};
 use images::{Change, ContainerFormat, DiskFormat, Project};
 use serde_json::{Map, Value};
 
-use crate::kinds::{Amount, Id, VisibilityWord};
+use crate::field_types::{Amount, Id, VisibilityField};
 
 /// Attributes that only the service sets.
 const READ_ONLY: [&str; 14] = [
@@ -25,41 +25,41 @@ const READ_ONLY: [&str; 14] = [
     "direct_url",
     "stores",
 ];
-/// Names that are no custom properties although nothing here has them.
+/// Names that cannot be custom properties, although no attribute uses them.
 const RESERVED: [&str; 4] = ["location", "locations", "deleted", "deleted_at"];
-/// Names that begin so belong to the service.
+/// Names with this prefix are reserved for the service.
 const RESERVED_PREFIX: &str = "os_glance";
 
 api::body! {
-    /// An image to be made. Any other member is a custom property, and its value a text.
+    /// An image to create. Any other member is a custom property with a string value.
     pub(crate) struct Attributes {
-        /// With hyphens; without it the service draws one. It cannot be changed.
+        /// A hyphenated UUID; generated if omitted. Immutable.
         "id" => id: Option<Id>,
         "name" => name: Nullable<Text<0, 255>>,
-        /// Without it `shared`. `public` is for administrators.
-        "visibility" => visibility: Option<VisibilityWord>,
-        /// `raw`, `qcow2`, `vmdk`, `vhd`, `vhdx`, `vdi` or `iso`, also in capitals. It must be set before the upload.
+        /// Defaults to `shared`. Only administrators may set `public`.
+        "visibility" => visibility: Option<VisibilityField>,
+        /// `raw`, `qcow2`, `vmdk`, `vhd`, `vhdx`, `vdi` or `iso`, case-insensitive. Must be set before the upload.
         "disk_format" => disk_format: Nullable<Text<0, 255>>,
-        /// `bare`, `compressed` or `ova`, also in capitals. It must be set before the upload.
+        /// `bare`, `compressed` or `ova`, case-insensitive. Must be set before the upload.
         "container_format" => container_format: Nullable<Text<0, 255>>,
-        /// GiB of root disk that a server needs at least.
+        /// Minimum root disk size of a server, in GiB.
         "min_disk" => min_disk: Option<Amount>,
-        /// MiB of memory that a server needs at least.
+        /// Minimum memory of a server, in MiB.
         "min_ram" => min_ram: Option<Amount>,
-        /// Whether deletion is refused.
+        /// Whether the image is protected from deletion.
         "protected" => protected: Option<Flag>,
-        /// Whether lists leave it out by default.
+        /// Whether lists omit the image by default.
         "os_hidden" => hidden: Option<Flag>,
-        /// The project that owns it. Only administrators name another than their own.
+        /// The owning project. Only administrators may specify another project.
         "owner" => owner: Option<Text<0, 255>>,
-        /// All tags that it has.
+        /// The complete set of tags.
         "tags" => tags: Option<List<Text<1, 255>>>,
         "*" => properties: Rest,
     }
 }
 
 impl Attributes {
-    /// The changes that set them. The id is not among them.
+    /// Converts the attributes, except the id, to changes.
     pub(crate) fn changes(self) -> Result<Vec<Change>, Fault> {
         let attributes = [
             self.name.map(Change::Name),
@@ -85,11 +85,11 @@ fn property(name: &str, value: &Value) -> Result<Change, Fault> {
 
 /// The changes that set one attribute.
 pub(crate) fn set(cx: &RequestCx, name: &str, value: &Value) -> Result<Vec<Change>, Fault> {
-    let alone = Map::from_iter([(name.to_owned(), value.clone())]);
-    api::body::read::<Attributes>(Value::Object(alone), cx)?.changes()
+    let single = Map::from_iter([(name.to_owned(), value.clone())]);
+    api::body::read::<Attributes>(Value::Object(single), cx)?.changes()
 }
 
-/// Refuses names that are not a client's to set.
+/// Rejects read-only and reserved names.
 pub(crate) fn check_name(name: &str) -> Result<(), Fault> {
     if READ_ONLY.contains(&name) {
         return Err(Fault::forbidden(format!("Attribute '{name}' is read-only.")));
@@ -107,30 +107,30 @@ pub(crate) fn is_attribute(name: &str) -> bool {
     name != "*" && attributes.known.iter().any(|known| known.name == name)
 }
 
-/// The text that a custom property or a tag must be.
+/// Reads a custom property value or a tag, which must be a string.
 pub(crate) fn text(name: &str, value: &Value) -> Result<String, Fault> {
     let text = value.as_str().map(str::to_owned);
     text.ok_or_else(|| Fault::bad_request(format!("Invalid value for '{name}': it must be a string.")))
 }
 
-fn disk_format(said: Option<String>) -> Result<Option<DiskFormat>, Fault> {
-    let Some(said) = said else { return Ok(None) };
-    let word = said.to_lowercase();
-    let taken = match word.as_str() {
-        "vpc" => "a disk of Virtual PC or Hyper-V is vhd",
-        "ami" | "ari" | "aki" => "upload a whole disk, with the kernel in it, as raw or qcow2",
+fn disk_format(input: Option<String>) -> Result<Option<DiskFormat>, Fault> {
+    let Some(input) = input else { return Ok(None) };
+    let word = input.to_lowercase();
+    let hint = match word.as_str() {
+        "vpc" => "use vhd for Virtual PC and Hyper-V disks",
+        "ami" | "ari" | "aki" => "upload a whole-disk image that includes the kernel, as raw or qcow2",
         "ploop" => "convert it with \"qemu-img convert -f parallels -O qcow2\"",
-        _ => "raw, qcow2, vmdk, vhd, vhdx, vdi and iso are",
+        _ => "use raw, qcow2, vmdk, vhd, vhdx, vdi or iso",
     };
-    DiskFormat::from_name(&word).map(Some).ok_or_else(|| not_taken("disk_format", &said, taken))
+    DiskFormat::from_name(&word).map(Some).ok_or_else(|| unsupported_format("disk_format", &input, hint))
 }
 
-fn container_format(said: Option<String>) -> Result<Option<ContainerFormat>, Fault> {
-    let Some(said) = said else { return Ok(None) };
-    let found = ContainerFormat::from_name(&said.to_lowercase());
-    found.map(Some).ok_or_else(|| not_taken("container_format", &said, "bare, compressed and ova are"))
+fn container_format(input: Option<String>) -> Result<Option<ContainerFormat>, Fault> {
+    let Some(input) = input else { return Ok(None) };
+    let found = ContainerFormat::from_name(&input.to_lowercase());
+    found.map(Some).ok_or_else(|| unsupported_format("container_format", &input, "use bare, compressed or ova"))
 }
 
-fn not_taken(name: &str, said: &str, taken: &str) -> Fault {
-    Fault::bad_request(format!("The {name} '{said}' is not taken here: {taken}."))
+fn unsupported_format(name: &str, input: &str, hint: &str) -> Fault {
+    Fault::bad_request(format!("The {name} '{input}' is not supported: {hint}."))
 }

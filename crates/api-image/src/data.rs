@@ -1,9 +1,9 @@
-//! The bytes of an image, in and out, never whole in memory.
+//! Image data upload and download, streamed and never fully buffered in memory.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use api::{Asked, Caller, Fault, Param, Parameters, Path};
+use api::{Caller, Fault, Param, Parameters, Path, QueryParams};
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
@@ -17,15 +17,15 @@ const OCTETS: &str = "application/octet-stream";
 const SIZE: &str = "x-openstack-image-size";
 
 /// Headers of an upload that OpenStack documents.
-pub(crate) const UPLOAD_IGNORED: &[Param] = &[Param::ignored_header("X-Image-Meta-Store", "there is one store.")];
+pub(crate) const UPLOAD_IGNORED: &[Param] = &[Param::ignored_header("X-Image-Meta-Store", "there is only one store.")];
 
-/// What a client can say of an upload.
+/// Upload parameters.
 pub(crate) struct UploadParameters;
 
 impl Parameters for UploadParameters {
     const ALL: &'static [Param] = &[Param {
         is_header: true,
-        ..Param::new(SIZE, "How many bytes must arrive, if there is no `Content-Length`.")
+        ..Param::new(SIZE, "The expected size in bytes, if there is no `Content-Length`.")
     }];
 }
 
@@ -34,36 +34,36 @@ pub(crate) async fn upload(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(id): Path<String>,
-    _asked: Asked<UploadParameters>,
+    _asked: QueryParams<UploadParameters>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Fault> {
     let (id, announced) = (fault::image_id(&id)?, announced(&headers)?);
-    let taken = images.ingest(&viewer(&caller), id, announced, body.into_data_stream()).await;
-    taken.map_err(fault::ingest(id))?;
+    let result = images.ingest(&viewer(&caller), id, announced, body.into_data_stream()).await;
+    result.map_err(fault::ingest(id))?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `PUT /v2/images/{id}/stage`: the data waits for an import.
+/// `PUT /v2/images/{id}/stage`: stages the data for a later import.
 pub(crate) async fn stage(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(id): Path<String>,
-    _asked: Asked<UploadParameters>,
+    _asked: QueryParams<UploadParameters>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Fault> {
     let (id, announced) = (fault::image_id(&id)?, announced(&headers)?);
-    let taken = images.stage(&viewer(&caller), id, announced, body.into_data_stream()).await;
-    taken.map_err(fault::ingest(id))?;
+    let result = images.stage(&viewer(&caller), id, announced, body.into_data_stream()).await;
+    result.map_err(fault::ingest(id))?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// How many bytes are to come, if the client says so. Refuses what is not sent as data.
+/// The declared size in bytes, if any. Rejects content types other than octet-stream.
 fn announced(headers: &HeaderMap) -> Result<Option<u64>, Fault> {
-    let said = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    if said.is_none_or(|said| !said.trim().eq_ignore_ascii_case(OCTETS)) {
-        return Err(Fault::bad_media_type(format!("The data of an image is sent as {OCTETS}.")));
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    if content_type.is_none_or(|content_type| !content_type.trim().eq_ignore_ascii_case(OCTETS)) {
+        return Err(Fault::bad_media_type(format!("Image data must be sent as {OCTETS}.")));
     }
     let length = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     let Some(size) = headers.get(SIZE) else { return Ok(length) };
@@ -77,13 +77,13 @@ fn announced(headers: &HeaderMap) -> Result<Option<u64>, Fault> {
     }
 }
 
-/// What a client can say of a download.
+/// Download parameters.
 pub(crate) struct DownloadParameters;
 
 impl Parameters for DownloadParameters {
     const ALL: &'static [Param] = &[
-        Param { is_header: true, ..Param::new("Range", "Only these bytes: one range, such as `bytes=0-1023`.") },
-        Param::ignored("prefer", "there is one store."),
+        Param { is_header: true, ..Param::new("Range", "A single byte range, such as `bytes=0-1023`.") },
+        Param::ignored("prefer", "there is only one store."),
     ];
 }
 
@@ -92,7 +92,7 @@ pub(crate) async fn download(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(id): Path<String>,
-    _asked: Asked<DownloadParameters>,
+    _asked: QueryParams<DownloadParameters>,
     headers: HeaderMap,
 ) -> Result<Response, Fault> {
     let (id, viewer) = (fault::image_id(&id)?, viewer(&caller));
@@ -105,34 +105,34 @@ pub(crate) async fn download(
         *response.status_mut() = StatusCode::NO_CONTENT;
         return Ok(response);
     };
-    let range = headers.get(header::RANGE).map(|value| wanted(value, content.size_bytes)).transpose()?.flatten();
+    let range = headers.get(header::RANGE).map(|value| parse_range(value, content.size_bytes)).transpose()?.flatten();
     let partial = range.is_some();
     let blob = images.open_blob(content.sha256, range).await.map_err(fault::blob)?;
-    Ok(answer(blob, content, partial))
+    Ok(download_response(blob, content, partial))
 }
 
-fn answer(blob: Blob, content: &Content, partial: bool) -> Response {
+fn download_response(blob: Blob, content: &Content, partial: bool) -> Response {
     let length = blob.range.end - blob.range.start;
-    let place = format!("bytes {}-{}/{}", blob.range.start, blob.range.end.saturating_sub(1), blob.size_bytes);
+    let content_range = format!("bytes {}-{}/{}", blob.range.start, blob.range.end.saturating_sub(1), blob.size_bytes);
     let mut response = Response::new(Body::from_stream(blob.bytes));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(OCTETS));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length));
     headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     if partial {
-        if let Ok(place) = HeaderValue::from_str(&place) {
-            headers.insert(header::CONTENT_RANGE, place);
+        if let Ok(content_range) = HeaderValue::from_str(&content_range) {
+            headers.insert(header::CONTENT_RANGE, content_range);
         }
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     } else if let Ok(md5) = HeaderValue::from_str(&hex::encode(content.md5)) {
-        // Hexadecimal, as this API has always sent it, not as the header's own definition has it.
+        // Hexadecimal, as Glance sends it, although the header's specification says otherwise.
         headers.insert(CONTENT_MD5, md5);
     }
     response
 }
 
-/// The one range that is asked for. Other units are ignored, as HTTP says; several ranges at once are not served.
-fn wanted(value: &HeaderValue, size_bytes: u64) -> Result<Option<Range<u64>>, Fault> {
+/// Parses a single byte range. Other units are ignored, as HTTP specifies; multiple ranges are not supported.
+fn parse_range(value: &HeaderValue, size_bytes: u64) -> Result<Option<Range<u64>>, Fault> {
     let outside = || fault::blob(images::BlobError::Range { size_bytes });
     let Some(ranges) = value.to_str().ok().and_then(|text| text.trim().strip_prefix("bytes=")) else {
         return Ok(None);
@@ -152,12 +152,12 @@ mod tests {
     use super::*;
 
     fn check(text: &'static str, expected: Result<Option<Range<u64>>, u16>) {
-        let found = wanted(&HeaderValue::from_static(text), 100).map_err(|fault| fault.status.as_u16());
+        let found = parse_range(&HeaderValue::from_static(text), 100).map_err(|fault| fault.status.as_u16());
         assert_eq!(found, expected, "{text}");
     }
 
     #[test]
-    fn ranges_are_read() {
+    fn range_header_is_parsed() {
         check("bytes=0-9", Ok(Some(0..10)));
         check("bytes=90-", Ok(Some(90..100)));
         check("bytes=-10", Ok(Some(90..100)));

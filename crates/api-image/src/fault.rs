@@ -1,10 +1,10 @@
-//! Every error of the cloud floor meets its status here.
+//! Maps the errors of the `images` crate to HTTP statuses.
 
 use api::Fault;
 use http::StatusCode;
 use images::{BlobError, ChangeError, ImageError, ImageId, ImportError, IngestError, UnpackError, UpdateError};
 
-/// The image that a path names. What is no id names nothing.
+/// Parses the image id in a path. A malformed id yields 404.
 pub(crate) fn image_id(text: &str) -> Result<ImageId, Fault> {
     text.parse().map_err(|_| no_image(text))
 }
@@ -24,7 +24,7 @@ pub(crate) fn image(id: ImageId) -> impl Fn(ImageError) -> Fault {
     }
 }
 
-/// Of a deletion: what stands against it is that somebody needs the image.
+/// Maps a deletion error. A status error means that the image is in use, and yields 409.
 pub(crate) fn deletion(id: ImageId) -> impl Fn(ImageError) -> Fault {
     move |error| {
         if matches!(error, ImageError::Change(ChangeError::Status { .. })) {
@@ -35,7 +35,7 @@ pub(crate) fn deletion(id: ImageId) -> impl Fn(ImageError) -> Fault {
     }
 }
 
-/// An error that names no image.
+/// Maps an error that concerns no particular image.
 pub(crate) fn store(error: ImageError) -> Fault {
     match error {
         ImageError::Change(error) => change(error),
@@ -49,7 +49,7 @@ pub(crate) fn store(error: ImageError) -> Fault {
 
 pub(crate) fn update(id: ImageId) -> impl Fn(UpdateError<Fault>) -> Fault {
     move |error| match error {
-        UpdateError::Wish(fault) => fault,
+        UpdateError::Rejected(fault) => fault,
         UpdateError::Image(error) => image(id)(error),
     }
 }
@@ -105,7 +105,7 @@ pub(crate) fn import(id: ImageId) -> impl Fn(ImportError) -> Fault {
     }
 }
 
-/// Of an import that was to make its image: there is none that the error could name.
+/// Maps the error of an import that creates its own image, so there is no image id to report.
 pub(crate) fn new_import(error: ImportError) -> Fault {
     match error {
         ImportError::Upload(IngestError::Image(error)) => store(error),
@@ -128,11 +128,11 @@ pub(crate) fn blob(error: BlobError) -> Fault {
             }
         }
         BlobError::Full => Fault::too_large(
-            "There is not enough space left for this image. Tell the operator, or upload a smaller one.",
+            "There is not enough space left for this image. Contact the operator, or upload a smaller image.",
         ),
         BlobError::Missing { hash } => Fault::internal(format_args!("the blob {hash} of an image is missing")),
-        BlobError::Away { .. } => {
-            Fault::unavailable("Those who hold the data of this image cannot be reached now. Try again soon.")
+        BlobError::Unreachable { .. } => {
+            Fault::unavailable("The hosts that store this image's data are unreachable. Try again soon.")
         }
         BlobError::Failed(source) => Fault::internal(format_args!("the image directory failed: {source}")),
     }

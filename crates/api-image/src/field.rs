@@ -1,11 +1,11 @@
-//! What images are filtered and sorted by.
+//! Filter and sort keys of image lists.
 
 use std::cmp::Ordering;
 
 use images::{ContainerFormat, DiskFormat, Image};
 use world::Wall;
 
-/// What can be filtered or sorted by.
+/// A filter or sort key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
     Id,
@@ -68,11 +68,11 @@ impl Field {
             Field::Checksum => image.content().map(|content| hex::encode(content.md5)),
             Field::HashAlgorithm => image.content().map(|_| "sha512".to_owned()),
             Field::HashValue => image.content().map(|content| hex::encode(content.sha512)),
-            Field::Created | Field::Updated => Some(self.moment(image).as_micros().to_string()),
+            Field::Created | Field::Updated => Some(self.timestamp(image).as_micros().to_string()),
         }
     }
 
-    pub(crate) fn moment(self, image: &Image) -> Wall {
+    pub(crate) fn timestamp(self, image: &Image) -> Wall {
         if self == Field::Updated { image.updated } else { image.created }
     }
 
@@ -82,7 +82,7 @@ impl Field {
                 let size = |image: &Image| image.content().map(|content| content.size_bytes);
                 size(one).cmp(&size(other))
             }
-            Field::Created | Field::Updated => self.moment(one).cmp(&self.moment(other)),
+            Field::Created | Field::Updated => self.timestamp(one).cmp(&self.timestamp(other)),
             Field::MinDisk => one.min_disk_gib.cmp(&other.min_disk_gib),
             Field::MinRam => one.min_ram_mib.cmp(&other.min_ram_mib),
             Field::Id

@@ -1,4 +1,4 @@
-//! Conditions that the images of a list have to meet.
+//! Filters for image lists.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(crate) enum Filter {
     SizeMin(u64),
     SizeMax(u64),
     Protected(bool),
-    Moment(Field, Comparison, Wall),
+    Timestamp(Field, Comparison, Wall),
     Property(String, String),
 }
 
@@ -31,15 +31,15 @@ pub(crate) enum Comparison {
 }
 
 impl Filter {
-    /// What a parameter asks for. One that is no attribute is a custom property.
+    /// Parses a query parameter. A name that is not an attribute filters by custom property.
     pub(crate) fn parse(name: String, value: String) -> Result<Filter, Fault> {
         Ok(match name.as_str() {
             "tag" => Filter::Tag(value),
             "size_min" => Filter::SizeMin(number(&name, &value)? as u64),
             "size_max" => Filter::SizeMax(number(&name, &value)? as u64),
             "protected" => Filter::Protected(boolean(&name, &value)?),
-            "created_at" => moment(Field::Created, &value)?,
-            "updated_at" => moment(Field::Updated, &value)?,
+            "created_at" => timestamp_filter(Field::Created, &value)?,
+            "updated_at" => timestamp_filter(Field::Updated, &value)?,
             _ => match Field::of_filter(&name) {
                 Some(field) => Filter::Field(field, values(&name, field, value)?),
                 None => Filter::Property(name, value),
@@ -47,7 +47,7 @@ impl Filter {
         })
     }
 
-    pub(crate) fn fits(&self, image: &Image) -> bool {
+    pub(crate) fn matches(&self, image: &Image) -> bool {
         let size = || image.content().map(|content| content.size_bytes);
         match self {
             Filter::Field(field, values) => field.text(image).is_some_and(|text| values.contains(&text)),
@@ -55,9 +55,9 @@ impl Filter {
             Filter::SizeMin(min) => size().is_some_and(|size| size >= *min),
             Filter::SizeMax(max) => size().is_some_and(|size| size <= *max),
             Filter::Protected(protected) => image.protected == *protected,
-            Filter::Moment(field, comparison, wall) => {
-                // Clients see whole seconds, so they compare those.
-                let order = field.moment(image).as_secs().cmp(&wall.as_secs());
+            Filter::Timestamp(field, comparison, wall) => {
+                // The API shows whole seconds, so compare at that precision.
+                let order = field.timestamp(image).as_secs().cmp(&wall.as_secs());
                 match comparison {
                     Comparison::Greater => order.is_gt(),
                     Comparison::GreaterOrEqual => order.is_ge(),
@@ -72,7 +72,7 @@ impl Filter {
     }
 }
 
-/// One value, perhaps behind `eq:`, or several behind `in:`.
+/// Parses a single value, optionally prefixed with `eq:`, or a list prefixed with `in:`.
 fn values(name: &str, field: Field, value: String) -> Result<Vec<String>, Fault> {
     match field {
         Field::Id | Field::Name | Field::Status | Field::DiskFormat | Field::ContainerFormat => {}
@@ -84,36 +84,36 @@ fn values(name: &str, field: Field, value: String) -> Result<Vec<String>, Fault>
         }
     }
     match value.split_once(':') {
-        Some(("in", list)) => several(list),
+        Some(("in", list)) => parse_list(list),
         Some(("eq", only)) => Ok(vec![only.to_owned()]),
-        Some((operator @ ("neq" | "gt" | "gte" | "lt" | "lte"), _)) => {
-            Err(Fault::bad_request(format!("The operator {operator} is for times. For {name} there are eq and in.")))
-        }
-        // A name may have a colon.
+        Some((operator @ ("neq" | "gt" | "gte" | "lt" | "lte"), _)) => Err(Fault::bad_request(format!(
+            "The operator {operator} applies only to timestamps. Use eq or in for {name}."
+        ))),
+        // A name may contain a colon.
         Some(_) | None => Ok(vec![value]),
     }
 }
 
-/// Values with commas between. One with a comma is quoted.
-fn several(list: &str) -> Result<Vec<String>, Fault> {
+/// Parses comma-separated values. A value that contains a comma is quoted.
+fn parse_list(list: &str) -> Result<Vec<String>, Fault> {
     let mut rest = list;
     let mut values = Vec::new();
     let bad = || Fault::bad_request(format!("Invalid filter value {list}. Quotes are not closed."));
     loop {
-        let (value, behind) = match rest.strip_prefix('"') {
+        let (value, remainder) = match rest.strip_prefix('"') {
             Some(quoted) => quoted.split_once('"').ok_or_else(bad)?,
             None => rest.split_at(rest.find(',').unwrap_or(rest.len())),
         };
         values.push(value.to_owned());
-        match behind.strip_prefix(',') {
+        match remainder.strip_prefix(',') {
             Some(more) => rest = more,
-            None if behind.is_empty() => return Ok(values),
+            None if remainder.is_empty() => return Ok(values),
             None => return Err(bad()),
         }
     }
 }
 
-fn moment(field: Field, value: &str) -> Result<Filter, Fault> {
+fn timestamp_filter(field: Field, value: &str) -> Result<Filter, Fault> {
     let words = BTreeMap::from([
         ("gt", Comparison::Greater),
         ("gte", Comparison::GreaterOrEqual),
@@ -125,7 +125,7 @@ fn moment(field: Field, value: &str) -> Result<Filter, Fault> {
     let split = value.split_once(':').and_then(|(word, rest)| Some((*words.get(word)?, rest)));
     let (comparison, text) = split.unwrap_or((Comparison::Equal, value));
     let wall = api::time::parse(text).ok_or_else(|| Fault::bad_request(format!("Invalid time value: {text}")))?;
-    Ok(Filter::Moment(field, comparison, wall))
+    Ok(Filter::Timestamp(field, comparison, wall))
 }
 
 pub(crate) fn number(name: &str, value: &str) -> Result<usize, Fault> {

@@ -1,9 +1,9 @@
-//! Imports: an image gets data that was staged before, or that the cloud fetches from the web.
+//! Image import, from staged data or by web download.
 
 use std::sync::Arc;
 
-use api::body::{Flag, Ignored, OrEmpty, OrNull, Text};
-use api::{Asked, Body, Caller, Fault, Json, Param, Parameters, Path, RequestCx};
+use api::body::{Flag, IgnoredMembers, OrEmpty, OrNull, Text};
+use api::{Body, Caller, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx};
 use axum::extract::State;
 use http::{HeaderMap, StatusCode};
 use images::{Images, Project, Requester, Source};
@@ -17,7 +17,7 @@ pub(crate) const DIRECT: &str = "glance-direct";
 pub(crate) const WEB: &str = "web-download";
 const STORE_HEADER: &str = "X-Image-Meta-Store";
 
-/// The methods that there are.
+/// The available import methods.
 pub(crate) fn methods(images: &Images) -> Vec<&'static str> {
     if images.has_web() { vec![DIRECT, WEB] } else { vec![DIRECT] }
 }
@@ -31,27 +31,27 @@ pub(crate) async fn discover(State(images): State<Arc<Images>>, _caller: Caller)
 }
 
 api::body! {
-    /// How an image gets its data.
+    /// An import request.
     pub(crate) struct Import {
         "method" => method: Method,
-        /// Stores for the data. There is one, `default`.
+        /// Target stores. The only store is `default`.
         "stores" => stores: OrEmpty<Text<1, 255>>,
-        /// The same as no list of stores.
+        /// Equivalent to omitting `stores`.
         "all_stores" => all_stores: OrNull<Flag>,
-        /// With one store it changes nothing.
+        /// Has no effect, as there is only one store.
         "all_stores_must_succeed" => _must: OrNull<Flag>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
-    /// A way of import.
+    /// An import method.
     pub(crate) struct Method {
         /// `glance-direct`: staged data. `web-download`: the cloud fetches the data itself.
         "name" => name: Text<1, 255>,
-        /// The address to fetch from, by http or https. It has to be public, or allowed by the operator.
+        /// The http or https URL to download. It must be public, or allowed by the operator.
         "uri" => uri: OrNull<Text<0, 65535>>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct ImportParameters;
 impl Parameters for ImportParameters {
     const ALL: &'static [Param] = &[Param {
         is_header: true,
-        ..Param::new(STORE_HEADER, "The store, if the body names none. There is one, `default`.")
+        ..Param::new(STORE_HEADER, "The target store, if the body specifies none. The only store is `default`.")
     }];
 }
 
@@ -71,14 +71,14 @@ pub(crate) async fn import(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    _asked: Asked<ImportParameters>,
+    _asked: QueryParams<ImportParameters>,
     headers: HeaderMap,
     Body(Import { method, stores: named, all_stores, .. }): Body<Import>,
 ) -> Result<StatusCode, Fault> {
     let id = fault::image_id(&id)?;
     let named = named.unwrap_or_default();
     if all_stores == Some(true) && !named.is_empty() {
-        return Err(Fault::bad_request("'stores' and 'all_stores' exclude each other."));
+        return Err(Fault::bad_request("'stores' and 'all_stores' are mutually exclusive."));
     }
     let header =
         headers.get(STORE_HEADER).filter(|_| named.is_empty()).map(|name| String::from_utf8_lossy(name.as_bytes()));
@@ -102,7 +102,7 @@ fn source(images: &Images, method: Method) -> Result<Source, Fault> {
     }
 }
 
-/// Who asks for an import, as its task remembers it.
+/// The requester of an import, as recorded in its task.
 pub(crate) fn requester(cx: &RequestCx, caller: &Caller) -> Result<Requester, Fault> {
     Ok(Requester {
         project: Project::new(caller.project()?.as_str()),

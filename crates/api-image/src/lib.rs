@@ -1,22 +1,22 @@
-//! The image API: Glance v2 as its clients use it, over the cloud floor's `images`.
+//! The image API: Glance v2 as its clients use it, on top of the `images` crate.
 //!
-//! - [`versions`] and [`schemas`]: what clients read first. [`wire`]: an image as JSON. [`attributes`]: what clients set.
-//! - [`records`]: create, show, update, delete, tags, withhold. [`list`]: pages, of what a [`query`] asks for.
-//! - [`patch`]: JSON patch, in both forms that clients send. [`data`]: bytes in and out. [`members`]: sharing.
-//! - [`import`]: data that was staged, or that the cloud fetches from the web. [`tasks`]: the same as older clients see it.
-//!   [`stores`]: the one that there is. [`metadefs`]: which properties images and other resources can have.
+//! - [`versions`] and [`schemas`]: discovery. [`wire`]: an image as JSON. [`attributes`]: client-settable attributes.
+//! - [`records`]: create, show, update, delete, tags, deactivate. [`list`]: paginated results of a [`query`].
+//! - [`patch`]: JSON patch, in both forms that clients send. [`data`]: upload and download. [`members`]: sharing.
+//! - [`import`]: import of staged or downloaded data. [`tasks`]: imports for older clients. [`stores`]: the single
+//!   store. [`metadefs`]: metadata definitions for images and other resources.
 //!
-//! The newest version that is announced is 2.9.
+//! The newest advertised version is 2.9.
 //!
-//! Deliberately absent: several stores, locations, caching. Their paths answer 404.
+//! Deliberately unsupported: multiple stores, locations, caching. Their paths return 404.
 
 mod attributes;
 mod data;
 mod fault;
 mod field;
+mod field_types;
 mod filter;
 mod import;
-mod kinds;
 mod list;
 mod members;
 mod metadefs;
@@ -40,7 +40,7 @@ use http::StatusCode;
 use images::{Image, Images, Project, Viewer};
 use store::Record;
 
-/// All routes of the family. They stand behind `/image`.
+/// All routes of the image API, mounted under `/image`.
 pub fn routes() -> Routes<Arc<Images>> {
     Routes::new(Dialect::Glance)
         .titled("Image")
@@ -54,7 +54,7 @@ pub fn routes() -> Routes<Arc<Images>> {
         .get("/v2/schemas/{name}", schemas::show)
         .get("/v2/schemas/metadefs/{name}", metadefs::schemas::show)
         .get("/v2/images", list::list)
-        .post("/v2/images", records::create, Repeat::made(Image::TABLE, StatusCode::CREATED))
+        .post("/v2/images", records::create, Repeat::creates(Image::TABLE, StatusCode::CREATED))
         .get("/v2/images/{id}", records::show)
         .patch("/v2/images/{id}", patch::update)
         .takes(Some(&patch::SCHEMA), None)
@@ -63,26 +63,26 @@ pub fn routes() -> Routes<Arc<Images>> {
         .put("/v2/images/{id}/file", data::upload)
         .ignores(data::UPLOAD_IGNORED)
         .put("/v2/images/{id}/stage", data::stage)
-        .post("/v2/images/{id}/import", import::import, Repeat::done(StatusCode::ACCEPTED))
+        .post("/v2/images/{id}/import", import::import, Repeat::status_only(StatusCode::ACCEPTED))
         .put("/v2/images/{id}/tags/{tag}", records::add_tag)
         .delete("/v2/images/{id}/tags/{tag}", records::remove_tag)
-        .post("/v2/images/{id}/actions/deactivate", records::deactivate, Repeat::done(StatusCode::NO_CONTENT))
-        .post("/v2/images/{id}/actions/reactivate", records::reactivate, Repeat::done(StatusCode::NO_CONTENT))
+        .post("/v2/images/{id}/actions/deactivate", records::deactivate, Repeat::status_only(StatusCode::NO_CONTENT))
+        .post("/v2/images/{id}/actions/reactivate", records::reactivate, Repeat::status_only(StatusCode::NO_CONTENT))
         .get("/v2/images/{id}/tasks", tasks::of_image)
         .get("/v2/images/{id}/members", members::list)
-        .post("/v2/images/{id}/members", members::add, Repeat::again())
-        .again("/v2/images/{id}/members", members::again)
+        .post("/v2/images/{id}/members", members::add, Repeat::custom())
+        .replay("/v2/images/{id}/members", members::replay_add)
         .get("/v2/images/{id}/members/{member}", members::show)
-        .put("/v2/images/{id}/members/{member}", members::answer)
+        .put("/v2/images/{id}/members/{member}", members::update_status)
         .delete("/v2/images/{id}/members/{member}", members::remove)
         .get("/v2/tasks", tasks::list)
-        .post("/v2/tasks", tasks::create, Repeat::made_again(Image::TABLE))
-        .again("/v2/tasks", tasks::again)
+        .post("/v2/tasks", tasks::create, Repeat::creates_custom(Image::TABLE))
+        .replay("/v2/tasks", tasks::replay_create)
         .get("/v2/tasks/{task}", tasks::show)
         .merge(metadefs::routes())
 }
 
-/// The caller as the rules of images see one.
+/// Converts the caller to the principal of the image access rules.
 fn viewer(caller: &api::Caller) -> Viewer {
     Viewer {
         project: caller.project.as_ref().map(|scope| Project::new(scope.id.as_str())),

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use api::body::Ignored;
+use api::body::IgnoredMembers;
 use api::time::rfc3339;
 use api::{Body, Caller, Fault, Json, Path};
 use axum::extract::State;
@@ -12,27 +12,27 @@ use http::StatusCode;
 use images::{Change, Image, Images, Member, Project, Viewer};
 use serde_json::{Value, json};
 
-use crate::kinds::{AnswerWord, MemberId};
+use crate::field_types::{MemberId, MemberStatusField};
 use crate::{fault, viewer};
 
 api::body! {
-    /// A project that an image is to be shared with.
+    /// A project to share an image with.
     pub(crate) struct NewMember {
         /// The project's id.
         "member" => member: MemberId,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
-    /// A project's answer to the offer of an image.
-    pub(crate) struct Answer {
-        "status" => status: AnswerWord,
-        "*" => _others: Ignored,
+    /// A project's response to an image shared with it.
+    pub(crate) struct MemberUpdate {
+        "status" => status: MemberStatusField,
+        "*" => _others: IgnoredMembers,
     }
 }
 
-fn shown(image: &Image, project: &Project, member: &Member) -> Value {
+fn member_json(image: &Image, project: &Project, member: &Member) -> Value {
     json!({
         "member_id": project.as_str(),
         "image_id": image.id.to_string(),
@@ -47,10 +47,10 @@ fn may_see(viewer: &Viewer, image: &Image, member: &Project) -> bool {
     viewer.admin || viewer.owns(image) || viewer.project.as_ref() == Some(member)
 }
 
-fn found(image: &Image, project: &Project) -> Result<Json<Value>, Fault> {
+fn member_response(image: &Image, project: &Project) -> Result<Json<Value>, Fault> {
     let member = image.members.get(project);
-    let member = member.ok_or_else(|| Fault::not_found(format!("{project} is no member of image {}", image.id)))?;
-    Ok(Json(shown(image, project, member)))
+    let member = member.ok_or_else(|| Fault::not_found(format!("{project} is not a member of image {}", image.id)))?;
+    Ok(Json(member_json(image, project, member)))
 }
 
 /// `GET /v2/images/{id}/members`.
@@ -61,8 +61,8 @@ pub(crate) async fn list(
 ) -> Result<Json<Value>, Fault> {
     let (id, viewer) = (fault::image_id(&id)?, viewer(&caller));
     let image = images.get(&viewer, id).await.map_err(fault::image(id))?;
-    let seen = image.members.iter().filter(|(project, _)| may_see(&viewer, &image, project));
-    let members: Vec<_> = seen.map(|(project, member)| shown(&image, project, member)).collect();
+    let visible = image.members.iter().filter(|(project, _)| may_see(&viewer, &image, project));
+    let members: Vec<_> = visible.map(|(project, member)| member_json(&image, project, member)).collect();
     Ok(Json(json!({ "members": members, "schema": "/v2/schemas/members" })))
 }
 
@@ -75,9 +75,9 @@ pub(crate) async fn show(
     let (id, viewer, member) = (fault::image_id(&id)?, viewer(&caller), Project::new(member));
     let image = images.get(&viewer, id).await.map_err(fault::image(id))?;
     if !may_see(&viewer, &image, &member) {
-        return Err(Fault::not_found(format!("{member} is no member of image {id}")));
+        return Err(Fault::not_found(format!("{member} is not a member of image {id}")));
     }
-    found(&image, &member)
+    member_response(&image, &member)
 }
 
 /// `POST /v2/images/{id}/members`.
@@ -89,11 +89,11 @@ pub(crate) async fn add(
 ) -> Result<Json<Value>, Fault> {
     let id = fault::image_id(&id)?;
     let shared = images.update(&viewer(&caller), id, |_| Ok(vec![Change::AddMember(member.clone())])).await;
-    found(&shared.map_err(fault::update(id))?, &member)
+    member_response(&shared.map_err(fault::update(id))?, &member)
 }
 
-/// `POST /v2/images/{id}/members` that has happened: the member.
-pub(crate) async fn again(
+/// Replays a completed `POST /v2/images/{id}/members`: returns the member.
+pub(crate) async fn replay_add(
     images: State<Arc<Images>>,
     caller: Caller,
     Path(id): Path<String>,
@@ -103,22 +103,22 @@ pub(crate) async fn again(
 }
 
 /// `PUT /v2/images/{id}/members/{member}`.
-pub(crate) async fn answer(
+pub(crate) async fn update_status(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path((id, member)): Path<(String, String)>,
-    Body(Answer { status, .. }): Body<Answer>,
+    Body(MemberUpdate { status, .. }): Body<MemberUpdate>,
 ) -> Result<Json<Value>, Fault> {
     let (id, viewer, member) = (fault::image_id(&id)?, viewer(&caller), Project::new(member));
-    let answered = images
+    let updated = images
         .update(&viewer, id, |image| {
             if !may_see(&viewer, image, &member) {
-                return Err(Fault::not_found(format!("{member} is no member of image {id}")));
+                return Err(Fault::not_found(format!("{member} is not a member of image {id}")));
             }
-            Ok(vec![Change::Answer(member.clone(), status)])
+            Ok(vec![Change::MemberStatus(member.clone(), status)])
         })
         .await;
-    found(&answered.map_err(fault::update(id))?, &member)
+    member_response(&updated.map_err(fault::update(id))?, &member)
 }
 
 /// `DELETE /v2/images/{id}/members/{member}`.

@@ -1,4 +1,4 @@
-//! Metadata definitions: namespaces. [`parts`]: what is in them. [`forms`]: what clients send. [`schemas`]: what they read first.
+//! Metadata definitions: namespaces. [`parts`]: their contents. [`forms`]: request bodies. [`schemas`]: JSON schemas.
 
 mod forms;
 mod parts;
@@ -9,21 +9,21 @@ use std::sync::Arc;
 
 use api::paging::{next_url, no_marker};
 use api::time::rfc3339;
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::{HeaderName, StatusCode, header};
 use images::{Images, MetadefError, Namespace, PartKind, Project};
 use serde_json::{Map, Value, json};
 use world::Wall;
 
-use self::forms::{ChangedNamespace, NewNamespace};
-use self::parts::{Object, Property, ResourceType, Shown, Tag};
+use self::forms::{NamespaceUpdate, NewNamespace};
+use self::parts::{Object, PartView, Property, ResourceType, Tag};
 use crate::filter::{number, word};
 use crate::viewer;
 
 const PAGE_ENTRIES_DEFAULT: usize = 100;
 const PAGE_ENTRIES_MAX: usize = 1000;
-/// Types of resources that clients can always choose from; namespaces may name others.
+/// Resource types that are always listed; namespaces may add others.
 const RESOURCE_TYPES: [&str; 5] =
     ["OS::Glance::Image", "OS::Cinder::Volume", "OS::Nova::Flavor", "OS::Nova::Aggregate", "OS::Nova::Server"];
 
@@ -32,8 +32,8 @@ pub(crate) fn routes() -> Routes<Arc<Images>> {
     Routes::new(Dialect::Glance)
         .get("/v2/metadefs/resource_types", resource_types)
         .get("/v2/metadefs/namespaces", list)
-        .post("/v2/metadefs/namespaces", create, Repeat::again())
-        .again("/v2/metadefs/namespaces", again)
+        .post("/v2/metadefs/namespaces", create, Repeat::custom())
+        .replay("/v2/metadefs/namespaces", replay_create)
         .get("/v2/metadefs/namespaces/{namespace}", show)
         .put("/v2/metadefs/namespaces/{namespace}", update)
         .delete("/v2/metadefs/namespaces/{namespace}", delete)
@@ -53,7 +53,7 @@ pub(super) fn fault(error: MetadefError) -> Fault {
     }
 }
 
-/// Changes a namespace as its caller may.
+/// Updates a namespace, subject to the caller's permissions.
 async fn change(
     images: &Images,
     caller: &Caller,
@@ -63,8 +63,8 @@ async fn change(
     images.change_namespace(&viewer(caller), name, change).await.map_err(fault)
 }
 
-/// What a list says of a namespace.
-fn brief(namespace: &Namespace) -> Map<String, Value> {
+/// The summary of a namespace, as shown in lists.
+fn summary(namespace: &Namespace) -> Map<String, Value> {
     let mut body = Map::from_iter([
         ("namespace".to_owned(), json!(namespace.name)),
         ("visibility".to_owned(), json!(if namespace.public { "public" } else { "private" })),
@@ -82,14 +82,14 @@ fn brief(namespace: &Namespace) -> Map<String, Value> {
 }
 
 /// Adds the parts of one kind, if there are any.
-fn with_parts<K: Shown>(body: &mut Map<String, Value>, namespace: &Namespace) {
+fn with_parts<K: PartView>(body: &mut Map<String, Value>, namespace: &Namespace) {
     if namespace.of(K::KIND).next().is_some() {
         body.insert(K::IN_NAMESPACE.to_owned(), K::all(namespace));
     }
 }
 
-fn whole(namespace: &Namespace) -> Map<String, Value> {
-    let mut body = brief(namespace);
+fn details(namespace: &Namespace) -> Map<String, Value> {
+    let mut body = summary(namespace);
     with_parts::<Property>(&mut body, namespace);
     with_parts::<Object>(&mut body, namespace);
     with_parts::<Tag>(&mut body, namespace);
@@ -109,22 +109,22 @@ async fn resource_types(State(images): State<Arc<Images>>, caller: Caller) -> Re
     Ok(Json(json!({ "resource_types": all })))
 }
 
-/// What the query of a list of namespaces can say.
+/// Query parameters of a namespace list.
 pub(crate) struct NamespaceParameters;
 
 impl Parameters for NamespaceParameters {
     const ALL: &'static [Param] = &[
-        Param::new("limit", "The number of namespaces on a page: 100 without it, at most 1000."),
-        Param::new("marker", "The name of the last namespace of the page before."),
-        Param::new("sort_key", "`created_at`, as without it, `updated_at`, `namespace` or `display_name`."),
-        Param::new("sort_dir", "`desc`, as without it, or `asc`."),
+        Param::new("limit", "Page size. Defaults to 100; at most 1000."),
+        Param::new("marker", "The name of the last namespace of the previous page."),
+        Param::new("sort_key", "`created_at` (default), `updated_at`, `namespace` or `display_name`."),
+        Param::new("sort_dir", "`desc` (default) or `asc`."),
         Param::new("visibility", "`public` or `private`."),
-        Param::new("resource_types", "Namespaces for one of these types of resources, with commas between."),
-        Param::new("properties_target", "Namespaces for this set of properties, where such resources have several."),
+        Param::new("resource_types", "Namespaces for one of these comma-separated resource types."),
+        Param::new("properties_target", "Namespaces for this set of properties, if the resource type has several."),
     ];
 }
 
-/// A value of a namespace that namespaces are sorted by.
+/// The namespace's value for a sort key.
 fn sort_value(key: &str, namespace: &Namespace) -> String {
     match key {
         "namespace" => namespace.name.clone(),
@@ -138,13 +138,13 @@ fn sort_value(key: &str, namespace: &Namespace) -> String {
 async fn list(
     State(images): State<Arc<Images>>,
     caller: Caller,
-    asked: Asked<NamespaceParameters>,
+    params: QueryParams<NamespaceParameters>,
 ) -> Result<Json<Value>, Fault> {
     let mut found = images.namespaces(&viewer(&caller)).await.map_err(fault)?;
     let (mut limit, mut marker, mut key, mut descending) = (PAGE_ENTRIES_DEFAULT, None, "created_at", true);
     let (mut types, mut target) = (None, None);
-    let known = |of: &'static [&'static str]| move |said: &str| of.iter().copied().find(|word| *word == said);
-    for (name, value) in &asked.pairs {
+    let known = |of: &'static [&'static str]| move |input: &str| of.iter().copied().find(|word| *word == input);
+    for (name, value) in &params.pairs {
         match name.as_str() {
             "limit" => limit = number(name, value)?.min(PAGE_ENTRIES_MAX),
             "marker" => marker = Some(value),
@@ -172,29 +172,28 @@ async fn list(
         found.reverse();
     }
     if let Some(marker) = marker {
-        let place = found.iter().position(|namespace| namespace.name == *marker);
-        let place = place.ok_or_else(|| no_marker(marker))?;
-        found.drain(..=place);
+        let index = found.iter().position(|namespace| namespace.name == *marker);
+        let index = index.ok_or_else(|| no_marker(marker))?;
+        found.drain(..=index);
     }
     let more = found.len() > limit;
     found.truncate(limit);
     let mut body = json!({
-        "namespaces": found.iter().map(brief).collect::<Vec<_>>(),
+        "namespaces": found.iter().map(summary).collect::<Vec<_>>(),
         "first": "/v2/metadefs/namespaces",
         "schema": "/v2/schemas/metadefs/namespaces",
     });
     if let Some(last) = found.last().filter(|_| more) {
-        body["next"] = Value::from(next_url("/v2/metadefs/namespaces", &asked.pairs, &last.name));
+        body["next"] = Value::from(next_url("/v2/metadefs/namespaces", &params.pairs, &last.name));
     }
     Ok(Json(body))
 }
 
-/// What can be said of the definitions that are shown.
+/// Query parameters for showing definitions.
 pub(crate) struct ShowParameters;
 
 impl Parameters for ShowParameters {
-    const ALL: &'static [Param] =
-        &[Param::new("resource_type", "Properties are named as resources of this type name them: with its prefix.")];
+    const ALL: &'static [Param] = &[Param::new("resource_type", "Adds this resource type's prefix to property names.")];
 }
 
 /// `GET /v2/metadefs/namespaces/{namespace}`.
@@ -202,20 +201,20 @@ async fn show(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(name): Path<String>,
-    asked: Asked<ShowParameters>,
+    params: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
     let mut namespace = images.namespace(&viewer(&caller), &name).await.map_err(fault)?;
-    if let Some((_, resource)) = asked.pairs.iter().find(|(name, _)| name == "resource_type") {
+    if let Some((_, resource)) = params.pairs.iter().find(|(name, _)| name == "resource_type") {
         parts::add_prefix(&mut namespace, resource);
     }
-    Ok(Json(Value::Object(whole(&namespace))))
+    Ok(Json(Value::Object(details(&namespace))))
 }
 
-type Created = (StatusCode, [(HeaderName, String); 1], Json<Value>);
+type CreateResponse = (StatusCode, [(HeaderName, String); 1], Json<Value>);
 
-fn created(cx: &RequestCx, namespace: &Namespace) -> Created {
+fn created(cx: &RequestCx, namespace: &Namespace) -> CreateResponse {
     let location = format!("{}/image{}", cx.platform.public_url, path(&forms::encoded(&namespace.name)));
-    (StatusCode::CREATED, [(header::LOCATION, location)], Json(Value::Object(whole(namespace))))
+    (StatusCode::CREATED, [(header::LOCATION, location)], Json(Value::Object(details(namespace))))
 }
 
 /// `POST /v2/metadefs/namespaces`.
@@ -224,7 +223,7 @@ async fn create(
     cx: RequestCx,
     caller: Caller,
     Body(new): Body<NewNamespace>,
-) -> Result<Created, Fault> {
+) -> Result<CreateResponse, Fault> {
     let now = cx.platform.world.wall();
     let own = || caller.project().map(|project| Project::new(project.as_str()));
     let mut namespace = Namespace {
@@ -250,23 +249,23 @@ async fn create(
     Ok(created(&cx, &namespace))
 }
 
-/// `POST /v2/metadefs/namespaces` that has happened: the namespace, as it is now.
-async fn again(
+/// Replays a completed `POST /v2/metadefs/namespaces`: returns the current namespace.
+async fn replay_create(
     State(images): State<Arc<Images>>,
     cx: RequestCx,
     caller: Caller,
     Body(new): Body<NewNamespace>,
-) -> Result<Created, Fault> {
+) -> Result<CreateResponse, Fault> {
     let namespace = images.namespace(&viewer(&caller), &new.name).await.map_err(fault)?;
     Ok(created(&cx, &namespace))
 }
 
-/// `PUT /v2/metadefs/namespaces/{namespace}`: what is not named gets its default. The parts stay.
+/// `PUT /v2/metadefs/namespaces/{namespace}`: omitted attributes are reset to their defaults. The parts are unchanged.
 async fn update(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(name): Path<String>,
-    Body(changed): Body<ChangedNamespace>,
+    Body(changed): Body<NamespaceUpdate>,
 ) -> Result<Json<Value>, Fault> {
     let changed = change(&images, &caller, &name, |namespace, _| {
         namespace.name.clone_from(&changed.name);
@@ -279,7 +278,7 @@ async fn update(
         }
         Ok(())
     });
-    Ok(Json(Value::Object(brief(&changed.await?))))
+    Ok(Json(Value::Object(summary(&changed.await?))))
 }
 
 /// `DELETE /v2/metadefs/namespaces/{namespace}`.

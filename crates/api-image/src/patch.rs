@@ -1,7 +1,7 @@
 //! `PATCH /v2/images/{id}`: JSON patch in the two forms that clients send.
 //!
-//! The newer form is RFC 6902 with `add`, `replace` and `remove`; the older one names the path as the value of the verb.
-//! Operations become changes one after the other, each seeing what those before it did; all happen or none.
+//! The newer form is RFC 6902 with `add`, `replace` and `remove`; the older one has the path as the value of the verb.
+//! Operations are applied in order, each to the result of the previous ones, and atomically.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::{attributes, fault, viewer, wire};
 
 const NEWER: &str = "application/openstack-images-v2.1-json-patch";
 const OLDER: &str = "application/openstack-images-v2.0-json-patch";
-/// Operations in one patch: more than an image has attributes, properties and tags to change.
+/// Maximum operations per patch: more than an image has attributes, properties and tags.
 const OPERATIONS_MAX: usize = 1000;
 
-/// A patch in the newer form, for the API's description. [`parse`] decides what is taken.
+/// A patch in the newer form, for the API description only. [`parse`] does the validation.
 pub(crate) static SCHEMA: Schema = Schema::List(&OPERATION, 0, OPERATIONS_MAX);
 
 static OPERATION: Schema = Schema::Object(&Object {
@@ -32,10 +32,10 @@ static OPERATION: Schema = Schema::Object(&Object {
             ..Member::new("op", Schema::Text(0, usize::MAX, None))
         },
         Member {
-            doc: "An attribute or a custom property, such as `/name`, or a tag by its place, such as `/tags/0`.",
+            doc: "An attribute or a custom property, such as `/name`, or a tag by index, such as `/tags/0`.",
             ..Member::new("path", Schema::Text(0, usize::MAX, None))
         },
-        Member { doc: "The new value, unless it is removed.", ..Member::new("value", Schema::Any) },
+        Member { doc: "The new value. Not used by `remove`.", ..Member::new("value", Schema::Any) },
     ],
     required: &["op", "path"],
     named: None,
@@ -68,11 +68,11 @@ enum Form {
 
 impl Form {
     fn of(headers: &HeaderMap) -> Result<Form, Fault> {
-        let said = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
-        match said.split(';').next().unwrap_or("").trim() {
+        let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
+        match content_type.split(';').next().unwrap_or("").trim() {
             NEWER => Ok(Form::Newer),
             OLDER => Ok(Form::Older),
-            _ => Err(Fault::bad_media_type(format!("An image is changed with {NEWER} or {OLDER}."))),
+            _ => Err(Fault::bad_media_type(format!("The content type of an image patch must be {NEWER} or {OLDER}."))),
         }
     }
 }
@@ -88,7 +88,7 @@ enum Verb {
 struct Operation {
     verb: Verb,
     name: String,
-    /// Behind the name: only tags have parts that can be pointed at.
+    /// The pointer segment after the name. Only tags have one.
     part: Option<String>,
     value: Value,
 }
@@ -128,7 +128,7 @@ fn operation(form: Form, item: &Value) -> Result<Operation, Fault> {
     Ok(Operation { verb, name, part, value })
 }
 
-/// A JSON pointer of one part, or two below `tags`.
+/// Parses a JSON pointer with one segment, or two under `tags`.
 fn pointer(text: &str) -> Result<(String, Option<String>), Fault> {
     let bad = || Fault::bad_request(format!("Invalid JSON pointer for this resource: '{text}'."));
     let mut parts = text.strip_prefix('/').ok_or_else(bad)?.split('/').map(unescape);
@@ -143,21 +143,21 @@ fn pointer(text: &str) -> Result<(String, Option<String>), Fault> {
 
 /// `~1` is `/`, `~0` is `~`; `None` if a `~` stands alone.
 fn unescape(part: &str) -> Option<String> {
-    let mut pieces = part.split('~');
-    let mut plain = pieces.next().unwrap_or("").to_owned();
-    for piece in pieces {
-        match piece.as_bytes().first() {
+    let mut segments = part.split('~');
+    let mut plain = segments.next().unwrap_or("").to_owned();
+    for segment in segments {
+        match segment.as_bytes().first() {
             Some(b'0') => plain.push('~'),
             Some(b'1') => plain.push('/'),
             Some(_) | None => return None,
         }
-        plain.push_str(&piece[1..]);
+        plain.push_str(&segment[1..]);
     }
     Some(plain)
 }
 
-/// What of the image an operation looks at, as the operations before it leave it.
-struct Seen<'a> {
+/// The image's properties and tags after the operations applied so far.
+struct PatchState<'a> {
     cx: &'a RequestCx,
     form: Form,
     properties: BTreeMap<String, String>,
@@ -166,15 +166,15 @@ struct Seen<'a> {
 
 fn changes(cx: &RequestCx, form: Form, image: &Image, operations: &[Operation]) -> Result<Vec<Change>, Fault> {
     let (properties, tags) = (image.properties.clone(), image.tags.iter().cloned().collect());
-    let mut seen = Seen { cx, form, properties, tags };
+    let mut state = PatchState { cx, form, properties, tags };
     let mut changes = Vec::new();
     for operation in operations {
-        changes.extend(seen.change(operation)?);
+        changes.extend(state.change(operation)?);
     }
     Ok(changes)
 }
 
-impl Seen<'_> {
+impl PatchState<'_> {
     fn change(&mut self, operation: &Operation) -> Result<Vec<Change>, Fault> {
         if let Some(part) = &operation.part {
             self.change_tag(operation, part)?;
@@ -224,20 +224,20 @@ impl Seen<'_> {
         }
     }
 
-    /// Tags are shown in order, so a client may point at one by its place. (They are a set all the same.)
+    /// Tags are a set, but are shown sorted, so a client may address one by index.
     fn change_tag(&mut self, operation: &Operation, part: &str) -> Result<(), Fault> {
-        let bad = || Fault::conflict(format!("The image has no tag at place {part}."));
-        let place = if part == "-" { Some(self.tags.len()) } else { part.parse::<usize>().ok() };
-        let place = place.ok_or_else(bad)?;
+        let bad = || Fault::conflict(format!("The image has no tag at index {part}."));
+        let index = if part == "-" { Some(self.tags.len()) } else { part.parse::<usize>().ok() };
+        let index = index.ok_or_else(bad)?;
         match operation.verb {
-            Verb::Add if place <= self.tags.len() => {
-                self.tags.insert(place, attributes::text("tags", &operation.value)?);
+            Verb::Add if index <= self.tags.len() => {
+                self.tags.insert(index, attributes::text("tags", &operation.value)?);
             }
-            Verb::Replace if place < self.tags.len() => {
-                self.tags[place] = attributes::text("tags", &operation.value)?;
+            Verb::Replace if index < self.tags.len() => {
+                self.tags[index] = attributes::text("tags", &operation.value)?;
             }
-            Verb::Remove if place < self.tags.len() => {
-                self.tags.remove(place);
+            Verb::Remove if index < self.tags.len() => {
+                self.tags.remove(index);
             }
             Verb::Add | Verb::Replace | Verb::Remove => return Err(bad()),
         }
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn pointers_are_read() {
+    fn json_pointers_are_parsed() {
         check("/name", Some(("name", None)));
         check("/a~1b~0c", Some(("a/b~c", None)));
         check("/~01", Some(("~1", None)));

@@ -1,38 +1,38 @@
-//! The query of a list of images, understood.
+//! The parsed query of an image list.
 //!
-//! Without a visibility a project sees its own images, public ones, and shared ones that it has accepted; an administrator
-//! sees all. Hidden images are left out unless they are asked for.
+//! Without a visibility filter, a project sees its own images, public ones, and shared ones that it has accepted; an
+//! administrator sees all. Hidden images are omitted unless requested.
 
 use api::Fault;
-use images::{Image, ImageList, MemberStatus, Order, Part, Project, Viewer, Visibility};
+use images::{Image, ImageList, MemberStatus, Part, Project, SortOrder, Viewer, Visibility};
 
 use crate::field::Field;
 use crate::filter::{Filter, boolean, number, word};
-use crate::sort::{Sort, Sorting};
+use crate::sort::{Sort, SortParams};
 
 const PAGE_ENTRIES_DEFAULT: usize = 100;
 const PAGE_ENTRIES_MAX: usize = 1000;
 
-/// What a client asks of a list.
+/// Filters, sort order and pagination of an image list.
 pub(crate) struct ListQuery {
     filters: Vec<Filter>,
     visibility: Option<Visibility>,
-    /// Those of others too that are not offered, but can be used by all who know them.
+    /// Whether to include other projects' community images, which are usable but unlisted by default.
     community: bool,
     hidden: bool,
-    /// `None`: whatever the answer was.
+    /// `None`: any member status.
     membership: Option<MemberStatus>,
-    /// The order.
+    /// The sort order.
     pub(crate) sort: Sort,
     /// The number of images on a page.
     pub(crate) limit: usize,
-    /// The id of the last image of the page before.
+    /// The id of the last image of the previous page.
     pub(crate) marker: Option<String>,
 }
 
 impl ListQuery {
     pub(crate) fn parse(pairs: Vec<(String, String)>) -> Result<ListQuery, Fault> {
-        let (mut filters, mut sorting) = (Vec::new(), Sorting::default());
+        let (mut filters, mut sorting) = (Vec::new(), SortParams::default());
         let (mut visibility, mut membership, mut hidden) = (None, Some(MemberStatus::Accepted), false);
         let (mut limit, mut marker, mut community) = (PAGE_ENTRIES_DEFAULT, None, false);
         for (name, value) in pairs {
@@ -47,7 +47,7 @@ impl ListQuery {
                 "member_status" if value == "all" => membership = None,
                 "member_status" => membership = Some(word(&name, &value, MemberStatus::from_name)?),
                 "os_hidden" => hidden = boolean(&name, &value)?,
-                "sort" => sorting.both = Some(value),
+                "sort" => sorting.combined = Some(value),
                 "sort_key" => sorting.keys.push(value),
                 "sort_dir" => sorting.directions.push(value),
                 _ => filters.push(Filter::parse(name, value)?),
@@ -56,7 +56,7 @@ impl ListQuery {
         Ok(ListQuery { filters, visibility, community, hidden, membership, sort: sorting.parse()?, limit, marker })
     }
 
-    /// The images that this viewer can find in the list. What [fits](ListQuery::fits) may be fewer.
+    /// The candidate images for this viewer. Fewer may [match](ListQuery::matches) the filters.
     pub(crate) fn list(&self, viewer: &Viewer) -> ImageList {
         ImageList { parts: self.parts(viewer), hidden: self.hidden, name: self.only(Field::Name).map(str::to_owned) }
     }
@@ -83,27 +83,27 @@ impl ListQuery {
                 parts.push(Part::Owned(project.clone(), visibility));
             }
             if visibility == Visibility::Shared {
-                let answers = MemberStatus::ALL.iter().copied();
-                let answers = answers.filter(|answer| self.membership.is_none_or(|wanted| wanted == *answer));
-                parts.extend(answers.map(|answer| Part::Offered(project.clone(), answer)));
+                let statuses = MemberStatus::ALL.iter().copied();
+                let statuses = statuses.filter(|status| self.membership.is_none_or(|wanted| wanted == *status));
+                parts.extend(statuses.map(|status| Part::Offered(project.clone(), status)));
             }
         }
         parts
     }
 
-    /// Whether an image of the list meets all conditions.
-    pub(crate) fn fits(&self, image: &Image) -> bool {
-        self.filters.iter().all(|filter| filter.fits(image))
+    /// Whether a candidate image passes all filters.
+    pub(crate) fn matches(&self, image: &Image) -> bool {
+        self.filters.iter().all(|filter| filter.matches(image))
     }
 
-    /// The ids of which the images must have one, if the client names any.
+    /// The values of the id filter, if there is one.
     pub(crate) fn ids(&self) -> Option<&[String]> {
         self.values(Field::Id)
     }
 
-    /// The order in which the list can be read up to the end of a page. `None`: what fits is few, or must be sorted.
-    pub(crate) fn kept_order(&self) -> Option<Order> {
-        self.sort.kept().filter(|_| self.ids().is_none())
+    /// The index order from which a page can be read directly. `None`: the matches are few, or must be sorted.
+    pub(crate) fn index_order(&self) -> Option<SortOrder> {
+        self.sort.index_order().filter(|_| self.ids().is_none())
     }
 
     fn values(&self, field: Field) -> Option<&[String]> {
@@ -114,12 +114,12 @@ impl ListQuery {
             | Filter::SizeMin(_)
             | Filter::SizeMax(_)
             | Filter::Protected(_)
-            | Filter::Moment(..)
+            | Filter::Timestamp(..)
             | Filter::Property(..) => None,
         })
     }
 
-    /// The only value that a field may have.
+    /// The value of a field's filter, if it has exactly one.
     fn only(&self, field: Field) -> Option<&str> {
         match self.values(field)? {
             [only] => Some(only),

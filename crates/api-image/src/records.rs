@@ -1,4 +1,4 @@
-//! One image: create, show, delete; tags; withhold and give out again. (Updates are in [`crate::patch`].)
+//! Single-image handlers: create, show, delete, tags, deactivate and reactivate. Updates are in [`crate::patch`].
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::attributes::Attributes;
 use crate::{fault, import, stores, viewer, wire};
 
-/// What a client can do next is said when an image is created.
+/// The create response advertises the import methods and stores.
 const IMPORT_METHODS: HeaderName = HeaderName::from_static("openstack-image-import-methods");
 const STORE_IDS: HeaderName = HeaderName::from_static("openstack-image-store-ids");
 
@@ -24,8 +24,8 @@ pub(crate) async fn create(
 ) -> Result<(StatusCode, [(HeaderName, String); 3], Json<Value>), Fault> {
     let owner = Project::new(caller.project()?.as_str());
     let id = attributes.id;
-    let made = images.create(&viewer(&caller), owner, id, attributes.changes()?).await;
-    let image = made.map_err(|error| match id {
+    let result = images.create(&viewer(&caller), owner, id, attributes.changes()?).await;
+    let image = result.map_err(|error| match id {
         Some(id) => fault::image(id)(error),
         None => fault::image(ImageId::random(&cx.platform.world))(error),
     })?;

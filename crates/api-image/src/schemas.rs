@@ -1,4 +1,4 @@
-//! JSON schemas of what this API shows. Clients read the formats that are taken from them.
+//! JSON schemas of this API's resources. Clients read the supported formats from them.
 
 use api::{Caller, Fault, Json, Path};
 use images::{ContainerFormat, DiskFormat, MemberStatus, Visibility};
@@ -71,30 +71,30 @@ fn image() -> Value {
             "status": read_only(json!({
                 "type": "string",
                 "enum": ["queued", "saving", "uploading", "importing", "active", "deactivated"],
-                "description": "Where the image stands in its life",
+                "description": "The status of the image",
             })),
-            "visibility": choice("Who may see the image", Visibility::ALL, Visibility::name, false),
+            "visibility": choice("The visibility of the image", Visibility::ALL, Visibility::name, false),
             "protected": { "type": "boolean", "description": "If true, the image cannot be deleted" },
-            "os_hidden": { "type": "boolean", "description": "If true, lists leave the image out by default" },
-            "disk_format": choice("What the bytes are", DiskFormat::ALL, DiskFormat::name, true),
-            "container_format": choice("What is around the bytes", ContainerFormat::ALL, ContainerFormat::name, true),
-            "min_disk": number("GiB of root disk that a server needs at least"),
-            "min_ram": number("MiB of memory that a server needs at least"),
-            "size": measured("Bytes of the image"),
-            "virtual_size": measured("Bytes of the disk in the image"),
-            "checksum": read_only(optional_text("MD5 of the bytes", 32)),
+            "os_hidden": { "type": "boolean", "description": "If true, lists omit the image by default" },
+            "disk_format": choice("The format of the disk", DiskFormat::ALL, DiskFormat::name, true),
+            "container_format": choice("The format of the container", ContainerFormat::ALL, ContainerFormat::name, true),
+            "min_disk": number("Minimum root disk size of a server, in GiB"),
+            "min_ram": number("Minimum memory of a server, in MiB"),
+            "size": measured("Size of the image data in bytes"),
+            "virtual_size": measured("Virtual size of the disk in bytes"),
+            "checksum": read_only(optional_text("MD5 of the image data", 32)),
             "os_hash_algo": read_only(optional_text("The algorithm of os_hash_value", 64)),
-            "os_hash_value": read_only(optional_text("Hash of the bytes", 128)),
+            "os_hash_value": read_only(optional_text("Hash of the image data", 128)),
             "tags": {
                 "type": "array",
                 "items": { "type": "string", "maxLength": 255 },
-                "description": "Strings that the image is found by",
+                "description": "Tags of the image",
             },
             "created_at": read_only(text("When the image was created")),
             "updated_at": read_only(text("When the image was last changed")),
-            "self": read_only(text("Where the image is")),
-            "file": read_only(text("Where its bytes are")),
-            "schema": read_only(text("Where this schema is")),
+            "self": read_only(text("The URL of the image")),
+            "file": read_only(text("The URL of the image data")),
+            "schema": read_only(text("The URL of this schema")),
         },
         "additionalProperties": { "type": "string" },
         "links": [
@@ -105,30 +105,30 @@ fn image() -> Value {
     })
 }
 
-fn task(whole: bool) -> Value {
+fn task(detailed: bool) -> Value {
     let object = |description: &str| json!({ "type": ["null", "object"], "description": description });
     let mut properties = json!({
         "id": { "type": "string", "pattern": UUID, "description": "An identifier for the task" },
-        "type": { "type": "string", "enum": ["import", "api_image_import"], "description": "What is done" },
+        "type": { "type": "string", "enum": ["import", "api_image_import"], "description": "The type of the task" },
         "status": {
             "type": "string",
             "enum": ["pending", "processing", "success", "failure"],
-            "description": "How far it is",
+            "description": "The status of the task",
         },
-        "owner": text("The project that asked for it"),
+        "owner": text("The project that requested the task"),
         "created_at": text("When it was accepted"),
         "updated_at": text("When it changed last"),
-        "expires_at": { "type": ["null", "string"], "description": "When it is forgotten" },
-        "self": read_only(text("Where the task is")),
-        "schema": read_only(text("Where this schema is")),
+        "expires_at": { "type": ["null", "string"], "description": "When the task expires" },
+        "self": read_only(text("The URL of the task")),
+        "schema": read_only(text("The URL of this schema")),
     });
-    if whole {
-        properties["input"] = object("What was asked for");
-        properties["result"] = object("What came of it");
+    if detailed {
+        properties["input"] = object("The parameters of the task");
+        properties["result"] = object("The result of the task");
         properties["message"] = text("Why it failed");
         properties["image_id"] = text("The image");
-        properties["request_id"] = text("The request that asked for it");
-        properties["user_id"] = text("The user who asked for it");
+        properties["request_id"] = text("The request that created the task");
+        properties["user_id"] = text("The user that created the task");
     }
     json!({ "name": "task", "properties": properties })
 }
@@ -139,10 +139,10 @@ fn member() -> Value {
         "properties": {
             "member_id": text("The project that the image is shared with"),
             "image_id": { "type": "string", "pattern": UUID, "description": "The image" },
-            "status": choice("The project's own answer", MemberStatus::ALL, MemberStatus::name, false),
+            "status": choice("The project's response to the share", MemberStatus::ALL, MemberStatus::name, false),
             "created_at": text("When the project was added"),
-            "updated_at": text("When its answer changed last"),
-            "schema": read_only(text("Where this schema is")),
+            "updated_at": text("When the status last changed"),
+            "schema": read_only(text("The URL of this schema")),
         },
     })
 }

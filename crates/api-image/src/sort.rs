@@ -1,27 +1,27 @@
-//! The order of a list, in the older form (`sort_key`, `sort_dir`) or the newer one (`sort`).
+//! The sort order of a list, in the older form (`sort_key`, `sort_dir`) or the newer one (`sort`).
 
 use std::cmp::Ordering;
 
 use api::Fault;
-use images::{Image, Order};
+use images::{Image, SortOrder};
 
 use crate::field::Field;
 
-/// Fields, and whether each of them ascends.
+/// Sort keys, each with `true` for ascending.
 pub(crate) struct Sort(Vec<(Field, bool)>);
 
 impl Sort {
-    /// The same order, if the index of images keeps it.
-    pub(crate) fn kept(&self) -> Option<Order> {
+    /// The equivalent order of the image index, if there is one.
+    pub(crate) fn index_order(&self) -> Option<SortOrder> {
         match self.0.as_slice() {
-            [(Field::Created, ascending)] => Some(Order { by_name: false, descending: !ascending }),
-            [(Field::Name, ascending)] => Some(Order { by_name: true, descending: !ascending }),
+            [(Field::Created, ascending)] => Some(SortOrder { by_name: false, descending: !ascending }),
+            [(Field::Name, ascending)] => Some(SortOrder { by_name: true, descending: !ascending }),
             _ => None,
         }
     }
 
     pub(crate) fn compare(&self, one: &Image, other: &Image) -> Ordering {
-        // What is alike comes by age and id, in the direction of the last field. So the opposite order has the same pages.
+        // Break ties by age and id, in the direction of the last key, so that the opposite sort is an exact reversal.
         let ascending = self.0.last().is_some_and(|(_, ascending)| *ascending);
         let ties = [(Field::Created, ascending), (Field::Id, ascending)];
         let mut orders = self.0.iter().chain(&ties).map(|(field, ascending)| {
@@ -32,21 +32,21 @@ impl Sort {
     }
 }
 
-/// The parameters that say an order, as they come.
+/// The unparsed sort parameters.
 #[derive(Default)]
-pub(crate) struct Sorting {
+pub(crate) struct SortParams {
     /// `sort`
-    pub(crate) both: Option<String>,
+    pub(crate) combined: Option<String>,
     /// `sort_key`
     pub(crate) keys: Vec<String>,
     /// `sort_dir`
     pub(crate) directions: Vec<String>,
 }
 
-impl Sorting {
-    /// Without any the newest image comes first.
+impl SortParams {
+    /// By default the newest image comes first.
     pub(crate) fn parse(self) -> Result<Sort, Fault> {
-        let pairs: Vec<(String, String)> = match self.both {
+        let pairs: Vec<(String, String)> = match self.combined {
             Some(_) if !self.keys.is_empty() || !self.directions.is_empty() => {
                 return Err(Fault::bad_request("Old and new sorting syntax cannot be combined."));
             }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn repeated_sort_key_counts_once() {
-        let sorting = Sorting { keys: vec!["name".to_owned(); 1100], ..Sorting::default() };
+        let sorting = SortParams { keys: vec!["name".to_owned(); 1100], ..SortParams::default() };
         assert_eq!(sorting.parse().unwrap().0, [(Field::Name, false)]);
     }
 }

@@ -1,4 +1,4 @@
-//! Stores, as clients of a service with several see them: this one has one, whose replicas are its own affair.
+//! The multi-store API. There is a single store, which handles replication internally.
 
 use api::{Caller, Fault, Json};
 use http::StatusCode;
@@ -13,17 +13,17 @@ pub(crate) async fn list(_caller: Caller) -> Json<Value> {
         "stores": [{
             "id": STORE,
             "description": "Replicated among the hosts of this cloud",
-            // A text, as this API has always sent it.
+            // A string, as Glance sends it.
             "default": "true",
         }],
     }))
 }
 
-/// Refuses stores that there are not.
+/// Rejects unknown stores.
 pub(crate) fn check<'a>(mut named: impl Iterator<Item = &'a str>) -> Result<(), Fault> {
     match named.find(|name| *name != STORE) {
         Some(other) => {
-            let text = format!("There is no store {other}: this cloud has one, which is called {STORE}.");
+            let text = format!("There is no store {other}: the only store is {STORE}.");
             Err(Fault::new(StatusCode::CONFLICT, text))
         }
         None => Ok(()),

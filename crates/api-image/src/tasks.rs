@@ -1,13 +1,13 @@
-//! Tasks: imports as older clients look at them, each under an id of its own, and the older way to ask for one.
+//! Tasks: the older API for listing and requesting imports, each with its own id.
 //!
-//! A project sees those that it has asked for, and those of its images. They can be seen until two days after their end.
+//! A project sees the tasks that it requested and those of its images, until two days after they end.
 
 use std::sync::Arc;
 
-use api::body::{Any, ByName, Ignored, OrNull, Text};
+use api::body::{Any, ByName, IgnoredMembers, OrNull, Text};
 use api::paging::{next_url, no_marker};
 use api::time::{iso_micro, rfc3339};
-use api::{Again, Asked, Body, Caller, Fault, Json, Param, Parameters, Path, RequestCx};
+use api::{Body, Caller, Fault, Json, Param, Parameters, Path, QueryParams, ReplayInfo, RequestCx};
 use axum::extract::State;
 use http::{HeaderName, StatusCode, header};
 use images::{Change, DiskFormat, Image, Images, Import, Outcome, Project, Task, TaskId, tasks};
@@ -20,13 +20,13 @@ use crate::{fault, import, viewer};
 const PAGE_ENTRIES_DEFAULT: usize = 25;
 const PAGE_ENTRIES_MAX: usize = 1000;
 
-/// The type of a task that made its image too.
+/// The type of a task that also created its image.
 const OLDER: &str = "import";
 const NEWER: &str = "api_image_import";
 const STATUSES: [&str; 4] = ["pending", "processing", "success", "failure"];
 
 fn kind(import: &Import) -> &'static str {
-    if import.made_image { OLDER } else { NEWER }
+    if import.created_image { OLDER } else { NEWER }
 }
 
 fn status(import: &Import) -> &'static str {
@@ -44,10 +44,10 @@ fn message(import: &Import) -> &str {
     }
 }
 
-/// What was asked for.
+/// The task's input parameters.
 fn input(Task { import, image }: &Task) -> Value {
     let address = import.source.address();
-    if import.made_image {
+    if import.created_image {
         let format = image.disk_format.map(DiskFormat::name);
         return json!({
             "import_from": address,
@@ -72,7 +72,7 @@ fn result(Task { import, image }: &Task) -> Value {
 }
 
 /// A task in a list.
-fn brief(Task { import, .. }: &Task) -> Map<String, Value> {
+fn summary(Task { import, .. }: &Task) -> Map<String, Value> {
     let mut body = Map::from_iter([
         ("id".to_owned(), json!(import.id.to_string())),
         ("type".to_owned(), json!(kind(import))),
@@ -89,7 +89,7 @@ fn brief(Task { import, .. }: &Task) -> Map<String, Value> {
     body
 }
 
-fn whole(task: &Task) -> Value {
+fn details(task: &Task) -> Value {
     let by = &task.import.by;
     let more = json!({
         "input": input(task),
@@ -100,16 +100,16 @@ fn whole(task: &Task) -> Value {
         "user_id": by.user,
     });
     let more = more.as_object().cloned().unwrap_or_default();
-    Value::Object(brief(task).into_iter().chain(more).collect())
+    Value::Object(summary(task).into_iter().chain(more).collect())
 }
 
-/// A task in the list of its image, which has a form of its own.
-fn beside_image(task: &Task) -> Value {
+/// A task in the format of an image's task list.
+fn image_task_json(task: &Task) -> Value {
     let Task { import, image } = task;
     json!({
         "id": import.id.to_string(),
         "image_id": image.id.to_string(),
-        // The names in the documentation, and those that clients read.
+        // Both the documented names and those that clients read.
         "request-id": import.by.request,
         "request_id": import.by.request,
         "user": import.by.user,
@@ -138,25 +138,25 @@ pub(crate) async fn of_image(
     let (id, viewer, now) = (fault::image_id(&id)?, viewer(&caller), cx.platform.world.wall());
     let image = images.get(&viewer, id).await.map_err(fault::image(id))?;
     let tasks = tasks::of_image(&viewer, &image);
-    let shown: Vec<_> = tasks.iter().filter(|task| task.import.is_shown(now)).map(beside_image).collect();
+    let shown: Vec<_> = tasks.iter().filter(|task| task.import.is_shown(now)).map(image_task_json).collect();
     Ok(Json(json!({ "tasks": shown })))
 }
 
-/// What the query of a list of tasks can say.
+/// Query parameters of a task list.
 pub(crate) struct TaskParameters;
 
 impl Parameters for TaskParameters {
     const ALL: &'static [Param] = &[
-        Param::new("limit", "The number of tasks on a page: 25 without it, at most 1000."),
-        Param::new("marker", "The id of the last task of the page before."),
-        Param::new("sort_key", "`created_at`, by which tasks come anyway. No other order is kept."),
-        Param::new("sort_dir", "`desc`, the newest task first, as without it; or `asc`."),
+        Param::new("limit", "Page size. Defaults to 25; at most 1000."),
+        Param::new("marker", "The id of the last task of the previous page."),
+        Param::new("sort_key", "`created_at`, the default and only sort key."),
+        Param::new("sort_dir", "`desc` (default, newest first) or `asc`."),
         Param::new("status", "Tasks with this status: `pending`, `processing`, `success` or `failure`."),
-        Param::new("type", "Tasks of this type: `import`, asked for as a task, or `api_image_import`."),
+        Param::new("type", "Tasks of this type: `import`, requested through the task API, or `api_image_import`."),
     ];
 }
 
-struct Wanted {
+struct TaskQuery {
     limit: usize,
     marker: Option<String>,
     descending: bool,
@@ -164,26 +164,26 @@ struct Wanted {
     kind: Option<&'static str>,
 }
 
-impl Wanted {
-    fn parse(pairs: Vec<(String, String)>) -> Result<Wanted, Fault> {
-        let known = |of: &'static [&'static str]| move |said: &str| of.iter().copied().find(|word| *word == said);
-        let mut wanted =
-            Wanted { limit: PAGE_ENTRIES_DEFAULT, marker: None, descending: true, status: None, kind: None };
+impl TaskQuery {
+    fn parse(pairs: Vec<(String, String)>) -> Result<TaskQuery, Fault> {
+        let known = |of: &'static [&'static str]| move |input: &str| of.iter().copied().find(|word| *word == input);
+        let mut query =
+            TaskQuery { limit: PAGE_ENTRIES_DEFAULT, marker: None, descending: true, status: None, kind: None };
         for (name, value) in pairs {
             match name.as_str() {
-                "limit" => wanted.limit = number(&name, &value)?.min(PAGE_ENTRIES_MAX),
-                "marker" => wanted.marker = Some(value),
+                "limit" => query.limit = number(&name, &value)?.min(PAGE_ENTRIES_MAX),
+                "marker" => query.marker = Some(value),
                 "sort_key" => drop(word(&name, &value, known(&["created_at"]))?),
-                "sort_dir" => wanted.descending = word(&name, &value, known(&["asc", "desc"]))? == "desc",
-                "status" => wanted.status = Some(word(&name, &value, known(&STATUSES))?),
-                "type" => wanted.kind = Some(word(&name, &value, known(&[OLDER, NEWER]))?),
+                "sort_dir" => query.descending = word(&name, &value, known(&["asc", "desc"]))? == "desc",
+                "status" => query.status = Some(word(&name, &value, known(&STATUSES))?),
+                "type" => query.kind = Some(word(&name, &value, known(&[OLDER, NEWER]))?),
                 _ => return Err(Fault::bad_request(format!("Tasks cannot be filtered by {name}."))),
             }
         }
-        Ok(wanted)
+        Ok(query)
     }
 
-    fn fits(&self, import: &Import) -> bool {
+    fn matches(&self, import: &Import) -> bool {
         self.status.is_none_or(|wanted| wanted == status(import))
             && self.kind.is_none_or(|wanted| wanted == kind(import))
     }
@@ -194,27 +194,27 @@ pub(crate) async fn list(
     State(images): State<Arc<Images>>,
     cx: RequestCx,
     caller: Caller,
-    asked: Asked<TaskParameters>,
+    params: QueryParams<TaskParameters>,
 ) -> Result<Json<Value>, Fault> {
     let (viewer, now) = (viewer(&caller), cx.platform.world.wall());
-    let wanted = Wanted::parse(asked.pairs.clone())?;
+    let query = TaskQuery::parse(params.pairs.clone())?;
     let read = |reader: &store::Reader<'_>| {
         let marked = |id: &String| tasks::find(reader, &viewer, id.parse().ok()?);
-        let marker = wanted.marker.as_ref().map(|id| marked(id).ok_or_else(|| no_marker(id))).transpose()?;
-        let behind = tasks::in_order(reader, &viewer, now, wanted.descending, marker.as_ref());
-        let fitting = behind.filter(|task| wanted.fits(&task.import));
-        Ok::<Vec<Task>, Fault>(fitting.take(wanted.limit + 1).collect())
+        let marker = query.marker.as_ref().map(|id| marked(id).ok_or_else(|| no_marker(id))).transpose()?;
+        let after_marker = tasks::in_order(reader, &viewer, now, query.descending, marker.as_ref());
+        let matching = after_marker.filter(|task| query.matches(&task.import));
+        Ok::<Vec<Task>, Fault>(matching.take(query.limit + 1).collect())
     };
     let mut found = images.read(read).await??;
-    let more = found.len() > wanted.limit;
-    found.truncate(wanted.limit);
+    let more = found.len() > query.limit;
+    found.truncate(query.limit);
     let mut body = json!({
-        "tasks": found.iter().map(brief).collect::<Vec<_>>(),
+        "tasks": found.iter().map(summary).collect::<Vec<_>>(),
         "first": "/v2/tasks",
         "schema": "/v2/schemas/tasks",
     });
     if let Some(last) = found.last().filter(|_| more) {
-        body["next"] = Value::from(next_url("/v2/tasks", &asked.pairs, &last.import.id.to_string()));
+        body["next"] = Value::from(next_url("/v2/tasks", &params.pairs, &last.import.id.to_string()));
     }
     Ok(Json(body))
 }
@@ -231,54 +231,58 @@ pub(crate) async fn show(
     let (viewer, now) = (viewer(&caller), cx.platform.world.wall());
     let found = images.read(|reader| tasks::find(reader, &viewer, parsed)).await?;
     let task = found.filter(|task| task.import.is_shown(now)).ok_or_else(missing)?;
-    Ok(Json(whole(&task)))
+    Ok(Json(details(&task)))
 }
 
 api::body! {
-    /// A task to be carried out.
+    /// A task to run.
     pub(crate) struct NewTask {
-        /// `import`, the only one.
+        /// `import`, the only supported type.
         "type" => kind: Text<1, 255>,
         "input" => input: Input,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
-    /// An image to be made with data from the web.
+    /// An image to create from downloaded data.
     pub(crate) struct Input {
-        /// The address to fetch from, by http or https. It has to be public, or allowed by the operator.
+        /// The http or https URL to download. It must be public, or allowed by the operator.
         "import_from" => from: Text<1, 65535>,
-        /// The format of the data. It has to be that of the image: nothing is converted.
+        /// The format of the data. It must match the image's, as no conversion takes place.
         "import_from_format" => format: OrNull<Text<1, 255>>,
-        /// The attributes of the image, as when it is created.
+        /// The image's attributes, as in a create request.
         "image_properties" => image: ByName<Any, 255>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
-type Created = (StatusCode, [(HeaderName, String); 1], Json<Value>);
+type CreateResponse = (StatusCode, [(HeaderName, String); 1], Json<Value>);
 
-fn created(cx: &RequestCx, task: &Task) -> Created {
+fn created(cx: &RequestCx, task: &Task) -> CreateResponse {
     let location = format!("{}/image/v2/tasks/{}", cx.platform.public_url, task.import.id);
-    (StatusCode::CREATED, [(header::LOCATION, location)], Json(whole(task)))
+    (StatusCode::CREATED, [(header::LOCATION, location)], Json(details(task)))
 }
 
-/// `POST /v2/tasks`: the older way to import an image, which makes the image too.
+/// `POST /v2/tasks`: the older import API, which also creates the image.
 pub(crate) async fn create(
     State(images): State<Arc<Images>>,
     cx: RequestCx,
     caller: Caller,
     Body(NewTask { kind, input, .. }): Body<NewTask>,
-) -> Result<Created, Fault> {
+) -> Result<CreateResponse, Fault> {
     if kind != OLDER {
         return Err(Fault::bad_request(format!("There are no tasks of the type {kind}: {OLDER} is the only one.")));
     }
     let attributes = Value::Object(input.image.into_iter().collect());
     let changes = api::body::read::<Attributes>(attributes, &cx)?.changes()?;
-    let said = changes.iter().find_map(|change| if let Change::DiskFormat(format) = change { *format } else { None });
-    if let Some(from) = input.format.filter(|from| said.is_some_and(|said| !from.eq_ignore_ascii_case(said.name()))) {
-        let text = format!("The data is {from}, and the image is to be another format: images are not converted.");
+    let disk_format =
+        changes.iter().find_map(|change| if let Change::DiskFormat(format) = change { *format } else { None });
+    if let Some(from) = input
+        .format
+        .filter(|from| disk_format.is_some_and(|disk_format| !from.eq_ignore_ascii_case(disk_format.name())))
+    {
+        let text = format!("The data is {from}, which differs from the image's disk format: images are not converted.");
         return Err(Fault::bad_request(text));
     }
     let by = import::requester(&cx, &caller)?;
@@ -287,16 +291,16 @@ pub(crate) async fn create(
     Ok(created(&cx, &task.map_err(fault::new_import)?))
 }
 
-/// `POST /v2/tasks` that has happened: the task, as it is now.
-pub(crate) async fn again(
+/// Replays a completed `POST /v2/tasks`: returns the current task.
+pub(crate) async fn replay_create(
     State(images): State<Arc<Images>>,
     cx: RequestCx,
     caller: Caller,
-    before: Again,
-) -> Result<Created, Fault> {
-    let gone = || Fault::not_found("The image of this task was deleted meanwhile.");
+    before: ReplayInfo,
+) -> Result<CreateResponse, Fault> {
+    let gone = || Fault::not_found("The image of this task has been deleted.");
     let id = fault::image_id(before.ids().next().ok_or_else(gone)?)?;
     let image: Image = images.get(&viewer(&caller), id).await.map_err(fault::image(id))?;
-    let import = image.imports.iter().find(|import| import.made_image).cloned().ok_or_else(gone)?;
+    let import = image.imports.iter().find(|import| import.created_image).cloned().ok_or_else(gone)?;
     Ok(created(&cx, &Task { import, image }))
 }

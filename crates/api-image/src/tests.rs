@@ -1,4 +1,4 @@
-//! The router as clients meet it, over the memory store and a directory of its own.
+//! Tests of the router over the memory store and a temporary directory.
 
 mod imports;
 mod limits;
@@ -8,15 +8,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use api::conformance::{Case, Family, happens_once, without_case};
-use api::{Authenticator, Platform, Unobserved};
+use api::conformance::{Case, Family, assert_idempotent, without_case};
+use api::{Authenticator, NoopObserver, Platform};
 use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;
 use identity::{AuthError, ProjectScope};
-use images::{Among, Blobs, Images, Limits, Place};
+use images::{Blobs, ImageDirectory, Images, Limits, ServiceContext};
 use serde_json::{Value, json};
 use tower::ServiceExt;
 use world::{Wall, World};
@@ -25,10 +25,10 @@ const NEWER: &str = "application/openstack-images-v2.1-json-patch";
 const OLDER: &str = "application/openstack-images-v2.0-json-patch";
 
 /// A token is `project:role`.
-struct Anyone;
+struct FakeAuthenticator;
 
 #[async_trait]
-impl Authenticator for Anyone {
+impl Authenticator for FakeAuthenticator {
     async fn authenticate(&self, token: &str) -> Result<Arc<identity::Caller>, AuthError> {
         let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
         let mut roles = vec![role.to_owned()];
@@ -57,7 +57,7 @@ impl Authenticator for Anyone {
     }
 }
 
-/// The family, and a directory that ends with the test.
+/// The image API and a directory that is removed after the test.
 struct Cloud {
     router: Router,
     table: Vec<api::Route>,
@@ -71,15 +71,15 @@ impl Drop for Cloud {
     }
 }
 
-struct Answer {
+struct TestResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl TestResponse {
     #[track_caller]
-    fn is(self, status: u16) -> Answer {
+    fn is(self, status: u16) -> TestResponse {
         assert_eq!(self.status.as_u16(), status, "{}", String::from_utf8_lossy(&self.body));
         self
     }
@@ -95,7 +95,7 @@ impl Answer {
         let images = self.json()["images"].as_array().unwrap().clone();
         images.iter().map(|image| image["id"].as_str().unwrap().to_owned()).collect()
     }
-    fn says(self, text: &str) {
+    fn assert_contains(self, text: &str) {
         let body = String::from_utf8_lossy(&self.body);
         assert!(body.contains(text), "{body} should contain {text:?}");
     }
@@ -110,62 +110,69 @@ impl Cloud {
         let world: World = world::os::OsHost::world(tokio::runtime::Handle::current(), &dir);
         let store = Arc::new(store::memory::open(&world));
         let view = store::View::open(&world, store, [images::indexes(), identity::indexes()].concat()).await.unwrap();
-        let (replays, kept) = (api::Replays::new(&world, &view), Arc::clone(&view));
-        let blobs = Blobs::open(Place::of(&world, &dir.join("images")).unwrap()).unwrap();
-        let among = Among { web: Some(Arc::new(imports::Pretended)), ..Among::nobody() };
+        let (replays, shared_view) = (api::Replays::new(&world, &view), Arc::clone(&view));
+        let blobs = Blobs::open(ImageDirectory::of(&world, &dir.join("images")).unwrap()).unwrap();
+        let among = ServiceContext { web: Some(Arc::new(imports::FakeWeb)), ..ServiceContext::standalone() };
         let images = Images::open_over(&world, view, blobs, Limits::default(), among).await.unwrap();
         let platform = Platform {
             world,
-            auth: Arc::new(Anyone),
-            observer: Arc::new(Unobserved),
+            auth: Arc::new(FakeAuthenticator),
+            observer: Arc::new(NoopObserver),
             region: "RegionOne".into(),
             public_url: "https://cloud:8774".into(),
             replays,
         };
         let (router, table) = crate::routes().build(images, &platform);
-        Cloud { router, table, view: kept, dir }
+        Cloud { router, table, view: shared_view, dir }
     }
 
-    async fn send(&self, who: &str, method: &str, path: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Answer {
-        let mut request = Request::builder().method(method).uri(path).header("x-auth-token", who);
+    async fn send(
+        &self,
+        token: &str,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Vec<u8>,
+    ) -> TestResponse {
+        let mut request = Request::builder().method(method).uri(path).header("x-auth-token", token);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let response = self.router.clone().oneshot(request.body(Body::from(body)).unwrap()).await.unwrap();
         let (parts, body) = response.into_parts();
         let body = body.collect().await.unwrap().to_bytes().to_vec();
-        Answer { status: parts.status, headers: parts.headers, body }
+        TestResponse { status: parts.status, headers: parts.headers, body }
     }
 
-    async fn get(&self, who: &str, path: &str) -> Answer {
-        self.send(who, "GET", path, &[], Vec::new()).await
+    async fn get(&self, token: &str, path: &str) -> TestResponse {
+        self.send(token, "GET", path, &[], Vec::new()).await
     }
 
-    async fn json(&self, who: &str, method: &str, path: &str, body: Value) -> Answer {
-        self.send(who, method, path, &[("content-type", "application/json")], body.to_string().into_bytes()).await
+    async fn json(&self, token: &str, method: &str, path: &str, body: Value) -> TestResponse {
+        self.send(token, method, path, &[("content-type", "application/json")], body.to_string().into_bytes()).await
     }
 
-    async fn patch(&self, who: &str, id: &str, form: &str, body: Value) -> Answer {
+    async fn patch(&self, token: &str, id: &str, form: &str, body: Value) -> TestResponse {
         let body = body.to_string().into_bytes();
-        self.send(who, "PATCH", &format!("/v2/images/{id}"), &[("content-type", form)], body).await
+        self.send(token, "PATCH", &format!("/v2/images/{id}"), &[("content-type", form)], body).await
     }
 
-    async fn put_file(&self, who: &str, id: &str, bytes: &[u8]) -> Answer {
+    async fn put_file(&self, token: &str, id: &str, bytes: &[u8]) -> TestResponse {
         let octets = [("content-type", "application/octet-stream")];
-        self.send(who, "PUT", &format!("/v2/images/{id}/file"), &octets, bytes.to_vec()).await
+        self.send(token, "PUT", &format!("/v2/images/{id}/file"), &octets, bytes.to_vec()).await
     }
 
-    /// A new image of `who`, with more members in its body; its id.
-    async fn image(&self, who: &str, name: &str, more: Value) -> String {
+    /// Creates an image as `token`, with extra body members, and returns its id.
+    async fn image(&self, token: &str, name: &str, more: Value) -> String {
         let mut body = json!({ "name": name, "disk_format": "raw", "container_format": "bare" });
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        let made = self.json(who, "POST", "/v2/images", body).await.is(201).json();
-        made["id"].as_str().unwrap().to_owned()
+        let created = self.json(token, "POST", "/v2/images", body).await.is(201).json();
+        created["id"].as_str().unwrap().to_owned()
     }
 }
 
 #[tokio::test]
-async fn versions_and_schemas_are_found() {
+async fn versions_and_schemas_are_served() {
     let cloud = Cloud::new().await;
     let versions = cloud.get("", "/").await.is(300).json();
     assert_eq!(versions["versions"][0]["id"], "v2.9");
@@ -178,7 +185,7 @@ async fn versions_and_schemas_are_found() {
 }
 
 #[tokio::test]
-async fn an_image_lives_from_create_to_delete() {
+async fn image_lifecycle() {
     let cloud = Cloud::new().await;
     let id = cloud.image("p1:member", "one", json!({ "colour": "blue", "tags": ["a"], "min_ram": 64 })).await;
     let path = format!("/v2/images/{id}");
@@ -201,7 +208,7 @@ async fn an_image_lives_from_create_to_delete() {
     }
     cloud.get("p1:member", &file).await.is(204);
     cloud.send("p1:member", "PUT", &file, &[("content-type", "application/json")], vec![]).await.is(415);
-    cloud.put_file("p1:member", &id, b"QFI\xfb").await.is(400).says("said to be raw");
+    cloud.put_file("p1:member", &id, b"QFI\xfb").await.is(400).assert_contains("said to be raw");
     cloud.put_file("p1:reader", &id, b"0123456789").await.is(403);
     cloud.put_file("p1:member", &id, b"0123456789").await.is(204);
     cloud.put_file("p1:member", &id, b"0123456789").await.is(409);
@@ -240,17 +247,17 @@ async fn an_image_lives_from_create_to_delete() {
         .is(200);
     cloud.send("p1:reader", "DELETE", &path, &[], vec![]).await.is(403);
     cloud.send("p1:member", "DELETE", &path, &[], vec![]).await.is(204);
-    cloud.get("p1:member", &path).await.is(404).says("No image found with ID");
+    cloud.get("p1:member", &path).await.is(404).assert_contains("No image found with ID");
     cloud.get("p1:member", "/v2/images/").await.is(404);
     cloud.get("p1:member", "/v2/images/not-an-id").await.is(404);
 }
 
 #[tokio::test]
-async fn what_cannot_be_created_is_refused() {
+async fn invalid_create_is_rejected() {
     let cloud = Cloud::new().await;
     let id = "11111111-2222-3333-4444-555555555555";
     cloud.json("p1:member", "POST", "/v2/images", json!({ "id": id })).await.is(201);
-    for (who, body, status) in [
+    for (token, body, status) in [
         ("p1:member", json!({ "id": id }), 409),
         ("p1:member", json!({ "id": "x" }), 400),
         ("p1:reader", json!({ "name": "x" }), 403),
@@ -272,12 +279,12 @@ async fn what_cannot_be_created_is_refused() {
         ("p1:member", json!({ "tags": (0..200).map(|n| n.to_string()).collect::<Vec<_>>() }), 413),
         ("p1:member", json!([]), 400),
     ] {
-        cloud.json(who, "POST", "/v2/images", body.clone()).await.is(status);
+        cloud.json(token, "POST", "/v2/images", body.clone()).await.is(status);
     }
 }
 
 #[tokio::test]
-async fn patches_change_all_or_nothing() {
+async fn patches_are_atomic() {
     let cloud = Cloud::new().await;
     let id = cloud.image("p1:member", "one", json!({ "a/b": "1", "tags": ["x", "y"] })).await;
     let newer = async |body: Value| cloud.patch("p1:member", &id, NEWER, body).await;
@@ -326,9 +333,9 @@ async fn lists_filter_sort_and_page() {
     cloud.image("p2:member", "secret", json!({ "visibility": "private" })).await;
     cloud.put_file("p1:member", &small, b"12").await.is(204);
     cloud.put_file("p1:member", &large, b"1234").await.is(204);
-    let check = async |who: &str, query: &str, expected: &[&str]| {
-        let found = cloud.get(who, &format!("/v2/images?{query}")).await.is(200).names();
-        assert_eq!(found, expected, "{who} {query}");
+    let check = async |token: &str, query: &str, expected: &[&str]| {
+        let found = cloud.get(token, &format!("/v2/images?{query}")).await.is(200).names();
+        assert_eq!(found, expected, "{token} {query}");
     };
     check("p1:reader", "", &["everyone's", "large", "small"]).await;
     check("p9:admin", "", &["secret", "known", "everyone's", "large", "small"]).await;
@@ -382,11 +389,12 @@ async fn lists_filter_sort_and_page() {
     assert_eq!(seen, ["everyone's", "large", "small"]);
 }
 
-/// Pages come from the index. The whole list is sorted by more fields than that keeps, so it is put together in another way.
+/// Pages are read from the index. The reference list uses more sort keys than the index has, so it takes the other code
+/// path.
 #[tokio::test]
-async fn pages_in_the_usual_orders_make_up_the_whole_list() {
+async fn indexed_pages_match_the_sorted_list() {
     let cloud = Cloud::new().await;
-    for (who, name, more) in [
+    for (token, name, more) in [
         ("p1:member", "b", json!({ "visibility": "private" })),
         ("p1:member", "a", json!({})),
         ("p1:member", "b", json!({ "visibility": "community" })),
@@ -398,7 +406,7 @@ async fn pages_in_the_usual_orders_make_up_the_whole_list() {
         ("p2:member", "b", json!({ "visibility": "private" })),
         ("p2:member", "b", json!({ "visibility": "community" })),
     ] {
-        cloud.image(who, name, more).await;
+        cloud.image(token, name, more).await;
     }
     cloud.json("p1:member", "POST", "/v2/images", json!({})).await.is(201);
     for (name, answer) in [("a", "accepted"), ("b", "accepted"), ("b", "rejected")] {
@@ -420,23 +428,24 @@ async fn pages_in_the_usual_orders_make_up_the_whole_list() {
         ("sort_key=name&sort_dir=desc", "sort=name:desc,created_at:desc,id:desc"),
         ("sort_key=created_at&sort_dir=asc", "sort=created_at:asc,id:asc"),
     ];
-    for ((who, filter, count), (usual, sorted)) in lists.into_iter().flat_map(|list| orders.map(|order| (list, order)))
+    for ((token, filter, count), (usual, sorted)) in
+        lists.into_iter().flat_map(|list| orders.map(|order| (list, order)))
     {
-        let whole = cloud.get(who, &format!("/v2/images?{filter}{sorted}")).await.is(200).ids();
-        assert_eq!(whole.len(), count, "{who} {filter}");
+        let whole = cloud.get(token, &format!("/v2/images?{filter}{sorted}")).await.is(200).ids();
+        assert_eq!(whole.len(), count, "{token} {filter}");
         let mut next = json!(format!("/v2/images?limit=2&{filter}{usual}"));
         let mut seen = Vec::new();
         while let Some(path) = next.as_str() {
-            let page = cloud.get(who, path).await.is(200);
+            let page = cloud.get(token, path).await.is(200);
             seen.extend(page.ids());
             next = page.json()["next"].clone();
         }
-        assert_eq!(seen, whole, "{who} {filter}{usual}");
+        assert_eq!(seen, whole, "{token} {filter}{usual}");
     }
 }
 
 #[tokio::test]
-async fn sharing_needs_an_offer_and_an_answer() {
+async fn shared_image_is_listed_once_accepted() {
     let cloud = Cloud::new().await;
     let id = cloud.image("p1:member", "ours", json!({})).await;
     let (path, members) = (format!("/v2/images/{id}"), format!("/v2/images/{id}/members"));
@@ -472,9 +481,9 @@ async fn sharing_needs_an_offer_and_an_answer() {
     cloud.json("p1:member", "POST", &format!("/v2/images/{private}/members"), json!({ "member": "p2" })).await.is(403);
 }
 
-/// Walks the router's own table, so that a new route is in it unasked.
+/// Iterates over the route table, so new routes are covered automatically.
 #[tokio::test]
-async fn no_nonsense_is_ever_our_fault() {
+async fn malformed_requests_never_yield_5xx() {
     let cloud = Cloud::new().await;
     let deep = "[".repeat(5000);
     let long = format!("{{\"name\": \"{}\"}}", "x".repeat(2 << 20));
@@ -547,7 +556,7 @@ async fn no_nonsense_is_ever_our_fault() {
 }
 
 #[tokio::test]
-async fn every_post_that_is_repeated_with_its_key_happens_once() {
+async fn every_post_is_idempotent_with_a_key() {
     let cloud = Cloud::new().await;
     let id = cloud.image("p1:member", "i", json!({})).await;
     cloud.put_file("p1:member", &id, b"0123456789").await.is(204);
@@ -585,7 +594,7 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
     ]);
     let family = Family { router: cloud.router.clone(), view: Arc::clone(&cloud.view) };
     for case in &cases {
-        happens_once(&family, case).await;
+        assert_idempotent(&family, case).await;
     }
     let paths: Vec<String> = cases.iter().map(|case| case.path.clone()).collect();
     assert_eq!(without_case(&cloud.table, &paths), Vec::<&str>::new());

@@ -1,4 +1,4 @@
-//! What the caller's project has of images, and what it may have.
+//! Image usage and limits of the caller's project.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use crate::fault;
 
-/// `GET /v2/info/usage`. A limit of -1: any amount.
+/// `GET /v2/info/usage`. A limit of -1 means unlimited.
 pub(crate) async fn show(State(images): State<Arc<Images>>, caller: Caller) -> Result<Json<Value>, Fault> {
     let project = Project::new(caller.project()?.as_str());
     let shown = images.read(|reader| {

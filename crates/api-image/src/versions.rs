@@ -1,10 +1,10 @@
-//! Which versions there are.
+//! Version discovery.
 
 use api::{Json, RequestCx};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-/// Version, status. What those behind 2.9 add are copies between stores, caching and locations, which are not here.
+/// Version and status. Versions after 2.9 add copying between stores, caching and locations, which are not supported.
 const VERSIONS: [(&str, &str); 10] = [
     ("v2.9", "CURRENT"),
     ("v2.8", "SUPPORTED"),
@@ -24,12 +24,12 @@ fn body(cx: &RequestCx) -> Json<Value> {
     Json(json!({ "versions": VERSIONS.iter().map(version).collect::<Vec<_>>() }))
 }
 
-/// `GET /`: choose one.
+/// `GET /`: the versions, with status 300.
 pub(crate) async fn root(cx: RequestCx) -> (StatusCode, Json<Value>) {
     (StatusCode::MULTIPLE_CHOICES, body(&cx))
 }
 
-/// `GET /versions`: the same, asked for.
+/// `GET /versions`: the versions, with status 200.
 pub(crate) async fn versions(cx: RequestCx) -> Json<Value> {
     body(&cx)
 }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::stores::STORE;
 
-/// The image as clients see it: custom properties stand beside its own members.
+/// Renders an image. Custom properties appear alongside its attributes.
 pub(crate) fn image(image: &Image) -> Value {
     let content = image.content();
     let mut body = Map::new();
@@ -16,7 +16,7 @@ pub(crate) fn image(image: &Image) -> Value {
     if content.is_some() {
         body.insert("stores".to_owned(), Value::from(STORE));
     }
-    // How an import goes is told as a service with several stores tells it: clients wait for these.
+    // Report import progress as a multi-store Glance does: clients poll these properties.
     let import = image.imports.last().map(|import| &import.outcome);
     let about_import = match import {
         Some(Outcome::Running) => Some("os_glance_importing_to_stores"),
@@ -50,14 +50,14 @@ pub(crate) fn image(image: &Image) -> Value {
         "file": format!("{}/file", path(image)),
         "schema": "/v2/schemas/image",
     });
-    // Its own members win: no property can pass for one.
+    // Attributes take precedence, so a property cannot shadow one.
     if let Value::Object(own) = own {
         body.extend(own);
     }
     Value::Object(body)
 }
 
-/// Where the image is, from the family's root.
+/// The image's path, relative to the API root.
 pub(crate) fn path(image: &Image) -> String {
     format!("/v2/images/{}", image.id)
 }

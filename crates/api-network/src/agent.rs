@@ -1,6 +1,6 @@
-//! Agents: one for each node. It does what Neutron has several agents for: switching, DHCP, routing and metadata.
+//! Agents: one per node. It covers the roles of several Neutron agents: switching, DHCP, routing and metadata.
 //!
-//! Whether one is alive is what liveness says of the node's process. Only administrators see agents.
+//! An agent is alive if the liveness check sees its node's process. Only administrators see agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use api::{Caller, Fault, Json, Path, RequestCx};
 use axum::extract::{RawQuery, State};
 use names::{Directory, Status};
 use networks::keys::PortTerm;
-use networks::{Kind, NetError, Network, NetworkId, Networks, Router, RouterId, plan, usage};
+use networks::{NetError, NetResourceKind, Network, NetworkId, Networks, Router, RouterId, plan, usage};
 use pki::Role;
 use placement::Node;
 use serde_json::{Value, json};
@@ -18,23 +18,23 @@ use world::Wall;
 use crate::Networking;
 use crate::common::{id_of, viewer};
 use crate::fault::{fault, missing};
-use crate::list::{Listed, Query};
-use crate::resource::{Around, Extension, Field, Shown, fields};
+use crate::list::{Listable, Query};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, fields};
 
 /// The agent of a node.
 #[derive(Clone)]
 pub(crate) struct Agent {
     node: Node,
     is_alive: bool,
-    heard: Option<Wall>,
+    heartbeat: Option<Wall>,
 }
 
 impl Agent {
     fn of(status: Option<&Status>, now: Wall, node: Node) -> Agent {
         let is_alive = status == Some(&Status::Alive);
         let last_known = || status.and_then(Status::since).or(node.started);
-        let heard = if is_alive { Some(now) } else { last_known() };
-        Agent { node, is_alive, heard }
+        let liveness = if is_alive { Some(now) } else { last_known() };
+        Agent { node, is_alive, heartbeat: liveness }
     }
 }
 
@@ -43,14 +43,14 @@ fn time(wall: Option<Wall>) -> Option<String> {
     wall.map(|wall| api::time::rfc3339(wall).replace('T', " ").replace('Z', ""))
 }
 
-impl Shown for Agent {
+impl ApiObject for Agent {
     const ONE: &'static str = "agent";
     const MANY: &'static str = "agents";
     const PATH: &'static str = "agents";
     const EXTENSIONS: &'static [Extension] = &[
         ("agent", "agent", "The agents of nodes"),
-        ("dhcp_agent_scheduler", "DHCP Agent Scheduler", "Which agent answers DHCP on which network"),
-        ("l3_agent_scheduler", "L3 Agent Scheduler", "Which agent does the work of which router"),
+        ("dhcp_agent_scheduler", "DHCP Agent Scheduler", "Lists the agents that serve DHCP on each network"),
+        ("l3_agent_scheduler", "L3 Agent Scheduler", "Lists the agents that host each router"),
         (
             "agent-resources-synced",
             "Agent's Resource View Synced to Placement",
@@ -65,7 +65,7 @@ impl Shown for Agent {
         "alive" => |it| it.is_alive,
         "admin_state_up" => |_| true,
         "availability_zone" => |it| it.node.zone,
-        "heartbeat_timestamp" => |it| time(it.heard),
+        "heartbeat_timestamp" => |it| time(it.heartbeat),
         "started_at" => |it| time(it.node.started),
         "created_at" => |it| time(it.node.created),
         "topic" => |_| "N/A",
@@ -75,11 +75,11 @@ impl Shown for Agent {
     ]];
 }
 
-impl Listed for Agent {
-    const KIND: Kind = Kind::Agent;
+impl Listable for Agent {
+    const KIND: NetResourceKind = NetResourceKind::Agent;
 
     fn walk<'a>(
-        around: &'a Around<'a>,
+        context: &'a RenderContext<'a>,
         _query: &Query,
         from: Option<&str>,
         back: bool,
@@ -89,12 +89,12 @@ impl Listed for Agent {
             let id = agent.id_text();
             from.as_ref().is_none_or(|from| if back { id < *from } else { id > *from })
         };
-        let all = around.agents.iter().filter(|_| around.who.admin).filter(is_behind).cloned().map(Ok);
+        let all = context.agents.iter().filter(|_| context.requester.admin).filter(is_behind).cloned().map(Ok);
         Ok(if back { Box::new(all.rev()) } else { Box::new(all) })
     }
 
-    fn find(around: &Around<'_>, id: &str) -> Result<Option<Agent>, NetError> {
-        let mut all = around.agents.iter().filter(|_| around.who.admin);
+    fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<Agent>, NetError> {
+        let mut all = context.agents.iter().filter(|_| context.requester.admin);
         Ok(all.find(|agent| agent.id_text() == id).cloned())
     }
 
@@ -103,17 +103,17 @@ impl Listed for Agent {
     }
 }
 
-/// What agents are described from, beside the records of their nodes.
-struct Heard {
+/// Liveness data that describes agents, in addition to their node records.
+struct Liveness {
     statuses: BTreeMap<String, Status>,
     now: Wall,
 }
 
-impl Heard {
-    fn of(directory: &Directory, cx: &RequestCx) -> Heard {
+impl Liveness {
+    fn of(directory: &Directory, cx: &RequestCx) -> Liveness {
         let agents = directory.of(Role::Agent);
-        let statuses = agents.iter().map(|listing| (listing.who.name.clone(), listing.status.clone())).collect();
-        Heard { statuses, now: cx.platform.world.wall() }
+        let statuses = agents.iter().map(|listing| (listing.identity.name.clone(), listing.status.clone())).collect();
+        Liveness { statuses, now: cx.platform.world.wall() }
     }
 
     /// The agents of these nodes, by id. Nodes that were removed from the cell have none.
@@ -144,10 +144,10 @@ pub(crate) async fn list(
     caller: Caller,
     query: RawQuery,
 ) -> Result<Json<Value>, Fault> {
-    answer(&networks, &directory, &cx, &caller, (Agent::PATH, query), Heard::all).await
+    answer(&networks, &directory, &cx, &caller, (Agent::PATH, query), Liveness::all).await
 }
 
-/// `GET /networks/{id}/dhcp-agents`: those that answer DHCP on the network.
+/// `GET /networks/{id}/dhcp-agents`: the agents that serve DHCP on the network.
 pub(crate) async fn of_network(
     State(Networking { networks, directory }): State<Networking>,
     cx: RequestCx,
@@ -155,16 +155,16 @@ pub(crate) async fn of_network(
     Path(id): Path<String>,
     query: RawQuery,
 ) -> Result<Json<Value>, Fault> {
-    let id = id_of::<NetworkId>(&id, Kind::Network)?;
-    let who = viewer(&caller)?;
-    let agents = |heard: &Heard, reader: &Reader<'_>| {
-        plan::seen::<Network>(reader, &who, &id)?;
-        heard.on(reader, &[id].into())
+    let id = id_of::<NetworkId>(&id, NetResourceKind::Network)?;
+    let requester = viewer(&caller)?;
+    let agents = |liveness: &Liveness, reader: &Reader<'_>| {
+        plan::visible::<Network>(reader, &requester, &id)?;
+        liveness.on(reader, &[id].into())
     };
     answer(&networks, &directory, &cx, &caller, (&format!("networks/{id}/dhcp-agents"), query), agents).await
 }
 
-/// `GET /routers/{id}/l3-agents`: those that do the router's work.
+/// `GET /routers/{id}/l3-agents`: the agents that host the router.
 pub(crate) async fn of_router(
     State(Networking { networks, directory }): State<Networking>,
     cx: RequestCx,
@@ -172,12 +172,12 @@ pub(crate) async fn of_router(
     Path(id): Path<String>,
     query: RawQuery,
 ) -> Result<Json<Value>, Fault> {
-    let id = id_of::<RouterId>(&id, Kind::Router)?;
-    let who = viewer(&caller)?;
-    let agents = |heard: &Heard, reader: &Reader<'_>| {
-        plan::seen::<Router>(reader, &who, &id)?;
-        let legs = plan::ports(reader, PortTerm::Router(id))?;
-        heard.on(reader, &legs.iter().map(|(leg, _)| leg.network).collect())
+    let id = id_of::<RouterId>(&id, NetResourceKind::Router)?;
+    let requester = viewer(&caller)?;
+    let agents = |liveness: &Liveness, reader: &Reader<'_>| {
+        plan::visible::<Router>(reader, &requester, &id)?;
+        let interfaces = plan::ports(reader, PortTerm::Router(id))?;
+        liveness.on(reader, &interfaces.iter().map(|(interface, _)| interface.network).collect())
     };
     answer(&networks, &directory, &cx, &caller, (&format!("routers/{id}/l3-agents"), query), agents).await
 }
@@ -188,15 +188,15 @@ async fn answer(
     cx: &RequestCx,
     caller: &Caller,
     (path, RawQuery(query)): (&str, RawQuery),
-    agents: impl Fn(&Heard, &Reader<'_>) -> Result<Vec<Agent>, NetError>,
+    agents: impl Fn(&Liveness, &Reader<'_>) -> Result<Vec<Agent>, NetError>,
 ) -> Result<Json<Value>, Fault> {
-    let who = viewer(caller)?;
+    let requester = viewer(caller)?;
     let query = Query::parse(query.as_deref())?;
     let url = format!("{}/network/v2.0/{path}", cx.platform.public_url);
-    let heard = Heard::of(directory, cx);
+    let liveness = Liveness::of(directory, cx);
     let answer = networks.read(|reader| {
-        let agents = agents(&heard, reader)?;
-        Ok(query.answer::<Agent>(&Around { agents: &agents, ..Around::new(reader, &who) }, &url))
+        let agents = agents(&liveness, reader)?;
+        Ok(query.answer::<Agent>(&RenderContext { agents: &agents, ..RenderContext::new(reader, &requester) }, &url))
     });
     Ok(Json(answer.await.map_err(fault)??))
 }
@@ -209,23 +209,23 @@ pub(crate) async fn show(
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Fault> {
-    let who = viewer(&caller)?;
+    let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
-    let heard = Heard::of(&directory, &cx);
+    let liveness = Liveness::of(&directory, &cx);
     let id = id.to_ascii_lowercase();
     let object = networks.read(|reader| {
-        let agents = heard.all(reader)?;
-        let around = Around { agents: &agents, ..Around::new(reader, &who) };
-        Agent::find(&around, &id)?.map(|found| found.object(&around, &query.fields)).transpose()
+        let agents = liveness.all(reader)?;
+        let context = RenderContext { agents: &agents, ..RenderContext::new(reader, &requester) };
+        Agent::find(&context, &id)?.map(|found| found.object(&context, &query.fields)).transpose()
     });
-    let object = object.await.map_err(fault)?.ok_or_else(|| missing(Kind::Agent, &id))?;
+    let object = object.await.map_err(fault)?.ok_or_else(|| missing(NetResourceKind::Agent, &id))?;
     Ok(Json(json!({ Agent::ONE: object })))
 }
 
 /// `PUT` and `DELETE /agents/{id}`
 pub(crate) async fn refuse(caller: Caller) -> Result<(), Fault> {
     caller.require_admin()?;
-    let text = "Agents are not changed here: each node has one while it belongs to the cell. To keep new servers away from a \
-                node, disable its compute service.";
+    let text = "Agents cannot be changed: each node has one while it belongs to the cell. To stop scheduling servers on a \
+     node, disable its compute service.";
     Err(Fault::not_implemented(text))
 }

@@ -1,11 +1,11 @@
 //! How many addresses networks have, and how many are in use. Only administrators see it.
 
 use networks::usage::{self, Addresses};
-use networks::{Kind, NetError, Network, Subnet, plan};
+use networks::{NetError, NetResourceKind, Network, Subnet, plan};
 use serde_json::{Value, json};
 
-use crate::list::{Listed, Query};
-use crate::resource::{Around, Extension, Field, Shown, fields};
+use crate::list::{Listable, Query};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, fields};
 
 /// A network with the addresses of its subnets.
 pub(crate) struct Availability {
@@ -14,22 +14,22 @@ pub(crate) struct Availability {
 }
 
 impl Availability {
-    /// Only subnets of the IP version that is asked for count.
-    fn of(around: &Around<'_>, network: Network, version: Option<&str>) -> Result<Availability, NetError> {
-        let subnets = plan::subnets(around.reader, network.id)?.into_iter().map(|(subnet, _)| subnet);
+    /// Counts only subnets of the requested IP version.
+    fn of(context: &RenderContext<'_>, network: Network, version: Option<&str>) -> Result<Availability, NetError> {
+        let subnets = plan::subnets(context.reader, network.id)?.into_iter().map(|(subnet, _)| subnet);
         let subnets = subnets.filter(|subnet| version.is_none_or(|version| version == subnet.ip_version().to_string()));
-        let counted = subnets.map(|subnet| Ok((usage::addresses(around.reader, &subnet)?, subnet)));
+        let counted = subnets.map(|subnet| Ok((usage::addresses(context.reader, &subnet)?, subnet)));
         let subnets = counted.map(|found| found.map(|(addresses, subnet)| (subnet, addresses)));
         Ok(Availability { network, subnets: subnets.collect::<Result<_, NetError>>()? })
     }
 }
 
-/// IPv6 ranges may have more addresses than JSON's readers have integers for.
+/// IPv6 ranges can have more addresses than JSON parsers can hold in an integer.
 fn number(count: u128) -> Value {
     u64::try_from(count).map_or_else(|_| json!(count.to_string().parse::<f64>().ok()), Value::from)
 }
 
-impl Shown for Availability {
+impl ApiObject for Availability {
     const ONE: &'static str = "network_ip_availability";
     const MANY: &'static str = "network_ip_availabilities";
     const PATH: &'static str = "network-ip-availabilities";
@@ -62,31 +62,31 @@ fn shown((subnet, addresses): &(Subnet, Addresses)) -> Value {
     })
 }
 
-impl Listed for Availability {
-    const KIND: Kind = Kind::Network;
+impl Listable for Availability {
+    const KIND: NetResourceKind = NetResourceKind::Network;
 
     fn walk<'a>(
-        around: &'a Around<'a>,
+        context: &'a RenderContext<'a>,
         query: &Query,
         from: Option<&str>,
         back: bool,
     ) -> Result<Box<dyn Iterator<Item = Result<Availability, NetError>> + 'a>, NetError> {
-        if !around.who.admin {
+        if !context.requester.admin {
             return Ok(Box::new(std::iter::empty()));
         }
         let version = query.only("ip_version").map(str::to_owned);
-        let of = move |network| Availability::of(around, network, version.as_deref());
+        let of = move |network| Availability::of(context, network, version.as_deref());
         if let Some(id) = query.only("network_id") {
-            let found = Network::find(around, id)?.filter(|_| from.is_none());
+            let found = Network::find(context, id)?.filter(|_| from.is_none());
             return Ok(Box::new(found.into_iter().map(of)));
         }
-        let networks = Network::walk(around, query, from, back)?;
+        let networks = Network::walk(context, query, from, back)?;
         Ok(Box::new(networks.map(move |network| of(network?))))
     }
 
-    fn find(around: &Around<'_>, id: &str) -> Result<Option<Availability>, NetError> {
-        let network = if around.who.admin { Network::find(around, id)? } else { None };
-        network.map(|network| Availability::of(around, network, None)).transpose()
+    fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<Availability>, NetError> {
+        let network = if context.requester.admin { Network::find(context, id)? } else { None };
+        network.map(|network| Availability::of(context, network, None)).transpose()
     }
 
     fn id_text(&self) -> String {

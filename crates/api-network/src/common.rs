@@ -1,47 +1,47 @@
-//! What is alike for all resources: who may ask, lists, single objects, answers.
+//! Code shared by all resources: authorisation, listing, showing and responses.
 
 use std::fmt::Display;
 use std::str::FromStr;
 
-use api::body::Those;
-use api::{Again, Caller, Fault, Json, Path, RequestCx};
+use api::body::BodyItems;
+use api::{Caller, Fault, Json, Path, ReplayInfo, RequestCx};
 use axum::extract::{RawQuery, State};
 use http::StatusCode;
-use networks::plan::{Owned, Plan};
-use networks::{NetError, Networks, Who, keys};
+use networks::plan::{OwnedResource, Plan};
+use networks::{NetError, Networks, Requester, keys};
 use serde_json::{Value, json};
 use store::Reader;
 
 use crate::fault::{fault, missing};
 use crate::if_match::IfMatch;
-use crate::list::{Listed, Query, Source};
-use crate::resource::{Around, Resource, Shown};
+use crate::list::{Listable, Query, Source};
+use crate::resource::{ApiObject, RenderContext, Resource};
 
-/// Whoever may look.
-pub(crate) fn viewer(caller: &Caller) -> Result<Who, Fault> {
-    who(caller, "reader")
+/// A requester with read access.
+pub(crate) fn viewer(caller: &Caller) -> Result<Requester, Fault> {
+    requester(caller, "reader")
 }
 
-/// Whoever may change things.
-pub(crate) fn editor(caller: &Caller) -> Result<Who, Fault> {
-    who(caller, "member")
+/// A requester with write access.
+pub(crate) fn editor(caller: &Caller) -> Result<Requester, Fault> {
+    requester(caller, "member")
 }
 
-fn who(caller: &Caller, role: &'static str) -> Result<Who, Fault> {
+fn requester(caller: &Caller, role: &'static str) -> Result<Requester, Fault> {
     let project = caller.project()?.clone();
     let admin = caller.is_admin();
     if !admin {
         caller.require(role)?;
     }
-    Ok(Who { project, admin })
+    Ok(Requester { project, admin })
 }
 
-/// An id in a path; what cannot be one names nothing.
-pub(crate) fn id_of<I: FromStr>(text: &str, kind: networks::Kind) -> Result<I, Fault> {
+/// Parses an id in a path. A malformed id yields 404.
+pub(crate) fn id_of<I: FromStr>(text: &str, kind: networks::NetResourceKind) -> Result<I, Fault> {
     text.parse().map_err(|_| missing(kind, text))
 }
 
-/// Reads all that is asked for at once. A refusal says which of several things it is about.
+/// Converts all items of a request. An error names the failing item.
 pub(crate) fn each<N, D>(all: Vec<N>, described: impl Fn(N) -> Result<D, Fault>) -> Result<Vec<D>, Fault> {
     let count = all.len();
     let one = |(position, new)| {
@@ -55,40 +55,40 @@ pub(crate) fn each<N, D>(all: Vec<N>, described: impl Fn(N) -> Result<D, Fault>)
     all.into_iter().enumerate().map(one).collect()
 }
 
-/// `POST /{collection}`: reads what is asked for, makes all of it in one transaction, and shows it.
-pub(crate) async fn create<N, D, R: Shown>(
+/// `POST /{collection}`: parses the items, creates them in one transaction, and returns them.
+pub(crate) async fn create<N, D, R: ApiObject>(
     cloud: &Networks,
-    who: &Who,
-    Those { all, listed }: Those<N>,
+    requester: &Requester,
+    BodyItems { all, listed }: BodyItems<N>,
     described: impl Fn(N) -> Result<D, Fault>,
-    make: impl Fn(&mut Plan<'_>, &D) -> Result<R, NetError>,
+    create_one: impl Fn(&mut Plan<'_>, &D) -> Result<R, NetError>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let all = each(all, described)?;
-    let made = cloud.decide(who, |plan| plan.each(&all, &make)).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer(cloud, who, Those { all: made, listed }).await?))
+    let created = cloud.decide(requester, |plan| plan.each(&all, &create_one)).await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer(cloud, requester, BodyItems { all: created, listed }).await?))
 }
 
 /// `GET /{collection}`
-pub(crate) async fn list<T: Listed>(
+pub(crate) async fn list<T: Listable>(
     State(cloud): State<Networks>,
     cx: RequestCx,
     caller: Caller,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Fault> {
-    let who = viewer(&caller)?;
+    let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
     let url = format!("{}/network/v2.0/{}", cx.platform.public_url, T::PATH);
-    let answer = |reader: &Reader<'_>| Ok(query.answer::<T>(&Around::new(reader, &who), &url));
+    let answer = |reader: &Reader<'_>| Ok(query.answer::<T>(&RenderContext::new(reader, &requester), &url));
     Ok(Json(cloud.read(answer).await.map_err(fault)??))
 }
 
-/// Where the index `index` has what the caller sees of things that may be shared with all projects.
-pub(crate) fn sharable(around: &Around<'_>, query: &Query, index: &'static str) -> Vec<Source> {
+/// The sources in `index` for the resources visible to the caller, including those shared with all projects.
+pub(crate) fn sharable(context: &RenderContext<'_>, query: &Query, index: &'static str) -> Vec<Source> {
     let term = |term: String| Source::Term(index, term);
-    let project = &around.who.project;
+    let project = &context.requester.project;
     match query.only("name") {
-        Some(name) if around.who.admin => vec![term(keys::named(name))],
-        None if around.who.admin => vec![Source::All],
+        Some(name) if context.requester.admin => vec![term(keys::named(name))],
+        None if context.requester.admin => vec![Source::All],
         // Few are shared with all projects.
         Some(name) => vec![term(keys::SHARED.into()), term(keys::named_in(project, name))],
         None => vec![term(keys::SHARED.into()), term(project.to_string())],
@@ -96,27 +96,31 @@ pub(crate) fn sharable(around: &Around<'_>, query: &Query, index: &'static str) 
 }
 
 /// `GET /{collection}/{id}`
-pub(crate) async fn show<T: Listed>(
+pub(crate) async fn show<T: Listable>(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, Fault> {
-    let who = viewer(&caller)?;
+    let requester = viewer(&caller)?;
     let query = Query::parse(query.as_deref())?;
     let id = id_of::<networks::NetworkId>(&id, T::KIND)?.to_string();
     let object = cloud.read(|reader| {
-        let around = Around::new(reader, &who);
-        T::find(&around, &id)?.map(|found| found.object(&around, &query.fields)).transpose()
+        let context = RenderContext::new(reader, &requester);
+        T::find(&context, &id)?.map(|found| found.object(&context, &query.fields)).transpose()
     });
     let object = object.await.map_err(fault)?.ok_or_else(|| missing(T::KIND, &id))?;
     Ok(Json(json!({ T::ONE: object })))
 }
 
-/// The answer that shows records after a change.
-pub(crate) async fn answer<R: Shown>(cloud: &Networks, who: &Who, shown: Those<R>) -> Result<Json<Value>, Fault> {
+/// The response that shows records after a change.
+pub(crate) async fn answer<R: ApiObject>(
+    cloud: &Networks,
+    requester: &Requester,
+    shown: BodyItems<R>,
+) -> Result<Json<Value>, Fault> {
     let objects = cloud.read(|reader| {
-        let objects = shown.all.iter().map(|record| record.object(&Around::new(reader, who), &[]));
+        let objects = shown.all.iter().map(|record| record.object(&RenderContext::new(reader, requester), &[]));
         objects.collect::<Result<Vec<_>, _>>()
     });
     let mut objects = objects.await.map_err(fault)?;
@@ -124,42 +128,46 @@ pub(crate) async fn answer<R: Shown>(cloud: &Networks, who: &Who, shown: Those<R
 }
 
 /// The same for one.
-pub(crate) async fn answer_one<R: Shown>(cloud: &Networks, who: &Who, record: R) -> Result<Json<Value>, Fault> {
-    answer(cloud, who, Those { all: vec![record], listed: false }).await
+pub(crate) async fn answer_one<R: ApiObject>(
+    cloud: &Networks,
+    requester: &Requester,
+    record: R,
+) -> Result<Json<Value>, Fault> {
+    answer(cloud, requester, BodyItems { all: vec![record], listed: false }).await
 }
 
-/// `POST /{collection}` that has happened: what it made, as it is now.
-pub(crate) async fn again<R: Resource>(
+/// A replayed `POST /{collection}`: the current state of the resources that it created.
+pub(crate) async fn replay_create<R: Resource>(
     State(cloud): State<Networks>,
     caller: Caller,
-    made: Again,
+    created: ReplayInfo,
     Json(body): Json<Value>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = viewer(&caller)?;
+    let requester = viewer(&caller)?;
     let many = body.get(R::MANY).and_then(Value::as_array).map(Vec::len);
-    // What was made besides, such as a default group, was made before.
-    let mut ids: Vec<&str> = made.ids().rev().take(many.unwrap_or(1)).collect();
+    // Side effects, such as a default group, were created first.
+    let mut ids: Vec<&str> = created.ids().rev().take(many.unwrap_or(1)).collect();
     ids.reverse();
     let found = cloud.read(|reader| {
-        let around = Around::new(reader, &who);
-        let missing = |id: &str| NetError::NotFound { kind: <R as Listed>::KIND, id: id.to_owned() };
-        ids.iter().map(|id| R::find(&around, id)?.ok_or_else(|| missing(id))).collect::<Result<Vec<_>, _>>()
+        let context = RenderContext::new(reader, &requester);
+        let missing = |id: &str| NetError::NotFound { kind: <R as Listable>::KIND, id: id.to_owned() };
+        ids.iter().map(|id| R::find(&context, id)?.ok_or_else(|| missing(id))).collect::<Result<Vec<_>, _>>()
     });
-    let shown = Those { all: found.await.map_err(fault)?, listed: many.is_some() };
-    Ok((StatusCode::CREATED, answer(&cloud, &who, shown).await?))
+    let shown = BodyItems { all: found.await.map_err(fault)?, listed: many.is_some() };
+    Ok((StatusCode::CREATED, answer(&cloud, &requester, shown).await?))
 }
 
 /// Deletes a record.
-pub(crate) async fn delete<R: Owned, I: Copy + FromStr + Display>(
+pub(crate) async fn delete<R: OwnedResource, I: Copy + FromStr + Display>(
     cloud: &Networks,
     caller: &Caller,
     seen: IfMatch,
     id: &str,
     decide: impl Fn(&mut Plan<'_>, I) -> Result<(), NetError>,
 ) -> Result<StatusCode, Fault> {
-    let who = editor(caller)?;
+    let requester = editor(caller)?;
     let id: I = id_of(id, R::KIND)?;
-    let deleted = cloud.decide(&who, |plan| {
+    let deleted = cloud.decide(&requester, |plan| {
         seen.check::<R>(plan, &id)?;
         decide(plan, id)
     });

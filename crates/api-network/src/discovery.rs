@@ -1,4 +1,4 @@
-//! What the API says of itself: its version, its resources, its extensions.
+//! API discovery: version, resources and extensions.
 
 use api::{Fault, Json, Path, RequestCx};
 use networks::{AddressScope, FloatingIp, Network, Policy, Port, Router, SecurityGroup, Subnet, SubnetPool};
@@ -6,41 +6,41 @@ use serde_json::{Value, json};
 
 use crate::agent::Agent;
 use crate::availability::Availability;
-use crate::resource::{Extension, Shown};
+use crate::resource::{ApiObject, Extension};
 use crate::rule::Rule;
 use crate::service::ServiceProvider;
 use crate::zone::Zone;
 
-/// The extensions that no resource has for itself.
+/// The extensions that are not specific to one resource.
 const EXTENSIONS: &[Extension] = &[
-    ("filter-validation", "Filter parameters validation", "Filters on unknown fields are refused"),
-    ("pagination", "Pagination support", "Lists come in pages"),
-    ("project-id", "project_id field enabled", "project_id beside tenant_id"),
-    ("quota-check-limit", "Quota engine limit check", "A limit below what is used is refused if that is asked for"),
-    ("quota_details", "Quota details management support", "Limits with what is used of them"),
+    ("filter-validation", "Filter parameters validation", "Filters on unknown fields are rejected"),
+    ("pagination", "Pagination support", "Lists are paginated"),
+    ("project-id", "project_id field enabled", "project_id in addition to tenant_id"),
+    ("quota-check-limit", "Quota engine limit check", "Optionally rejects a limit below the current usage"),
+    ("quota_details", "Quota details management support", "Limits with their usage"),
     ("quotas", "Quota management support", "Limits of projects"),
     (
         "revision-if-match",
         "If-Match constraints based on revision_number",
-        "Changes only of what nobody else has changed meanwhile",
+        "Updates conditional on the revision number",
     ),
     ("sorting", "Sorting support", "Lists in any order"),
     ("standard-attr-description", "standard-attr-description", "Descriptions of all resources"),
-    ("standard-attr-revisions", "Resource revision numbers", "A number that rises with each change"),
-    ("standard-attr-timestamp", "Resource timestamps", "When resources were made and changed"),
-    ("tag-creation", "Tag creation extension", "Several labels at once"),
+    ("standard-attr-revisions", "Resource revision numbers", "A number that is incremented with each change"),
+    ("standard-attr-timestamp", "Resource timestamps", "Creation and update times of resources"),
+    ("tag-creation", "Tag creation extension", "Sets several tags at once"),
 ];
-/// An extension with labels has a name of its own, and a filter language.
+/// The tag extension, which has its own name and filter syntax.
 const TAGS: Extension = ("standard-attr-tag", "Tag support for resources with standard attribute", "Labels");
 
-/// What the API says of a resource.
+/// Discovery data of a resource.
 struct About {
-    /// The names of one, of several in a body, of several in a path.
+    /// Its singular name, its plural name in a body, and its plural name in a path.
     names: [&'static str; 3],
     extensions: &'static [Extension],
 }
 
-const fn about<T: Shown>() -> About {
+const fn about<T: ApiObject>() -> About {
     About { names: [T::ONE, T::MANY, T::PATH], extensions: T::EXTENSIONS }
 }
 

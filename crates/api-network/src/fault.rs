@@ -1,10 +1,10 @@
-//! What the cloud refuses, in Neutron's words: the one place where an error of the domain meets a status.
+//! Maps domain errors to Neutron faults. This is the only place that assigns their HTTP status.
 
 use api::Fault;
 use http::StatusCode;
-use networks::{Kind, NetError, PoolError, Provider, RoutingError};
+use networks::{NetError, NetResourceKind, PoolError, Provider, RoutingError};
 
-/// As Neutron says it.
+/// The Neutron fault for an error.
 pub(crate) fn fault(error: NetError) -> Fault {
     let text = error.to_string();
     match error {
@@ -49,9 +49,9 @@ fn routing(error: &RoutingError, text: String) -> Fault {
         RoutingError::Route { .. } => (Fault::bad_request, "InvalidRoutes"),
         RoutingError::TooManyRoutes(_) => (Fault::bad_request, "RoutesExhausted"),
         RoutingError::InterfaceNeededByRoute(_) => (Fault::conflict, "RouterInterfaceInUseByRoute"),
-        RoutingError::NoWay { .. } => (Fault::not_found, "ExternalGatewayForFloatingIPNotFound"),
+        RoutingError::NoRouter { .. } => (Fault::not_found, "ExternalGatewayForFloatingIPNotFound"),
         RoutingError::HasFloatingIp { .. } => (Fault::conflict, "FloatingIPPortAlreadyAssociated"),
-        RoutingError::LeadsElsewhere(_) => (Fault::conflict, "Conflict"),
+        RoutingError::NotAssociated(_) => (Fault::conflict, "Conflict"),
         RoutingError::GatewayNeeded(_) => (Fault::conflict, "RouterExternalGatewayInUseByFloatingIp"),
         RoutingError::InterfaceNeededByFloatingIp(_) => (Fault::conflict, "RouterInterfaceInUseByFloatingIP"),
         RoutingError::Bad(_) => (Fault::bad_request, "BadRequest"),
@@ -71,7 +71,7 @@ fn pool(error: &PoolError, text: String) -> Fault {
         PoolError::Quota(_) => (Fault::over_quota, "SubnetPoolQuotaExceeded"),
         PoolError::TooLarge { .. } => (Fault::bad_request, "MinPrefixSubnetAllocationError"),
         PoolError::TooSmall { .. } => (Fault::bad_request, "MaxPrefixSubnetAllocationError"),
-        // Neutron answers 500, as if it were its own failure.
+        // Neutron returns 500 here, as if it were a server error.
         PoolError::Exhausted(_) | PoolError::NotFree(_) => (Fault::conflict, "SubnetAllocationError"),
         PoolError::Affinity => (Fault::bad_request, "NetworkSubnetPoolAffinityError"),
         PoolError::ScopeAffinity => (Fault::bad_request, "NetworkAddressScopeAffinityError"),
@@ -84,41 +84,44 @@ fn pool(error: &PoolError, text: String) -> Fault {
     fault(text).kind(kind)
 }
 
-pub(crate) fn not_found(kind: Kind) -> &'static str {
+pub(crate) fn not_found(kind: NetResourceKind) -> &'static str {
     match kind {
-        Kind::Network => "NetworkNotFound",
-        Kind::Subnet => "SubnetNotFound",
-        Kind::Port => "PortNotFound",
-        Kind::SecurityGroup => "SecurityGroupNotFound",
-        Kind::SecurityRule => "SecurityGroupRuleNotFound",
-        Kind::Router => "RouterNotFound",
-        Kind::FloatingIp => "FloatingIPNotFound",
-        Kind::SubnetPool => "SubnetPoolNotFound",
-        Kind::AddressScope => "AddressScopeNotFound",
-        Kind::Zone => "AvailabilityZoneNotFound",
-        Kind::Agent => "AgentNotFound",
-        Kind::Policy => "RbacPolicyNotFound",
-        Kind::ServiceProvider => "ServiceProviderNotFound",
+        NetResourceKind::Network => "NetworkNotFound",
+        NetResourceKind::Subnet => "SubnetNotFound",
+        NetResourceKind::Port => "PortNotFound",
+        NetResourceKind::SecurityGroup => "SecurityGroupNotFound",
+        NetResourceKind::SecurityRule => "SecurityGroupRuleNotFound",
+        NetResourceKind::Router => "RouterNotFound",
+        NetResourceKind::FloatingIp => "FloatingIPNotFound",
+        NetResourceKind::SubnetPool => "SubnetPoolNotFound",
+        NetResourceKind::AddressScope => "AddressScopeNotFound",
+        NetResourceKind::Zone => "AvailabilityZoneNotFound",
+        NetResourceKind::Agent => "AgentNotFound",
+        NetResourceKind::Policy => "RbacPolicyNotFound",
+        NetResourceKind::ServiceProvider => "ServiceProviderNotFound",
     }
 }
 
-fn in_use(kind: Kind) -> &'static str {
+fn in_use(kind: NetResourceKind) -> &'static str {
     match kind {
-        Kind::Network => "NetworkInUse",
-        Kind::Subnet => "SubnetInUse",
-        Kind::Port => "PortInUse",
-        Kind::SecurityGroup => "SecurityGroupInUse",
-        Kind::SecurityRule => "SecurityGroupRuleInUse",
-        Kind::Router => "RouterInUse",
-        Kind::Policy => "RbacPolicyInUse",
-        Kind::SubnetPool => "SubnetPoolInUse",
-        Kind::AddressScope => "AddressScopeInUse",
-        Kind::FloatingIp | Kind::Zone | Kind::Agent | Kind::ServiceProvider => "InUse",
+        NetResourceKind::Network => "NetworkInUse",
+        NetResourceKind::Subnet => "SubnetInUse",
+        NetResourceKind::Port => "PortInUse",
+        NetResourceKind::SecurityGroup => "SecurityGroupInUse",
+        NetResourceKind::SecurityRule => "SecurityGroupRuleInUse",
+        NetResourceKind::Router => "RouterInUse",
+        NetResourceKind::Policy => "RbacPolicyInUse",
+        NetResourceKind::SubnetPool => "SubnetPoolInUse",
+        NetResourceKind::AddressScope => "AddressScopeInUse",
+        NetResourceKind::FloatingIp
+        | NetResourceKind::Zone
+        | NetResourceKind::Agent
+        | NetResourceKind::ServiceProvider => "InUse",
     }
 }
 
-/// An id in a path that names nothing.
-pub(crate) fn missing(kind: Kind, id: &str) -> Fault {
+/// The fault for an unknown id in a path.
+pub(crate) fn missing(kind: NetResourceKind, id: &str) -> Fault {
     let id: String = id.chars().take(64).collect();
     Fault::new(StatusCode::NOT_FOUND, format!("the {kind} {id} could not be found")).kind(not_found(kind))
 }

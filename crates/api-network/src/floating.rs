@@ -1,13 +1,13 @@
 //! Floating IPs.
 
-use api::body::{Nullable, OrEmpty, OrNull, Unsupported};
+use api::body::{Nullable, OrEmpty, OrNull, UnsupportedMember};
 use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
 use axum::extract::State;
 use http::StatusCode;
-use networks::floating::{self as decide, Change, FloatingTerm, NewFloatingIp, WantedTarget};
+use networks::floating::{self as decide, Change, FloatingTerm, NewFloatingIp, TargetRequest};
 use networks::keys;
 use networks::plan::Plan;
-use networks::{FloatingIp, Kind, NetError, NetworkId, Networks, Port, PortId, RoutingError, SubnetId};
+use networks::{FloatingIp, NetError, NetResourceKind, NetworkId, Networks, Port, PortId, RoutingError, SubnetId};
 use serde_json::{Value, json};
 
 use crate::common::{self, answer_one, editor, id_of};
@@ -16,16 +16,16 @@ use crate::if_match::IfMatch;
 use crate::kinds::{Id, Ip, Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::port::status;
-use crate::resource::{Around, Extension, Field, Resource, Shown, fields, nameless};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, nameless};
 
-impl Shown for FloatingIp {
+impl ApiObject for FloatingIp {
     const ONE: &'static str = "floatingip";
     const MANY: &'static str = "floatingips";
     const PATH: &'static str = "floatingips";
     const EXTENSIONS: &'static [Extension] = &[(
         "fip-port-details",
         "Floating IP Port Details Extension",
-        "Floating IPs tell about the ports that they lead to",
+        "Floating IPs include details of their associated port",
     )];
     const FIELDS: &'static [&'static [Field<FloatingIp>]] = &[
         fields![
@@ -38,15 +38,15 @@ impl Shown for FloatingIp {
             "status" => |it| if it.target.is_some() { "ACTIVE" } else { "DOWN" },
             "dns_name" => |it| it.dns_name,
             "dns_domain" => |it| it.dns_domain,
-            "port_details" => |it, around| details(around, it)?,
+            "port_details" => |it, context| details(context, it)?,
         ],
         &nameless(),
     ];
 }
 
-fn details(around: &Around<'_>, ip: &FloatingIp) -> Result<Value, NetError> {
+fn details(context: &RenderContext<'_>, ip: &FloatingIp) -> Result<Value, NetError> {
     let Some(target) = &ip.target else { return Ok(Value::Null) };
-    let Some((port, _)) = around.reader.get::<Port>(&target.port)? else { return Ok(Value::Null) };
+    let Some((port, _)) = context.reader.get::<Port>(&target.port)? else { return Ok(Value::Null) };
     Ok(json!({
         "name": port.standard.name,
         "network_id": port.network.to_string(),
@@ -59,32 +59,32 @@ fn details(around: &Around<'_>, ip: &FloatingIp) -> Result<Value, NetError> {
 }
 
 impl Resource for FloatingIp {
-    fn sources(around: &Around<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
+    fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
         let address = query.only("floating_ip_address").and_then(|address| address.parse().ok());
         let port = query.only("port_id").and_then(|port| port.parse().ok());
         let term = match (Source::by_id(query), address, port) {
             (Some(one), ..) => return Ok(vec![one]),
             (None, Some(address), _) => FloatingTerm::Address(address),
             (None, None, Some(port)) => FloatingTerm::Port(port),
-            (None, None, None) if around.who.admin => return Ok(vec![Source::All]),
-            (None, None, None) => FloatingTerm::Project(&around.who.project),
+            (None, None, None) if context.requester.admin => return Ok(vec![Source::All]),
+            (None, None, None) => FloatingTerm::Project(&context.requester.project),
         };
         Ok(vec![Source::Term(keys::FLOATING, term.text())])
     }
 }
 
 api::body! {
-    /// A floating IP to be made.
-    pub(crate) struct New in "floatingip" / "floatingips" up to 50 {
-        /// The external network that it is of.
+    /// A floating IP to create.
+    pub(crate) struct FloatingIpCreate in "floatingip" / "floatingips" up to 50 {
+        /// The external network to allocate from.
         "floating_network_id" => network: Id<NetworkId>,
-        /// The port that it leads to.
+        /// The port to associate it with.
         "port_id" => port: OrNull<Id<PortId>>,
-        /// Which address of the port, if it has several.
+        /// The port's fixed IP, if it has several.
         "fixed_ip_address" => fixed: OrNull<Ip>,
-        /// Any is chosen without it. For administrators.
+        /// The address. If omitted, any free one. Administrators only.
         "floating_ip_address" => address: OrNull<Ip>,
-        /// The subnet that the address is of.
+        /// The subnet to allocate from.
         "subnet_id" => subnet: OrNull<Id<SubnetId>>,
         "description" => description: Option<Label>,
         "project_id" => project: Option<Project>,
@@ -93,37 +93,37 @@ api::body! {
         "dns_name" => dns_name: Option<Label>,
         "dns_domain" => dns_domain: Option<Label>,
         "tags" => tags: OrEmpty<Label>,
-        "qos_policy_id" => _qos_policy: Unsupported,
-        "distributed" => _distributed: Unsupported,
+        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        "distributed" => _distributed: UnsupportedMember,
     }
 }
 
 api::body! {
     /// Changes to a floating IP.
-    pub(crate) struct Changed in "floatingip" {
-        /// The port that it leads to; null: nowhere.
+    pub(crate) struct FloatingIpUpdate in "floatingip" {
+        /// The port to associate it with; null disassociates it.
         "port_id" => port: Nullable<Id<PortId>>,
-        /// Which address of the port, if it has several.
+        /// The port's fixed IP, if it has several.
         "fixed_ip_address" => fixed: OrNull<Ip>,
         "description" => description: Option<Label>,
-        "qos_policy_id" => _qos_policy: Unsupported,
-        "distributed" => _distributed: Unsupported,
+        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        "distributed" => _distributed: UnsupportedMember,
     }
 }
 
-/// Where it is to lead.
-fn target(port: Option<PortId>, fixed: Option<std::net::IpAddr>) -> Result<Option<WantedTarget>, Fault> {
+/// The requested association.
+fn target(port: Option<PortId>, fixed: Option<std::net::IpAddr>) -> Result<Option<TargetRequest>, Fault> {
     match (port, fixed) {
-        (Some(port), fixed) => Ok(Some(WantedTarget { port, fixed })),
+        (Some(port), fixed) => Ok(Some(TargetRequest { port, fixed })),
         (None, None) => Ok(None),
         (None, Some(_)) => {
-            let text = "A fixed_ip_address is one of a port: name its port_id too.";
+            let text = "A fixed_ip_address belongs to a port: specify its port_id too.";
             Err(fault(RoutingError::Bad(text.into()).into()))
         }
     }
 }
 
-fn described(new: New) -> Result<NewFloatingIp, Fault> {
+fn described(new: FloatingIpCreate) -> Result<NewFloatingIp, Fault> {
     Ok(NewFloatingIp {
         network: new.network,
         description: new.description.unwrap_or_default(),
@@ -141,10 +141,10 @@ fn described(new: New) -> Result<NewFloatingIp, Fault> {
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(asked): Body<OneOrMany<New>>,
+    Body(request): Body<OneOrMany<FloatingIpCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let create = |plan: &mut Plan<'_>, new: &NewFloatingIp| decide::create(plan, new.clone());
-    common::create(&cloud, &editor(&caller)?, asked, described, create).await
+    common::create(&cloud, &editor(&caller)?, request, described, create).await
 }
 
 /// `PUT /floatingips/{id}`
@@ -153,17 +153,17 @@ pub(crate) async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<FloatingIpUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::FloatingIp)?;
-    let led = target(changed.port.flatten(), changed.fixed)?;
-    let change = Change { description: changed.description, target: changed.port.is_some().then_some(led) };
-    let ip = cloud.decide(&who, |plan| {
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::FloatingIp)?;
+    let association = target(changed.port.flatten(), changed.fixed)?;
+    let change = Change { description: changed.description, target: changed.port.is_some().then_some(association) };
+    let ip = cloud.decide(&requester, |plan| {
         seen.check::<FloatingIp>(plan, &id)?;
         decide::update(plan, id, change.clone())
     });
-    answer_one(&cloud, &who, ip.await.map_err(fault)?).await
+    answer_one(&cloud, &requester, ip.await.map_err(fault)?).await
 }
 
 /// `DELETE /floatingips/{id}`

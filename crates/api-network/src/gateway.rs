@@ -1,8 +1,8 @@
 //! The attribute `external_gateway_info` of routers.
 
 use api::Fault;
-use api::body::{OrEmpty, OrNull, Truth, Unsupported};
-use networks::router::{WantedGateway, gateway_port};
+use api::body::{LenientBool, OrEmpty, OrNull, UnsupportedMember};
+use networks::router::{GatewayRequest, gateway_port};
 use networks::{NetError, NetworkId, Router};
 use serde_json::{Value, json};
 use store::Reader;
@@ -11,28 +11,28 @@ use crate::kinds::Id;
 use crate::port::{FixedIp, fixed_ips, shown_ips};
 
 api::body! {
-    /// The external network that a router leads out by; an empty object takes it away.
+    /// The router's external network. An empty object removes the gateway.
     pub(crate) struct Gateway {
         "network_id" => network: OrNull<Id<NetworkId>>,
-        /// Whether servers without a floating IP go out by the router's own address. For administrators.
-        "enable_snat" => snat: OrNull<Truth>,
-        /// The router's addresses there. For administrators.
+        /// Whether SNAT is enabled for servers without a floating IP. Administrators only.
+        "enable_snat" => snat: OrNull<LenientBool>,
+        /// The router's external addresses. Administrators only.
         "external_fixed_ips" => addresses: OrEmpty<FixedIp>,
-        "qos_policy_id" => _qos_policy: Unsupported,
+        "qos_policy_id" => _qos_policy: UnsupportedMember,
     }
 }
 
-/// The gateway that is asked for; `None`: none.
-pub(crate) fn wanted(asked: Option<Gateway>) -> Result<Option<WantedGateway>, Fault> {
-    match asked {
+/// The requested gateway, if any.
+pub(crate) fn requested(body: Option<Gateway>) -> Result<Option<GatewayRequest>, Fault> {
+    match body {
         Some(Gateway { network: Some(network), snat, addresses, .. }) => {
-            // An empty list asks for nothing that is for administrators.
+            // An empty list requires no administrator rights.
             let addresses = fixed_ips(addresses).filter(|addresses| !addresses.is_empty());
-            Ok(Some(WantedGateway { network, snat, addresses }))
+            Ok(Some(GatewayRequest { network, snat, addresses }))
         }
         Some(Gateway { network: None, snat: None, addresses: None, .. }) | None => Ok(None),
         Some(Gateway { network: None, .. }) => {
-            let text = "Invalid input for external_gateway_info. Reason: it names no network_id.";
+            let text = "Invalid input for external_gateway_info. Reason: network_id is missing.";
             Err(Fault::bad_request(text).kind("InvalidInput"))
         }
     }

@@ -1,25 +1,25 @@
 //! Security groups.
 
-use api::body::Truth;
+use api::body::LenientBool;
 use api::{Body, Caller, Fault, Json, One, OneOrMany, Path, RequestCx};
 use axum::extract::{RawQuery, State};
 use http::StatusCode;
 use networks::group as decide;
 use networks::keys::{self, GroupTerm};
-use networks::plan::Owned;
+use networks::plan::OwnedResource;
 use networks::plan::Plan;
-use networks::{Kind, NetError, Networks, ProjectId, SecurityGroup, Who, policy};
+use networks::{NetError, NetResourceKind, Networks, ProjectId, Requester, SecurityGroup, policy};
 use serde_json::Value;
 
 use crate::common::{self, answer_one, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::{Label, Project, owner};
-use crate::list::{Listed, Query, Source};
-use crate::resource::{Around, Extension, Field, Resource, Shown, fields, standard};
+use crate::list::{Listable, Query, Source};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 use crate::rule::Rule;
 
-impl Shown for SecurityGroup {
+impl ApiObject for SecurityGroup {
     const ONE: &'static str = "security_group";
     const MANY: &'static str = "security_groups";
     const PATH: &'static str = "security-groups";
@@ -28,28 +28,28 @@ impl Shown for SecurityGroup {
         (
             "security-groups-normalized-cidr",
             "Normalized CIDR field for security group rules",
-            "What a rule's range means",
+            "The normalized form of a rule's CIDR",
         ),
     ];
     const FIELDS: &'static [&'static [Field<SecurityGroup>]] = &[
         fields![
             "id" => |it| it.id.to_string(),
-            "security_group_rules" => |it, around| {
-                let rules = Rule::all_of(it).map(|rule| rule.object(around, &[]));
+            "security_group_rules" => |it, context| {
+                let rules = Rule::all_of(it).map(|rule| rule.object(context, &[]));
                 rules.collect::<Result<Vec<_>, _>>()?
             },
             "stateful" => |_| true,
-            "shared" => |it, around| it.is_shared_with(around.reader, &around.who.project),
+            "shared" => |it, context| it.is_shared_with(context.reader, &context.requester.project),
         ],
         &standard(),
     ];
 }
 
 impl Resource for SecurityGroup {
-    fn sources(around: &Around<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
-        let asked = query.only("project_id").or_else(|| query.only("tenant_id"));
-        let asked = asked.and_then(|text| text.parse::<ProjectId>().ok());
-        let project = asked.as_ref().or((!around.who.admin).then_some(&around.who.project));
+    fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
+        let requested = query.only("project_id").or_else(|| query.only("tenant_id"));
+        let requested = requested.and_then(|text| text.parse::<ProjectId>().ok());
+        let project = requested.as_ref().or((!context.requester.admin).then_some(&context.requester.project));
         let term = match (Source::by_id(query), project, query.only("name")) {
             (Some(one), ..) => return Ok(vec![one]),
             (None, Some(project), Some(name)) => keys::named_in(project, name),
@@ -58,21 +58,21 @@ impl Resource for SecurityGroup {
             (None, None, None) => return Ok(vec![Source::All]),
         };
         let mut sources = vec![Source::Term(keys::GROUPS, term)];
-        if asked.is_none() && !around.who.admin {
-            let shared = policy::groups_for(around.reader, &around.who.project);
+        if requested.is_none() && !context.requester.admin {
+            let shared = policy::groups_for(context.reader, &context.requester.project);
             sources.extend(shared.iter().map(|id| Source::One(Some(id.to_string()))));
         }
         Ok(sources)
     }
 }
 
-/// A project has a default group from the first moment that anybody looks.
-async fn ensure_default(cloud: &Networks, who: &Who) -> Result<(), Fault> {
-    cloud.decide(who, |plan| plan.default_group(&plan.who().project).map(drop)).await.map_err(fault)
+/// Creates a project's default group on first access.
+async fn ensure_default(cloud: &Networks, requester: &Requester) -> Result<(), Fault> {
+    cloud.decide(requester, |plan| plan.default_group(&plan.requester().project).map(drop)).await.map_err(fault)
 }
 
 /// `GET /security-groups` and `GET /security-group-rules`
-pub(crate) async fn list<T: Listed>(
+pub(crate) async fn list<T: Listable>(
     State(cloud): State<Networks>,
     cx: RequestCx,
     caller: Caller,
@@ -83,32 +83,32 @@ pub(crate) async fn list<T: Listed>(
 }
 
 api::body! {
-    /// A security group to be made.
-    pub(crate) struct New in "security_group" / "security_groups" up to 50 {
+    /// A security group to create.
+    pub(crate) struct SecurityGroupCreate in "security_group" / "security_groups" up to 50 {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
         "project_id" => project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
-        /// Only true.
-        "stateful" => stateful: Option<Truth>,
+        /// Only true is supported.
+        "stateful" => stateful: Option<LenientBool>,
     }
 }
 
 api::body! {
     /// Changes to a security group.
-    pub(crate) struct Changed in "security_group" {
+    pub(crate) struct SecurityGroupUpdate in "security_group" {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
-        /// Only true.
-        "stateful" => stateful: Option<Truth>,
+        /// Only true is supported.
+        "stateful" => stateful: Option<LenientBool>,
     }
 }
 
-fn check_stateful(asked: Option<bool>) -> Result<(), Fault> {
-    match asked {
+fn check_stateful(requested: Option<bool>) -> Result<(), Fault> {
+    match requested {
         None | Some(true) => Ok(()),
-        Some(false) => Err(Fault::not_implemented("This cloud has stateful security groups only.")),
+        Some(false) => Err(Fault::not_implemented("This cloud supports only stateful security groups.")),
     }
 }
 
@@ -116,10 +116,10 @@ fn check_stateful(asked: Option<bool>) -> Result<(), Fault> {
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(asked): Body<OneOrMany<New>>,
+    Body(requested): Body<OneOrMany<SecurityGroupCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = editor(&caller)?;
-    let described = |new: New| {
+    let requester = editor(&caller)?;
+    let described = |new: SecurityGroupCreate| {
         check_stateful(new.stateful)?;
         let project = owner(new.project, new.tenant)?;
         Ok::<_, Fault>((new.name.unwrap_or_default(), new.description.unwrap_or_default(), project))
@@ -127,7 +127,7 @@ pub(crate) async fn create(
     let create = |plan: &mut Plan<'_>, (name, description, project): &(String, String, Option<ProjectId>)| {
         decide::create(plan, name.clone(), description.clone(), project.clone())
     };
-    common::create(&cloud, &who, asked, described, create).await
+    common::create(&cloud, &requester, requested, described, create).await
 }
 
 /// `PUT /security-groups/{id}`
@@ -136,16 +136,16 @@ pub(crate) async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<SecurityGroupUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::SecurityGroup)?;
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::SecurityGroup)?;
     check_stateful(changed.stateful)?;
-    let group = cloud.decide(&who, |plan| {
+    let group = cloud.decide(&requester, |plan| {
         seen.check::<SecurityGroup>(plan, &id)?;
         decide::update(plan, id, changed.name.clone(), changed.description.clone())
     });
-    answer_one(&cloud, &who, group.await.map_err(fault)?).await
+    answer_one(&cloud, &requester, group.await.map_err(fault)?).await
 }
 
 /// `DELETE /security-groups/{id}`

@@ -1,6 +1,7 @@
-//! The header `If-Match: revision_number=N`: a change is made only if what it changes has not been changed since the client saw it.
+//! The header `If-Match: revision_number=N`: a change applies only if the resource is unchanged since the client read
+//! it.
 //!
-//! Changes take it, and reads do not: to them it makes no difference.
+//! Only changes use it; reads ignore it.
 
 use api::Fault;
 use api::describe::{Description, Input, Param};
@@ -9,16 +10,16 @@ use http::HeaderMap;
 use http::header::IF_MATCH;
 use http::request::Parts;
 use networks::NetError;
-use networks::plan::{self, Owned, Plan};
+use networks::plan::{self, OwnedResource, Plan};
 
 static HEADER: Param = Param {
     name: "If-Match",
-    doc: "`revision_number=N`: refuses the change with 412 if the resource has another revision.",
+    doc: "`revision_number=N`: rejects the change with 412 if the resource has another revision.",
     is_header: true,
     is_ignored: false,
 };
 
-/// The revision that the client has seen, if it names one.
+/// The revision that the client expects, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IfMatch(Option<u64>);
 
@@ -29,7 +30,7 @@ impl IfMatch {
         let mut seen = None;
         for value in headers.get_all(IF_MATCH) {
             let tags = value.to_str().map_err(|_| form())?.split(',').map(str::trim);
-            // Whatever is there matches a star.
+            // `*` matches any revision.
             for tag in tags.filter(|tag| *tag != "*") {
                 let bare = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')).unwrap_or(tag);
                 let (name, number) = bare.split_once('=').ok_or_else(form)?;
@@ -44,17 +45,21 @@ impl IfMatch {
         Ok(IfMatch(seen))
     }
 
-    /// Requires that the record that is changed has that revision.
-    pub(crate) fn check<R: Owned>(self, plan: &mut Plan<'_>, id: &impl std::fmt::Display) -> Result<(), NetError> {
+    /// Requires that the changed record has that revision.
+    pub(crate) fn check<R: OwnedResource>(
+        self,
+        plan: &mut Plan<'_>,
+        id: &impl std::fmt::Display,
+    ) -> Result<(), NetError> {
         plan::expect::<R>(plan, id, self.0)
     }
 
-    /// The revision itself, for what is no record of its own.
+    /// The revision itself, for resources without their own record.
     pub(crate) fn revision(self) -> Option<u64> {
         self.0
     }
 
-    /// Refuses the header for what has no revisions.
+    /// Rejects the header for resources without revisions.
     pub(crate) fn refuse(self) -> Result<(), Fault> {
         match self.0 {
             Some(_) => Err(Fault::bad_request("Bad If-Match request: this resource has no revision number.")),

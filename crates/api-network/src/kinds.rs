@@ -1,10 +1,10 @@
-//! What attributes are written as: see [`api::body!`].
+//! The value types of attributes: see [`api::body!`].
 
 use std::net::IpAddr;
 use std::str::FromStr;
 
 use api::Fault;
-use api::body::{Parsed, Spelled, Text};
+use api::body::{ParsedText, Text, TextFormat};
 use identity::ProjectId;
 use ipnet::IpNet;
 use networks::{Mac, address};
@@ -16,8 +16,8 @@ macro_rules! spelled {
     ($($name:ident = $what:literal),+ $(,)?) => {
         $(
             pub(crate) struct $name;
-            impl Spelled for $name {
-                const WHAT: &'static str = $what;
+            impl TextFormat for $name {
+                const NAME: &'static str = $what;
             }
         )+
     };
@@ -33,30 +33,30 @@ spelled!(
 );
 
 /// The id of a `T`.
-pub(crate) type Id<T> = Parsed<T, Uuid>;
+pub(crate) type Id<T> = ParsedText<T, Uuid>;
 /// An address.
-pub(crate) type Ip = Parsed<IpAddr, Address>;
-/// A range.
-pub(crate) type Net = Parsed<Strict, Cidr>;
-/// A range, or the range that is one address.
-pub(crate) type Range = Parsed<AnyRange, AddressOrCidr>;
-/// A hardware address.
-pub(crate) type MacAddress = Parsed<Mac, HardwareAddress>;
-/// Whose something is to be.
-pub(crate) type Project = Parsed<ProjectId, Owner>;
+pub(crate) type Ip = ParsedText<IpAddr, Address>;
+/// A CIDR.
+pub(crate) type Net = ParsedText<StrictCidr, Cidr>;
+/// A CIDR or a single address.
+pub(crate) type Range = ParsedText<AnyRange, AddressOrCidr>;
+/// A MAC address.
+pub(crate) type MacAddress = ParsedText<Mac, HardwareAddress>;
+/// The id of the owning project.
+pub(crate) type Project = ParsedText<ProjectId, Owner>;
 
-/// A range whose numbers have no zeros before them: some programs read those as octal. Bits behind its length are kept.
+/// A CIDR without leading zeros, which some programs read as octal. Host bits are preserved.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Strict(pub(crate) IpNet);
+pub(crate) struct StrictCidr(pub(crate) IpNet);
 
-impl FromStr for Strict {
+impl FromStr for StrictCidr {
     type Err = ();
-    fn from_str(text: &str) -> Result<Strict, ()> {
-        address::parse_range(text).map(Strict).ok_or(())
+    fn from_str(text: &str) -> Result<StrictCidr, ()> {
+        address::parse_range(text).map(StrictCidr).ok_or(())
     }
 }
 
-/// A range; an address alone is the range of itself.
+/// A CIDR, or a single address as a host range.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AnyRange {
     pub(crate) range: IpNet,
@@ -69,7 +69,7 @@ impl FromStr for AnyRange {
     fn from_str(text: &str) -> Result<AnyRange, ()> {
         match text.parse::<IpAddr>() {
             Ok(address) => Ok(AnyRange { range: address.into(), with_length: false }),
-            Err(_) => text.parse().map(|Strict(range)| AnyRange { range, with_length: true }),
+            Err(_) => text.parse().map(|StrictCidr(range)| AnyRange { range, with_length: true }),
         }
     }
 }

@@ -1,11 +1,11 @@
-//! The networking API, as Neutron's clients speak it (v2.0).
+//! The Neutron-compatible networking API (v2.0).
 //!
-//! Thin: a handler decodes, asks who is calling, has one function of the crate `networks` decide, and encodes. Each resource has a
-//! module with its attributes: as they are shown ([`resource`]), and as they are asked for ([`api::body!`]). What all lists have in
-//! common (filters, fields, order, pages) is in [`list`].
+//! Handlers are thin: they decode, identify the caller, call one function of the crate `networks`, and encode. Each
+//! resource has a module with its response attributes ([`resource`]) and request attributes ([`api::body!`]). Common
+//! list handling (filters, fields, sorting, pagination) is in [`list`].
 //!
-//! Deliberately absent: extensions that the cell does not have. They are not advertised, their paths answer 404, and an
-//! attribute of theirs that asks for something is refused, never ignored.
+//! Unsupported extensions are not advertised and their paths return 404. A request that sets one of their attributes is
+//! rejected, never ignored.
 
 mod agent;
 mod availability;
@@ -42,25 +42,25 @@ use api::{Dialect, Repeat, Routes};
 use axum::extract::FromRef;
 use names::Directory;
 use networks::{AddressScope, FloatingIp, Network, Networks, Policy, Port, Router, SecurityGroup, Subnet, SubnetPool};
-use store::{Record, Rider, Rides};
+use store::{CommitHook, Hookable, Record};
 
 use crate::availability::Availability;
 use crate::rule::Rule;
 use crate::service::ServiceProvider;
 use crate::zone::Zone;
 
-/// What the family works on.
+/// The shared state of this API's handlers.
 #[derive(Clone)]
 pub struct Networking {
-    /// Networks and what hangs on them.
+    /// Networks and related resources.
     pub networks: Networks,
-    /// The processes of the cell: the agents of its nodes are shown.
+    /// The cell's processes, used to show the agents of its nodes.
     pub directory: Arc<Directory>,
 }
 
-impl Rides for Networking {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> Networking {
-        Networking { networks: self.networks.riding(rider), directory: Arc::clone(&self.directory) }
+impl Hookable for Networking {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Networking {
+        Networking { networks: self.networks.with_commit_hook(commit_hook), directory: Arc::clone(&self.directory) }
     }
 }
 
@@ -70,7 +70,7 @@ impl FromRef<Networking> for Networks {
     }
 }
 
-/// The routes behind `/network`; the catalog names that address, without a version.
+/// The routes under `/network`. The catalog lists that address without a version.
 pub fn routes() -> Routes<Networking> {
     Routes::new(Dialect::Neutron)
         .titled("Network")
@@ -80,51 +80,51 @@ pub fn routes() -> Routes<Networking> {
         .get("/v2.0/extensions", discovery::extensions)
         .get("/v2.0/extensions/{alias}", discovery::extension)
         .get("/v2.0/networks", common::list::<Network>)
-        .post("/v2.0/networks", network::create, Repeat::made_again(Network::TABLE))
-        .again("/v2.0/networks", common::again::<Network>)
+        .post("/v2.0/networks", network::create, Repeat::creates_custom(Network::TABLE))
+        .replay("/v2.0/networks", common::replay_create::<Network>)
         .get("/v2.0/networks/{id}", common::show::<Network>)
         .put("/v2.0/networks/{id}", network::update)
         .delete("/v2.0/networks/{id}", network::delete)
         .get("/v2.0/subnets", common::list::<Subnet>)
-        .post("/v2.0/subnets", subnet::create, Repeat::made_again(Subnet::TABLE))
-        .again("/v2.0/subnets", common::again::<Subnet>)
+        .post("/v2.0/subnets", subnet::create, Repeat::creates_custom(Subnet::TABLE))
+        .replay("/v2.0/subnets", common::replay_create::<Subnet>)
         .get("/v2.0/subnets/{id}", common::show::<Subnet>)
         .put("/v2.0/subnets/{id}", subnet::update)
         .delete("/v2.0/subnets/{id}", subnet::delete)
         .get("/v2.0/subnetpools", common::list::<SubnetPool>)
-        .post("/v2.0/subnetpools", pool::create, Repeat::made_again(SubnetPool::TABLE))
-        .again("/v2.0/subnetpools", common::again::<SubnetPool>)
+        .post("/v2.0/subnetpools", pool::create, Repeat::creates_custom(SubnetPool::TABLE))
+        .replay("/v2.0/subnetpools", common::replay_create::<SubnetPool>)
         .get("/v2.0/subnetpools/{id}", common::show::<SubnetPool>)
         .put("/v2.0/subnetpools/{id}", pool::update)
         .delete("/v2.0/subnetpools/{id}", pool::delete)
         .put("/v2.0/subnetpools/{id}/add_prefixes", pool::add_prefixes)
         .put("/v2.0/subnetpools/{id}/remove_prefixes", pool::remove_prefixes)
         .get("/v2.0/address-scopes", common::list::<AddressScope>)
-        .post("/v2.0/address-scopes", scope::create, Repeat::made_again(AddressScope::TABLE))
-        .again("/v2.0/address-scopes", common::again::<AddressScope>)
+        .post("/v2.0/address-scopes", scope::create, Repeat::creates_custom(AddressScope::TABLE))
+        .replay("/v2.0/address-scopes", common::replay_create::<AddressScope>)
         .get("/v2.0/address-scopes/{id}", common::show::<AddressScope>)
         .put("/v2.0/address-scopes/{id}", scope::update)
         .delete("/v2.0/address-scopes/{id}", scope::delete)
         .get("/v2.0/ports", common::list::<Port>)
-        .post("/v2.0/ports", port::create, Repeat::made_again(Port::TABLE))
-        .again("/v2.0/ports", common::again::<Port>)
+        .post("/v2.0/ports", port::create, Repeat::creates_custom(Port::TABLE))
+        .replay("/v2.0/ports", common::replay_create::<Port>)
         .get("/v2.0/ports/{id}", common::show::<Port>)
         .put("/v2.0/ports/{id}", port::update)
         .delete("/v2.0/ports/{id}", port::delete)
         .get("/v2.0/security-groups", group::list::<SecurityGroup>)
-        .post("/v2.0/security-groups", group::create, Repeat::made_again(SecurityGroup::TABLE))
-        .again("/v2.0/security-groups", common::again::<SecurityGroup>)
+        .post("/v2.0/security-groups", group::create, Repeat::creates_custom(SecurityGroup::TABLE))
+        .replay("/v2.0/security-groups", common::replay_create::<SecurityGroup>)
         .get("/v2.0/security-groups/{id}", common::show::<SecurityGroup>)
         .put("/v2.0/security-groups/{id}", group::update)
         .delete("/v2.0/security-groups/{id}", group::delete)
         .get("/v2.0/security-group-rules", group::list::<Rule>)
-        .post("/v2.0/security-group-rules", rule::create, Repeat::again())
-        .again("/v2.0/security-group-rules", rule::again)
+        .post("/v2.0/security-group-rules", rule::create, Repeat::custom())
+        .replay("/v2.0/security-group-rules", rule::replay_create)
         .get("/v2.0/security-group-rules/{id}", common::show::<Rule>)
         .delete("/v2.0/security-group-rules/{id}", rule::delete)
         .get("/v2.0/routers", common::list::<Router>)
-        .post("/v2.0/routers", router::create, Repeat::made_again(Router::TABLE))
-        .again("/v2.0/routers", common::again::<Router>)
+        .post("/v2.0/routers", router::create, Repeat::creates_custom(Router::TABLE))
+        .replay("/v2.0/routers", common::replay_create::<Router>)
         .get("/v2.0/routers/{id}", common::show::<Router>)
         .put("/v2.0/routers/{id}", router::update)
         .delete("/v2.0/routers/{id}", router::delete)
@@ -133,8 +133,8 @@ pub fn routes() -> Routes<Networking> {
         .put("/v2.0/routers/{id}/add_extraroutes", router::add_routes)
         .put("/v2.0/routers/{id}/remove_extraroutes", router::remove_routes)
         .get("/v2.0/floatingips", common::list::<FloatingIp>)
-        .post("/v2.0/floatingips", floating::create, Repeat::made_again(FloatingIp::TABLE))
-        .again("/v2.0/floatingips", common::again::<FloatingIp>)
+        .post("/v2.0/floatingips", floating::create, Repeat::creates_custom(FloatingIp::TABLE))
+        .replay("/v2.0/floatingips", common::replay_create::<FloatingIp>)
         .get("/v2.0/floatingips/{id}", common::show::<FloatingIp>)
         .put("/v2.0/floatingips/{id}", floating::update)
         .delete("/v2.0/floatingips/{id}", floating::delete)
@@ -154,8 +154,8 @@ pub fn routes() -> Routes<Networking> {
         .get("/v2.0/network-ip-availabilities", common::list::<Availability>)
         .get("/v2.0/network-ip-availabilities/{id}", common::show::<Availability>)
         .get("/v2.0/rbac-policies", common::list::<Policy>)
-        .post("/v2.0/rbac-policies", policy::create, Repeat::again())
-        .again("/v2.0/rbac-policies", policy::again)
+        .post("/v2.0/rbac-policies", policy::create, Repeat::custom())
+        .replay("/v2.0/rbac-policies", policy::replay_create)
         .get("/v2.0/rbac-policies/{id}", common::show::<Policy>)
         .put("/v2.0/rbac-policies/{id}", policy::update)
         .delete("/v2.0/rbac-policies/{id}", policy::delete)

@@ -1,37 +1,37 @@
-//! Lists: filters by any attribute, chosen attributes, order, pages.
+//! List requests: filters on any attribute, field selection, sorting and pagination.
 //!
-//! Pages are read as [`api::list`] says; for that a resource names the [`Source`]s of its records.
+//! Pagination follows [`api::list`], for which a resource names the [`Source`]s of its records.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::net::IpAddr;
 
 use api::Fault;
-use api::list::{List, Order, Wish};
-use api::paging::{self, Paged, next_url, previous_url};
-use networks::plan::Owned;
+use api::list::{List, Order, PageRequest};
+use api::paging::{self, ResultPage, next_url, previous_url};
+use networks::plan::OwnedResource;
 use networks::{Mac, NetError, PortId};
 use serde_json::{Map, Value, json};
 use store::Record;
 
 use crate::fault::fault;
-use crate::resource::{Around, Resource, Shown};
+use crate::resource::{ApiObject, RenderContext, Resource};
 
 pub(crate) use store::Source;
 
-/// Entries of a page if none is asked for: as Neutron, all.
+/// The default page size: effectively all entries, as in Neutron.
 const PAGE_ENTRIES_MAX: usize = 100_000;
 
 /// A list request's query.
 pub(crate) struct Query {
-    /// As it came.
+    /// The raw parameters.
     pairs: Vec<(String, String)>,
-    /// Filters: field, and the values of which one has to match.
+    /// Filters: a field, and its accepted values.
     filters: BTreeMap<String, Vec<String>>,
-    /// The attributes that are wanted; none: all.
+    /// The requested attributes. If empty, all.
     pub(crate) fields: Vec<String>,
-    wish: Wish,
-    /// Whether a limit is named: only then are there links to other pages.
+    options: PageRequest,
+    /// Whether a limit was given. Only then does the response link to other pages.
     has_pages: bool,
 }
 
@@ -42,47 +42,47 @@ impl<'q> From<&'q Query> for Option<&'q str> {
     }
 }
 
-/// What can be read in the order of ids, from any place on, in both directions.
-pub(crate) trait Listed: Shown {
-    /// What it is called when it is not there.
-    const KIND: networks::Kind;
+/// A resource that can be iterated in id order, from any position, in both directions.
+pub(crate) trait Listable: ApiObject {
+    /// Its resource type, for not-found errors.
+    const KIND: networks::NetResourceKind;
 
-    /// What may be in the list, from behind the thing with the id `from` on; `back`: towards the smaller ids.
+    /// The candidates for the list, starting after the id `from`. `back` iterates in descending order.
     fn walk<'a>(
-        around: &'a Around<'a>,
+        context: &'a RenderContext<'a>,
         query: &Query,
         from: Option<&str>,
         back: bool,
     ) -> Result<Box<dyn Iterator<Item = Result<Self, NetError>> + 'a>, NetError>;
 
-    /// The thing with this id, if it may be in the list.
-    fn find(around: &Around<'_>, id: &str) -> Result<Option<Self>, NetError>;
+    /// The resource with this id, if it is visible.
+    fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<Self>, NetError>;
 
     /// Its id.
     fn id_text(&self) -> String;
 }
 
-impl<R: Resource> Listed for R {
-    const KIND: networks::Kind = <R as Owned>::KIND;
+impl<R: Resource> Listable for R {
+    const KIND: networks::NetResourceKind = <R as OwnedResource>::KIND;
 
     fn walk<'a>(
-        around: &'a Around<'a>,
+        context: &'a RenderContext<'a>,
         query: &Query,
         from: Option<&str>,
         back: bool,
     ) -> Result<Box<dyn Iterator<Item = Result<R, NetError>> + 'a>, NetError> {
-        let records = around.reader.walk::<R>(R::sources(around, query)?, from, back);
+        let records = context.reader.walk::<R>(R::sources(context, query)?, from, back);
         let records = records.map(|record| Ok(record?));
-        let seen = |record: &Result<R, NetError>| match record {
-            Ok(record) => is_seen(around, record).unwrap_or(true),
+        let visible = |record: &Result<R, NetError>| match record {
+            Ok(record) => is_visible(context, record).unwrap_or(true),
             Err(_) => true,
         };
-        Ok(Box::new(records.filter(seen)))
+        Ok(Box::new(records.filter(visible)))
     }
 
-    fn find(around: &Around<'_>, id: &str) -> Result<Option<R>, NetError> {
-        let Some((record, _)) = around.reader.get::<R>(&id)? else { return Ok(None) };
-        Ok(is_seen(around, &record)?.then_some(record))
+    fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<R>, NetError> {
+        let Some((record, _)) = context.reader.get::<R>(&id)? else { return Ok(None) };
+        Ok(is_visible(context, &record)?.then_some(record))
     }
 
     fn id_text(&self) -> String {
@@ -90,12 +90,12 @@ impl<R: Resource> Listed for R {
     }
 }
 
-fn is_seen<R: Resource>(around: &Around<'_>, record: &R) -> Result<bool, NetError> {
-    Ok(around.who.owns(record.owner()) || record.is_public(around)?)
+fn is_visible<R: Resource>(context: &RenderContext<'_>, record: &R) -> Result<bool, NetError> {
+    Ok(context.requester.owns(record.owner()) || record.is_public(context)?)
 }
 
 impl Query {
-    /// From the raw query of a request.
+    /// Parses the raw query of a request.
     pub(crate) fn parse(raw: Option<&str>) -> Result<Query, Fault> {
         let pairs: Vec<_> = form_urlencoded::parse(raw.unwrap_or("").as_bytes()).into_owned().collect();
         let (mut filters, mut fields) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
@@ -108,8 +108,8 @@ impl Query {
                 "sort_dir" => directions.push(descending(value)?),
                 "limit" => most = limit(value)?,
                 "marker" => marker = Some(value.clone()),
-                "page_reverse" => back = api::schema::truth(&Value::from(value.as_str())).unwrap_or(false),
-                _ => filters.entry(name.clone()).or_default().push(as_shown(name, value)),
+                "page_reverse" => back = api::schema::parse_bool(&Value::from(value.as_str())).unwrap_or(false),
+                _ => filters.entry(name.clone()).or_default().push(normalize_filter(name, value)),
             }
         }
         if !directions.is_empty() && directions.len() != keys.len() {
@@ -117,11 +117,11 @@ impl Query {
         }
         directions.resize(keys.len(), false);
         let order = Order::new(keys.into_iter().zip(directions).collect(), false);
-        let wish = Wish { order, limit: most.unwrap_or(PAGE_ENTRIES_MAX), marker, back };
-        Ok(Query { pairs, filters, fields, wish, has_pages: most.is_some() })
+        let options = PageRequest { order, limit: most.unwrap_or(PAGE_ENTRIES_MAX), marker, back };
+        Ok(Query { pairs, filters, fields, options, has_pages: most.is_some() })
     }
 
-    /// The only value of a filter, if there is exactly one: for looking into an index instead of at everything.
+    /// The value of a filter that has exactly one, for an index lookup instead of a full scan.
     pub(crate) fn only(&self, field: &str) -> Option<&str> {
         match self.filters.get(field)?.as_slice() {
             [one] if !one.is_empty() => Some(one),
@@ -129,20 +129,20 @@ impl Query {
         }
     }
 
-    /// The answer to a list request; `url` is the list's address.
-    pub(crate) fn answer<T: Listed>(&self, around: &Around<'_>, url: &str) -> Result<Value, Fault> {
-        self.check::<T>(around)?;
-        let found = self.wish.read(&Seen { around, query: self, of: PhantomData::<T> })?;
-        let marker = self.wish.marker.as_deref();
-        let page = self.wish.page(found).ok_or_else(|| no_marker(marker.unwrap_or_default()))?;
-        let Paged { entries: mut things, more } = page;
-        // On the side from which the page was read there is the marker, if there was one.
+    /// The response to a list request. `url` is the list's address.
+    pub(crate) fn answer<T: Listable>(&self, context: &RenderContext<'_>, url: &str) -> Result<Value, Fault> {
+        self.check::<T>(context)?;
+        let found = self.options.read(&VisibleList { context, query: self, of: PhantomData::<T> })?;
+        let marker = self.options.marker.as_deref();
+        let page = self.options.page(found).ok_or_else(|| no_marker(marker.unwrap_or_default()))?;
+        let ResultPage { entries: mut things, more } = page;
+        // If there was a marker, entries exist on the side from which the page was read.
         let (mut before, mut behind) = (marker.is_some(), more);
-        if self.wish.back {
+        if self.options.back {
             things.reverse();
             (before, behind) = (behind, before);
         }
-        let objects = things.iter().map(|thing| thing.object(around, &self.fields));
+        let objects = things.iter().map(|thing| thing.object(context, &self.fields));
         let mut answer = Map::new();
         answer.insert(T::MANY.to_owned(), json!(objects.collect::<Result<Vec<_>, _>>().map_err(fault)?));
         let mut links = Vec::new();
@@ -162,9 +162,9 @@ impl Query {
         Ok(Value::Object(answer))
     }
 
-    /// Refuses filters and orders by what there is not.
-    fn check<T: Shown>(&self, around: &Around<'_>) -> Result<(), Fault> {
-        let known = |name: &str| T::fields(around.who).any(|field| field.name == name);
+    /// Rejects filters and sort keys on unknown fields.
+    fn check<T: ApiObject>(&self, context: &RenderContext<'_>) -> Result<(), Fault> {
+        let known = |name: &str| T::fields(context.requester).any(|field| field.name == name);
         let sort_keys = self.pairs.iter().filter(|(name, _)| name == "sort_key").map(|(_, key)| key);
         if let Some(key) = sort_keys.into_iter().find(|key| !known(key)) {
             return Err(Fault::bad_request(format!("'{key}' is invalid attribute for sort_key")));
@@ -176,12 +176,12 @@ impl Query {
         }
     }
 
-    /// Whether a thing passes all filters.
-    fn admits<T: Shown>(&self, around: &Around<'_>, thing: &T) -> Result<bool, Fault> {
+    /// Whether a resource passes all filters.
+    fn admits<T: ApiObject>(&self, context: &RenderContext<'_>, thing: &T) -> Result<bool, Fault> {
         for (name, wanted) in &self.filters {
             let of = if name.ends_with("tags-any") || name == "not-tags" { "tags" } else { name };
-            let Some(field) = T::fields(around.who).find(|field| field.name == of) else { continue };
-            let value = (field.value)(thing, around).map_err(fault)?;
+            let Some(field) = T::fields(context.requester).find(|field| field.name == of) else { continue };
+            let value = (field.value)(thing, context).map_err(fault)?;
             let passes = match (name.as_str(), &value) {
                 ("tags" | "tags-any" | "not-tags" | "not-tags-any", _) => tags(name, wanted, &value),
                 ("fixed_ips", Value::Array(fixed)) => fixed_ips(wanted, fixed)?,
@@ -197,35 +197,35 @@ impl Query {
 }
 
 /// A list as one caller sees it.
-struct Seen<'a, T> {
-    around: &'a Around<'a>,
+struct VisibleList<'a, T> {
+    context: &'a RenderContext<'a>,
     query: &'a Query,
     of: PhantomData<T>,
 }
 
-impl<T: Listed> List for Seen<'_, T> {
+impl<T: Listable> List for VisibleList<'_, T> {
     type Entry = T;
 
     fn read(&self, from: Option<&str>, back: bool) -> Result<impl Iterator<Item = Result<T, Fault>>, Fault> {
-        let things = T::walk(self.around, self.query, from, back).map_err(fault)?;
+        let things = T::walk(self.context, self.query, from, back).map_err(fault)?;
         Ok(things.map(|thing| thing.map_err(fault)))
     }
 
     fn find(&self, id: &str) -> Result<Option<T>, Fault> {
-        T::find(self.around, id).map_err(fault)
+        T::find(self.context, id).map_err(fault)
     }
 
-    fn admits(&self, thing: &T) -> Result<bool, Fault> {
-        self.query.admits(self.around, thing)
+    fn matches(&self, thing: &T) -> Result<bool, Fault> {
+        self.query.admits(self.context, thing)
     }
 
     fn value(&self, thing: &T, attribute: &str) -> Result<Value, Fault> {
-        // Not all have it among their attributes, but pages are found by it.
+        // Not every resource has an `id` attribute, but pagination needs it.
         if attribute == "id" {
             return Ok(Value::from(thing.id_text()));
         }
-        let field = T::fields(self.around.who).find(|field| field.name == attribute);
-        field.map_or(Ok(Value::Null), |field| (field.value)(thing, self.around)).map_err(fault)
+        let field = T::fields(self.context.requester).find(|field| field.name == attribute);
+        field.map_or(Ok(Value::Null), |field| (field.value)(thing, self.context)).map_err(fault)
     }
 }
 
@@ -250,8 +250,8 @@ fn limit(text: &str) -> Result<Option<usize>, Fault> {
     }
 }
 
-/// The value of a filter as things show it, in whatever way it is written.
-fn as_shown(name: &str, text: &str) -> String {
+/// Normalises a filter value to the form that responses use.
+fn normalize_filter(name: &str, text: &str) -> String {
     let address = |text: &str| text.parse::<IpAddr>().ok().map(|address| address.to_string());
     let shown = match name {
         "mac_address" => text.parse::<Mac>().ok().map(|mac| mac.to_string()),
@@ -262,7 +262,7 @@ fn as_shown(name: &str, text: &str) -> String {
         "fixed_ips" => text.strip_prefix("ip_address=").and_then(|text| Some(format!("ip_address={}", address(text)?))),
         "protocol" | "direction" => Some(text.to_ascii_lowercase()),
         "ethertype" => ["IPv4", "IPv6"].into_iter().find(|one| one.eq_ignore_ascii_case(text)).map(str::to_owned),
-        // That of a device is whatever the port's owner wrote.
+        // A device id is free text set by the port's owner.
         "device_id" => None,
         _ if name == "id" || name.ends_with("_id") => text.parse::<PortId>().ok().map(|_| text.to_ascii_lowercase()),
         _ => None,
@@ -270,7 +270,7 @@ fn as_shown(name: &str, text: &str) -> String {
     shown.unwrap_or_else(|| text.to_owned())
 }
 
-/// Whether one of the `wanted` times is `moment`, however they are written.
+/// Whether one of the `wanted` times equals `moment`, in any notation.
 fn is_at(name: &str, wanted: &[String], moment: &str) -> Result<bool, Fault> {
     let wrong =
         |text: &str| Fault::bad_request(format!("Invalid input for {name}. Reason: '{text:.64}' is not a time."));
@@ -282,7 +282,7 @@ fn is_at(name: &str, wanted: &[String], moment: &str) -> Result<bool, Fault> {
 fn matches(value: &Value, wanted: &str) -> bool {
     match value {
         Value::Null => wanted.is_empty() || wanted == "None",
-        Value::Bool(flag) => api::schema::truth(&Value::String(wanted.to_owned())) == Some(*flag),
+        Value::Bool(flag) => api::schema::parse_bool(&Value::String(wanted.to_owned())) == Some(*flag),
         Value::Number(number) => number.to_string() == wanted,
         Value::String(text) => text == wanted,
         Value::Array(list) => list.iter().any(|item| matches(item, wanted)),
@@ -301,7 +301,7 @@ fn tags(filter: &str, wanted: &[String], has: &Value) -> bool {
     }
 }
 
-/// `ip_address=…`, `subnet_id=…`, `ip_address_substr=…`: of each kind one has to match.
+/// `ip_address=…`, `subnet_id=…`, `ip_address_substr=…`: at least one value of each kind must match.
 fn fixed_ips(wanted: &[String], fixed: &[Value]) -> Result<bool, Fault> {
     let mut kinds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for wanted in wanted {

@@ -1,13 +1,13 @@
 //! Networks.
 
-use api::body::{Count, OrEmpty, OrNull, Text, Truth, Unsupported};
-use api::schema::truth;
+use api::body::{Count, LenientBool, OrEmpty, OrNull, Text, UnsupportedMember};
+use api::schema::parse_bool;
 use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
 use axum::extract::State;
 use http::StatusCode;
 use networks::network::{self as decide, Change, NewNetwork};
 use networks::plan::Plan;
-use networks::{Kind, NetError, Network, Networks, Who, keys, plan, policy};
+use networks::{NetError, NetResourceKind, Network, Networks, Requester, keys, plan, policy};
 use serde_json::Value;
 
 use crate::common::{self, answer_one, editor, id_of};
@@ -16,19 +16,19 @@ use crate::if_match::IfMatch;
 use crate::kinds::{Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::provider::{self, Segment};
-use crate::resource::{Around, Extension, Field, Resource, Shown, fields, standard};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 use crate::{scope, zone};
 
-impl Shown for Network {
+impl ApiObject for Network {
     const ONE: &'static str = "network";
     const MANY: &'static str = "networks";
     const PATH: &'static str = "networks";
     const EXTENSIONS: &'static [Extension] = &[
-        ("external-net", "Neutron external network", "Networks that lead out of the cloud"),
+        ("external-net", "Neutron external network", "Networks with external connectivity"),
         ("net-mtu", "Network MTU", "The MTU of networks"),
         ("net-mtu-writable", "Network MTU (writable)", "The MTU of networks may be set"),
-        ("network_availability_zone", "Network Availability Zone", "Networks may name availability zones"),
-        ("provider", "Provider Network", "Networks of the operator, by physical network and VLAN"),
+        ("network_availability_zone", "Network Availability Zone", "Availability zone hints for networks"),
+        ("provider", "Provider Network", "Provider networks, by physical network and VLAN"),
     ];
     const FIELDS: &'static [&'static [Field<Network>]] = &[
         fields![
@@ -40,16 +40,16 @@ impl Shown for Network {
             "router:external" => |it| it.external,
             "is_default" => |it| it.is_default,
             "availability_zone_hints" => |it| it.zone_hints,
-            // It is wherever its servers are.
+            // A network exists wherever its servers are.
             "availability_zones" => |it| it.zone_hints,
-            "shared" => |it, around| policy::is_network_shared(around.reader, it, &around.who.project),
+            "shared" => |it, context| policy::is_network_shared(context.reader, it, &context.requester.project),
             "status" => |_| "ACTIVE",
-            "subnets" => |it, around| {
-                let subnets = plan::subnets(around.reader, it.id)?;
+            "subnets" => |it, context| {
+                let subnets = plan::subnets(context.reader, it.id)?;
                 subnets.iter().map(|(subnet, _)| subnet.id.to_string()).collect::<Vec<_>>()
             },
-            "ipv4_address_scope" => |it, around| scope::of_network(around, it.id, 4)?,
-            "ipv6_address_scope" => |it, around| scope::of_network(around, it.id, 6)?,
+            "ipv4_address_scope" => |it, context| scope::of_network(context, it.id, 4)?,
+            "ipv6_address_scope" => |it, context| scope::of_network(context, it.id, 6)?,
         ],
         &provider::FIELDS,
         &standard(),
@@ -57,18 +57,18 @@ impl Shown for Network {
 }
 
 impl Resource for Network {
-    fn sources(around: &Around<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
+    fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
         if let Some(one) = Source::by_id(query) {
             return Ok(vec![one]);
         }
         let external = Source::Term(keys::NETWORKS, keys::EXTERNAL.into());
-        if query.only("router:external").and_then(|text| truth(&Value::from(text))) == Some(true) {
+        if query.only("router:external").and_then(|text| parse_bool(&Value::from(text))) == Some(true) {
             return Ok(vec![external]);
         }
-        let mut sources = common::sharable(around, query, keys::NETWORKS);
-        if !around.who.admin {
+        let mut sources = common::sharable(context, query, keys::NETWORKS);
+        if !context.requester.admin {
             sources.push(external);
-            let shared = policy::networks_for(around.reader, &around.who.project);
+            let shared = policy::networks_for(context.reader, &context.requester.project);
             sources.extend(shared.into_iter().map(|id| Source::One(Some(id.to_string()))));
         }
         Ok(sources)
@@ -76,98 +76,98 @@ impl Resource for Network {
 }
 
 api::body! {
-    /// A network to be made.
-    pub(crate) struct New in "network" / "networks" up to 50 {
+    /// A network to create.
+    pub(crate) struct NetworkCreate in "network" / "networks" up to 50 {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
         "project_id" => project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
-        "admin_state_up" => admin_state_up: Option<Truth>,
-        /// Whether every project may use it. For administrators.
-        "shared" => shared: Option<Truth>,
-        /// Bytes; 0: the usual.
+        "admin_state_up" => admin_state_up: Option<LenientBool>,
+        /// Whether every project may use it. Administrators only.
+        "shared" => shared: Option<LenientBool>,
+        /// In bytes; 0 selects the default.
         "mtu" => mtu: OrNull<Count<0, 65_535>>,
-        /// Whether its ports are protected from spoofing, unless they say otherwise.
-        "port_security_enabled" => port_security: Option<Truth>,
-        /// Whether it leads out of the cloud. For administrators.
-        "router:external" => external: Option<Truth>,
-        /// `flat` or `vlan`, with the physical network. For administrators.
+        /// Default port security of its ports.
+        "port_security_enabled" => port_security: Option<LenientBool>,
+        /// Whether it is an external network. Administrators only.
+        "router:external" => external: Option<LenientBool>,
+        /// `flat` or `vlan`; requires the physical network. Administrators only.
         "provider:network_type" => network_type: OrNull<Text<0, 32>>,
-        /// One that the configuration names in `network.physnets`. For administrators.
+        /// A physical network listed in `network.physnets`. Administrators only.
         "provider:physical_network" => physical_network: OrNull<Text<0, 64>>,
-        /// The number of the VLAN. For administrators.
+        /// The VLAN id. Administrators only.
         "provider:segmentation_id" => segmentation_id: OrNull<Count<0, 16_777_215>>,
-        /// The same as an object in a list. For administrators.
+        /// The provider attributes as a one-element list. Administrators only.
         "segments" => segments: OrEmpty<Segment>,
-        "vlan_transparent" => _vlan_transparent: Unsupported,
-        "qos_policy_id" => _qos_policy: Unsupported,
-        /// The domain of its ports' names: `example.org.`
+        "vlan_transparent" => _vlan_transparent: UnsupportedMember,
+        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        /// The DNS domain of its ports, such as `example.org.`
         "dns_domain" => dns_domain: Option<Label>,
-        /// Whether it is the external network that is taken where none is named. For administrators.
-        "is_default" => is_default: Option<Truth>,
-        "pvlan" => _pvlan: Unsupported,
-        /// Availability zones of the cell. A network is there in all of them, wherever its servers are.
+        /// Whether it is the default external network. Administrators only.
+        "is_default" => is_default: Option<LenientBool>,
+        "pvlan" => _pvlan: UnsupportedMember,
+        /// Availability zones of the cell. A network is available in all zones regardless.
         "availability_zone_hints" => zones: OrEmpty<Label>,
     }
 }
 
 api::body! {
     /// Changes to a network.
-    pub(crate) struct Changed in "network" {
+    pub(crate) struct NetworkUpdate in "network" {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
-        "admin_state_up" => admin_state_up: Option<Truth>,
-        /// Whether every project may use it. For administrators.
-        "shared" => shared: Option<Truth>,
-        /// Bytes; 0: as it is.
+        "admin_state_up" => admin_state_up: Option<LenientBool>,
+        /// Whether every project may use it. Administrators only.
+        "shared" => shared: Option<LenientBool>,
+        /// In bytes; 0 leaves it unchanged.
         "mtu" => mtu: OrNull<Count<0, 65_535>>,
-        /// Whether new ports are protected from spoofing, unless they say otherwise.
-        "port_security_enabled" => port_security: Option<Truth>,
-        /// Whether it leads out of the cloud. For administrators.
-        "router:external" => external: Option<Truth>,
-        "provider:network_type" => _network_type: Unsupported,
-        "provider:physical_network" => _physical_network: Unsupported,
-        "provider:segmentation_id" => _segmentation_id: Unsupported,
-        "segments" => _segments: Unsupported,
-        "vlan_transparent" => _vlan_transparent: Unsupported,
-        "qos_policy_id" => _qos_policy: Unsupported,
-        /// The domain of its ports' names: `example.org.`
+        /// Default port security of new ports.
+        "port_security_enabled" => port_security: Option<LenientBool>,
+        /// Whether it is an external network. Administrators only.
+        "router:external" => external: Option<LenientBool>,
+        "provider:network_type" => _network_type: UnsupportedMember,
+        "provider:physical_network" => _physical_network: UnsupportedMember,
+        "provider:segmentation_id" => _segmentation_id: UnsupportedMember,
+        "segments" => _segments: UnsupportedMember,
+        "vlan_transparent" => _vlan_transparent: UnsupportedMember,
+        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        /// The DNS domain of its ports, such as `example.org.`
         "dns_domain" => dns_domain: Option<Label>,
-        /// Whether it is the external network that is taken where none is named. For administrators.
-        "is_default" => is_default: Option<Truth>,
-        "pvlan" => _pvlan: Unsupported,
-        /// They are named when a network is made.
-        "availability_zone_hints" => _zones: Unsupported,
+        /// Whether it is the default external network. Administrators only.
+        "is_default" => is_default: Option<LenientBool>,
+        "pvlan" => _pvlan: UnsupportedMember,
+        /// Can be set only at creation.
+        "availability_zone_hints" => _zones: UnsupportedMember,
     }
 }
 
-/// Neutron takes 0 for "as usual".
-fn mtu(asked: Option<i64>) -> Option<u16> {
-    asked.and_then(|mtu| u16::try_from(mtu).ok()).filter(|mtu| *mtu > 0)
+/// Neutron treats 0 as the default.
+fn mtu(requested: Option<i64>) -> Option<u16> {
+    requested.and_then(|mtu| u16::try_from(mtu).ok()).filter(|mtu| *mtu > 0)
 }
 
-fn described(new: New, who: &Who, usual_mtu: u16) -> Result<NewNetwork, Fault> {
-    let usual = NewNetwork::default();
+fn described(new: NetworkCreate, requester: &Requester, default_mtu: u16) -> Result<NewNetwork, Fault> {
+    let defaults = NewNetwork::default();
     let named = Segment {
         network_type: new.network_type,
         physical_network: new.physical_network,
         segmentation_id: new.segmentation_id,
     };
-    let provider = provider::wanted(named, new.segments.unwrap_or_default(), who)?;
+    let provider = provider::requested(named, new.segments.unwrap_or_default(), requester)?;
     Ok(NewNetwork {
         name: new.name.unwrap_or_default(),
         description: new.description.unwrap_or_default(),
         project: owner(new.project, new.tenant)?,
-        admin_state_up: new.admin_state_up.unwrap_or(usual.admin_state_up),
-        shared: new.shared.unwrap_or(usual.shared),
-        // Nothing is put around packets of the operator's networks.
-        mtu: mtu(new.mtu).or_else(|| provider.is_none().then_some(usual_mtu)),
-        port_security: new.port_security.unwrap_or(usual.port_security),
+        admin_state_up: new.admin_state_up.unwrap_or(defaults.admin_state_up),
+        shared: new.shared.unwrap_or(defaults.shared),
+        // Provider networks have no encapsulation overhead.
+        mtu: mtu(new.mtu).or_else(|| provider.is_none().then_some(default_mtu)),
+        port_security: new.port_security.unwrap_or(defaults.port_security),
         zone_hints: new.zones.unwrap_or_default(),
         dns_domain: new.dns_domain.unwrap_or_default(),
-        external: new.external.unwrap_or(usual.external),
-        is_default: new.is_default.unwrap_or(usual.is_default),
+        external: new.external.unwrap_or(defaults.external),
+        is_default: new.is_default.unwrap_or(defaults.is_default),
         provider,
     })
 }
@@ -176,15 +176,15 @@ fn described(new: New, who: &Who, usual_mtu: u16) -> Result<NewNetwork, Fault> {
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(asked): Body<OneOrMany<New>>,
+    Body(requested): Body<OneOrMany<NetworkCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = editor(&caller)?;
+    let requester = editor(&caller)?;
     let create = |plan: &mut Plan<'_>, new: &NewNetwork| {
         zone::check_hints(plan.reader(), &new.zone_hints)?;
         decide::create(plan, new.clone())
     };
-    let usual_mtu = cloud.usual_mtu();
-    common::create(&cloud, &who, asked, |new| described(new, &who, usual_mtu), create).await
+    let default_mtu = cloud.default_mtu();
+    common::create(&cloud, &requester, requested, |new| described(new, &requester, default_mtu), create).await
 }
 
 /// `PUT /networks/{id}`
@@ -193,10 +193,10 @@ pub(crate) async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<NetworkUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::Network)?;
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::Network)?;
     let change = Change {
         name: changed.name,
         description: changed.description,
@@ -208,11 +208,11 @@ pub(crate) async fn update(
         external: changed.external,
         is_default: changed.is_default,
     };
-    let network = cloud.decide(&who, |plan| {
+    let network = cloud.decide(&requester, |plan| {
         seen.check::<Network>(plan, &id)?;
         decide::update(plan, id, change.clone())
     });
-    answer_one(&cloud, &who, network.await.map_err(fault)?).await
+    answer_one(&cloud, &requester, network.await.map_err(fault)?).await
 }
 
 /// `DELETE /networks/{id}`

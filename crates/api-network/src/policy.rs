@@ -1,35 +1,35 @@
-//! RBAC policies: what is shared, and with whom.
+//! RBAC policies: sharing objects with other projects.
 
 use std::iter::from_fn;
 
-use api::body::{Parsed, Spelled, Text};
+use api::body::{ParsedText, Text, TextFormat};
 use api::{Body, Caller, Fault, Json, One, Path};
 use axum::extract::State;
 use http::StatusCode;
 use networks::keys::{self, PolicyTerm};
 use networks::policy::{self as decide, NewPolicy, Object, Target};
-use networks::{GroupId, Kind, NetError, Network, NetworkId, Networks, Policy, PolicyId};
+use networks::{GroupId, NetError, NetResourceKind, Network, NetworkId, Networks, Policy, PolicyId};
 use serde_json::Value;
 
 use crate::common::{answer_one, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::{Id, Project, owner};
-use crate::list::{Listed, Query, Source};
-use crate::resource::{Around, Extension, Field, Shown, fields};
+use crate::list::{Listable, Query, Source};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, fields};
 
-/// What a policy permits. The other action is for external networks, which are there for every project.
+/// The supported action. The other one is for external networks, which are available to every project.
 const SHARED: &str = "access_as_shared";
 const EXTERNAL: &str = "access_as_external";
-/// What Neutron shares, and this cloud does not.
+/// Object types that Neutron can share but this cloud cannot.
 const OTHERS: [&str; 5] = ["address_group", "address_scope", "bgpvpn", "qos_policy", "subnetpool"];
 
-impl Shown for Policy {
+impl ApiObject for Policy {
     const ONE: &'static str = "rbac_policy";
     const MANY: &'static str = "rbac_policies";
     const PATH: &'static str = "rbac-policies";
     const EXTENSIONS: &'static [Extension] = &[
-        ("rbac-policies", "RBAC Policies", "Networks may be shared with single projects"),
+        ("rbac-policies", "RBAC Policies", "Networks may be shared with individual projects"),
         ("rbac-security-groups", "Add security_group type to network RBAC", "Security groups may be shared"),
     ];
     const FIELDS: &'static [&'static [Field<Policy>]] = &[
@@ -45,28 +45,28 @@ impl Shown for Policy {
             "tenant_id" => |it| it.project.as_str(),
             "project_id" => |it| it.project.as_str(),
         ],
-        // Some clients filter by their own name of it.
+        // Some clients filter by their own name for this attribute.
         &[Field::hidden("target_project_id", |it, _| Ok(Value::from(it.target.to_string())))],
     ];
 }
 
-impl Listed for Policy {
-    const KIND: Kind = Kind::Policy;
+impl Listable for Policy {
+    const KIND: NetResourceKind = NetResourceKind::Policy;
 
     fn walk<'a>(
-        around: &'a Around<'a>,
+        context: &'a RenderContext<'a>,
         query: &Query,
         from: Option<&str>,
         back: bool,
     ) -> Result<Box<dyn Iterator<Item = Result<Policy, NetError>> + 'a>, NetError> {
-        let (reader, who) = (around.reader, around.who);
+        let (reader, requester) = (context.reader, context.requester);
         let object = query.only("object_id").and_then(|id| id.parse::<NetworkId>().ok());
         let source = match (Source::by_id(query), object) {
             (Some(one), _) => one,
-            // The term has the id alone, whatever it is of.
+            // The term holds only the id, regardless of the object type.
             (None, Some(id)) => Source::Term(keys::POLICIES, PolicyTerm::On(Object::Network(id)).text()),
-            (None, None) if who.admin => Source::All,
-            (None, None) => Source::Term(keys::POLICIES, PolicyTerm::Project(&who.project).text()),
+            (None, None) if requester.admin => Source::All,
+            (None, None) => Source::Term(keys::POLICIES, PolicyTerm::Project(&requester.project).text()),
         };
         let mut stored = reader.walk::<Policy>(vec![source], from, back).peekable();
         // Few networks are shared with all projects.
@@ -90,12 +90,12 @@ impl Listed for Policy {
             };
             if is_stored_next { Some(stored.next()?.map_err(NetError::from)) } else { for_all.next().map(Ok) }
         });
-        Ok(Box::new(both.filter(|found| !matches!(found, Ok(policy) if !who.owns(&policy.project)))))
+        Ok(Box::new(both.filter(|found| !matches!(found, Ok(policy) if !requester.owns(&policy.project)))))
     }
 
-    fn find(around: &Around<'_>, id: &str) -> Result<Option<Policy>, NetError> {
+    fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<Policy>, NetError> {
         let Ok(id) = id.parse::<PolicyId>() else { return Ok(None) };
-        match decide::find(around.reader, around.who, id) {
+        match decide::find(context.reader, context.requester, id) {
             Ok((policy, _)) => Ok(Some(policy)),
             Err(NetError::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -107,23 +107,23 @@ impl Listed for Policy {
     }
 }
 
-/// With whom something is shared, in words.
+/// The description of a policy target in error messages.
 pub(crate) struct ProjectOrAll;
 
-impl Spelled for ProjectOrAll {
-    const WHAT: &'static str = "project id or '*'";
+impl TextFormat for ProjectOrAll {
+    const NAME: &'static str = "project id or '*'";
 }
 
 api::body! {
-    /// What is to be shared, and with whom.
-    pub(crate) struct New in "rbac_policy" {
+    /// A policy to create.
+    pub(crate) struct PolicyCreate in "rbac_policy" {
         /// `network` or `security_group`.
         "object_type" => object_type: Text<1, 255>,
         "object_id" => object: Id<NetworkId>,
         /// `access_as_shared`.
         "action" => action: Text<1, 255>,
-        /// A project, or `*` for every project. The latter is for administrators.
-        "target_tenant" => target: Parsed<Target, ProjectOrAll>,
+        /// A project, or `*` for every project. Only administrators may use `*`.
+        "target_tenant" => target: ParsedText<Target, ProjectOrAll>,
         "project_id" => project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
@@ -132,18 +132,20 @@ api::body! {
 
 api::body! {
     /// Changes to a policy.
-    pub(crate) struct Changed in "rbac_policy" {
-        /// A project, or `*` for every project. The latter is for administrators.
-        "target_tenant" => target: Parsed<Target, ProjectOrAll>,
+    pub(crate) struct PolicyUpdate in "rbac_policy" {
+        /// A project, or `*` for every project. Only administrators may use `*`.
+        "target_tenant" => target: ParsedText<Target, ProjectOrAll>,
     }
 }
 
-fn described(new: New) -> Result<NewPolicy, Fault> {
+fn described(new: PolicyCreate) -> Result<NewPolicy, Fault> {
     let object = match new.object_type.trim().to_ascii_lowercase().as_str() {
         "network" => Object::Network(new.object),
         "security_group" => Object::SecurityGroup(GroupId::from_uuid(*new.object.as_uuid())),
         other if OTHERS.contains(&other) => {
-            return Err(Fault::not_implemented(format!("This cloud does not share objects of the type {other}.")));
+            return Err(Fault::not_implemented(format!(
+                "This cloud does not support sharing objects of the type {other}."
+            )));
         }
         other => {
             let text = format!("Invalid input for operation: '{other:.64}' is not a valid RBAC object type.");
@@ -153,7 +155,9 @@ fn described(new: New) -> Result<NewPolicy, Fault> {
     match (new.action.trim(), object) {
         (SHARED, _) => {}
         (EXTERNAL, Object::Network(_)) => {
-            let text = format!("{EXTERNAL} is not for single projects here: router:external of a network is for all.");
+            let text = format!(
+                "{EXTERNAL} is not supported for individual projects: router:external makes a network available to all."
+            );
             return Err(Fault::not_implemented(text));
         }
         (other, _) => {
@@ -168,24 +172,24 @@ fn described(new: New) -> Result<NewPolicy, Fault> {
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(new): Body<One<New>>,
+    Body(new): Body<One<PolicyCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = editor(&caller)?;
+    let requester = editor(&caller)?;
     let new = described(new)?;
-    let made = cloud.decide(&who, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &who, made).await?))
+    let policy = cloud.decide(&requester, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, policy).await?))
 }
 
-/// `POST /rbac-policies` that has happened: there is one policy that says what was asked for.
-pub(crate) async fn again(
+/// A replayed `POST /rbac-policies`: returns the one policy that matches the request.
+pub(crate) async fn replay_create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(new): Body<One<New>>,
+    Body(new): Body<One<PolicyCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = viewer(&caller)?;
+    let requester = viewer(&caller)?;
     let new = described(new)?;
-    let made = cloud.read(|reader| decide::like(reader, &who, new.object, &new.target)).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &who, made).await?))
+    let policy = cloud.read(|reader| decide::like(reader, &requester, new.object, &new.target)).await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, policy).await?))
 }
 
 /// `PUT /rbac-policies/{id}`
@@ -194,13 +198,13 @@ pub(crate) async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<PolicyUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
+    let requester = editor(&caller)?;
     seen.refuse()?;
-    let id: PolicyId = id_of(&id, Kind::Policy)?;
-    let policy = cloud.decide(&who, |plan| decide::update(plan, id, changed.target.clone()));
-    answer_one(&cloud, &who, policy.await.map_err(fault)?).await
+    let id: PolicyId = id_of(&id, NetResourceKind::Policy)?;
+    let policy = cloud.decide(&requester, |plan| decide::update(plan, id, changed.target.clone()));
+    answer_one(&cloud, &requester, policy.await.map_err(fault)?).await
 }
 
 /// `DELETE /rbac-policies/{id}`
@@ -210,9 +214,9 @@ pub(crate) async fn delete(
     Path(id): Path<String>,
     seen: IfMatch,
 ) -> Result<StatusCode, Fault> {
-    let who = editor(&caller)?;
+    let requester = editor(&caller)?;
     seen.refuse()?;
-    let id: PolicyId = id_of(&id, Kind::Policy)?;
-    cloud.decide(&who, |plan| decide::delete(plan, id)).await.map_err(fault)?;
+    let id: PolicyId = id_of(&id, NetResourceKind::Policy)?;
+    cloud.decide(&requester, |plan| decide::delete(plan, id)).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,22 +1,22 @@
 //! Subnet pools.
 
-use api::body::{Count, List, Nullable, OrEmpty, OrNull, Text, Truth};
+use api::body::{Count, LenientBool, List, Nullable, OrEmpty, OrNull, Text};
 use api::{Body, Caller, Fault, Json, One, Path};
 use axum::extract::State;
 use http::StatusCode;
 use ipnet::IpNet;
 use networks::pool::{self as decide, Change, Lengths, NewPool};
-use networks::{AddressScopeId, Kind, NetError, Networks, Plan, SubnetPool, SubnetPoolId, keys};
+use networks::{AddressScopeId, NetError, NetResourceKind, Networks, Plan, SubnetPool, SubnetPoolId, keys};
 use serde_json::{Value, json};
 
 use crate::common::{self, answer_one, editor, id_of};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
-use crate::kinds::{Id, Label, Net, Project, Strict, owner};
+use crate::kinds::{Id, Label, Net, Project, StrictCidr, owner};
 use crate::list::{Query, Source};
-use crate::resource::{Around, Extension, Field, Resource, Shown, fields, standard};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 
-impl Shown for SubnetPool {
+impl ApiObject for SubnetPool {
     const ONE: &'static str = "subnetpool";
     const MANY: &'static str = "subnetpools";
     const PATH: &'static str = "subnetpools";
@@ -29,7 +29,7 @@ impl Shown for SubnetPool {
             "id" => |it| it.id.to_string(),
             "ip_version" => |it| it.ip_version(),
             "prefixes" => |it| texts(&it.prefixes),
-            // Neutron writes these as texts, and clients compare them so.
+            // Neutron returns these as strings, and clients compare them as such.
             "default_prefixlen" => |it| it.default_length.to_string(),
             "min_prefixlen" => |it| it.min_length.to_string(),
             "max_prefixlen" => |it| it.max_length.to_string(),
@@ -47,58 +47,58 @@ fn texts(prefixes: &[IpNet]) -> Vec<String> {
 }
 
 impl Resource for SubnetPool {
-    fn sources(around: &Around<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
-        Ok(Source::by_id(query).map_or_else(|| common::sharable(around, query, keys::POOLS), |one| vec![one]))
+    fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
+        Ok(Source::by_id(query).map_or_else(|| common::sharable(context, query, keys::POOLS), |one| vec![one]))
     }
 }
 
 /// The length of a prefix.
 type Length = OrNull<Count<0, 128>>;
-/// What a project may have of a pool.
+/// A pool's per-project quota.
 type Quota = Count<0, { i32::MAX as i64 }>;
 
 api::body! {
-    /// A subnet pool to be made.
-    pub(crate) struct New in "subnetpool" {
+    /// A subnet pool to create.
+    pub(crate) struct SubnetPoolCreate in "subnetpool" {
         "name" => name: Text<1, 255>,
         "description" => description: Option<Label>,
         "project_id" => project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
-        /// What subnets get their ranges from.
+        /// The prefixes that subnets are allocated from.
         "prefixes" => prefixes: OrEmpty<Net>,
-        /// The length of a subnet's range that asks for no other; without it `min_prefixlen`.
+        /// The prefix length of a subnet that requests none. Default: `min_prefixlen`.
         "default_prefixlen" => default_length: Length,
-        /// That of the largest range; without it 8, and 64 with IPv6.
+        /// The prefix length of the largest subnet. Default: 8 for IPv4, 64 for IPv6.
         "min_prefixlen" => min_length: Length,
-        /// That of the smallest range; without it 32, and 128 with IPv6.
+        /// The prefix length of the smallest subnet. Default: 32 for IPv4, 128 for IPv6.
         "max_prefixlen" => max_length: Length,
-        /// What each project may have of it: addresses, or with IPv6 ranges of 64 bits. 0: no limit.
+        /// Per-project quota, in addresses for IPv4 and in /64 ranges for IPv6. 0: no limit.
         "default_quota" => quota: OrNull<Quota>,
-        /// Whether every project may use it. For administrators.
-        "shared" => shared: OrNull<Truth>,
-        /// Whether it is the default pool of its IP version. For administrators.
-        "is_default" => is_default: OrNull<Truth>,
-        /// The address scope that it is in.
+        /// Whether every project may use it. Administrators only.
+        "shared" => shared: OrNull<LenientBool>,
+        /// Whether it is the default pool of its IP version. Administrators only.
+        "is_default" => is_default: OrNull<LenientBool>,
+        /// Its address scope.
         "address_scope_id" => scope: OrNull<Id<AddressScopeId>>,
     }
 }
 
 api::body! {
     /// Changes to a subnet pool.
-    pub(crate) struct Changed in "subnetpool" {
+    pub(crate) struct SubnetPoolUpdate in "subnetpool" {
         "name" => name: Option<Text<1, 255>>,
         "description" => description: Option<Label>,
-        /// All of them, those that there are included.
+        /// The full list, including the existing prefixes.
         "prefixes" => prefixes: Option<List<Net>>,
         "default_prefixlen" => default_length: Length,
         "min_prefixlen" => min_length: Length,
         "max_prefixlen" => max_length: Length,
         /// null or 0: no limit.
         "default_quota" => quota: Nullable<Quota>,
-        /// Whether it is the default pool of its IP version. For administrators.
-        "is_default" => is_default: OrNull<Truth>,
-        /// null: none.
+        /// Whether it is the default pool of its IP version. Administrators only.
+        "is_default" => is_default: OrNull<LenientBool>,
+        /// null removes it from its scope.
         "address_scope_id" => scope: Nullable<Id<AddressScopeId>>,
     }
 }
@@ -115,21 +115,21 @@ fn lengths([min, default, max]: [Option<i64>; 3]) -> Lengths {
     Lengths { min: length(min), default: length(default), max: length(max) }
 }
 
-fn quota(asked: Option<i64>) -> Option<u64> {
-    asked.and_then(|quota| u64::try_from(quota).ok())
+fn quota(requested: Option<i64>) -> Option<u64> {
+    requested.and_then(|quota| u64::try_from(quota).ok())
 }
 
-fn ranges(asked: Vec<Strict>) -> Vec<IpNet> {
-    asked.into_iter().map(|Strict(range)| range).collect()
+fn ranges(requested: Vec<StrictCidr>) -> Vec<IpNet> {
+    requested.into_iter().map(|StrictCidr(range)| range).collect()
 }
 
 /// `POST /subnetpools`
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(new): Body<One<New>>,
+    Body(new): Body<One<SubnetPoolCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = editor(&caller)?;
+    let requester = editor(&caller)?;
     let new = NewPool {
         name: new.name,
         description: new.description.unwrap_or_default(),
@@ -141,8 +141,8 @@ pub(crate) async fn create(
         is_default: new.is_default.unwrap_or(false),
         scope: new.scope,
     };
-    let pool = cloud.decide(&who, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &who, pool).await?))
+    let pool = cloud.decide(&requester, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, pool).await?))
 }
 
 /// `PUT /subnetpools/{id}`
@@ -151,10 +151,10 @@ pub(crate) async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<SubnetPoolUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::SubnetPool)?;
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::SubnetPool)?;
     let change = Change {
         name: changed.name,
         description: changed.description,
@@ -164,11 +164,11 @@ pub(crate) async fn update(
         is_default: changed.is_default,
         scope: changed.scope,
     };
-    let pool = cloud.decide(&who, |plan| {
+    let pool = cloud.decide(&requester, |plan| {
         seen.check::<SubnetPool>(plan, &id)?;
         decide::update(plan, id, change.clone())
     });
-    answer_one(&cloud, &who, pool.await.map_err(fault)?).await
+    answer_one(&cloud, &requester, pool.await.map_err(fault)?).await
 }
 
 /// `DELETE /subnetpools/{id}`
@@ -181,7 +181,7 @@ pub(crate) async fn delete(
     common::delete::<SubnetPool, _>(&cloud, &caller, seen, &id, decide::delete).await
 }
 
-/// How prefixes change.
+/// A function that changes a pool's prefixes.
 type Decide = fn(&mut Plan<'_>, SubnetPoolId, &[IpNet]) -> Result<SubnetPool, NetError>;
 
 async fn change_prefixes(
@@ -189,12 +189,12 @@ async fn change_prefixes(
     caller: &Caller,
     id: &str,
     seen: IfMatch,
-    (asked, decide): (Prefixes, Decide),
+    (requested, decide): (Prefixes, Decide),
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(caller)?;
-    let id = id_of(id, Kind::SubnetPool)?;
-    let prefixes = ranges(asked.prefixes.unwrap_or_default());
-    let pool = cloud.decide(&who, |plan| {
+    let requester = editor(caller)?;
+    let id = id_of(id, NetResourceKind::SubnetPool)?;
+    let prefixes = ranges(requested.prefixes.unwrap_or_default());
+    let pool = cloud.decide(&requester, |plan| {
         seen.check::<SubnetPool>(plan, &id)?;
         decide(plan, id, &prefixes)
     });
@@ -207,9 +207,9 @@ pub(crate) async fn add_prefixes(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(asked): Body<Prefixes>,
+    Body(requested): Body<Prefixes>,
 ) -> Result<Json<Value>, Fault> {
-    change_prefixes(&cloud, &caller, &id, seen, (asked, decide::add_prefixes)).await
+    change_prefixes(&cloud, &caller, &id, seen, (requested, decide::add_prefixes)).await
 }
 
 /// `PUT /subnetpools/{id}/remove_prefixes`
@@ -218,7 +218,7 @@ pub(crate) async fn remove_prefixes(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(asked): Body<Prefixes>,
+    Body(requested): Body<Prefixes>,
 ) -> Result<Json<Value>, Fault> {
-    change_prefixes(&cloud, &caller, &id, seen, (asked, decide::remove_prefixes)).await
+    change_prefixes(&cloud, &caller, &id, seen, (requested, decide::remove_prefixes)).await
 }

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use api::body::{Any, ByName, Count, Nullable, OrEmpty, OrNull, Text, Truth, Unsupported};
+use api::body::{Any, ByName, Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
 use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
 use axum::extract::State;
 use http::StatusCode;
 use networks::domain::{self, Assignment};
 use networks::keys::{self, PortTerm};
 use networks::plan::Plan;
-use networks::port::{self as decide, Change, DhcpChange, NewPort, WantedIp};
-use networks::{AllowedPair, GroupId, Holder, Kind, NetError, Network, NetworkId, Networks, Port, SubnetId};
+use networks::port::{self as decide, Change, DhcpChange, IpRequest, NewPort};
+use networks::{AllowedPair, GroupId, Holder, NetError, NetResourceKind, Network, NetworkId, Networks, Port, SubnetId};
 use serde_json::{Value, json};
 
 use crate::common::{self, answer_one, editor, id_of};
@@ -18,24 +18,20 @@ use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::{AnyRange, Id, Ip, Label, MacAddress, Project, Range, owner};
 use crate::list::{Query, Source};
-use crate::resource::{Around, Extension, Field, Resource, Shown, fields, standard};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 
-impl Shown for Port {
+impl ApiObject for Port {
     const ONE: &'static str = "port";
     const MANY: &'static str = "ports";
     const PATH: &'static str = "ports";
     const EXTENSIONS: &'static [Extension] = &[
-        ("allowed-address-pairs", "Allowed Address Pairs", "Addresses that may pass a port beside its own"),
-        ("binding", "Port Binding", "Where ports are realised"),
-        (
-            "dns-domain-ports",
-            "dns_domain for ports",
-            "The names of ports may lie in other domains than their network's",
-        ),
-        ("dns-integration", "DNS Integration", "Ports have names, by which guests of their network find them"),
-        ("extra_dhcp_opt", "Neutron Extra DHCP options", "Options that DHCP tells the guest of a port"),
-        ("ip-substring-filtering", "IP address substring filtering", "Ports by a part of an address"),
-        ("tag-ports-during-bulk-creation", "Tag Ports During Bulk Creation", "Labels of ports from their start"),
+        ("allowed-address-pairs", "Allowed Address Pairs", "Addresses that may pass a port in addition to its own"),
+        ("binding", "Port Binding", "The hosts that ports are bound to"),
+        ("dns-domain-ports", "dns_domain for ports", "Ports may have a different DNS domain than their network"),
+        ("dns-integration", "DNS Integration", "Ports have DNS names that guests of their network can resolve"),
+        ("extra_dhcp_opt", "Neutron Extra DHCP options", "Extra DHCP options for the guest of a port"),
+        ("ip-substring-filtering", "IP address substring filtering", "Filters ports by a substring of an address"),
+        ("tag-ports-during-bulk-creation", "Tag Ports During Bulk Creation", "Tags can be set when ports are created"),
         ("port-security", "Port Security", "Anti-spoofing may be switched off for a port"),
     ];
     const FIELDS: &'static [&'static [Field<Port>]] = &[
@@ -61,7 +57,7 @@ impl Shown for Port {
             },
             "dns_name" => |it| it.dhcp.host_name,
             "dns_domain" => |it| it.dhcp.domain,
-            "dns_assignment" => |it, around| assignments(it, around)?,
+            "dns_assignment" => |it, context| assignments(it, context)?,
             "binding:vnic_type" => |_| "normal",
         ],
         &[
@@ -79,16 +75,16 @@ impl Shown for Port {
 }
 
 impl Resource for Port {
-    fn sources(around: &Around<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
+    fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
         let network = query.only("network_id").and_then(|id| id.parse::<NetworkId>().ok());
         let term = match (Source::by_id(query), query.only("device_id"), query.only("name"), network) {
             (Some(one), ..) => return Ok(vec![one]),
             (None, Some(device), ..) => PortTerm::Device(device).text(),
-            (None, None, Some(name), _) if around.who.admin => keys::named(name),
-            (None, None, Some(name), _) => keys::named_in(&around.who.project, name),
+            (None, None, Some(name), _) if context.requester.admin => keys::named(name),
+            (None, None, Some(name), _) => keys::named_in(&context.requester.project, name),
             (None, None, None, Some(network)) => PortTerm::Network(network).text(),
-            (None, None, None, None) if around.who.admin => return Ok(vec![Source::All]),
-            (None, None, None, None) => PortTerm::Project(&around.who.project).text(),
+            (None, None, None, None) if context.requester.admin => return Ok(vec![Source::All]),
+            (None, None, None, None) => PortTerm::Project(&context.requester.project).text(),
         };
         Ok(vec![Source::Term(keys::PORTS, term)])
     }
@@ -101,23 +97,23 @@ pub(crate) fn shown_ips(port: &Port) -> Vec<Value> {
     port.shown_ips().iter().map(fixed).collect()
 }
 
-/// What each address is called.
-fn assignments(port: &Port, around: &Around<'_>) -> Result<Vec<Value>, NetError> {
-    let network = around.reader.get::<Network>(&port.network)?;
+/// The DNS name of each address.
+fn assignments(port: &Port, context: &RenderContext<'_>) -> Result<Vec<Value>, NetError> {
+    let network = context.reader.get::<Network>(&port.network)?;
     let all = network.map(|(network, _)| domain::assignments(port, &network)).unwrap_or_default();
     let shown = |it: &Assignment| json!({ "ip_address": it.address.to_string(), "hostname": it.host_name, "fqdn": it.full_name });
     Ok(all.iter().map(shown).collect())
 }
 
-/// Whether it carries traffic. The question does not arise for the address of a floating IP.
+/// The port's status. It does not apply to a floating IP's port.
 pub(crate) fn status(port: &Port) -> &'static str {
-    let realised = match &port.holder {
+    let is_bound = match &port.holder {
         Holder::Floating(_) => return "N/A",
         Holder::Free { .. } => false,
         Holder::Server { node, .. } => node.is_some(),
         Holder::Router(_) | Holder::Gateway(_) => true,
     };
-    if realised && port.admin_state_up { "ACTIVE" } else { "DOWN" }
+    if is_bound && port.admin_state_up { "ACTIVE" } else { "DOWN" }
 }
 
 /// A single address without its length, unless it was given with it.
@@ -127,7 +123,7 @@ fn as_given(AllowedPair { address, with_length, .. }: &AllowedPair) -> String {
 }
 
 api::body! {
-    /// An address that a port is to have: of a subnet, or this one, or both.
+    /// A requested address of a port: by subnet, by address, or both.
     pub(crate) struct FixedIp {
         "subnet_id" => subnet: OrNull<Id<SubnetId>>,
         "ip_address" => address: OrNull<Ip>,
@@ -135,121 +131,121 @@ api::body! {
 }
 
 api::body! {
-    /// A further address or range that may pass a port.
+    /// An additional address or range that may pass a port.
     pub(crate) struct AddressPair {
         "ip_address" => address: Range,
-        /// Only the port's own.
+        /// Default: the port's own.
         "mac_address" => mac: OrNull<MacAddress>,
     }
 }
 
 api::body! {
-    /// An option of DHCP.
+    /// A DHCP option.
     pub(crate) struct ExtraDhcpOption {
-        /// As dnsmasq calls it, or its number.
+        /// Its dnsmasq name, or its number.
         "opt_name" => name: Text<1, 64>,
         "opt_value" => value: OrNull<Text<1, 255>>,
-        /// Only 4.
+        /// Only 4 is supported.
         "ip_version" => ip_version: OrNull<Count<4, 6>>,
     }
 }
 
 api::body! {
-    /// A port to be made.
-    pub(crate) struct New in "port" / "ports" up to 50 {
+    /// A port to create.
+    pub(crate) struct PortCreate in "port" / "ports" up to 50 {
         "network_id" => network: Id<NetworkId>,
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
         "project_id" => project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
-        "admin_state_up" => admin_state_up: Option<Truth>,
+        "admin_state_up" => admin_state_up: Option<LenientBool>,
         "mac_address" => mac: OrNull<MacAddress>,
-        /// Without it one address of each IP version that the network has.
+        /// Default: one address of each IP version that the network has.
         "fixed_ips" => fixed_ips: OrEmpty<FixedIp>,
-        /// Without it the project's default group.
+        /// Default: the project's default group.
         "security_groups" => groups: OrEmpty<Id<GroupId>>,
         "allowed_address_pairs" => allowed_pairs: OrEmpty<AddressPair>,
-        "port_security_enabled" => port_security: Option<Truth>,
-        /// The host name that DHCP tells, and by which guests of its network find it.
+        "port_security_enabled" => port_security: Option<LenientBool>,
+        /// The host name sent by DHCP and resolvable by guests of its network.
         "dns_name" => dns_name: Option<Label>,
         "device_id" => device_id: Option<Label>,
         "device_owner" => device_owner: Option<Label>,
-        /// For administrators.
+        /// Administrators only.
         "binding:host_id" => node: Nullable<Label>,
-        /// Only `normal`.
+        /// Only `normal` is supported.
         "binding:vnic_type" => vnic_type: Option<Text<0, 255>>,
         "tags" => tags: OrEmpty<Label>,
-        /// Kept as it is, and of no effect. For administrators.
+        /// Stored unchanged; has no effect. Administrators only.
         "binding:profile" => profile: OrNull<ByName<Any, 255>>,
-        /// Options that DHCP tells the guest.
+        /// Extra DHCP options for the guest.
         "extra_dhcp_opts" => dhcp_options: OrEmpty<ExtraDhcpOption>,
-        "qos_policy_id" => _qos_policy: Unsupported,
-        "propagate_uplink_status" => _uplink_status: Unsupported,
-        "numa_affinity_policy" => _numa: Unsupported,
-        "device_profile" => _device_profile: Unsupported,
-        /// The domain of that name. Without it its network's.
+        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        "propagate_uplink_status" => _uplink_status: UnsupportedMember,
+        "numa_affinity_policy" => _numa: UnsupportedMember,
+        "device_profile" => _device_profile: UnsupportedMember,
+        /// The domain of that name. Default: its network's.
         "dns_domain" => dns_domain: Option<Label>,
-        "hints" => _hints: Unsupported,
-        "mac_learning_enabled" => _mac_learning: Unsupported,
-        "port_trusted_vif" => _trusted: Unsupported,
-        "pvlan_type" => _pvlan_type: Unsupported,
-        "pvlan_community" => _pvlan_community: Unsupported,
+        "hints" => _hints: UnsupportedMember,
+        "mac_learning_enabled" => _mac_learning: UnsupportedMember,
+        "port_trusted_vif" => _trusted: UnsupportedMember,
+        "pvlan_type" => _pvlan_type: UnsupportedMember,
+        "pvlan_community" => _pvlan_community: UnsupportedMember,
     }
 }
 
 api::body! {
     /// Changes to a port.
-    pub(crate) struct Changed in "port" {
+    pub(crate) struct PortUpdate in "port" {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
-        "admin_state_up" => admin_state_up: Option<Truth>,
+        "admin_state_up" => admin_state_up: Option<LenientBool>,
         "mac_address" => mac: OrNull<MacAddress>,
-        /// All that it has from now on.
+        /// Replaces all its addresses.
         "fixed_ips" => fixed_ips: OrEmpty<FixedIp>,
         "security_groups" => groups: OrEmpty<Id<GroupId>>,
         "allowed_address_pairs" => allowed_pairs: OrEmpty<AddressPair>,
-        "port_security_enabled" => port_security: Option<Truth>,
-        /// The host name that DHCP tells, and by which guests of its network find it.
+        "port_security_enabled" => port_security: Option<LenientBool>,
+        /// The host name sent by DHCP and resolvable by guests of its network.
         "dns_name" => dns_name: Option<Label>,
         "device_id" => device_id: Option<Label>,
         "device_owner" => device_owner: Option<Label>,
-        /// For administrators.
+        /// Administrators only.
         "binding:host_id" => node: Nullable<Label>,
-        /// Only `normal`.
+        /// Only `normal` is supported.
         "binding:vnic_type" => vnic_type: Option<Text<0, 255>>,
-        /// Kept as it is, and of no effect. For administrators.
+        /// Stored unchanged; has no effect. Administrators only.
         "binding:profile" => profile: Nullable<ByName<Any, 255>>,
-        /// Options that DHCP tells the guest: they are set, or with null taken away; others stay.
+        /// Extra DHCP options to set, or to remove with null. Others are unchanged.
         "extra_dhcp_opts" => dhcp_options: OrEmpty<ExtraDhcpOption>,
-        "qos_policy_id" => _qos_policy: Unsupported,
-        "propagate_uplink_status" => _uplink_status: Unsupported,
-        "numa_affinity_policy" => _numa: Unsupported,
-        "device_profile" => _device_profile: Unsupported,
+        "qos_policy_id" => _qos_policy: UnsupportedMember,
+        "propagate_uplink_status" => _uplink_status: UnsupportedMember,
+        "numa_affinity_policy" => _numa: UnsupportedMember,
+        "device_profile" => _device_profile: UnsupportedMember,
         /// The domain of that name. Empty: its network's.
         "dns_domain" => dns_domain: Option<Label>,
-        "data_plane_status" => _data_plane: Unsupported,
-        "hints" => _hints: Unsupported,
-        "mac_learning_enabled" => _mac_learning: Unsupported,
-        "port_trusted_vif" => _trusted: Unsupported,
-        "pvlan_type" => _pvlan_type: Unsupported,
-        "pvlan_community" => _pvlan_community: Unsupported,
+        "data_plane_status" => _data_plane: UnsupportedMember,
+        "hints" => _hints: UnsupportedMember,
+        "mac_learning_enabled" => _mac_learning: UnsupportedMember,
+        "port_trusted_vif" => _trusted: UnsupportedMember,
+        "pvlan_type" => _pvlan_type: UnsupportedMember,
+        "pvlan_community" => _pvlan_community: UnsupportedMember,
     }
 }
 
-/// The addresses that are asked for.
-pub(crate) fn fixed_ips(asked: Option<Vec<FixedIp>>) -> Option<Vec<WantedIp>> {
-    let wanted = |fixed: FixedIp| WantedIp { subnet: fixed.subnet, address: fixed.address };
-    asked.map(|fixed| fixed.into_iter().map(wanted).collect())
+/// The requested addresses.
+pub(crate) fn fixed_ips(requested: Option<Vec<FixedIp>>) -> Option<Vec<IpRequest>> {
+    let wanted = |fixed: FixedIp| IpRequest { subnet: fixed.subnet, address: fixed.address };
+    requested.map(|fixed| fixed.into_iter().map(wanted).collect())
 }
 
-fn pairs(asked: Option<Vec<AddressPair>>) -> Option<Vec<AllowedPair>> {
+fn pairs(requested: Option<Vec<AddressPair>>) -> Option<Vec<AllowedPair>> {
     let pair = |AddressPair { address: AnyRange { range, with_length }, mac }: AddressPair| AllowedPair {
         address: range,
         mac,
         with_length,
     };
-    asked.map(|pairs| pairs.into_iter().map(pair).collect())
+    requested.map(|pairs| pairs.into_iter().map(pair).collect())
 }
 
 fn dhcp(
@@ -259,34 +255,34 @@ fn dhcp(
 ) -> Result<DhcpChange, Fault> {
     let options = options.unwrap_or_default();
     if options.iter().any(|option| option.ip_version.is_some_and(|version| version != 4)) {
-        return Err(Fault::not_implemented("This cloud has extra_dhcp_opts of ip_version 4 only."));
+        return Err(Fault::not_implemented("This cloud supports extra_dhcp_opts of ip_version 4 only."));
     }
     let options = options.into_iter().map(|option| (option.name, option.value)).collect();
     let host_name = dns_name.map(|name| name.to_ascii_lowercase());
     Ok(DhcpChange { host_name, domain, options, server_name: None })
 }
 
-/// A profile as it is kept; nothing, if nothing is in it.
-fn profile(asked: Option<BTreeMap<String, Value>>) -> String {
-    asked.filter(|profile| !profile.is_empty()).map(|profile| json!(profile).to_string()).unwrap_or_default()
+/// A profile in its stored form. An empty profile is stored as an empty string.
+fn profile(requested: Option<BTreeMap<String, Value>>) -> String {
+    requested.filter(|profile| !profile.is_empty()).map(|profile| json!(profile).to_string()).unwrap_or_default()
 }
 
-fn check_vnic_type(asked: Option<&str>) -> Result<(), Fault> {
-    match asked {
+fn check_vnic_type(requested: Option<&str>) -> Result<(), Fault> {
+    match requested {
         None | Some("normal") => Ok(()),
-        Some(_) => Err(Fault::not_implemented("This cloud has ports of binding:vnic_type 'normal' only.")),
+        Some(_) => Err(Fault::not_implemented("This cloud supports ports of binding:vnic_type 'normal' only.")),
     }
 }
 
-fn described(new: New) -> Result<NewPort, Fault> {
+fn described(new: PortCreate) -> Result<NewPort, Fault> {
     check_vnic_type(new.vnic_type.as_deref())?;
-    let usual = NewPort::on(new.network);
+    let defaults = NewPort::on(new.network);
     Ok(NewPort {
         network: new.network,
         name: new.name.unwrap_or_default(),
         description: new.description.unwrap_or_default(),
         project: owner(new.project, new.tenant)?,
-        admin_state_up: new.admin_state_up.unwrap_or(usual.admin_state_up),
+        admin_state_up: new.admin_state_up.unwrap_or(defaults.admin_state_up),
         mac: new.mac,
         fixed_ips: fixed_ips(new.fixed_ips),
         groups: new.groups,
@@ -305,10 +301,10 @@ fn described(new: New) -> Result<NewPort, Fault> {
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(asked): Body<OneOrMany<New>>,
+    Body(requested): Body<OneOrMany<PortCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let create = |plan: &mut Plan<'_>, new: &NewPort| decide::create(plan, new.clone());
-    common::create(&cloud, &editor(&caller)?, asked, described, create).await
+    common::create(&cloud, &editor(&caller)?, requested, described, create).await
 }
 
 /// `PUT /ports/{id}`
@@ -317,10 +313,10 @@ pub(crate) async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<PortUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::Port)?;
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::Port)?;
     check_vnic_type(changed.vnic_type.as_deref())?;
     let change = Change {
         name: changed.name,
@@ -337,11 +333,11 @@ pub(crate) async fn update(
         requested_node: changed.node.map(Option::unwrap_or_default),
         binding_profile: changed.profile.map(profile),
     };
-    let port = cloud.decide(&who, |plan| {
+    let port = cloud.decide(&requester, |plan| {
         seen.check::<Port>(plan, &id)?;
         decide::update(plan, id, change.clone())
     });
-    answer_one(&cloud, &who, port.await.map_err(fault)?).await
+    answer_one(&cloud, &requester, port.await.map_err(fault)?).await
 }
 
 /// `DELETE /ports/{id}`

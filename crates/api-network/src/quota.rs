@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use api::body::{Count, Rest, Truth};
+use api::body::{Count, LenientBool, Rest};
 use api::{Body, Caller, Fault, Json, One, Path, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use networks::quota::{self, DefaultQuota, Quota, Resource};
-use networks::{NetError, Networks, ProjectId, Who};
+use networks::{NetError, Networks, ProjectId, Requester};
 use serde_json::{Map, Value, json};
 
 use crate::Networking;
@@ -37,28 +37,28 @@ fn object(quota: &Quota) -> Map<String, Value> {
     Resource::ALL.into_iter().map(|resource| (resource.name().to_owned(), limit(quota.limit(resource)))).collect()
 }
 
-/// One's own project, or any for an admin.
-fn project(caller: &Caller, text: &str) -> Result<(Who, ProjectId), Fault> {
-    let who = viewer(caller)?;
+/// The caller's own project, or any for an administrator.
+fn project(caller: &Caller, text: &str) -> Result<(Requester, ProjectId), Fault> {
+    let requester = viewer(caller)?;
     let project: ProjectId = text.parse().map_err(|_| Fault::not_found("There is no such project."))?;
-    if who.owns(&project) {
-        Ok((who, project))
+    if requester.owns(&project) {
+        Ok((requester, project))
     } else {
-        Err(Fault::forbidden("Only an administrator sees the quotas of another project."))
+        Err(Fault::forbidden("Only an administrator may view the quotas of another project."))
     }
 }
 
-/// `GET /quotas`: those that differ from the defaults.
+/// `GET /quotas`: the quotas that differ from the defaults.
 async fn list(State(cloud): State<Networks>, caller: Caller) -> Result<Json<Value>, Fault> {
-    let who = viewer(&caller)?;
-    if !who.admin {
-        return Err(Fault::forbidden("Only an administrator lists quotas."));
+    let requester = viewer(&caller)?;
+    if !requester.admin {
+        return Err(Fault::forbidden("Only an administrator may list quotas."));
     }
     let found =
         cloud.read(|reader| Ok((reader.all::<Quota>().collect::<Result<Vec<_>, _>>()?, DefaultQuota::read(reader)?.0)));
     let (found, defaults) = found.await.map_err(fault)?;
     let quotas = found.into_iter().map(|(quota, _)| {
-        let quota = defaults.beneath(quota);
+        let quota = defaults.apply_to(quota);
         let mut object = object(&quota);
         object.insert("tenant_id".into(), json!(quota.project.as_str()));
         object.insert("project_id".into(), json!(quota.project.as_str()));
@@ -67,10 +67,10 @@ async fn list(State(cloud): State<Networks>, caller: Caller) -> Result<Json<Valu
     Ok(Json(json!({ "quotas": quotas.collect::<Vec<_>>() })))
 }
 
-/// `GET /quotas/project`: which project a request is for.
+/// `GET /quotas/project`: the project of the request.
 async fn tenant(caller: Caller) -> Result<Json<Value>, Fault> {
-    let who = viewer(&caller)?;
-    let project = json!({ "tenant_id": who.project.as_str(), "project_id": who.project.as_str() });
+    let requester = viewer(&caller)?;
+    let project = json!({ "tenant_id": requester.project.as_str(), "project_id": requester.project.as_str() });
     Ok(Json(json!({ "project": project, "tenant": project })))
 }
 
@@ -85,7 +85,7 @@ async fn show(State(cloud): State<Networks>, caller: Caller, Path(id): Path<Stri
 async fn default(State(cloud): State<Networks>, caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
     let (_, project) = project(&caller, &id)?;
     let (defaults, _) = cloud.read(|reader| Ok(DefaultQuota::read(reader)?)).await.map_err(fault)?;
-    Ok(Json(json!({ "quota": object(&defaults.beneath(Quota::default_of(project))) })))
+    Ok(Json(json!({ "quota": object(&defaults.apply_to(Quota::default_of(project))) })))
 }
 
 /// `GET /quotas/{project}/details`
@@ -109,22 +109,22 @@ api::body! {
         "project_id" => _project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => _tenant: Option<Project>,
-        /// Refuses a limit below what is used.
-        "check_limit" => check_limit: Option<Truth>,
-        /// Sets the limit all the same.
-        "force" => force: Option<Truth>,
+        /// Rejects a limit below the current usage.
+        "check_limit" => check_limit: Option<LenientBool>,
+        /// Sets the limit regardless of usage.
+        "force" => force: Option<LenientBool>,
         /// By resource; -1: no limit.
         "*" => limits: Rest,
     }
 }
 
-/// A limit; `None`: none.
-fn wanted((name, value): (String, Value), cx: &RequestCx) -> Result<(Resource, Option<u64>), Fault> {
+/// Parses a limit. `None` means unlimited.
+fn parse_limit((name, value): (String, Value), cx: &RequestCx) -> Result<(Resource, Option<u64>), Fault> {
     let unknown = || Fault::bad_request(format!("Unrecognized attribute(s) '{name:.64}'"));
     let resource = Resource::named(&name).ok_or_else(unknown)?;
     let limit = api::body::read::<Count<-1, { u32::MAX as i64 }>>(value, cx);
     let limit = limit.map_err(|_| {
-        Fault::bad_request(format!("Invalid input for {name}. Reason: it is no whole number in -1..=4294967295."))
+        Fault::bad_request(format!("Invalid input for {name}. Reason: it is not an integer in -1..=4294967295."))
     })?;
     Ok((resource, u64::try_from(limit).ok()))
 }
@@ -136,20 +136,20 @@ async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(asked): Body<One<Limits>>,
+    Body(requested): Body<One<Limits>>,
 ) -> Result<Json<Value>, Fault> {
     seen.refuse()?;
-    let (who, project) = project(&caller, &id)?;
+    let (requester, project) = project(&caller, &id)?;
     caller.require_admin()?;
-    let given = asked.limits.into_iter().filter(|(_, value)| !value.is_null());
-    let changes = given.map(|limit| wanted(limit, &cx)).collect::<Result<BTreeMap<_, _>, _>>()?;
-    let checked = asked.check_limit.unwrap_or(false) && !asked.force.unwrap_or(false);
-    let quota = cloud.decide(&who, |plan| {
+    let given = requested.limits.into_iter().filter(|(_, value)| !value.is_null());
+    let changes = given.map(|limit| parse_limit(limit, &cx)).collect::<Result<BTreeMap<_, _>, _>>()?;
+    let checked = requested.check_limit.unwrap_or(false) && !requested.force.unwrap_or(false);
+    let quota = cloud.decide(&requester, |plan| {
         let low = |resource: &Resource, most: u64| checked && quota::used(plan.reader(), &project, *resource) > most;
         if let Some((resource, most)) =
             changes.iter().filter_map(|(resource, most)| Some((resource, (*most)?))).find(|(of, most)| low(of, *most))
         {
-            let text = format!("Quota limit {most} for {} is less than what the project has already", resource.name());
+            let text = format!("Quota limit {most} for {} is less than the project's current usage", resource.name());
             return Err(NetError::Invalid(text));
         }
         let (txn, quota) = quota::set(plan.reader(), &project, &changes)?;
@@ -159,7 +159,7 @@ async fn update(
     Ok(Json(json!({ "quota": object(&quota.await.map_err(fault)?) })))
 }
 
-/// `DELETE /quotas/{project}`: back to the defaults.
+/// `DELETE /quotas/{project}`: resets to the defaults.
 async fn delete(
     State(cloud): State<Networks>,
     caller: Caller,
@@ -167,9 +167,9 @@ async fn delete(
     seen: IfMatch,
 ) -> Result<StatusCode, Fault> {
     seen.refuse()?;
-    let (who, project) = project(&caller, &id)?;
+    let (requester, project) = project(&caller, &id)?;
     caller.require_admin()?;
-    let reset = cloud.decide(&who, |plan| {
+    let reset = cloud.decide(&requester, |plan| {
         if let Some(txn) = quota::reset(plan.reader(), &project)? {
             plan.merge(txn);
         }

@@ -1,59 +1,64 @@
-//! A resource of the API: what it is called, and its attributes. From these follow what clients are shown, by what they filter and
-//! sort, and the list of collections.
+//! An API resource: its names and attributes. They determine responses, filters, sort keys and the list of collections.
 
-use networks::plan::Owned;
-use networks::{NetError, Who};
+use networks::plan::OwnedResource;
+use networks::{NetError, Requester};
 use serde_json::{Map, Value, json};
 use store::Reader;
 
 use crate::agent::Agent;
 use crate::list::{Query, Source};
 
-/// The attributes of one thing, as clients see them.
+/// The attributes of one resource, as clients see them.
 pub(crate) type Object = Map<String, Value>;
 
-/// Around what a thing is shown.
-pub(crate) struct Around<'a> {
+/// The context for rendering a resource.
+pub(crate) struct RenderContext<'a> {
     pub(crate) reader: &'a Reader<'a>,
-    pub(crate) who: &'a Who,
-    /// The agents of nodes, where these are asked for.
+    pub(crate) requester: &'a Requester,
+    /// The agents of nodes, if the request needs them.
     pub(crate) agents: &'a [Agent],
 }
 
-impl<'a> Around<'a> {
-    pub(crate) fn new(reader: &'a Reader<'a>, who: &'a Who) -> Around<'a> {
-        Around { reader, who, agents: &[] }
+impl<'a> RenderContext<'a> {
+    pub(crate) fn new(reader: &'a Reader<'a>, requester: &'a Requester) -> RenderContext<'a> {
+        RenderContext { reader, requester, agents: &[] }
     }
 }
 
 /// An attribute.
 pub(crate) struct Field<T> {
     pub(crate) name: &'static str,
-    pub(crate) value: fn(&T, &Around<'_>) -> Result<Value, NetError>,
-    /// Others do not see it.
+    pub(crate) value: fn(&T, &RenderContext<'_>) -> Result<Value, NetError>,
+    /// Visible only to administrators.
     pub(crate) for_admins: bool,
-    /// Lists are filtered by it, and it is not shown.
+    /// Usable as a filter, but not shown.
     pub(crate) is_hidden: bool,
 }
 
 impl<T> Field<T> {
-    pub(crate) const fn new(name: &'static str, value: fn(&T, &Around<'_>) -> Result<Value, NetError>) -> Field<T> {
+    pub(crate) const fn new(
+        name: &'static str,
+        value: fn(&T, &RenderContext<'_>) -> Result<Value, NetError>,
+    ) -> Field<T> {
         Field { name, value, for_admins: false, is_hidden: false }
     }
 
     pub(crate) const fn for_admins(
         name: &'static str,
-        value: fn(&T, &Around<'_>) -> Result<Value, NetError>,
+        value: fn(&T, &RenderContext<'_>) -> Result<Value, NetError>,
     ) -> Field<T> {
         Field { for_admins: true, ..Field::new(name, value) }
     }
 
-    pub(crate) const fn hidden(name: &'static str, value: fn(&T, &Around<'_>) -> Result<Value, NetError>) -> Field<T> {
+    pub(crate) const fn hidden(
+        name: &'static str,
+        value: fn(&T, &RenderContext<'_>) -> Result<Value, NetError>,
+    ) -> Field<T> {
         Field { is_hidden: true, ..Field::new(name, value) }
     }
 }
 
-/// A list of attributes: `"name" => |thing| value`; a second argument is what stands [around](Around).
+/// A list of attributes: `"name" => |thing| value`. An optional second argument is the [`RenderContext`].
 macro_rules! fields {
     ($($name:literal => |$it:pat_param $(, $around:pat_param)?| $value:expr),+ $(,)?) => {
         &[$($crate::resource::Field::new($name, $crate::resource::fields!(@ $it $(, $around)? => $value))),+]
@@ -63,54 +68,54 @@ macro_rules! fields {
 }
 pub(crate) use fields;
 
-/// An extension of the API: its alias, its name, and what it does.
+/// An API extension: alias, name and description.
 pub(crate) type Extension = (&'static str, &'static str, &'static str);
 
-/// Something that is listed.
-pub(crate) trait Shown: Sized + 'static {
+/// An object that the API shows.
+pub(crate) trait ApiObject: Sized + 'static {
     /// Its name in a body.
     const ONE: &'static str;
-    /// The name of several in a body.
+    /// Its plural name in a body.
     const MANY: &'static str;
     /// The name of its collection in a path.
     const PATH: &'static str;
-    /// The extensions of the API that it brings.
+    /// The API extensions that it provides.
     const EXTENSIONS: &'static [Extension] = &[];
     /// Its attributes.
     const FIELDS: &'static [&'static [Field<Self>]];
 
-    /// The attributes that `who` may see.
-    fn fields(who: &Who) -> impl Iterator<Item = &'static Field<Self>> {
-        Self::FIELDS.iter().copied().flatten().filter(|field| who.admin || !field.for_admins)
+    /// The attributes that `requester` may see.
+    fn fields(requester: &Requester) -> impl Iterator<Item = &'static Field<Self>> {
+        Self::FIELDS.iter().copied().flatten().filter(|field| requester.admin || !field.for_admins)
     }
 
-    /// The object with those attributes that `wanted` names; nothing: all.
-    fn object(&self, around: &Around<'_>, wanted: &[String]) -> Result<Object, NetError> {
+    /// The object with the attributes named in `wanted`, or all if that is empty.
+    fn object(&self, context: &RenderContext<'_>, wanted: &[String]) -> Result<Object, NetError> {
         let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name);
-        let fields = Self::fields(around.who).filter(|field| !field.is_hidden && is_wanted(field.name));
-        fields.map(|field| Ok((field.name.to_owned(), (field.value)(self, around)?))).collect()
+        let fields = Self::fields(context.requester).filter(|field| !field.is_hidden && is_wanted(field.name));
+        fields.map(|field| Ok((field.name.to_owned(), (field.value)(self, context)?))).collect()
     }
 }
 
 /// A stored resource.
-pub(crate) trait Resource: Shown + Owned + Send {
-    /// Whether it may be seen by those who do not own it.
-    fn is_public(&self, around: &Around<'_>) -> Result<bool, NetError> {
-        Ok(self.is_shared_with(around.reader, &around.who.project))
+pub(crate) trait Resource: ApiObject + OwnedResource + Send {
+    /// Whether it is visible to the requester without being owned.
+    fn is_public(&self, context: &RenderContext<'_>) -> Result<bool, NetError> {
+        Ok(self.is_shared_with(context.reader, &context.requester.project))
     }
 
-    /// Where a list looks for it. Filters and visibility are applied afterwards, so it may be too much.
-    fn sources(around: &Around<'_>, query: &Query) -> Result<Vec<Source>, NetError>;
+    /// The sources for a list. They may be a superset, since filters and visibility are applied afterwards.
+    fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError>;
 }
 
-/// What resources without a name have.
-pub(crate) const fn nameless<T: Owned>() -> [Field<T>; 7] {
+/// The standard attributes of resources without a name.
+pub(crate) const fn nameless<T: OwnedResource>() -> [Field<T>; 7] {
     let [_name, others @ ..] = standard();
     others
 }
 
-/// What all stored resources have.
-pub(crate) const fn standard<T: Owned>() -> [Field<T>; 8] {
+/// The standard attributes of all stored resources.
+pub(crate) const fn standard<T: OwnedResource>() -> [Field<T>; 8] {
     [
         Field::new("name", |it, _| Ok(json!(it.standard().name))),
         Field::new("description", |it, _| Ok(json!(it.standard().description))),

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use api::body::{List, Nullable, OrEmpty, OrNull, Truth, Unsupported};
+use api::body::{LenientBool, List, Nullable, OrEmpty, OrNull, UnsupportedMember};
 use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
 use axum::extract::State;
 use http::StatusCode;
 use networks::plan::Plan;
 use networks::router::{self as decide, Change, Interface, NewRouter, Route};
-use networks::{Kind, NetError, Networks, Port, PortId, Router, RouterId, SubnetId, keys};
+use networks::{NetError, NetResourceKind, Networks, Port, PortId, Router, RouterId, SubnetId, keys};
 use serde_json::{Value, json};
 
 use crate::common::{self, answer_one, editor, id_of};
@@ -17,11 +17,11 @@ use crate::gateway::{self, Gateway};
 use crate::if_match::IfMatch;
 use crate::kinds::{Id, Label, Project, owner};
 use crate::list::{Query, Source};
-use crate::resource::{Around, Extension, Field, Resource, Shown, fields, standard};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 use crate::subnet::{HostRoute, routes, shown_routes};
 use crate::zone;
 
-impl Shown for Router {
+impl ApiObject for Router {
     const ONE: &'static str = "router";
     const MANY: &'static str = "routers";
     const PATH: &'static str = "routers";
@@ -32,19 +32,23 @@ impl Shown for Router {
             "Gateways of routers with and without source NAT",
         ),
         ("extraroute", "Neutron Extra Route", "Static routes of routers"),
-        ("extraroute-atomic", "Atomically add/remove extra routes", "Static routes come and go one by one"),
+        (
+            "extraroute-atomic",
+            "Atomically add/remove extra routes",
+            "Static routes can be added and removed individually",
+        ),
         ("router", "Neutron L3 Router", "Routers between the networks of a project"),
-        ("router_availability_zone", "Router Availability Zone", "Routers may name availability zones"),
+        ("router_availability_zone", "Router Availability Zone", "Availability zone hints for routers"),
     ];
     const FIELDS: &'static [&'static [Field<Router>]] = &[
         fields![
             "id" => |it| it.id.to_string(),
             "admin_state_up" => |it| it.admin_state_up,
             "status" => |_| "ACTIVE",
-            "external_gateway_info" => |it, around| gateway::shown(around.reader, it)?,
+            "external_gateway_info" => |it, context| gateway::shown(context.reader, it)?,
             "routes" => |it| shown_routes(&it.routes),
             "availability_zone_hints" => |it| it.zone_hints,
-            // It is wherever its networks are.
+            // A router exists wherever its networks are.
             "availability_zones" => |it| it.zone_hints,
         ],
         &standard(),
@@ -52,70 +56,70 @@ impl Shown for Router {
 }
 
 impl Resource for Router {
-    fn sources(around: &Around<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
+    fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
         Ok(vec![match (Source::by_id(query), query.only("name")) {
             (Some(one), _) => one,
-            (None, Some(name)) if around.who.admin => Source::Term(keys::ROUTERS, keys::named(name)),
-            (None, Some(name)) => Source::Term(keys::ROUTERS, keys::named_in(&around.who.project, name)),
-            (None, None) if around.who.admin => Source::All,
-            (None, None) => Source::Term(keys::ROUTERS, around.who.project.to_string()),
+            (None, Some(name)) if context.requester.admin => Source::Term(keys::ROUTERS, keys::named(name)),
+            (None, Some(name)) => Source::Term(keys::ROUTERS, keys::named_in(&context.requester.project, name)),
+            (None, None) if context.requester.admin => Source::All,
+            (None, None) => Source::Term(keys::ROUTERS, context.requester.project.to_string()),
         }])
     }
 }
 
 api::body! {
-    /// A router to be made.
-    pub(crate) struct New in "router" / "routers" up to 50 {
+    /// A router to create.
+    pub(crate) struct RouterCreate in "router" / "routers" up to 50 {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
         "project_id" => project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
-        "admin_state_up" => admin_state_up: Option<Truth>,
-        /// How it leads out of the cloud.
+        "admin_state_up" => admin_state_up: Option<LenientBool>,
+        /// Its external gateway.
         "external_gateway_info" => gateway: OrNull<Gateway>,
-        "routes" => _routes: Unsupported,
-        "distributed" => _distributed: Unsupported,
-        "ha" => _ha: Unsupported,
-        "flavor_id" => _flavor: Unsupported,
-        "service_type_id" => _service_type: Unsupported,
-        /// Availability zones of the cell. A router is there in all of them, wherever its networks are.
+        "routes" => _routes: UnsupportedMember,
+        "distributed" => _distributed: UnsupportedMember,
+        "ha" => _ha: UnsupportedMember,
+        "flavor_id" => _flavor: UnsupportedMember,
+        "service_type_id" => _service_type: UnsupportedMember,
+        /// Availability zones of the cell. A router is available in all zones regardless.
         "availability_zone_hints" => zones: OrEmpty<Label>,
-        "enable_ndp_proxy" => _ndp_proxy: Unsupported,
-        "enable_default_route_bfd" => _bfd: Unsupported,
-        "enable_default_route_ecmp" => _ecmp: Unsupported,
+        "enable_ndp_proxy" => _ndp_proxy: UnsupportedMember,
+        "enable_default_route_bfd" => _bfd: UnsupportedMember,
+        "enable_default_route_ecmp" => _ecmp: UnsupportedMember,
     }
 }
 
 api::body! {
     /// Changes to a router.
-    pub(crate) struct Changed in "router" {
+    pub(crate) struct RouterUpdate in "router" {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
-        "admin_state_up" => admin_state_up: Option<Truth>,
-        /// How it leads out of the cloud; null takes that away.
+        "admin_state_up" => admin_state_up: Option<LenientBool>,
+        /// Its external gateway; null removes it.
         "external_gateway_info" => gateway: Nullable<Gateway>,
-        /// All static routes from now on.
+        /// Replaces all static routes.
         "routes" => routes: OrEmpty<HostRoute>,
-        "distributed" => _distributed: Unsupported,
-        "ha" => _ha: Unsupported,
-        "flavor_id" => _flavor: Unsupported,
-        /// They are named when a router is made.
-        "availability_zone_hints" => _zones: Unsupported,
-        "enable_ndp_proxy" => _ndp_proxy: Unsupported,
-        "enable_default_route_bfd" => _bfd: Unsupported,
-        "enable_default_route_ecmp" => _ecmp: Unsupported,
+        "distributed" => _distributed: UnsupportedMember,
+        "ha" => _ha: UnsupportedMember,
+        "flavor_id" => _flavor: UnsupportedMember,
+        /// Can be set only at creation.
+        "availability_zone_hints" => _zones: UnsupportedMember,
+        "enable_ndp_proxy" => _ndp_proxy: UnsupportedMember,
+        "enable_default_route_bfd" => _bfd: UnsupportedMember,
+        "enable_default_route_ecmp" => _ecmp: UnsupportedMember,
     }
 }
 
-fn described(new: New) -> Result<NewRouter, Fault> {
+fn described(new: RouterCreate) -> Result<NewRouter, Fault> {
     Ok(NewRouter {
         name: new.name.unwrap_or_default(),
         description: new.description.unwrap_or_default(),
         project: owner(new.project, new.tenant)?,
         admin_state_up: new.admin_state_up.unwrap_or(true),
         zone_hints: new.zones.unwrap_or_default(),
-        gateway: gateway::wanted(new.gateway)?,
+        gateway: gateway::requested(new.gateway)?,
     })
 }
 
@@ -123,14 +127,14 @@ fn described(new: New) -> Result<NewRouter, Fault> {
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(asked): Body<OneOrMany<New>>,
+    Body(requested): Body<OneOrMany<RouterCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = editor(&caller)?;
+    let requester = editor(&caller)?;
     let create = |plan: &mut Plan<'_>, new: &NewRouter| {
         zone::check_hints(plan.reader(), &new.zone_hints)?;
         decide::create(plan, new.clone())
     };
-    common::create(&cloud, &who, asked, described, create).await
+    common::create(&cloud, &requester, requested, described, create).await
 }
 
 /// `PUT /routers/{id}`
@@ -139,22 +143,22 @@ pub(crate) async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<RouterUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::Router)?;
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::Router)?;
     let change = Change {
         name: changed.name,
         description: changed.description,
         admin_state_up: changed.admin_state_up,
-        gateway: changed.gateway.map(gateway::wanted).transpose()?,
+        gateway: changed.gateway.map(gateway::requested).transpose()?,
         routes: routes(changed.routes),
     };
-    let router = cloud.decide(&who, |plan| {
+    let router = cloud.decide(&requester, |plan| {
         seen.check::<Router>(plan, &id)?;
         decide::update(plan, id, change.clone())
     });
-    answer_one(&cloud, &who, router.await.map_err(fault)?).await
+    answer_one(&cloud, &requester, router.await.map_err(fault)?).await
 }
 
 /// `DELETE /routers/{id}`
@@ -179,17 +183,17 @@ async fn change_routes(
     caller: &Caller,
     id: &str,
     seen: IfMatch,
-    Routes { routes: asked }: Routes,
+    Routes { routes: requested }: Routes,
     decide: fn(&mut Plan<'_>, RouterId, &[Route]) -> Result<Router, NetError>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(caller)?;
-    let id = id_of(id, Kind::Router)?;
-    let asked = routes(Some(asked)).unwrap_or_default();
-    let router = cloud.decide(&who, |plan| {
+    let requester = editor(caller)?;
+    let id = id_of(id, NetResourceKind::Router)?;
+    let requested = routes(Some(requested)).unwrap_or_default();
+    let router = cloud.decide(&requester, |plan| {
         seen.check::<Router>(plan, &id)?;
-        decide(plan, id, &asked)
+        decide(plan, id, &requested)
     });
-    answer_one(cloud, &who, router.await.map_err(fault)?).await
+    answer_one(cloud, &requester, router.await.map_err(fault)?).await
 }
 
 /// `PUT /routers/{id}/add_extraroutes`
@@ -198,9 +202,9 @@ pub(crate) async fn add_routes(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(asked): Body<One<Routes>>,
+    Body(requested): Body<One<Routes>>,
 ) -> Result<Json<Value>, Fault> {
-    change_routes(&cloud, &caller, &id, seen, asked, decide::add_routes).await
+    change_routes(&cloud, &caller, &id, seen, requested, decide::add_routes).await
 }
 
 /// `PUT /routers/{id}/remove_extraroutes`
@@ -209,9 +213,9 @@ pub(crate) async fn remove_routes(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(asked): Body<One<Routes>>,
+    Body(requested): Body<One<Routes>>,
 ) -> Result<Json<Value>, Fault> {
-    change_routes(&cloud, &caller, &id, seen, asked, decide::remove_routes).await
+    change_routes(&cloud, &caller, &id, seen, requested, decide::remove_routes).await
 }
 
 api::body! {
@@ -219,11 +223,11 @@ api::body! {
     pub(crate) struct ByPortOrSubnet {
         "port_id" => port: Option<Id<PortId>>,
         "subnet_id" => subnet: Option<Id<SubnetId>>,
-        "advertise_host" => _advertise_host: Unsupported,
+        "advertise_host" => _advertise_host: UnsupportedMember,
     }
 }
 
-/// An interface that came or went: the whole port, or only what it has of `subnet`.
+/// The response for an added or removed interface: the whole port, or only its part in `subnet`.
 fn shown(router: &Router, port: &Port, subnet: SubnetId, is_whole: bool) -> Json<Value> {
     let subnets = port.fixed_ips.iter().map(|fixed| fixed.subnet).filter(|of| is_whole || *of == subnet);
     let subnets: BTreeSet<String> = subnets.map(|subnet| subnet.to_string()).collect();
@@ -247,8 +251,8 @@ pub(crate) async fn add_interface(
     seen: IfMatch,
     Body(ByPortOrSubnet { port, subnet, .. }): Body<ByPortOrSubnet>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::Router)?;
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::Router)?;
     let by = match (port, subnet) {
         (Some(port), None) => Interface::Port(port),
         (None, Some(subnet)) => Interface::Subnet(subnet),
@@ -259,7 +263,7 @@ pub(crate) async fn add_interface(
             return Err(Fault::bad_request("Either subnet_id or port_id must be specified").kind("BadRequest"));
         }
     };
-    let added = cloud.decide(&who, |plan| {
+    let added = cloud.decide(&requester, |plan| {
         seen.check::<Router>(plan, &id)?;
         decide::add_interface(plan, id, by)
     });
@@ -275,9 +279,9 @@ pub(crate) async fn remove_interface(
     seen: IfMatch,
     Body(ByPortOrSubnet { port, subnet, .. }): Body<ByPortOrSubnet>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::Router)?;
-    let removed = cloud.decide(&who, |plan| {
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::Router)?;
+    let removed = cloud.decide(&requester, |plan| {
         seen.check::<Router>(plan, &id)?;
         decide::remove_interface(plan, id, port, subnet)
     });

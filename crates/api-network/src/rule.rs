@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use api::body::{Any, Count, OrNull, Text, Those, Unsupported};
+use api::body::{Any, BodyItems, Count, OrNull, Text, UnsupportedMember};
 use api::{Body, Caller, Fault, Json, OneOrMany, Path};
 use axum::extract::State;
 use http::StatusCode;
@@ -13,7 +13,9 @@ use networks::ProjectId;
 use networks::group::{self as decide, NewRule};
 use networks::keys::{self, GroupTerm};
 use networks::plan::Plan;
-use networks::{GroupId, Kind, NetError, Networks, Remote, RuleDirection, RuleId, SecurityGroup, SecurityRule, Who};
+use networks::{
+    GroupId, NetError, NetResourceKind, Networks, Remote, Requester, RuleDirection, RuleId, SecurityGroup, SecurityRule,
+};
 use serde_json::{Value, json};
 use store::{Reader, Record};
 
@@ -21,11 +23,11 @@ use crate::common::{self, editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::{AnyRange, Id, Label, Project, Range};
-use crate::list::{Listed, Query};
-use crate::resource::{Around, Field, Shown, fields};
+use crate::list::{Listable, Query};
+use crate::resource::{ApiObject, Field, RenderContext, fields};
 use crate::tags::Tagged;
 
-/// A rule as the API shows it: with what it has of its group.
+/// A rule as the API shows it, with its group's id and project.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
     group: GroupId,
@@ -57,7 +59,7 @@ impl Rule {
     }
 }
 
-impl Shown for Rule {
+impl ApiObject for Rule {
     const ONE: &'static str = "security_group_rule";
     const MANY: &'static str = "security_group_rules";
     const PATH: &'static str = "security-group-rules";
@@ -75,7 +77,7 @@ impl Shown for Rule {
         "port_range_min" => |it| it.rule.port_min,
         "port_range_max" => |it| it.rule.port_max,
         "remote_ip_prefix" => |it| it.prefix(),
-        "normalized_cidr" => |it| match it.rule.remote.meant() {
+        "normalized_cidr" => |it| match it.rule.remote.normalized() {
             Remote::Prefix(prefix) => Some(prefix.to_string()),
             Remote::Any | Remote::Group(_) => None,
         },
@@ -90,8 +92,8 @@ impl Shown for Rule {
 }
 
 impl Tagged for Rule {
-    fn tags(reader: &Reader<'_>, who: &Who, id: Uuid) -> Result<BTreeSet<String>, NetError> {
-        Ok(decide::find_rule(reader, who, RuleId::from_uuid(id))?.1.tags)
+    fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError> {
+        Ok(decide::find_rule(reader, requester, RuleId::from_uuid(id))?.1.tags)
     }
 
     fn set_tags(
@@ -104,18 +106,19 @@ impl Tagged for Rule {
     }
 }
 
-impl Listed for Rule {
-    const KIND: Kind = Kind::SecurityRule;
+impl Listable for Rule {
+    const KIND: NetResourceKind = NetResourceKind::SecurityRule;
 
     fn walk<'a>(
-        around: &'a Around<'a>,
+        context: &'a RenderContext<'a>,
         query: &Query,
         from: Option<&str>,
         back: bool,
     ) -> Result<Box<dyn Iterator<Item = Result<Rule, NetError>> + 'a>, NetError> {
-        let (reader, who) = (around.reader, around.who);
+        let (reader, requester) = (context.reader, context.requester);
         if let Some(Ok(group)) = query.only("security_group_id").map(str::parse::<GroupId>) {
-            let group = reader.get::<SecurityGroup>(&group)?.map(|(group, _)| group).filter(|group| owns(who, group));
+            let group =
+                reader.get::<SecurityGroup>(&group)?.map(|(group, _)| group).filter(|group| owns(requester, group));
             let behind = |rule: &Rule| {
                 from.is_none_or(|from| (rule.id_text().as_str() < from) == back && rule.id_text() != from)
             };
@@ -126,7 +129,7 @@ impl Listed for Rule {
             }
             return Ok(Box::new(rules.into_iter().map(Ok)));
         }
-        let prefix = if who.admin { keys::RULES.to_owned() } else { keys::rules_of(&who.project) };
+        let prefix = if requester.admin { keys::RULES.to_owned() } else { keys::rules_of(&requester.project) };
         let from = from.map(|from| format!("{prefix}{from}"));
         let between = if back { (None, from.as_deref()) } else { (from.as_deref(), None) };
         let terms = reader.terms_under(keys::GROUPS, &prefix, between);
@@ -147,10 +150,10 @@ impl Listed for Rule {
         })))
     }
 
-    fn find(around: &Around<'_>, id: &str) -> Result<Option<Rule>, NetError> {
+    fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<Rule>, NetError> {
         let Ok(id) = id.parse::<RuleId>() else { return Ok(None) };
-        let found = around.reader.by::<SecurityGroup>(keys::GROUPS, &GroupTerm::Rule(id).text()).next().transpose()?;
-        let group = found.map(|(group, _)| group).filter(|group| owns(around.who, group));
+        let found = context.reader.by::<SecurityGroup>(keys::GROUPS, &GroupTerm::Rule(id).text()).next().transpose()?;
+        let group = found.map(|(group, _)| group).filter(|group| owns(context.requester, group));
         Ok(group.and_then(|group| Rule::all_of(&group).find(|rule| rule.rule.id == id)))
     }
 
@@ -159,13 +162,13 @@ impl Listed for Rule {
     }
 }
 
-fn owns(who: &Who, group: &SecurityGroup) -> bool {
-    who.owns(&group.standard.project)
+fn owns(requester: &Requester, group: &SecurityGroup) -> bool {
+    requester.owns(&group.standard.project)
 }
 
 api::body! {
-    /// A rule to be made.
-    pub(crate) struct New in "security_group_rule" / "security_group_rules" up to 50 {
+    /// A rule to create.
+    pub(crate) struct RuleCreate in "security_group_rule" / "security_group_rules" up to 50 {
         "security_group_id" => group: Id<GroupId>,
         /// `ingress` or `egress`.
         "direction" => direction: Text<0, 255>,
@@ -177,7 +180,7 @@ api::body! {
         "port_range_max" => port_max: OrNull<Count<0, 65_535>>,
         "remote_ip_prefix" => remote_prefix: OrNull<Range>,
         "remote_group_id" => remote_group: OrNull<Text<0, 255>>,
-        "remote_address_group_id" => _address_group: Unsupported,
+        "remote_address_group_id" => _address_group: UnsupportedMember,
         "description" => description: Option<Label>,
         "project_id" => _project: Option<Project>,
         /// The old name of `project_id`.
@@ -185,7 +188,7 @@ api::body! {
     }
 }
 
-fn described(new: New) -> Result<NewRule, Fault> {
+fn described(new: RuleCreate) -> Result<NewRule, Fault> {
     let direction = match new.direction.to_ascii_lowercase().as_str() {
         "ingress" => RuleDirection::Ingress,
         "egress" => RuleDirection::Egress,
@@ -197,8 +200,8 @@ fn described(new: New) -> Result<NewRule, Fault> {
         Some(text) if text.eq_ignore_ascii_case("IPv6") => true,
         Some(other) => return Err(not_in("ethertype", other, "['IPv4', 'IPv6']")),
     };
-    // Whatever does not look like an id is the id of nothing.
-    let group = new.remote_group.map(|text| id_of::<GroupId>(&text, Kind::SecurityGroup)).transpose()?;
+    // A malformed id is reported as not found.
+    let group = new.remote_group.map(|text| id_of::<GroupId>(&text, NetResourceKind::SecurityGroup)).transpose()?;
     let remote = match (new.remote_prefix, group) {
         (None, None) => Remote::Any,
         (Some(AnyRange { range, .. }), None) => Remote::Prefix(range),
@@ -226,20 +229,21 @@ fn not_in(name: &str, found: &str, choices: &str) -> Fault {
     Fault::bad_request(format!("Invalid input for {name}. Reason: '{found}' is not in {choices}."))
 }
 
-fn protocol(asked: Option<Value>) -> Result<Option<String>, Fault> {
-    match asked {
+fn protocol(requested: Option<Value>) -> Result<Option<String>, Fault> {
+    match requested {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) if (1..=32).contains(&text.len()) => Ok(Some(text)),
         Some(Value::Number(number)) => Ok(Some(number.to_string())),
         Some(_) => {
-            let text = "Security group rule protocol is not supported: it is no name and no number. Leave it out for all protocols.";
+            let text = "Security group rule protocol is not supported: it is neither a name nor a number. Omit it for all \
+             protocols.";
             Err(Fault::bad_request(text).kind("SecurityGroupRuleInvalidProtocol"))
         }
     }
 }
 
-fn shown(around: &Around<'_>, rules: &[Rule], listed: bool) -> Result<Value, NetError> {
-    let mut objects = rules.iter().map(|rule| rule.object(around, &[])).collect::<Result<Vec<_>, _>>()?;
+fn shown(context: &RenderContext<'_>, rules: &[Rule], listed: bool) -> Result<Value, NetError> {
+    let mut objects = rules.iter().map(|rule| rule.object(context, &[])).collect::<Result<Vec<_>, _>>()?;
     Ok(if listed { json!({ Rule::MANY: objects }) } else { json!({ Rule::ONE: objects.pop() }) })
 }
 
@@ -247,32 +251,33 @@ fn shown(around: &Around<'_>, rules: &[Rule], listed: bool) -> Result<Value, Net
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(Those { all, listed }): Body<OneOrMany<New>>,
+    Body(BodyItems { all, listed }): Body<OneOrMany<RuleCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = editor(&caller)?;
+    let requester = editor(&caller)?;
     let all = common::each(all, described)?;
-    let made = cloud.decide(&who, |plan| {
-        let made = decide::add_rules(plan, &all)?.into_iter().zip(&all);
-        let made: Vec<Rule> = made.map(|((project, rule), new)| Rule { group: new.group, project, rule }).collect();
-        shown(&Around::new(plan.reader(), plan.who()), &made, listed)
+    let created = cloud.decide(&requester, |plan| {
+        let created = decide::add_rules(plan, &all)?.into_iter().zip(&all);
+        let created: Vec<Rule> =
+            created.map(|((project, rule), new)| Rule { group: new.group, project, rule }).collect();
+        shown(&RenderContext::new(plan.reader(), plan.requester()), &created, listed)
     });
-    Ok((StatusCode::CREATED, Json(made.await.map_err(fault)?)))
+    Ok((StatusCode::CREATED, Json(created.await.map_err(fault)?)))
 }
 
-/// `POST /security-group-rules` that has happened: there is one rule that says what was asked for.
-pub(crate) async fn again(
+/// A replayed `POST /security-group-rules`: returns the existing rules that match the request.
+pub(crate) async fn replay_create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(Those { all, listed }): Body<OneOrMany<New>>,
+    Body(BodyItems { all, listed }): Body<OneOrMany<RuleCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = viewer(&caller)?;
+    let requester = viewer(&caller)?;
     let all = common::each(all, described)?;
     let found = cloud.read(|reader| {
         let found = all.iter().map(|new| {
-            let (group, rule) = decide::rule_like(reader, &who, new.clone())?;
+            let (group, rule) = decide::rule_like(reader, &requester, new.clone())?;
             Ok(Rule::of(&group, &rule))
         });
-        shown(&Around::new(reader, &who), &found.collect::<Result<Vec<_>, NetError>>()?, listed)
+        shown(&RenderContext::new(reader, &requester), &found.collect::<Result<Vec<_>, NetError>>()?, listed)
     });
     Ok((StatusCode::CREATED, Json(found.await.map_err(fault)?)))
 }
@@ -284,8 +289,8 @@ pub(crate) async fn delete(
     Path(id): Path<String>,
     seen: IfMatch,
 ) -> Result<StatusCode, Fault> {
-    let who = editor(&caller)?;
-    let id: RuleId = id_of(&id, Kind::SecurityRule)?;
-    cloud.decide(&who, |plan| decide::delete_rule(plan, id, seen.revision())).await.map_err(fault)?;
+    let requester = editor(&caller)?;
+    let id: RuleId = id_of(&id, NetResourceKind::SecurityRule)?;
+    cloud.decide(&requester, |plan| decide::delete_rule(plan, id, seen.revision())).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

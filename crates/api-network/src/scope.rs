@@ -1,11 +1,11 @@
-//! Address scopes. As in Neutron they have no descriptions, labels or revisions.
+//! Address scopes. As in Neutron they have no descriptions, tags or revisions.
 
-use api::body::{Count, OrNull, Truth};
+use api::body::{Count, LenientBool, OrNull};
 use api::{Body, Caller, Fault, Json, One, Path};
 use axum::extract::State;
 use http::StatusCode;
 use networks::scope::{self as decide, NewScope};
-use networks::{AddressScope, Kind, NetError, NetworkId, Networks, SubnetPool, keys, plan};
+use networks::{AddressScope, NetError, NetResourceKind, NetworkId, Networks, SubnetPool, keys, plan};
 use serde_json::Value;
 
 use crate::common::{self, answer_one, editor, id_of};
@@ -13,9 +13,9 @@ use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::{Label, Project, owner};
 use crate::list::{Query, Source};
-use crate::resource::{Around, Extension, Field, Resource, Shown, fields};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields};
 
-impl Shown for AddressScope {
+impl ApiObject for AddressScope {
     const ONE: &'static str = "address_scope";
     const MANY: &'static str = "address_scopes";
     const PATH: &'static str = "address-scopes";
@@ -32,40 +32,44 @@ impl Shown for AddressScope {
 }
 
 impl Resource for AddressScope {
-    fn sources(around: &Around<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
-        Ok(Source::by_id(query).map_or_else(|| common::sharable(around, query, keys::SCOPES), |one| vec![one]))
+    fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
+        Ok(Source::by_id(query).map_or_else(|| common::sharable(context, query, keys::SCOPES), |one| vec![one]))
     }
 }
 
-/// The address scope that a network is in with its subnets of an IP version.
-pub(crate) fn of_network(around: &Around<'_>, network: NetworkId, version: u8) -> Result<Option<String>, NetError> {
-    let subnets = plan::subnets(around.reader, network)?;
-    // Those of a version are all in the same one.
+/// The address scope of a network's subnets of one IP version.
+pub(crate) fn of_network(
+    context: &RenderContext<'_>,
+    network: NetworkId,
+    version: u8,
+) -> Result<Option<String>, NetError> {
+    let subnets = plan::subnets(context.reader, network)?;
+    // All subnets of one version are in the same scope.
     let pool = subnets.iter().filter(|(subnet, _)| subnet.ip_version() == version).find_map(|(it, _)| it.subnet_pool);
     let Some(pool) = pool else { return Ok(None) };
-    let pool = around.reader.get::<SubnetPool>(&pool)?;
+    let pool = context.reader.get::<SubnetPool>(&pool)?;
     Ok(pool.and_then(|(pool, _)| pool.scope).map(|scope| scope.to_string()))
 }
 
 api::body! {
-    /// An address scope to be made.
-    pub(crate) struct New in "address_scope" {
+    /// An address scope to create.
+    pub(crate) struct AddressScopeCreate in "address_scope" {
         "name" => name: Option<Label>,
         "ip_version" => ip_version: Count<4, 6>,
         "project_id" => project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
-        /// Whether every project may see it. For administrators.
-        "shared" => shared: OrNull<Truth>,
+        /// Whether every project may see it. Administrators only.
+        "shared" => shared: OrNull<LenientBool>,
     }
 }
 
 api::body! {
     /// Changes to an address scope.
-    pub(crate) struct Changed in "address_scope" {
+    pub(crate) struct AddressScopeUpdate in "address_scope" {
         "name" => name: Option<Label>,
-        /// Whether every project may see it. For administrators; it cannot be ended.
-        "shared" => shared: OrNull<Truth>,
+        /// Whether every project may see it. Administrators only; sharing cannot be undone.
+        "shared" => shared: OrNull<LenientBool>,
     }
 }
 
@@ -73,9 +77,9 @@ api::body! {
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(new): Body<One<New>>,
+    Body(new): Body<One<AddressScopeCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = editor(&caller)?;
+    let requester = editor(&caller)?;
     if new.ip_version == 5 {
         return Err(Fault::bad_request("Invalid input for ip_version. Reason: '5' is not in [4, 6]."));
     }
@@ -85,8 +89,8 @@ pub(crate) async fn create(
         ipv6: new.ip_version == 6,
         shared: new.shared.unwrap_or(false),
     };
-    let scope = cloud.decide(&who, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &who, scope).await?))
+    let scope = cloud.decide(&requester, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
+    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, scope).await?))
 }
 
 /// `PUT /address-scopes/{id}`
@@ -95,13 +99,13 @@ pub(crate) async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<AddressScopeUpdate>>,
 ) -> Result<Json<Value>, Fault> {
     seen.refuse()?;
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::AddressScope)?;
-    let scope = cloud.decide(&who, |plan| decide::update(plan, id, changed.name.clone(), changed.shared));
-    answer_one(&cloud, &who, scope.await.map_err(fault)?).await
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::AddressScope)?;
+    let scope = cloud.decide(&requester, |plan| decide::update(plan, id, changed.name.clone(), changed.shared));
+    answer_one(&cloud, &requester, scope.await.map_err(fault)?).await
 }
 
 /// `DELETE /address-scopes/{id}`

@@ -2,34 +2,38 @@
 
 use std::net::IpAddr;
 
-use api::body::{Count, Nullable, OrEmpty, OrNull, Text, Those, Truth, Unsupported};
+use api::body::{BodyItems, Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
 use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
 use axum::extract::State;
 use http::StatusCode;
 use ipnet::IpNet;
 use networks::address::Pool;
-use networks::plan::{Owned, Plan, Who};
-use networks::pool::{Size, Wanted, Which};
+use networks::plan::{OwnedResource, Plan, Requester};
+use networks::pool::{AllocationRequest, PoolChoice, Size};
 use networks::router::extend_gateways;
 use networks::subnet::{self as decide, Change, Gateway, NewSubnet, Range};
-use networks::{Ipv6Mode, Kind, NetError, Network, NetworkId, Networks, Subnet, SubnetPoolId, keys, policy};
+use networks::{Ipv6Mode, NetError, NetResourceKind, Network, NetworkId, Networks, Subnet, SubnetPoolId, keys, policy};
 use serde_json::{Value, json};
-use store::{Record, Rides};
+use store::{Hookable, Record};
 
 use crate::common::{self, answer, answer_one, editor, id_of};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
-use crate::kinds::{Id, Ip, Label, Net, Project, Strict, owner};
+use crate::kinds::{Id, Ip, Label, Net, Project, StrictCidr, owner};
 use crate::list::{Query, Source};
-use crate::resource::{Around, Extension, Field, Resource, Shown, fields, standard};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
 
-impl Shown for Subnet {
+impl ApiObject for Subnet {
     const ONE: &'static str = "subnet";
     const MANY: &'static str = "subnets";
     const PATH: &'static str = "subnets";
     const EXTENSIONS: &'static [Extension] = &[
-        ("subnet-external-network", "Subnet belongs to an external network", "Subnets say whether they lead outside"),
-        ("subnet-service-types", "Subnet service types", "Subnets may be for ports of some kinds of devices"),
+        (
+            "subnet-external-network",
+            "Subnet belongs to an external network",
+            "Subnets show whether their network is external",
+        ),
+        ("subnet-service-types", "Subnet service types", "Subnets may be restricted to certain device owners"),
         ("subnet_allocation", "Subnet Allocation", "Subnets get their ranges from subnet pools"),
     ];
     const FIELDS: &'static [&'static [Field<Subnet>]] = &[
@@ -52,19 +56,19 @@ impl Shown for Subnet {
             "service_types" => |it| it.service_types,
         ],
         &[
-            Field::hidden("shared", |it, around| {
-                let network = around.reader.get::<Network>(&it.network)?;
-                let project = &around.who.project;
+            Field::hidden("shared", |it, context| {
+                let network = context.reader.get::<Network>(&it.network)?;
+                let project = &context.requester.project;
                 Ok(json!(network.is_some_and(|(network, _)| policy::is_network_shared(
-                    around.reader,
+                    context.reader,
                     &network,
                     project
                 ))))
             }),
-            Field::new("router:external", |it, around| {
-                // There are few, and none is read for it.
+            Field::new("router:external", |it, context| {
+                // There are few external networks, and this decodes none.
                 let network = Network::key_of(&it.network);
-                Ok(json!(around.reader.keys_by(keys::NETWORKS, keys::EXTERNAL).any(|external| *external == network)))
+                Ok(json!(context.reader.keys_by(keys::NETWORKS, keys::EXTERNAL).any(|external| *external == network)))
             }),
             Field::hidden("segment_id", |_, _| Ok(Value::Null)),
             Field::hidden("dns_publish_fixed_ip", |_, _| Ok(json!(false))),
@@ -74,16 +78,17 @@ impl Shown for Subnet {
 }
 
 impl Resource for Subnet {
-    /// With its network.
-    fn is_public(&self, around: &Around<'_>) -> Result<bool, NetError> {
-        let Around { reader, who, .. } = around;
+    /// A subnet is visible if its network is.
+    fn is_public(&self, context: &RenderContext<'_>) -> Result<bool, NetError> {
+        let RenderContext { reader, requester, .. } = context;
         let network = reader.get::<Network>(&self.network)?.map(|(network, _)| network);
-        let is_seen =
-            |network: Network| who.owns(&network.standard.project) || network.is_shared_with(reader, &who.project);
-        Ok(network.is_some_and(is_seen))
+        let is_visible = |network: Network| {
+            requester.owns(&network.standard.project) || network.is_shared_with(reader, &requester.project)
+        };
+        Ok(network.is_some_and(is_visible))
     }
 
-    fn sources(around: &Around<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
+    fn sources(context: &RenderContext<'_>, query: &Query) -> Result<Vec<Source>, NetError> {
         let term = |term: String| Source::Term(keys::SUBNETS, term);
         let network = query.only("network_id").map(str::parse::<NetworkId>);
         let pool = query.only("subnetpool_id").and_then(|pool| pool.parse::<SubnetPoolId>().ok());
@@ -91,12 +96,12 @@ impl Resource for Subnet {
             (Some(one), ..) => vec![one],
             (None, None, None) if pool.is_some() => pool.map(|pool| term(keys::from_pool(pool))).into_iter().collect(),
             (None, Some(Ok(network)), _) => vec![term(keys::on(network))],
-            (None, _, Some(name)) if around.who.admin => vec![term(keys::named(name))],
-            (None, _, None) if around.who.admin => vec![Source::All],
+            (None, _, Some(name)) if context.requester.admin => vec![term(keys::named(name))],
+            (None, _, None) if context.requester.admin => vec![Source::All],
             (None, _, name) => {
-                let seen = [keys::SHARED, around.who.project.as_str()];
+                let seen = [keys::SHARED, context.requester.project.as_str()];
                 let seen = seen.map(|by| term(name.map_or_else(|| by.to_owned(), |name| keys::named_in(by, name))));
-                let shared = policy::networks_for(around.reader, &around.who.project);
+                let shared = policy::networks_for(context.reader, &context.requester.project);
                 shared.into_iter().map(|network| term(keys::on(network))).chain(seen).collect()
             }
         })
@@ -111,8 +116,8 @@ fn mode_text(mode: Ipv6Mode) -> &'static str {
     }
 }
 
-fn mode(asked: Option<&str>, name: &str) -> Result<Option<Ipv6Mode>, Fault> {
-    match asked {
+fn mode(requested: Option<&str>, name: &str) -> Result<Option<Ipv6Mode>, Fault> {
+    match requested {
         None => Ok(None),
         Some("slaac") => Ok(Some(Ipv6Mode::Slaac)),
         Some("dhcpv6-stateless") => Ok(Some(Ipv6Mode::DhcpStateless)),
@@ -125,7 +130,7 @@ fn mode(asked: Option<&str>, name: &str) -> Result<Option<Ipv6Mode>, Fault> {
 }
 
 api::body! {
-    /// Addresses from which ports get theirs.
+    /// An allocation pool.
     pub(crate) struct Addresses {
         "start" => start: Ip,
         "end" => end: Ip,
@@ -133,19 +138,19 @@ api::body! {
 }
 
 api::body! {
-    /// A route: where to, and by way of which address.
+    /// A route: destination and next hop.
     pub(crate) struct HostRoute {
         "destination" => destination: Net,
         "nexthop" => nexthop: Ip,
     }
 }
 
-fn pools(asked: Option<Vec<Addresses>>) -> Result<Option<Vec<Pool>>, Fault> {
+fn pools(requested: Option<Vec<Addresses>>) -> Result<Option<Vec<Pool>>, Fault> {
     let pool = |Addresses { start, end }: Addresses| {
         let upside_down = || Fault::bad_request(format!("The allocation pool {start}-{end} is not valid."));
         Pool::new(start, end).ok_or_else(|| upside_down().kind("InvalidAllocationPool"))
     };
-    asked.map(|pools| pools.into_iter().map(pool).collect()).transpose()
+    requested.map(|pools| pools.into_iter().map(pool).collect()).transpose()
 }
 
 /// Routes as clients see them.
@@ -153,17 +158,17 @@ pub(crate) fn shown_routes(routes: &[(IpNet, IpAddr)]) -> Vec<Value> {
     routes.iter().map(|(to, by)| json!({ "destination": to.to_string(), "nexthop": by.to_string() })).collect()
 }
 
-/// The routes that are asked for.
-pub(crate) fn routes(asked: Option<Vec<HostRoute>>) -> Option<Vec<(IpNet, IpAddr)>> {
-    let route = |HostRoute { destination: Strict(destination), nexthop }: HostRoute| (destination, nexthop);
-    asked.map(|routes| routes.into_iter().map(route).collect())
+/// The requested routes.
+pub(crate) fn routes(requested: Option<Vec<HostRoute>>) -> Option<Vec<(IpNet, IpAddr)>> {
+    let route = |HostRoute { destination: StrictCidr(destination), nexthop }: HostRoute| (destination, nexthop);
+    requested.map(|routes| routes.into_iter().map(route).collect())
 }
 
 api::body! {
-    /// A subnet to be made.
-    pub(crate) struct New in "subnet" / "subnets" up to 50 {
+    /// A subnet to create.
+    pub(crate) struct SubnetCreate in "subnet" / "subnets" up to 50 {
         "network_id" => network: Id<NetworkId>,
-        /// Needed without a subnet pool; with one it must be free there.
+        /// Required without a subnet pool. With one, it must be free in the pool.
         "cidr" => cidr: OrNull<Net>,
         "ip_version" => ip_version: OrNull<Count<4, 6>>,
         "name" => name: Option<Label>,
@@ -171,9 +176,9 @@ api::body! {
         "project_id" => project: Option<Project>,
         /// The old name of `project_id`.
         "tenant_id" => tenant: Option<Project>,
-        /// Without it the first address; null: none.
+        /// Default: the first address. null: no gateway.
         "gateway_ip" => gateway: Nullable<Ip>,
-        "enable_dhcp" => dhcp: Option<Truth>,
+        "enable_dhcp" => dhcp: Option<LenientBool>,
         "allocation_pools" => pools: OrEmpty<Addresses>,
         "dns_nameservers" => name_servers: OrEmpty<Ip>,
         "host_routes" => routes: OrEmpty<HostRoute>,
@@ -181,44 +186,44 @@ api::body! {
         "ipv6_ra_mode" => ra_mode: OrNull<Text<0, 64>>,
         /// `slaac`, `dhcpv6-stateless` or `dhcpv6-stateful`.
         "ipv6_address_mode" => address_mode: OrNull<Text<0, 64>>,
-        /// The length of a range from a subnet pool; without it the pool's default.
+        /// The prefix length to allocate from a subnet pool. Default: the pool's default.
         "prefixlen" => prefix_length: OrNull<Count<0, 128>>,
-        /// The subnet pool that the range is from.
+        /// The subnet pool to allocate from.
         "subnetpool_id" => subnet_pool: OrNull<Id<SubnetPoolId>>,
-        /// Takes the range from the default subnet pool of the IP version.
-        "use_default_subnetpool" => default_pool: OrNull<Truth>,
-        "segment_id" => _segment: Unsupported,
-        /// The kinds of devices whose ports get its addresses, as their `device_owner` says: `compute:nova`. Without it all.
+        /// Allocates from the default subnet pool of the IP version.
+        "use_default_subnetpool" => default_pool: OrNull<LenientBool>,
+        "segment_id" => _segment: UnsupportedMember,
+        /// The `device_owner` values whose ports get its addresses, such as `compute:nova`. Default: all.
         "service_types" => service_types: OrEmpty<Text<1, 255>>,
-        "dns_publish_fixed_ip" => _publish: Unsupported,
-        "router:external" => _external: Unsupported,
+        "dns_publish_fixed_ip" => _publish: UnsupportedMember,
+        "router:external" => _external: UnsupportedMember,
     }
 }
 
 api::body! {
     /// Changes to a subnet.
-    pub(crate) struct Changed in "subnet" {
+    pub(crate) struct SubnetUpdate in "subnet" {
         "name" => name: Option<Label>,
         "description" => description: Option<Label>,
         /// null: none.
         "gateway_ip" => gateway: Nullable<Ip>,
-        "enable_dhcp" => dhcp: Option<Truth>,
+        "enable_dhcp" => dhcp: Option<LenientBool>,
         "allocation_pools" => pools: OrEmpty<Addresses>,
         "dns_nameservers" => name_servers: OrEmpty<Ip>,
         "host_routes" => routes: OrEmpty<HostRoute>,
-        "subnetpool_id" => _pool: Unsupported,
-        "use_default_subnetpool" => _default_pool: Unsupported,
-        "segment_id" => _segment: Unsupported,
-        /// The kinds of devices whose ports get its addresses. Ports keep those that they have.
+        "subnetpool_id" => _pool: UnsupportedMember,
+        "use_default_subnetpool" => _default_pool: UnsupportedMember,
+        "segment_id" => _segment: UnsupportedMember,
+        /// The device owners whose ports get its addresses. Ports keep their existing addresses.
         "service_types" => service_types: OrEmpty<Text<1, 255>>,
-        "dns_publish_fixed_ip" => _publish: Unsupported,
-        "router:external" => _external: Unsupported,
+        "dns_publish_fixed_ip" => _publish: UnsupportedMember,
+        "router:external" => _external: UnsupportedMember,
     }
 }
 
-/// Where the range is from.
-fn range(new: &New) -> Result<Range, Fault> {
-    let cidr = new.cidr.map(|Strict(cidr)| cidr);
+/// The source of the subnet's CIDR.
+fn range(new: &SubnetCreate) -> Result<Range, Fault> {
+    let cidr = new.cidr.map(|StrictCidr(cidr)| cidr);
     let ipv6 = new.ip_version.map(|version| version == 6);
     if let Some(cidr) = cidr
         && ipv6.is_some_and(|ipv6| ipv6 != cidr.addr().is_ipv6())
@@ -226,30 +231,31 @@ fn range(new: &New) -> Result<Range, Fault> {
         return Err(Fault::bad_request(format!("Invalid input for cidr. Reason: '{cidr}' does not match ip_version.")));
     }
     let size = match (cidr, new.prefix_length.and_then(|length| u8::try_from(length).ok())) {
-        (Some(_), Some(_)) => return Err(Fault::bad_request("Only one of cidr and prefixlen can be named.")),
+        (Some(_), Some(_)) => return Err(Fault::bad_request("Only one of cidr and prefixlen can be specified.")),
         (Some(cidr), None) => Size::Exactly(cidr),
         (None, Some(length)) => Size::Length(length),
-        (None, None) => Size::Usual,
+        (None, None) => Size::Default,
     };
     let pool = match (new.subnet_pool, new.default_pool.unwrap_or(false)) {
         (Some(_), true) => {
-            return Err(Fault::bad_request("Only one of subnetpool_id and use_default_subnetpool can be named."));
+            return Err(Fault::bad_request("Only one of subnetpool_id and use_default_subnetpool can be specified."));
         }
-        (Some(pool), false) => Which::This(pool),
+        (Some(pool), false) => PoolChoice::This(pool),
         (None, true) => {
             let ipv6 = cidr.map(|cidr| cidr.addr().is_ipv6()).or(ipv6);
-            let ipv6 = ipv6.ok_or_else(|| Fault::bad_request("ip_version says which default subnet pool is meant."))?;
-            Which::Default { ipv6 }
+            let ipv6 =
+                ipv6.ok_or_else(|| Fault::bad_request("ip_version is required to select the default subnet pool."))?;
+            PoolChoice::Default { ipv6 }
         }
         (None, false) => {
-            let missing = || Fault::bad_request("A subnet needs a cidr, or a subnet pool that it gets one from.");
+            let missing = || Fault::bad_request("A subnet needs a cidr, or a subnet pool to allocate one from.");
             return cidr.map(Range::Own).ok_or_else(missing);
         }
     };
-    Ok(Range::Pool(Wanted { pool, size, ipv6 }))
+    Ok(Range::Pool(AllocationRequest { pool, size, ipv6 }))
 }
 
-fn described(new: New) -> Result<NewSubnet, Fault> {
+fn described(new: SubnetCreate) -> Result<NewSubnet, Fault> {
     Ok(NewSubnet {
         network: new.network,
         range: range(&new)?,
@@ -271,14 +277,14 @@ fn described(new: New) -> Result<NewSubnet, Fault> {
     })
 }
 
-/// Changes the ports of a large network in as many transactions as it takes, beside the one that the request is about.
-async fn in_parts(
+/// Updates the ports of a large network in as many transactions as needed, separate from the request's own.
+async fn in_batches(
     cloud: &Networks,
-    who: &Who,
+    requester: &Requester,
     part: impl Fn(&mut Plan<'_>) -> Result<bool, NetError>,
 ) -> Result<(), Fault> {
-    let cloud = cloud.riding(None);
-    while !cloud.decide(who, &part).await.map_err(fault)? {}
+    let cloud = cloud.with_commit_hook(None);
+    while !cloud.decide(requester, &part).await.map_err(fault)? {}
     Ok(())
 }
 
@@ -286,16 +292,16 @@ async fn in_parts(
 pub(crate) async fn create(
     State(cloud): State<Networks>,
     caller: Caller,
-    Body(Those { all, listed }): Body<OneOrMany<New>>,
+    Body(BodyItems { all, listed }): Body<OneOrMany<SubnetCreate>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let who = editor(&caller)?;
+    let requester = editor(&caller)?;
     let all = common::each(all, described)?;
-    let made = cloud.decide(&who, |plan| decide::create_many(plan, &all)).await.map_err(fault)?;
-    for Subnet { id, .. } in &made {
-        in_parts(&cloud, &who, |plan| decide::give_more(plan, *id)).await?;
-        in_parts(&cloud, &who, |plan| extend_gateways(plan, *id)).await?;
+    let created = cloud.decide(&requester, |plan| decide::create_many(plan, &all)).await.map_err(fault)?;
+    for Subnet { id, .. } in &created {
+        in_batches(&cloud, &requester, |plan| decide::assign_slaac_batch(plan, *id)).await?;
+        in_batches(&cloud, &requester, |plan| extend_gateways(plan, *id)).await?;
     }
-    Ok((StatusCode::CREATED, answer(&cloud, &who, Those { all: made, listed }).await?))
+    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all: created, listed }).await?))
 }
 
 /// `PUT /subnets/{id}`
@@ -304,10 +310,10 @@ pub(crate) async fn update(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<SubnetUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    let who = editor(&caller)?;
-    let id = id_of(&id, Kind::Subnet)?;
+    let requester = editor(&caller)?;
+    let id = id_of(&id, NetResourceKind::Subnet)?;
     let change = Change {
         name: changed.name,
         description: changed.description,
@@ -318,13 +324,13 @@ pub(crate) async fn update(
         routes: routes(changed.routes),
         service_types: changed.service_types,
     };
-    let subnet = cloud.decide(&who, |plan| {
+    let subnet = cloud.decide(&requester, |plan| {
         seen.check::<Subnet>(plan, &id)?;
         decide::update(plan, id, change.clone())
     });
     let subnet = subnet.await.map_err(fault)?;
-    in_parts(&cloud, &who, |plan| decide::give_more(plan, id)).await?;
-    answer_one(&cloud, &who, subnet).await
+    in_batches(&cloud, &requester, |plan| decide::assign_slaac_batch(plan, id)).await?;
+    answer_one(&cloud, &requester, subnet).await
 }
 
 /// `DELETE /subnets/{id}`
@@ -334,11 +340,11 @@ pub(crate) async fn delete(
     Path(id): Path<String>,
     seen: IfMatch,
 ) -> Result<StatusCode, Fault> {
-    let who = editor(&caller)?;
-    let subnet = id_of(&id, Kind::Subnet)?;
-    let taken = in_parts(&cloud, &who, |plan| {
+    let requester = editor(&caller)?;
+    let subnet = id_of(&id, NetResourceKind::Subnet)?;
+    let taken = in_batches(&cloud, &requester, |plan| {
         seen.check::<Subnet>(plan, &subnet)?;
-        decide::take_back(plan, subnet)
+        decide::remove_slaac_batch(plan, subnet)
     });
     taken.await?;
     common::delete::<Subnet, _>(&cloud, &caller, seen, &id, decide::delete).await

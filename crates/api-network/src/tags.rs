@@ -1,14 +1,14 @@
-//! Labels, alike for all resources that have them.
+//! Tags, for all resources that have them.
 
 use std::collections::BTreeSet;
 
 use api::body::OrEmpty;
-use api::{Body, Caller, Fault, Json, Path, Place, Repeat, Routes};
+use api::{Body, Caller, Fault, Json, Path, Repeat, ReplayPath, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use ids::uuid::Uuid;
 use networks::plan::{self, Plan};
-use networks::{NetError, Networks, Who};
+use networks::{NetError, Networks, Requester};
 use serde_json::{Value, json};
 use store::Reader;
 
@@ -17,15 +17,15 @@ use crate::common::{editor, id_of, viewer};
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::Label;
-use crate::list::Listed;
+use crate::list::Listable;
 use crate::resource::Resource;
 
-/// What may have labels.
-pub(crate) trait Tagged: Listed {
-    /// The labels of one, if `who` may see it.
-    fn tags(reader: &Reader<'_>, who: &Who, id: Uuid) -> Result<BTreeSet<String>, NetError>;
+/// A resource that can have tags.
+pub(crate) trait Tagged: Listable {
+    /// A resource's tags, if `requester` may see it.
+    fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError>;
 
-    /// Changes the labels of one that has the revision `seen`.
+    /// Changes the tags of a resource that has the revision `seen`.
     fn set_tags(
         plan: &mut Plan<'_>,
         id: Uuid,
@@ -35,8 +35,8 @@ pub(crate) trait Tagged: Listed {
 }
 
 impl<R: Resource> Tagged for R {
-    fn tags(reader: &Reader<'_>, who: &Who, id: Uuid) -> Result<BTreeSet<String>, NetError> {
-        Ok(plan::seen::<R>(reader, who, &id)?.0.standard().tags.clone())
+    fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError> {
+        Ok(plan::visible::<R>(reader, requester, &id)?.0.standard().tags.clone())
     }
 
     fn set_tags(
@@ -55,7 +55,7 @@ pub(crate) fn routes<R: Tagged>() -> Routes<Networking> {
     let one = format!("{all}/{{tag}}");
     Routes::new(api::Dialect::Neutron)
         .get(&all, list::<R>)
-        .post(&all, add_several::<R>, Repeat::changed(Place::Same))
+        .post(&all, add_several::<R>, Repeat::updates(ReplayPath::Same))
         .put(&all, replace::<R>)
         .delete(&all, clear::<R>)
         .get(&one, has::<R>)
@@ -64,9 +64,9 @@ pub(crate) fn routes<R: Tagged>() -> Routes<Networking> {
 }
 
 async fn read<R: Tagged>(cloud: &Networks, caller: &Caller, id: &str) -> Result<BTreeSet<String>, Fault> {
-    let who = viewer(caller)?;
+    let requester = viewer(caller)?;
     let id: Uuid = id_of(id, R::KIND)?;
-    cloud.read(|reader| R::tags(reader, &who, id)).await.map_err(fault)
+    cloud.read(|reader| R::tags(reader, &requester, id)).await.map_err(fault)
 }
 
 async fn change<R: Tagged>(
@@ -76,9 +76,9 @@ async fn change<R: Tagged>(
     seen: IfMatch,
     change: impl Fn(&mut BTreeSet<String>),
 ) -> Result<BTreeSet<String>, Fault> {
-    let who = editor(caller)?;
+    let requester = editor(caller)?;
     let id: Uuid = id_of(id, R::KIND)?;
-    cloud.decide(&who, |plan| R::set_tags(plan, id, seen, &change)).await.map_err(fault)
+    cloud.decide(&requester, |plan| R::set_tags(plan, id, seen, &change)).await.map_err(fault)
 }
 
 fn no_tag(tag: &str) -> Fault {
@@ -95,13 +95,13 @@ async fn list<R: Tagged>(
 }
 
 api::body! {
-    /// Labels for something.
-    struct Labels {
+    /// A list of tags.
+    struct TagList {
         "tags" => tags: OrEmpty<Label>,
     }
 }
 
-fn wanted(Labels { tags }: Labels) -> Result<BTreeSet<String>, Fault> {
+fn wanted(TagList { tags }: TagList) -> Result<BTreeSet<String>, Fault> {
     Ok(tags.ok_or_else(|| Fault::bad_request("'tags' is missing."))?.into_iter().collect())
 }
 
@@ -110,9 +110,9 @@ async fn replace<R: Tagged>(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(labels): Body<Labels>,
+    Body(tag_list): Body<TagList>,
 ) -> Result<Json<Value>, Fault> {
-    let wanted = wanted(labels)?;
+    let wanted = wanted(tag_list)?;
     let tags = change::<R>(&cloud, &caller, &id, seen, |tags| tags.clone_from(&wanted)).await?;
     Ok(Json(json!({ "tags": tags })))
 }
@@ -122,9 +122,9 @@ async fn add_several<R: Tagged>(
     caller: Caller,
     Path(id): Path<String>,
     seen: IfMatch,
-    Body(labels): Body<Labels>,
+    Body(tag_list): Body<TagList>,
 ) -> Result<Json<Value>, Fault> {
-    let wanted = wanted(labels)?;
+    let wanted = wanted(tag_list)?;
     let tags = change::<R>(&cloud, &caller, &id, seen, |tags| tags.extend(wanted.iter().cloned())).await?;
     Ok(Json(json!({ "tags": tags })))
 }

@@ -1,4 +1,4 @@
-//! Requests through the whole family, over a memory store.
+//! End-to-end requests against this API, on a memory store.
 
 mod cell;
 mod clients;
@@ -10,8 +10,8 @@ mod revisions;
 
 use std::sync::Arc;
 
-use api::conformance::{Case, Family, happens_once, without_case};
-use api::{Authenticator, Platform, Unobserved};
+use api::conformance::{Case, Family, assert_idempotent, without_case};
+use api::{Authenticator, NoopObserver, Platform};
 use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
@@ -80,7 +80,7 @@ async fn site() -> Site {
     let platform = Platform {
         world: world.clone(),
         auth: Arc::new(Tokens),
-        observer: Arc::new(Unobserved),
+        observer: Arc::new(NoopObserver),
         region: "RegionOne".into(),
         public_url: "https://cloud".into(),
         replays,
@@ -121,14 +121,14 @@ impl Site {
         }
     }
 
-    /// A call that has to go well.
+    /// A call that must succeed.
     async fn ok(&self, token: &str, line: &str, body: Value) -> Value {
         let (status, answer) = self.call(token, line, body).await;
         assert!((200..300).contains(&status), "{line}: {status} {answer}");
         answer
     }
 
-    /// A call that has to be refused: status and type.
+    /// A call that must fail. Returns its status and error type.
     async fn refused(&self, token: &str, line: &str, body: Value) -> String {
         let (status, answer) = self.call(token, line, body).await;
         let kind = answer["NeutronError"]["type"].as_str().unwrap_or("no NeutronError");
@@ -149,7 +149,7 @@ impl Site {
     }
 }
 
-/// Where addresses are picked at random in a test's subnet: never one that a test names.
+/// An allocation pool for a test's subnet, which avoids the addresses that tests name.
 fn picked(cidr: &str) -> Option<(String, Value)> {
     let start = cidr.strip_suffix(".0/24")?;
     let pool = json!([{ "start": format!("{start}.100"), "end": format!("{start}.199") }]);
@@ -157,7 +157,7 @@ fn picked(cidr: &str) -> Option<(String, Value)> {
 }
 
 #[tokio::test]
-async fn a_tenant_makes_and_deletes_everything_as_the_client_does() {
+async fn tenant_creates_and_deletes_all_resources() {
     let site = site().await;
     let network = site.network().await;
     let subnet = json!({ "subnet": { "network_id": network, "cidr": "10.66.0.0/24", "ip_version": 4 } });
@@ -186,10 +186,10 @@ async fn a_tenant_makes_and_deletes_everything_as_the_client_does() {
         "security_group_id": group["id"], "direction": "ingress", "ethertype": "IPv4", "protocol": "tcp",
         "port_range_min": "22", "port_range_max": 22, "remote_ip_prefix": "0.0.0.0/0",
     }});
-    let made = site.ok(ME, "POST security-group-rules", rule.clone()).await["security_group_rule"].clone();
-    assert_eq!((&made["port_range_min"], &made["protocol"]), (&json!(22), &json!("tcp")));
+    let created = site.ok(ME, "POST security-group-rules", rule.clone()).await["security_group_rule"].clone();
+    assert_eq!((&created["port_range_min"], &created["protocol"]), (&json!(22), &json!("tcp")));
     assert_eq!(site.refused(ME, "POST security-group-rules", rule).await, "409 SecurityGroupRuleExists");
-    site.ok(ME, &format!("DELETE security-group-rules/{}", made["id"].as_str().unwrap()), Value::Null).await;
+    site.ok(ME, &format!("DELETE security-group-rules/{}", created["id"].as_str().unwrap()), Value::Null).await;
     site.ok(ME, &format!("DELETE security-groups/{}", group["id"].as_str().unwrap()), Value::Null).await;
 
     let router = site.ok(ME, "POST routers", json!({ "router": { "name": "r", "external_gateway_info": {} } })).await;
@@ -197,8 +197,8 @@ async fn a_tenant_makes_and_deletes_everything_as_the_client_does() {
     let body = json!({ "subnet_id": subnet["id"] });
     let added = site.ok(ME, &format!("PUT routers/{router}/add_router_interface"), body.clone()).await;
     assert_eq!((&added["subnet_id"], &added["id"]), (&subnet["id"], &json!(router)));
-    let legs = site.ok(ME, &format!("GET ports?device_id={router}"), Value::Null).await;
-    assert_eq!(legs["ports"][0]["device_owner"], "network:router_interface");
+    let interfaces = site.ok(ME, &format!("GET ports?device_id={router}"), Value::Null).await;
+    assert_eq!(interfaces["ports"][0]["device_owner"], "network:router_interface");
     assert_eq!(site.refused(ME, &format!("DELETE routers/{router}"), Value::Null).await, "409 RouterInUse");
     site.ok(ME, &format!("PUT routers/{router}/remove_router_interface"), body).await;
     site.ok(ME, &format!("DELETE routers/{router}"), Value::Null).await;
@@ -208,7 +208,7 @@ async fn a_tenant_makes_and_deletes_everything_as_the_client_does() {
 }
 
 #[tokio::test]
-async fn refusals_are_those_of_neutron() {
+async fn errors_match_neutron() {
     let site = site().await;
     let network = site.network().await;
     site.subnet(&network, "10.1.0.0/24").await;
@@ -293,13 +293,13 @@ async fn refusals_are_those_of_neutron() {
 }
 
 #[tokio::test]
-async fn quotas_hold_and_are_told() {
+async fn quotas_are_enforced_and_reported() {
     let site = site().await;
     site.ok(ADMIN, "PUT quotas/p1", json!({ "quota": { "network": 1, "port": -1 } })).await;
     let network = site.network().await;
     let (status, answer) = site.call(ME, "POST networks", json!({ "network": {} })).await;
     assert_eq!((status, &answer["NeutronError"]["type"]), (409, &json!("OverQuota")));
-    // The client asks for this by itself, unless it is told to force the change.
+    // The client sets this by itself, unless the change is forced.
     let lower = |more: Value| json!({ "quota": { "network": 0, "check_limit": true, "force": more } });
     site.refused(ADMIN, "PUT quotas/p1", lower(json!(false))).await;
     site.ok(ADMIN, "PUT quotas/p1", lower(json!(true))).await;
@@ -314,7 +314,7 @@ async fn quotas_hold_and_are_told() {
 }
 
 #[tokio::test]
-async fn what_is_shared_is_seen_by_all_and_changed_by_few() {
+async fn shared_network_is_visible_but_read_only() {
     let site = site().await;
     site.cloud.bootstrap(&"admin".parse().unwrap(), &[]).await.unwrap();
     let seen = site.ok(ME, "GET networks", Value::Null).await;
@@ -333,7 +333,7 @@ async fn what_is_shared_is_seen_by_all_and_changed_by_few() {
     let port = format!("GET ports/{}", port["port"]["id"].as_str().unwrap());
     assert_eq!(site.refused(OTHER, &port, Value::Null).await, "404 PortNotFound");
     assert_eq!(site.ok(ADMIN, &port, Value::Null).await["port"]["binding:vif_type"], "unbound");
-    // Nobody has to make a default group, and each project has its own.
+    // Each project gets its own default group automatically.
     for token in [ME, OTHER, READER] {
         let groups = site.ok(token, "GET security-groups?name=default", Value::Null).await;
         assert_eq!(groups["security_groups"].as_array().unwrap().len(), 1);
@@ -352,7 +352,7 @@ async fn subnets_are_listed_for_owners_of_their_networks() {
         let subnet = json!({ "network_id": network, "cidr": cidr, "ip_version": 4, "name": "of the administrator" });
         site.ok(ADMIN, "POST subnets", json!({ "subnet": subnet })).await;
     }
-    for (who, query, expected) in [
+    for (requester, query, expected) in [
         (ME, "", ["10.1", "10.2", "10.3"].as_slice()),
         (ME, "&name=of%20the%20administrator", &["10.2", "10.3"]),
         (ME, "&name=", &["10.1"]),
@@ -360,9 +360,9 @@ async fn subnets_are_listed_for_owners_of_their_networks() {
         (OTHER, "&name=of%20the%20administrator", &["10.3"]),
         (ADMIN, "", &["10.1", "10.2", "10.3"]),
     ] {
-        let found = site.ok(who, &format!("GET subnets?sort_key=cidr{query}"), Value::Null).await;
+        let found = site.ok(requester, &format!("GET subnets?sort_key=cidr{query}"), Value::Null).await;
         let found = found["subnets"].as_array().unwrap().iter().map(|it| it["cidr"].as_str().unwrap()[..4].to_owned());
-        assert_eq!(found.collect::<Vec<_>>(), expected, "{who} {query}");
+        assert_eq!(found.collect::<Vec<_>>(), expected, "{requester} {query}");
     }
 }
 
@@ -370,9 +370,9 @@ async fn subnets_are_listed_for_owners_of_their_networks() {
 async fn bulk_creates_happen_as_a_whole() {
     let site = site().await;
     let names = json!({ "networks": [{ "name": "a" }, { "name": "b" }, { "name": "c" }] });
-    let made = site.ok(ME, "POST networks", names).await;
-    assert_eq!(made["networks"].as_array().unwrap().len(), 3);
-    let network = made["networks"][0]["id"].clone();
+    let created = site.ok(ME, "POST networks", names).await;
+    assert_eq!(created["networks"].as_array().unwrap().len(), 3);
+    let network = created["networks"][0]["id"].clone();
     let bad = json!({ "ports": [{ "network_id": network }, { "network_id": network, "security_groups": ["x"] }] });
     assert_eq!(site.call(ME, "POST ports", bad).await.0, 400);
     assert_eq!(site.ok(ME, "GET ports", Value::Null).await["ports"], json!([]));
@@ -385,7 +385,7 @@ async fn bulk_creates_happen_as_a_whole() {
 }
 
 #[tokio::test]
-async fn ports_change_and_labels_stick() {
+async fn port_updates_and_tags_persist() {
     let site = site().await;
     let network = site.network().await;
     let subnet = site.subnet(&network, "10.1.0.0/24").await;
@@ -435,7 +435,7 @@ async fn discovery_needs_no_token_and_extensions_are_found_by_alias() {
 }
 
 #[tokio::test]
-async fn no_route_fails_for_reasons_of_its_own() {
+async fn no_route_returns_an_internal_error() {
     let site = site().await;
     let id = ids_like(&site.world);
     let bodies =
@@ -471,9 +471,9 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
         json!({ "security_group_id": group["security_group"]["id"], "direction": "ingress", "protocol": "TCP",
                 "port_range_min": port, "port_range_max": port })
     };
-    let case = |who: &str, path: &str, body: Value, id: &'static str| Case {
+    let case = |requester: &str, path: &str, body: Value, id: &'static str| Case {
         path: format!("/network/v2.0/{path}"),
-        token: who.to_owned(),
+        token: requester.to_owned(),
         headers: Vec::new(),
         body,
         id,
@@ -491,7 +491,7 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
         case(ME, "subnets", subnet, "/subnet/id"),
         case(ME, "ports", json!({ "port": { "network_id": network } }), "/port/id"),
         case(ME, "security-groups", json!({ "security_group": { "name": "g" } }), "/security_group/id"),
-        // Its first group brings the default group with it.
+        // A project's first group also creates its default group.
         case(OTHER, "security-groups", json!({ "security_group": { "name": "g" } }), "/security_group/id"),
         case(ME, "security-group-rules", json!({ "security_group_rule": rule(22) }), "/security_group_rule/id"),
         case(ME, "security-group-rules", rules, "/security_group_rules/1/id"),
@@ -515,14 +515,14 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
     ];
     let family = Family { router: site.router.clone(), view: Arc::clone(site.cloud.view()) };
     for case in &cases {
-        happens_once(&family, case).await;
+        assert_idempotent(&family, case).await;
     }
     let paths: Vec<String> = cases.iter().map(|case| case.path.clone()).collect();
     assert_eq!(without_case(&site.routes, &paths), Vec::<&str>::new());
 }
 
 #[tokio::test]
-async fn pages_in_the_usual_order_lead_there_and_back() {
+async fn pagination_works_forwards_and_backwards() {
     let site = site().await;
     let names: Vec<Value> = (0..7).map(|number| json!({ "name": format!("n{}", number % 3) })).collect();
     site.ok(ME, "POST networks", json!({ "networks": names })).await;
@@ -540,13 +540,13 @@ async fn pages_in_the_usual_order_lead_there_and_back() {
     for order in ["", "&sort_key=id&sort_dir=desc", "&sort_key=name&sort_dir=asc"] {
         let whole = ids(&site.ok(ME, &format!("GET networks?limit=0{order}"), Value::Null).await);
         let mut page = site.ok(ME, &format!("GET networks?limit=3{order}"), Value::Null).await;
-        let (mut there, mut back) = (ids(&page), Vec::new());
+        let (mut forward, mut back) = (ids(&page), Vec::new());
         assert_eq!(link(&page, "previous"), None);
         while let Some(next) = link(&page, "next") {
             page = site.ok(ME, &format!("GET {next}"), Value::Null).await;
-            there.extend(ids(&page));
+            forward.extend(ids(&page));
         }
-        assert_eq!(there, whole, "{order}");
+        assert_eq!(forward, whole, "{order}");
         back.splice(0..0, ids(&page));
         while let Some(previous) = link(&page, "previous") {
             page = site.ok(ME, &format!("GET {previous}"), Value::Null).await;
@@ -558,8 +558,8 @@ async fn pages_in_the_usual_order_lead_there_and_back() {
     }
     assert_eq!(site.call(ME, "GET networks?sort_key=nonsense", Value::Null).await.0, 400);
     assert_eq!(site.call(ME, "GET networks?created_at=yesterday", Value::Null).await.0, 400);
-    let made = site.ok(ME, "GET networks?name=n1", Value::Null).await["networks"][0]["created_at"].clone();
-    let same = made.as_str().unwrap().replace('Z', "%2B0000");
+    let created = site.ok(ME, "GET networks?name=n1", Value::Null).await["networks"][0]["created_at"].clone();
+    let same = created.as_str().unwrap().replace('Z', "%2B0000");
     let found = site.ok(ME, &format!("GET networks?name=n1&created_at={same}"), Value::Null).await;
     assert_eq!(found["networks"].as_array().map(Vec::len), Some(2), "{same}");
     let named = site.ok(ME, "GET networks?name=n1&name=n2&fields=name&sort_key=name", Value::Null).await;
@@ -579,13 +579,13 @@ async fn rules_are_listed_in_pages_by_id() {
         let rules = answer["security_group_rules"].as_array().unwrap();
         rules.iter().map(|it| it["id"].as_str().unwrap().to_owned()).collect()
     };
-    for (who, count) in [(ME, 6), (OTHER, 6), (ADMIN, 16)] {
-        let all = rules(&site.ok(who, "GET security-group-rules", Value::Null).await);
-        assert!(all.len() == count && all.is_sorted(), "{who}: {all:?}");
+    for (requester, count) in [(ME, 6), (OTHER, 6), (ADMIN, 16)] {
+        let all = rules(&site.ok(requester, "GET security-group-rules", Value::Null).await);
+        assert!(all.len() == count && all.is_sorted(), "{requester}: {all:?}");
         let page = format!("GET security-group-rules?limit=2&marker={}", all[1]);
-        assert_eq!(rules(&site.ok(who, &page, Value::Null).await), all[2..4]);
+        assert_eq!(rules(&site.ok(requester, &page, Value::Null).await), all[2..4]);
         let back = format!("GET security-group-rules?limit=2&page_reverse=True&marker={}", all[4]);
-        assert_eq!(rules(&site.ok(who, &back, Value::Null).await), all[2..4]);
+        assert_eq!(rules(&site.ok(requester, &back, Value::Null).await), all[2..4]);
     }
 }
 
@@ -607,7 +607,7 @@ async fn dhcp_options_of_a_port_are_set_changed_and_removed() {
     assert_eq!(site.ok(ME, &line, set(json!([]))).await["port"]["extra_dhcp_opts"], left);
     let by_number = site.ok(ME, &line, set(json!([option("67", json!("b"))]))).await;
     assert_eq!(by_number["port"]["extra_dhcp_opts"], json!([{ "opt_name": "67", "opt_value": "b", "ip_version": 4 }]));
-    // Terraform's own tests set names that no DHCP server knows, and compare what comes back.
+    // Terraform's own tests set names that no DHCP server knows, and compare the response.
     let unknown = site.ok(ME, &line, set(json!([option("optionA", json!("a")), option("67", Value::Null)]))).await;
     assert_eq!(
         unknown["port"]["extra_dhcp_opts"],

@@ -1,16 +1,16 @@
-//! Availability zones: those of the compute service. Each node does for its networks and routers what others have agents for, so both
-//! kinds of resource have all of them.
+//! Availability zones, the same as those of the compute service. Every node serves its own networks and routers, so
+//! both resource types exist in all zones.
 
 use std::collections::BTreeMap;
 
-use networks::{Kind, NetError};
+use networks::{NetError, NetResourceKind};
 use placement::Node;
 use store::Reader;
 
-use crate::list::{Listed, Query};
-use crate::resource::{Around, Extension, Field, Shown, fields};
+use crate::list::{Listable, Query};
+use crate::resource::{ApiObject, Extension, Field, RenderContext, fields};
 
-/// What an availability zone is for.
+/// The resource types that zones are listed for.
 const RESOURCES: [&str; 2] = ["network", "router"];
 
 /// An availability zone for one kind of resource.
@@ -20,7 +20,7 @@ pub(crate) struct Zone {
     is_available: bool,
 }
 
-/// The zones of all nodes; whether any node of them is enabled.
+/// The zones of all nodes, each with whether it has an enabled node.
 fn zones(reader: &Reader<'_>) -> Result<BTreeMap<String, bool>, NetError> {
     let mut zones = BTreeMap::new();
     for found in reader.all::<Node>() {
@@ -40,7 +40,7 @@ fn all(reader: &Reader<'_>) -> Result<Vec<Zone>, NetError> {
     Ok(all)
 }
 
-/// Refuses zones that the cell does not have.
+/// Rejects zones that the cell does not have.
 pub(crate) fn check_hints(reader: &Reader<'_>, hints: &[String]) -> Result<(), NetError> {
     if hints.is_empty() {
         return Ok(());
@@ -48,17 +48,17 @@ pub(crate) fn check_hints(reader: &Reader<'_>, hints: &[String]) -> Result<(), N
     let zones = zones(reader)?;
     for (position, hint) in hints.iter().enumerate() {
         if !zones.contains_key(hint) {
-            return Err(NetError::NotFound { kind: Kind::Zone, id: hint.clone() });
+            return Err(NetError::NotFound { kind: NetResourceKind::Zone, id: hint.clone() });
         }
         if hints.iter().take(position).any(|other| other == hint) {
-            let text = format!("Invalid input for availability_zone_hints. Reason: '{hint}' is there twice.");
+            let text = format!("Invalid input for availability_zone_hints. Reason: '{hint}' is listed twice.");
             return Err(NetError::Invalid(text));
         }
     }
     Ok(())
 }
 
-impl Shown for Zone {
+impl ApiObject for Zone {
     const ONE: &'static str = "availability_zone";
     const MANY: &'static str = "availability_zones";
     const PATH: &'static str = "availability_zones";
@@ -73,11 +73,11 @@ impl Shown for Zone {
     ]];
 }
 
-impl Listed for Zone {
-    const KIND: Kind = Kind::Zone;
+impl Listable for Zone {
+    const KIND: NetResourceKind = NetResourceKind::Zone;
 
     fn walk<'a>(
-        around: &'a Around<'a>,
+        context: &'a RenderContext<'a>,
         _query: &Query,
         from: Option<&str>,
         back: bool,
@@ -86,15 +86,15 @@ impl Listed for Zone {
         let is_behind = move |zone: &Zone| {
             from.as_ref().is_none_or(|from| if back { zone.id_text() < *from } else { zone.id_text() > *from })
         };
-        let all = all(around.reader)?.into_iter().filter(is_behind).map(Ok);
+        let all = all(context.reader)?.into_iter().filter(is_behind).map(Ok);
         Ok(if back { Box::new(all.rev()) } else { Box::new(all) })
     }
 
-    fn find(around: &Around<'_>, id: &str) -> Result<Option<Zone>, NetError> {
-        Ok(all(around.reader)?.into_iter().find(|zone| zone.id_text() == id))
+    fn find(context: &RenderContext<'_>, id: &str) -> Result<Option<Zone>, NetError> {
+        Ok(all(context.reader)?.into_iter().find(|zone| zone.id_text() == id))
     }
 
-    /// Markers need one.
+    /// Pagination markers need an id.
     fn id_text(&self) -> String {
         format!("{}/{}", self.name, self.resource)
     }

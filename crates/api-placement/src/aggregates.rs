@@ -1,4 +1,4 @@
-//! The aggregates that a provider is in: ids whose meaning is up to clients.
+//! Provider aggregates: ids whose meaning is up to clients.
 
 use api::schema::uuid;
 use api::{Fault, Path};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::fault::fault;
 use crate::forms;
-use crate::inventories::seen;
+use crate::inventories::expected_generation;
 use crate::providers::{id_in, required};
 use crate::request::Request;
 
@@ -19,7 +19,7 @@ fn shown(request: &Request, aggregates: &[Uuid], generation: u64) -> Response {
     if request.minor >= 19 {
         out["resource_provider_generation"] = Value::from(generation);
     }
-    request.shows(out, request.now())
+    request.json_response(out, request.now())
 }
 
 /// `GET /resource_providers/{id}/aggregates`
@@ -28,7 +28,7 @@ pub(crate) async fn list(
     Path(id): Path<String>,
     request: Request,
 ) -> Result<Response, Fault> {
-    request.gives_json()?.since(1)?.permits("placement:resource_providers:aggregates:list")?;
+    request.require_accepts_json()?.since(1)?.permits("placement:resource_providers:aggregates:list")?;
     let id = id_in(&id)?;
     let found = cloud.view().read(|reader| required(reader, id)).await??;
     Ok(shown(&request, &found.provider.aggregates.into_iter().collect::<Vec<_>>(), found.generation))
@@ -40,24 +40,24 @@ pub(crate) async fn replace(
     Path(id): Path<String>,
     mut request: Request,
 ) -> Result<Response, Fault> {
-    request.takes_json()?.since(1)?.permits("placement:resource_providers:aggregates:update")?;
+    request.require_json_body()?.since(1)?.permits("placement:resource_providers:aggregates:update")?;
     let id = id_in(&id)?;
     cloud.view().read(|reader| required(reader, id).map(drop)).await??;
-    let counts = request.minor >= 19;
-    let body = request.json(if counts { &forms::AGGREGATES } else { &forms::AGGREGATE_LIST }).await?;
-    let listed = if counts { &body["aggregates"] } else { &body };
+    let has_generation = request.minor >= 19;
+    let body = request.json(if has_generation { &forms::AGGREGATES } else { &forms::AGGREGATE_LIST }).await?;
+    let listed = if has_generation { &body["aggregates"] } else { &body };
     let listed = listed.as_array().into_iter().flatten();
-    let wanted: Vec<Uuid> = listed.filter_map(|one| one.as_str().and_then(uuid)).collect();
-    let seen = seen(&body).filter(|_| counts);
+    let aggregates: Vec<Uuid> = listed.filter_map(|one| one.as_str().and_then(uuid)).collect();
+    let expected = expected_generation(&body).filter(|_| has_generation);
     let now = request.now();
     let changed = cloud.decide(request.cx.deadline, |reader, txn| {
-        register::set_aggregates(reader, id, wanted.iter().copied().collect(), seen, now, txn)
+        register::set_aggregates(reader, id, aggregates.iter().copied().collect(), expected, now, txn)
     });
-    Ok(shown(&request, &wanted, changed.await.map_err(changed_already)?))
+    Ok(shown(&request, &aggregates, changed.await.map_err(stale_generation_fault)?))
 }
 
-/// Clients that have seen another generation expect this advice instead of the reason.
-pub(crate) fn changed_already(refusal: Refusal) -> Fault {
+/// Clients with a stale generation expect this advice instead of the reason.
+pub(crate) fn stale_generation_fault(refusal: Refusal) -> Fault {
     let is_stale = matches!(refusal, Refusal::Stale { .. });
     let mut fault = fault(refusal);
     if is_stale {

@@ -1,29 +1,29 @@
-//! Allocations: what consumers take of providers, one consumer at a time or many at once.
+//! Allocations of consumers from providers, for one consumer or many at once.
 
 use api::schema::{dashed, uuid, whole};
 use api::{Fault, Path};
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use placement::allocate::{self, Seen, Wanted, generation};
-use placement::claim::{BY_NAMED, Named};
+use placement::allocate::{self, AllocationRequest, ExpectedGeneration, generation};
+use placement::claim::{BY_PROVIDER_OR_PROJECT, ClaimTerm};
 use placement::provider;
-use placement::{Claim, ConsumerId, Placement, ProviderId, Refusal, Takes};
+use placement::{Allocations, Claim, ConsumerId, Placement, ProviderId, Refusal};
 use serde_json::{Map, Value, json};
 use store::Record;
 
-use crate::fault::{fault, within};
+use crate::fault::{fault, with_context};
 use crate::forms;
 use crate::providers::{id_in, required};
 use crate::request::Request;
 
-/// The project and the user of consumers that are written in versions before 1.8, which name neither.
-const NOBODY: &str = "00000000-0000-0000-0000-000000000000";
+/// The project and user of consumers written in microversions before 1.8, which name neither.
+const INCOMPLETE_CONSUMER_ID: &str = "00000000-0000-0000-0000-000000000000";
 
-/// One consumer of a body that has passed its check.
-pub(crate) fn read(consumer: ConsumerId, body: &Value, minor: u16) -> Result<Wanted, Fault> {
+/// Parses one consumer of a validated body.
+pub(crate) fn read(consumer: ConsumerId, body: &Value, minor: u16) -> Result<AllocationRequest, Fault> {
     let text = |name: &str| body.get(name).and_then(Value::as_str);
-    let takes: Result<Takes, Fault> = match &body["allocations"] {
+    let takes: Result<Allocations, Fault> = match &body["allocations"] {
         Value::Array(all) => {
             let of = |one: &Value| read_provider(one["resource_provider"]["uuid"].as_str().and_then(uuid), one);
             all.iter().map(of).collect()
@@ -33,22 +33,22 @@ pub(crate) fn read(consumer: ConsumerId, body: &Value, minor: u16) -> Result<Wan
             all.map(|(id, one)| read_provider(dashed(id), one).map_err(|_| unknown(id))).collect()
         }
     };
-    let seen = match body.get("consumer_generation").filter(|_| minor >= 28) {
-        None => Seen::Unsaid,
-        Some(seen) => whole(seen).map_or(Seen::Nothing, Seen::Generation),
+    let expected = match body.get("consumer_generation").filter(|_| minor >= 28) {
+        None => ExpectedGeneration::Unspecified,
+        Some(expected) => whole(expected).map_or(ExpectedGeneration::Absent, ExpectedGeneration::Generation),
     };
-    Ok(Wanted {
+    Ok(AllocationRequest {
         consumer,
-        takes: takes?,
-        project: text("project_id").unwrap_or(NOBODY).to_owned(),
-        user: text("user_id").unwrap_or(NOBODY).to_owned(),
-        kind: text("consumer_type").map(str::to_owned),
-        seen,
+        allocations: takes?,
+        project: text("project_id").unwrap_or(INCOMPLETE_CONSUMER_ID).to_owned(),
+        user: text("user_id").unwrap_or(INCOMPLETE_CONSUMER_ID).to_owned(),
+        consumer_type: text("consumer_type").map(str::to_owned),
+        expected,
     })
 }
 
 fn unknown(provider: &str) -> Fault {
-    fault(Refusal::TakenOfNothing(provider.to_owned()))
+    fault(Refusal::UnknownAllocationProvider(provider.to_owned()))
 }
 
 fn read_provider(
@@ -63,18 +63,19 @@ fn read_provider(
 }
 
 /// Many consumers of a body, by their ids.
-pub(crate) fn read_many(body: &Value, minor: u16) -> Result<Vec<Wanted>, Fault> {
+pub(crate) fn read_many(body: &Value, minor: u16) -> Result<Vec<AllocationRequest>, Fault> {
     let all = body.as_object().into_iter().flatten();
     let malformed = |id: &str| Fault::bad_request(format!("Malformed consumer_uuid: {id}"));
     all.map(|(id, one)| read(ConsumerId::from_uuid(dashed(id).ok_or_else(|| malformed(id))?), one, minor)).collect()
 }
 
-/// The answer if consumers cannot take what they should.
-pub(crate) fn refused(refusal: Refusal) -> Fault {
+/// The response for a rejected allocation.
+pub(crate) fn allocation_fault(refusal: Refusal) -> Fault {
     match refusal {
-        Refusal::NoClass(_) | Refusal::NothingThere { .. } | Refusal::WrongAmount { .. } | Refusal::NoRoom { .. } => {
-            within("Unable to allocate inventory", refusal)
-        }
+        Refusal::NoClass(_)
+        | Refusal::InvalidInventory { .. }
+        | Refusal::WrongAmount { .. }
+        | Refusal::NoCapacity { .. } => with_context("Unable to allocate inventory", refusal),
         other => fault(other),
     }
 }
@@ -85,7 +86,7 @@ pub(crate) async fn set(
     Path(id): Path<String>,
     mut request: Request,
 ) -> Result<StatusCode, Fault> {
-    request.takes_json()?.permits("placement:allocations:update")?;
+    request.require_json_body()?.permits("placement:allocations:update")?;
     // A body that is too large is refused with 413 even if the consumer is malformed as well.
     let body = request.json(forms::allocations(request.minor)).await;
     let consumer = uuid(&id).ok_or_else(|| Fault::bad_request(format!("Malformed consumer_uuid: {id}")));
@@ -94,24 +95,26 @@ pub(crate) async fn set(
         (body, consumer) => (body?, consumer),
     };
     let consumer = consumer?;
-    let wanted = [read(ConsumerId::from_uuid(consumer), &body, request.minor)?];
-    write(&cloud, &request, &wanted).await.map_err(|refusal| match refusal {
-        Refusal::NoClass(_) => within(&format!("Unable to allocate inventory for consumer {consumer}"), refusal),
-        other => refused(other),
+    let requests = [read(ConsumerId::from_uuid(consumer), &body, request.minor)?];
+    write(&cloud, &request, &requests).await.map_err(|refusal| match refusal {
+        Refusal::NoClass(_) => with_context(&format!("Unable to allocate inventory for consumer {consumer}"), refusal),
+        other => allocation_fault(other),
     })?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn write(cloud: &Placement, request: &Request, wanted: &[Wanted]) -> Result<(), Refusal> {
+async fn write(cloud: &Placement, request: &Request, requests: &[AllocationRequest]) -> Result<(), Refusal> {
     let now = request.now();
-    cloud.decide(request.cx.deadline, |reader, txn| allocate::allocate(reader, cloud.own(), wanted, now, txn)).await
+    cloud
+        .decide(request.cx.deadline, |reader, txn| allocate::allocate(reader, cloud.managed(), requests, now, txn))
+        .await
 }
 
 /// `POST /allocations`
 pub(crate) async fn set_many(State(cloud): State<Placement>, mut request: Request) -> Result<StatusCode, Fault> {
-    request.since(13)?.takes_json()?.permits("placement:allocations:manage")?;
+    request.since(13)?.require_json_body()?.permits("placement:allocations:manage")?;
     let body = request.json(&forms::MANY_ALLOCATIONS).await?;
-    write(&cloud, &request, &read_many(&body, request.minor)?).await.map_err(refused)?;
+    write(&cloud, &request, &read_many(&body, request.minor)?).await.map_err(allocation_fault)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -124,18 +127,19 @@ pub(crate) async fn delete(
     request.permits("placement:allocations:delete")?;
     let nothing = || Fault::not_found(format!("No allocations for consumer '{id}'"));
     let consumer = dashed(&id).map(ConsumerId::from_uuid).ok_or_else(nothing)?;
-    let gone = cloud.decide(request.cx.deadline, |reader, txn| allocate::release(reader, cloud.own(), consumer, txn));
-    gone.await.map_err(fault)?;
+    let released =
+        cloud.decide(request.cx.deadline, |reader, txn| allocate::release(reader, cloud.managed(), consumer, txn));
+    released.await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `GET /allocations/{consumer}`: for a consumer that takes nothing, known or not, the answer is empty.
+/// `GET /allocations/{consumer}`: the response is empty for a consumer without allocations, known or not.
 pub(crate) async fn of_consumer(
     State(cloud): State<Placement>,
     Path(id): Path<String>,
     request: Request,
 ) -> Result<Response, Fault> {
-    request.gives_json()?.permits("placement:allocations:list")?;
+    request.require_accepts_json()?.permits("placement:allocations:list")?;
     let consumer = dashed(&id).map(ConsumerId::from_uuid);
     let found = cloud.view().read(|reader| {
         let claim = consumer.map(|consumer| reader.get::<Claim>(&consumer)).transpose()?.flatten();
@@ -143,11 +147,11 @@ pub(crate) async fn of_consumer(
         let of = |(id, resources): (&ProviderId, &_)| {
             (id.to_string(), json!({ "resources": resources, "generation": provider::generation(reader, *id) }))
         };
-        let taken: Map<String, Value> = claim.takes.iter().map(of).collect();
+        let taken: Map<String, Value> = claim.allocations.iter().map(of).collect();
         Ok::<_, Fault>(Some((claim, taken)))
     });
     let Some((claim, taken)) = found.await?? else {
-        return Ok(request.shows(json!({ "allocations": {} }), request.now()));
+        return Ok(request.json_response(json!({ "allocations": {} }), request.now()));
     };
     let mut out = json!({ "allocations": taken });
     if request.minor >= 12 {
@@ -158,9 +162,9 @@ pub(crate) async fn of_consumer(
         out["consumer_generation"] = Value::from(generation(&claim));
     }
     if request.minor >= 38 {
-        out["consumer_type"] = Value::from(claim.kind.as_str());
+        out["consumer_type"] = Value::from(claim.consumer_type.as_str());
     }
-    Ok(request.shows(out, claim.outside.unwrap_or_else(|| request.now())))
+    Ok(request.json_response(out, claim.client_updated.unwrap_or_else(|| request.now())))
 }
 
 /// `GET /resource_providers/{id}/allocations`
@@ -169,11 +173,11 @@ pub(crate) async fn of_provider(
     Path(id): Path<String>,
     request: Request,
 ) -> Result<Response, Fault> {
-    request.gives_json()?.permits("placement:resource_providers:allocations:list")?;
+    request.require_accepts_json()?.permits("placement:resource_providers:allocations:list")?;
     let id = id_in(&id)?;
-    let term = Named::Provider(id).text();
+    let term = ClaimTerm::Provider(id).text();
     let found = cloud.view().read(|reader| {
-        let named = reader.keys_by(BY_NAMED, &term);
+        let named = reader.keys_by(BY_PROVIDER_OR_PROJECT, &term);
         let claims: Vec<_> = named.filter_map(|key| reader.entry(key)).cloned().collect();
         required(reader, id).map(|found| (found.generation, claims))
     });
@@ -181,14 +185,14 @@ pub(crate) async fn of_provider(
     let (mut all, mut newest) = (Map::new(), None);
     for entry in claims {
         let (claim, _) = Claim::decode_entry(&entry)?;
-        let Some(resources) = claim.takes.get(&id) else { continue };
+        let Some(resources) = claim.allocations.get(&id) else { continue };
         let mut one = json!({ "resources": resources });
         if request.minor >= 28 {
             one["consumer_generation"] = Value::from(generation(&claim));
         }
         all.insert(claim.consumer.to_string(), one);
-        newest = newest.max(claim.outside);
+        newest = newest.max(claim.client_updated);
     }
     let out = json!({ "allocations": all, "resource_provider_generation": of_provider });
-    Ok(request.shows(out, newest.unwrap_or_else(|| request.now())))
+    Ok(request.json_response(out, newest.unwrap_or_else(|| request.now())))
 }

@@ -1,74 +1,76 @@
 //! `GET /allocation_candidates`: providers that could serve a request, alone or together.
 //!
-//! [`asked`] reads the query, the crate `candidates` answers it, and [`written`] writes the answer as JSON. A long search runs
-//! in slices, and other requests are served in between.
+//! [`parse`] parses the query, the crate `candidates` runs the search, and [`render`] writes the result as JSON. A long
+//! search runs in slices, and other requests are served in between.
 
-mod asked;
-mod written;
+mod parse;
+mod render;
 
 use api::Fault;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use candidates::{ANSWERS_MAX, Progress, forest};
+use candidates::{CANDIDATES_MAX, Progress, forest};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
-use placement::catalog::Kind;
+use placement::catalog::CatalogKind;
 use placement::{Placement, Refusal};
 use store::Reader;
 
-use crate::fault::{fault, within};
+use crate::fault::{fault, with_context};
 use crate::forms;
 use crate::request::Request;
-use asked::Asked;
+use parse::CandidateQuery;
 
-/// Steps of a search between two pauses: some tenths of a millisecond.
+/// Search steps between two yields: a few tenths of a millisecond.
 const SLICE_STEPS: u64 = 20_000;
 
 pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Result<Response, Fault> {
-    request.since(10)?.gives_json()?.permits("placement:allocation_candidates:list")?;
-    let asked = Asked::read(&request.query(forms::queries::candidates(request.minor))?, request.minor)?;
-    // Searches begin at a random tree, so that schedulers which ask at the same time do not all get the same host.
+    request.since(10)?.require_accepts_json()?.permits("placement:allocation_candidates:list")?;
+    let query = CandidateQuery::read(&request.query(forms::queries::candidates(request.minor))?, request.minor)?;
+    // Searches begin at a random tree, so that concurrent schedulers do not all get the same host.
     let from = u64::from_le_bytes(request.cx.platform.world.random());
     let begun = cloud.view().read(|reader| {
-        check_names(reader, &asked)?;
-        Ok::<_, Fault>(forest(reader).ask(&asked.question, from))
+        check_names(reader, &query)?;
+        Ok::<_, Fault>(forest(reader).start_search(&query.request, from))
     });
     let mut progress = begun.await??;
-    let answer = loop {
+    let result = loop {
         progress = match progress {
-            Progress::Done(answer) => break answer,
-            Progress::More(asking) => asking.go_on(SLICE_STEPS),
-            Progress::TooMuch => return Err(too_much(asked.question.limit.is_some())),
+            Progress::Done(result) => break result,
+            Progress::More(search) => search.resume(SLICE_STEPS),
+            Progress::TooExpensive => return Err(too_expensive(query.request.limit.is_some())),
         };
         if matches!(progress, Progress::More(_)) {
             tokio::task::yield_now().await;
         }
     };
-    let body = written::body(&answer, &asked, request.minor).await.ok_or_else(|| too_much(false))?;
+    let body = render::body(&result, &query, request.minor).await.ok_or_else(|| too_expensive(false))?;
     let mut response = body.into_response();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(request.dated(response, request.now()))
+    Ok(request.with_cache_headers(response, request.now()))
 }
 
 /// Refuses unknown names of traits and classes. Known ones need not be in use.
-fn check_names(reader: &Reader<'_>, asked: &Asked) -> Result<(), Fault> {
-    let unknown: Vec<String> = asked.traits().filter(|name| !Kind::Trait.is_known(reader, name)).cloned().collect();
+fn check_names(reader: &Reader<'_>, query: &CandidateQuery) -> Result<(), Fault> {
+    let unknown: Vec<String> =
+        query.traits().filter(|name| !CatalogKind::Trait.is_known(reader, name)).cloned().collect();
     if !unknown.is_empty() {
         return Err(fault(Refusal::NoTraits(unknown)));
     }
-    match asked.classes().find(|class| !Kind::Class.is_known(reader, class)) {
-        Some(class) => Err(within("Invalid resource class in resources parameter", Refusal::NoClass(class.clone()))),
+    match query.classes().find(|class| !CatalogKind::Class.is_known(reader, class)) {
+        Some(class) => {
+            Err(with_context("Invalid resource class in resources parameter", Refusal::NoClass(class.clone())))
+        }
         None => Ok(()),
     }
 }
 
-fn too_much(has_limit: bool) -> Fault {
+fn too_expensive(has_limit: bool) -> Fault {
     let advice = if has_limit {
-        "Ask for fewer groups at once, or say more of each: its traits, its aggregates, or the tree that it is in."
+        "Request fewer groups at once, or constrain each by traits, aggregates or tree."
     } else {
-        "Ask for a few with the parameter 'limit', or say more of each group: its traits, its aggregates, or the tree that it \
-         is in."
+        "Set the parameter 'limit', or constrain each group by traits, aggregates or tree."
     };
-    let text = format!("There are more than {ANSWERS_MAX} candidates, or finding them takes too long. {advice}");
+    let text = format!("There are more than {CANDIDATES_MAX} candidates, or finding them takes too long. {advice}");
     Fault::bad_request(text).kind("placement.query.too_much")
 }

@@ -1,4 +1,4 @@
-//! Refusals as Placement's clients expect them: a status, and since 1.23 a code for programs.
+//! Errors as Placement's clients expect them: a status and, since 1.23, an error code.
 
 use api::Fault;
 use placement::Refusal;
@@ -8,42 +8,42 @@ const CONCURRENT: &str = "placement.concurrent_update";
 const DUPLICATE: &str = "placement.duplicate_name";
 const INVENTORY_IN_USE: &str = "placement.inventory.inuse";
 const PROVIDER_IN_USE: &str = "placement.resource_provider.inuse";
-const HAS_PARTS: &str = "placement.resource_provider.cannot_delete_parent";
+const HAS_CHILDREN: &str = "placement.resource_provider.cannot_delete_parent";
 
-/// The answer for a refusal.
+/// The response for a rejected request.
 pub(crate) fn fault(refusal: Refusal) -> Fault {
-    within("", refusal)
+    with_context("", refusal)
 }
 
 /// The same, with the attempted action before the reason.
-pub(crate) fn within(context: &str, refusal: Refusal) -> Fault {
+pub(crate) fn with_context(context: &str, refusal: Refusal) -> Fault {
     let text = match context {
         "" => refusal.to_string(),
         context => format!("{context}: {refusal}"),
     };
     match refusal {
-        Refusal::NoProvider(_) | Refusal::NothingTaken(_) => Fault::not_found(text),
-        Refusal::Stale { .. } | Refusal::StaleConsumer { .. } | Refusal::InventoryThere { .. } => {
+        Refusal::NoProvider(_) | Refusal::NoAllocations(_) => Fault::not_found(text),
+        Refusal::Stale { .. } | Refusal::StaleConsumer { .. } | Refusal::InventoryExists { .. } => {
             Fault::conflict(text).kind(CONCURRENT)
         }
-        Refusal::Taken { .. } => Fault::conflict(text).kind(DUPLICATE),
-        Refusal::HasParts(_) => Fault::conflict(text).kind(HAS_PARTS),
+        Refusal::Duplicate { .. } => Fault::conflict(text).kind(DUPLICATE),
+        Refusal::HasChildren(_) => Fault::conflict(text).kind(HAS_CHILDREN),
         Refusal::HasClaims(_) => Fault::conflict(text).kind(PROVIDER_IN_USE),
         Refusal::InventoryInUse { .. } => Fault::conflict(text).kind(INVENTORY_IN_USE),
-        Refusal::Misplaced(_)
+        Refusal::InvalidProvider(_)
         | Refusal::NoClass(_)
         | Refusal::NoTraits(_)
         | Refusal::Standard { .. }
         | Refusal::NoInventory { .. }
-        | Refusal::TakenOfNothing(_) => Fault::bad_request(text),
-        Refusal::NameThere { .. }
+        | Refusal::UnknownAllocationProvider(_) => Fault::bad_request(text),
+        Refusal::NameExists { .. }
         | Refusal::ClassInUse { .. }
         | Refusal::TraitInUse(_)
-        | Refusal::NothingThere { .. }
+        | Refusal::InvalidInventory { .. }
         | Refusal::WrongAmount { .. }
-        | Refusal::NoRoom { .. }
-        | Refusal::OfTheCell(_) => Fault::conflict(text),
-        Refusal::TooMuch(text) => Fault::too_large(text),
+        | Refusal::NoCapacity { .. }
+        | Refusal::ManagedByCell(_) => Fault::conflict(text),
+        Refusal::TooLarge(text) => Fault::too_large(text),
         Refusal::Damaged(error) => error.into(),
         Refusal::Busy(text) => Fault::unavailable(text),
     }
@@ -51,7 +51,7 @@ pub(crate) fn within(context: &str, refusal: Refusal) -> Fault {
 
 /// The same with 404 for unknown names: for requests about one class, trait or inventory.
 pub(crate) fn missing(context: &str, refusal: Refusal) -> Fault {
-    let names_nothing = matches!(refusal, Refusal::NoClass(_) | Refusal::NoTraits(_) | Refusal::NoInventory { .. });
-    let fault = within(context, refusal);
-    if names_nothing { Fault::not_found(fault.message.clone()) } else { fault }
+    let is_unknown_name = matches!(refusal, Refusal::NoClass(_) | Refusal::NoTraits(_) | Refusal::NoInventory { .. });
+    let fault = with_context(context, refusal);
+    if is_unknown_name { Fault::not_found(fault.message.clone()) } else { fault }
 }

@@ -1,7 +1,7 @@
-//! What bodies must look like. Queries are in [`queries`].
+//! Request body schemas. Query schemas are in [`queries`].
 //!
-//! A member that came with a later version says since when, and earlier versions refuse it, as OpenStack's own service does.
-//! Where a version changed more than members, the earlier form stands beside the present one.
+//! A member added by a later microversion declares that version, and earlier ones reject it, as OpenStack's own service
+//! does. Where a microversion changed more than members, the earlier schema is kept beside the current one.
 
 pub(crate) mod queries;
 
@@ -9,9 +9,9 @@ use api::Microversion;
 use api::schema::{Form, Member, Object, Schema};
 use placement::catalog::is_custom;
 
-/// The greatest amount of anything in an inventory.
+/// The maximum amount in an inventory.
 const AMOUNT_MAX: i64 = i32::MAX as i64;
-/// The greatest ratio.
+/// The maximum allocation ratio.
 const RATIO_MAX: f64 = 3.40282e+38;
 
 fn is_name(text: &str) -> bool {
@@ -22,37 +22,37 @@ fn is_id(text: &str) -> bool {
     text.len() == 36 && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
 }
 
-/// The pattern is not bound to the ends of a text, so one such letter anywhere is enough.
+/// The pattern is unanchored, so one matching character anywhere is enough.
 fn has_suffix(text: &str) -> bool {
     text.bytes().any(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'))
 }
 
-static NAME: Form = Form { what: "name in capital letters", pattern: "^[A-Z0-9_]+$", fits: is_name };
-static CUSTOM_NAME: Form = Form { what: "custom name", pattern: "^CUSTOM_[A-Z0-9_]+$", fits: is_custom };
-static ID: Form = Form { what: "UUID", pattern: "^[0-9a-fA-F-]{36}$", fits: is_id };
-static SUFFIX: Form = Form { what: "name of a request group", pattern: "[a-zA-Z0-9_-]{1,64}", fits: has_suffix };
+static NAME: Form = Form { name: "name in capital letters", pattern: "^[A-Z0-9_]+$", matches: is_name };
+static CUSTOM_NAME: Form = Form { name: "custom name", pattern: "^CUSTOM_[A-Z0-9_]+$", matches: is_custom };
+static ID: Form = Form { name: "UUID", pattern: "^[0-9a-fA-F-]{36}$", matches: is_id };
+static SUFFIX: Form = Form { name: "name of a request group", pattern: "[a-zA-Z0-9_-]{1,64}", matches: has_suffix };
 
-/// A name that must say something: of a trait, or an id of another service.
+/// A non-empty name: a trait, or an id from another service.
 const WORD: Schema = Schema::Text(1, 255, None);
 
-/// A member that must be there.
+/// A required member.
 const fn required(name: &'static str, schema: Schema) -> Member {
     Member { required: true, ..Member::new(name, schema) }
 }
 
-/// `member` as versions from 1.`minor` on know it.
+/// `member`, available since microversion 1.`minor`.
 const fn since(minor: u16, member: Member) -> Member {
     Member { since: Some(Microversion(1, minor)), ..member }
 }
 
-/// `member` with what it means.
+/// `member` with its documentation.
 const fn explained(doc: &'static str, member: Member) -> Member {
     Member { doc, ..member }
 }
 
 const PROVIDER_NAME: Member = required("name", Schema::Text(0, 200, None));
 const PARENT: Member =
-    since(14, explained("The provider that it is a part of.", Member::new("parent_provider_uuid", Schema::UuidOrNull)));
+    since(14, explained("The parent provider.", Member::new("parent_provider_uuid", Schema::UuidOrNull)));
 
 /// `POST /resource_providers`
 pub(crate) static NEW_PROVIDER: Schema =
@@ -62,10 +62,10 @@ pub(crate) static PROVIDER: Schema = Schema::Object(&Object::of(&[PROVIDER_NAME,
 
 const AMOUNT: Schema = Schema::Whole(Some(1), Some(AMOUNT_MAX));
 const GENERATION: Member = explained(
-    "The generation that the client has seen. If that is wrong, nothing is changed.",
+    "The generation that the client has read. If it is stale, nothing is changed.",
     Member::new("resource_provider_generation", Schema::Whole(None, None)),
 );
-const IGNORED_GENERATION: Member = explained("Without effect.", GENERATION);
+const IGNORED_GENERATION: Member = explained("Has no effect.", GENERATION);
 const TOTAL: Member = Member::new("total", AMOUNT);
 const RESERVED: Member = Member::new("reserved", Schema::Whole(Some(0), Some(AMOUNT_MAX)));
 const MIN_UNIT: Member = Member::new("min_unit", AMOUNT);
@@ -113,15 +113,15 @@ pub(crate) static TRAITS: Schema = Schema::Object(&Object::of(
 pub(crate) static CLASS: Schema =
     Schema::Object(&Object::of(&[Member::new("name", Schema::Text(0, 255, Some(&CUSTOM_NAME)))], &["name"]));
 
-static TAKEN: Schema = Schema::Whole(Some(1), None);
-static TAKEN_BY_CLASS: Object = Object::map(&NAME, &TAKEN, 1);
+static ALLOCATED_AMOUNT: Schema = Schema::Whole(Some(1), None);
+static AMOUNTS_BY_CLASS: Object = Object::map(&NAME, &ALLOCATED_AMOUNT, 1);
 const RESOURCES: Member =
-    explained("Amounts by resource class.", Member::new("resources", Schema::Object(&TAKEN_BY_CLASS)));
-/// Clients send back what an answer contained, and that has more members than are needed.
-const SENT_BACK: &str = "Without effect: answers have it, and clients may send it back.";
-const SEEN: Member = explained(SENT_BACK, Member::new("generation", Schema::Whole(None, None)));
+    explained("Amounts by resource class.", Member::new("resources", Schema::Object(&AMOUNTS_BY_CLASS)));
+/// Clients echo responses, which have more members than a request needs.
+const ECHOED_DOC: &str = "Has no effect: responses contain it, and clients may send it back.";
+const ECHOED_GENERATION: Member = explained(ECHOED_DOC, Member::new("generation", Schema::Whole(None, None)));
 
-static OF_PROVIDER: Schema = Schema::Object(&Object::of(&[SEEN, RESOURCES], &["resources"]));
+static OF_PROVIDER: Schema = Schema::Object(&Object::of(&[ECHOED_GENERATION, RESOURCES], &["resources"]));
 static BY_PROVIDER: Object = Object::map(&ID, &OF_PROVIDER, 0);
 static BY_SOME_PROVIDER: Object = Object::map(&ID, &OF_PROVIDER, 1);
 static BY_GROUP: Object = Object {
@@ -134,24 +134,26 @@ static BY_GROUP: Object = Object {
 
 const PROJECT: Member = required("project_id", WORD);
 const USER: Member = required("user_id", WORD);
-const TAKES: Member = explained(
-    "All that the consumer takes, by provider. Empty: it takes nothing any more.",
+const CONSUMER_ALLOCATIONS: Member = explained(
+    "All allocations of the consumer, by provider. Empty: releases them all.",
     required("allocations", Schema::Object(&BY_PROVIDER)),
 );
 const CONSUMER_GENERATION: Member = since(
     28,
     explained(
-        "The generation that the client has seen; null: none yet. If that is wrong, nothing is changed.",
+        "The generation that the client has read; null for a new consumer. If it is stale, nothing is changed.",
         required("consumer_generation", Schema::WholeOrNull),
     ),
 );
-const MAPPINGS: Member = since(34, explained(SENT_BACK, Member::new("mappings", Schema::Object(&BY_GROUP))));
+const MAPPINGS: Member = since(34, explained(ECHOED_DOC, Member::new("mappings", Schema::Object(&BY_GROUP))));
 const CONSUMER_TYPE: Member = since(38, required("consumer_type", Schema::Text(1, 255, Some(&NAME))));
 
 /// `PUT /allocations/{consumer}`
-pub(crate) static ALLOCATIONS: Schema =
-    Schema::Object(&Object::of(&[TAKES, PROJECT, USER, CONSUMER_GENERATION, MAPPINGS, CONSUMER_TYPE], &[]));
-/// The same from 1.12 to 1.27: something must be taken.
+pub(crate) static ALLOCATIONS: Schema = Schema::Object(&Object::of(
+    &[CONSUMER_ALLOCATIONS, PROJECT, USER, CONSUMER_GENERATION, MAPPINGS, CONSUMER_TYPE],
+    &[],
+));
+/// The same from 1.12 to 1.27: allocations must not be empty.
 static SOME_ALLOCATIONS: Schema =
     Schema::Object(&Object::of(&[required("allocations", Schema::Object(&BY_SOME_PROVIDER)), PROJECT, USER], &[]));
 /// The same before 1.12: a list.
@@ -165,7 +167,7 @@ static LISTED: Schema = Schema::Object(&Object::of(
 ));
 static NAMED_PROVIDER: Object = Object::of(&[Member::new("uuid", Schema::Uuid)], &["uuid"]);
 
-/// What a version wants of `PUT /allocations/{consumer}`.
+/// The schema of `PUT /allocations/{consumer}` in a microversion.
 pub(crate) fn allocations(minor: u16) -> &'static Schema {
     match minor {
         0..12 => &LISTED_ALLOCATIONS,
@@ -180,10 +182,10 @@ pub(crate) static MANY_ALLOCATIONS: Schema = Schema::Object(&Object::map(&ID, &A
 /// `POST /reshaper`
 pub(crate) static RESHAPE: Schema = Schema::Object(&Object::of(
     &[
-        Member::new("inventories", Schema::Object(&STOCK_BY_PROVIDER)),
+        Member::new("inventories", Schema::Object(&INVENTORIES_BY_PROVIDER)),
         Member::new("allocations", Schema::Object(&BY_CONSUMER)),
     ],
     &["inventories", "allocations"],
 ));
-static STOCK_BY_PROVIDER: Object = Object::map(&ID, &INVENTORIES, 1);
+static INVENTORIES_BY_PROVIDER: Object = Object::map(&ID, &INVENTORIES, 1);
 static BY_CONSUMER: Object = Object::map(&ID, &ALLOCATIONS, 0);

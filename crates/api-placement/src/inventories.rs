@@ -7,12 +7,12 @@ use api::{Fault, Path};
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use placement::find::Found;
-use placement::stock::{self, Change};
+use placement::find::ProviderInfo;
+use placement::inventory_update::{self, Change};
 use placement::{Inventory, Placement, Provider, ProviderId, Ratio, Refusal, ResourceClass};
 use serde_json::{Map, Value, json};
 
-use crate::fault::{fault, missing, within};
+use crate::fault::{fault, missing, with_context};
 use crate::forms;
 use crate::providers::{id_in, required};
 use crate::request::Request;
@@ -28,32 +28,32 @@ fn shown(inventory: &Inventory) -> Value {
     })
 }
 
-/// The answer that shows one inventory.
+/// The response that shows one inventory.
 fn one(request: &Request, provider: &Provider, generation: u64, class: &str) -> Result<Response, Fault> {
     let missing = || Fault::not_found(format!("No inventory of class {class} for {}", provider.id));
     let mut out = shown(provider.inventories.get(class).ok_or_else(missing)?);
     out["resource_provider_generation"] = Value::from(generation);
-    Ok(request.shows(out, provider.updated))
+    Ok(request.json_response(out, provider.updated))
 }
 
-/// The answer that shows all inventories of a provider.
+/// The response that shows all inventories of a provider.
 fn all(request: &Request, provider: &Provider, generation: u64) -> Response {
     let inventories: Map<String, Value> =
         provider.inventories.iter().map(|(class, inventory)| (class.clone(), shown(inventory))).collect();
     let out = json!({ "resource_provider_generation": generation, "inventories": inventories });
-    request.shows(out, provider.updated)
+    request.json_response(out, provider.updated)
 }
 
-/// An inventory of a body that has passed its check, and its capacity, which may be below zero.
+/// Parses an inventory of a validated body. Also returns its capacity, which may be negative.
 pub(crate) fn read(class: &str, value: &Value) -> Result<(Inventory, f64), Fault> {
     let amount = |name: &str, default: u64| {
-        let said = value.get(name).and_then(whole).and_then(|number| u64::try_from(number).ok());
-        said.unwrap_or(default)
+        let value_given = value.get(name).and_then(whole).and_then(|number| u64::try_from(number).ok());
+        value_given.unwrap_or(default)
     };
     let (total, reserved) = (amount("total", 0), amount("reserved", 0));
     let times = value.get("allocation_ratio").and_then(Value::as_f64).unwrap_or(1.0);
     let capacity = ((total as f64 - reserved as f64) * times).trunc();
-    let wrong = || Fault::bad_request(format!("Bad inventory {class}: {times} is no allocation_ratio"));
+    let wrong = || Fault::bad_request(format!("Bad inventory {class}: {times} is not a valid allocation_ratio"));
     let inventory = Inventory {
         total,
         reserved,
@@ -66,8 +66,8 @@ pub(crate) fn read(class: &str, value: &Value) -> Result<(Inventory, f64), Fault
     Ok((inventory, capacity))
 }
 
-/// The same; refused if too much is reserved. Before 1.26 something had to be left.
-fn read_sound(request: &Request, provider: ProviderId, class: &str, value: &Value) -> Result<Inventory, Fault> {
+/// The same, but rejects a reserved amount above the total. Before 1.26 the capacity must be positive.
+fn read_validated(request: &Request, provider: ProviderId, class: &str, value: &Value) -> Result<Inventory, Fault> {
     let (inventory, capacity) = read(class, value)?;
     let wrong = match request.minor {
         0..26 if capacity <= 0.0 => "greater than or equal to total",
@@ -78,8 +78,8 @@ fn read_sound(request: &Request, provider: ProviderId, class: &str, value: &Valu
 }
 
 /// `fault` with the attempted action before its text.
-fn while_at(what: &str, provider: ProviderId, mut fault: Fault) -> Fault {
-    fault.message = format!("Unable to {what} inventory for resource provider {provider}: {}", fault.message);
+fn with_action(action: &str, provider: ProviderId, mut fault: Fault) -> Fault {
+    fault.message = format!("Unable to {action} inventory for resource provider {provider}: {}", fault.message);
     fault
 }
 
@@ -92,8 +92,8 @@ pub(crate) fn read_all(
     inventories.map(|(class, value)| Ok((class.clone(), read(class, value)?))).collect()
 }
 
-/// The generation that a client has seen.
-pub(crate) fn seen(value: &Value) -> Option<i128> {
+/// The provider generation in a request body.
+pub(crate) fn expected_generation(value: &Value) -> Option<i128> {
     value.get("resource_provider_generation").and_then(whole)
 }
 
@@ -103,7 +103,7 @@ pub(crate) async fn list(
     Path(id): Path<String>,
     request: Request,
 ) -> Result<Response, Fault> {
-    request.gives_json()?.permits("placement:resource_providers:inventories:list")?;
+    request.require_accepts_json()?.permits("placement:resource_providers:inventories:list")?;
     let id = id_in(&id)?;
     let found = cloud.view().read(|reader| required(reader, id)).await??;
     Ok(all(&request, &found.provider, found.generation))
@@ -115,22 +115,27 @@ pub(crate) async fn show(
     Path((id, class)): Path<(String, String)>,
     request: Request,
 ) -> Result<Response, Fault> {
-    request.gives_json()?.permits("placement:resource_providers:inventories:show")?;
+    request.require_accepts_json()?.permits("placement:resource_providers:inventories:show")?;
     let id = id_in(&id)?;
     let found = cloud.view().read(|reader| required(reader, id)).await??;
     one(&request, &found.provider, found.generation, &class)
 }
 
 /// The provider of the path, and the body.
-async fn body(cloud: &Placement, id: &str, request: &mut Request, schema: &Schema) -> Result<(Found, Value), Fault> {
+async fn body(
+    cloud: &Placement,
+    id: &str,
+    request: &mut Request,
+    schema: &Schema,
+) -> Result<(ProviderInfo, Value), Fault> {
     let id = id_in(id)?;
     let found = cloud.view().read(|reader| required(reader, id)).await??;
     Ok((found, request.json(schema).await?))
 }
 
-/// Refuses a stale generation. Clients expect this before any other complaint about the inventories.
-fn expect(found: &Found, body: &Value) -> Result<(), Fault> {
-    match seen(body).filter(|seen| *seen != i128::from(found.generation)) {
+/// Rejects a stale generation. Clients expect this before any other inventory error.
+fn expect(found: &ProviderInfo, body: &Value) -> Result<(), Fault> {
+    match expected_generation(body).filter(|expected| *expected != i128::from(found.generation)) {
         Some(given) => Err(fault(Refusal::Stale { provider: found.provider.id, actual: found.generation, given })),
         None => Ok(()),
     }
@@ -142,10 +147,12 @@ async fn change(
     request: &Request,
     id: ProviderId,
     change: &Change,
-    seen: Option<i128>,
+    expected: Option<i128>,
 ) -> Result<(Provider, u64), Refusal> {
     let now = request.now();
-    cloud.decide(request.cx.deadline, |reader, txn| stock::change(reader, id, change, seen, now, txn)).await
+    cloud
+        .decide(request.cx.deadline, |reader, txn| inventory_update::change(reader, id, change, expected, now, txn))
+        .await
 }
 
 /// `POST /resource_providers/{id}/inventories`
@@ -154,33 +161,37 @@ pub(crate) async fn create(
     Path(id): Path<String>,
     mut request: Request,
 ) -> Result<Response, Fault> {
-    request.takes_json()?.permits("placement:resource_providers:inventories:create")?;
+    request.require_json_body()?.permits("placement:resource_providers:inventories:create")?;
     let (found, body) = body(&cloud, &id, &mut request, &forms::NEW_INVENTORY).await?;
     let (id, class) = (found.provider.id, body["resource_class"].as_str().unwrap_or_default());
-    let inventory = read_sound(&request, id, class, &body).map_err(|fault| while_at("create", id, fault))?;
+    let inventory = read_validated(&request, id, class, &body).map_err(|fault| with_action("create", id, fault))?;
     let added = change(&cloud, &request, id, &Change::Add(class.to_owned(), inventory), None).await;
     let added = added.map_err(|refusal| match refusal {
-        Refusal::NoClass(_) => while_at("create", id, fault(refusal)),
+        Refusal::NoClass(_) => with_action("create", id, fault(refusal)),
         other => fault(other),
     })?;
-    answer(&request, &added, class)
+    created_response(&request, &added, class)
 }
 
-/// The answer for a new inventory.
-fn answer(request: &Request, (provider, generation): &(Provider, u64), class: &str) -> Result<Response, Fault> {
+/// The response for a new inventory.
+fn created_response(
+    request: &Request,
+    (provider, generation): &(Provider, u64),
+    class: &str,
+) -> Result<Response, Fault> {
     let mut shown = one(request, provider, *generation, class)?;
     *shown.status_mut() = StatusCode::CREATED;
-    Ok(request.located(&format!("/resource_providers/{}/inventories/{class}", provider.id), shown))
+    Ok(request.with_location(&format!("/resource_providers/{}/inventories/{class}", provider.id), shown))
 }
 
-/// The answer to a repeated `POST /resource_providers/{id}/inventories` that has happened.
+/// Replays `POST /resource_providers/{id}/inventories`.
 pub(crate) async fn created(
     State(cloud): State<Placement>,
     Path(id): Path<String>,
     mut request: Request,
 ) -> Result<Response, Fault> {
     let (found, body) = body(&cloud, &id, &mut request, &forms::NEW_INVENTORY).await?;
-    answer(&request, &(found.provider, found.generation), body["resource_class"].as_str().unwrap_or_default())
+    created_response(&request, &(found.provider, found.generation), body["resource_class"].as_str().unwrap_or_default())
 }
 
 /// `PUT /resource_providers/{id}/inventories`
@@ -189,15 +200,15 @@ pub(crate) async fn replace(
     Path(id): Path<String>,
     mut request: Request,
 ) -> Result<Response, Fault> {
-    request.takes_json()?.permits("placement:resource_providers:inventories:update")?;
+    request.require_json_body()?.permits("placement:resource_providers:inventories:update")?;
     let (found, body) = body(&cloud, &id, &mut request, &forms::INVENTORIES).await?;
     expect(&found, &body)?;
     let id = found.provider.id;
-    let inventories = read_all(&body, |class, value| read_sound(&request, id, class, value));
-    let inventories = inventories.map_err(|fault| while_at("update", id, fault))?;
-    let changed = change(&cloud, &request, id, &Change::Set(inventories), seen(&body)).await;
+    let inventories = read_all(&body, |class, value| read_validated(&request, id, class, value));
+    let inventories = inventories.map_err(|fault| with_action("update", id, fault))?;
+    let changed = change(&cloud, &request, id, &Change::Set(inventories), expected_generation(&body)).await;
     let (provider, generation) = changed.map_err(|refusal| match refusal {
-        Refusal::NoClass(_) => within("Unknown resource class in inventory", refusal),
+        Refusal::NoClass(_) => with_context("Unknown resource class in inventory", refusal),
         other => fault(other),
     })?;
     Ok(all(&request, &provider, generation))
@@ -209,14 +220,17 @@ pub(crate) async fn update(
     Path((id, class)): Path<(String, String)>,
     mut request: Request,
 ) -> Result<Response, Fault> {
-    request.takes_json()?.permits("placement:resource_providers:inventories:update")?;
+    request.require_json_body()?.permits("placement:resource_providers:inventories:update")?;
     let (found, body) = body(&cloud, &id, &mut request, &forms::INVENTORY).await?;
     expect(&found, &body)?;
     let id = found.provider.id;
-    let inventory = read_sound(&request, id, &class, &body).map_err(|fault| while_at("update", id, fault))?;
-    let changed = change(&cloud, &request, id, &Change::Replace(class.clone(), inventory), seen(&body)).await;
+    let inventory = read_validated(&request, id, &class, &body).map_err(|fault| with_action("update", id, fault))?;
+    let changed =
+        change(&cloud, &request, id, &Change::Replace(class.clone(), inventory), expected_generation(&body)).await;
     let (provider, generation) = changed.map_err(|refusal| match refusal {
-        Refusal::NoInventory { .. } => within("No inventory record with resource class for resource provider", refusal),
+        Refusal::NoInventory { .. } => {
+            with_context("No inventory record with resource class for resource provider", refusal)
+        }
         Refusal::NoClass(_) => missing("", refusal),
         other => fault(other),
     })?;

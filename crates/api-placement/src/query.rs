@@ -1,4 +1,4 @@
-//! Reads the filters of a query: traits, aggregates and amounts, each in a small language of its own.
+//! Parses query filters: traits, aggregates and amounts, each with its own syntax.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +17,13 @@ pub(crate) fn invalid(text: &str) -> Fault {
 /// Required and forbidden traits.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Traits {
-    /// Of each set at least one.
+    /// At least one of each set.
     pub(crate) required: Vec<BTreeSet<String>>,
     /// None of these.
     pub(crate) forbidden: BTreeSet<String>,
 }
 
-/// `required`: names with commas between; since 1.22 `!NAME`, since 1.39 `in:NAME,NAME` and several parameters.
+/// `required`: comma-separated names; since 1.22 `!NAME`, since 1.39 `in:NAME,NAME` and repeated parameters.
 pub(crate) fn traits(query: &Query, name: &str, minor: u16) -> Result<Traits, Fault> {
     let mut traits = Traits::default();
     // Earlier versions use the last parameter only.
@@ -73,13 +73,13 @@ impl Traits {
 /// Required and forbidden aggregates.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Aggregates {
-    /// Of each set at least one.
+    /// At least one of each set.
     pub(crate) required: Vec<BTreeSet<Uuid>>,
     /// None of these.
     pub(crate) forbidden: BTreeSet<Uuid>,
 }
 
-/// `member_of`: an id, or `in:ID,ID`; since 1.24 several parameters, since 1.32 with `!` before it.
+/// `member_of`: an id, or `in:ID,ID`; since 1.24 repeated parameters, since 1.32 the prefix `!`.
 pub(crate) fn aggregates(query: &Query, name: &str, minor: u16) -> Result<Aggregates, Fault> {
     if minor < 24 && query.all(name).count() > 1 {
         return Err(Fault::bad_request(format!("Multiple {name} parameters are not supported")));
@@ -111,7 +111,7 @@ pub(crate) fn aggregates(query: &Query, name: &str, minor: u16) -> Result<Aggreg
     Ok(aggregates)
 }
 
-/// `resources`: `CLASS:AMOUNT` with commas between.
+/// `resources`: comma-separated `CLASS:AMOUNT` pairs.
 pub(crate) fn resources(text: &str) -> Result<BTreeMap<ResourceClass, u64>, Fault> {
     let malformed = |got: &str| {
         Fault::bad_request(format!(

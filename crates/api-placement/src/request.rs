@@ -1,7 +1,7 @@
-//! A request: its caller, its version, its query and body, and the headers of its answer.
+//! A request: its caller, microversion, query and body, and the headers of its response.
 //!
-//! Without a valid token the answer is 401, whatever else is wrong. Then each handler makes its checks itself, because clients
-//! expect them in this order: version, media types, permission, body.
+//! Without a valid token the response is always 401. Each handler then runs its own checks, because clients expect them
+//! in this order: version, media types, permission, body.
 
 use api::describe::{Description, Input, Param};
 use api::extract::{JSON_BYTES_MAX, read_body};
@@ -30,7 +30,7 @@ pub(crate) struct Request {
     body: Mutex<Body>,
 }
 
-/// A query that has passed its check.
+/// A validated query.
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
@@ -68,7 +68,7 @@ impl<S: Send + Sync> FromRequest<S> for Request {
 
 /// OpenStack documents it for every request.
 static REQUEST_ID: Param =
-    Param::ignored_header("X-Openstack-Request-Id", "each request gets an id of its own, which the answer names.");
+    Param::ignored_header("X-Openstack-Request-Id", "each request gets its own id, which the response carries.");
 
 impl Input for Request {
     fn describe(route: &mut Description) {
@@ -89,7 +89,7 @@ impl Request {
     }
 
     /// Refuses clients that do not accept JSON.
-    pub(crate) fn gives_json(&self) -> Result<&Request, Fault> {
+    pub(crate) fn require_accepts_json(&self) -> Result<&Request, Fault> {
         match accept::best(&self.headers, &["application/json"]) {
             Some(_) => Ok(self),
             None if self.headers.get(http::header::ACCEPT).is_some_and(HeaderValue::is_empty) => Ok(self),
@@ -98,7 +98,7 @@ impl Request {
     }
 
     /// Refuses a body of another type than JSON.
-    pub(crate) fn takes_json(&self) -> Result<&Request, Fault> {
+    pub(crate) fn require_json_body(&self) -> Result<&Request, Fault> {
         match self.content_type() {
             json if json.eq_ignore_ascii_case("application/json") => Ok(self),
             other => {
@@ -125,7 +125,7 @@ impl Request {
         if own && self.caller.has_role("reader") { Ok(self) } else { self.permits(rule) }
     }
 
-    /// A token without a project permits nothing here, whatever its roles.
+    /// A token without a project is rejected, regardless of its roles.
     fn permit(&self, rule: &str, has_role: bool) -> Result<&Request, Fault> {
         if has_role && self.caller.project.is_some() {
             return Ok(self);
@@ -140,7 +140,7 @@ impl Request {
         let whole: Map<String, Value> =
             pairs.iter().map(|(name, value)| (name.clone(), Value::from(value.as_str()))).collect();
         match check(&Value::Object(whole), schema, self.cx.microversion) {
-            Err(mistake) => Err(query::invalid(&mistake.in_schema_words())),
+            Err(error) => Err(query::invalid(&error.in_schema_words())),
             Ok(()) => Ok(Query(pairs)),
         }
     }
@@ -157,21 +157,21 @@ impl Request {
 
     /// Refuses a document that does not fit `schema`.
     pub(crate) fn check(&self, document: &Value, schema: &Schema) -> Result<(), Fault> {
-        check(document, schema, self.cx.microversion).map_err(|mistake| mistake.fault(self.cx.dialect))
+        check(document, schema, self.cx.microversion).map_err(|error| error.fault(self.cx.dialect))
     }
 
-    /// The present time.
+    /// The current time.
     pub(crate) fn now(&self) -> Wall {
         self.cx.platform.world.wall()
     }
 
-    /// An answer with a document whose content was last changed at `modified`.
-    pub(crate) fn shows(&self, body: Value, modified: Wall) -> Response {
-        self.dated(Json(body).into_response(), modified)
+    /// A JSON response whose content was last changed at `modified`.
+    pub(crate) fn json_response(&self, body: Value, modified: Wall) -> Response {
+        self.with_cache_headers(Json(body).into_response(), modified)
     }
 
-    /// Since 1.15 answers have the time of the last change, and must not be cached.
-    pub(crate) fn dated(&self, mut response: Response, modified: Wall) -> Response {
+    /// Since 1.15 responses carry the time of the last change, and must not be cached.
+    pub(crate) fn with_cache_headers(&self, mut response: Response, modified: Wall) -> Response {
         if self.minor >= 15 {
             let headers = response.headers_mut();
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
@@ -182,12 +182,12 @@ impl Request {
         response
     }
 
-    /// `answer` with the address of what it is about.
-    pub(crate) fn located(&self, path: &str, answer: impl IntoResponse) -> Response {
+    /// `answer` with a `Location` header.
+    pub(crate) fn with_location(&self, path: &str, answer: impl IntoResponse) -> Response {
         let mut response = answer.into_response();
-        let place = format!("{}{PREFIX}{path}", self.cx.platform.public_url);
-        if let Ok(place) = HeaderValue::from_str(&place) {
-            response.headers_mut().insert(LOCATION, place);
+        let location = format!("{}{PREFIX}{path}", self.cx.platform.public_url);
+        if let Ok(location) = HeaderValue::from_str(&location) {
+            response.headers_mut().insert(LOCATION, location);
         }
         response
     }

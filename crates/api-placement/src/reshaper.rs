@@ -8,27 +8,27 @@ use placement::reshape::{self, Shape};
 use placement::{Placement, ProviderId, Refusal};
 use serde_json::Value;
 
-use crate::allocations::{read_many, refused};
-use crate::fault::within;
+use crate::allocations::{allocation_fault, read_many};
+use crate::fault::with_context;
 use crate::forms;
-use crate::inventories::{read, read_all, seen};
+use crate::inventories::{expected_generation, read, read_all};
 use crate::request::Request;
 
 /// `POST /reshaper`
 pub(crate) async fn reshape(State(cloud): State<Placement>, mut request: Request) -> Result<StatusCode, Fault> {
-    request.since(30)?.takes_json()?.permits_services("placement:reshaper:reshape")?;
+    request.since(30)?.require_json_body()?.permits_services("placement:reshaper:reshape")?;
     let body = request.json(&forms::RESHAPE).await?;
     let shapes = body["inventories"].as_object().into_iter().flatten();
     let shapes = shapes.map(|(id, value)| read_shape(id, value)).collect::<Result<Vec<_>, Fault>>()?;
     let consumers = read_many(&body["allocations"], request.minor)?;
     let now = request.now();
     let reshaped = cloud.decide(request.cx.deadline, |reader, txn| {
-        reshape::reshape(reader, cloud.own(), &shapes, &consumers, now, txn)
+        reshape::reshape(reader, cloud.managed(), &shapes, &consumers, now, txn)
     });
     reshaped.await.map_err(|refusal| match refusal {
         Refusal::NoProvider(ref id) => not_found(id),
-        Refusal::NoClass(_) => within("malformed reshaper data", refusal),
-        other => refused(other),
+        Refusal::NoClass(_) => with_context("malformed reshaper data", refusal),
+        other => allocation_fault(other),
     })?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -36,7 +36,7 @@ pub(crate) async fn reshape(State(cloud): State<Placement>, mut request: Request
 fn read_shape(id: &str, value: &Value) -> Result<Shape, Fault> {
     Ok(Shape {
         provider: dashed(id).map(ProviderId::from_uuid).ok_or_else(|| not_found(id))?,
-        seen: seen(value).unwrap_or(-1),
+        generation: expected_generation(value).unwrap_or(-1),
         inventories: read_all(value, |class, value| Ok(read(class, value)?.0))?,
     })
 }

@@ -1,5 +1,5 @@
-//! The router as clients meet it, over the memory store. What Placement's own suite asks is not asked here again, but for the
-//! paths through it that everything else leans on.
+//! Tests of the router as clients see it, over the memory store. Only the core paths of Placement's own test suite are
+//! repeated here.
 
 mod candidates;
 mod cloud;
@@ -12,23 +12,23 @@ mod repeats;
 use cloud::{Cloud, id};
 use serde_json::{Value, json};
 
-/// What every allocation of version 1.38 says beside what it takes.
-fn allocation(takes: &Value, seen: &Value) -> Value {
+/// An allocation body for microversion 1.38.
+fn allocation(takes: &Value, generation: &Value) -> Value {
     json!({
-        "allocations": takes, "consumer_generation": seen, "consumer_type": "VOLUME", "project_id": "blue", "user_id": "ann",
+        "allocations": takes, "consumer_generation": generation, "consumer_type": "VOLUME", "project_id": "blue", "user_id": "ann",
     })
 }
 
 #[tokio::test]
-async fn a_provider_lives_from_its_making_to_its_removal() {
+async fn provider_lifecycle_from_create_to_delete() {
     let cloud = Cloud::new().await;
     let (disks, consumer) = (id(1), id(0xc1));
-    let made = cloud.ok("POST /resource_providers", json!({ "name": "disks", "uuid": disks })).await;
-    assert_eq!((&made["generation"], &made["root_provider_uuid"]), (&json!(0), &json!(disks)));
-    let stock = json!({ "resource_provider_generation": 0, "inventories": { "DISK_GB": { "total": 10, "allocation_ratio": 1.5 } } });
-    let stocked = cloud.ok(&format!("PUT /resource_providers/{disks}/inventories"), stock).await;
-    assert_eq!(stocked["inventories"]["DISK_GB"]["max_unit"], json!(2_147_483_647));
-    assert_eq!(stocked["resource_provider_generation"], json!(1));
+    let created = cloud.ok("POST /resource_providers", json!({ "name": "disks", "uuid": disks })).await;
+    assert_eq!((&created["generation"], &created["root_provider_uuid"]), (&json!(0), &json!(disks)));
+    let inventory = json!({ "resource_provider_generation": 0, "inventories": { "DISK_GB": { "total": 10, "allocation_ratio": 1.5 } } });
+    let updated = cloud.ok(&format!("PUT /resource_providers/{disks}/inventories"), inventory).await;
+    assert_eq!(updated["inventories"]["DISK_GB"]["max_unit"], json!(2_147_483_647));
+    assert_eq!(updated["resource_provider_generation"], json!(1));
 
     let takes = json!({ &disks: { "resources": { "DISK_GB": 15 } } });
     let line = format!("PUT /allocations/{consumer}");
@@ -56,13 +56,13 @@ async fn a_provider_lives_from_its_making_to_its_removal() {
 }
 
 #[tokio::test]
-async fn who_may_ask_is_as_the_default_policy_says() {
+async fn access_follows_the_default_policy() {
     let cloud = Cloud::new().await;
     let reshape = json!({
         "inventories": { id(1): { "resource_provider_generation": 0, "inventories": {} } }, "allocations": {},
     });
     cloud.ok("POST /resource_providers", json!({ "name": "disks", "uuid": id(1) })).await;
-    for (who, list, usages, reshapes) in [
+    for (token, list, usages, reshapes) in [
         ("red:admin", 200, 200, 403),
         ("red:service", 200, 200, 204),
         ("blue:reader", 403, 200, 403),
@@ -72,23 +72,23 @@ async fn who_may_ask_is_as_the_default_policy_says() {
         ("", 401, 401, 401),
     ] {
         let all = [
-            cloud.by(who, "GET /resource_providers", Value::Null).await,
-            cloud.by(who, "GET /usages?project_id=blue", Value::Null).await,
-            cloud.by(who, "POST /reshaper", reshape.clone()).await,
+            cloud.send_as(token, "GET /resource_providers", Value::Null).await,
+            cloud.send_as(token, "GET /usages?project_id=blue", Value::Null).await,
+            cloud.send_as(token, "POST /reshaper", reshape.clone()).await,
         ];
-        assert_eq!(all.map(|answer| answer.status), [list, usages, reshapes], "{who:?}");
+        assert_eq!(all.map(|answer| answer.status), [list, usages, reshapes], "{token:?}");
     }
-    // Nor is anything but the project told to who may not ask.
-    assert_eq!(cloud.by("red:reader", "GET /usages?colour=red", Value::Null).await.status, 403);
+    // An unauthorized caller gets 403 before any query validation.
+    assert_eq!(cloud.send_as("red:reader", "GET /usages?colour=red", Value::Null).await.status, 403);
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_before_anything_happens() {
+async fn invalid_requests_are_rejected() {
     let cloud = Cloud::new().await;
     let (one, consumer) = (id(1), id(0xc1));
     cloud.ok("POST /resource_providers", json!({ "name": "one", "uuid": one })).await;
-    let stock = json!({ "resource_class": "VCPU", "total": 8, "min_unit": 2, "step_size": 2, "max_unit": 6 });
-    cloud.ok(&format!("POST /resource_providers/{one}/inventories"), stock).await;
+    let inventory = json!({ "resource_class": "VCPU", "total": 8, "min_unit": 2, "step_size": 2, "max_unit": 6 });
+    cloud.ok(&format!("POST /resource_providers/{one}/inventories"), inventory).await;
     let takes = |amount: Value| allocation(&json!({ &one: { "resources": { "VCPU": amount } } }), &Value::Null);
     let line = format!("PUT /allocations/{consumer}");
     for (amount, status) in [
@@ -107,7 +107,7 @@ async fn what_cannot_be_is_refused_before_anything_happens() {
     ] {
         assert_eq!(cloud.admin(&line, takes(amount.clone())).await.status, status, "{amount}");
     }
-    for (line, body, wanted) in [
+    for (line, body, expected_error) in [
         ("POST /resource_providers", json!({ "name": "" }), "400 a name is required"),
         ("POST /resource_providers", json!({ "name": "x", "parent_provider_uuid": id(9) }), "400 does not exist"),
         ("POST /resource_providers", json!({ "name": "x".repeat(201) }), "400 is too long"),
@@ -131,9 +131,9 @@ async fn what_cannot_be_is_refused_before_anything_happens() {
         ("PUT /traits/custom_small", Value::Null, "400 The trait is invalid"),
     ] {
         let answer = cloud.admin(line, body).await;
-        let (status, text) = wanted.split_once(' ').unwrap();
+        let (status, text) = expected_error.split_once(' ').unwrap();
         let detail = answer.body["errors"][0]["detail"].as_str().unwrap_or_default();
-        assert!(answer.status.to_string() == status && detail.contains(text), "{line}: {wanted}: {answer:?}");
+        assert!(answer.status.to_string() == status && detail.contains(text), "{line}: {expected_error}: {answer:?}");
     }
     let inventory = |total: i64, reserved: i64, ratio: f64| json!({ "resource_class": "FPGA", "total": total, "reserved": reserved, "allocation_ratio": ratio });
     for (version, body, status) in [
@@ -144,20 +144,20 @@ async fn what_cannot_be_is_refused_before_anything_happens() {
         ("1.26", inventory(2, 2, 1.0), 201),
     ] {
         let line = format!("POST /resource_providers/{one}/inventories");
-        let answer = cloud.ask("admin:admin", version, &line, Some(body.to_string()), &[]).await;
+        let answer = cloud.send("admin:admin", version, &line, Some(body.to_string()), &[]).await;
         assert_eq!(answer.status, status, "{version} {body}: {answer:?}");
     }
 }
 
 #[tokio::test]
-async fn large_requests_work_or_say_what_to_do() {
+async fn large_requests_succeed_or_give_advice() {
     let cloud = Cloud::new().await;
     let one = id(1);
     cloud.ok("POST /resource_providers", json!({ "name": "one", "uuid": one })).await;
     let named = |length: usize| (0..10_000).map(|number| format!("CUSTOM_{number:0length$}")).collect::<Vec<_>>();
     let names = named(5);
     for name in &names {
-        cloud.make_trait(name).await;
+        cloud.create_trait(name).await;
     }
     let line = format!("PUT /resource_providers/{one}/traits");
     let all = cloud.ok(&line, json!({ "traits": names, "resource_provider_generation": 0 })).await;
@@ -170,13 +170,13 @@ async fn large_requests_work_or_say_what_to_do() {
     // More than a record can hold.
     let long: Vec<String> = (0..2000).map(|number| format!("CUSTOM_{number:0200}")).collect();
     for name in &long {
-        cloud.make_trait(name).await;
+        cloud.create_trait(name).await;
     }
     let refused = cloud.admin(&line, json!({ "traits": long, "resource_provider_generation": 2 })).await;
     assert_eq!(refused.status, 413, "{refused:?}");
 
-    let stock = json!({ "resource_class": "VCPU", "total": 10_000 });
-    cloud.ok(&format!("POST /resource_providers/{one}/inventories"), stock).await;
+    let inventory = json!({ "resource_class": "VCPU", "total": 10_000 });
+    cloud.ok(&format!("POST /resource_providers/{one}/inventories"), inventory).await;
     let many = |count: u128| {
         let of =
             |number| (id(0xc000 + number), allocation(&json!({ &one: { "resources": { "VCPU": 1 } } }), &Value::Null));
@@ -193,11 +193,11 @@ async fn allocations_have_the_shape_of_each_version() {
     let cloud = Cloud::new().await;
     let one = id(1);
     cloud.ok("POST /resource_providers", json!({ "name": "one", "uuid": one })).await;
-    let stock = json!({ "resource_class": "VCPU", "total": 8 });
-    cloud.ok(&format!("POST /resource_providers/{one}/inventories"), stock).await;
-    let took = json!({ "VCPU": 1 });
-    let list = json!([{ "resource_provider": { "uuid": one }, "resources": took }]);
-    let named = json!({ &one: { "resources": took } });
+    let inventory = json!({ "resource_class": "VCPU", "total": 8 });
+    cloud.ok(&format!("POST /resource_providers/{one}/inventories"), inventory).await;
+    let resources = json!({ "VCPU": 1 });
+    let list = json!([{ "resource_provider": { "uuid": one }, "resources": resources }]);
+    let named = json!({ &one: { "resources": resources } });
     let body = |allocations: &Value, more: Value| {
         let mut body = json!({ "allocations": allocations });
         let fields = more.as_object().unwrap().clone();
@@ -205,7 +205,8 @@ async fn allocations_have_the_shape_of_each_version() {
         body
     };
     let owned = json!({ "project_id": "blue", "user_id": "ann" });
-    let guarded = |seen: Value| json!({ "project_id": "blue", "user_id": "ann", "consumer_generation": seen });
+    let guarded =
+        |generation: Value| json!({ "project_id": "blue", "user_id": "ann", "consumer_generation": generation });
     for (minor, status, body) in [
         (0, 204, body(&list, json!({}))),
         (0, 400, body(&named, json!({}))),
@@ -219,7 +220,7 @@ async fn allocations_have_the_shape_of_each_version() {
         (38, 400, body(&named, guarded(json!(4)))),
     ] {
         let line = format!("PUT /allocations/{}", id(0xc1));
-        let answer = cloud.ask("admin:admin", &format!("1.{minor}"), &line, Some(body.to_string()), &[]).await;
+        let answer = cloud.send("admin:admin", &format!("1.{minor}"), &line, Some(body.to_string()), &[]).await;
         assert_eq!(answer.status, status, "1.{minor} {body}: {answer:?}");
     }
     for (minor, fields) in [
@@ -229,36 +230,36 @@ async fn allocations_have_the_shape_of_each_version() {
         (38, &["allocations", "consumer_generation", "consumer_type", "project_id", "user_id"]),
     ] {
         let line = format!("GET /allocations/{}", id(0xc1));
-        let shown = cloud.ask("admin:admin", &format!("1.{minor}"), &line, None, &[]).await;
-        let mut there: Vec<&String> = shown.body.as_object().unwrap().keys().collect();
-        there.sort();
-        assert_eq!(there, fields, "1.{minor}");
+        let shown = cloud.send("admin:admin", &format!("1.{minor}"), &line, None, &[]).await;
+        let mut keys: Vec<&String> = shown.body.as_object().unwrap().keys().collect();
+        keys.sort();
+        assert_eq!(keys, fields, "1.{minor}");
     }
 }
 
 #[tokio::test]
-async fn a_reshape_moves_what_is_taken_along_with_its_inventory() {
+async fn reshape_moves_allocations_with_inventory() {
     let cloud = Cloud::new().await;
     let (root, part, consumer) = (id(1), id(2), id(0xc1));
     cloud.ok("POST /resource_providers", json!({ "name": "root", "uuid": root })).await;
     cloud.ok("POST /resource_providers", json!({ "name": "part", "uuid": part, "parent_provider_uuid": root })).await;
-    let stock = json!({ "resource_class": "VGPU", "total": 2 });
-    cloud.ok(&format!("POST /resource_providers/{root}/inventories"), stock).await;
+    let inventory = json!({ "resource_class": "VGPU", "total": 2 });
+    cloud.ok(&format!("POST /resource_providers/{root}/inventories"), inventory).await;
     let takes = |of: &str| json!({ of: { "resources": { "VGPU": 2 } } });
     cloud.ok(&format!("PUT /allocations/{consumer}"), allocation(&takes(&root), &Value::Null)).await;
-    let moves = |seen: i64, to: &str| {
+    let reshape_body = |generation: i64, to: &str| {
         json!({
             "inventories": {
-                &root: { "resource_provider_generation": seen, "inventories": {} },
+                &root: { "resource_provider_generation": generation, "inventories": {} },
                 &part: { "resource_provider_generation": 0, "inventories": { "VGPU": { "total": 2 } } },
             },
             "allocations": { &consumer: allocation(&takes(to), &json!(1)) },
         })
     };
-    let shapes = async |body: Value| cloud.by("admin:service", "POST /reshaper", body).await.status;
-    assert_eq!(shapes(moves(1, &part)).await, 409, "somebody has taken something since");
-    assert_eq!(shapes(moves(2, &root)).await, 409, "nothing would be left there");
-    assert_eq!(shapes(moves(2, &part)).await, 204);
+    let shapes = async |body: Value| cloud.send_as("admin:service", "POST /reshaper", body).await.status;
+    assert_eq!(shapes(reshape_body(1, &part)).await, 409, "the generation is stale");
+    assert_eq!(shapes(reshape_body(2, &root)).await, 409, "the root would have no inventory left");
+    assert_eq!(shapes(reshape_body(2, &part)).await, 204);
     let usages =
         async |of: &str| cloud.ok(&format!("GET /resource_providers/{of}/usages"), Value::Null).await["usages"].clone();
     assert_eq!((usages(&root).await, usages(&part).await), (json!({}), json!({ "VGPU": 2 })));

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use candidates::forest;
 use http::StatusCode;
-use placement::catalog::{self, Kind, is_custom};
+use placement::catalog::{self, CatalogKind, is_custom};
 use placement::{Placement, Refusal};
 use serde_json::json;
 use store::{DecodeError, Reader};
@@ -17,20 +17,20 @@ use crate::fault::{fault, missing};
 use crate::forms;
 use crate::request::Request;
 
-/// The names that a list is limited to.
-enum Named {
+/// The name filter of a trait list.
+enum NameFilter {
     All,
     In(BTreeSet<String>),
-    From(String),
+    StartsWith(String),
 }
 
-impl Named {
-    fn read(text: Option<&str>) -> Result<Named, Fault> {
+impl NameFilter {
+    fn read(text: Option<&str>) -> Result<NameFilter, Fault> {
         match text.map(|text| text.split_once(':')) {
-            None => Ok(Named::All),
-            Some(Some(("in", names))) => Ok(Named::In(names.split(',').map(str::to_owned).collect())),
-            Some(Some(("startswith", prefix))) => Ok(Named::From(prefix.to_owned())),
-            Some(Some(_)) => Ok(Named::All),
+            None => Ok(NameFilter::All),
+            Some(Some(("in", names))) => Ok(NameFilter::In(names.split(',').map(str::to_owned).collect())),
+            Some(Some(("startswith", prefix))) => Ok(NameFilter::StartsWith(prefix.to_owned())),
+            Some(Some(_)) => Ok(NameFilter::All),
             Some(None) => Err(Fault::bad_request(format!(
                 "Badly formatted name parameter. Expected name query string parameter in form: \
                  ?name=[in|startswith]:[name1,name2|prefix]. Got: \"{}\"",
@@ -39,35 +39,36 @@ impl Named {
         }
     }
 
-    fn has(&self, name: &str) -> bool {
+    fn matches(&self, name: &str) -> bool {
         match self {
-            Named::All => true,
-            Named::In(names) => names.contains(name),
-            Named::From(prefix) => name.starts_with(prefix),
+            NameFilter::All => true,
+            NameFilter::In(names) => names.contains(name),
+            NameFilter::StartsWith(prefix) => name.starts_with(prefix),
         }
     }
 
-    /// The traits of these names: those that every cloud knows, then its own, each in order.
+    /// The matching traits: standard ones, then custom ones, each sorted.
     fn find(&self, reader: &Reader<'_>) -> Result<Vec<String>, DecodeError> {
         let custom = match self {
-            Named::All => Kind::Trait.custom(reader, "")?,
-            Named::In(names) => {
-                let found = names.iter().filter_map(|name| Kind::Trait.find(reader, name).transpose());
+            NameFilter::All => CatalogKind::Trait.custom(reader, "")?,
+            NameFilter::In(names) => {
+                let found = names.iter().filter_map(|name| CatalogKind::Trait.find(reader, name).transpose());
                 found.collect::<Result<Vec<_>, _>>()?
             }
-            Named::From(prefix) => Kind::Trait.custom(reader, prefix)?,
+            NameFilter::StartsWith(prefix) => CatalogKind::Trait.custom(reader, prefix)?,
         };
-        let standard = Kind::Trait.standard().iter().filter(|name| self.has(name)).map(|name| (*name).to_owned());
+        let standard =
+            CatalogKind::Trait.standard().iter().filter(|name| self.matches(name)).map(|name| (*name).to_owned());
         Ok(standard.chain(custom.into_iter().map(|custom| custom.name)).collect())
     }
 }
 
 /// `GET /traits`
 pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Result<Response, Fault> {
-    request.since(6)?.gives_json()?.permits("placement:traits:list")?;
-    let asked = request.query(&forms::queries::TRAITS)?;
-    let named = Named::read(asked.last("name"))?;
-    let associated = match asked.last("associated").map(str::to_ascii_lowercase).as_deref() {
+    request.since(6)?.require_accepts_json()?.permits("placement:traits:list")?;
+    let params = request.query(&forms::queries::TRAITS)?;
+    let filter = NameFilter::read(params.last("name"))?;
+    let associated = match params.last("associated").map(str::to_ascii_lowercase).as_deref() {
         None => None,
         Some("true") => Some(true),
         Some("false") => Some(false),
@@ -77,7 +78,7 @@ pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Re
         }
     };
     let found = cloud.view().read(|reader| {
-        let mut names = named.find(reader)?;
+        let mut names = filter.find(reader)?;
         if let Some(associated) = associated {
             let forest = forest(reader);
             names.retain(|name| forest.has_trait(name) == associated);
@@ -85,7 +86,7 @@ pub(crate) async fn list(State(cloud): State<Placement>, request: Request) -> Re
         Ok::<_, DecodeError>(names)
     });
     let names = found.await??;
-    Ok(request.shows(json!({ "traits": names }), request.now()))
+    Ok(request.json_response(json!({ "traits": names }), request.now()))
 }
 
 /// `GET /traits/{name}`
@@ -95,12 +96,12 @@ pub(crate) async fn show(
     request: Request,
 ) -> Result<Response, Fault> {
     request.since(6)?.permits("placement:traits:show")?;
-    let custom = cloud.view().read(|reader| Kind::Trait.find(reader, &name)).await??;
+    let custom = cloud.view().read(|reader| CatalogKind::Trait.find(reader, &name)).await??;
     match custom {
-        None if !Kind::Trait.is_standard(&name) => Err(missing("", Refusal::NoTraits(vec![name]))),
+        None if !CatalogKind::Trait.is_standard(&name) => Err(missing("", Refusal::NoTraits(vec![name]))),
         found => {
-            let made = found.map_or_else(|| request.now(), |custom| custom.made);
-            Ok(request.dated(StatusCode::NO_CONTENT.into_response(), made))
+            let created = found.map_or_else(|| request.now(), |custom| custom.created);
+            Ok(request.with_cache_headers(StatusCode::NO_CONTENT.into_response(), created))
         }
     }
 }
@@ -118,23 +119,23 @@ pub(crate) async fn put(
              use following characters: \"A\"-\"Z\", \"0\"-\"9\" and \"_\"",
         ));
     }
-    let (status, made) = ensure(&cloud, &request, Kind::Trait, &name).await?;
-    Ok(request.located(&format!("/traits/{name}"), request.dated(status.into_response(), made)))
+    let (status, created) = ensure(&cloud, &request, CatalogKind::Trait, &name).await?;
+    Ok(request.with_location(&format!("/traits/{name}"), request.with_cache_headers(status.into_response(), created)))
 }
 
 /// Creates a custom name unless it exists: 201 or 204.
 pub(crate) async fn ensure(
     cloud: &Placement,
     request: &Request,
-    kind: Kind,
+    kind: CatalogKind,
     name: &str,
 ) -> Result<(StatusCode, Wall), Fault> {
     let now = request.now();
-    let made = cloud.decide(request.cx.deadline, |reader, txn| match kind.find(reader, name)? {
-        Some(there) => Ok((StatusCode::NO_CONTENT, there.made)),
-        None => Ok((StatusCode::CREATED, catalog::make(reader, kind, name, now, txn)?.made)),
+    let created = cloud.decide(request.cx.deadline, |reader, txn| match kind.find(reader, name)? {
+        Some(existing) => Ok((StatusCode::NO_CONTENT, existing.created)),
+        None => Ok((StatusCode::CREATED, catalog::create(reader, kind, name, now, txn)?.created)),
     });
-    made.await.map_err(fault)
+    created.await.map_err(fault)
 }
 
 /// `DELETE /traits/{name}`
@@ -144,7 +145,8 @@ pub(crate) async fn delete(
     request: Request,
 ) -> Result<StatusCode, Fault> {
     request.since(6)?.permits("placement:traits:delete")?;
-    let gone = cloud.decide(request.cx.deadline, |reader, txn| catalog::remove(reader, Kind::Trait, &name, txn));
-    gone.await.map_err(|refusal| missing("", refusal))?;
+    let removed =
+        cloud.decide(request.cx.deadline, |reader, txn| catalog::remove(reader, CatalogKind::Trait, &name, txn));
+    removed.await.map_err(|refusal| missing("", refusal))?;
     Ok(StatusCode::NO_CONTENT)
 }

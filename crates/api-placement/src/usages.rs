@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::{Fault, Path};
 use axum::extract::State;
 use axum::response::Response;
-use placement::claim::{BY_NAMED, Named};
+use placement::claim::{BY_PROVIDER_OR_PROJECT, ClaimTerm};
 use placement::provider::used_key;
 use placement::{Claim, Placement};
 use serde_json::{Map, Value, json};
@@ -24,7 +24,7 @@ pub(crate) async fn of_provider(
     Path(id): Path<String>,
     request: Request,
 ) -> Result<Response, Fault> {
-    request.gives_json()?.permits("placement:resource_providers:usages")?;
+    request.require_accepts_json()?.permits("placement:resource_providers:usages")?;
     let id = id_in(&id)?;
     let found = cloud.view().read(|reader| {
         let found = required(reader, id)?;
@@ -32,17 +32,17 @@ pub(crate) async fn of_provider(
         let used: Map<String, Value> = found.provider.inventories.keys().map(used).collect();
         Ok::<_, Fault>(json!({ "resource_provider_generation": found.generation, "usages": used }))
     });
-    Ok(request.shows(found.await??, request.now()))
+    Ok(request.json_response(found.await??, request.now()))
 }
 
 /// The usage of consumers of one type.
 #[derive(Default)]
-struct Taken {
+struct TypeUsage {
     consumers: u64,
     resources: BTreeMap<String, u64>,
 }
 
-impl Taken {
+impl TypeUsage {
     fn add(&mut self, claim: &Claim) {
         self.consumers += 1;
         for (class, amount) in claim.total() {
@@ -59,35 +59,35 @@ impl Taken {
 
 /// `GET /usages?project_id=…`
 pub(crate) async fn of_project(State(cloud): State<Placement>, request: Request) -> Result<Response, Fault> {
-    request.since(9)?.gives_json()?;
+    request.since(9)?.require_accepts_json()?;
     let by_type = request.minor >= 38;
-    let asked = request.query(&forms::queries::USAGES);
-    // Callers without permission do not learn what is wrong with the query.
-    let project = asked.as_ref().ok().and_then(|asked| asked.last("project_id")).unwrap_or_default();
+    let params = request.query(&forms::queries::USAGES);
+    // Callers without permission get no query validation errors.
+    let project = params.as_ref().ok().and_then(|params| params.last("project_id")).unwrap_or_default();
     request.permits_readers_of(project, "placement:usages")?;
-    let asked = asked.as_ref().map_err(Clone::clone)?;
-    let (user, kind) = (asked.last("user_id"), asked.last("consumer_type"));
-    let term = Named::Project(project).text();
+    let params = params.as_ref().map_err(Clone::clone)?;
+    let (user, kind) = (params.last("user_id"), params.last("consumer_type"));
+    let term = ClaimTerm::Project(project).text();
     let claims = cloud.view().read(|reader| {
-        let named = reader.keys_by(BY_NAMED, &term);
+        let named = reader.keys_by(BY_PROVIDER_OR_PROJECT, &term);
         named.filter_map(|key| reader.entry(key)).cloned().collect::<Vec<_>>()
     });
-    let mut taken: BTreeMap<String, Taken> = BTreeMap::new();
+    let mut usage: BTreeMap<String, TypeUsage> = BTreeMap::new();
     for entry in claims.await? {
         let (claim, _) = Claim::decode_entry(&entry)?;
-        let is_meant = match kind {
+        let matches_type = match kind {
             None | Some(ALL) => true,
-            Some(kind) => claim.kind == kind,
+            Some(kind) => claim.consumer_type == kind,
         };
-        if is_meant && user.is_none_or(|user| claim.user == user) {
-            let group = if by_type && kind != Some(ALL) { claim.kind.as_str() } else { ALL };
-            taken.entry(group.to_owned()).or_default().add(&claim);
+        if matches_type && user.is_none_or(|user| claim.user == user) {
+            let group = if by_type && kind != Some(ALL) { claim.consumer_type.as_str() } else { ALL };
+            usage.entry(group.to_owned()).or_default().add(&claim);
         }
     }
     let usages = if by_type {
-        taken.iter().map(|(kind, taken)| (kind.clone(), taken.shown())).collect()
+        usage.iter().map(|(kind, usage)| (kind.clone(), usage.shown())).collect()
     } else {
-        json!(taken.remove(ALL).unwrap_or_default().resources)
+        json!(usage.remove(ALL).unwrap_or_default().resources)
     };
-    Ok(request.shows(json!({ "usages": usages }), request.now()))
+    Ok(request.json_response(json!({ "usages": usages }), request.now()))
 }

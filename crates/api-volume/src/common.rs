@@ -1,4 +1,4 @@
-//! What all handlers share: who is calling, the context of a call, parameters of queries.
+//! Helpers shared by all handlers: the caller, the call context, query parameters.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -13,38 +13,38 @@ use telemetry::{Cx, RequestId, Span};
 
 use crate::BlockStorage;
 
-/// What all handlers are given.
+/// The shared state of all handlers.
 pub(crate) type Cloud = State<Arc<BlockStorage>>;
 
-/// The project that a client may name before a resource.
+/// The path parameter for the optional project id before a resource.
 pub(crate) const PROJECT: &str = "project_id";
 
-/// Who is calling. A path may name the project that the token is for, and no other.
-pub(crate) struct Who(Caller);
+/// The caller. A path may name only the project that the token is scoped to.
+pub(crate) struct ScopedCaller(Caller);
 
-impl Deref for Who {
+impl Deref for ScopedCaller {
     type Target = identity::Caller;
     fn deref(&self) -> &identity::Caller {
         &self.0
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Who {
+impl<S: Send + Sync> FromRequestParts<S> for ScopedCaller {
     type Rejection = Fault;
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Who, Fault> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<ScopedCaller, Fault> {
         let caller = Caller::from_request_parts(parts, state).await?;
-        let wrong = || Fault::bad_request("The path names another project than the one that the token is for.");
+        let wrong = || Fault::bad_request("The path names a project other than the one that the token is scoped to.");
         let params = RawPathParams::from_request_parts(parts, state).await.map_err(|_| wrong())?;
         let named = params.iter().find(|(name, _)| *name == PROJECT);
         let own = caller.project.as_ref().map(|scope| scope.id.as_str());
         if named.is_some_and(|(_, project)| Some(project) != own) {
             return Err(wrong());
         }
-        Ok(Who(caller))
+        Ok(ScopedCaller(caller))
     }
 }
 
-impl Input for Who {
+impl Input for ScopedCaller {
     fn describe(route: &mut Description) {
         Caller::describe(route);
     }
@@ -64,9 +64,13 @@ impl BlockStorage {
     }
 }
 
-/// Refuses everybody but administrators.
-pub(crate) fn admin(who: &Who) -> Result<(), Fault> {
-    if who.is_admin() { Ok(()) } else { Err(Fault::forbidden("Policy doesn't allow this: the role admin is needed.")) }
+/// Rejects callers that are not administrators.
+pub(crate) fn admin(caller: &ScopedCaller) -> Result<(), Fault> {
+    if caller.is_admin() {
+        Ok(())
+    } else {
+        Err(Fault::forbidden("Policy doesn't allow this: the role admin is needed."))
+    }
 }
 
 /// Versions before `minor` have no such path.
@@ -79,15 +83,20 @@ pub(crate) fn last<'a>(pairs: &'a [(String, String)], name: &str) -> Option<&'a 
     pairs.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
 }
 
-/// Whether a query parameter says yes; `false` without it.
+/// A boolean query parameter; `false` if absent.
 pub(crate) fn flag(pairs: &[(String, String)], name: &str) -> Result<bool, Fault> {
     let Some(text) = last(pairs, name).filter(|text| !text.is_empty()) else { return Ok(false) };
-    api::schema::truth(&Value::from(text)).ok_or_else(|| Fault::bad_request(format!("{name} is true or false.")))
+    api::schema::parse_bool(&Value::from(text))
+        .ok_or_else(|| Fault::bad_request(format!("{name} must be true or false.")))
 }
 
-/// Refuses what is in a query and is not known there. Versions before 3.31 ignore it.
-pub(crate) fn known<P: Parameters>(pairs: &[(String, String)], version: Microversion) -> Result<(), Fault> {
-    let unknown = pairs.iter().find(|(name, _)| !P::ALL.iter().any(|known| known.name == name));
+/// Rejects unknown query parameters. Microversions before 3.31 ignore them.
+pub(crate) fn check_known_params<P: Parameters>(
+    pairs: &[(String, String)],
+    version: Microversion,
+) -> Result<(), Fault> {
+    let unknown =
+        pairs.iter().find(|(name, _)| !P::ALL.iter().any(|check_known_params| check_known_params.name == name));
     match unknown.filter(|_| version.at_least(3, 31)) {
         Some((name, _)) => Err(Fault::bad_request(format!("Invalid filters {name:.64} are found in query options."))),
         None => Ok(()),

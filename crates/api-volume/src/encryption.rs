@@ -1,4 +1,4 @@
-//! Types whose volumes are encrypted. Administrators say how; volumes keep to it that get their data from then on.
+//! Volume type encryption. Administrators configure it, and it applies to volumes that are populated afterwards.
 
 use std::sync::Arc;
 
@@ -8,40 +8,40 @@ use axum::extract::State;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use volumes::kind::Kind;
-use volumes::{KindEncryption, Shelf, VolumeError};
+use volumes::volume_type::VolumeType;
+use volumes::{ResourceKind, VolumeError, VolumeTypeEncryption};
 
-use crate::common::{Cloud, Id, Who, admin};
+use crate::common::{Cloud, Id, ScopedCaller, admin};
+use crate::info::VolumeInfo;
 use crate::kinds::Size;
-use crate::seen::Seen;
-use crate::types::{change, found};
+use crate::types::{change, find_type};
 use crate::wire::is_encrypted;
 use crate::{BlockStorage, fault};
 
-/// Who encrypts: the host of the server, not the storage.
-const PLACE: &str = "front-end";
+/// The server's host encrypts, not the storage.
+const CONTROL_LOCATION: &str = "front-end";
 
 pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
     let path = |rest: &str| format!("{at}/types/{{id}}/encryption{rest}");
     Routes::new(Dialect::Cinder)
         .get(&path(""), show)
-        .post(&path(""), create, Repeat::again())
-        .again(&path(""), again)
+        .post(&path(""), create, Repeat::custom())
+        .replay(&path(""), replay)
         .get(&path("/{key}"), item)
         .put(&path("/{key}"), update)
         .delete(&path("/{key}"), remove)
         .get(&format!("{at}/volumes/{{id}}/encryption"), of_volume)
 }
 
-fn shown(kind: &Kind) -> Value {
-    let Some(how) = &kind.encryption else { return json!({}) };
+fn shown(volume_type: &VolumeType) -> Value {
+    let Some(spec) = &volume_type.encryption else { return json!({}) };
     json!({
-        "encryption_id": kind.id.to_string(),
-        "volume_type_id": kind.id.to_string(),
-        "provider": how.provider,
-        "cipher": how.cipher,
-        "key_size": how.bits,
-        "control_location": PLACE,
+        "encryption_id": volume_type.id.to_string(),
+        "volume_type_id": volume_type.id.to_string(),
+        "provider": spec.provider,
+        "cipher": spec.cipher,
+        "key_size": spec.bits,
+        "control_location": CONTROL_LOCATION,
         "deleted": false,
         "created_at": null,
         "updated_at": null,
@@ -50,8 +50,8 @@ fn shown(kind: &Kind) -> Value {
 }
 
 /// `GET /types/{id}/encryption`
-async fn show(State(cloud): Cloud, who: Who, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
-    Ok(Json(shown(&found(&cloud, &who, &id).await?)))
+async fn show(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+    Ok(Json(shown(&find_type(&cloud, &caller, &id).await?)))
 }
 
 /// A member of the encryption of a type, or its id.
@@ -62,106 +62,114 @@ struct Item {
 }
 
 /// `GET /types/{id}/encryption/{key}`
-async fn item(State(cloud): Cloud, who: Who, Path(Item { id, key }): Path<Item>) -> Result<Json<Value>, Fault> {
-    let shown = shown(&found(&cloud, &who, &id).await?);
-    let missing = || VolumeError::Missing { what: "Encryption item", id: format!("{key:.64} of {id:.64}") };
+async fn item(
+    State(cloud): Cloud,
+    caller: ScopedCaller,
+    Path(Item { id, key }): Path<Item>,
+) -> Result<Json<Value>, Fault> {
+    let shown = shown(&find_type(&cloud, &caller, &id).await?);
+    let missing = || VolumeError::Missing { resource: "Encryption item", id: format!("{key:.64} of {id:.64}") };
     let value = shown.get(&key).cloned().ok_or_else(|| fault::volume(missing()))?;
     Ok(Json(json!({ key: value })))
 }
 
 api::body! {
     /// How volumes of a type are encrypted.
-    struct Wanted in "encryption" {
-        /// `luks`. Needed for a type that has no encryption yet.
+    struct EncryptionRequest in "encryption" {
+        /// `luks`. Required for a type that has no encryption yet.
         "provider" => provider: OrNull<Text<0, 255>>,
-        /// `aes-xts-plain64`, also if nothing is said.
+        /// `aes-xts-plain64`, which is also the default.
         "cipher" => cipher: OrNull<Text<0, 255>>,
-        /// Bits of the key: 256, also if nothing is said, or 512.
+        /// The key size in bits: 256 (default) or 512.
         "key_size" => bits: OrNull<Size>,
         /// `front-end`: the hosts of servers encrypt.
         "control_location" => place: OrNull<Text<0, 255>>,
     }
 }
 
-impl Wanted {
-    /// All that was asked for, in place of what a type has.
-    fn over(&self, had: Option<&KindEncryption>) -> Result<KindEncryption, VolumeError> {
-        if let Some(place) = self.place.as_deref().filter(|place| *place != PLACE) {
+impl EncryptionRequest {
+    /// The requested settings, merged over the type's current ones.
+    fn merge(&self, current: Option<&VolumeTypeEncryption>) -> Result<VolumeTypeEncryption, VolumeError> {
+        if let Some(place) = self.place.as_deref().filter(|place| *place != CONTROL_LOCATION) {
             return Err(VolumeError::Invalid(format!(
-                "The control location {place:.64} is not available: {PLACE} is."
+                "The control location {place:.64} is not available: use {CONTROL_LOCATION}."
             )));
         }
-        let provider = self.provider.as_deref().or(had.map(|had| had.provider.as_str()));
-        let provider = provider.ok_or_else(|| VolumeError::Invalid("The provider is missing: luks.".to_owned()))?;
-        let bits = self.bits.map(|bits| u32::try_from(bits).unwrap_or(0)).or(had.map(|had| had.bits));
-        KindEncryption::new(provider, self.cipher.as_deref(), bits)
+        let provider = self.provider.as_deref().or(current.map(|current| current.provider.as_str()));
+        let provider = provider.ok_or_else(|| VolumeError::Invalid("The provider is missing: use luks.".to_owned()))?;
+        let bits = self.bits.map(|bits| u32::try_from(bits).unwrap_or(0)).or(current.map(|current| current.bits));
+        VolumeTypeEncryption::new(provider, self.cipher.as_deref(), bits)
     }
 }
 
 /// `POST /types/{id}/encryption`
 async fn create(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Body(wanted): Body<One<Wanted>>,
+    Body(wanted): Body<One<EncryptionRequest>>,
 ) -> Result<Json<Value>, Fault> {
-    let set = |kind: &mut Kind| {
-        if kind.encryption.is_some() {
+    let set = |volume_type: &mut VolumeType| {
+        if volume_type.encryption.is_some() {
             return Err(VolumeError::Invalid(format!("Volume type encryption for type {id:.64} already exists.")));
         }
-        kind.encryption = Some(wanted.over(None)?);
+        volume_type.encryption = Some(wanted.merge(None)?);
         Ok(())
     };
-    Ok(Json(json!({ "encryption": shown(&change(&cloud, &who, &id, set).await?) })))
+    Ok(Json(json!({ "encryption": shown(&change(&cloud, &caller, &id, set).await?) })))
 }
 
-/// `POST /types/{id}/encryption` that has happened.
-async fn again(State(cloud): Cloud, who: Who, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
-    Ok(Json(json!({ "encryption": shown(&found(&cloud, &who, &id).await?) })))
+/// Replays `POST /types/{id}/encryption` for a repeated request.
+async fn replay(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+    Ok(Json(json!({ "encryption": shown(&find_type(&cloud, &caller, &id).await?) })))
 }
 
 /// `PUT /types/{id}/encryption/{key}`
 async fn update(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Item { id, .. }): Path<Item>,
-    Body(wanted): Body<One<Wanted>>,
+    Body(wanted): Body<One<EncryptionRequest>>,
 ) -> Result<Json<Value>, Fault> {
-    let set = |kind: &mut Kind| {
-        let had = kind.encryption.as_ref().ok_or_else(|| none(&id))?;
-        kind.encryption = Some(wanted.over(Some(had))?);
+    let set = |volume_type: &mut VolumeType| {
+        let current = volume_type.encryption.as_ref().ok_or_else(|| none(&id))?;
+        volume_type.encryption = Some(wanted.merge(Some(current))?);
         Ok(())
     };
-    Ok(Json(json!({ "encryption": shown(&change(&cloud, &who, &id, set).await?) })))
+    Ok(Json(json!({ "encryption": shown(&change(&cloud, &caller, &id, set).await?) })))
 }
 
 /// `DELETE /types/{id}/encryption/{key}`
-async fn remove(State(cloud): Cloud, who: Who, Path(Item { id, .. }): Path<Item>) -> Result<StatusCode, Fault> {
-    let remove = |kind: &mut Kind| kind.encryption.take().map(drop).ok_or_else(|| none(&id));
-    change(&cloud, &who, &id, remove).await?;
+async fn remove(
+    State(cloud): Cloud,
+    caller: ScopedCaller,
+    Path(Item { id, .. }): Path<Item>,
+) -> Result<StatusCode, Fault> {
+    let remove = |volume_type: &mut VolumeType| volume_type.encryption.take().map(drop).ok_or_else(|| none(&id));
+    change(&cloud, &caller, &id, remove).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
 fn none(id: &str) -> VolumeError {
-    VolumeError::Missing { what: "Volume type encryption for type", id: id.chars().take(64).collect() }
+    VolumeError::Missing { resource: "Volume type encryption for type", id: id.chars().take(64).collect() }
 }
 
 /// `GET /volumes/{id}/encryption`
-async fn of_volume(State(cloud): Cloud, who: Who, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
-    admin(&who)?;
-    let seen = cloud.volumes.read(|reader| Seen::find(reader, &who, (Shelf::Volumes, &id))).await??;
-    let seen = seen.ok_or_else(|| fault::missing(Shelf::Volumes, &id))?;
-    if !is_encrypted(&seen) {
+async fn of_volume(State(cloud): Cloud, caller: ScopedCaller, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
+    admin(&caller)?;
+    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, &caller, (ResourceKind::Volumes, &id))).await??;
+    let info = info.ok_or_else(|| fault::missing(ResourceKind::Volumes, &id))?;
+    if !is_encrypted(&info) {
         return Ok(Json(json!({ "encryption_key_id": null })));
     }
-    let bits = seen.volume.sealed.as_ref().map(|sealed| sealed.bits);
-    let how = shown(&seen.kind);
+    let bits = info.volume.encryption.as_ref().map(|encryption| encryption.bits);
+    let spec = shown(&info.volume_type);
     Ok(Json(json!({
-        // Keys are not told. This names the volume's own.
-        "encryption_key_id": seen.volume.id.to_string(),
-        "provider": how.get("provider").cloned().unwrap_or_else(|| json!("luks")),
-        "cipher": how.get("cipher").cloned().unwrap_or_else(|| json!(volumes::CIPHER)),
-        "key_size": bits.map_or_else(|| how["key_size"].clone(), |bits| json!(bits)),
-        "control_location": PLACE,
+        // Keys are never exposed. This id stands for the volume's key.
+        "encryption_key_id": info.volume.id.to_string(),
+        "provider": spec.get("provider").cloned().unwrap_or_else(|| json!("luks")),
+        "cipher": spec.get("cipher").cloned().unwrap_or_else(|| json!(volumes::CIPHER)),
+        "key_size": bits.map_or_else(|| spec["key_size"].clone(), |bits| json!(bits)),
+        "control_location": CONTROL_LOCATION,
     })))
 }

@@ -1,13 +1,13 @@
-//! Every error of the cloud floor meets its status here.
+//! Maps every error of the cloud layer to its HTTP status.
 
 use api::Fault;
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, StatusCode};
 use images::{ChangeError, ImageError};
 use servers::AcceptError;
-use volumes::{Shelf, VolumeError};
+use volumes::{ResourceKind, VolumeError};
 
-/// Cinder's clients expect this status where a quota stands against a request.
+/// Cinder's clients expect this status when a quota is exceeded.
 fn over_quota(message: String) -> Fault {
     Fault::too_large(message).header(RETRY_AFTER, HeaderValue::from_static("0"))
 }
@@ -26,7 +26,7 @@ pub(crate) fn volume(error: VolumeError) -> Fault {
     }
 }
 
-/// Of what is done to volumes on nodes.
+/// Errors of volume operations on nodes.
 pub(crate) fn accept(error: AcceptError) -> Fault {
     let message = error.to_string();
     match error {
@@ -35,14 +35,14 @@ pub(crate) fn accept(error: AcceptError) -> Fault {
         AcceptError::WrongState { .. } | AcceptError::Locked(_) | AcceptError::Conflict(_) => Fault::conflict(message),
         AcceptError::OverQuota { .. } => over_quota(message),
         AcceptError::Forbidden(_) => Fault::forbidden(message),
-        // Nothing that is asked here has to do with networks.
+        // No volume request involves networks.
         AcceptError::Network(error) => Fault::internal(error),
         AcceptError::Damaged(error) => error.into(),
         AcceptError::Busy(reason) => Fault::unavailable(reason),
     }
 }
 
-/// Why an image cannot be made.
+/// Errors of creating an image.
 pub(crate) fn image(error: ImageError) -> Fault {
     let message = error.to_string();
     match error {
@@ -59,11 +59,11 @@ pub(crate) fn image(error: ImageError) -> Fault {
 }
 
 /// There is no volume or snapshot with this id, as far as the caller can tell.
-pub(crate) fn missing(shelf: Shelf, id: &str) -> Fault {
-    volume(volumes::missing(shelf, id))
+pub(crate) fn missing(resource_kind: ResourceKind, id: &str) -> Fault {
+    volume(volumes::missing(resource_kind, id))
 }
 
-/// What the cell cannot do yet.
-pub(crate) fn not_yet(what: &str) -> Fault {
-    Fault::not_implemented(format!("This cloud cannot {what} yet."))
+/// The error for an unsupported feature.
+pub(crate) fn not_yet(feature: &str) -> Fault {
+    Fault::not_implemented(format!("This cloud cannot yet {feature}."))
 }

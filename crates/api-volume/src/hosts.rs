@@ -1,10 +1,11 @@
-//! Where volumes are: the cell's nodes, as availability zones, services and pools. Each volume is on the disks of one.
+//! The cell's nodes, presented as availability zones, services and pools. Each local volume is on the disks of one
+//! node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::time::iso_micro;
-use api::{Asked, Dialect, Fault, Json, Param, Parameters, Path, RequestCx, Routes};
+use api::{Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use names::{Listing, Status};
 use node_spec::CEPH;
@@ -14,15 +15,15 @@ use placement::{Node, Provider};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use store::{DecodeError, Reader};
-use volumes::{Shelf, Volume};
+use volumes::{ResourceKind, Volume};
 
 use crate::BlockStorage;
-use crate::common::{Cloud, Who, admin, flag, known, last};
-use crate::wire::{place, place_in};
+use crate::common::{Cloud, ScopedCaller, admin, check_known_params, flag, last};
+use crate::wire::{host_name_of_node, host_name_of_pool};
 
-/// The only storage of a host, and its only pool.
+/// The name of a host's only backend, and of its only pool.
 pub(crate) const BACKEND: &str = "local";
-/// In place of the host, for pools that many reach.
+/// The host name of pools that many nodes reach.
 pub(crate) const SHARED: &str = "shared";
 const VENDOR: &str = "Mainstay";
 
@@ -43,7 +44,7 @@ fn nodes(reader: &Reader<'_>) -> Result<Vec<Node>, DecodeError> {
 }
 
 /// `GET /os-availability-zone`
-async fn zones(State(cloud): Cloud, _who: Who) -> Result<Json<Value>, Fault> {
+async fn zones(State(cloud): Cloud, _caller: ScopedCaller) -> Result<Json<Value>, Fault> {
     let mut zones: BTreeMap<String, bool> = BTreeMap::new();
     for node in cloud.volumes.read(nodes).await?? {
         *zones.entry(node.zone).or_default() |= node.disabled.is_none();
@@ -52,7 +53,7 @@ async fn zones(State(cloud): Cloud, _who: Who) -> Result<Json<Value>, Fault> {
     Ok(Json(json!({ "availabilityZoneInfo": shown.collect::<Vec<_>>() })))
 }
 
-/// What a list of services can be asked for.
+/// The query parameters of the service list.
 struct ServiceParameters;
 
 impl Parameters for ServiceParameters {
@@ -64,31 +65,32 @@ impl Parameters for ServiceParameters {
 async fn services(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
-    Asked { pairs, .. }: Asked<ServiceParameters>,
+    caller: ScopedCaller,
+    QueryParams { pairs, .. }: QueryParams<ServiceParameters>,
 ) -> Result<Json<Value>, Fault> {
-    admin(&who)?;
-    known::<ServiceParameters>(&pairs, cx.microversion)?;
+    admin(&caller)?;
+    check_known_params::<ServiceParameters>(&pairs, cx.microversion)?;
     let agents = cloud.directory.of(Role::Agent);
     let all = cloud.volumes.read(nodes).await??;
     let volume = all.iter().map(|node| {
-        let listing = agents.iter().find(|listing| listing.who.name == node.name);
+        let listing = agents.iter().find(|listing| listing.identity.name == node.name);
         let name = format!("{}@{BACKEND}", node.name);
         service(&cx, "cinder-volume", (&name, &node.zone), node.disabled.as_deref(), listing)
     });
     let schedulers = cloud.directory.of(Role::Scheduler);
     let scheduler = schedulers
         .iter()
-        .map(|listing| service(&cx, "cinder-scheduler", (&listing.who.name, "internal"), None, Some(listing)));
-    // Clients offer backups only where this service is listed. Those who keep images keep them.
-    let keepers = cloud.directory.of(Role::Api);
-    let backup = keepers
+        .map(|listing| service(&cx, "cinder-scheduler", (&listing.identity.name, "internal"), None, Some(listing)));
+    // Clients offer backups only if this service is listed. The processes that store images store them.
+    let api_services = cloud.directory.of(Role::Api);
+    let backup = api_services
         .iter()
-        .map(|listing| service(&cx, "cinder-backup", (&listing.who.name, "internal"), None, Some(listing)));
-    // A host is also found without its storage.
-    let is_it = |said: &str, wanted: &str| said == wanted || said.strip_suffix(&format!("@{BACKEND}")) == Some(wanted);
+        .map(|listing| service(&cx, "cinder-backup", (&listing.identity.name, "internal"), None, Some(listing)));
+    // A host name also matches without its backend.
+    let is_match =
+        |actual: &str, wanted: &str| actual == wanted || actual.strip_suffix(&format!("@{BACKEND}")) == Some(wanted);
     let wanted = |name: &str, service: &Value| {
-        last(&pairs, name).is_none_or(|wanted| service[name].as_str().is_some_and(|said| is_it(said, wanted)))
+        last(&pairs, name).is_none_or(|wanted| service[name].as_str().is_some_and(|actual| is_match(actual, wanted)))
     };
     let shown =
         volume.chain(scheduler).chain(backup).filter(|service| wanted("host", service) && wanted("binary", service));
@@ -104,14 +106,14 @@ fn service(
 ) -> Value {
     let status = listing.map(|listing| &listing.status);
     let is_up = status == Some(&Status::Alive);
-    let seen = if is_up { Some(cx.platform.world.wall()) } else { status.and_then(Status::since) };
+    let last_seen = if is_up { Some(cx.platform.world.wall()) } else { status.and_then(Status::since) };
     let mut out = json!({
         "binary": binary,
         "host": host,
         "zone": zone,
         "status": if disabled.is_none() { "enabled" } else { "disabled" },
         "state": if is_up { "up" } else { "down" },
-        "updated_at": seen.map(iso_micro),
+        "updated_at": last_seen.map(iso_micro),
         "disabled_reason": disabled.filter(|reason| !reason.is_empty()),
     });
     if cx.microversion.at_least(3, 7) {
@@ -123,9 +125,14 @@ fn service(
     out
 }
 
-/// `GET /os-hosts`: the same services, as an older form has them.
-async fn hosts(state: Cloud, cx: RequestCx, who: Who, asked: Asked<ServiceParameters>) -> Result<Json<Value>, Fault> {
-    let Json(found) = services(state, cx, who, asked).await?;
+/// `GET /os-hosts`: the same services in an older format.
+async fn hosts(
+    state: Cloud,
+    cx: RequestCx,
+    caller: ScopedCaller,
+    parameters: QueryParams<ServiceParameters>,
+) -> Result<Json<Value>, Fault> {
+    let Json(found) = services(state, cx, caller, parameters).await?;
     let shown = found["services"].as_array().into_iter().flatten().map(|service| {
         json!({
             "service": service["binary"],
@@ -145,27 +152,31 @@ struct Host {
     host: String,
 }
 
-/// The node that a client names with its storage and pool, or without.
+/// The node that a client names, with or without backend and pool.
 async fn node_of(cloud: &BlockStorage, host: &str) -> Result<String, Fault> {
     let name = host.split(['@', '#']).next().unwrap_or_default();
     let found = cloud.volumes.read(nodes).await??.into_iter().find(|node| node.name == name);
     found.map(|node| node.name).ok_or_else(|| Fault::not_found(format!("Host {host:.64} could not be found.")))
 }
 
-/// `GET /os-hosts/{host}`: what is on it, of all projects and of each.
-async fn host(State(cloud): Cloud, who: Who, Path(Host { host }): Path<Host>) -> Result<Json<Value>, Fault> {
+/// `GET /os-hosts/{host}`: the host's usage, in total and per project.
+async fn host(
+    State(cloud): Cloud,
+    caller: ScopedCaller,
+    Path(Host { host }): Path<Host>,
+) -> Result<Json<Value>, Fault> {
     const ALL: &str = "(total)";
-    admin(&who)?;
+    admin(&caller)?;
     let node = node_of(&cloud, &host).await?;
-    let there = cloud.volumes.read(|reader| {
+    let hosted = cloud.volumes.read(|reader| {
         let all = reader.all::<Volume>().map(|found| found.map(|(volume, _)| volume));
-        let is_there = |volume: &Volume| volume.host() == Some(&node);
-        all.filter(|found| found.as_ref().map_or(true, is_there)).collect::<Result<Vec<_>, DecodeError>>()
+        let is_hosted = |volume: &Volume| volume.host() == Some(&node);
+        all.filter(|found| found.as_ref().map_or(true, is_hosted)).collect::<Result<Vec<_>, DecodeError>>()
     });
     // Volumes, their GiB, snapshots, their GiB.
     let mut sums = BTreeMap::from([(ALL.to_owned(), [0; 4])]);
-    for volume in there.await?? {
-        let at = if volume.shelf() == Shelf::Volumes { 0 } else { 2 };
+    for volume in hosted.await?? {
+        let at = if volume.resource_kind() == ResourceKind::Volumes { 0 } else { 2 };
         for of in [ALL.to_owned(), volume.project.to_string()] {
             let sum = sums.entry(of).or_default();
             (sum[at], sum[at + 1]) = (sum[at] + 1, sum[at + 1] + volume.gib);
@@ -185,8 +196,12 @@ async fn host(State(cloud): Cloud, who: Who, Path(Host { host }): Path<Host>) ->
 }
 
 /// `GET /capabilities/{host}`
-async fn capabilities(State(cloud): Cloud, who: Who, Path(Host { host }): Path<Host>) -> Result<Json<Value>, Fault> {
-    admin(&who)?;
+async fn capabilities(
+    State(cloud): Cloud,
+    caller: ScopedCaller,
+    Path(Host { host }): Path<Host>,
+) -> Result<Json<Value>, Fault> {
+    admin(&caller)?;
     let node = node_of(&cloud, &host).await?;
     Ok(Json(json!({
         "namespace": format!("OS::Storage::Capabilities::{node}"),
@@ -203,26 +218,26 @@ async fn capabilities(State(cloud): Cloud, who: Who, Path(Host { host }): Path<H
     })))
 }
 
-/// What a list of pools can be asked for.
+/// The query parameters of the pool list.
 struct PoolParameters;
 
 impl Parameters for PoolParameters {
-    const ALL: &'static [Param] = &[Param::new("detail", "Also says how large each is.")];
+    const ALL: &'static [Param] = &[Param::new("detail", "Includes the capacity of each pool.")];
 }
 
-/// `GET /scheduler-stats/get_pools`: the disks of each node, and pools of Ceph.
+/// `GET /scheduler-stats/get_pools`: the disks of each node, and Ceph pools.
 async fn pools(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
-    Asked { pairs, .. }: Asked<PoolParameters>,
+    caller: ScopedCaller,
+    QueryParams { pairs, .. }: QueryParams<PoolParameters>,
 ) -> Result<Json<Value>, Fault> {
-    admin(&who)?;
-    known::<PoolParameters>(&pairs, cx.microversion)?;
+    admin(&caller)?;
+    check_known_params::<PoolParameters>(&pairs, cx.microversion)?;
     let detail = flag(&pairs, "detail")?;
     let pools = cloud.volumes.read(|reader| {
         let pool = |node: Node| {
-            let mut out = json!({ "name": place(&node.name) });
+            let mut out = json!({ "name": host_name_of_node(&node.name) });
             if detail {
                 let provider = reader.get::<Provider>(&node.provider)?.map(|(provider, _)| provider);
                 let total = provider.and_then(|it| it.inventories.get(DISK_GB).map(|inventory| inventory.total));
@@ -241,9 +256,9 @@ async fn pools(
             Ok::<_, DecodeError>(out)
         };
         let shared = |name: String| {
-            let mut out = json!({ "name": place_in(&name) });
+            let mut out = json!({ "name": host_name_of_pool(&name) });
             if detail {
-                // How large a pool is only Ceph knows.
+                // Only Ceph knows a pool's capacity.
                 out["capabilities"] = json!({
                     "volume_backend_name": name,
                     "storage_protocol": CEPH,

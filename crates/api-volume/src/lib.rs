@@ -1,26 +1,29 @@
-//! The block storage API, as Cinder's clients speak it (v3 with microversions).
+//! The block storage API, compatible with Cinder v3 with microversions.
 //!
-//! Thin: a handler decodes, asks who is calling, has one function of the cloud floor decide, and encodes. [`discovery`] goes to
-//! `/volume`, [`routes`] to `/volume/v3`. Every path is there twice: clients may write their project's id before the resource.
+//! Handlers are thin: each decodes the request, identifies the caller, calls one function of the cloud layer, and
+//! encodes the result. [`discovery`] is served at `/volume`, [`routes`] at `/volume/v3`. Every path exists twice:
+//! clients may put their project's id before the resource.
 //!
-//! - [`records`], [`list`], [`metadata`], [`action`]: volumes. [`seen`]: a volume with what is being done to it; [`wire`]: the same
-//!   as JSON. What needs a node is asked of `servers`, all else of `volumes`.
-//! - [`snapshots`], [`backups`]: what volumes were. [`side`]: what all have in common. [`image`]: images of volumes.
-//! - [`transfers`]: volumes that go to other projects.
-//! - [`types`], [`qos`], [`hosts`], [`quotas`]: what clients show beside them.
-//! - [`absent`]: lists of what a cell does not have, which are empty.
+//! - [`records`], [`list`], [`metadata`], [`action`]: volumes. [`info`]: a volume with its status; [`wire`]: the same
+//!   as JSON. Requests that need a node go to `servers`, all others to `volumes`.
+//! - [`snapshots`], [`backups`]: point-in-time copies. [`collection`]: the code shared by all three. [`image`]:
+//!   uploading volumes as images.
+//! - [`transfers`]: volume transfers between projects.
+//! - [`types`], [`qos`], [`hosts`], [`quotas`]: the supporting resources.
+//! - [`unsupported`]: empty lists for unsupported resources.
 //!
-//! Deliberately absent: groups, and volumes that several servers have. What asks for them is refused
-//! by name. Which server has a volume is for the compute API to change.
+//! Not supported: groups and multi-attach volumes; requests for them are rejected with a specific error. Attachments
+//! are changed through the compute API.
 
-mod absent;
 mod action;
 mod backups;
+mod collection;
 mod common;
 mod encryption;
 mod fault;
 mod hosts;
 mod image;
+mod info;
 mod kinds;
 mod list;
 mod metadata;
@@ -28,53 +31,56 @@ mod qos;
 mod query;
 mod quotas;
 mod records;
-mod seen;
-mod side;
 mod snapshots;
 #[cfg(test)]
 mod tests;
 mod transfers;
 mod types;
+mod unsupported;
 mod versions;
 mod wire;
 
 use std::sync::Arc;
 
 use ::servers::Servers;
-use api::{Dialect, Microversion, Place, Repeat, Routes};
+use api::{Dialect, Microversion, Repeat, ReplayPath, Routes};
 use http::StatusCode;
 use images::Images;
 use names::Directory;
-use store::{Record, Rider, Rides};
+use store::{CommitHook, Hookable, Record};
 use telemetry::Ring;
 use volumes::{Volume, Volumes};
 
-use crate::side::Disks;
+use crate::collection::Disks;
 
-/// The oldest version, spoken with clients that name none.
+/// The oldest microversion, used for clients that name none.
 pub const VERSION_MIN: Microversion = Microversion(3, 0);
-/// The newest version whose meaning is kept for everything that is served here. Up to it, versions added resources that are not
-/// here, and to those that are here what the handlers say. The next ones speak of clusters, default types and encryption.
+/// The newest microversion whose semantics hold for everything served here. Versions up to it added unsupported
+/// resources, and the changes that the handlers implement. Later ones cover clusters, default types and encryption.
 pub const VERSION_MAX: Microversion = Microversion(3, 60);
 
-/// What all handlers are given. Share it in an [`Arc`].
+/// The shared state of all handlers. Share it in an [`Arc`].
 #[derive(Clone)]
 pub struct BlockStorage {
     /// Records of volumes, and quotas.
     pub volumes: Volumes,
-    /// What is done to volumes on nodes.
+    /// Volume operations on nodes.
     pub servers: Servers,
-    /// What volumes are uploaded to.
+    /// The image service that volumes are uploaded to.
     pub images: Arc<Images>,
-    /// Who is there.
+    /// The directory of running processes.
     pub directory: Arc<Directory>,
-    /// Where spans go.
+    /// The buffer for trace spans.
     pub ring: Arc<Ring>,
 }
 
-impl Rides for BlockStorage {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> BlockStorage {
-        BlockStorage { volumes: self.volumes.riding(rider), servers: self.servers.riding(rider), ..self.clone() }
+impl Hookable for BlockStorage {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> BlockStorage {
+        BlockStorage {
+            volumes: self.volumes.with_commit_hook(commit_hook),
+            servers: self.servers.with_commit_hook(commit_hook),
+            ..self.clone()
+        }
     }
 }
 
@@ -99,21 +105,21 @@ fn resources(at: &str) -> Routes<Arc<BlockStorage>> {
     let (volumes, metadata, action) = (path("/volumes"), path("/volumes/{id}/metadata"), path("/volumes/{id}/action"));
     Routes::new(Dialect::Cinder)
         .get(&volumes, list::brief::<Disks>)
-        .post(&volumes, records::create, Repeat::made(Volume::TABLE, StatusCode::ACCEPTED))
+        .post(&volumes, records::create, Repeat::creates(Volume::TABLE, StatusCode::ACCEPTED))
         .get(&path("/volumes/detail"), list::detail::<Disks>)
         .get(&path("/volumes/summary"), list::summary)
         .get(&path("/volumes/{id}"), records::show::<Disks>)
         .put(&path("/volumes/{id}"), records::update)
         .delete(&path("/volumes/{id}"), records::delete)
         .get(&metadata, metadata::list::<Disks>)
-        .post(&metadata, metadata::merge::<Disks>, Repeat::changed(Place::Same))
+        .post(&metadata, metadata::merge::<Disks>, Repeat::updates(ReplayPath::Same))
         .put(&metadata, metadata::replace::<Disks>)
         .get(&path("/volumes/{id}/metadata/{key}"), metadata::show::<Disks>)
         .put(&path("/volumes/{id}/metadata/{key}"), metadata::set::<Disks>)
         .delete(&path("/volumes/{id}/metadata/{key}"), metadata::remove::<Disks>)
-        .post(&action, action::act, Repeat::again())
+        .post(&action, action::action, Repeat::custom())
         .takes(Some(action::BODY), None)
-        .again(&action, action::again)
+        .replay(&action, action::replay)
         .get(&path("/attachments"), list::attachments)
         .get(&path("/attachments/detail"), list::attachments)
         .merge(snapshots::routes(at))
@@ -124,5 +130,5 @@ fn resources(at: &str) -> Routes<Arc<BlockStorage>> {
         .merge(hosts::routes(at))
         .merge(quotas::routes(at))
         .merge(transfers::routes(at))
-        .merge(absent::routes(at))
+        .merge(unsupported::routes(at))
 }

@@ -1,86 +1,86 @@
-//! Lists of volumes and snapshots, and what they come to.
+//! Lists and summaries of volumes and snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::paging::next_url;
-use api::{Asked, Fault, Json, RequestCx};
+use api::{Fault, Json, QueryParams, RequestCx};
 use axum::extract::State;
 use http::Uri;
 use serde_json::{Value, json};
 
-use crate::common::{Cloud, Who, since};
+use crate::collection::{Collection, Disks, VolumeListParameters};
+use crate::common::{Cloud, ScopedCaller, since};
+use crate::info::VolumeInfo;
 use crate::query::Query;
-use crate::seen::Seen;
-use crate::side::{Disks, OfDisks, Side};
 use crate::{BlockStorage, wire};
 
 /// A list request.
-struct Request<'a> {
+struct ListRequest<'a> {
     cloud: &'a BlockStorage,
     cx: &'a RequestCx,
-    who: &'a Who,
+    caller: &'a ScopedCaller,
     uri: &'a Uri,
     pairs: &'a [(String, String)],
 }
 
-impl Request<'_> {
-    async fn answer<S: Side>(&self, shown: impl Fn(&Seen) -> Value) -> Result<Json<Value>, Fault> {
-        let query = Query::parse::<S>(self.who, self.pairs, self.cx.microversion)?;
+impl ListRequest<'_> {
+    async fn answer<S: Collection>(&self, shown: impl Fn(&VolumeInfo) -> Value) -> Result<Json<Value>, Fault> {
+        let query = Query::parse::<S>(self.caller, self.pairs, self.cx.microversion)?;
         let found = self.cloud.volumes.read(|reader| query.answer(reader)).await??;
-        let mut out = json!({ S::MANY: found.page.entries.iter().map(shown).collect::<Vec<_>>() });
+        let mut out = json!({ S::PLURAL: found.page.entries.iter().map(shown).collect::<Vec<_>>() });
         if let Some(count) = found.count {
             out["count"] = json!(count);
         }
         if let Some(last) = found.page.entries.last().filter(|_| found.page.more || query.is_full(&found.page)) {
             let base = format!("{}{}", self.cx.platform.public_url, self.uri.path());
-            // The next page begins behind the marker.
+            // The next page starts after the marker.
             let pairs: Vec<_> = self.pairs.iter().filter(|(name, _)| name != "offset").cloned().collect();
             let href = next_url(&base, &pairs, &last.volume.id.to_string());
-            out[format!("{}_links", S::MANY)] = json!([{ "rel": "next", "href": href }]);
+            out[format!("{}_links", S::PLURAL)] = json!([{ "rel": "next", "href": href }]);
         }
         Ok(Json(out))
     }
 }
 
 /// `GET /volumes` and `GET /snapshots`
-pub(crate) async fn brief<S: Side>(
+pub(crate) async fn brief<S: Collection>(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     uri: Uri,
-    Asked { pairs, .. }: Asked<S::Asked>,
+    QueryParams { pairs, .. }: QueryParams<S::ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    let request = Request { cloud: &cloud, cx: &cx, who: &who, uri: &uri, pairs: &pairs };
-    request.answer::<S>(|seen| wire::brief(&cx, seen)).await
+    let request = ListRequest { cloud: &cloud, cx: &cx, caller: &caller, uri: &uri, pairs: &pairs };
+    request.answer::<S>(|info| wire::brief(&cx, info)).await
 }
 
 /// `GET /volumes/detail` and `GET /snapshots/detail`
-pub(crate) async fn detail<S: Side>(
+pub(crate) async fn detail<S: Collection>(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     uri: Uri,
-    Asked { pairs, .. }: Asked<S::Asked>,
+    QueryParams { pairs, .. }: QueryParams<S::ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    let request = Request { cloud: &cloud, cx: &cx, who: &who, uri: &uri, pairs: &pairs };
-    request.answer::<S>(|seen| wire::whole(&cx, &who, seen)).await
+    let request = ListRequest { cloud: &cloud, cx: &cx, caller: &caller, uri: &uri, pairs: &pairs };
+    request.answer::<S>(|info| wire::whole(&cx, &caller, info)).await
 }
 
-/// `GET /volumes/summary`: how many there are, how large together, and since 3.36 all metadata.
+/// `GET /volumes/summary`: the count, the total size, and since 3.36 all metadata.
 pub(crate) async fn summary(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
-    Asked { pairs, .. }: Asked<OfDisks>,
+    caller: ScopedCaller,
+    QueryParams { pairs, .. }: QueryParams<VolumeListParameters>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 12)?;
-    let query = Query::parse::<Disks>(&who, &pairs, cx.microversion)?;
+    let query = Query::parse::<Disks>(&caller, &pairs, cx.microversion)?;
     let all = cloud.volumes.read(|reader| query.all(reader)).await??;
-    let size: u64 = all.iter().map(|seen| seen.volume.gib).sum();
+    let size: u64 = all.iter().map(|info| info.volume.gib).sum();
     let mut out = json!({ "total_count": all.len(), "total_size": size });
     if cx.microversion.at_least(3, 36) {
         let mut metadata: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for (name, value) in all.iter().flat_map(|seen| &seen.volume.metadata) {
+        for (name, value) in all.iter().flat_map(|info| &info.volume.metadata) {
             metadata.entry(name).or_default().insert(value);
         }
         out["metadata"] = json!(metadata);
@@ -88,15 +88,15 @@ pub(crate) async fn summary(
     Ok(Json(json!({ "volume-summary": out })))
 }
 
-/// `GET /attachments`: which servers have the volumes. The compute API changes that.
+/// `GET /attachments`: lists attachments, which only the compute API changes.
 pub(crate) async fn attachments(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
-    Asked { pairs, .. }: Asked<OfDisks>,
+    caller: ScopedCaller,
+    QueryParams { pairs, .. }: QueryParams<VolumeListParameters>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 27)?;
-    let query = Query::parse::<Disks>(&who, &pairs, cx.microversion)?;
+    let query = Query::parse::<Disks>(&caller, &pairs, cx.microversion)?;
     let all = cloud.volumes.read(|reader| query.all(reader)).await??;
     Ok(Json(json!({ "attachments": all.iter().filter_map(wire::attachment).collect::<Vec<_>>() })))
 }

@@ -1,4 +1,4 @@
-//! Metadata that the owner of a volume or a snapshot sets. Since 3.15 it has a tag, and who sends that back changes only what it has read.
+//! The metadata of a volume or snapshot. Since 3.15 it has an ETag, which clients send back for conditional updates.
 
 use std::collections::BTreeMap;
 
@@ -10,24 +10,24 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use volumes::{Change, Volume, VolumeError};
 
-use crate::common::{Cloud, Id, Who};
+use crate::collection::Collection;
+use crate::common::{Cloud, Id, ScopedCaller};
+use crate::info::VolumeInfo;
 use crate::kinds::Metadata;
-use crate::seen::Seen;
-use crate::side::Side;
 use crate::{BlockStorage, fault};
 
 type Items = BTreeMap<String, String>;
 
 api::body! {
     /// Items of metadata by their names.
-    pub(crate) struct All {
+    pub(crate) struct MetadataBody {
         "metadata" => items: Metadata,
     }
 }
 
 api::body! {
-    /// One item of metadata, under the name that the path has too.
-    pub(crate) struct Single {
+    /// One metadata item, whose key matches the path.
+    pub(crate) struct MetadataItemBody {
         "meta" => item: Metadata,
     }
 }
@@ -50,38 +50,38 @@ fn tag_of(items: &Items) -> String {
     format!("\"{}\"", &hex::encode(digest.finish())[..32])
 }
 
-/// What the client has read, if it says so.
-struct Read(Option<String>);
+/// The request's `If-Match` header, if any.
+struct IfMatch(Option<String>);
 
-impl Read {
-    fn of(cx: &RequestCx, headers: &HeaderMap) -> Read {
-        let said = headers.get(IF_MATCH).filter(|_| cx.microversion.at_least(3, 15));
-        Read(said.map(|tag| tag.to_str().unwrap_or_default().to_owned()))
+impl IfMatch {
+    fn of(cx: &RequestCx, headers: &HeaderMap) -> IfMatch {
+        let header = headers.get(IF_MATCH).filter(|_| cx.microversion.at_least(3, 15));
+        IfMatch(header.map(|tag| tag.to_str().unwrap_or_default().to_owned()))
     }
 
     fn check(&self, items: &Items) -> Result<(), VolumeError> {
         let tag = tag_of(items);
-        let same = |said: &str| said == "*" || said.trim_matches('"') == tag.trim_matches('"');
+        let same = |header: &str| header == "*" || header.trim_matches('"') == tag.trim_matches('"');
         match &self.0 {
-            Some(said) if !said.split(',').any(|one| same(one.trim())) => Err(VolumeError::Changed),
+            Some(header) if !header.split(',').any(|one| same(one.trim())) => Err(VolumeError::Changed),
             Some(_) | None => Ok(()),
         }
     }
 }
 
-async fn items<S: Side>(cloud: &BlockStorage, who: &Who, id: &str) -> Result<Items, Fault> {
-    let seen = cloud.volumes.read(|reader| Seen::find(reader, who, (S::SHELF, id))).await??;
-    Ok(seen.ok_or_else(|| fault::missing(S::SHELF, id))?.volume.metadata)
+async fn items<S: Collection>(cloud: &BlockStorage, caller: &ScopedCaller, id: &str) -> Result<Items, Fault> {
+    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, caller, (S::RESOURCE_KIND, id))).await??;
+    Ok(info.ok_or_else(|| fault::missing(S::RESOURCE_KIND, id))?.volume.metadata)
 }
 
-async fn change<S: Side>(
+async fn change<S: Collection>(
     cloud: &BlockStorage,
-    who: &Who,
+    caller: &ScopedCaller,
     id: &str,
     changed: impl Fn(&Items) -> Result<Items, VolumeError>,
 ) -> Result<Items, Fault> {
-    let wish = |volume: &Volume| Ok(Change { metadata: Some(changed(&volume.metadata)?), ..Change::default() });
-    Ok(cloud.volumes.update(who, (S::SHELF, id), wish).await.map_err(fault::volume)?.metadata)
+    let mutate = |volume: &Volume| Ok(Change { metadata: Some(changed(&volume.metadata)?), ..Change::default() });
+    Ok(cloud.volumes.update(caller, (S::RESOURCE_KIND, id), mutate).await.map_err(fault::volume)?.metadata)
 }
 
 fn no_item(key: &str) -> Fault {
@@ -89,66 +89,67 @@ fn no_item(key: &str) -> Fault {
 }
 
 /// `GET /{volumes, snapshots}/{id}/metadata`
-pub(crate) async fn list<S: Side>(
+pub(crate) async fn list<S: Collection>(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
 ) -> Result<(Option<[(HeaderName, String); 1]>, Json<Value>), Fault> {
-    let items = items::<S>(&cloud, &who, &id).await?;
+    let items = items::<S>(&cloud, &caller, &id).await?;
     let tag = cx.microversion.at_least(3, 15).then(|| [(ETAG, tag_of(&items))]);
     Ok((tag, Json(json!({ "metadata": items }))))
 }
 
 /// `POST /{volumes, snapshots}/{id}/metadata`: these items; others stay.
-pub(crate) async fn merge<S: Side>(
+pub(crate) async fn merge<S: Collection>(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Body(All { items }): Body<All>,
+    Body(MetadataBody { items }): Body<MetadataBody>,
 ) -> Result<Json<Value>, Fault> {
-    let merged = change::<S>(&cloud, &who, &id, |before| Ok(before.clone().into_iter().chain(items.clone()).collect()));
+    let merged =
+        change::<S>(&cloud, &caller, &id, |before| Ok(before.clone().into_iter().chain(items.clone()).collect()));
     Ok(Json(json!({ "metadata": merged.await? })))
 }
 
 /// `PUT /{volumes, snapshots}/{id}/metadata`: these items and no others.
-pub(crate) async fn replace<S: Side>(
+pub(crate) async fn replace<S: Collection>(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     headers: HeaderMap,
     Path(Id { id }): Path<Id>,
-    Body(All { items }): Body<All>,
+    Body(MetadataBody { items }): Body<MetadataBody>,
 ) -> Result<Json<Value>, Fault> {
-    let read = Read::of(&cx, &headers);
-    let replaced = change::<S>(&cloud, &who, &id, |before| read.check(before).map(|()| items.clone()));
+    let read = IfMatch::of(&cx, &headers);
+    let replaced = change::<S>(&cloud, &caller, &id, |before| read.check(before).map(|()| items.clone()));
     Ok(Json(json!({ "metadata": replaced.await? })))
 }
 
 /// `GET /{volumes, snapshots}/{id}/metadata/{key}`
-pub(crate) async fn show<S: Side>(
+pub(crate) async fn show<S: Collection>(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Item { id, key }): Path<Item>,
 ) -> Result<Json<Value>, Fault> {
-    let value = items::<S>(&cloud, &who, &id).await?.remove(&key).ok_or_else(|| no_item(&key))?;
+    let value = items::<S>(&cloud, &caller, &id).await?.remove(&key).ok_or_else(|| no_item(&key))?;
     Ok(Json(json!({ "meta": { key: value } })))
 }
 
 /// `PUT /{volumes, snapshots}/{id}/metadata/{key}`
-pub(crate) async fn set<S: Side>(
+pub(crate) async fn set<S: Collection>(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     headers: HeaderMap,
     Path(Item { id, key }): Path<Item>,
-    Body(Single { item }): Body<Single>,
+    Body(MetadataItemBody { item }): Body<MetadataItemBody>,
 ) -> Result<Json<Value>, Fault> {
     if item.len() != 1 || !item.contains_key(&key) {
-        return Err(Fault::bad_request("The body has exactly the item that the path names."));
+        return Err(Fault::bad_request("The body must have exactly the item that the path names."));
     }
-    let read = Read::of(&cx, &headers);
-    let set = change::<S>(&cloud, &who, &id, |before| {
+    let read = IfMatch::of(&cx, &headers);
+    let set = change::<S>(&cloud, &caller, &id, |before| {
         read.check(before).map(|()| before.clone().into_iter().chain(item.clone()).collect())
     });
     set.await?;
@@ -156,16 +157,16 @@ pub(crate) async fn set<S: Side>(
 }
 
 /// `DELETE /{volumes, snapshots}/{id}/metadata/{key}`
-pub(crate) async fn remove<S: Side>(
+pub(crate) async fn remove<S: Collection>(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Item { id, key }): Path<Item>,
 ) -> Result<StatusCode, Fault> {
-    if !items::<S>(&cloud, &who, &id).await?.contains_key(&key) {
+    if !items::<S>(&cloud, &caller, &id).await?.contains_key(&key) {
         return Err(no_item(&key));
     }
     let left = |before: &Items| Ok(before.iter().filter(|(name, _)| **name != key).map(owned).collect());
-    change::<S>(&cloud, &who, &id, left).await?;
+    change::<S>(&cloud, &caller, &id, left).await?;
     Ok(StatusCode::OK)
 }
 

@@ -1,30 +1,30 @@
-//! Limits on what volumes do, and the types that have them. For administrators.
+//! QoS specs and their associations with volume types. For administrators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::body::{List, Name, OrNull, Rest, Text};
-use api::{Asked, Body, Dialect, Fault, Json, One, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{Body, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 use store::Record;
-use volumes::{Kind, Qos, QosId, VolumeError, qos};
+use volumes::{Qos, QosId, VolumeError, VolumeType, qos};
 
-use crate::common::{Cloud, Id, Who, admin, flag, last};
+use crate::common::{Cloud, Id, ScopedCaller, admin, flag, last};
 use crate::{BlockStorage, fault};
 
 pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
     let path = |rest: &str| format!("{at}/qos-specs{rest}");
     Routes::new(Dialect::Cinder)
         .get(&path(""), list)
-        .post(&path(""), create, Repeat::made(Qos::TABLE, StatusCode::OK))
+        .post(&path(""), create, Repeat::creates(Qos::TABLE, StatusCode::OK))
         .get(&path("/{id}"), show)
         .put(&path("/{id}"), update)
         .delete(&path("/{id}"), delete)
         .put(&path("/{id}/delete_keys"), delete_keys)
         .get(&path("/{id}/associations"), associations)
-        // That these change something is Cinder's way.
+        // As in Cinder, these GET requests change state.
         .get(&path("/{id}/associate"), associate)
         .get(&path("/{id}/disassociate"), disassociate)
         .get(&path("/{id}/disassociate_all"), disassociate_all)
@@ -34,44 +34,44 @@ fn shown(qos: &Qos) -> Value {
     json!({ "id": qos.id.to_string(), "name": qos.name, "consumer": qos.consumer, "specs": qos.specs })
 }
 
-/// One as an answer.
+/// The response for one set of QoS specs.
 fn answer(cx: &RequestCx, qos: &Qos) -> Json<Value> {
     let href = format!("{}/volume/v3/qos-specs/{}", cx.platform.public_url, qos.id);
     Json(json!({ "qos_specs": shown(qos), "links": [{ "rel": "self", "href": href }] }))
 }
 
-/// Numbers are taken as their texts.
-fn specs(said: Map<String, Value>) -> Result<BTreeMap<String, String>, Fault> {
+/// Numbers are converted to strings.
+fn specs(values: Map<String, Value>) -> Result<BTreeMap<String, String>, Fault> {
     let text = |(name, value): (String, Value)| match value {
         Value::String(text) => Ok((name, text)),
         Value::Number(number) => Ok((name, number.to_string())),
         Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
-            Err(Fault::bad_request(format!("{name:.64} is a text or a number.")))
+            Err(Fault::bad_request(format!("{name:.64} must be a string or a number.")))
         }
     };
-    said.into_iter().map(text).collect()
+    values.into_iter().map(text).collect()
 }
 
-async fn found(cloud: &BlockStorage, who: &Who, id: &str) -> Result<Qos, Fault> {
-    admin(who)?;
-    let found = cloud.volumes.read(|reader| volumes::find_qos(reader, id)).await?;
-    Ok(found.map_err(fault::volume)?.0)
+async fn find_qos(cloud: &BlockStorage, caller: &ScopedCaller, id: &str) -> Result<Qos, Fault> {
+    admin(caller)?;
+    let find_qos = cloud.volumes.read(|reader| volumes::find_qos(reader, id)).await?;
+    Ok(find_qos.map_err(fault::volume)?.0)
 }
 
 /// `GET /qos-specs`
-async fn list(State(cloud): Cloud, who: Who) -> Result<Json<Value>, Fault> {
-    admin(&who)?;
+async fn list(State(cloud): Cloud, caller: ScopedCaller) -> Result<Json<Value>, Fault> {
+    admin(&caller)?;
     let all = cloud
         .volumes
-        .read(|reader| reader.all::<Qos>().map(|found| found.map(|(qos, _)| qos)).collect::<Result<Vec<_>, _>>());
+        .read(|reader| reader.all::<Qos>().map(|find_qos| find_qos.map(|(qos, _)| qos)).collect::<Result<Vec<_>, _>>());
     Ok(Json(json!({ "qos_specs": all.await??.iter().map(shown).collect::<Vec<_>>() })))
 }
 
 api::body! {
-    /// Limits to be made.
-    struct New in "qos_specs" {
+    /// QoS specs to create.
+    struct NewQos in "qos_specs" {
         "name" => name: Name,
-        /// `back-end`, `front-end` or `both`. The hosts of servers keep to the limits in any case.
+        /// `back-end`, `front-end` or `both`. The servers' hosts enforce the limits in any case.
         "consumer" => consumer: OrNull<Text<1, 255>>,
         /// The limits by their names: `total_iops_sec`, `read_bytes_sec` and the like.
         "*" => specs: Rest,
@@ -79,26 +79,36 @@ api::body! {
 }
 
 /// `POST /qos-specs`
-async fn create(State(cloud): Cloud, cx: RequestCx, who: Who, Body(new): Body<One<New>>) -> Result<Json<Value>, Fault> {
-    admin(&who)?;
+async fn create(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: ScopedCaller,
+    Body(new): Body<One<NewQos>>,
+) -> Result<Json<Value>, Fault> {
+    admin(&caller)?;
     let qos = Qos {
         id: QosId::random(cloud.volumes.world()),
         name: new.name,
         consumer: new.consumer.unwrap_or_else(|| qos::CONSUMERS[0].to_owned()),
         specs: specs(new.specs)?,
     };
-    cloud.volumes.make_qos(&qos).await.map_err(fault::volume)?;
+    cloud.volumes.create_qos(&qos).await.map_err(fault::volume)?;
     Ok(answer(&cx, &qos))
 }
 
 /// `GET /qos-specs/{id}`
-async fn show(State(cloud): Cloud, cx: RequestCx, who: Who, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
-    Ok(answer(&cx, &found(&cloud, &who, &id).await?))
+async fn show(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: ScopedCaller,
+    Path(Id { id }): Path<Id>,
+) -> Result<Json<Value>, Fault> {
+    Ok(answer(&cx, &find_qos(&cloud, &caller, &id).await?))
 }
 
 api::body! {
-    /// Limits to be set; others stay.
-    struct Changed in "qos_specs" {
+    /// Limits to set; the others are unchanged.
+    struct QosUpdate in "qos_specs" {
         "consumer" => consumer: OrNull<Text<1, 255>>,
         /// The limits by their names.
         "*" => specs: Rest,
@@ -108,11 +118,11 @@ api::body! {
 /// `PUT /qos-specs/{id}`
 async fn update(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<QosUpdate>>,
 ) -> Result<Json<Value>, Fault> {
-    admin(&who)?;
+    admin(&caller)?;
     let (consumer, specs) = (changed.consumer, specs(changed.specs)?);
     let set = |qos: &mut Qos| {
         if let Some(consumer) = &consumer {
@@ -139,14 +149,14 @@ api::body! {
 /// `PUT /qos-specs/{id}/delete_keys`
 async fn delete_keys(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
     Body(Keys { keys }): Body<Keys>,
 ) -> Result<StatusCode, Fault> {
-    admin(&who)?;
+    admin(&caller)?;
     let unset = |qos: &mut Qos| {
         for key in &keys {
-            let missing = || VolumeError::Missing { what: "QoS spec", id: key.chars().take(64).collect() };
+            let missing = || VolumeError::Missing { resource: "QoS spec", id: key.chars().take(64).collect() };
             qos.specs.remove(key).ok_or_else(missing)?;
         }
         Ok(())
@@ -155,86 +165,95 @@ async fn delete_keys(
     Ok(StatusCode::ACCEPTED)
 }
 
-/// What a deletion can be asked for.
+/// The query parameters of a deletion.
 struct DeleteParameters;
 
 impl Parameters for DeleteParameters {
-    const ALL: &'static [Param] = &[Param::new("force", "Also if types have them.")];
+    const ALL: &'static [Param] = &[Param::new("force", "Deletes them even if types are associated.")];
 }
 
 /// `DELETE /qos-specs/{id}`
 async fn delete(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Asked { pairs, .. }: Asked<DeleteParameters>,
+    QueryParams { pairs, .. }: QueryParams<DeleteParameters>,
 ) -> Result<StatusCode, Fault> {
-    admin(&who)?;
+    admin(&caller)?;
     cloud.volumes.remove_qos(&id, flag(&pairs, "force")?).await.map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
 }
 
 /// `GET /qos-specs/{id}/associations`
-async fn associations(State(cloud): Cloud, who: Who, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
-    let qos = found(&cloud, &who, &id).await?;
-    let kinds = cloud.volumes.read(|reader| qos::associated(reader, qos.id)).await??;
-    let shown = kinds
+async fn associations(
+    State(cloud): Cloud,
+    caller: ScopedCaller,
+    Path(Id { id }): Path<Id>,
+) -> Result<Json<Value>, Fault> {
+    let qos = find_qos(&cloud, &caller, &id).await?;
+    let volume_types = cloud.volumes.read(|reader| qos::associated(reader, qos.id)).await??;
+    let shown = volume_types
         .iter()
-        .map(|kind| json!({ "association_type": "volume_type", "name": kind.name, "id": kind.id.to_string() }));
+        .map(|volume_type| json!({ "association_type": "volume_type", "name": volume_type.name, "id": volume_type.id.to_string() }));
     Ok(Json(json!({ "qos_associations": shown.collect::<Vec<_>>() })))
 }
 
-/// Which type gets limits or loses them.
-struct KindParameters;
+/// The query parameters that name the type to associate or disassociate.
+struct AssociationParameters;
 
-impl Parameters for KindParameters {
+impl Parameters for AssociationParameters {
     const ALL: &'static [Param] = &[Param::new("vol_type_id", "The type's id.")];
 }
 
-async fn associated(
+async fn set_association(
     cloud: &BlockStorage,
-    who: &Who,
+    caller: &ScopedCaller,
     id: &str,
     pairs: &[(String, String)],
     adds: bool,
 ) -> Result<StatusCode, Fault> {
-    let qos = found(cloud, who, id).await?;
-    let kind = last(pairs, "vol_type_id").ok_or_else(|| Fault::bad_request("Volume Type id must not be None."))?;
-    let change = |kind: &mut Kind| {
-        if adds && kind.qos.is_some_and(|had| had != qos.id) {
-            let text = format!("The volume type {} has other QoS specs already.", kind.id);
+    let qos = find_qos(cloud, caller, id).await?;
+    let volume_type =
+        last(pairs, "vol_type_id").ok_or_else(|| Fault::bad_request("Volume Type id must not be None."))?;
+    let change = |volume_type: &mut VolumeType| {
+        if adds && volume_type.qos.is_some_and(|had| had != qos.id) {
+            let text = format!("The volume type {} has other QoS specs already.", volume_type.id);
             return Err(VolumeError::Invalid(text));
         }
-        kind.qos = if adds { Some(qos.id) } else { kind.qos.filter(|had| *had != qos.id) };
+        volume_type.qos = if adds { Some(qos.id) } else { volume_type.qos.filter(|had| *had != qos.id) };
         Ok(())
     };
-    cloud.volumes.change_kind(kind, change).await.map_err(fault::volume)?;
+    cloud.volumes.change_volume_type(volume_type, change).await.map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
 }
 
 /// `GET /qos-specs/{id}/associate`
 async fn associate(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Asked { pairs, .. }: Asked<KindParameters>,
+    QueryParams { pairs, .. }: QueryParams<AssociationParameters>,
 ) -> Result<StatusCode, Fault> {
-    associated(&cloud, &who, &id, &pairs, true).await
+    set_association(&cloud, &caller, &id, &pairs, true).await
 }
 
 /// `GET /qos-specs/{id}/disassociate`
 async fn disassociate(
     State(cloud): Cloud,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Asked { pairs, .. }: Asked<KindParameters>,
+    QueryParams { pairs, .. }: QueryParams<AssociationParameters>,
 ) -> Result<StatusCode, Fault> {
-    associated(&cloud, &who, &id, &pairs, false).await
+    set_association(&cloud, &caller, &id, &pairs, false).await
 }
 
 /// `GET /qos-specs/{id}/disassociate_all`
-async fn disassociate_all(State(cloud): Cloud, who: Who, Path(Id { id }): Path<Id>) -> Result<StatusCode, Fault> {
-    let qos = found(&cloud, &who, &id).await?;
-    cloud.volumes.part_from_kinds(qos.id).await.map_err(fault::volume)?;
+async fn disassociate_all(
+    State(cloud): Cloud,
+    caller: ScopedCaller,
+    Path(Id { id }): Path<Id>,
+) -> Result<StatusCode, Fault> {
+    let qos = find_qos(&cloud, &caller, &id).await?;
+    cloud.volumes.disassociate_qos(qos.id).await.map_err(fault::volume)?;
     Ok(StatusCode::ACCEPTED)
 }

@@ -1,41 +1,41 @@
-//! What a list of volumes or snapshots is asked for: filters, order, page.
+//! The query of a volume or snapshot list: filters, sort order, paging.
 //!
-//! Volumes are kept by age ([`volumes::list`]), and lists begin with the newest. So what [`api::list`] calls their ids are their
-//! places in that order, and their own ids are an attribute like others.
+//! Volumes are indexed by age ([`volumes::list`]), and lists start with the newest. So the ids that [`api::list`] sees
+//! are positions in that order, and a volume's own id is an ordinary attribute.
 
 use std::collections::BTreeMap;
 
-use api::list::{List, Order, Wish};
-use api::paging::{PAGE_ENTRIES_MAX, Paged, wanted};
+use api::list::{List, Order, PageRequest};
+use api::paging::{PAGE_ENTRIES_MAX, ResultPage, try_filter};
 use api::time::iso_micro;
 use api::{Fault, Microversion, Param};
 use identity::ProjectId;
 use serde_json::{Value, json};
 use store::Reader;
-use volumes::list::{id_at, in_order, place_of};
-use volumes::{Shelf, Volume};
+use volumes::list::{id_at, in_order, position_of};
+use volumes::{ResourceKind, Volume};
 use world::Wall;
 
-use crate::common::{Who, flag, known, last};
+use crate::collection::Collection;
+use crate::common::{ScopedCaller, check_known_params, flag, last};
 use crate::fault;
-use crate::seen::Seen;
-use crate::side::Side;
+use crate::info::VolumeInfo;
 use crate::wire::truth;
 
-/// How a page is asked for.
+/// The paging parameters.
 pub(crate) const PAGE: [Param; 7] = [
-    Param::new("limit", "The most entries of the answer, up to 1000."),
-    Param::new("offset", "How many entries are left out."),
-    Param::new("marker", "The last entry of the page before."),
-    Param::new("sort", "`KEY:asc` or `KEY:desc`, several with commas between them."),
+    Param::new("limit", "The maximum number of entries, up to 1000."),
+    Param::new("offset", "The number of entries to skip."),
+    Param::new("marker", "The last entry of the previous page."),
+    Param::new("sort", "`KEY:asc` or `KEY:desc`, comma-separated."),
     Param::new("sort_key", "The same in the older form."),
     Param::new("sort_dir", "`asc` or `desc`, for each `sort_key`."),
-    Param::new("with_count", "Also says how many there are on all pages. Since 3.45."),
+    Param::new("with_count", "Includes the total count over all pages. Since 3.45."),
 ];
 
-/// What a list of volumes can be asked for.
+/// The query parameters of the volume list.
 pub(crate) const LIST: [Param; 24] = [
-    Param::new("all_tenants", "Volumes of all projects. For administrators; of others it changes nothing."),
+    Param::new("all_tenants", "Volumes of all projects. Ignored unless the caller is an administrator."),
     Param::new("project_id", "The project, with `all_tenants`."),
     Param::new("name", "The name."),
     Param::new("name~", "A part of the name. Since 3.34."),
@@ -44,14 +44,14 @@ pub(crate) const LIST: [Param; 24] = [
     Param::new("availability_zone", "The availability zone."),
     Param::new("availability_zone~", "A part of its name. Since 3.34."),
     Param::new("size", "GiB."),
-    Param::new("user_id", "Who made it."),
+    Param::new("user_id", "The user that created it."),
     Param::new("bootable", "Whether servers may boot from it."),
     Param::new("metadata", "Items of metadata that it has: `{'key': 'value'}`."),
-    Param::new("glance_metadata", "The same of the image that it started from. Since 3.4."),
-    Param::new("group_id", "Nothing is in a group. Since 3.10."),
-    Param::new("migration_status", "Nothing migrates."),
-    Param::new("created_at", "Times between which it was made: `gt:TIME,lt:TIME`. Since 3.60."),
-    Param::new("updated_at", "The same of its last change. Since 3.60."),
+    Param::new("glance_metadata", "The same for its image metadata. Since 3.4."),
+    Param::new("group_id", "Matches no volume: groups are not supported. Since 3.10."),
+    Param::new("migration_status", "Matches no volume: there is no migration status."),
+    Param::new("created_at", "The range of the creation time: `gt:TIME,lt:TIME`. Since 3.60."),
+    Param::new("updated_at", "The same for the update time. Since 3.60."),
     PAGE[0],
     PAGE[1],
     PAGE[2],
@@ -61,7 +61,7 @@ pub(crate) const LIST: [Param; 24] = [
     PAGE[6],
 ];
 
-/// What lists can be sorted by.
+/// The supported sort keys.
 const SORT_KEYS: [&str; 10] = [
     "id",
     "created_at",
@@ -77,29 +77,29 @@ const SORT_KEYS: [&str; 10] = [
 
 /// How a time is compared.
 #[derive(Clone, Copy, Debug)]
-enum Compared {
+enum Comparison {
     Before,
     After,
     At,
 }
 
-/// What a volume must be to be in a list.
+/// A condition that a listed volume must meet.
 enum Filter {
-    /// An attribute is this.
+    /// An attribute equals this.
     Is(String, String),
-    /// It has this in it.
+    /// An attribute contains this.
     Has(String, String),
     /// It has these items of metadata.
     Metadata(BTreeMap<String, String>),
-    /// The image that it started from has these.
-    OfImage(BTreeMap<String, String>),
-    /// A time stands so to another, or just not so.
-    Moment { of: fn(&Volume) -> Wall, compared: Compared, to: Wall, holds: bool },
+    /// Its image metadata has these items.
+    ImageMetadata(BTreeMap<String, String>),
+    /// A time comparison, negated unless `holds`.
+    Time { of: fn(&Volume) -> Wall, compared: Comparison, to: Wall, holds: bool },
 }
 
 impl Filter {
-    fn admits(&self, seen: &Seen) -> bool {
-        let text = |attribute: &str| match value(seen, attribute) {
+    fn admits(&self, info: &VolumeInfo) -> bool {
+        let text = |attribute: &str| match value(info, attribute) {
             Value::String(text) => text,
             Value::Null => String::new(),
             other @ (Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_)) => other.to_string(),
@@ -110,30 +110,30 @@ impl Filter {
         match self {
             Filter::Is(attribute, wanted) => text(attribute) == *wanted,
             Filter::Has(attribute, part) => text(attribute).contains(part),
-            Filter::Metadata(items) => has(&seen.volume.metadata, items),
-            Filter::OfImage(items) => has(&seen.volume.system(), items),
-            Filter::Moment { of, compared, to, holds } => {
-                let moment = of(&seen.volume);
-                let is_so = match compared {
-                    Compared::Before => moment < *to,
-                    Compared::After => moment > *to,
-                    Compared::At => moment == *to,
+            Filter::Metadata(items) => has(&info.volume.metadata, items),
+            Filter::ImageMetadata(items) => has(&info.volume.image_metadata(), items),
+            Filter::Time { of, compared, to, holds } => {
+                let moment = of(&info.volume);
+                let is_match = match compared {
+                    Comparison::Before => moment < *to,
+                    Comparison::After => moment > *to,
+                    Comparison::At => moment == *to,
                 };
-                is_so == *holds
+                is_match == *holds
             }
         }
     }
 }
 
-/// An attribute of a volume, for filters and orders. `id` is its place.
-fn value(seen: &Seen, attribute: &str) -> Value {
-    let volume = &seen.volume;
+/// An attribute of a volume, for filtering and sorting. `id` is its position.
+fn value(info: &VolumeInfo, attribute: &str) -> Value {
+    let volume = &info.volume;
     match attribute {
-        "id" => json!(place_of(volume)),
+        "id" => json!(position_of(volume)),
         "uuid" => json!(volume.id.to_string()),
         "name" => json!(volume.name),
-        "status" => json!(seen.status.word()),
-        "availability_zone" => json!(seen.zone),
+        "status" => json!(info.status.as_str()),
+        "availability_zone" => json!(info.zone),
         "size" => json!(volume.gib),
         "user_id" => json!(volume.user.as_str()),
         "project_id" => json!(volume.project.as_str()),
@@ -147,8 +147,8 @@ fn value(seen: &Seen, attribute: &str) -> Value {
 
 /// A list request's query.
 pub(crate) struct Query {
-    shelf: Shelf,
-    /// Whose; `None`: those of all.
+    resource_kind: ResourceKind,
+    /// The project; `None` for all.
     project: Option<ProjectId>,
     filters: Vec<Filter>,
     order: Order,
@@ -159,26 +159,32 @@ pub(crate) struct Query {
     counts: bool,
 }
 
-/// What is in a list.
-pub(crate) struct Answered {
-    pub(crate) page: Paged<Seen>,
-    /// How many there are on all pages, if that was asked for.
+/// The result of a list query.
+pub(crate) struct QueryResult {
+    pub(crate) page: ResultPage<VolumeInfo>,
+    /// The total count over all pages, if requested.
     pub(crate) count: Option<usize>,
 }
 
 impl Query {
-    pub(crate) fn parse<S: Side>(who: &Who, pairs: &[(String, String)], version: Microversion) -> Result<Query, Fault> {
-        let own = who.project()?.clone();
-        known::<S::Asked>(pairs, version)?;
-        let of_all = flag(pairs, "all_tenants")? && who.is_admin();
+    pub(crate) fn parse<S: Collection>(
+        caller: &ScopedCaller,
+        pairs: &[(String, String)],
+        version: Microversion,
+    ) -> Result<Query, Fault> {
+        let own = caller.project()?.clone();
+        check_known_params::<S::ListParameters>(pairs, version)?;
+        let of_all = flag(pairs, "all_tenants")? && caller.is_admin();
         let named = last(pairs, "project_id").and_then(|project| project.parse().ok());
         let filters = pairs.iter().map(|(name, value)| filters(name, value, version));
         let number = |name: &str, otherwise: usize| match last(pairs, name) {
-            Some(text) => text.parse().map_err(|_| Fault::bad_request(format!("{name} is a whole number from 0 on."))),
+            Some(text) => {
+                text.parse().map_err(|_| Fault::bad_request(format!("{name} must be a non-negative integer.")))
+            }
             None => Ok(otherwise),
         };
         Ok(Query {
-            shelf: S::SHELF,
+            resource_kind: S::RESOURCE_KIND,
             project: if of_all { named } else { Some(own) },
             filters: filters.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect(),
             order: order(pairs)?,
@@ -190,35 +196,37 @@ impl Query {
         })
     }
 
-    /// The page that is asked for.
-    pub(crate) fn answer(&self, reader: &Reader<'_>) -> Result<Answered, Fault> {
-        let list = Listed { reader, query: self };
-        let wrong = || fault::missing(self.shelf, self.marker.as_deref().unwrap_or_default());
+    /// The requested page.
+    pub(crate) fn answer(&self, reader: &Reader<'_>) -> Result<QueryResult, Fault> {
+        let list = QueryList { reader, query: self };
+        let wrong = || fault::missing(self.resource_kind, self.marker.as_deref().unwrap_or_default());
         let marker = match &self.marker {
-            Some(marker) => Some(reader.get::<Volume>(marker)?.map(|(volume, _)| place_of(&volume)).ok_or_else(wrong)?),
+            Some(marker) => {
+                Some(reader.get::<Volume>(marker)?.map(|(volume, _)| position_of(&volume)).ok_or_else(wrong)?)
+            }
             None => None,
         };
         let (order, limit) = (self.order.clone(), self.limit.saturating_add(self.offset));
-        let wish = Wish { order, limit, marker, back: false };
-        let mut page = wish.page(wish.read(&list)?).ok_or_else(wrong)?;
+        let page_request = PageRequest { order, limit, marker, back: false };
+        let mut page = page_request.page(page_request.read(&list)?).ok_or_else(wrong)?;
         page.entries.drain(..self.offset.min(page.entries.len()));
         let count = self.counts.then(|| self.all(reader).map(|all| all.len())).transpose()?;
-        Ok(Answered { page, count })
+        Ok(QueryResult { page, count })
     }
 
-    /// Whether the page has as many entries as were asked for: Cinder then names a next page, whether anything is on it or not.
-    pub(crate) fn is_full(&self, page: &Paged<Seen>) -> bool {
+    /// Whether the page has the requested number of entries: Cinder then links to a next page, even an empty one.
+    pub(crate) fn is_full(&self, page: &ResultPage<VolumeInfo>) -> bool {
         self.is_limited && page.entries.len() == self.limit
     }
 
-    /// All that fit, on whatever page.
-    pub(crate) fn all(&self, reader: &Reader<'_>) -> Result<Vec<Seen>, Fault> {
-        let list = Listed { reader, query: self };
-        wanted(list.read(None, true)?, |seen| list.admits(seen)).collect()
+    /// All matches, without paging.
+    pub(crate) fn all(&self, reader: &Reader<'_>) -> Result<Vec<VolumeInfo>, Fault> {
+        let list = QueryList { reader, query: self };
+        try_filter(list.read(None, true)?, |info| list.matches(info)).collect()
     }
 }
 
-/// The filters that a parameter is: one, several times, or none.
+/// The filters for one parameter: one, several for times, or none.
 fn filters(name: &str, value: &str, version: Microversion) -> Result<Vec<Filter>, Fault> {
     let wrong = || Fault::bad_request(format!("Invalid input received: {name}={value:.64}"));
     let text = || value.to_owned();
@@ -229,13 +237,13 @@ fn filters(name: &str, value: &str, version: Microversion) -> Result<Vec<Filter>
             Filter::Has(name.trim_end_matches('~').to_owned(), text())
         }
         "bootable" => {
-            let flag = api::schema::truth(&Value::from(value));
-            // Before 3.2 whatever does not say no is a yes.
+            let flag = api::schema::parse_bool(&Value::from(value));
+            // Before 3.2, any value that is not false counts as true.
             let flag = flag.or_else(|| (!version.at_least(3, 2)).then_some(true)).ok_or_else(wrong)?;
             Filter::Is(name.to_owned(), truth(flag).to_owned())
         }
         "metadata" => Filter::Metadata(items(value).ok_or_else(wrong)?),
-        "glance_metadata" if version.at_least(3, 4) => Filter::OfImage(items(value).ok_or_else(wrong)?),
+        "glance_metadata" if version.at_least(3, 4) => Filter::ImageMetadata(items(value).ok_or_else(wrong)?),
         "created_at" | "updated_at" if version.at_least(3, 60) => {
             return value.split(',').map(|one| moment(name, one)).collect();
         }
@@ -245,22 +253,22 @@ fn filters(name: &str, value: &str, version: Microversion) -> Result<Vec<Filter>
 
 /// `gt:TIME` and the like.
 fn moment(name: &str, value: &str) -> Result<Filter, Fault> {
-    let wrong = || Fault::bad_request(format!("{name} is gt, gte, lt, lte, eq or neq, a colon and a time."));
+    let wrong = || Fault::bad_request(format!("{name} must be gt, gte, lt, lte, eq or neq, a colon and a time."));
     let (word, time) = value.split_once(':').ok_or_else(wrong)?;
     let of: fn(&Volume) -> Wall = if name == "created_at" { |volume| volume.created } else { |volume| volume.updated };
     let (compared, holds) = match word {
-        "gt" => (Compared::After, true),
-        "lte" => (Compared::After, false),
-        "lt" => (Compared::Before, true),
-        "gte" => (Compared::Before, false),
-        "eq" => (Compared::At, true),
-        "neq" => (Compared::At, false),
+        "gt" => (Comparison::After, true),
+        "lte" => (Comparison::After, false),
+        "lt" => (Comparison::Before, true),
+        "gte" => (Comparison::Before, false),
+        "eq" => (Comparison::At, true),
+        "neq" => (Comparison::At, false),
         _ => return Err(wrong()),
     };
-    Ok(Filter::Moment { of, compared, to: api::time::parse(time).ok_or_else(wrong)?, holds })
+    Ok(Filter::Time { of, compared, to: api::time::parse(time).ok_or_else(wrong)?, holds })
 }
 
-/// The order that a query says; without one the newest comes first.
+/// The query's sort order; newest first by default.
 fn order(pairs: &[(String, String)]) -> Result<Order, Fault> {
     let every = |wanted: &'static str| pairs.iter().filter(move |(name, _)| name == wanted).map(|(_, value)| value);
     let mut by: Vec<(&str, &str)> = Vec::new();
@@ -308,50 +316,50 @@ fn items(text: &str) -> Option<BTreeMap<String, String>> {
     Some(items)
 }
 
-/// The text in quotes that `text` begins with, and what follows.
+/// The quoted string at the start of `text`, and the remainder.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let text = text.strip_prefix('u').unwrap_or(text);
     let mark = text.chars().next().filter(|mark| matches!(mark, '\'' | '"'))?;
-    let (mut said, mut letters) = (String::new(), text.char_indices().skip(1));
+    let (mut unquoted, mut letters) = (String::new(), text.char_indices().skip(1));
     while let Some((at, letter)) = letters.next() {
         match letter {
-            '\\' => said.push(letters.next()?.1),
-            _ if letter == mark => return Some((said, &text[at + 1..])),
-            _ => said.push(letter),
+            '\\' => unquoted.push(letters.next()?.1),
+            _ if letter == mark => return Some((unquoted, &text[at + 1..])),
+            _ => unquoted.push(letter),
         }
     }
     None
 }
 
 /// Volumes or snapshots as one query sees them.
-struct Listed<'r, 'a> {
+struct QueryList<'r, 'a> {
     reader: &'r Reader<'a>,
     query: &'r Query,
 }
 
-impl List for Listed<'_, '_> {
-    type Entry = Seen;
+impl List for QueryList<'_, '_> {
+    type Entry = VolumeInfo;
 
-    fn read(&self, from: Option<&str>, back: bool) -> Result<impl Iterator<Item = Result<Seen, Fault>>, Fault> {
+    fn read(&self, from: Option<&str>, back: bool) -> Result<impl Iterator<Item = Result<VolumeInfo, Fault>>, Fault> {
         let reader = self.reader;
-        let volumes = in_order(reader, self.query.shelf, self.query.project.as_ref(), from, back);
-        Ok(volumes.map(move |volume| Ok(Seen::of(reader, volume?)?)))
+        let volumes = in_order(reader, self.query.resource_kind, self.query.project.as_ref(), from, back);
+        Ok(volumes.map(move |volume| Ok(VolumeInfo::of(reader, volume?)?)))
     }
 
-    fn find(&self, place: &str) -> Result<Option<Seen>, Fault> {
-        let Some(id) = id_at(place) else { return Ok(None) };
+    fn find(&self, position: &str) -> Result<Option<VolumeInfo>, Fault> {
+        let Some(id) = id_at(position) else { return Ok(None) };
         let found = self.reader.get::<Volume>(&id)?.map(|(volume, _)| volume);
-        let found = found.filter(|volume| volume.shelf() == self.query.shelf);
+        let found = found.filter(|volume| volume.resource_kind() == self.query.resource_kind);
         let found = found.filter(|volume| self.query.project.as_ref().is_none_or(|project| *project == volume.project));
-        Ok(found.map(|volume| Seen::of(self.reader, volume)).transpose()?)
+        Ok(found.map(|volume| VolumeInfo::of(self.reader, volume)).transpose()?)
     }
 
-    fn admits(&self, seen: &Seen) -> Result<bool, Fault> {
-        Ok(self.query.filters.iter().all(|filter| filter.admits(seen)))
+    fn matches(&self, info: &VolumeInfo) -> Result<bool, Fault> {
+        Ok(self.query.filters.iter().all(|filter| filter.admits(info)))
     }
 
-    fn value(&self, seen: &Seen, attribute: &str) -> Result<Value, Fault> {
-        Ok(value(seen, attribute))
+    fn value(&self, info: &VolumeInfo, attribute: &str) -> Result<Value, Fault> {
+        Ok(value(info, attribute))
     }
 }
 

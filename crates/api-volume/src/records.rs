@@ -1,23 +1,23 @@
-//! One volume: made, shown, described anew, deleted.
+//! Creating, showing, updating and deleting a volume.
 
-use api::body::{Ignored, OrBlank, OrNull, Text, Unsupported};
-use api::{Asked, Body, Fault, Json, One, Param, Parameters, Path, RequestCx};
+use api::body::{IgnoredMembers, OrBlank, OrNull, Text, UnsupportedMember};
+use api::{Body, Fault, Json, One, Param, Parameters, Path, QueryParams, RequestCx};
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use servers::accept::NewCopy;
-use volumes::{Change, NewVolume, Shelf, Volume, VolumeError};
+use volumes::{Change, NewVolume, ResourceKind, Volume, VolumeError};
 
-use crate::common::{Cloud, Id, Who, admin, flag};
+use crate::collection::{Collection, Disks};
+use crate::common::{Cloud, Id, ScopedCaller, admin, flag};
+use crate::info::VolumeInfo;
 use crate::kinds::{Label, Metadata, Size};
-use crate::seen::Seen;
-use crate::side::{Disks, Side};
 use crate::{BlockStorage, fault, wire};
 
 api::body! {
-    /// A volume to be made.
-    pub(crate) struct Asking {
-        /// GiB. It must be there, unless the volume starts from another one, from a snapshot or from a backup.
+    /// A volume to create.
+    pub(crate) struct NewVolumeFields {
+        /// The size in GiB. Required unless the source is another volume, a snapshot or a backup.
         "size" => gib: OrNull<Size>,
         "name" => name: OrNull<Label>,
         "description" => description: OrNull<Label>,
@@ -25,44 +25,44 @@ api::body! {
         "display_name" => display_name: OrNull<Label>,
         /// The older name of `description`.
         "display_description" => display_description: OrNull<Label>,
-        /// The id of the image that it starts from; without one it is empty.
+        /// The id of the source image; without one the volume is empty.
         "imageRef" => image: OrBlank<Text<0, 255>>,
         "availability_zone" => zone: OrBlank<Text<0, 255>>,
         /// The name or the id of its type.
         "volume_type" => of_type: OrBlank<Text<0, 255>>,
         "metadata" => metadata: OrNull<Metadata>,
-        /// The id of the snapshot that it starts from.
+        /// The id of the source snapshot.
         "snapshot_id" => snapshot: OrBlank<Text<0, 255>>,
-        /// The id of the volume that it starts from.
+        /// The id of the source volume.
         "source_volid" => source: OrBlank<Text<0, 255>>,
-        "source_replica" => _replica: Unsupported,
-        /// The id of the backup that it starts from.
+        "source_replica" => _replica: UnsupportedMember,
+        /// The id of the source backup.
         "backup_id" => backup: OrBlank<Text<0, 255>> = since(3, 47),
-        "consistencygroup_id" => _consistency_group: Unsupported,
-        "group_id" => _group: Unsupported,
-        "multiattach" => _multiattach: Unsupported,
-        /// Not looked at: older clients send it.
-        "user_id" => _user: Ignored = until(3, 53),
-        /// Not looked at: older clients send it.
-        "project_id" => _project: Ignored = until(3, 53),
-        /// Not looked at: older clients send it.
-        "status" => _status: Ignored = until(3, 53),
-        /// Not looked at: older clients send it.
-        "attach_status" => _attach_status: Ignored = until(3, 53),
+        "consistencygroup_id" => _consistency_group: UnsupportedMember,
+        "group_id" => _group: UnsupportedMember,
+        "multiattach" => _multiattach: UnsupportedMember,
+        /// Ignored: older clients send it.
+        "user_id" => _user: IgnoredMembers = until(3, 53),
+        /// Ignored: older clients send it.
+        "project_id" => _project: IgnoredMembers = until(3, 53),
+        /// Ignored: older clients send it.
+        "status" => _status: IgnoredMembers = until(3, 53),
+        /// Ignored: older clients send it.
+        "attach_status" => _attach_status: IgnoredMembers = until(3, 53),
     }
 }
 
 api::body! {
     /// The body of a request for a volume.
-    pub(crate) struct New {
-        "volume" => volume: Asking,
-        "OS-SCH-HNT:scheduler_hints" => _hints: Unsupported,
+    pub(crate) struct NewVolumeBody {
+        "volume" => volume: NewVolumeFields,
+        "OS-SCH-HNT:scheduler_hints" => _hints: UnsupportedMember,
     }
 }
 
 api::body! {
-    /// What is to be changed of a volume.
-    pub(crate) struct Changed in "volume" {
+    /// The attributes of a volume to change.
+    pub(crate) struct VolumeUpdate in "volume" {
         "name" => name: OrNull<Label>,
         "description" => description: OrNull<Label>,
         /// The older name of `name`.
@@ -74,77 +74,96 @@ api::body! {
     }
 }
 
-/// The same for who has just made or changed it.
-pub(crate) async fn said<S: Side>(
+/// The response to a create or update, without extension attributes.
+pub(crate) async fn write_response<S: Collection>(
     cloud: &BlockStorage,
     cx: &RequestCx,
-    who: &Who,
+    caller: &ScopedCaller,
     id: &str,
 ) -> Result<Json<Value>, Fault> {
-    let Json(mut shown) = shown::<S>(cloud, cx, who, id).await?;
+    let Json(mut shown) = shown::<S>(cloud, cx, caller, id).await?;
     for (_, whole) in shown.as_object_mut().into_iter().flatten() {
-        *whole = wire::own(whole.take());
+        *whole = wire::without_extensions(whole.take());
     }
     Ok(Json(shown))
 }
 
 /// A volume or a snapshot as the caller sees it now.
-async fn shown<S: Side>(cloud: &BlockStorage, cx: &RequestCx, who: &Who, id: &str) -> Result<Json<Value>, Fault> {
-    let seen = cloud.volumes.read(|reader| Seen::find(reader, who, (S::SHELF, id))).await??;
-    let seen = seen.ok_or_else(|| fault::missing(S::SHELF, id))?;
-    let name = S::MANY.trim_end_matches('s');
-    Ok(Json(json!({ name: wire::whole(cx, who, &seen) })))
+async fn shown<S: Collection>(
+    cloud: &BlockStorage,
+    cx: &RequestCx,
+    caller: &ScopedCaller,
+    id: &str,
+) -> Result<Json<Value>, Fault> {
+    let info = cloud.volumes.read(|reader| VolumeInfo::find(reader, caller, (S::RESOURCE_KIND, id))).await??;
+    let info = info.ok_or_else(|| fault::missing(S::RESOURCE_KIND, id))?;
+    let name = S::PLURAL.trim_end_matches('s');
+    Ok(Json(json!({ name: wire::whole(cx, caller, &info) })))
 }
 
 /// `POST /volumes`
 pub(crate) async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
-    Body(New { volume: asked, .. }): Body<New>,
+    caller: ScopedCaller,
+    Body(NewVolumeBody { volume: request, .. }): Body<NewVolumeBody>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let name = asked.name.or(asked.display_name).unwrap_or_default();
-    let description = asked.description.or(asked.display_description).filter(|text| !text.is_empty());
-    let metadata = asked.metadata.unwrap_or_default();
-    let gib = asked.gib.map(i64::unsigned_abs);
-    let copied = [(Shelf::Snapshots, asked.snapshot), (Shelf::Volumes, asked.source), (Shelf::Backups, asked.backup)];
-    let copied: Vec<_> = copied.into_iter().filter_map(|(shelf, id)| Some((shelf, id?))).collect();
-    let made = match (copied.as_slice(), asked.image) {
+    let name = request.name.or(request.display_name).unwrap_or_default();
+    let description = request.description.or(request.display_description).filter(|text| !text.is_empty());
+    let metadata = request.metadata.unwrap_or_default();
+    let gib = request.gib.map(i64::unsigned_abs);
+    let copied = [
+        (ResourceKind::Snapshots, request.snapshot),
+        (ResourceKind::Volumes, request.source),
+        (ResourceKind::Backups, request.backup),
+    ];
+    let copied: Vec<_> = copied.into_iter().filter_map(|(resource_kind, id)| Some((resource_kind, id?))).collect();
+    let created = match (copied.as_slice(), request.image) {
         ([], image) => {
             let gib = gib.ok_or_else(|| Fault::bad_request("Invalid volume: 'size' must be specified."))?;
-            let new = NewVolume { name, description, gib, image, zone: asked.zone, kind: asked.of_type, metadata };
-            cloud.volumes.create(&who, &new).await.map_err(fault::volume)?
+            let new =
+                NewVolume { name, description, gib, image, zone: request.zone, volume_type: request.of_type, metadata };
+            cloud.volumes.create(&caller, &new).await.map_err(fault::volume)?
         }
-        ([(shelf, id)], None) => {
-            let new = NewCopy { id: None, name, description, gib, kind: asked.of_type, metadata, zone: asked.zone };
+        ([(resource_kind, id)], None) => {
+            let new = NewCopy {
+                id: None,
+                name,
+                description,
+                gib,
+                volume_type: request.of_type,
+                metadata,
+                zone: request.zone,
+            };
             let (call, mut span) = cloud.open(&cx, "POST /volumes", id);
-            span.note(cloud.servers.copy_volume(&call, &who, (*shelf, id), &new).await).map_err(fault::accept)?
+            span.note(cloud.servers.copy_volume(&call, &caller, (*resource_kind, id), &new).await)
+                .map_err(fault::accept)?
         }
         ([_, ..], _) => {
-            let one = "A volume starts from one thing: a snapshot, another volume, a backup or an image.";
+            let one = "A volume can have only one source: a snapshot, another volume, a backup or an image.";
             return Err(Fault::bad_request(one));
         }
     };
-    Ok((StatusCode::ACCEPTED, said::<Disks>(&cloud, &cx, &who, &made.id.to_string()).await?))
+    Ok((StatusCode::ACCEPTED, write_response::<Disks>(&cloud, &cx, &caller, &created.id.to_string()).await?))
 }
 
 /// `GET /volumes/{id}` and `GET /snapshots/{id}`
-pub(crate) async fn show<S: Side>(
+pub(crate) async fn show<S: Collection>(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
 ) -> Result<Json<Value>, Fault> {
-    shown::<S>(&cloud, &cx, &who, &id).await
+    shown::<S>(&cloud, &cx, &caller, &id).await
 }
 
 /// `PUT /volumes/{id}`
 pub(crate) async fn update(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<VolumeUpdate>>,
 ) -> Result<Json<Value>, Fault> {
     let change = Change {
         name: changed.name.or(changed.display_name),
@@ -152,32 +171,32 @@ pub(crate) async fn update(
         metadata: changed.metadata,
         ..Change::default()
     };
-    describe::<Disks>(&cloud, &cx, &who, &id, change).await
+    update_attributes::<Disks>(&cloud, &cx, &caller, &id, change).await
 }
 
-/// Changes what is said of a volume or a snapshot, and shows it.
-pub(crate) async fn describe<S: Side>(
+/// Updates the attributes of a volume or a snapshot, and returns it.
+pub(crate) async fn update_attributes<S: Collection>(
     cloud: &BlockStorage,
     cx: &RequestCx,
-    who: &Who,
+    caller: &ScopedCaller,
     id: &str,
     change: Change,
 ) -> Result<Json<Value>, Fault> {
     if change == Change::default() && cx.microversion.at_least(3, 53) {
         return Err(Fault::bad_request("There is nothing to be changed."));
     }
-    let wish = |_: &Volume| Ok::<_, VolumeError>(change.clone());
-    cloud.volumes.update(who, (S::SHELF, id), wish).await.map_err(fault::volume)?;
-    said::<S>(cloud, cx, who, id).await
+    let mutate = |_: &Volume| Ok::<_, VolumeError>(change.clone());
+    cloud.volumes.update(caller, (S::RESOURCE_KIND, id), mutate).await.map_err(fault::volume)?;
+    write_response::<S>(cloud, cx, caller, id).await
 }
 
-/// What a deletion can be asked for.
+/// The query parameters of a deletion.
 pub(crate) struct DeleteParameters;
 
 impl Parameters for DeleteParameters {
     const ALL: &'static [Param] = &[
-        Param::new("cascade", "Its snapshots go too."),
-        Param::new("force", "For administrators. What is being done to the volume still comes first."),
+        Param::new("cascade", "Deletes its snapshots too."),
+        Param::new("force", "For administrators. A running operation on the volume still has to finish first."),
     ];
 }
 
@@ -185,17 +204,17 @@ impl Parameters for DeleteParameters {
 pub(crate) async fn delete(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Asked { pairs, .. }: Asked<DeleteParameters>,
+    QueryParams { pairs, .. }: QueryParams<DeleteParameters>,
 ) -> Result<StatusCode, Fault> {
     if cx.microversion.at_least(3, 23) && flag(&pairs, "force")? {
-        admin(&who)?;
+        admin(&caller)?;
     }
     let (call, mut span) = cloud.open(&cx, "DELETE /volumes/{id}", &id);
     let deleted = match flag(&pairs, "cascade")? {
-        true => cloud.servers.delete_with_snapshots(&call, &who, &id).await,
-        false => cloud.servers.delete_volume(&call, &who, (Shelf::Volumes, &id)).await,
+        true => cloud.servers.delete_with_snapshots(&call, &caller, &id).await,
+        false => cloud.servers.delete_volume(&call, &caller, (ResourceKind::Volumes, &id)).await,
     };
     span.note(deleted).map_err(fault::accept)?;
     Ok(StatusCode::ACCEPTED)

@@ -1,20 +1,20 @@
-//! Snapshots: what volumes were at a moment.
+//! Snapshots: point-in-time copies of volumes.
 
 use std::sync::Arc;
 
-use api::body::{Ignored, OrNull, Text, Truth};
-use api::{Body, Dialect, Fault, Json, One, Path, Place, Repeat, RequestCx, Routes};
+use api::body::{IgnoredMembers, LenientBool, OrNull, Text};
+use api::{Body, Dialect, Fault, Json, One, Path, Repeat, ReplayPath, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::Value;
 use servers::accept::NewSnapshot;
 use store::Record;
-use volumes::{Change, Shelf, Volume};
+use volumes::{Change, ResourceKind, Volume};
 
-use crate::common::{Cloud, Id, Who, admin};
+use crate::collection::{Collection, Snapshots};
+use crate::common::{Cloud, Id, ScopedCaller, admin};
 use crate::kinds::{Label, Metadata};
-use crate::records::{describe, said};
-use crate::side::{Side, Snapshots};
+use crate::records::{update_attributes, write_response};
 use crate::{BlockStorage, action, fault, list, metadata, records};
 
 pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
@@ -22,23 +22,23 @@ pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
     let (metadata, item) = (path("/{id}/metadata"), path("/{id}/metadata/{key}"));
     Routes::new(Dialect::Cinder)
         .get(&path(""), list::brief::<Snapshots>)
-        .post(&path(""), create, Repeat::made(Volume::TABLE, StatusCode::ACCEPTED))
+        .post(&path(""), create, Repeat::creates(Volume::TABLE, StatusCode::ACCEPTED))
         .get(&path("/detail"), list::detail::<Snapshots>)
         .get(&path("/{id}"), records::show::<Snapshots>)
         .put(&path("/{id}"), update)
         .delete(&path("/{id}"), delete)
         .get(&metadata, metadata::list::<Snapshots>)
-        .post(&metadata, metadata::merge::<Snapshots>, Repeat::changed(Place::Same))
+        .post(&metadata, metadata::merge::<Snapshots>, Repeat::updates(ReplayPath::Same))
         .put(&metadata, metadata::replace::<Snapshots>)
         .get(&item, metadata::show::<Snapshots>)
         .put(&item, metadata::set::<Snapshots>)
         .delete(&item, metadata::remove::<Snapshots>)
-        .post(&path("/{id}/action"), act, Repeat::done(StatusCode::ACCEPTED))
+        .post(&path("/{id}/action"), run_action, Repeat::status_only(StatusCode::ACCEPTED))
 }
 
 api::body! {
-    /// A snapshot to be made.
-    struct New in "snapshot" {
+    /// A snapshot to create.
+    struct NewSnapshotBody in "snapshot" {
         /// The volume.
         "volume_id" => volume: Text<0, 255>,
         "name" => name: OrNull<Label>,
@@ -47,8 +47,8 @@ api::body! {
         "display_name" => display_name: OrNull<Label>,
         /// The older name of `description`.
         "display_description" => display_description: OrNull<Label>,
-        /// Whether a server may have the volume. The snapshot is what is on it at one moment.
-        "force" => force: OrNull<Truth>,
+        /// Whether the volume may be attached. The snapshot is a point-in-time copy.
+        "force" => force: OrNull<LenientBool>,
         "metadata" => metadata: OrNull<Metadata>,
     }
 }
@@ -57,23 +57,24 @@ api::body! {
 async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
-    Body(asked): Body<One<New>>,
+    caller: ScopedCaller,
+    Body(request): Body<One<NewSnapshotBody>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let new = NewSnapshot {
-        name: asked.name.or(asked.display_name).unwrap_or_default(),
-        description: asked.description.or(asked.display_description).filter(|text| !text.is_empty()),
-        metadata: asked.metadata.unwrap_or_default(),
-        force: asked.force.unwrap_or(false),
+        name: request.name.or(request.display_name).unwrap_or_default(),
+        description: request.description.or(request.display_description).filter(|text| !text.is_empty()),
+        metadata: request.metadata.unwrap_or_default(),
+        force: request.force.unwrap_or(false),
     };
-    let (call, mut span) = cloud.open(&cx, "POST /snapshots", &asked.volume);
-    let made = span.note(cloud.servers.snapshot(&call, &who, &asked.volume, &new).await).map_err(fault::accept)?;
-    Ok((StatusCode::ACCEPTED, said::<Snapshots>(&cloud, &cx, &who, &made.id.to_string()).await?))
+    let (call, mut span) = cloud.open(&cx, "POST /snapshots", &request.volume);
+    let created =
+        span.note(cloud.servers.snapshot(&call, &caller, &request.volume, &new).await).map_err(fault::accept)?;
+    Ok((StatusCode::ACCEPTED, write_response::<Snapshots>(&cloud, &cx, &caller, &created.id.to_string()).await?))
 }
 
 api::body! {
-    /// What is to be changed of a snapshot.
-    struct Changed in "snapshot" {
+    /// The attributes of a snapshot to change.
+    struct SnapshotUpdate in "snapshot" {
         "name" => name: OrNull<Label>,
         "description" => description: OrNull<Label>,
         /// The older name of `name`.
@@ -87,68 +88,73 @@ api::body! {
 async fn update(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Body(changed): Body<One<Changed>>,
+    Body(changed): Body<One<SnapshotUpdate>>,
 ) -> Result<Json<Value>, Fault> {
     let change = Change {
         name: changed.name.or(changed.display_name),
         description: changed.description.or(changed.display_description).map(Some),
         ..Change::default()
     };
-    describe::<Snapshots>(&cloud, &cx, &who, &id, change).await
+    update_attributes::<Snapshots>(&cloud, &cx, &caller, &id, change).await
 }
 
 /// `DELETE /snapshots/{id}`
-async fn delete(State(cloud): Cloud, cx: RequestCx, who: Who, Path(Id { id }): Path<Id>) -> Result<StatusCode, Fault> {
+async fn delete(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: ScopedCaller,
+    Path(Id { id }): Path<Id>,
+) -> Result<StatusCode, Fault> {
     let (call, mut span) = cloud.open(&cx, "DELETE /snapshots/{id}", &id);
-    let deleted = cloud.servers.delete_volume(&call, &who, (Shelf::Snapshots, &id)).await;
+    let deleted = cloud.servers.delete_volume(&call, &caller, (ResourceKind::Snapshots, &id)).await;
     span.note(deleted).map_err(fault::accept)?;
     Ok(StatusCode::ACCEPTED)
 }
 
 api::body! {
-    /// What is to be done to a snapshot or a backup: exactly one member, whose name is the action. For administrators.
+    /// An action on a snapshot or a backup: exactly one member, whose name is the action. For administrators.
     pub(crate) struct Action {
-        /// Only an error can be taken back: all else follows from what is under way.
+        /// Only `error` can be reset: other statuses are derived from the running operation.
         "os-reset_status" => reset: Option<Reset>,
-        /// What is being done to it still comes first.
-        "os-force_delete" => force_delete: Option<Ignored>,
+        /// A running operation on it still has to finish first.
+        "os-force_delete" => force_delete: Option<IgnoredMembers>,
     }
 }
 
 api::body! {
-    /// What it is said to be.
+    /// The status to set.
     pub(crate) struct Reset {
         "status" => status: Text<1, 255>,
     }
 }
 
 /// `POST /snapshots/{id}/action`
-async fn act(
+async fn run_action(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Body(asked): Body<Action>,
+    Body(request): Body<Action>,
 ) -> Result<StatusCode, Fault> {
-    admin(&who)?;
-    if is_deletion::<Snapshots>(&cloud, &who, &id, asked).await? {
-        return delete(State(cloud), cx, who, Path(Id { id })).await;
+    admin(&caller)?;
+    if is_deletion::<Snapshots>(&cloud, &caller, &id, request).await? {
+        return delete(State(cloud), cx, caller, Path(Id { id })).await;
     }
     Ok(StatusCode::ACCEPTED)
 }
 
-/// Does what was asked, unless that is a deletion.
-pub(crate) async fn is_deletion<S: Side>(
+/// Performs the action unless it is a deletion, and returns whether it is one.
+pub(crate) async fn is_deletion<S: Collection>(
     cloud: &BlockStorage,
-    who: &Who,
+    caller: &ScopedCaller,
     id: &str,
-    asked: Action,
+    request: Action,
 ) -> Result<bool, Fault> {
-    match asked {
+    match request {
         Action { reset: Some(Reset { status }), force_delete: None } => {
-            action::reset::<S>(cloud, who, id, Some(&status)).await?;
+            action::reset::<S>(cloud, caller, id, Some(&status)).await?;
             Ok(false)
         }
         Action { reset: None, force_delete: Some(()) } => Ok(true),

@@ -1,4 +1,4 @@
-//! The family as clients meet it, beside that of images, over the memory store.
+//! Tests the volume API through HTTP, together with the image API, on the in-memory store.
 
 mod backups;
 mod dashboards;
@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use api::conformance::{Case, Family, happens_once, without_case};
-use api::{Authenticator, Platform, Unobserved};
+use api::conformance::{Case, Family, assert_idempotent, without_case};
+use api::{Authenticator, NoopObserver, Platform};
 use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
@@ -36,10 +36,10 @@ const BLUE: &str = "blue:member";
 const RED: &str = "red:member";
 
 /// A token is `project:role`.
-struct Anyone;
+struct AnyToken;
 
 #[async_trait]
-impl Authenticator for Anyone {
+impl Authenticator for AnyToken {
     async fn authenticate(&self, token: &str) -> Result<Arc<identity::Caller>, AuthError> {
         let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
         let roles: &[&str] = match role {
@@ -86,7 +86,7 @@ struct Cloud {
     table: Vec<api::Route>,
     view: Arc<View>,
     world: World,
-    /// An image of 2 GiB that everybody may use.
+    /// A public image of 2 GiB.
     image: String,
     dir: PathBuf,
 }
@@ -108,8 +108,8 @@ impl Cloud {
         let image = populate(&world, &view).await;
         let platform = Platform {
             world: world.clone(),
-            auth: Arc::new(Anyone),
-            observer: Arc::new(Unobserved),
+            auth: Arc::new(AnyToken),
+            observer: Arc::new(NoopObserver),
             region: "RegionOne".into(),
             public_url: "https://cloud".into(),
             replays: api::Replays::new(&world, &view),
@@ -130,12 +130,12 @@ impl Cloud {
         Cloud { router, table, view, world, image, dir }
     }
 
-    async fn send(&self, who: &str, line: &str, headers: &[(&str, &str)], body: Value) -> Answer {
+    async fn send(&self, token: &str, line: &str, headers: &[(&str, &str)], body: Value) -> Answer {
         let (method, path) = line.split_once(' ').unwrap();
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/volume/v3/{path}") };
         let mut request = Request::builder().method(method).uri(path).header("content-type", "application/json");
-        if !who.is_empty() {
-            request = request.header("x-auth-token", who);
+        if !token.is_empty() {
+            request = request.header("x-auth-token", token);
         }
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -148,20 +148,20 @@ impl Cloud {
         Answer { status: parts.status.as_u16(), headers: parts.headers, body }
     }
 
-    /// At the newest version.
-    async fn call(&self, who: &str, line: &str, body: Value) -> Answer {
-        self.send(who, line, &[("openstack-api-version", "volume latest")], body).await
+    /// Sends a request with the newest microversion.
+    async fn call(&self, token: &str, line: &str, body: Value) -> Answer {
+        self.send(token, line, &[("openstack-api-version", "volume latest")], body).await
     }
 
-    async fn get(&self, who: &str, path: &str) -> Answer {
-        self.call(who, &format!("GET {path}"), Value::Null).await
+    async fn get(&self, token: &str, path: &str) -> Answer {
+        self.call(token, &format!("GET {path}"), Value::Null).await
     }
 
     /// A new volume of 1 GiB, with more members in its body.
-    async fn volume(&self, who: &str, name: &str, more: Value) -> Value {
+    async fn volume(&self, token: &str, name: &str, more: Value) -> Value {
         let mut volume = json!({ "name": name, "size": 1 });
         volume.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        self.call(who, "POST volumes", json!({ "volume": volume })).await.is(202)["volume"].clone()
+        self.call(token, "POST volumes", json!({ "volume": volume })).await.is(202)["volume"].clone()
     }
 
     /// Changes a record as a node's operation would.
@@ -175,23 +175,23 @@ impl Cloud {
         self.view.store().commit(txn).await.unwrap();
     }
 
-    /// As if a server had the volume.
+    /// Marks the volume as attached to a server.
     async fn attach(&self, id: &str) {
         self.change(id, |volume| volume.node = Some("node-1".into())).await;
         let attachment = Attachment {
-            turn: 0,
+            attachment_epoch: 0,
             volume: id.parse().unwrap(),
             id: AttachmentId::random(&self.world),
             server: id.parse().unwrap(),
-            phase: Phase::There,
-            goes_with_server: false,
+            phase: Phase::Attached,
+            delete_on_termination: false,
             tag: None,
             device: "/dev/vdb".into(),
             is_root: false,
             since: self.world.wall(),
             is_new: false,
             is_fresh: false,
-            loan: None,
+            export: None,
         };
         let mut txn = Txn::new();
         txn.create(attachment.key(), attachment.encode());
@@ -199,7 +199,7 @@ impl Cloud {
     }
 }
 
-/// Projects, and an image; its id.
+/// Creates projects and an image, and returns the image's id.
 async fn populate(world: &World, view: &View) -> String {
     let image = images::Image {
         id: images::ImageId::random(world),
@@ -230,7 +230,7 @@ async fn populate(world: &World, view: &View) -> String {
     };
     let mut txn = Txn::new();
     txn.create(image.key(), image.encode());
-    let replica = images::Held { hash: images::Sha256([1; 32]), holder: "control/other".into() };
+    let replica = images::Replica { hash: images::Sha256([1; 32]), holder: "control/other".into() };
     txn.create(replica.key(), replica.encode());
     for name in ["blue", "red", "admin"] {
         let project = Project {
@@ -252,21 +252,24 @@ async fn populate(world: &World, view: &View) -> String {
 }
 
 #[tokio::test]
-async fn volume_is_made_shown_changed_and_deleted() {
+async fn volume_is_created_shown_updated_and_deleted() {
     let cloud = Cloud::new().await;
-    let made = cloud.volume(BLUE, "data", json!({ "metadata": { "a": "b" }, "volume_type": "__DEFAULT__" })).await;
-    let path = format!("volumes/{}", made["id"].as_str().unwrap());
-    assert_eq!((&made["status"], &made["size"], &made["bootable"]), (&json!("available"), &json!(1), &json!("false")));
-    assert!(!made["created_at"].as_str().unwrap().ends_with('Z'), "{made}");
-    // With the project before it, as older clients write it.
+    let created = cloud.volume(BLUE, "data", json!({ "metadata": { "a": "b" }, "volume_type": "__DEFAULT__" })).await;
+    let path = format!("volumes/{}", created["id"].as_str().unwrap());
+    assert_eq!(
+        (&created["status"], &created["size"], &created["bootable"]),
+        (&json!("available"), &json!(1), &json!("false"))
+    );
+    assert!(!created["created_at"].as_str().unwrap().ends_with('Z'), "{created}");
+    // With the project id in the path, as older clients send it.
     let shown = cloud.get(BLUE, &format!("blue/{path}")).await.is(200)["volume"].clone();
-    assert!(made.as_object().unwrap().iter().all(|(name, said)| shown[name] == *said), "{made} {shown}");
+    assert!(created.as_object().unwrap().iter().all(|(name, said)| shown[name] == *said), "{created} {shown}");
     assert_eq!(shown["os-vol-tenant-attr:tenant_id"], "blue");
     cloud.get(BLUE, &format!("red/{path}")).await.is(400);
-    for (who, status) in [(RED, 404), ("blue:reader", 403)] {
-        cloud.call(who, &format!("DELETE {path}"), Value::Null).await.is(status);
+    for (token, status) in [(RED, 404), ("blue:reader", 403)] {
+        cloud.call(token, &format!("DELETE {path}"), Value::Null).await.is(status);
         let change = json!({ "volume": { "name": "mine" } });
-        cloud.call(who, &format!("PUT {path}"), change).await.is(status);
+        cloud.call(token, &format!("PUT {path}"), change).await.is(status);
     }
     let change = json!({ "volume": { "name": "<b>'new'</b>", "description": "d", "metadata": {} } });
     let changed = cloud.call(BLUE, &format!("PUT {path}"), change).await.is(200)["volume"].clone();
@@ -303,7 +306,7 @@ async fn volume_is_made_shown_changed_and_deleted() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_or_is_not_here_is_refused() {
+async fn invalid_or_unsupported_requests_are_rejected() {
     let cloud = Cloud::new().await;
     let image = &cloud.image;
     for (member, status) in [
@@ -330,7 +333,7 @@ async fn what_makes_no_sense_or_is_not_here_is_refused() {
     }
     let none = json!({ "volume": { "size": "1", "snapshot_id": null, "multiattach": false, "imageRef": "" } });
     cloud.call(BLUE, "POST volumes", none).await.is(202);
-    // Clients of old versions say what they know.
+    // Clients of old microversions send extra fields.
     let old = json!({ "volume": { "size": 1, "status": "creating", "attach_status": "detached", "project_id": null } });
     cloud.send(BLUE, "POST volumes", &[], old.clone()).await.is(202);
     cloud.call(BLUE, "POST volumes", old).await.is(400);
@@ -344,14 +347,14 @@ async fn what_makes_no_sense_or_is_not_here_is_refused() {
 #[tokio::test]
 async fn image_stays_until_its_volumes_have_their_data() {
     let cloud = Cloud::new().await;
-    let made = cloud.volume(BLUE, "root", json!({ "size": 2, "imageRef": cloud.image })).await;
-    assert_eq!(made["bootable"], "true");
-    let shown = cloud.get(BLUE, &format!("volumes/{}", made["id"].as_str().unwrap())).await.is(200);
+    let created = cloud.volume(BLUE, "root", json!({ "size": 2, "imageRef": cloud.image })).await;
+    assert_eq!(created["bootable"], "true");
+    let shown = cloud.get(BLUE, &format!("volumes/{}", created["id"].as_str().unwrap())).await.is(200);
     let image = &shown["volume"]["volume_image_metadata"];
     assert_eq!((&image["image_id"], &image["os_distro"]), (&json!(cloud.image), &json!("debian")));
     let delete = async || cloud.call(ADMIN, &format!("DELETE /image/v2/images/{}", cloud.image), Value::Null).await;
     delete().await.is(409);
-    cloud.change(made["id"].as_str().unwrap(), |volume| volume.node = Some("node-1".into())).await;
+    cloud.change(created["id"].as_str().unwrap(), |volume| volume.node = Some("node-1".into())).await;
     delete().await.is(204);
     let left = cloud.view.read(|reader| {
         let keys = reader.range(store::KeyRange::all()).map(|(key, _)| key.to_text().into_owned());
@@ -361,10 +364,10 @@ async fn image_stays_until_its_volumes_have_their_data() {
 }
 
 #[tokio::test]
-async fn status_says_what_is_being_done() {
+async fn status_reflects_the_running_operation() {
     let cloud = Cloud::new().await;
-    let made = cloud.volume(BLUE, "data", json!({})).await;
-    let id = made["id"].as_str().unwrap();
+    let created = cloud.volume(BLUE, "data", json!({})).await;
+    let id = created["id"].as_str().unwrap();
     let (path, action) = (format!("volumes/{id}"), format!("POST volumes/{id}/action"));
     let status = async || cloud.get(BLUE, &path).await.is(200)["volume"]["status"].clone();
     cloud.attach(id).await;
@@ -395,7 +398,7 @@ async fn lists_are_filtered_sorted_and_paged() {
         cloud.volume(BLUE, name, json!({ "size": size, "metadata": { "n": name } })).await;
     }
     let foreign = cloud.volume(RED, "r1", json!({})).await;
-    for (who, query, want) in [
+    for (token, query, want) in [
         (BLUE, "", "b2 b1 a1"),
         (BLUE, "?all_tenants=true", "b2 b1 a1"),
         (BLUE, "?name=b1", "b1"),
@@ -413,9 +416,9 @@ async fn lists_are_filtered_sorted_and_paged() {
         (ADMIN, "?all_tenants=1", "r1 b2 b1 a1"),
         (ADMIN, "?all_tenants=1&project_id=red", "r1"),
     ] {
-        let body = cloud.get(who, &format!("volumes/detail{query}")).await.is(200);
+        let body = cloud.get(token, &format!("volumes/detail{query}")).await.is(200);
         let names = body["volumes"].as_array().unwrap().iter().map(|volume| volume["name"].as_str().unwrap());
-        assert_eq!(names.collect::<Vec<_>>().join(" "), want, "{who} {query}");
+        assert_eq!(names.collect::<Vec<_>>().join(" "), want, "{token} {query}");
     }
     let mut path = "blue/volumes?limit=2&with_count=true".to_owned();
     for (names, more) in [(["b2", "b1"].as_slice(), true), (&["a1"], false)] {
@@ -439,10 +442,10 @@ async fn lists_are_filtered_sorted_and_paged() {
 }
 
 #[tokio::test]
-async fn metadata_is_changed_as_it_was_read() {
+async fn metadata_update_honors_if_match() {
     let cloud = Cloud::new().await;
-    let made = cloud.volume(BLUE, "data", json!({ "metadata": { "a": "1" } })).await;
-    let path = format!("volumes/{}/metadata", made["id"].as_str().unwrap());
+    let created = cloud.volume(BLUE, "data", json!({ "metadata": { "a": "1" } })).await;
+    let path = format!("volumes/{}/metadata", created["id"].as_str().unwrap());
     let tag = cloud.get(BLUE, &path).await.headers["etag"].to_str().unwrap().to_owned();
     let both = json!({ "metadata": { "a": "1", "b": "2" } });
     let merged = cloud.call(BLUE, &format!("POST {path}"), json!({ "metadata": { "b": "2" } })).await.is(200);
@@ -460,18 +463,18 @@ async fn metadata_is_changed_as_it_was_read() {
 }
 
 #[tokio::test]
-async fn copies_stand_for_themselves_and_are_counted() {
+async fn copies_are_independent_and_count_against_quota() {
     let cloud = Cloud::new().await;
-    let made = cloud.volume(BLUE, "data", json!({ "size": 2, "metadata": { "a": "b" } })).await;
-    let volume = made["id"].as_str().unwrap();
-    let snap = async |who: &str, body: Value| cloud.call(who, "POST snapshots", json!({ "snapshot": body })).await;
+    let created = cloud.volume(BLUE, "data", json!({ "size": 2, "metadata": { "a": "b" } })).await;
+    let volume = created["id"].as_str().unwrap();
+    let snap = async |token: &str, body: Value| cloud.call(token, "POST snapshots", json!({ "snapshot": body })).await;
     snap(RED, json!({ "volume_id": volume })).await.is(404);
     snap(BLUE, json!({ "volume_id": "nothing" })).await.is(404);
     let snapshot =
         snap(BLUE, json!({ "volume_id": volume, "name": "s", "metadata": null })).await.is(202)["snapshot"].clone();
     assert_eq!((&snapshot["status"], &snapshot["size"]), (&json!("available"), &json!(2)), "{snapshot}");
     let id = snapshot["id"].as_str().unwrap();
-    // To everybody else a snapshot is no volume.
+    // In the API, a snapshot is not a volume.
     cloud.get(BLUE, &format!("volumes/{id}")).await.is(404);
     cloud.get(BLUE, &format!("snapshots/{volume}")).await.is(404);
     assert_eq!(cloud.get(BLUE, "volumes").await.is(200)["volumes"].as_array().unwrap().len(), 1);
@@ -503,14 +506,14 @@ async fn copies_stand_for_themselves_and_are_counted() {
         assert_eq!(cloud.get(BLUE, &path).await.is(200)["volume"]["status"], "available");
     }
 
-    // What a server has is copied only if that is meant.
-    let held = cloud.volume(BLUE, "held", json!({})).await["id"].as_str().unwrap().to_owned();
-    cloud.attach(&held).await;
-    snap(BLUE, json!({ "volume_id": held })).await.is(400);
-    // A copy that has come to nothing is good for nothing, and says why.
+    // An attached volume is copied only with `force`.
+    let attached = cloud.volume(BLUE, "held", json!({})).await["id"].as_str().unwrap().to_owned();
+    cloud.attach(&attached).await;
+    snap(BLUE, json!({ "volume_id": attached })).await.is(400);
+    // A failed copy is unusable, and reports why.
     cloud
         .change(of_volume_id(&cloud).await.as_str(), |volume| {
-            (volume.is_void, volume.fault) = (true, Some("no room".into()));
+            (volume.is_failed_copy, volume.fault) = (true, Some("no room".into()));
         })
         .await;
     let void = of_volume_id(&cloud).await;
@@ -530,20 +533,23 @@ async fn of_volume_id(cloud: &Cloud) -> String {
 }
 
 #[tokio::test]
-async fn types_are_chosen_limited_and_kept_to() {
+async fn types_enforce_access_quotas_and_qos() {
     let cloud = Cloud::new().await;
-    let kind = async |body: Value| cloud.call(ADMIN, "POST types", json!({ "volume_type": body })).await;
+    let volume_type = async |body: Value| cloud.call(ADMIN, "POST types", json!({ "volume_type": body })).await;
     cloud.call(BLUE, "POST types", json!({ "volume_type": { "name": "x" } })).await.is(403);
-    kind(json!({ "name": "" })).await.is(400);
-    let gold = kind(json!({ "name": "gold", "extra_specs": { "volume_backend_name": "local" } })).await.is(200);
+    volume_type(json!({ "name": "" })).await.is(400);
+    let gold = volume_type(json!({ "name": "gold", "extra_specs": { "volume_backend_name": "local" } })).await.is(200);
     let gold = gold["volume_type"]["id"].as_str().unwrap().to_owned();
-    kind(json!({ "name": "gold" })).await.is(409);
-    kind(json!({ "name": "far", "extra_specs": { "volume_backend_name": "ceph" } })).await.is(200);
-    kind(json!({ "name": "own", "os-volume-type-access:is_public": false })).await.is(200);
-    let names = async |who: &str, query: &str| {
-        let found = cloud.get(who, &format!("types{query}")).await.is(200);
-        let names =
-            found["volume_types"].as_array().unwrap().iter().map(|kind| kind["name"].as_str().unwrap().to_owned());
+    volume_type(json!({ "name": "gold" })).await.is(409);
+    volume_type(json!({ "name": "far", "extra_specs": { "volume_backend_name": "ceph" } })).await.is(200);
+    volume_type(json!({ "name": "own", "os-volume-type-access:is_public": false })).await.is(200);
+    let names = async |token: &str, query: &str| {
+        let found = cloud.get(token, &format!("types{query}")).await.is(200);
+        let names = found["volume_types"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|volume_type| volume_type["name"].as_str().unwrap().to_owned());
         names.collect::<Vec<_>>().join(" ")
     };
     assert_eq!(names(BLUE, "").await, "__DEFAULT__ far gold");
@@ -590,7 +596,7 @@ async fn types_are_chosen_limited_and_kept_to() {
 }
 
 #[tokio::test]
-async fn quotas_hold_from_the_moment_they_are_set() {
+async fn quotas_apply_immediately() {
     let cloud = Cloud::new().await;
     let set = json!({ "quota_set": { "volumes": 1, "snapshots": 7 } });
     cloud.call(BLUE, "PUT os-quota-sets/blue", set.clone()).await.is(403);
@@ -616,7 +622,7 @@ async fn quotas_hold_from_the_moment_they_are_set() {
 }
 
 #[tokio::test]
-async fn every_list_of_a_dashboard_is_there() {
+async fn every_list_route_answers() {
     let cloud = Cloud::new().await;
     let lists = cloud.table.iter().filter(|route| route.method == "GET" && route.path.starts_with("/volume/v3/"));
     for route in lists.filter(|route| !route.path.contains('{')) {
@@ -636,8 +642,9 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
     let snapshot = snapshot["snapshot"]["id"].as_str().unwrap().to_owned();
     let backup = cloud.call(BLUE, "POST backups", json!({ "backup": { "volume_id": id } })).await.is(202);
     let backup = backup["backup"]["id"].as_str().unwrap().to_owned();
-    let kind = json!({ "volume_type": { "name": "own", "os-volume-type-access:is_public": false } });
-    let kind = cloud.call(ADMIN, "POST types", kind).await.is(200)["volume_type"]["id"].as_str().unwrap().to_owned();
+    let volume_type = json!({ "volume_type": { "name": "own", "os-volume-type-access:is_public": false } });
+    let volume_type =
+        cloud.call(ADMIN, "POST types", volume_type).await.is(200)["volume_type"]["id"].as_str().unwrap().to_owned();
     let mut cases = Vec::new();
     for (at, project) in [("/volume/v3", "red"), ("/volume/v3/admin", "blue")] {
         let by_admin = |path: &str, body: Value, id: &'static str| {
@@ -652,7 +659,7 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
         let size = if at.ends_with("v3") { 2 } else { 3 };
         let secret = format!("secret-{size}");
         cloud.call(ADMIN, "POST types", json!({ "volume_type": { "name": secret } })).await.is(200);
-        cases.extend(crate::absent::REFUSED.map(|(path, _)| case(path, json!({}), "")));
+        cases.extend(crate::unsupported::UNSUPPORTED.map(|(path, _)| case(path, json!({}), "")));
         for place in ["/os-volume-transfer", "/volume-transfers"] {
             let [kept, taken] = ["kept", "taken"].map(|name| cloud.volume(BLUE, name, json!({})));
             let (kept, taken) = (kept.await["id"].clone(), taken.await["id"].clone());
@@ -675,8 +682,16 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
                 "",
             ),
             by_admin("/types", json!({ "volume_type": { "name": at } }), "/volume_type/id"),
-            by_admin(&format!("/types/{kind}/extra_specs"), json!({ "extra_specs": { "at": at } }), "/extra_specs/at"),
-            by_admin(&format!("/types/{kind}/action"), json!({ "addProjectAccess": { "project": project } }), ""),
+            by_admin(
+                &format!("/types/{volume_type}/extra_specs"),
+                json!({ "extra_specs": { "at": at } }),
+                "/extra_specs/at",
+            ),
+            by_admin(
+                &format!("/types/{volume_type}/action"),
+                json!({ "addProjectAccess": { "project": project } }),
+                "",
+            ),
             by_admin(
                 &format!("/types/{secret}/encryption"),
                 json!({ "encryption": { "provider": "luks" } }),
@@ -690,7 +705,7 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
     }
     let family = Family { router: cloud.router.clone(), view: Arc::clone(&cloud.view) };
     for case in &cases {
-        happens_once(&family, case).await;
+        assert_idempotent(&family, case).await;
     }
     let paths: Vec<String> = cases.iter().map(|case| case.path.clone()).collect();
     let own: Vec<_> = cloud.table.iter().filter(|route| route.path.starts_with("/volume")).cloned().collect();

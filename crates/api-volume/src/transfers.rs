@@ -1,56 +1,56 @@
-//! Volumes that go from one project to another: offered by the one, and taken by whoever knows the key.
+//! Volume transfers: one project creates a transfer, and another accepts it with the auth key.
 
 use std::sync::Arc;
 
-use api::body::{OrNull, Text, Truth};
+use api::body::{LenientBool, OrNull, Text};
 use api::time::iso_micro;
-use api::{Asked, Body, Dialect, Fault, Json, One, Param, Parameters, Path, Repeat, RequestCx, Routes};
+use api::{Body, Dialect, Fault, Json, One, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 use store::{DecodeError, Reader, Record};
-use volumes::{Shelf, Transfer, Volume};
+use volumes::{ResourceKind, Transfer, Volume};
 
-use crate::common::{Cloud, Id, Who, flag, known};
+use crate::common::{Cloud, Id, ScopedCaller, check_known_params, flag};
 use crate::kinds::Label;
 use crate::{BlockStorage, fault};
 
-/// Where they are since version 3.55.
+/// The path since microversion 3.55.
 const NEW: &str = "volume-transfers";
-/// Where they are in all versions.
+/// The path in all microversions.
 const OLD: &str = "os-volume-transfer";
 
 pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
-    let below = |place: &str| {
-        let path = |rest: &str| format!("{at}/{place}{rest}");
+    let below = |prefix: &str| {
+        let path = |rest: &str| format!("{at}/{prefix}{rest}");
         let accept = path("/{id}/accept");
         Routes::new(Dialect::Cinder)
             .get(&path(""), brief)
-            .post(&path(""), offer, Repeat::made(Transfer::TABLE, StatusCode::ACCEPTED))
+            .post(&path(""), create, Repeat::creates(Transfer::TABLE, StatusCode::ACCEPTED))
             .get(&path("/detail"), detail)
             .get(&path("/{id}"), show)
-            .delete(&path("/{id}"), keep)
-            .post(&accept, take, Repeat::again())
-            .again(&accept, taken)
+            .delete(&path("/{id}"), delete)
+            .post(&accept, accept_transfer, Repeat::custom())
+            .replay(&accept, replay_accept)
     };
     below(OLD).merge(below(NEW))
 }
 
 api::body! {
-    /// An offer to be made.
-    struct New in "transfer" {
-        /// The volume. No server may have it.
+    /// A transfer to create.
+    struct NewTransfer in "transfer" {
+        /// The volume, which must be detached.
         "volume_id" => volume: Text<0, 255>,
         "name" => name: OrNull<Label>,
-        /// Refused for a volume with snapshots, which always go with it.
-        "no_snapshots" => alone: OrNull<Truth> = since(3, 55),
+        /// Rejected for a volume with snapshots, which are always transferred with it.
+        "no_snapshots" => no_snapshots: OrNull<LenientBool> = since(3, 55),
     }
 }
 
 api::body! {
-    /// What is needed to take a volume.
-    struct Taking in "accept" {
-        /// The key that the offer's answer had.
+    /// The request to accept a transfer.
+    struct AcceptTransfer in "accept" {
+        /// The auth key that was returned when the transfer was created.
         "auth_key" => key: Text<1, 255>,
     }
 }
@@ -78,21 +78,25 @@ fn whole(cx: &RequestCx, transfer: &Transfer, volume: &Volume) -> Value {
     out
 }
 
-/// What lists can be asked for.
+/// The query parameters of the transfer list.
 struct ListParameters;
 
 impl Parameters for ListParameters {
     const ALL: &'static [Param] =
-        &[Param::new("all_tenants", "Those of all projects. For administrators; of others it changes nothing.")];
+        &[Param::new("all_tenants", "Transfers of all projects. Ignored unless the caller is an administrator.")];
 }
 
-/// The offers that the caller may see; with `all`, also those of other projects.
-fn offers(reader: &Reader<'_>, who: &Who, all: bool) -> Result<Vec<(Transfer, Volume)>, DecodeError> {
-    let own = who.project.as_ref().map(|scope| &scope.id);
+/// The transfers that the caller may see; with `all`, also those of other projects.
+fn visible_transfers(
+    reader: &Reader<'_>,
+    caller: &ScopedCaller,
+    all: bool,
+) -> Result<Vec<(Transfer, Volume)>, DecodeError> {
+    let own = caller.project.as_ref().map(|scope| &scope.id);
     let mut found = Vec::new();
     for transfer in reader.all::<Transfer>() {
         let (transfer, _) = transfer?;
-        let volume = volumes::visible_in(reader, who, (Shelf::Volumes, &transfer.volume.to_string()))?;
+        let volume = volumes::visible_in(reader, caller, (ResourceKind::Volumes, &transfer.volume.to_string()))?;
         found.extend(volume.filter(|(volume, _)| all || Some(&volume.project) == own).map(|(it, _)| (transfer, it)));
     }
     found.sort_by_key(|(transfer, _)| transfer.created);
@@ -102,13 +106,13 @@ fn offers(reader: &Reader<'_>, who: &Who, all: bool) -> Result<Vec<(Transfer, Vo
 async fn list(
     cloud: &BlockStorage,
     cx: &RequestCx,
-    who: &Who,
+    caller: &ScopedCaller,
     pairs: &[(String, String)],
     form: impl Fn(&(Transfer, Volume)) -> Value,
 ) -> Result<Json<Value>, Fault> {
-    known::<ListParameters>(pairs, cx.microversion)?;
-    let all = flag(pairs, "all_tenants")? && who.is_admin();
-    let found = cloud.volumes.read(|reader| offers(reader, who, all)).await??;
+    check_known_params::<ListParameters>(pairs, cx.microversion)?;
+    let all = flag(pairs, "all_tenants")? && caller.is_admin();
+    let found = cloud.volumes.read(|reader| visible_transfers(reader, caller, all)).await??;
     Ok(Json(json!({ "transfers": found.iter().map(form).collect::<Vec<_>>() })))
 }
 
@@ -116,69 +120,80 @@ async fn list(
 async fn brief(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    caller: ScopedCaller,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    list(&cloud, &cx, &who, &pairs, |(transfer, _)| summary(&cx, transfer)).await
+    list(&cloud, &cx, &caller, &pairs, |(transfer, _)| summary(&cx, transfer)).await
 }
 
 /// `GET /os-volume-transfer/detail`
 async fn detail(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    caller: ScopedCaller,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    list(&cloud, &cx, &who, &pairs, |(transfer, volume)| whole(&cx, transfer, volume)).await
+    list(&cloud, &cx, &caller, &pairs, |(transfer, volume)| whole(&cx, transfer, volume)).await
 }
 
 /// `GET /os-volume-transfer/{id}`
-async fn show(State(cloud): Cloud, cx: RequestCx, who: Who, Path(Id { id }): Path<Id>) -> Result<Json<Value>, Fault> {
-    let found = cloud.volumes.read(|reader| offers(reader, &who, true)).await??;
+async fn show(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: ScopedCaller,
+    Path(Id { id }): Path<Id>,
+) -> Result<Json<Value>, Fault> {
+    let found = cloud.volumes.read(|reader| visible_transfers(reader, &caller, true)).await??;
     let found = found.iter().find(|(transfer, _)| transfer.volume.to_string() == id.to_lowercase());
     let (transfer, volume) = found.ok_or_else(|| Fault::not_found(format!("Transfer {id:.64} could not be found.")))?;
     Ok(Json(json!({ "transfer": whole(&cx, transfer, volume) })))
 }
 
 /// `POST /os-volume-transfer`
-async fn offer(
+async fn create(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
-    Body(asked): Body<One<New>>,
+    caller: ScopedCaller,
+    Body(request): Body<One<NewTransfer>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
-    let (call, mut span) = cloud.open(&cx, "POST /os-volume-transfer", &asked.volume);
-    let (name, alone) = (asked.name.clone().unwrap_or_default(), asked.alone.unwrap_or(false));
-    let offered = cloud.servers.offer_volume(&call, &who, (&asked.volume, &name), alone).await;
+    let (call, mut span) = cloud.open(&cx, "POST /os-volume-transfer", &request.volume);
+    let (name, no_snapshots) = (request.name.clone().unwrap_or_default(), request.no_snapshots.unwrap_or(false));
+    let offered = cloud.servers.create_transfer(&call, &caller, (&request.volume, &name), no_snapshots).await;
     let (transfer, key) = span.note(offered).map_err(fault::accept)?;
-    let found = cloud.volumes.read(|reader| volumes::visible(reader, &who, &asked.volume)).await??;
-    let (volume, _) = found.ok_or_else(|| fault::missing(Shelf::Volumes, &asked.volume))?;
+    let found = cloud.volumes.read(|reader| volumes::visible(reader, &caller, &request.volume)).await??;
+    let (volume, _) = found.ok_or_else(|| fault::missing(ResourceKind::Volumes, &request.volume))?;
     let mut shown = whole(&cx, &transfer, &volume);
     shown["auth_key"] = json!(key);
     Ok((StatusCode::ACCEPTED, Json(json!({ "transfer": shown }))))
 }
 
 /// `DELETE /os-volume-transfer/{id}`
-async fn keep(State(cloud): Cloud, cx: RequestCx, who: Who, Path(Id { id }): Path<Id>) -> Result<StatusCode, Fault> {
+async fn delete(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: ScopedCaller,
+    Path(Id { id }): Path<Id>,
+) -> Result<StatusCode, Fault> {
     let (call, mut span) = cloud.open(&cx, "DELETE /os-volume-transfer/{id}", &id);
-    span.note(cloud.servers.keep_offered_volume(&call, &who, &id).await).map_err(fault::accept)?;
+    span.note(cloud.servers.delete_transfer(&call, &caller, &id).await).map_err(fault::accept)?;
     Ok(StatusCode::ACCEPTED)
 }
 
 /// `POST /os-volume-transfer/{id}/accept`
-async fn take(
+async fn accept_transfer(
     State(cloud): Cloud,
     cx: RequestCx,
-    who: Who,
+    caller: ScopedCaller,
     Path(Id { id }): Path<Id>,
-    Body(asked): Body<One<Taking>>,
+    Body(request): Body<One<AcceptTransfer>>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
     let (call, mut span) = cloud.open(&cx, "POST /os-volume-transfer/{id}/accept", &id);
-    let taken = span.note(cloud.servers.take_volume(&call, &who, &id, &asked.key).await).map_err(fault::accept)?;
-    Ok((StatusCode::ACCEPTED, Json(json!({ "transfer": summary(&cx, &taken) }))))
+    let accepted =
+        span.note(cloud.servers.accept_transfer(&call, &caller, &id, &request.key).await).map_err(fault::accept)?;
+    Ok((StatusCode::ACCEPTED, Json(json!({ "transfer": summary(&cx, &accepted) }))))
 }
 
-/// The same when it has happened. The offer is no more, and its name with it.
-async fn taken(Path(Id { id }): Path<Id>) -> (StatusCode, Json<Value>) {
+/// Replays an accept for a repeated request. The transfer is deleted by then, so its name is omitted.
+async fn replay_accept(Path(Id { id }): Path<Id>) -> (StatusCode, Json<Value>) {
     (StatusCode::ACCEPTED, Json(json!({ "transfer": { "id": id, "volume_id": id } })))
 }

@@ -1,4 +1,4 @@
-//! Which versions there are and where.
+//! Version discovery.
 
 use api::{Json, RequestCx};
 use http::StatusCode;
@@ -18,12 +18,12 @@ fn body(cx: &RequestCx) -> Json<Value> {
     }] }))
 }
 
-/// `GET /volume`: choose one.
+/// `GET /volume`: the versions, with status 300.
 pub(crate) async fn choose(cx: RequestCx) -> (StatusCode, Json<Value>) {
     (StatusCode::MULTIPLE_CHOICES, body(&cx))
 }
 
-/// `GET /volume/v3`: the same, asked for.
+/// `GET /volume/v3`: the same, with status 200.
 pub(crate) async fn all(cx: RequestCx) -> Json<Value> {
     body(&cx)
 }

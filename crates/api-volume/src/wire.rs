@@ -4,20 +4,20 @@ use api::RequestCx;
 use api::time::iso_micro;
 use identity::Caller;
 use serde_json::{Value, json};
-use volumes::{CopyOf, Phase, Shelf, VolumeId};
+use volumes::{CopyOf, Phase, ResourceKind, VolumeId};
 
 use crate::hosts::{BACKEND, SHARED};
-use crate::seen::{Seen, Status};
+use crate::info::{Status, VolumeInfo};
 
-/// What lists without details show.
-pub(crate) fn brief(cx: &RequestCx, seen: &Seen) -> Value {
-    let of = match seen.volume.shelf() {
-        Shelf::Volumes => "volumes",
-        Shelf::Backups => "backups",
-        Shelf::Snapshots => return own(snapshot(cx, seen)),
+/// The representation in lists without details.
+pub(crate) fn brief(cx: &RequestCx, info: &VolumeInfo) -> Value {
+    let of = match info.volume.resource_kind() {
+        ResourceKind::Volumes => "volumes",
+        ResourceKind::Backups => "backups",
+        ResourceKind::Snapshots => return without_extensions(snapshot(cx, info)),
     };
-    let id = seen.volume.id.to_string();
-    json!({ "id": id, "name": seen.volume.name, "links": links(cx, of, &id) })
+    let id = info.volume.id.to_string();
+    json!({ "id": id, "name": info.volume.name, "links": links(cx, of, &id) })
 }
 
 fn links(cx: &RequestCx, of: &str, id: &str) -> Value {
@@ -28,40 +28,40 @@ fn links(cx: &RequestCx, of: &str, id: &str) -> Value {
     ])
 }
 
-/// The word for true and false where Cinder has texts.
+/// A boolean as a string, for attributes that are strings in Cinder.
 pub(crate) fn truth(flag: bool) -> &'static str {
     if flag { "true" } else { "false" }
 }
 
-/// The same without what Cinder calls extensions: who makes or changes something is told only that.
-pub(crate) fn own(mut whole: Value) -> Value {
+/// Removes Cinder's extension attributes, which create and update responses omit.
+pub(crate) fn without_extensions(mut whole: Value) -> Value {
     if let Some(members) = whole.as_object_mut() {
         members.retain(|name, _| !name.contains(':') && name != "volume_image_metadata");
     }
     whole
 }
 
-/// Where the data on a host is, as Cinder names it: the host, its storage, and the pool there.
-pub(crate) fn place(node: &str) -> String {
+/// Cinder's `host@backend#pool` name for a node's local storage.
+pub(crate) fn host_name_of_node(node: &str) -> String {
     format!("{node}@{BACKEND}#{BACKEND}")
 }
 
-/// The same of data in a pool that many hosts reach.
-pub(crate) fn place_in(pool: &str) -> String {
+/// The same for a pool that many hosts reach.
+pub(crate) fn host_name_of_pool(pool: &str) -> String {
     format!("{SHARED}@{pool}#{pool}")
 }
 
-/// All that the caller may know of a volume or a snapshot.
-pub(crate) fn whole(cx: &RequestCx, caller: &Caller, seen: &Seen) -> Value {
-    match seen.volume.shelf() {
-        Shelf::Volumes => volume(cx, caller, seen),
-        Shelf::Snapshots => snapshot(cx, seen),
-        Shelf::Backups => backup(cx, caller, seen),
+/// The detailed representation of a volume or a snapshot for the caller.
+pub(crate) fn whole(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
+    match info.volume.resource_kind() {
+        ResourceKind::Volumes => volume(cx, caller, info),
+        ResourceKind::Snapshots => snapshot(cx, info),
+        ResourceKind::Backups => backup(cx, caller, info),
     }
 }
 
-fn backup(cx: &RequestCx, caller: &Caller, seen: &Seen) -> Value {
-    let (backup, version) = (&seen.volume, cx.microversion);
+fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
+    let (backup, version) = (&info.volume, cx.microversion);
     let snapshot = backup.copy_of.and_then(|of| match of {
         CopyOf::Snapshot(id) => Some(id.to_string()),
         CopyOf::Volume(_) => None,
@@ -72,12 +72,12 @@ fn backup(cx: &RequestCx, caller: &Caller, seen: &Seen) -> Value {
         "description": backup.description,
         "volume_id": backup.backup_of.map(|volume| volume.to_string()),
         "snapshot_id": snapshot,
-        "status": seen.status.word(),
+        "status": info.status.as_str(),
         "size": backup.gib,
-        "availability_zone": seen.zone,
+        "availability_zone": info.zone,
         "container": null,
         "object_count": 1,
-        "is_incremental": seen.is_incremental,
+        "is_incremental": info.is_incremental,
         // Any backup can be deleted at any time.
         "has_dependent_backups": false,
         "fail_reason": backup.fault,
@@ -98,20 +98,20 @@ fn backup(cx: &RequestCx, caller: &Caller, seen: &Seen) -> Value {
     out
 }
 
-fn snapshot(cx: &RequestCx, seen: &Seen) -> Value {
-    let (snapshot, version) = (&seen.volume, cx.microversion);
+fn snapshot(cx: &RequestCx, info: &VolumeInfo) -> Value {
+    let (snapshot, version) = (&info.volume, cx.microversion);
     let mut out = json!({
         "id": snapshot.id.to_string(),
         "name": snapshot.name,
         "description": snapshot.description,
         "volume_id": snapshot.snapshot_of.map(|volume| volume.to_string()),
-        "status": seen.status.word(),
+        "status": info.status.as_str(),
         "size": snapshot.gib,
         "metadata": snapshot.metadata,
         "created_at": iso_micro(snapshot.created),
         "updated_at": iso_micro(snapshot.updated),
         "os-extended-snapshot-attributes:project_id": snapshot.project.as_str(),
-        "os-extended-snapshot-attributes:progress": if seen.status == Status::Creating { "0%" } else { "100%" },
+        "os-extended-snapshot-attributes:progress": if info.status == Status::Creating { "0%" } else { "100%" },
     });
     if version.at_least(3, 14) {
         out["group_snapshot_id"] = Value::Null;
@@ -122,20 +122,20 @@ fn snapshot(cx: &RequestCx, seen: &Seen) -> Value {
     out
 }
 
-/// All that the caller may know of a volume. Times have no zone: some clients cannot read them otherwise.
-fn volume(cx: &RequestCx, caller: &Caller, seen: &Seen) -> Value {
-    let (volume, version) = (&seen.volume, cx.microversion);
+/// The detailed representation of a volume. Times have no zone: some clients cannot parse them otherwise.
+fn volume(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
+    let (volume, version) = (&info.volume, cx.microversion);
     let copied = |id: fn(CopyOf) -> Option<VolumeId>| volume.copy_of.and_then(id).map(|id| id.to_string());
     let mut out = json!({
         "id": volume.id.to_string(),
         "name": volume.name,
         "description": volume.description,
-        "status": seen.status.word(),
+        "status": info.status.as_str(),
         "size": volume.gib,
-        "volume_type": seen.kind.name,
-        "availability_zone": seen.zone,
+        "volume_type": info.volume_type.name,
+        "availability_zone": info.zone,
         "bootable": truth(volume.bootable),
-        "encrypted": is_encrypted(seen),
+        "encrypted": is_encrypted(info),
         "multiattach": false,
         "metadata": volume.metadata,
         "snapshot_id": copied(|of| match of {
@@ -152,13 +152,13 @@ fn volume(cx: &RequestCx, caller: &Caller, seen: &Seen) -> Value {
         "user_id": volume.user.as_str(),
         "created_at": iso_micro(volume.created),
         "updated_at": iso_micro(volume.updated),
-        "attachments": attachments(caller, seen),
+        "attachments": attachments(caller, info),
         "links": links(cx, "volumes", &volume.id.to_string()),
         "os-vol-tenant-attr:tenant_id": volume.project.as_str(),
     });
-    let system = volume.system();
-    if !system.is_empty() {
-        out["volume_image_metadata"] = json!(system);
+    let image_metadata = volume.image_metadata();
+    if !image_metadata.is_empty() {
+        out["volume_image_metadata"] = json!(image_metadata);
     }
     if let Some(is_read_only) = volume.is_read_only {
         out["metadata"]["readonly"] = json!(if is_read_only { "True" } else { "False" });
@@ -173,7 +173,7 @@ fn volume(cx: &RequestCx, caller: &Caller, seen: &Seen) -> Value {
     if caller.is_admin() {
         out["os-vol-host-attr:host"] = {
             let pool = volume.pool.as_deref().filter(|_| volume.node.is_some());
-            json!(volume.host().map(place).or_else(|| pool.map(place_in)))
+            json!(volume.host().map(host_name_of_node).or_else(|| pool.map(host_name_of_pool)))
         };
         out["os-vol-mig-status-attr:migstat"] = Value::Null;
         out["os-vol-mig-status-attr:name_id"] = Value::Null;
@@ -185,37 +185,37 @@ fn volume(cx: &RequestCx, caller: &Caller, seen: &Seen) -> Value {
 }
 
 /// Whether its data is encrypted, or will be.
-pub(crate) fn is_encrypted(seen: &Seen) -> bool {
-    seen.volume.sealed.is_some() || (seen.volume.node.is_none() && seen.kind.encryption.is_some())
+pub(crate) fn is_encrypted(info: &VolumeInfo) -> bool {
+    info.volume.encryption.is_some() || (info.volume.node.is_none() && info.volume_type.encryption.is_some())
 }
 
-/// The server that has the volume, in a list, once it has it. Its `id` is the volume's.
-fn attachments(caller: &Caller, seen: &Seen) -> Vec<Value> {
-    let there = seen.attachment.iter().filter(|attachment| match attachment.phase {
-        Phase::Coming => false,
-        Phase::There | Phase::Leaving => true,
+/// The volume's `attachments` list, empty while it is still attaching. An entry's `id` is the volume's.
+fn attachments(caller: &Caller, info: &VolumeInfo) -> Vec<Value> {
+    let attached = info.attachment.iter().filter(|attachment| match attachment.phase {
+        Phase::Attaching => false,
+        Phase::Attached | Phase::Detaching => true,
     });
-    let shown = there.map(|attachment| {
+    let shown = attached.map(|attachment| {
         json!({
             "id": attachment.volume.to_string(),
             "volume_id": attachment.volume.to_string(),
             "attachment_id": attachment.id.to_string(),
             "server_id": attachment.server.to_string(),
             "device": attachment.device,
-            "host_name": seen.volume.node_by(attachment).filter(|_| caller.is_admin()),
+            "host_name": info.volume.server_node(attachment).filter(|_| caller.is_admin()),
             "attached_at": iso_micro(attachment.since),
         })
     });
     shown.collect()
 }
 
-/// The same as a thing of its own.
-pub(crate) fn attachment(seen: &Seen) -> Option<Value> {
-    let attachment = seen.attachment.as_ref()?;
+/// The attachment as a resource of its own.
+pub(crate) fn attachment(info: &VolumeInfo) -> Option<Value> {
+    let attachment = info.attachment.as_ref()?;
     let status = match attachment.phase {
-        Phase::Coming => "attaching",
-        Phase::There => "attached",
-        Phase::Leaving => "detaching",
+        Phase::Attaching => "attaching",
+        Phase::Attached => "attached",
+        Phase::Detaching => "detaching",
     };
     Some(json!({
         "id": attachment.id.to_string(),

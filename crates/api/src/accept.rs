@@ -1,10 +1,10 @@
-//! What a client says that it can read (`Accept`), as RFC 9110 weighs it.
+//! Content negotiation with the `NewOperation` header, as in RFC 9110.
 
 use http::HeaderMap;
 use http::header::ACCEPT;
 
-/// The one of `offers` that the client likes best, the earlier of equals; `None`: it can read none of them. Who says nothing,
-/// or nothing that makes sense, reads everything.
+/// The client's preferred one of `offers`, the earliest on a tie; `None`: none is acceptable. A missing or malformed
+/// header accepts everything.
 pub fn best<'a>(headers: &HeaderMap, offers: &[&'a str]) -> Option<&'a str> {
     let first = offers.first().copied();
     let Some(accept) = headers.get(ACCEPT) else { return first };
@@ -15,20 +15,20 @@ pub fn best<'a>(headers: &HeaderMap, offers: &[&'a str]) -> Option<&'a str> {
     let Some(ranges) = ranges else { return first };
     let mut best: Option<(&str, u16)> = None;
     for offer in offers {
-        let liked = quality(&ranges, offer);
-        if liked > best.map_or(0, |(_, liked)| liked) {
-            best = Some((offer, liked));
+        let weight = quality(&ranges, offer);
+        if weight > best.map_or(0, |(_, weight)| weight) {
+            best = Some((offer, weight));
         }
     }
     best.map(|(offer, _)| offer)
 }
 
-/// Some media types, and how much they are liked, in thousandths.
+/// A media range and its quality, in thousandths.
 struct Range<'a> {
     kind: &'a str,
     subtype: &'a str,
-    /// It is for a special form of the type, which nothing here has.
-    special: bool,
+    /// It has media type parameters, which no offer has.
+    has_params: bool,
     quality: u16,
 }
 
@@ -36,24 +36,24 @@ impl Range<'_> {
     fn parse(text: &str) -> Option<Range<'_>> {
         let mut parts = text.split(';').map(str::trim);
         let (kind, subtype) = parts.next()?.split_once('/')?;
-        let mut range = Range { kind, subtype, special: false, quality: 1000 };
+        let mut range = Range { kind, subtype, has_params: false, quality: 1000 };
         for part in parts {
             let (name, value) = part.split_once('=')?;
             if name.eq_ignore_ascii_case("q") {
                 let quality: f32 = value.parse().ok()?;
                 range.quality = (0.0..=1.0).contains(&quality).then_some((quality * 1000.0) as u16)?;
-                // What follows is said of the weight.
+                // Later parameters are accept extensions.
                 break;
             }
-            range.special = true;
+            range.has_params = true;
         }
         (!kind.is_empty() && !subtype.is_empty()).then_some(range)
     }
 
-    /// How exactly it names `kind/subtype`; 0: not at all.
-    fn names(&self, kind: &str, subtype: &str) -> u8 {
+    /// How specifically it matches `kind/subtype`; 0: not at all.
+    fn specificity(&self, kind: &str, subtype: &str) -> u8 {
         match (self.kind.eq_ignore_ascii_case(kind), self.subtype.eq_ignore_ascii_case(subtype)) {
-            (true, true) if !self.special => 3,
+            (true, true) if !self.has_params => 3,
             (true, _) if self.subtype == "*" => 2,
             (_, _) if self.kind == "*" && self.subtype == "*" => 1,
             (_, _) => 0,
@@ -63,14 +63,14 @@ impl Range<'_> {
 
 fn quality(ranges: &[Range<'_>], offer: &str) -> u16 {
     let (kind, subtype) = offer.split_once('/').unwrap_or((offer, ""));
-    let mut exactest = (0, 0);
+    let mut most_specific = (0, 0);
     for range in ranges {
-        let names = range.names(kind, subtype);
-        if names > exactest.0 {
-            exactest = (names, range.quality);
+        let specificity = range.specificity(kind, subtype);
+        if specificity > most_specific.0 {
+            most_specific = (specificity, range.quality);
         }
     }
-    exactest.1
+    most_specific.1
 }
 
 #[cfg(test)]
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_they_like_best() {
+    fn preferred_media_type_is_chosen() {
         let (html, json) = ("text/html", "application/json");
         for (accept, wanted) in [
             ("*/*", Some(html)),

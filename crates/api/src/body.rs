@@ -1,5 +1,5 @@
-//! Bodies of requests, declared once: a struct that says what each member must be is what a handler gets, what a request is held
-//! to, and what the API's description shows.
+//! Request bodies, declared once: one struct defines the handler's input, the validation schema and the API
+//! description.
 //!
 //! ```
 //! api::body! {
@@ -16,8 +16,9 @@
 //! }
 //! ```
 //!
-//! A handler takes `Body<NewFlavor>`, or `Body<One<NewFlavor>>` where the object stands in a member of its own (`Named`). Members that
-//! nobody knows are refused; `"*" => rest: Rest` takes them instead, and `Ignored` lets them pass.
+//! A handler takes `Body<NewFlavor>`, or `Body<One<NewFlavor>>` if the object is wrapped in a named member
+//! (`NamedBody`). Unknown members are rejected; `"*" => rest: Rest` collects them instead, and `IgnoredMembers` ignores
+//! them.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -30,21 +31,21 @@ pub use serde_json::Value;
 use crate::extract::Json;
 use crate::fault::Fault;
 use crate::request::RequestCx;
-use crate::schema::{Form, Member, Object, Schema, check, truth};
+use crate::schema::{Form, Member, Object, Schema, check, parse_bool};
 
-/// What a value in a body is, and what a handler gets for it.
-pub trait Kind {
-    /// What a handler gets.
+/// The type of a value in a body: its schema, and its parsed form.
+pub trait BodyType {
+    /// The parsed form that a handler receives.
     type Out;
-    /// What the value must be.
+    /// The value's schema.
     const SCHEMA: Schema;
-    /// Whether it must be there.
+    /// Whether the member is required.
     const REQUIRED: bool = true;
 
-    /// What a value says that has passed the check.
+    /// Parses a value that has passed validation.
     fn read(value: Value) -> Option<Self::Out>;
 
-    /// What it means that the member is not there.
+    /// The result for an absent member.
     fn absent() -> Option<Self::Out> {
         None
     }
@@ -61,7 +62,7 @@ pub trait Kind {
 /// Text of `MIN` to `MAX` characters.
 pub struct Text<const MIN: usize, const MAX: usize>;
 
-impl<const MIN: usize, const MAX: usize> Kind for Text<MIN, MAX> {
+impl<const MIN: usize, const MAX: usize> BodyType for Text<MIN, MAX> {
     type Out = String;
     const SCHEMA: Schema = Schema::Text(MIN, MAX, None);
     fn read(value: Value) -> Option<String> {
@@ -72,18 +73,18 @@ impl<const MIN: usize, const MAX: usize> Kind for Text<MIN, MAX> {
     }
 }
 
-/// A name for people: 1 to 255 characters, no spaces around it, nothing that cannot be printed.
+/// A display name: 1 to 255 printable characters, without surrounding spaces.
 pub struct Name;
 
-impl Kind for Name {
+impl BodyType for Name {
     type Out = String;
     const SCHEMA: Schema = Schema::Text(
         1,
         255,
         Some(&Form {
-            what: "name without spaces at its ends and with printable characters only",
+            name: "name without spaces at its ends and with printable characters only",
             pattern: "",
-            fits: |text| text.trim() == text && !text.chars().any(char::is_control),
+            matches: |text| text.trim() == text && !text.chars().any(char::is_control),
         }),
     );
     fn read(value: Value) -> Option<String> {
@@ -91,10 +92,10 @@ impl Kind for Name {
     }
 }
 
-/// True or false, and nothing else.
+/// A strict boolean.
 pub struct Flag;
 
-impl Kind for Flag {
+impl BodyType for Flag {
     type Out = bool;
     const SCHEMA: Schema = Schema::Flag;
     fn read(value: Value) -> Option<bool> {
@@ -102,21 +103,21 @@ impl Kind for Flag {
     }
 }
 
-/// True or false, in the ways in which clients write it.
-pub struct Truth;
+/// A boolean, in any of the spellings that clients use.
+pub struct LenientBool;
 
-impl Kind for Truth {
+impl BodyType for LenientBool {
     type Out = bool;
-    const SCHEMA: Schema = Schema::Truth;
+    const SCHEMA: Schema = Schema::LenientBool;
     fn read(value: Value) -> Option<bool> {
-        truth(&value)
+        parse_bool(&value)
     }
 }
 
-/// A whole number, also as text.
+/// An integer, or a string that contains one.
 pub struct Count<const MIN: i64, const MAX: i64>;
 
-impl<const MIN: i64, const MAX: i64> Kind for Count<MIN, MAX> {
+impl<const MIN: i64, const MAX: i64> BodyType for Count<MIN, MAX> {
     type Out = i64;
     const SCHEMA: Schema = Schema::Count(MIN, MAX);
     fn read(value: Value) -> Option<i64> {
@@ -124,28 +125,31 @@ impl<const MIN: i64, const MAX: i64> Kind for Count<MIN, MAX> {
     }
 }
 
-/// What a text is that says a `T`: see [`Parsed`].
-pub trait Spelled {
-    /// Its name for people: `IP address`.
-    const WHAT: &'static str;
+/// Names the string format of a `T`: see [`ParsedText`].
+pub trait TextFormat {
+    /// The human-readable name, such as `IP address`.
+    const NAME: &'static str;
 }
 
-/// The text of a `T`.
-pub struct Parsed<T, S>(PhantomData<(T, S)>);
+/// A string that parses as a `T`.
+pub struct ParsedText<T, S>(PhantomData<(T, S)>);
 
-impl<T: FromStr, S: Spelled> Kind for Parsed<T, S> {
+impl<T: FromStr, S: TextFormat> BodyType for ParsedText<T, S> {
     type Out = T;
-    const SCHEMA: Schema =
-        Schema::Text(0, usize::MAX, Some(&Form { what: S::WHAT, pattern: "", fits: |text| text.parse::<T>().is_ok() }));
+    const SCHEMA: Schema = Schema::Text(
+        0,
+        usize::MAX,
+        Some(&Form { name: S::NAME, pattern: "", matches: |text| text.parse::<T>().is_ok() }),
+    );
     fn read(value: Value) -> Option<T> {
         value.as_str()?.parse().ok()
     }
 }
 
-/// Anything, as it is.
+/// Any value, unchanged.
 pub struct Any;
 
-impl Kind for Any {
+impl BodyType for Any {
     type Out = Value;
     const SCHEMA: Schema = Schema::Any;
     fn read(value: Value) -> Option<Value> {
@@ -153,10 +157,10 @@ impl Kind for Any {
     }
 }
 
-/// An attribute of an extension that this cloud does not have. It may be there as long as it asks for nothing.
-pub struct Unsupported;
+/// An attribute of an unsupported extension. It is accepted only if it requests nothing.
+pub struct UnsupportedMember;
 
-impl Kind for Unsupported {
+impl BodyType for UnsupportedMember {
     type Out = ();
     const SCHEMA: Schema = Schema::Unsupported;
     const REQUIRED: bool = false;
@@ -168,10 +172,10 @@ impl Kind for Unsupported {
     }
 }
 
-/// Members that nobody knows, as they are. Its name is `"*"`, and it stands last.
+/// Collects all unknown members. It must be declared last, with the name `"*"`.
 pub struct Rest;
 
-impl Kind for Rest {
+impl BodyType for Rest {
     type Out = Map<String, Value>;
     const SCHEMA: Schema = Schema::Any;
     const REQUIRED: bool = false;
@@ -183,10 +187,10 @@ impl Kind for Rest {
     }
 }
 
-/// Members that nobody knows are let pass. Its name is `"*"`, and it stands last.
-pub struct Ignored;
+/// Ignores all unknown members. It must be declared last, with the name `"*"`.
+pub struct IgnoredMembers;
 
-impl Kind for Ignored {
+impl BodyType for IgnoredMembers {
     type Out = ();
     const SCHEMA: Schema = Schema::Any;
     const REQUIRED: bool = false;
@@ -198,8 +202,8 @@ impl Kind for Ignored {
     }
 }
 
-/// It may be left out. Null is refused.
-impl<K: Kind> Kind for Option<K> {
+/// Optional; null is rejected.
+impl<K: BodyType> BodyType for Option<K> {
     type Out = Option<K::Out>;
     const SCHEMA: Schema = K::SCHEMA;
     const REQUIRED: bool = false;
@@ -211,10 +215,10 @@ impl<K: Kind> Kind for Option<K> {
     }
 }
 
-/// It may be left out; null means the same.
+/// Optional; null means absent.
 pub struct OrNull<K>(PhantomData<K>);
 
-impl<K: Kind> Kind for OrNull<K> {
+impl<K: BodyType> BodyType for OrNull<K> {
     type Out = Option<K::Out>;
     const SCHEMA: Schema = Schema::Nullable(&K::SCHEMA);
     const REQUIRED: bool = false;
@@ -226,10 +230,10 @@ impl<K: Kind> Kind for OrNull<K> {
     }
 }
 
-/// It may be left out; null and an empty text mean the same, as old clients write it.
+/// Optional; null and the empty string, which old clients send, mean absent.
 pub struct OrBlank<K>(PhantomData<K>);
 
-impl<K: Kind> Kind for OrBlank<K> {
+impl<K: BodyType> BodyType for OrBlank<K> {
     type Out = Option<K::Out>;
     const SCHEMA: Schema = Schema::OrBlank(&K::SCHEMA);
     const REQUIRED: bool = false;
@@ -244,7 +248,7 @@ impl<K: Kind> Kind for OrBlank<K> {
 /// One, or a list of them.
 pub struct OneOrList<K>(PhantomData<K>);
 
-impl<K: Kind> Kind for OneOrList<K> {
+impl<K: BodyType> BodyType for OneOrList<K> {
     type Out = Vec<K::Out>;
     const SCHEMA: Schema = Schema::OneOrList(&K::SCHEMA);
     fn read(value: Value) -> Option<Vec<K::Out>> {
@@ -252,10 +256,10 @@ impl<K: Kind> Kind for OneOrList<K> {
     }
 }
 
-/// It may be left out; null takes away what is there, and is `Some(None)`.
+/// Optional; null clears the current value, and parses as `Some(None)`.
 pub struct Nullable<K>(PhantomData<K>);
 
-impl<K: Kind> Kind for Nullable<K> {
+impl<K: BodyType> BodyType for Nullable<K> {
     type Out = Option<Option<K::Out>>;
     const SCHEMA: Schema = Schema::Nullable(&K::SCHEMA);
     const REQUIRED: bool = false;
@@ -267,10 +271,10 @@ impl<K: Kind> Kind for Nullable<K> {
     }
 }
 
-/// A list that may be left out; null is an empty one.
+/// An optional list; null is an empty list.
 pub struct OrEmpty<K>(PhantomData<K>);
 
-impl<K: Kind> Kind for OrEmpty<K> {
+impl<K: BodyType> BodyType for OrEmpty<K> {
     type Out = Option<Vec<K::Out>>;
     const SCHEMA: Schema = Schema::Nullable(&List::<K>::SCHEMA);
     const REQUIRED: bool = false;
@@ -285,7 +289,7 @@ impl<K: Kind> Kind for OrEmpty<K> {
 /// A list of `MIN` to `MAX` items.
 pub struct List<K, const MIN: usize = 0, const MAX: usize = { usize::MAX }>(PhantomData<K>);
 
-impl<K: Kind, const MIN: usize, const MAX: usize> Kind for List<K, MIN, MAX> {
+impl<K: BodyType, const MIN: usize, const MAX: usize> BodyType for List<K, MIN, MAX> {
     type Out = Vec<K::Out>;
     const SCHEMA: Schema = Schema::List(&K::SCHEMA, MIN, MAX);
     fn read(value: Value) -> Option<Vec<K::Out>> {
@@ -296,10 +300,10 @@ impl<K: Kind, const MIN: usize, const MAX: usize> Kind for List<K, MIN, MAX> {
     }
 }
 
-/// A list in which nothing is twice.
+/// A list without duplicates.
 pub struct Set<K>(PhantomData<K>);
 
-impl<K: Kind> Kind for Set<K> {
+impl<K: BodyType> BodyType for Set<K> {
     type Out = Vec<K::Out>;
     const SCHEMA: Schema = Schema::Set(&K::SCHEMA);
     fn read(value: Value) -> Option<Vec<K::Out>> {
@@ -307,13 +311,13 @@ impl<K: Kind> Kind for Set<K> {
     }
 }
 
-/// Values by names of 1 to `MAX` characters.
+/// A map whose keys have 1 to `MAX` characters.
 pub struct ByName<K, const MAX: usize>(PhantomData<K>);
 
-impl<K: Kind, const MAX: usize> Kind for ByName<K, MAX> {
+impl<K: BodyType, const MAX: usize> BodyType for ByName<K, MAX> {
     type Out = BTreeMap<String, K::Out>;
     const SCHEMA: Schema = Schema::Object(&Object::map(
-        &Form { what: "name", pattern: "^.+$", fits: |name| !name.is_empty() && name.chars().count() <= MAX },
+        &Form { name: "name", pattern: "^.+$", matches: |name| !name.is_empty() && name.chars().count() <= MAX },
         &K::SCHEMA,
         0,
     ));
@@ -325,31 +329,31 @@ impl<K: Kind, const MAX: usize> Kind for ByName<K, MAX> {
     }
 }
 
-/// What a body names: `{"port": {…}}`.
-pub trait Named {
-    /// One of it.
+/// A body object with a wrapper name: `{"port": {…}}`.
+pub trait NamedBody {
+    /// The singular name.
     const ONE: &'static str;
 }
 
-/// What a body may also have several of: `{"ports": [{…}, …]}`.
-pub trait Several: Named {
-    /// Several.
+/// A body object that also has a bulk form: `{"ports": [{…}, …]}`.
+pub trait BulkBody: NamedBody {
+    /// The plural name.
     const MANY: &'static str;
-    /// So many at most.
+    /// The maximum number of objects.
     const MANY_MAX: usize;
 }
 
 /// An object as the only member of a body, under its name.
 pub struct One<K>(PhantomData<K>);
 
-impl<K: Kind + Named> One<K> {
+impl<K: BodyType + NamedBody> One<K> {
     const OBJECT: Object = Object::of(
         &[Member { name: K::ONE, schema: K::SCHEMA, required: true, since: None, until: None, doc: "" }],
         &[],
     );
 }
 
-impl<K: Kind + Named> Kind for One<K> {
+impl<K: BodyType + NamedBody> BodyType for One<K> {
     type Out = K::Out;
     const SCHEMA: Schema = Schema::Object(&One::<K>::OBJECT);
     fn read(value: Value) -> Option<K::Out> {
@@ -360,10 +364,10 @@ impl<K: Kind + Named> Kind for One<K> {
     }
 }
 
-/// One object under its name, or a list of them under that of several.
+/// One object under its singular name, or a list under the plural name.
 pub struct OneOrMany<K>(PhantomData<K>);
 
-impl<K: Kind + Several> OneOrMany<K> {
+impl<K: BodyType + BulkBody> OneOrMany<K> {
     const ALL: Schema = Schema::List(&K::SCHEMA, 1, K::MANY_MAX);
     const OBJECT: Object = Object::of(
         &[Member { name: K::MANY, schema: OneOrMany::<K>::ALL, required: true, since: None, until: None, doc: "" }],
@@ -371,32 +375,32 @@ impl<K: Kind + Several> OneOrMany<K> {
     );
 }
 
-/// What a body had one or several of.
+/// The objects of a single or bulk body.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Those<T> {
-    /// All of them.
+pub struct BodyItems<T> {
+    /// The objects.
     pub all: Vec<T>,
-    /// Whether they came as a list, and so does the answer.
+    /// Whether the request was a list, in which case the response is one too.
     pub listed: bool,
 }
 
-impl<K: Kind + Several> Kind for OneOrMany<K> {
-    type Out = Those<K::Out>;
+impl<K: BodyType + BulkBody> BodyType for OneOrMany<K> {
+    type Out = BodyItems<K::Out>;
     const SCHEMA: Schema = Schema::OneOrMany(&One::<K>::OBJECT, &OneOrMany::<K>::OBJECT);
-    fn read(value: Value) -> Option<Those<K::Out>> {
+    fn read(value: Value) -> Option<BodyItems<K::Out>> {
         let Value::Object(mut outer) = value else { return None };
         match outer.remove(K::MANY) {
-            Some(all) => Some(Those { all: List::<K>::read(all)?, listed: true }),
-            None => Some(Those { all: vec![K::read(outer.remove(K::ONE)?)?], listed: false }),
+            Some(all) => Some(BodyItems { all: List::<K>::read(all)?, listed: true }),
+            None => Some(BodyItems { all: vec![K::read(outer.remove(K::ONE)?)?], listed: false }),
         }
     }
 }
 
-/// The body of a request, held to its schema.
+/// A request body, validated against its schema.
 #[derive(Clone, Debug)]
-pub struct Body<K: Kind>(pub K::Out);
+pub struct Body<K: BodyType>(pub K::Out);
 
-impl<K: Kind, S: Sync> FromRequest<S> for Body<K> {
+impl<K: BodyType, S: Sync> FromRequest<S> for Body<K> {
     type Rejection = Fault;
     async fn from_request(request: Request, state: &S) -> Result<Body<K>, Fault> {
         let cx = request.extensions().get::<RequestCx>().cloned();
@@ -406,10 +410,10 @@ impl<K: Kind, S: Sync> FromRequest<S> for Body<K> {
     }
 }
 
-/// What a document says, held to its schema.
-pub fn read<K: Kind>(value: Value, cx: &RequestCx) -> Result<K::Out, Fault> {
-    check(&value, &K::SCHEMA, cx.microversion).map_err(|mistake| mistake.fault(cx.dialect))?;
-    K::read(value).ok_or_else(|| Fault::internal("a body passed its check and cannot be read"))
+/// Validates a document against its schema and parses it.
+pub fn read<K: BodyType>(value: Value, cx: &RequestCx) -> Result<K::Out, Fault> {
+    check(&value, &K::SCHEMA, cx.microversion).map_err(|error| error.fault(cx.dialect))?;
+    K::read(value).ok_or_else(|| Fault::internal("a body passed validation but cannot be parsed"))
 }
 
 /// Declares a body, or an object in one: see [the module](mod@crate::body).
@@ -429,18 +433,18 @@ macro_rules! body {
         $vis struct $name {
             $(
                 $(#[doc = $doc])*
-                $vis $field: <$kind as $crate::body::Kind>::Out,
+                $vis $field: <$kind as $crate::body::BodyType>::Out,
             )*
         }
 
-        impl $crate::body::Kind for $name {
+        impl $crate::body::BodyType for $name {
             type Out = $name;
             const SCHEMA: $crate::schema::Schema = $crate::schema::Schema::Object(&$crate::schema::Object {
                 known: &[$($crate::schema::Member {
-                    required: <$kind as $crate::body::Kind>::REQUIRED,
+                    required: <$kind as $crate::body::BodyType>::REQUIRED,
                     doc: concat!("", $($doc),*),
                     $($edition: Some($crate::Microversion($major, $minor)),)*
-                    ..$crate::schema::Member::new($wire, <$kind as $crate::body::Kind>::SCHEMA)
+                    ..$crate::schema::Member::new($wire, <$kind as $crate::body::BodyType>::SCHEMA)
                 }),*],
                 required: &[],
                 named: None,
@@ -449,17 +453,17 @@ macro_rules! body {
             });
             fn read(value: $crate::body::Value) -> Option<$name> {
                 let $crate::body::Value::Object(mut members) = value else { return None };
-                Some($name { $($field: <$kind as $crate::body::Kind>::take(&mut members, $wire)?),* })
+                Some($name { $($field: <$kind as $crate::body::BodyType>::take(&mut members, $wire)?),* })
             }
         }
 
         $(
-            impl $crate::body::Named for $name {
+            impl $crate::body::NamedBody for $name {
                 const ONE: &'static str = $one;
             }
 
             $(
-                impl $crate::body::Several for $name {
+                impl $crate::body::BulkBody for $name {
                     const MANY: &'static str = $many;
                     const MANY_MAX: usize = $max;
                 }
@@ -476,30 +480,30 @@ mod tests {
     use crate::fault::Dialect;
 
     crate::body! {
-        /// Something to be made.
-        struct New in "thing" / "things" up to 2 {
+        /// A resource to create.
+        struct NewThing in "thing" / "things" up to 2 {
             /// Its name.
             "name" => name: Name,
             "size:gib" => size: Option<Count<1, 10>>,
             "tags" => tags: OrNull<List<Text<0, 3>>>,
             "owner" => owner: Nullable<Text<1, 3>> = since(2, 5),
-            "old" => old: Option<Truth> = until(2, 5),
-            "older" => older: OrBlank<Truth>,
+            "old" => old: Option<LenientBool> = until(2, 5),
+            "older" => older: OrBlank<LenientBool>,
             "near" => near: OrNull<OneOrList<Text<1, 3>>>,
-            "qos" => _qos: Unsupported,
+            "qos" => _qos: UnsupportedMember,
         }
     }
 
     crate::body! {
-        /// Something to which anything is attached.
-        struct Open {
+        /// A resource with arbitrary extra members.
+        struct OpenThing {
             "name" => name: Option<Text<0, 3>>,
             "*" => rest: Rest,
         }
     }
 
-    fn read<K: Kind>(value: Value, minor: u16) -> Result<K::Out, String> {
-        let wrong = |mistake: crate::schema::Mistake| mistake.fault(Dialect::Neutron).message.clone();
+    fn read<K: BodyType>(value: Value, minor: u16) -> Result<K::Out, String> {
+        let wrong = |error: crate::schema::ValidationError| error.fault(Dialect::Neutron).message.clone();
         check(&value, &K::SCHEMA, Microversion(2, minor)).map_err(wrong)?;
         Ok(K::read(value).expect("it has passed the check"))
     }
@@ -508,44 +512,47 @@ mod tests {
 
     #[test]
     fn bodies_are_read_as_declared() {
-        let new = read::<One<New>>(json!({ "thing": { "name": "a", "size:gib": "4", "owner": null } }), 5).unwrap();
+        let new =
+            read::<One<NewThing>>(json!({ "thing": { "name": "a", "size:gib": "4", "owner": null } }), 5).unwrap();
         assert_eq!((new.name.as_str(), new.size, new.tags, new.owner, new.old), ("a", Some(4), None, Some(None), None));
-        let many = read::<OneOrMany<New>>(json!({ "things": [{ "name": "a", "old": "yes" }, { "name": "b" }] }), 1);
-        let Those { all, listed } = many.unwrap();
+        let many =
+            read::<OneOrMany<NewThing>>(json!({ "things": [{ "name": "a", "old": "yes" }, { "name": "b" }] }), 1);
+        let BodyItems { all, listed } = many.unwrap();
         assert_eq!((all[0].old, all.len(), listed), (Some(true), 2, true));
-        let older =
-            |older: Value| read::<One<New>>(json!({ "thing": { "name": "a", "older": older } }), 1).map(|it| it.older);
+        let older = |older: Value| {
+            read::<One<NewThing>>(json!({ "thing": { "name": "a", "older": older } }), 1).map(|it| it.older)
+        };
         assert_eq!((older(json!("")), older(json!(null)), older(json!("True"))), (Ok(None), Ok(None), Ok(Some(true))));
         assert!(older(json!("maybe")).is_err());
         let near =
-            |near: Value| read::<One<New>>(json!({ "thing": { "name": "a", "near": near } }), 1).map(|it| it.near);
+            |near: Value| read::<One<NewThing>>(json!({ "thing": { "name": "a", "near": near } }), 1).map(|it| it.near);
         assert_eq!(near(json!("x")), Ok(Some(vec!["x".to_owned()])));
         assert_eq!(near(json!(["x", "y"])), Ok(Some(vec!["x".to_owned(), "y".to_owned()])));
         assert!(near(json!(["x", ""])).is_err() && near(json!(7)).is_err());
-        let open = read::<Open>(json!({ "name": "x", "email": 1 }), 1).unwrap();
+        let open = read::<OpenThing>(json!({ "name": "x", "email": 1 }), 1).unwrap();
         assert_eq!((open.name.as_deref(), open.rest.len()), (Some("x"), 1));
     }
 
     #[test]
-    fn what_is_not_declared_is_refused_by_name() {
-        let refused = |thing: Value| read::<One<New>>(json!({ "thing": thing }), 1).unwrap_err();
+    fn undeclared_members_are_rejected_by_name() {
+        let refused = |thing: Value| read::<One<NewThing>>(json!({ "thing": thing }), 1).unwrap_err();
         assert_eq!(refused(json!({ "name": "a", "colour": 1 })), "Unrecognized attribute(s) 'colour'");
         assert_eq!(refused(json!({ "name": "a", "owner": "x" })), "Unrecognized attribute(s) 'owner'");
         assert_eq!(refused(json!({})), "Failed to parse request. Required attribute 'name' not specified");
         assert_eq!(refused(json!({ "name": 1 })), "Invalid input for name. Reason: 1 is not a valid string.");
         assert_eq!(refused(json!({ "name": "a", "qos": "x" })), "The attribute qos is not supported by this cloud.");
         let many = json!({ "things": [{ "name": "a" }, { "name": "b" }, { "name": "c" }] });
-        assert!(read::<OneOrMany<New>>(many, 1).unwrap_err().contains("at most 2 are possible in one request"));
-        assert_eq!(read::<One<New>>(json!({}), 1).unwrap_err(), "Unable to find 'thing' in request body");
+        assert!(read::<OneOrMany<NewThing>>(many, 1).unwrap_err().contains("at most 2 are possible in one request"));
+        assert_eq!(read::<One<NewThing>>(json!({}), 1).unwrap_err(), "Unable to find 'thing' in request body");
     }
 
     #[test]
     fn declarations_describe_themselves() {
-        let schema = One::<New>::SCHEMA.to_json();
+        let schema = One::<NewThing>::SCHEMA.to_json();
         let thing = &schema["properties"]["thing"];
         assert_eq!(thing["required"], json!(["name"]));
         assert_eq!(thing["properties"]["name"]["description"], "Its name.");
         assert_eq!(thing["properties"]["owner"]["description"], "Since 2.5.");
-        assert_eq!(Open::SCHEMA.to_json()["properties"].as_object().unwrap().len(), 1);
+        assert_eq!(OpenThing::SCHEMA.to_json()["properties"].as_object().unwrap().len(), 1);
     }
 }

@@ -1,6 +1,7 @@
-//! What the API is, written from its routes: an OpenAPI document for each family, and what requests may say without any effect.
+//! The API description, generated from the routes: an OpenAPI document per family, including the parameters that are
+//! accepted but ignored.
 //!
-//! A route is described by the types that its handler takes ([`Input`]), so a new one is in the document unasked.
+//! A route is described by its handler's argument types ([`Input`]), so new routes are documented automatically.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -10,24 +11,24 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Uri};
 use serde_json::{Map, Value, json};
 
-use crate::body::{Body, Kind};
+use crate::body::{Body, BodyType};
 use crate::extract::{Caller, Json, Path, Query};
 use crate::fault::Fault;
 use crate::microversion::Microversion;
-use crate::repeat::{Again, Keyed};
+use crate::repeat::{IdempotentId, ReplayInfo};
 use crate::request::RequestCx;
 use crate::schema::Schema;
 
-/// What may stand in a query, or in a header.
+/// A query parameter or header.
 #[derive(Clone, Copy, Debug)]
 pub struct Param {
     /// Its name.
     pub name: &'static str,
-    /// What it does; of one that is ignored: why.
+    /// Its description or, if it is ignored, the reason.
     pub doc: &'static str,
     /// Whether it is a header.
     pub is_header: bool,
-    /// Whether OpenStack documents it, and it changes nothing here.
+    /// Whether OpenStack documents it but it has no effect here.
     pub is_ignored: bool,
 }
 
@@ -37,44 +38,44 @@ impl Param {
         Param { name, doc, is_header: false, is_ignored: false }
     }
 
-    /// A parameter that is taken and changes nothing.
+    /// A parameter that is accepted and ignored.
     pub const fn ignored(name: &'static str, why: &'static str) -> Param {
         Param { is_ignored: true, ..Param::new(name, why) }
     }
 
-    /// A header that is taken and changes nothing.
+    /// A header that is accepted and ignored.
     pub const fn ignored_header(name: &'static str, why: &'static str) -> Param {
         Param { is_header: true, ..Param::ignored(name, why) }
     }
 }
 
-/// The parameters of a list or another question.
+/// The parameters of a list or other request.
 pub trait Parameters {
-    /// All that are known.
+    /// All known parameters.
     const ALL: &'static [Param];
 }
 
-/// The query of a request, with what is known of it.
-pub struct Asked<P> {
+/// A request's query string, typed with its declared parameters.
+pub struct QueryParams<P> {
     /// Names and values, decoded, in their order.
     pub pairs: Vec<(String, String)>,
-    /// As it came.
+    /// The raw query string.
     pub raw: Option<String>,
     of: PhantomData<P>,
 }
 
-impl<P: Parameters, S: Send + Sync> FromRequestParts<S> for Asked<P> {
+impl<P: Parameters, S: Send + Sync> FromRequestParts<S> for QueryParams<P> {
     type Rejection = Fault;
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Asked<P>, Fault> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<QueryParams<P>, Fault> {
         let Query(pairs) = Query::<Vec<(String, String)>>::from_request_parts(parts, state).await?;
-        Ok(Asked { pairs, raw: parts.uri.query().map(str::to_owned), of: PhantomData })
+        Ok(QueryParams { pairs, raw: parts.uri.query().map(str::to_owned), of: PhantomData })
     }
 }
 
-/// What is known of a route.
+/// The description of a route.
 #[derive(Clone, Debug, Default)]
 pub struct Description {
-    /// What its body must be.
+    /// The schema of its body.
     pub body: Option<&'static Schema>,
     /// Its query as a schema.
     pub query: Option<&'static Schema>,
@@ -84,19 +85,19 @@ pub struct Description {
     pub needs_token: bool,
 }
 
-/// A part of what a handler takes.
+/// A handler argument.
 pub trait Input {
-    /// Adds what it says of the route.
+    /// Adds its contribution to the route's description.
     fn describe(_route: &mut Description) {}
 }
 
-impl<K: Kind> Input for Body<K> {
+impl<K: BodyType> Input for Body<K> {
     fn describe(route: &mut Description) {
         route.body = Some(const { &K::SCHEMA });
     }
 }
 
-impl<P: Parameters> Input for Asked<P> {
+impl<P: Parameters> Input for QueryParams<P> {
     fn describe(route: &mut Description) {
         route.params.extend(P::ALL);
     }
@@ -120,17 +121,17 @@ impl<T> Input for Query<T> {}
 impl Input for RawQuery {}
 impl Input for RequestCx {}
 impl Input for Microversion {}
-impl Input for Again {}
-impl Input for Keyed {}
+impl Input for ReplayInfo {}
+impl Input for IdempotentId {}
 impl Input for HeaderMap {}
 impl Input for Method {}
 impl Input for Uri {}
 impl Input for Request {}
 impl Input for axum::body::Body {}
 
-/// All that a handler takes, as axum's `Handler` names it.
+/// The tuple of a handler's arguments, as in axum's `Handler`.
 pub trait Inputs {
-    /// What it says of its route.
+    /// The description of its route.
     fn description() -> Description;
 }
 
@@ -161,8 +162,8 @@ inputs!(A B C D E F);
 inputs!(A B C D E F G);
 inputs!(A B C D E F G H);
 
-/// A family's document.
-pub(crate) fn openapi(title: &str, server: &str, newest: Option<Microversion>, routes: &[Described]) -> Value {
+/// A family's OpenAPI document.
+pub(crate) fn openapi(title: &str, server: &str, newest: Option<Microversion>, routes: &[DescribedRoute]) -> Value {
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
     for route in routes {
         let method = route.method.as_str().to_ascii_lowercase();
@@ -179,33 +180,34 @@ pub(crate) fn openapi(title: &str, server: &str, newest: Option<Microversion>, r
 
 /// A route with its description.
 #[derive(Clone, Debug)]
-pub struct Described {
+pub struct DescribedRoute {
     /// The method.
     pub method: Method,
-    /// The path, below the family's own.
+    /// The path, relative to the family's prefix.
     pub path: String,
-    /// What is known of it.
+    /// Its description.
     pub about: Description,
 }
 
-fn operation(route: &Described) -> Value {
-    let Described { path, about, .. } = route;
+fn operation(route: &DescribedRoute) -> Value {
+    let DescribedRoute { path, about, .. } = route;
     let within = path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     let in_path = within.map(|name| {
         let name = name.trim_start_matches('*');
         json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } })
     });
-    let given = about.params.iter().map(|param| {
-        let place = if param.is_header { "header" } else { "query" };
+    let declared = about.params.iter().map(|param| {
+        let location = if param.is_header { "header" } else { "query" };
         let before = if param.is_ignored { "Without effect: " } else { "" };
         let text = format!("{before}{}", param.doc.trim());
-        json!({ "name": param.name, "in": place, "description": text, "schema": { "type": "string" } })
+        json!({ "name": param.name, "in": location, "description": text, "schema": { "type": "string" } })
     });
-    let asked = about.query.map(Schema::to_json).unwrap_or_default();
-    let asked = asked["properties"].as_object().cloned().unwrap_or_default();
-    let asked = asked.into_iter().map(|(name, schema)| json!({ "name": name, "in": "query", "schema": schema }));
-    let parameters: Vec<Value> = in_path.chain(given).chain(asked).collect();
-    let mut operation = json!({ "responses": { "default": { "description": "The answer, or an error." } } });
+    let from_schema = about.query.map(Schema::to_json).unwrap_or_default();
+    let from_schema = from_schema["properties"].as_object().cloned().unwrap_or_default();
+    let from_schema =
+        from_schema.into_iter().map(|(name, schema)| json!({ "name": name, "in": "query", "schema": schema }));
+    let parameters: Vec<Value> = in_path.chain(declared).chain(from_schema).collect();
+    let mut operation = json!({ "responses": { "default": { "description": "The response, or an error." } } });
     if !parameters.is_empty() {
         operation["parameters"] = json!(parameters);
     }

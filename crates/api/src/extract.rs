@@ -1,4 +1,4 @@
-//! What handlers take from a request: who is calling, a bounded body, the path, the query.
+//! Extractors for handlers: the caller, a size-limited body, the path and the query.
 //!
 //! Every failure is a [`Fault`], so it is rendered in the family's dialect.
 
@@ -18,25 +18,24 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::fault::{Dialect, Fault};
-use crate::repeat::Again;
+use crate::repeat::ReplayInfo;
 use crate::request::RequestCx;
 
-/// The most bytes of a JSON body. The largest honest one is a server with 64 KiB of user data in base64.
+/// The maximum size of a JSON body. The largest legitimate one is a server with 64 KiB of user data in base64.
 pub const JSON_BYTES_MAX: usize = 1024 * 1024;
-/// Bodies up to here are read whatever else goes on: every honest one is smaller.
+/// Bodies up to this size are read regardless of load; every legitimate one is smaller.
 pub const SMALL_BODY_BYTES_MAX: usize = 128 * 1024;
-/// What all larger bodies that are on their way to one family may take together. Who finds no room waits, within the time
-/// that it has to send.
+/// The total memory for larger bodies in flight to one family. A request that exceeds it waits, up to its read timeout.
 pub const LARGE_BODIES_BYTES_MAX: usize = 32 * JSON_BYTES_MAX;
 /// How long a client may take to send a JSON body.
 pub const JSON_READ_SPAN_MAX: std::time::Duration = std::time::Duration::from_secs(20);
-/// The most bytes of a token. Ours have a few hundred.
+/// The maximum length of a token. Ours have a few hundred bytes.
 pub const TOKEN_BYTES_MAX: usize = 4096;
 
 const TOKEN: HeaderName = HeaderName::from_static("x-auth-token");
 const SERVICE_TOKEN: HeaderName = HeaderName::from_static("x-service-token");
 
-/// Who is calling. A request without a good token is answered with 401 before the handler runs.
+/// The authenticated caller. A request without a valid token gets a 401 before the handler runs.
 #[derive(Clone, Debug)]
 pub struct Caller(pub Arc<identity::Caller>);
 
@@ -47,7 +46,7 @@ impl Deref for Caller {
     }
 }
 
-/// The token of a request, if it has one that can be one.
+/// The token of a request, if it has one of plausible length.
 pub fn token_in(headers: &HeaderMap) -> Option<&str> {
     let token = headers.get(TOKEN)?.to_str().ok()?.trim();
     (!token.is_empty() && token.len() <= TOKEN_BYTES_MAX).then_some(token)
@@ -62,15 +61,15 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     }
 }
 
-/// Who owns `token`, if it may be used for this request: an application credential may be for some requests only.
+/// Authenticates `token`, and checks the access rules of its application credential against this request.
 pub(crate) async fn caller_of(cx: &RequestCx, parts: &Parts, token: &str) -> Result<Arc<identity::Caller>, Fault> {
     let caller = cx.platform.auth.authenticate(token).await?;
     let (services, method, path) = (cx.dialect.services(), parts.method.as_str(), parts.uri.path());
     let path = path.strip_prefix(&*cx.root).unwrap_or(path);
-    // What answers a request that has happened was not asked for by the client.
-    let is_permitted = services.iter().any(|service| caller.may_ask(service, method, path))
-        || parts.extensions.get::<Again>().is_some();
-    if is_permitted || is_of_service(cx, &parts.headers).await {
+    // The internal request that rebuilds a replayed response is exempt, since the client did not send it.
+    let is_permitted = services.iter().any(|service| caller.allows_request(service, method, path))
+        || parts.extensions.get::<ReplayInfo>().is_some();
+    if is_permitted || has_service_token(cx, &parts.headers).await {
         return Ok(caller);
     }
     let service = services.join(", ");
@@ -79,14 +78,14 @@ pub(crate) async fn caller_of(cx: &RequestCx, parts: &Parts, token: &str) -> Res
     Err(Fault::unauthorized(text))
 }
 
-/// Whether a service of the cloud passes on what its user has asked it for: it shows a token of its own.
-async fn is_of_service(cx: &RequestCx, headers: &HeaderMap) -> bool {
+/// Whether a service forwards the request for its user, as shown by a valid service token.
+async fn has_service_token(cx: &RequestCx, headers: &HeaderMap) -> bool {
     let Some(token) = headers.get(SERVICE_TOKEN).and_then(|value| value.to_str().ok()) else { return false };
     token.len() <= TOKEN_BYTES_MAX
         && cx.platform.auth.authenticate(token.trim()).await.is_ok_and(|caller| caller.has_role("service"))
 }
 
-/// A JSON body: taken from a request within bounds, or written into an answer.
+/// A JSON body: size-limited in a request, or serialized in a response.
 #[derive(Clone, Debug)]
 pub struct Json<T>(pub T);
 
@@ -103,7 +102,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fault> {
     serde_json::from_slice(bytes).map_err(|_| {
-        // The slow way only for those who have to be told where they went wrong.
+        // Use the slower, path-tracking parser only to report errors.
         let mut reader = serde_json::Deserializer::from_slice(bytes);
         match serde_path_to_error::deserialize::<_, T>(&mut reader) {
             Ok(_) => Fault::bad_request("Malformed JSON: something follows the document."),
@@ -151,31 +150,31 @@ pub async fn read_body(cx: &RequestCx, headers: &HeaderMap, body: Body, bytes_ma
         .timeout_at(world.now() + JSON_READ_SPAN_MAX, collect(cx, body, bytes_max))
         .await
         .map_err(|_| Fault::new(StatusCode::REQUEST_TIMEOUT, "The body did not arrive in time."))?
-        .map_err(|broken| match broken {
-            Broken::TooLarge => too_large(),
-            Broken::Cut => Fault::bad_request("The body ended early."),
+        .map_err(|failure| match failure {
+            ReadFailure::TooLarge => too_large(),
+            ReadFailure::Truncated => Fault::bad_request("The body ended early."),
         })?;
     cx.body_read.store(true, Ordering::Relaxed);
     Ok(bytes)
 }
 
-enum Broken {
+enum ReadFailure {
     TooLarge,
-    Cut,
+    Truncated,
 }
 
-async fn collect(cx: &RequestCx, mut body: Body, bytes_max: usize) -> Result<Bytes, Broken> {
-    let mut room = None;
+async fn collect(cx: &RequestCx, mut body: Body, bytes_max: usize) -> Result<Bytes, ReadFailure> {
+    let mut permit = None;
     let mut first = Bytes::new();
     let mut rest = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(|_| Broken::Cut)?.into_data() else { continue };
+        let Ok(data) = frame.map_err(|_| ReadFailure::Truncated)?.into_data() else { continue };
         if first.len() + rest.len() + data.len() > bytes_max {
-            return Err(Broken::TooLarge);
+            return Err(ReadFailure::TooLarge);
         }
-        if room.is_none() && first.len() + rest.len() + data.len() > SMALL_BODY_BYTES_MAX {
-            let wanted = u32::try_from(bytes_max.min(LARGE_BODIES_BYTES_MAX)).unwrap_or(u32::MAX);
-            room = Some(cx.large_bodies.acquire_many(wanted).await.expect("the semaphore is never closed"));
+        if permit.is_none() && first.len() + rest.len() + data.len() > SMALL_BODY_BYTES_MAX {
+            let permits = u32::try_from(bytes_max.min(LARGE_BODIES_BYTES_MAX)).unwrap_or(u32::MAX);
+            permit = Some(cx.large_bodies.acquire_many(permits).await.expect("the semaphore is never closed"));
             rest.reserve(bytes_max.min(JSON_BYTES_MAX) - rest.len());
         }
         if first.is_empty() && rest.is_empty() {
@@ -198,13 +197,13 @@ impl<T: Serialize> IntoResponse for Json<T> {
                 response
             }
             Err(error) => {
-                Fault::internal(format_args!("an answer could not be written as JSON: {error}")).into_response()
+                Fault::internal(format_args!("a response could not be serialized as JSON: {error}")).into_response()
             }
         }
     }
 }
 
-/// Parts of the path. One that cannot be what it should be names nothing: 404.
+/// Path parameters. A malformed one yields 404.
 #[derive(Clone, Debug)]
 pub struct Path<T>(pub T);
 
@@ -218,7 +217,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T>
     }
 }
 
-/// The query, decoded into `T`. What does not fit is a 400.
+/// The query, decoded into `T`. A mismatch yields 400.
 #[derive(Clone, Debug)]
 pub struct Query<T>(pub T);
 

@@ -1,7 +1,7 @@
-//! The one layer around each family: request id, version negotiation, faults in the family's dialect, a guard against
-//! panics, and what the observer wants to know.
+//! The single layer around each API family: request id, version negotiation, error rendering in the family's dialect,
+//! panic handling, and reporting to the observer.
 //!
-//! It is one service with one boxed future, not a tower of layers: every request passes here.
+//! It is one service with one boxed future rather than a stack of layers, because every request passes through it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,50 +21,50 @@ use tokio::sync::Semaphore;
 use tower::{Layer, Service};
 
 use crate::cors::{self, Origins};
-use crate::fault::{Carried, Dialect, Fault};
+use crate::fault::{Dialect, Fault, PendingFault};
 use crate::microversion::{Microversion, Negotiation};
 use crate::once;
 use crate::platform::Platform;
-use crate::repeat::{Repeatable, Riding};
+use crate::repeat::{RepeatableRoute, WithCommitHook};
 use crate::request::{RequestCx, check_head};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-openstack-request-id");
 const COMPUTE_REQUEST_ID: HeaderName = HeaderName::from_static("x-compute-request-id");
 
-/// What one family has of its own.
+/// The configuration and state of one family.
 #[derive(Clone)]
 pub(crate) struct Family {
     pub(crate) dialect: Dialect,
-    /// Where its service begins on the site: `/compute`, or nothing for a family alone.
+    /// The service's path prefix, such as `/compute`; empty for a standalone family.
     pub(crate) root: Arc<str>,
     pub(crate) negotiation: Option<Negotiation>,
     pub(crate) platform: Arc<Platform>,
     pub(crate) large_bodies: Arc<Semaphore>,
-    /// What its `POST`s say about being repeated, by path.
-    pub(crate) repeats: Arc<BTreeMap<String, Repeatable>>,
-    /// What answers one that has happened.
-    pub(crate) shown: Riding<Router>,
-    /// The methods of each path, in families that know no `HEAD` and tell exactly what there is.
+    /// The replay policies of its `POST`s, by path.
+    pub(crate) repeats: Arc<BTreeMap<String, RepeatableRoute>>,
+    /// The router that rebuilds the responses of completed requests.
+    pub(crate) replay_router: WithCommitHook<Router>,
+    /// The methods of each path, for families that do not support `HEAD` and report an exact `Allow`.
     pub(crate) methods: Arc<BTreeMap<String, String>>,
-    /// Whose pages may use it.
+    /// The allowed CORS origins.
     pub(crate) origins: Origins,
 }
 
 impl<S> Layer<S> for Family {
-    type Service = Wrapped<S>;
-    fn layer(&self, inner: S) -> Wrapped<S> {
-        Wrapped { family: Arc::new(self.clone()), inner }
+    type Service = FamilyService<S>;
+    fn layer(&self, inner: S) -> FamilyService<S> {
+        FamilyService { family: Arc::new(self.clone()), inner }
     }
 }
 
-/// A service inside of its family's layer.
+/// A service wrapped in its family's layer.
 #[derive(Clone)]
-pub(crate) struct Wrapped<S> {
+pub(crate) struct FamilyService<S> {
     family: Arc<Family>,
     inner: S,
 }
 
-impl<S> Service<Request> for Wrapped<S>
+impl<S> Service<Request> for FamilyService<S>
 where
     S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send,
@@ -82,12 +82,12 @@ where
         // The clone stays behind for the next request: `self.inner` is the one that was polled ready.
         let clone = self.inner.clone();
         let inner = std::mem::replace(&mut self.inner, clone);
-        Box::pin(async move { Ok(family.answer(request, inner).await) })
+        Box::pin(async move { Ok(family.handle(request, inner).await) })
     }
 }
 
 impl Family {
-    async fn answer<S>(&self, mut request: Request, mut inner: S) -> Response
+    async fn handle<S>(&self, mut request: Request, mut inner: S) -> Response
     where
         S: Service<Request, Response = Response, Error = Infallible> + Send,
         S::Future: Send,
@@ -112,13 +112,13 @@ impl Family {
             if let Err(fault) = negotiated {
                 return Ok(fault.into_response());
             }
-            if let Some(answer) = self.unheard(&request, route) {
+            if let Some(answer) = self.early_response(&request, route) {
                 return Ok(answer);
             }
             match self.repeats.get(route).filter(|_| once::has_key(&request)) {
                 Some(repeatable) => {
-                    let known = once::Known { repeatable, shown: &self.shown };
-                    Ok(once::answer(&cx, &known, request, &mut inner).await)
+                    let route_replay = once::RouteReplay { repeatable, replay_router: &self.replay_router };
+                    Ok(once::answer(&cx, &route_replay, request, &mut inner).await)
                 }
                 None => inner.call(request).await,
             }
@@ -127,18 +127,19 @@ impl Family {
             Ok(Ok(response)) => response,
             Ok(Err(never)) => match never {},
             Err(panic) => {
-                let said = panic.downcast_ref::<&str>().copied();
-                let said = said.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("nothing");
-                let fault = Fault::internal(format_args!("{} {method} {route} panicked: {said}", cx.request_id));
+                let message = panic.downcast_ref::<&str>().copied();
+                let message =
+                    message.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("nothing");
+                let fault = Fault::internal(format_args!("{} {method} {route} panicked: {message}", cx.request_id));
                 fault.into_response()
             }
         };
         let mut response = self.finish(&cx, version, response);
         if let Some(origin) = origin {
-            cors::greet(response.headers_mut(), origin);
+            cors::allow_origin(response.headers_mut(), origin);
         }
         if with_body && !cx.body_read.load(Ordering::Relaxed) {
-            // Nobody reads what is left of the body: who would send another request behind it is told so.
+            // The rest of the body is never read, so the connection cannot be reused.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         let took = self.platform.world.now().since(cx.received);
@@ -146,13 +147,13 @@ impl Family {
         response
     }
 
-    /// The answer to what no handler hears: a browser that asks for a page, a method that the path does not have.
-    fn unheard(&self, request: &Request, route: &str) -> Option<Response> {
-        if let Some(answer) = self.origins.answer(request) {
+    /// Responds without a handler to a CORS preflight, or to a method that the path lacks.
+    fn early_response(&self, request: &Request, route: &str) -> Option<Response> {
+        if let Some(answer) = self.origins.preflight(request) {
             return Some(answer);
         }
         let (method, methods) = (request.method().as_str(), self.methods.get(route)?);
-        if methods.split(", ").any(|known| known == method) {
+        if methods.split(", ").any(|route_replay| route_replay == method) {
             return None;
         }
         let text = format!("The method {method} is not allowed for this resource.");
@@ -164,13 +165,13 @@ impl Family {
     }
 
     fn finish(&self, cx: &RequestCx, version: Microversion, mut response: Response) -> Response {
-        if let Some(Carried(fault)) = response.extensions_mut().remove::<Carried>() {
+        if let Some(PendingFault(fault)) = response.extensions_mut().remove::<PendingFault>() {
             let head = std::mem::take(response.headers_mut());
             response = fault.render(self.dialect, cx, head);
         }
         let unauthorized = response.status() == StatusCode::UNAUTHORIZED;
         let headers = response.headers_mut();
-        self.name_request(cx, headers);
+        self.add_request_id(cx, headers);
         if let Some(negotiation) = &self.negotiation
             && !(unauthorized && self.dialect == Dialect::Nova)
         {
@@ -179,7 +180,7 @@ impl Family {
         response
     }
 
-    fn name_request(&self, cx: &RequestCx, headers: &mut HeaderMap) {
+    fn add_request_id(&self, cx: &RequestCx, headers: &mut HeaderMap) {
         let Ok(id) = HeaderValue::from_str(&cx.request_id) else { return };
         if self.dialect == Dialect::Nova {
             headers.insert(COMPUTE_REQUEST_ID, id.clone());
@@ -188,7 +189,7 @@ impl Family {
     }
 }
 
-/// Whether something follows a request's head.
+/// Whether a request has a body.
 fn has_body(headers: &HeaderMap) -> bool {
     headers.contains_key(TRANSFER_ENCODING) || headers.get(CONTENT_LENGTH).is_some_and(|length| length != "0")
 }

@@ -1,7 +1,7 @@
 //! Errors, and the dialects that they are written in.
 //!
-//! A [`Fault`] says what went wrong in the abstract; it becomes a body only in the layer around its family, which knows
-//! the [`Dialect`] and the request's id. So shared code (extractors, stores) fails alike everywhere.
+//! A [`Fault`] describes an error independently of its format. It is rendered only in its family's layer, which knows
+//! the [`Dialect`] and the request id. So shared code, such as extractors and stores, fails consistently in every API.
 
 use std::borrow::Cow;
 use std::ops::{Deref, DerefMut};
@@ -16,7 +16,7 @@ use crate::accept;
 use crate::microversion::Microversion;
 use crate::request::RequestCx;
 
-/// How an API family writes its errors.
+/// The error format of an API family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     /// `{"error": {"code", "message", "title"}}`
@@ -34,7 +34,7 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// The types of the service that speaks it, as the catalog has them.
+    /// The catalog types of the service that uses it.
     pub const fn services(self) -> &'static [&'static str] {
         match self {
             Dialect::Keystone => &["identity"],
@@ -47,53 +47,53 @@ impl Dialect {
     }
 }
 
-/// How a client reads errors.
+/// The media type in which errors are rendered for a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reads {
-    /// As programs do.
+pub(crate) enum ErrorFormat {
+    /// JSON.
     Json,
-    /// As a page.
+    /// An HTML page.
     Html,
-    /// As bare text.
+    /// Plain text.
     Plain,
 }
 
-impl Reads {
-    /// Placement's clients may choose; all others get what their family writes.
-    pub(crate) fn of(dialect: Dialect, headers: &HeaderMap) -> Reads {
+impl ErrorFormat {
+    /// Placement's clients may negotiate the format; all others get their family's.
+    pub(crate) fn of(dialect: Dialect, headers: &HeaderMap) -> ErrorFormat {
         let choice = headers.get(ACCEPT).filter(|accept| !matches!(accept.as_bytes(), b"" | b"*/*"));
         match (dialect, choice) {
-            (Dialect::Glance, _) => Reads::Html,
+            (Dialect::Glance, _) => ErrorFormat::Html,
             (Dialect::Placement, Some(_)) => match accept::best(headers, &["text/html", "application/json"]) {
-                Some("text/html") => Reads::Html,
-                Some(_) => Reads::Json,
-                None => Reads::Plain,
+                Some("text/html") => ErrorFormat::Html,
+                Some(_) => ErrorFormat::Json,
+                None => ErrorFormat::Plain,
             },
             (Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Placement | Dialect::Cinder, _) => {
-                Reads::Json
+                ErrorFormat::Json
             }
         }
     }
 }
 
-/// An error answer: [`Details`] behind one pointer, so that results which may fail stay small.
+/// An error response: boxed [`Details`], which keeps `Result`s small.
 #[derive(Clone, Debug)]
 pub struct Fault(Box<Details>);
 
-/// What a [`Fault`] derefs to.
+/// The target that a [`Fault`] derefs to.
 #[derive(Clone, Debug)]
 pub struct Details {
     /// The status.
     pub status: StatusCode,
-    /// The dialect's own word for it (Nova's wrapper, Neutron's type, Placement's code); empty: derived from the status.
+    /// The dialect's error name (Nova's wrapper, Neutron's type, Placement's code); empty: derived from the status.
     pub kind: Cow<'static, str>,
-    /// What happened and what to do, for people.
+    /// The human-readable cause and fix.
     pub message: String,
-    /// Headers of the answer beyond the usual ones.
+    /// Additional response headers.
     pub headers: HeaderMap,
     /// More members for the innermost object of the body.
     pub extra: Vec<(&'static str, Value)>,
-    /// A quota stands behind it: Nova and Neutron disagree about its status.
+    /// Whether it is a quota error, for which Nova and Neutron use different statuses.
     over_quota: bool,
 }
 
@@ -123,7 +123,7 @@ impl Fault {
         }))
     }
 
-    /// With the dialect's own word for it.
+    /// Sets the dialect's error name.
     #[must_use]
     pub fn kind(mut self, kind: &'static str) -> Fault {
         self.kind = Cow::Borrowed(kind);
@@ -148,7 +148,7 @@ impl Fault {
     pub fn bad_request(message: impl Into<String>) -> Fault {
         Fault::new(StatusCode::BAD_REQUEST, message)
     }
-    /// 401. The layer adds where to get a token.
+    /// 401. The layer adds the `WWW-Authenticate` header.
     pub fn unauthorized(message: impl Into<String>) -> Fault {
         Fault::new(StatusCode::UNAUTHORIZED, message)
     }
@@ -172,13 +172,13 @@ impl Fault {
     pub fn bad_media_type(message: impl Into<String>) -> Fault {
         Fault::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message)
     }
-    /// A quota is used up: 403, but 409 where Neutron is spoken.
+    /// A quota is exceeded: 403, or 409 in Neutron's dialect.
     pub fn over_quota(message: impl Into<String>) -> Fault {
         let mut fault = Fault::new(StatusCode::FORBIDDEN, message);
         fault.over_quota = true;
         fault
     }
-    /// 503: nothing happened, it may be sent again.
+    /// 503: nothing was changed, and the request may be retried.
     pub fn unavailable(message: impl Into<String>) -> Fault {
         Fault::new(StatusCode::SERVICE_UNAVAILABLE, message).header(RETRY_AFTER, HeaderValue::from_static("1"))
     }
@@ -186,31 +186,31 @@ impl Fault {
     pub fn not_implemented(message: impl Into<String>) -> Fault {
         Fault::new(StatusCode::NOT_IMPLEMENTED, message)
     }
-    /// 500. The reason goes to the log; the caller learns only that it is our fault, and the request's id.
+    /// 500. The reason is logged; the caller sees only a generic message and the request id.
     pub fn internal(reason: impl std::fmt::Display) -> Fault {
-        tracing::error!(%reason, "a request failed for a reason of our own");
+        tracing::error!(%reason, "a request failed with an internal error");
         Fault::new(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "The service failed for a reason of its own. Tell its operator the id of this request.",
+            "The service had an internal error. Report the id of this request to its operator.",
         )
     }
 
-    /// The answer in `dialect`. `head` holds headers that were set already.
+    /// Renders the response in `dialect`. `head` contains the headers that were already set.
     pub(crate) fn render(mut self, dialect: Dialect, cx: &RequestCx, mut head: HeaderMap) -> Response {
         let status = if self.over_quota && dialect == Dialect::Neutron { StatusCode::CONFLICT } else { self.status };
-        let (content_type, body) = match cx.reads {
-            Reads::Html if status != StatusCode::UNAUTHORIZED => ("text/html; charset=UTF-8", self.html(status)),
-            Reads::Plain if status != StatusCode::UNAUTHORIZED => {
+        let (content_type, body) = match cx.error_format {
+            ErrorFormat::Html if status != StatusCode::UNAUTHORIZED => ("text/html; charset=UTF-8", self.html(status)),
+            ErrorFormat::Plain if status != StatusCode::UNAUTHORIZED => {
                 let text = format!("{} {}\n\n{}\n", status.as_u16(), title(status), self.message);
                 ("text/plain; charset=UTF-8", text)
             }
-            Reads::Json | Reads::Html | Reads::Plain => {
+            ErrorFormat::Json | ErrorFormat::Html | ErrorFormat::Plain => {
                 ("application/json", self.json(dialect, status, cx).to_string())
             }
         };
         if status == StatusCode::UNAUTHORIZED {
-            let place = format!("Keystone uri=\"{}/identity/v3\"", cx.platform.public_url);
-            if let Ok(value) = HeaderValue::from_str(&place) {
+            let challenge = format!("Keystone uri=\"{}/identity/v3\"", cx.platform.public_url);
+            if let Ok(value) = HeaderValue::from_str(&challenge) {
                 head.insert(WWW_AUTHENTICATE, value);
             }
         }
@@ -284,7 +284,7 @@ impl Fault {
     }
 }
 
-/// OpenStack's clients print the title, so it is the usual phrase.
+/// OpenStack clients print the title, so use the customary phrase.
 fn title(status: StatusCode) -> &'static str {
     match status {
         StatusCode::PAYLOAD_TOO_LARGE => "Request Entity Too Large",
@@ -327,22 +327,22 @@ impl IntoResponse for Fault {
     fn into_response(self) -> Response {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = self.status;
-        response.extensions_mut().insert(Carried(self));
+        response.extensions_mut().insert(PendingFault(self));
         response
     }
 }
 
-/// `response` as its client gets it, but for what every answer has.
+/// Renders the fault in `response`, if any, without adding the common headers.
 pub(crate) fn rendered(cx: &RequestCx, mut response: Response) -> Response {
-    match response.extensions_mut().remove::<Carried>() {
-        Some(Carried(fault)) => fault.render(cx.dialect, cx, std::mem::take(response.headers_mut())),
+    match response.extensions_mut().remove::<PendingFault>() {
+        Some(PendingFault(fault)) => fault.render(cx.dialect, cx, std::mem::take(response.headers_mut())),
         None => response,
     }
 }
 
-/// A fault on its way through the response's extensions.
+/// A fault stored in the response's extensions until it is rendered.
 #[derive(Clone)]
-pub(crate) struct Carried(pub(crate) Fault);
+pub(crate) struct PendingFault(pub(crate) Fault);
 
 impl From<store::ReadError> for Fault {
     fn from(error: store::ReadError) -> Fault {
@@ -357,7 +357,7 @@ impl From<store::DecodeError> for Fault {
     }
 }
 
-/// For commits whose conflicts were handled before: what is left is that it cannot be done now, or a defect.
+/// For commits whose conflicts the caller has already handled: the remaining errors are temporary, or bugs.
 impl From<store::CommitError> for Fault {
     fn from(error: store::CommitError) -> Fault {
         match error {
@@ -370,7 +370,7 @@ impl From<store::CommitError> for Fault {
                 Fault::unavailable(store::UNWRITABLE)
             }
             store::CommitError::Unknown { .. } => {
-                tracing::warn!(%error, "a request could not be decided");
+                tracing::warn!(%error, "the outcome of a request's commit is unknown");
                 Fault::unavailable(store::UNDECIDED)
             }
             store::CommitError::Invalid(reason @ store::TxnError::NeedsFormat { .. }) => {
@@ -381,13 +381,13 @@ impl From<store::CommitError> for Fault {
     }
 }
 
-impl From<store::Undecided> for Fault {
-    fn from(undecided: store::Undecided) -> Fault {
+impl From<store::DecideError> for Fault {
+    fn from(undecided: store::DecideError) -> Fault {
         match undecided {
-            store::Undecided::Unreadable(error) => error.into(),
-            store::Undecided::Contended(key) => store::CommitError::Conflict { index: 0, key }.into(),
-            store::Undecided::Refused(error) => error.into(),
-            store::Undecided::Unknown(reason) => store::CommitError::Unknown { reason }.into(),
+            store::DecideError::Unreadable(error) => error.into(),
+            store::DecideError::Contended(key) => store::CommitError::Conflict { index: 0, key }.into(),
+            store::DecideError::Refused(error) => error.into(),
+            store::DecideError::Unknown(reason) => store::CommitError::Unknown { reason }.into(),
         }
     }
 }
@@ -398,7 +398,7 @@ impl From<identity::AuthError> for Fault {
             identity::AuthError::Invalid(_) => {
                 Fault::unauthorized("The request you have made requires authentication.")
             }
-            identity::AuthError::NotNow(_) => {
+            identity::AuthError::Unavailable(_) => {
                 Fault::unavailable("Tokens cannot be verified now. Try again in a moment.")
             }
         }
@@ -412,9 +412,9 @@ impl From<identity::Error> for Fault {
             identity::Error::Duplicate { .. } => Fault::conflict(error.to_string()),
             identity::Error::Invalid(text) => Fault::bad_request(text),
             identity::Error::Refused(text) => Fault::forbidden(text),
-            identity::Error::Busy | identity::Error::Unsigned(_) => Fault::unavailable(error.to_string()),
-            // What is wrong is for the operator.
-            identity::Error::Sealed(_) => {
+            identity::Error::Busy | identity::Error::Signing(_) => Fault::unavailable(error.to_string()),
+            // The cause is logged for the operator.
+            identity::Error::Encryption(_) => {
                 tracing::error!(%error, "a credential cannot be used");
                 Fault::unavailable("Credentials cannot be used at the moment.")
             }
@@ -437,12 +437,12 @@ impl From<identity::NotPermitted> for Fault {
     }
 }
 
-/// What the client is told if no version fits.
-pub(crate) fn unacceptable_version(dialect: Dialect, wanted: &str, min: Microversion, max: Microversion) -> Fault {
+/// The error for an unsupported microversion.
+pub(crate) fn unacceptable_version(dialect: Dialect, requested: &str, min: Microversion, max: Microversion) -> Fault {
     let message = match dialect {
-        Dialect::Placement => format!("Unacceptable version header: {wanted}"),
+        Dialect::Placement => format!("Unacceptable version header: {requested}"),
         Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => {
-            format!("Version {wanted} is not supported by the API. Minimum is {min} and maximum is {max}.")
+            format!("Version {requested} is not supported by the API. Minimum is {min} and maximum is {max}.")
         }
     };
     let fault = Fault::new(StatusCode::NOT_ACCEPTABLE, message);

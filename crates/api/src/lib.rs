@@ -1,11 +1,11 @@
-//! What all OpenStack APIs of Mainstay share: tables of routes, errors in each family's dialect, who is calling,
-//! bounded bodies, microversions, paging and times.
+//! The shared base of Mainstay's OpenStack APIs: route tables, errors in each family's dialect, authentication,
+//! size-limited bodies, microversions, pagination and timestamps.
 //!
-//! A family (compute, network, …) fills a [`Routes`] with its handlers; a handler is four lines: decode, authorize, one
-//! call into the cloud floor, encode. Its errors are [`Fault`]s, which know nothing of JSON: one layer around the
-//! family ([`family`]) renders them as that family's clients expect. [`site::Site`] puts families side by side.
+//! A family (compute, network, …) fills a [`Routes`] with its handlers. A handler decodes, authorizes, makes one call
+//! into the service layer, and encodes. Its errors are [`Fault`]s, which are independent of JSON: one layer around the
+//! family ([`family`]) renders them as that family's clients expect. [`site::Site`] mounts families side by side.
 //!
-//! Deliberately absent: any resource, any policy, and any state beyond what one request needs.
+//! Deliberately absent: resources, policy, and any state other than that of one request.
 
 pub mod accept;
 pub mod body;
@@ -17,6 +17,7 @@ pub mod family;
 pub mod fault;
 pub mod list;
 pub mod microversion;
+mod normalize;
 pub mod once;
 pub mod paging;
 pub mod platform;
@@ -26,18 +27,17 @@ pub mod routes;
 pub mod schema;
 pub mod serve;
 pub mod site;
-mod spelling;
 pub mod time;
 
 pub use body::{Body, One, OneOrMany};
 pub use cors::Origins;
-pub use describe::{Asked, Param, Parameters};
+pub use describe::{Param, Parameters, QueryParams};
 pub use extract::{Caller, Json, Path, Query};
 pub use fault::{Dialect, Fault};
 pub use microversion::Microversion;
 pub use once::Replays;
-pub use platform::{Authenticator, Platform, RequestObserver, Unobserved};
-pub use repeat::{Again, Keyed, Place, Repeat};
+pub use platform::{Authenticator, NoopObserver, Platform, RequestObserver};
+pub use repeat::{IdempotentId, Repeat, ReplayInfo, ReplayPath};
 pub use request::RequestCx;
 pub use routes::{Route, Routes};
 pub use serve::serve;

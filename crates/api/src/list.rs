@@ -1,45 +1,46 @@
-//! Lists of resources: from what a request wants to the entries of a page.
+//! Resource lists: from a page request to the entries of the page.
 //!
-//! Each resource says as a [`List`] where its entries are read, which of them fit, and what its attributes are. A page in the
-//! usual order, which is by id, costs what is on it: entries are read from behind the marker on, until the page is full.
-//! Another order reads all that fit first.
+//! Each resource implements [`List`] to define its source, filters and attributes. A page in the default order, by id,
+//! costs only its own entries: reading starts after the marker and stops when the page is full. Any other order first
+//! reads all matching entries.
 //!
-//! What is kept in another order, as servers by age, is read by its family, which cuts its pages with [`fill`].
+//! Resources indexed in another order, such as servers by age, are read by their family, which builds pages with
+//! [`fill`].
 
 use std::cmp::Ordering;
 
 use serde_json::Value;
 
 use crate::Fault;
-use crate::paging::{Paged, fill, wanted};
+use crate::paging::{ResultPage, fill, try_filter};
 
-/// The attribute by which lists are kept.
+/// The attribute by which entries are stored in order.
 const ID: &str = "id";
 
-/// The entries of a resource that one caller asks for.
+/// The entries of a resource that one caller requests.
 pub trait List {
-    /// What is listed.
+    /// The listed type.
     type Entry;
 
-    /// What may be in the list, in the order of ids, from behind the one with the id `from` on; `back`: the other way round.
+    /// The candidate entries in id order, starting after the id `from`; `back` reverses the direction.
     fn read(&self, from: Option<&str>, back: bool) -> Result<impl Iterator<Item = Result<Self::Entry, Fault>>, Fault>;
 
-    /// The entry with this id, if it may be in the list.
+    /// The candidate entry with this id, if any.
     fn find(&self, id: &str) -> Result<Option<Self::Entry>, Fault>;
 
     /// Whether an entry passes all filters.
-    fn admits(&self, entry: &Self::Entry) -> Result<bool, Fault>;
+    fn matches(&self, entry: &Self::Entry) -> Result<bool, Fault>;
 
-    /// An attribute of an entry. `id` is a text that no other entry has.
+    /// An attribute of an entry. `id` must be a unique string.
     fn value(&self, entry: &Self::Entry, attribute: &str) -> Result<Value, Fault>;
 }
 
-/// Attributes by which a list is sorted, and whether each descends. The last one is the id, so no two entries are alike.
+/// The sort attributes, each with whether it descends. The last one is the id, so there are no ties.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order(Vec<(String, bool)>);
 
 impl Order {
-    /// By these attributes; what is alike in them comes by id, which may descend too.
+    /// Sorts by these attributes, and breaks ties by id, optionally descending.
     pub fn new(mut by: Vec<(String, bool)>, ids_descend: bool) -> Order {
         match by.iter().position(|(attribute, _)| attribute == ID) {
             Some(id) => by.truncate(id + 1),
@@ -48,17 +49,17 @@ impl Order {
         Order(by)
     }
 
-    /// The order in which entries are kept, if it is that: whether it descends.
-    fn kept(&self) -> Option<bool> {
+    /// If this is the storage order, whether it descends.
+    fn storage_order(&self) -> Option<bool> {
         self.0.first().filter(|(attribute, _)| attribute == ID).map(|(_, descends)| *descends)
     }
 
-    /// Where an entry with these attributes stands.
-    fn place<E>(&self, value: impl Fn(&str) -> Result<Value, E>) -> Result<Place, E> {
+    /// The sort key of an entry with these attributes.
+    fn sort_key<E>(&self, value: impl Fn(&str) -> Result<Value, E>) -> Result<SortKey, E> {
         self.0.iter().map(|(attribute, _)| value(attribute)).collect()
     }
 
-    fn compare(&self, one: &Place, other: &Place) -> Ordering {
+    fn compare(&self, one: &SortKey, other: &SortKey) -> Ordering {
         let mut orders = one.iter().zip(other).zip(&self.0).map(|((one, other), (_, descends))| {
             let order = compare(one, other);
             if *descends { order.reverse() } else { order }
@@ -67,74 +68,75 @@ impl Order {
     }
 }
 
-/// The values of the attributes by which a list is sorted.
-type Place = Vec<Value>;
+/// The values of the sort attributes.
+type SortKey = Vec<Value>;
 
-/// The page that a request wants.
+/// The requested page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct PageRequest {
     /// How the list is sorted.
     pub order: Order,
-    /// The most entries.
+    /// The page size.
     pub limit: usize,
-    /// The id of the entry behind which the page begins.
+    /// The id of the entry after which the page begins.
     pub marker: Option<String>,
-    /// It ends before the marker instead, or with the last entry. Its entries come the other way round.
+    /// The page ends before the marker instead, or with the last entry. Its entries are in reverse order.
     pub back: bool,
 }
 
-/// What was read for a page.
-pub enum Found<T> {
+/// The entries read for a page.
+pub enum PageEntries<T> {
     /// The page itself. `None`: its marker is not in the list.
-    Page(Option<Paged<T>>),
-    /// All that fit, still to be sorted.
-    All(Vec<(Place, T)>),
+    Page(Option<ResultPage<T>>),
+    /// All matching entries, still unsorted.
+    All(Vec<(SortKey, T)>),
 }
 
-impl Wish {
-    /// Reads what the page needs. [`Wish::page`] makes it of that, which need not happen while the records are held.
-    pub fn read<L: List>(&self, list: &L) -> Result<Found<L::Entry>, Fault> {
+impl PageRequest {
+    /// Reads the entries that the page needs. [`PageRequest::page`] builds the page from them, after the view is
+    /// released.
+    pub fn read<L: List>(&self, list: &L) -> Result<PageEntries<L::Entry>, Fault> {
         let marker = self.marker.as_deref();
-        let Some(descends) = self.order.kept() else {
-            let all = wanted(list.read(None, false)?, |entry| list.admits(entry)).map(|entry| {
+        let Some(descends) = self.order.storage_order() else {
+            let all = try_filter(list.read(None, false)?, |entry| list.matches(entry)).map(|entry| {
                 let entry = entry?;
-                Ok((self.order.place(|attribute| list.value(&entry, attribute))?, entry))
+                Ok((self.order.sort_key(|attribute| list.value(&entry, attribute))?, entry))
             });
-            return Ok(Found::All(all.collect::<Result<_, Fault>>()?));
+            return Ok(PageEntries::All(all.collect::<Result<_, Fault>>()?));
         };
         if let Some(marker) = marker {
             let found = list.find(marker)?;
-            if !found.map_or(Ok(false), |found| list.admits(&found))? {
-                return Ok(Found::Page(None));
+            if !found.map_or(Ok(false), |found| list.matches(&found))? {
+                return Ok(PageEntries::Page(None));
             }
         }
-        let entries = wanted(list.read(marker, descends != self.back)?, |entry| list.admits(entry));
-        Ok(Found::Page(Some(fill(entries, self.limit)?)))
+        let entries = try_filter(list.read(marker, descends != self.back)?, |entry| list.matches(entry));
+        Ok(PageEntries::Page(Some(fill(entries, self.limit)?)))
     }
 
     /// The page. `None`: its marker is not in the list.
-    pub fn page<T>(&self, found: Found<T>) -> Option<Paged<T>> {
+    pub fn page<T>(&self, found: PageEntries<T>) -> Option<ResultPage<T>> {
         let mut all = match found {
-            Found::Page(page) => return page,
-            Found::All(all) => all,
+            PageEntries::Page(page) => return page,
+            PageEntries::All(all) => all,
         };
         all.sort_by(|(one, _), (other, _)| self.order.compare(one, other));
         if self.back {
             all.reverse();
         }
-        let id = |(place, _): &(Place, T)| place.last().and_then(Value::as_str).unwrap_or_default().to_owned();
-        let Paged { entries, more } = Paged::cut(all, self.marker.as_deref(), self.limit, id)?;
-        Some(Paged { entries: entries.into_iter().map(|(_, entry)| entry).collect(), more })
+        let id = |(key, _): &(SortKey, T)| key.last().and_then(Value::as_str).unwrap_or_default().to_owned();
+        let ResultPage { entries, more } = ResultPage::cut(all, self.marker.as_deref(), self.limit, id)?;
+        Some(ResultPage { entries: entries.into_iter().map(|(_, entry)| entry).collect(), more })
     }
 
-    /// The page of `entries` that were read otherwise. `None`: its marker is not among them.
-    pub fn page_of<T>(&self, entries: Vec<T>, value: impl Fn(&T, &str) -> Value) -> Option<Paged<T>> {
-        let place = |entry: &T| self.order.0.iter().map(|(attribute, _)| value(entry, attribute)).collect();
-        self.page(Found::All(entries.into_iter().map(|entry| (place(&entry), entry)).collect()))
+    /// The page of `entries`, which were read by other means. `None`: its marker is not among them.
+    pub fn page_of<T>(&self, entries: Vec<T>, value: impl Fn(&T, &str) -> Value) -> Option<ResultPage<T>> {
+        let key = |entry: &T| self.order.0.iter().map(|(attribute, _)| value(entry, attribute)).collect();
+        self.page(PageEntries::All(entries.into_iter().map(|entry| (key(&entry), entry)).collect()))
     }
 }
 
-/// What is not there comes first.
+/// Null sorts first.
 fn compare(one: &Value, other: &Value) -> Ordering {
     match (one, other) {
         (Value::String(one), Value::String(other)) => one.cmp(other),
@@ -152,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    /// The numbers below a hundred, of which the list has the even ones.
+    /// The numbers below a hundred, filtered to the even ones.
     #[derive(Default)]
     struct Numbers {
         read: Cell<usize>,
@@ -167,17 +169,17 @@ mod tests {
             if back {
                 numbers.reverse();
             }
-            let is_behind =
+            let is_after =
                 move |number: &u32| from.is_none_or(|from| if back { *number < from } else { *number > from });
             let count = |_: &u32| self.read.set(self.read.get() + 1);
-            Ok(numbers.into_iter().filter(is_behind).inspect(count).map(Ok))
+            Ok(numbers.into_iter().filter(is_after).inspect(count).map(Ok))
         }
 
         fn find(&self, id: &str) -> Result<Option<u32>, Fault> {
             Ok(id.parse().ok().filter(|number| *number < 100))
         }
 
-        fn admits(&self, number: &u32) -> Result<bool, Fault> {
+        fn matches(&self, number: &u32) -> Result<bool, Fault> {
             Ok(number.is_multiple_of(2))
         }
 
@@ -189,15 +191,15 @@ mod tests {
     /// Checks a page and how many entries are read for it.
     fn check(by: &[(&str, bool)], marker: Option<&str>, back: bool, expected: Option<[u32; 3]>, read: usize) {
         let order = Order::new(by.iter().map(|(by, descends)| ((*by).to_owned(), *descends)).collect(), false);
-        let wish = Wish { order, limit: 3, marker: marker.map(str::to_owned), back };
+        let request = PageRequest { order, limit: 3, marker: marker.map(str::to_owned), back };
         let numbers = Numbers::default();
-        let page = wish.page(wish.read(&numbers).unwrap());
-        assert_eq!(page, expected.map(|entries| Paged { entries: entries.into(), more: true }), "{wish:?}");
-        assert_eq!(numbers.read.get(), read, "{wish:?}");
+        let page = request.page(request.read(&numbers).unwrap());
+        assert_eq!(page, expected.map(|entries| ResultPage { entries: entries.into(), more: true }), "{request:?}");
+        assert_eq!(numbers.read.get(), read, "{request:?}");
     }
 
     #[test]
-    fn page_by_id_costs_what_is_on_it() {
+    fn page_by_id_reads_only_its_entries() {
         check(&[], None, false, Some([0, 2, 4]), 7);
         check(&[], Some("50"), false, Some([52, 54, 56]), 8);
         check(&[], Some("50"), true, Some([48, 46, 44]), 8);
@@ -207,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn other_orders_lead_from_page_to_page() {
+    fn other_orders_paginate_consistently() {
         check(&[("digit", false)], None, false, Some([0, 10, 20]), 100);
         check(&[("digit", false)], Some("80"), false, Some([90, 2, 12]), 100);
         check(&[("digit", false)], Some("12"), true, Some([2, 90, 80]), 100);

@@ -1,4 +1,4 @@
-//! Microversions: how Nova's and Placement's clients say which edition of the API they speak.
+//! Microversion negotiation, as in Nova and Placement.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ const NOVA: HeaderName = HeaderName::from_static("x-openstack-nova-api-version")
 pub struct Microversion(pub u16, pub u16);
 
 impl Microversion {
-    /// Whether what came in `major.minor` is there.
+    /// Whether this version is `major.minor` or later.
     pub const fn at_least(self, major: u16, minor: u16) -> bool {
         self.0 > major || (self.0 == major && self.1 >= minor)
     }
@@ -36,12 +36,12 @@ impl fmt::Display for Microversion {
     }
 }
 
-/// The versions that a family speaks.
+/// The versions that a family supports.
 #[derive(Clone, Copy, Debug)]
 pub struct Negotiation {
     /// The service type in the header: `compute`, `placement`.
     pub service: &'static str,
-    /// The oldest version, and the one for clients that ask for none.
+    /// The oldest version, and the default for clients that request none.
     pub min: Microversion,
     /// The newest version.
     pub max: Microversion,
@@ -50,32 +50,32 @@ pub struct Negotiation {
 impl Negotiation {
     /// The version for a request with these headers.
     pub fn negotiate(&self, dialect: Dialect, headers: &HeaderMap) -> Result<Microversion, Fault> {
-        let Some(wanted) = self.wanted(headers) else { return Ok(self.min) };
-        if wanted.eq_ignore_ascii_case("latest") {
+        let Some(requested) = self.requested(headers) else { return Ok(self.min) };
+        if requested.eq_ignore_ascii_case("latest") {
             return Ok(self.max);
         }
-        let Some(version) = Microversion::parse(wanted) else {
+        let Some(version) = Microversion::parse(requested) else {
             return Err(Fault::bad_request(match dialect {
-                Dialect::Placement => format!("invalid version string: {wanted}"),
+                Dialect::Placement => format!("invalid version string: {requested}"),
                 Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => {
-                    format!("API Version String {wanted} is of invalid format. Must be of format MajorNum.MinorNum.")
+                    format!("API Version String {requested} is of invalid format. Must be of format MajorNum.MinorNum.")
                 }
             }));
         };
         if (self.min..=self.max).contains(&version) {
             Ok(version)
         } else {
-            Err(unacceptable_version(dialect, wanted, self.min, self.max))
+            Err(unacceptable_version(dialect, requested, self.min, self.max))
         }
     }
 
-    fn wanted<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+    fn requested<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
         for value in headers.get_all(STANDARD) {
-            // What is no text names no version: it is refused as such.
+            // A value that is not text is rejected as an invalid version.
             let Ok(value) = value.to_str() else { return Some("") };
             for choice in value.split(',') {
                 let choice = choice.trim();
-                // The last word is the version; a header may name other services, which do not concern us.
+                // The last word is the version. Entries for other services are ignored.
                 if let Some((service, version)) = choice.split_once(char::is_whitespace)
                     && service.eq_ignore_ascii_case(self.service)
                 {
@@ -89,7 +89,7 @@ impl Negotiation {
         headers.get(NOVA).map(|value| value.to_str().unwrap_or("").trim())
     }
 
-    /// Tells the client which version it got, and caches what the answer depends on.
+    /// Adds the negotiated version to a response, and `Vary` for caches.
     pub fn announce(&self, version: Microversion, headers: &mut HeaderMap) {
         if let Ok(value) = HeaderValue::from_str(&format!("{} {version}", self.service)) {
             headers.insert(STANDARD, value);

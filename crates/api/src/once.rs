@@ -1,12 +1,13 @@
-//! `Idempotency-Key` on every `POST`: the same key and the same request happen once, and are answered alike.
+//! `Idempotency-Key` on every `POST`: a request repeated with the same key takes effect once and gets the same
+//! response.
 //!
-//! As the IETF's draft has it: a key that is no key is 400, one that was used for another request 422, one whose request is
-//! under way 409. An answer that is given again says so in [`REPLAYED`]. Who draws the key is the caller, by user, project and
-//! what its token was got with: others may draw the same. What did not happen (a refusal, a failure before the commit) leaves
-//! the key free.
+//! As in the IETF draft, an invalid key yields 400, a key used for another request 422, and a key whose request is in
+//! progress 409. A replayed response is marked with [`REPLAYED`]. Keys are scoped to the caller's user, project and
+//! credential, so other callers may use the same key. A request without effect (rejected, or failed before the commit)
+//! leaves the key unused.
 //!
-//! The work is done by [`idempotency`]: its record rides on the transaction of the handler, which is given services with that
-//! rider. Here is what HTTP adds.
+//! [`idempotency`] does the bookkeeping: a commit hook on the handler's services adds its record to the handler's
+//! transaction. This module adds the HTTP part.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -22,84 +23,84 @@ use http::header::{CONTENT_LENGTH, RETRY_AFTER, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt;
-use idempotency::{Answer, Attempt, Kept, Name, Once, Outcome};
+use idempotency::{Answer, Attempt, IdempotencyRecord, Name, Once, Outcome};
 use parking_lot::Mutex;
-use store::{Revision, Rider, View};
+use store::{CommitHook, Revision, View};
 use tower::{Service, ServiceExt};
 use world::World;
 
 use crate::extract::{JSON_BYTES_MAX, caller_of, read_body, token_in};
 use crate::fault::Fault;
-use crate::repeat::{Again, How, Keyed, Place, Repeatable, Riding};
+use crate::repeat::{IdempotentId, RepeatableRoute, ReplayInfo, ReplayMethod, ReplayPath, WithCommitHook};
 use crate::request::RequestCx;
 
 /// The header in which a client sends its key.
 pub const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// The header that says that an answer belongs to an earlier try.
+/// The header that marks a response as replayed from an earlier attempt.
 pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
-/// How long a process that has committed may take to keep its answer. Who asks meanwhile is told to ask again.
-const ANSWER_SPAN: Duration = Duration::from_secs(2);
-/// Who has no token, and needs none where it asks.
-const ANYONE: &str = "anyone";
+/// How long a process may take to store its response after the commit. Retries in this window are asked to try again.
+const RESPONSE_SPAN: Duration = Duration::from_secs(2);
+/// The owner of keys on routes that need no token.
+const ANONYMOUS: &str = "anyone";
 
-/// What all families of a process remember. Cloning is cheap.
+/// The idempotency state shared by all families of a process. Cloning is cheap.
 #[derive(Clone)]
 pub struct Replays {
     once: Once,
-    /// Requests with a key that this process works on.
-    under_way: Arc<Mutex<BTreeSet<String>>>,
+    /// The keyed requests in progress in this process.
+    in_flight: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Replays {
-    /// Over the view that the families work on.
+    /// Creates the state over the families' view.
     pub fn new(world: &World, view: &Arc<View>) -> Replays {
-        Replays { once: Once::new(world, view), under_way: Arc::default() }
+        Replays { once: Once::new(world, view), in_flight: Arc::default() }
     }
 }
 
-/// A request that this process works on, for as long as it does.
-struct UnderWay {
+/// A guard for a request in progress in this process.
+struct InFlightGuard {
     all: Arc<Mutex<BTreeSet<String>>>,
     name: String,
 }
 
-impl UnderWay {
-    fn enter(all: &Arc<Mutex<BTreeSet<String>>>, name: String) -> Option<UnderWay> {
-        all.lock().insert(name.clone()).then(|| UnderWay { all: Arc::clone(all), name })
+impl InFlightGuard {
+    fn enter(all: &Arc<Mutex<BTreeSet<String>>>, name: String) -> Option<InFlightGuard> {
+        all.lock().insert(name.clone()).then(|| InFlightGuard { all: Arc::clone(all), name })
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.all.lock().remove(&self.name);
     }
 }
 
-/// Whether a request has a key that counts.
+/// Whether a request is a `POST` with an idempotency key.
 pub(crate) fn has_key(request: &Request) -> bool {
     request.method() == Method::POST && request.headers().contains_key(KEY)
 }
 
-/// A route, as far as repeating it goes.
-pub(crate) struct Known<'a> {
-    pub(crate) repeatable: &'a Repeatable,
-    /// What answers again: the family's `GET`s, and its own handlers.
-    pub(crate) shown: &'a Riding<Router>,
+/// The replay configuration of a route.
+pub(crate) struct RouteReplay<'a> {
+    pub(crate) repeatable: &'a RepeatableRoute,
+    /// The router that rebuilds responses: the family's `GET`s and replay handlers.
+    pub(crate) replay_router: &'a WithCommitHook<Router>,
 }
 
 /// One request with a key.
-struct Asked<'a> {
+struct KeyedRequest<'a> {
     cx: &'a RequestCx,
-    known: &'a Known<'a>,
+    route: &'a RouteReplay<'a>,
     name: Name,
     digest: [u8; 32],
     parts: Parts,
     body: Bytes,
 }
 
-/// Answers a request with a key, by its route's handler if it has not happened yet. `handler` is the same without a rider: it
-/// refuses a caller whose token is not valid.
-pub(crate) async fn answer<S>(cx: &RequestCx, known: &Known<'_>, request: Request, handler: &mut S) -> Response
+/// Handles a keyed request, running its route's handler unless it has already taken effect. `handler` is the same
+/// handler without a commit hook, used to reject an invalid token.
+pub(crate) async fn answer<S>(cx: &RequestCx, route: &RouteReplay<'_>, request: Request, handler: &mut S) -> Response
 where
     S: Service<Request, Response = Response, Error = Infallible> + Send,
     S::Future: Send,
@@ -109,11 +110,11 @@ where
         Ok(key) => key,
         Err(fault) => return fault.into_response(),
     };
-    let (owner, user) = match token_in(&parts.headers).filter(|_| !known.repeatable.repeat.open) {
-        None => (ANYONE.to_owned(), String::new()),
+    let (owner, user) = match token_in(&parts.headers).filter(|_| !route.repeatable.repeat.open) {
+        None => (ANONYMOUS.to_owned(), String::new()),
         Some(token) => match caller_of(cx, &parts, token).await {
             Ok(caller) => owner(&caller),
-            // The handler says what is wrong with it.
+            // The handler reports the authentication error.
             Err(_) => return call(handler, Request::from_parts(parts, body)).await,
         },
     };
@@ -126,10 +127,10 @@ where
         Err(fault) => return fault.into_response(),
     };
     let uri = &parts.uri;
-    let asked = [parts.method.as_str(), uri.path(), uri.query().unwrap_or_default()].map(str::as_bytes);
-    let digest = name.digest_of(&[asked[0], asked[1], asked[2], &body]);
-    let asked = Asked { cx, known, name, digest, parts, body };
-    asked.answer().await.unwrap_or_else(IntoResponse::into_response)
+    let keyed = [parts.method.as_str(), uri.path(), uri.query().unwrap_or_default()].map(str::as_bytes);
+    let digest = name.digest_of(&[keyed[0], keyed[1], keyed[2], &body]);
+    let keyed = KeyedRequest { cx, route, name, digest, parts, body };
+    keyed.handle().await.unwrap_or_else(IntoResponse::into_response)
 }
 
 fn key_in(headers: &HeaderMap) -> Result<Vec<u8>, Fault> {
@@ -141,8 +142,8 @@ fn key_in(headers: &HeaderMap) -> Result<Vec<u8>, Fault> {
     Ok(key)
 }
 
-/// In whose account the record is, and who draws the key. Whoever acts for a user with a credential or a trust may do less, and
-/// does not get the user's own answers.
+/// The account that the record is charged to, and the scope of the key. A caller that uses a credential or a trust may
+/// have fewer rights than its user, so it does not get the user's responses.
 fn owner(caller: &identity::Caller) -> (String, String) {
     let user = caller.user_id.to_string();
     let account = caller.project.as_ref().map_or_else(|| format!("user-{user}"), |project| project.id.to_string());
@@ -165,88 +166,94 @@ where
     }
 }
 
-fn under_way() -> Fault {
-    Fault::conflict(format!("A request with this {KEY} is under way. Ask again, with the same key."))
+fn in_flight() -> Fault {
+    Fault::conflict(format!("A request with this {KEY} is under way. Retry with the same key."))
         .header(RETRY_AFTER, HeaderValue::from_static("1"))
 }
 
-impl Asked<'_> {
-    async fn answer(&self) -> Result<Response, Fault> {
-        let Replays { once, under_way: all } = &self.cx.platform.replays;
-        let Some(_here) = UnderWay::enter(all, self.name.to_string()) else { return Err(under_way()) };
-        if let Some((kept, revision)) = once.find(&self.name).await? {
-            return self.repeat(kept, revision, false).await;
+impl KeyedRequest<'_> {
+    async fn handle(&self) -> Result<Response, Fault> {
+        let Replays { once, in_flight: all } = &self.cx.platform.replays;
+        let Some(_here) = InFlightGuard::enter(all, self.name.to_string()) else { return Err(in_flight()) };
+        if let Some((record, revision)) = once.find(&self.name).await? {
+            return self.replay(record, revision, false).await;
         }
-        let made_in = self.known.repeatable.repeat.made_in;
-        let attempt =
-            Arc::new(Attempt::new(&self.cx.platform.world, &self.name, &self.digest, &self.cx.request_id, made_in));
+        let deciding_table = self.route.repeatable.repeat.deciding_table;
+        let attempt = Arc::new(Attempt::new(
+            &self.cx.platform.world,
+            &self.name,
+            &self.digest,
+            &self.cx.request_id,
+            deciding_table,
+        ));
         let mut request = Request::from_parts(self.parts.clone(), Body::from(self.body.clone()));
-        request.extensions_mut().insert(Keyed(Some(self.name.id())));
-        let rider = Arc::clone(&attempt) as Arc<dyn Rider>;
-        let response = call(&mut (self.known.repeatable.handler)(&rider), request).await;
+        request.extensions_mut().insert(IdempotentId(Some(self.name.id())));
+        let commit_hook = Arc::clone(&attempt) as Arc<dyn CommitHook>;
+        let response = call(&mut (self.route.repeatable.handler)(&commit_hook), request).await;
         match attempt.outcome() {
-            Outcome::Happened(kept, revision) => Ok(self.keep(*kept, revision, response).await),
-            Outcome::HappenedUnnoticed => self.found(true).await?.map_or_else(|| Err(under_way()), Ok),
-            Outcome::Another => self.found(false).await?.map_or_else(|| Err(under_way()), Ok),
+            Outcome::Happened(record, revision) => Ok(self.store_response(*record, revision, response).await),
+            Outcome::HappenedUnnoticed => self.find_replay(true).await?.map_or_else(|| Err(in_flight()), Ok),
+            Outcome::Another => self.find_replay(false).await?.map_or_else(|| Err(in_flight()), Ok),
             Outcome::Nothing | Outcome::Unsure if response.status().as_u16() < 400 => Ok(response),
-            // A refusal may be because of what another try of this request has made meanwhile.
-            Outcome::Nothing | Outcome::Unsure => Ok(self.found(false).await?.unwrap_or(response)),
-            Outcome::NoRoom => Err(self.no_room().await),
+            // The error may be caused by a concurrent attempt of the same request that has succeeded.
+            Outcome::Nothing | Outcome::Unsure => Ok(self.find_replay(false).await?.unwrap_or(response)),
+            Outcome::LimitReached => Err(self.storage_full().await),
         }
     }
 
-    async fn found(&self, ended: bool) -> Result<Option<Response>, Fault> {
+    async fn find_replay(&self, ended: bool) -> Result<Option<Response>, Fault> {
         match self.cx.platform.replays.once.find(&self.name).await? {
-            Some((kept, revision)) => self.repeat(kept, revision, ended).await.map(Some),
+            Some((record, revision)) => self.replay(record, revision, ended).await.map(Some),
             None => Ok(None),
         }
     }
 
-    /// Keeps an answer and gives it. A failure of ours is not kept: what happened is found out when it is asked for again.
-    async fn keep(&self, kept: Kept, revision: Revision, response: Response) -> Response {
+    /// Stores a response and returns it. Server errors are not stored: the outcome is determined on the next retry.
+    async fn store_response(&self, record: IdempotencyRecord, revision: Revision, response: Response) -> Response {
         if response.status().is_server_error() {
             return response;
         }
         let response = crate::fault::rendered(self.cx, response);
         let (parts, body) = response.into_parts();
         let Ok(body) = body.collect().await.map(http_body_util::Collected::to_bytes) else {
-            return Fault::internal("an answer that is to be kept cannot be read").into_response();
+            return Fault::internal("a response to be stored cannot be read").into_response();
         };
         let header = |(name, value): (&HeaderName, &HeaderValue)| {
             (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes()))
         };
         let headers = parts.headers.iter().map(header).collect();
         let answer = Answer { status: parts.status.as_u16(), headers, body: body.clone() };
-        self.cx.platform.replays.once.keep(&self.name, kept, revision, &answer).await;
+        self.cx.platform.replays.once.store_answer(&self.name, record, revision, &answer).await;
         Response::from_parts(parts, Body::from(body))
     }
 
-    /// Answers what has happened. `ended`: nobody is about to keep its answer.
-    async fn repeat(&self, kept: Kept, revision: Revision, ended: bool) -> Result<Response, Fault> {
-        if *kept.digest != self.digest {
-            let text = format!("This {KEY} was used for another request. Draw a new key for each request.");
+    /// Replays a completed request. `ended`: no process is about to store its response.
+    async fn replay(&self, record: IdempotencyRecord, revision: Revision, ended: bool) -> Result<Response, Fault> {
+        if *record.digest != self.digest {
+            let text = format!("This {KEY} was used for another request. Use a new key for each request.");
             return Err(Fault::new(StatusCode::UNPROCESSABLE_ENTITY, text));
         }
-        let mut response = match Answer::of(&kept, &self.name).and_then(given) {
+        let mut response = match Answer::of(&record, &self.name).and_then(to_response) {
             Some(response) => response,
             None => {
                 let now = self.cx.platform.world.wall();
-                if !ended && kept.at <= now && now < kept.at + ANSWER_SPAN {
-                    return Err(under_way());
+                if !ended && record.at <= now && now < record.at + RESPONSE_SPAN {
+                    return Err(in_flight());
                 }
-                let resumed = Attempt::resume(&self.name, kept.clone(), revision, self.known.repeatable.repeat.made_in);
+                let resumed =
+                    Attempt::resume(&self.name, record.clone(), revision, self.route.repeatable.repeat.deciding_table);
                 let resumed = Arc::new(resumed);
-                let rider = Arc::clone(&resumed) as Arc<dyn Rider>;
-                let rebuilt = self.rebuild(&kept, &rider).await?;
+                let commit_hook = Arc::clone(&resumed) as Arc<dyn CommitHook>;
+                let rebuilt = self.rebuild(&record, &commit_hook).await?;
                 match resumed.outcome() {
-                    // What was interrupted and cannot be finished now can be later.
+                    // An interrupted request that cannot be finished yet may be finished by a later retry.
                     Outcome::Happened(..) if rebuilt.status().as_u16() >= 400 => return Ok(rebuilt),
-                    Outcome::Happened(kept, revision) => self.keep(*kept, revision, rebuilt).await,
+                    Outcome::Happened(record, revision) => self.store_response(*record, revision, rebuilt).await,
                     Outcome::Nothing
                     | Outcome::Unsure
                     | Outcome::HappenedUnnoticed
                     | Outcome::Another
-                    | Outcome::NoRoom => return Err(under_way()),
+                    | Outcome::LimitReached => return Err(in_flight()),
                 }
             }
         };
@@ -254,21 +261,21 @@ impl Asked<'_> {
         Ok(response)
     }
 
-    /// The answer to what has happened, from what was made.
-    async fn rebuild(&self, kept: &Kept, rider: &Arc<dyn Rider>) -> Result<Response, Fault> {
+    /// Rebuilds the response of a completed request from the records that it created.
+    async fn rebuild(&self, record: &IdempotencyRecord, commit_hook: &Arc<dyn CommitHook>) -> Result<Response, Fault> {
         let path = self.parts.uri.path();
-        let made = kept.made.last().and_then(|key| key.rsplit('/').next());
+        let created = record.created.last().and_then(|key| key.rsplit('/').next());
         let (parent, _) = path.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
-        let (status, method, path) = match self.known.repeatable.repeat.how {
-            How::Status(status) => return Ok(status.into_response()),
-            How::Again => (None, Method::POST, path.to_owned()),
-            How::Shown(status, place) => {
-                let path = match (place, made) {
-                    (Place::Same, _) => path.to_owned(),
-                    (Place::Parent, _) => parent.to_owned(),
-                    (Place::Beside(name), _) => format!("{parent}/{name}"),
-                    (Place::Made, Some(id)) => format!("{}/{id}", path.trim_end_matches('/')),
-                    (Place::Made, None) => return Err(gone(kept)),
+        let (status, method, path) = match self.route.repeatable.repeat.method {
+            ReplayMethod::Status(status) => return Ok(status.into_response()),
+            ReplayMethod::Handler => (None, Method::POST, path.to_owned()),
+            ReplayMethod::Get(status, replay_path) => {
+                let path = match (replay_path, created) {
+                    (ReplayPath::Same, _) => path.to_owned(),
+                    (ReplayPath::Parent, _) => parent.to_owned(),
+                    (ReplayPath::Sibling(name), _) => format!("{parent}/{name}"),
+                    (ReplayPath::Created, Some(id)) => format!("{}/{id}", path.trim_end_matches('/')),
+                    (ReplayPath::Created, None) => return Err(resource_gone(record)),
                 };
                 (Some(status), Method::GET, path)
             }
@@ -282,45 +289,46 @@ impl Asked<'_> {
             request.headers_mut().remove(TRANSFER_ENCODING);
         }
         *request.method_mut() = method;
-        *request.uri_mut() = path.parse().map_err(|_| gone(kept))?;
+        *request.uri_mut() = path.parse().map_err(|_| resource_gone(record))?;
         request.extensions_mut().insert(self.cx.clone());
-        request.extensions_mut().insert(Again { made: kept.made.clone() });
-        request.extensions_mut().insert(Keyed(Some(self.name.id())));
-        let mut response = match (self.known.shown)(rider).oneshot(request).await {
+        request.extensions_mut().insert(ReplayInfo { created: record.created.clone() });
+        request.extensions_mut().insert(IdempotentId(Some(self.name.id())));
+        let mut response = match (self.route.replay_router)(commit_hook).oneshot(request).await {
             Ok(response) => response,
             Err(never) => match never {},
         };
         match (response.status(), status) {
-            (StatusCode::NOT_FOUND, _) => return Err(gone(kept)),
+            (StatusCode::NOT_FOUND, _) => return Err(resource_gone(record)),
             (StatusCode::OK, Some(status)) => *response.status_mut() = status,
             (_, Some(_) | None) => {}
         }
         Ok(response)
     }
 
-    /// The refusal of a key for which there is no room.
-    async fn no_room(&self) -> Fault {
-        let soon = self.cx.platform.replays.once.make_room(&self.name).await > 0;
+    /// The error for a key that exceeds the project's storage limit.
+    async fn storage_full(&self) -> Fault {
+        let soon = self.cx.platform.replays.once.remove_expired(&self.name).await > 0;
         let text = format!(
-            "This project's requests with an {KEY} of the last day fill the {} KiB that are kept for them, and no more are \
-             remembered. Nothing was done; ask without a key, or later.",
-            idempotency::KEPT_MAX
+            "This project's requests with an {KEY} of the last day fill the {} KiB reserved for them, and no \
+             more can be recorded. Nothing was done; retry without a key, or later.",
+            idempotency::OWNER_KIB_MAX
         );
         let wait = HeaderValue::from_static(if soon { "1" } else { "600" });
         Fault::new(StatusCode::TOO_MANY_REQUESTS, text).header(RETRY_AFTER, wait)
     }
 }
 
-fn gone(kept: &Kept) -> Fault {
+fn resource_gone(record: &IdempotencyRecord) -> Fault {
     let text = format!(
-        "This request has happened as {}, its answer was lost, and what it made or changed is not there any more.",
-        kept.request_id
+        "This request was completed as {}, its response was lost, and the resource that it created or changed \
+         is not there any more.",
+        record.request_id
     );
     Fault::new(StatusCode::GONE, text)
 }
 
-/// A kept answer as it was given; `None`: it makes no sense.
-fn given(answer: Answer) -> Option<Response> {
+/// Converts a stored response back; `None`: it is malformed.
+fn to_response(answer: Answer) -> Option<Response> {
     let mut response = Response::new(Body::from(answer.body));
     *response.status_mut() = StatusCode::from_u16(answer.status).ok()?;
     for (name, value) in answer.headers {

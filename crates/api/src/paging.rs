@@ -1,25 +1,25 @@
-//! Pages of lists: `limit` and `marker`, as all families understand them, and links to other pages.
+//! Pagination with `limit` and `marker`, common to all families, and links to other pages.
 
 use crate::fault::Fault;
 
-/// Entries of a page if the client asks for no limit, or for more.
+/// The default and maximum page size.
 pub const PAGE_ENTRIES_MAX: usize = 1000;
 
-/// Which page is wanted. Flatten it into a query: `#[serde(flatten)]`, or deserialize it on its own.
+/// The pagination parameters. Flatten it into a query with `#[serde(flatten)]`, or deserialize it on its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
 pub struct Page {
-    /// At most this many entries; text, because clients send anything.
+    /// The page size, as a string because clients send arbitrary values.
     pub limit: Option<String>,
-    /// The id of the last entry of the page before.
+    /// The id of the last entry of the previous page.
     pub marker: Option<String>,
 }
 
 /// One page and whether more follows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Paged<T> {
+pub struct ResultPage<T> {
     /// The entries.
     pub entries: Vec<T>,
-    /// Whether entries follow behind the last one.
+    /// Whether more entries follow the last one.
     pub more: bool,
 }
 
@@ -34,55 +34,55 @@ impl Page {
         }
     }
 
-    /// The entry behind which the page begins.
+    /// The entry after which the page begins.
     pub fn marker(&self) -> Option<&str> {
         self.marker.as_deref().filter(|marker| !marker.is_empty())
     }
 
     /// Cuts `all` (in its final order) down to the page. A marker that is not in it is a 400.
-    pub fn cut<T>(&self, all: Vec<T>, max: usize, id_of: impl Fn(&T) -> String) -> Result<Paged<T>, Fault> {
+    pub fn cut<T>(&self, all: Vec<T>, max: usize, id_of: impl Fn(&T) -> String) -> Result<ResultPage<T>, Fault> {
         let (limit, marker) = (self.limit(max)?, self.marker());
-        Paged::cut(all, marker, limit, id_of).ok_or_else(|| no_marker(marker.unwrap_or_default()))
+        ResultPage::cut(all, marker, limit, id_of).ok_or_else(|| no_marker(marker.unwrap_or_default()))
     }
 }
 
-impl<T> Paged<T> {
-    /// The page of `all`, which is in its final order, behind the marker. `None`: the marker is not in it.
-    pub fn cut(all: Vec<T>, marker: Option<&str>, limit: usize, id_of: impl Fn(&T) -> String) -> Option<Paged<T>> {
+impl<T> ResultPage<T> {
+    /// The page after the marker in `all`, which is in its final order. `None`: the marker is not in it.
+    pub fn cut(all: Vec<T>, marker: Option<&str>, limit: usize, id_of: impl Fn(&T) -> String) -> Option<ResultPage<T>> {
         let start = match marker {
             None => 0,
             Some(marker) => all.iter().position(|entry| id_of(entry) == marker)? + 1,
         };
         let more = all.len().saturating_sub(start) > limit;
-        Some(Paged { entries: all.into_iter().skip(start).take(limit).collect(), more })
+        Some(ResultPage { entries: all.into_iter().skip(start).take(limit).collect(), more })
     }
 }
 
-/// The page that `found` begins with. Nothing is read beyond that.
-pub fn fill<T, E>(found: impl Iterator<Item = Result<T, E>>, limit: usize) -> Result<Paged<T>, E> {
+/// The first page of `found`. The rest is not read.
+pub fn fill<T, E>(found: impl Iterator<Item = Result<T, E>>, limit: usize) -> Result<ResultPage<T>, E> {
     let mut entries = Vec::new();
     for entry in found {
         let entry = entry?;
         if entries.len() == limit {
-            return Ok(Paged { entries, more: true });
+            return Ok(ResultPage { entries, more: true });
         }
         entries.push(entry);
     }
-    Ok(Paged { entries, more: false })
+    Ok(ResultPage { entries, more: false })
 }
 
-/// What passes a filter. All errors do.
-pub fn wanted<T, E: Into<F>, F>(
+/// Filters entries, passing errors through.
+pub fn try_filter<T, E: Into<F>, F>(
     found: impl Iterator<Item = Result<T, E>>,
-    is_wanted: impl Fn(&T) -> Result<bool, F>,
+    matches: impl Fn(&T) -> Result<bool, F>,
 ) -> impl Iterator<Item = Result<T, F>> {
     found.filter_map(move |found| match found {
-        Ok(found) => is_wanted(&found).map(|is_wanted| is_wanted.then_some(found)).transpose(),
+        Ok(found) => matches(&found).map(|matches| matches.then_some(found)).transpose(),
         Err(error) => Some(Err(error.into())),
     })
 }
 
-/// The marker names nothing that is in the list.
+/// The error for a marker that is not in the list.
 pub fn no_marker(marker: &str) -> Fault {
     Fault::bad_request(format!("The marker {marker} is not in the list."))
 }
@@ -101,17 +101,17 @@ pub fn url<'q>(base: &str, query: impl IntoIterator<Item = (&'q str, &'q str)>) 
     if query.is_empty() { base.to_owned() } else { format!("{base}?{query}") }
 }
 
-/// The URL of the page behind `marker`: `base` with the query of this page, of which all else stays.
+/// The URL of the page after `marker`: `base` with this page's other query parameters.
 pub fn next_url(base: &str, query: &[(String, String)], marker: &str) -> String {
-    url(base, beside_place(query).chain([("marker", marker)]))
+    url(base, without_position(query).chain([("marker", marker)]))
 }
 
 /// The URL of the page that ends before `marker`.
 pub fn previous_url(base: &str, query: &[(String, String)], marker: &str) -> String {
-    url(base, beside_place(query).chain([("marker", marker), ("page_reverse", "True")]))
+    url(base, without_position(query).chain([("marker", marker), ("page_reverse", "True")]))
 }
 
-fn beside_place(query: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
+fn without_position(query: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
     let query = query.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     query.filter(|(name, _)| !matches!(*name, "marker" | "page_reverse"))
 }
@@ -126,7 +126,7 @@ mod tests {
 
     fn check(limit: Option<&str>, marker: Option<&str>, expected: Option<(&[u32], bool)>) {
         let cut = page(limit, marker).cut(vec![1u32, 2, 3, 4], 3, u32::to_string).ok();
-        let expected = expected.map(|(entries, more)| Paged { entries: entries.to_vec(), more });
+        let expected = expected.map(|(entries, more)| ResultPage { entries: entries.to_vec(), more });
         assert_eq!(cut, expected, "{limit:?} {marker:?}");
     }
 
@@ -143,11 +143,11 @@ mod tests {
     }
 
     #[test]
-    fn page_is_filled_and_nothing_read_beyond() {
+    fn fill_stops_reading_after_the_page() {
         for (limit, expected) in [(0, (vec![], true)), (2, (vec![2, 4], true)), (3, (vec![2, 4, 6], false))] {
             let mut read = 0;
             let found = (1..8).inspect(|number| read = *number).map(Ok::<u32, Fault>);
-            let paged = fill(wanted(found, |number| Ok::<_, Fault>(number % 2 == 0)), limit).unwrap();
+            let paged = fill(try_filter(found, |number| Ok::<_, Fault>(number % 2 == 0)), limit).unwrap();
             assert_eq!((paged.entries, paged.more), expected);
             assert_eq!(read, (2 * limit as u32 + 2).min(7));
         }

@@ -1,4 +1,4 @@
-//! What every API family is handed: the world, who verifies tokens, how requests are observed, where we are.
+//! The dependencies of every API family: the world, the authenticator, the request observer and the public address.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use world::World;
 use crate::once::Replays;
 use crate::request::RequestCx;
 
-/// Verifies tokens. Called once for each request that needs a caller, so it has to be quick.
+/// Verifies tokens. Called once for each request that needs a caller, so it must be fast.
 #[async_trait]
 pub trait Authenticator: Send + Sync {
-    /// Who owns `token`.
+    /// The owner of `token`.
     async fn authenticate(&self, token: &str) -> Result<Arc<identity::Caller>, AuthError>;
 }
 
@@ -25,33 +25,33 @@ impl Authenticator for identity::Identity {
     }
 }
 
-/// Is told of every request; telemetry hangs on it.
+/// Is notified of every request, for telemetry.
 pub trait RequestObserver: Send + Sync {
-    /// The answer's head is ready.
+    /// Called when the response head is ready.
     fn on_end(&self, request: &RequestCx, method: &Method, route: &str, status: StatusCode, took: Duration);
 }
 
-/// An observer that looks away: for tests.
+/// An observer that does nothing, for tests.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Unobserved;
+pub struct NoopObserver;
 
-impl RequestObserver for Unobserved {
+impl RequestObserver for NoopObserver {
     fn on_end(&self, _: &RequestCx, _: &Method, _: &str, _: StatusCode, _: Duration) {}
 }
 
-/// What every service gets. Cloning is cheap enough for start-up; at run time it is shared.
+/// The dependencies of every service. Cloning is cheap enough for start-up; at run time it is shared.
 #[derive(Clone)]
 pub struct Platform {
     /// Time, randomness, tasks.
     pub world: World,
-    /// Who verifies tokens.
+    /// The token verifier.
     pub auth: Arc<dyn Authenticator>,
-    /// Who watches requests.
+    /// The request observer.
     pub observer: Arc<dyn RequestObserver>,
     /// The region's name, as in the catalog.
     pub region: String,
-    /// `https://host:port`, without a slash at the end: where clients reach us.
+    /// The address at which clients reach the API: `https://host:port`, without a trailing slash.
     pub public_url: String,
-    /// Which requests with a key have happened.
+    /// The idempotency state.
     pub replays: Replays,
 }

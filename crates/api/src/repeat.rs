@@ -1,13 +1,13 @@
-//! How a `POST` is answered that has happened and whose answer was lost.
+//! Replay policies: how to respond to a `POST` that took effect but whose response was lost.
 //!
-//! Each `POST` route says it in its line of the table, so a new one cannot forget to. Most made something that a `GET` of the
-//! same family shows; an action often has no more to say than its status. Where neither fits, the family has a handler for
-//! it ([`crate::Routes::again`]), which is told in [`Again`] what was made. Such a
-//! handler changes nothing, or finishes what was made in part: what it commits is entered in the same record.
+//! Each `POST` route must declare its policy in the route table. Most create a resource that a `GET` of the same family
+//! shows; an action often returns only its status. Otherwise the family has a replay handler
+//! ([`crate::Routes::replay`]), which receives the created records in [`ReplayInfo`]. Such a handler changes nothing,
+//! or finishes a partial creation; its commits are added to the same idempotency record.
 //!
-//! A request that commits more than once says which commit decides: [`Repeat::made`] names the table of the record that it
-//! makes, and a handler uses services without a rider ([`store::Rides`]) for what comes before. That must bear to be done
-//! again.
+//! A request that commits more than once declares the deciding commit: [`Repeat::creates`] names the table of the
+//! record that it creates, and the handler uses services without a commit hook for earlier commits. Those must be safe
+//! to repeat.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,120 +17,121 @@ use axum::routing::MethodRouter;
 use http::StatusCode;
 use http::request::Parts;
 use ids::uuid::Uuid;
-use store::Rider;
+use store::CommitHook;
 
 use crate::fault::Fault;
 
-/// What a route says about being repeated.
+/// The replay policy of a route.
 #[derive(Clone, Copy, Debug)]
 pub struct Repeat {
-    /// The table of the record whose making decides; `None`: the first commit does.
-    pub(crate) made_in: Option<&'static str>,
-    pub(crate) how: How,
-    /// Whether it is for everybody: then a token says nothing of who asks.
+    /// The table whose record creation is the deciding commit; `None`: the first commit decides.
+    pub(crate) deciding_table: Option<&'static str>,
+    pub(crate) method: ReplayMethod,
+    /// Whether the route is unauthenticated, in which case a token does not identify the caller.
     pub(crate) open: bool,
 }
 
-/// Makes something whose handlers commit with a rider.
-pub(crate) type Riding<T> = Arc<dyn Fn(&Arc<dyn Rider>) -> T + Send + Sync>;
+/// Builds a router whose handlers commit with the given hook.
+pub(crate) type WithCommitHook<T> = Arc<dyn Fn(&Arc<dyn CommitHook>) -> T + Send + Sync>;
 
 /// A `POST` route that can be repeated.
-pub(crate) struct Repeatable {
+pub(crate) struct RepeatableRoute {
     pub(crate) repeat: Repeat,
-    pub(crate) handler: Riding<MethodRouter>,
+    pub(crate) handler: WithCommitHook<MethodRouter>,
 }
 
-/// Where the answer is found.
+/// How the response is rebuilt.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum How {
-    /// The status is all there is to say, or nothing is committed.
+pub(crate) enum ReplayMethod {
+    /// The response is only a status, or nothing is committed.
     Status(StatusCode),
     /// A `GET` shows it.
-    Shown(StatusCode, Place),
-    /// The family's own handler for it.
-    Again,
+    Get(StatusCode, ReplayPath),
+    /// The family's replay handler builds it.
+    Handler,
 }
 
-/// Where a `GET` shows what a `POST` has changed.
+/// The path at which a `GET` shows the result of a `POST`.
 #[derive(Clone, Copy, Debug)]
-pub enum Place {
+pub enum ReplayPath {
     /// At the same path.
     Same,
-    /// One step up.
+    /// At the parent path.
     Parent,
-    /// Beside it, under this name.
-    Beside(&'static str),
-    /// One step down, under the id of what was made.
-    Made,
+    /// At the sibling path with this name.
+    Sibling(&'static str),
+    /// At the child path with the id of the created resource.
+    Created,
 }
 
 impl Repeat {
-    /// It makes a record in `table`, which `GET path/ID` shows; its status is `status`. The id is the last part of its key.
-    pub const fn made(table: &'static str, status: StatusCode) -> Repeat {
-        Repeat { made_in: Some(table), how: How::Shown(status, Place::Made), open: false }
+    /// The route creates a record in `table`, which `GET path/ID` shows, and returns `status`. The id is the last part
+    /// of the record's key.
+    pub const fn creates(table: &'static str, status: StatusCode) -> Repeat {
+        Repeat { deciding_table: Some(table), method: ReplayMethod::Get(status, ReplayPath::Created), open: false }
     }
 
-    /// It changes what is shown at `place`; its status is 200.
-    pub const fn changed(place: Place) -> Repeat {
-        Repeat { made_in: None, how: How::Shown(StatusCode::OK, place), open: false }
+    /// The route updates the resource shown at `path`, and returns 200.
+    pub const fn updates(path: ReplayPath) -> Repeat {
+        Repeat { deciding_table: None, method: ReplayMethod::Get(StatusCode::OK, path), open: false }
     }
 
-    /// It changes something, and says nothing but this status.
-    pub const fn done(status: StatusCode) -> Repeat {
-        Repeat { made_in: None, how: How::Status(status), open: false }
+    /// The route makes a change and returns only this status.
+    pub const fn status_only(status: StatusCode) -> Repeat {
+        Repeat { deciding_table: None, method: ReplayMethod::Status(status), open: false }
     }
 
-    /// It commits nothing, so doing it again is harmless.
+    /// The route commits nothing, so repeating it is harmless.
     pub const fn harmless() -> Repeat {
-        Repeat::done(StatusCode::OK)
+        Repeat::status_only(StatusCode::OK)
     }
 
-    /// The family has a handler for it ([`crate::Routes::again`]); the first commit decides.
-    pub const fn again() -> Repeat {
-        Repeat { made_in: None, how: How::Again, open: false }
+    /// The family has a replay handler ([`crate::Routes::replay`]); the first commit decides.
+    pub const fn custom() -> Repeat {
+        Repeat { deciding_table: None, method: ReplayMethod::Handler, open: false }
     }
 
-    /// The family has a handler for it; the commit that makes a record in `table` decides.
-    pub const fn made_again(table: &'static str) -> Repeat {
-        Repeat { made_in: Some(table), how: How::Again, open: false }
+    /// The family has a replay handler; the commit that creates a record in `table` decides.
+    pub const fn creates_custom(table: &'static str) -> Repeat {
+        Repeat { deciding_table: Some(table), method: ReplayMethod::Handler, open: false }
     }
 
-    /// Everybody may ask, and proves in the body who it is.
+    /// The route needs no token; the body authenticates the caller.
     #[must_use]
     pub const fn open(self) -> Repeat {
         Repeat { open: true, ..self }
     }
 }
 
-/// An id that each try of a request with a key draws alike; `None`: it has no key.
+/// An id that is the same for all attempts of a keyed request; `None`: the request has no key.
 #[derive(Clone, Copy, Debug)]
-pub struct Keyed(pub Option<Uuid>);
+pub struct IdempotentId(pub Option<Uuid>);
 
-impl<S: Sync> FromRequestParts<S> for Keyed {
+impl<S: Sync> FromRequestParts<S> for IdempotentId {
     type Rejection = Infallible;
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Keyed, Infallible> {
-        Ok(parts.extensions.get::<Keyed>().copied().unwrap_or(Keyed(None)))
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<IdempotentId, Infallible> {
+        Ok(parts.extensions.get::<IdempotentId>().copied().unwrap_or(IdempotentId(None)))
     }
 }
 
-/// What is known of a request that has happened, for the handler that answers it again.
+/// The record of a completed request, for its replay handler.
 #[derive(Clone, Debug)]
-pub struct Again {
-    /// The keys of the records that it made in the table that decides, in order.
-    pub made: Vec<String>,
+pub struct ReplayInfo {
+    /// The keys of the records that it created in the deciding table, in order.
+    pub created: Vec<String>,
 }
 
-impl Again {
-    /// The ids of what was made, in order: the last parts of the keys.
+impl ReplayInfo {
+    /// The ids of the created records, in order: the last parts of their keys.
     pub fn ids(&self) -> impl DoubleEndedIterator<Item = &str> {
-        self.made.iter().filter_map(|key| key.rsplit('/').next())
+        self.created.iter().filter_map(|key| key.rsplit('/').next())
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Again {
+impl<S: Sync> FromRequestParts<S> for ReplayInfo {
     type Rejection = Fault;
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Again, Fault> {
-        let again = parts.extensions.get::<Again>().cloned();
-        again.ok_or_else(|| Fault::internal("what answers a repeated request was asked without one"))
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ReplayInfo, Fault> {
+        let info = parts.extensions.get::<ReplayInfo>().cloned();
+        info.ok_or_else(|| Fault::internal("a replay handler was called without a completed request"))
     }
 }

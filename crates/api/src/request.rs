@@ -1,4 +1,4 @@
-//! What is known of one request from its first byte on.
+//! The per-request context.
 
 use std::convert::Infallible;
 use std::ops::Deref;
@@ -13,25 +13,25 @@ use tokio::sync::Semaphore;
 use world::Mono;
 
 use crate::family::Family;
-use crate::fault::{Dialect, Fault, Reads};
+use crate::fault::{Dialect, ErrorFormat, Fault};
 use crate::microversion::Microversion;
 use crate::platform::Platform;
 
-/// How long a request may take if it does not stream a body: what it starts must be answered or refused within.
+/// The deadline of a request that does not stream a body; all calls that it makes must finish within it.
 pub const REQUEST_SPAN_MAX: Duration = Duration::from_secs(60);
 
-/// The most bytes of a request's head: its URI and all its headers. More is answered with 431.
+/// The maximum size of a request head (URI and headers). Larger ones get a 431.
 pub const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// The most bytes of a request's URI. More is answered with 414.
+/// The maximum length of a request URI. Longer ones get a 414.
 pub const URI_BYTES_MAX: usize = 16 * 1024;
 
-/// Refuses a head that is too large. What reads heads off the wire rounds its buffers up, so it lets pass more than this.
+/// Rejects an oversized head. The HTTP parser rounds its buffers up, so it accepts more than this limit.
 pub(crate) fn check_head(uri: &http::Uri, headers: &HeaderMap) -> Result<(), Fault> {
     let uri_bytes = uri.path().len() + uri.query().map_or(0, str::len);
     if uri_bytes > URI_BYTES_MAX {
         return Err(Fault::new(StatusCode::URI_TOO_LONG, format!("The URI is longer than {URI_BYTES_MAX} bytes.")));
     }
-    // A colon, a blank and the end of the line stand around each.
+    // Add a colon, a space and CRLF for each header.
     let header_bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4).sum();
     if uri_bytes + header_bytes > HEAD_BYTES_MAX {
         return Err(Fault::new(
@@ -42,39 +42,39 @@ pub(crate) fn check_head(uri: &http::Uri, headers: &HeaderMap) -> Result<(), Fau
     Ok(())
 }
 
-/// The facts of one request. Cloning is cheap.
+/// The context of one request. Cloning is cheap.
 #[derive(Clone)]
-pub struct RequestCx(Arc<Facts>);
+pub struct RequestCx(Arc<RequestInfo>);
 
-/// What a [`RequestCx`] derefs to.
-pub struct Facts {
-    /// `req-` and a UUID: drawn here, sent back in `x-openstack-request-id`, carried to everything that follows.
+/// The target that a [`RequestCx`] derefs to.
+pub struct RequestInfo {
+    /// `req-` and a generated UUID. Returned in `x-openstack-request-id`, and propagated to all downstream calls.
     pub request_id: String,
-    /// The trace and the span that the caller says it is in, by W3C Trace Context: its word only.
+    /// The trace and span ids from the caller's W3C Trace Context header; untrusted.
     pub client_trace: Option<(u128, u64)>,
     /// When the request's head had been read.
     pub received: Mono,
-    /// When the answer is worth nothing any more.
+    /// The deadline for the response.
     pub deadline: Mono,
-    /// How this request's family writes.
+    /// The dialect of this request's family.
     pub dialect: Dialect,
-    /// Where its service begins on the site.
+    /// The path prefix of its service.
     pub(crate) root: Arc<str>,
-    /// The version of the API that was negotiated; families without microversions say 0.0.
+    /// The negotiated microversion; 0.0 for families without microversions.
     pub microversion: Microversion,
-    /// How this client reads errors, where that is for it to say.
-    pub(crate) reads: Reads,
+    /// The format of error responses for this client.
+    pub(crate) error_format: ErrorFormat,
     /// The platform.
     pub platform: Arc<Platform>,
     /// Whether the whole body was read.
     pub(crate) body_read: AtomicBool,
-    /// The bytes that large bodies of the family may still take.
+    /// The remaining memory budget for the family's large bodies.
     pub(crate) large_bodies: Arc<Semaphore>,
 }
 
 impl Deref for RequestCx {
-    type Target = Facts;
-    fn deref(&self) -> &Facts {
+    type Target = RequestInfo;
+    fn deref(&self) -> &RequestInfo {
         &self.0
     }
 }
@@ -83,7 +83,7 @@ impl RequestCx {
     pub(crate) fn new(family: &Family, microversion: Microversion, headers: &HeaderMap) -> RequestCx {
         let platform = &family.platform;
         let received = platform.world.now();
-        RequestCx(Arc::new(Facts {
+        RequestCx(Arc::new(RequestInfo {
             request_id: format!("req-{}", ids::random_uuid(&platform.world).hyphenated()),
             client_trace: short_text(headers, "traceparent", 128).as_deref().and_then(parse_trace),
             received,
@@ -91,14 +91,14 @@ impl RequestCx {
             dialect: family.dialect,
             root: Arc::clone(&family.root),
             microversion,
-            reads: Reads::of(family.dialect, headers),
+            error_format: ErrorFormat::of(family.dialect, headers),
             platform: Arc::clone(platform),
             body_read: AtomicBool::new(false),
             large_bodies: Arc::clone(&family.large_bodies),
         }))
     }
 
-    /// The facts that the family's layer left in the request.
+    /// The context that the family's layer stored in the request.
     pub(crate) fn of(parts: &Parts) -> Result<RequestCx, Fault> {
         parts.extensions.get::<RequestCx>().cloned().ok_or_else(|| {
             Fault::internal("a handler was reached without its family's layer: register it through Routes")
@@ -111,7 +111,7 @@ fn short_text(headers: &HeaderMap, name: &str, length_max: usize) -> Option<Stri
     (text.len() <= length_max).then(|| text.to_owned())
 }
 
-/// `00-TRACE-SPAN-FLAGS`; a later version may have more behind it.
+/// Parses `00-TRACE-SPAN-FLAGS`; later versions may append more fields.
 fn parse_trace(text: &str) -> Option<(u128, u64)> {
     let mut parts = text.split('-');
     let mut digits = |length: usize| {
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_s_trace_is_taken_only_if_it_is_one() {
+    fn only_valid_traceparent_is_accepted() {
         let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
         let read = Some((0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736, 0x00f0_67aa_0ba9_02b7));
         assert_eq!(parse_trace(&format!("00-{trace}-{span}-01")), read);

@@ -1,5 +1,5 @@
-//! Tables of routes that can be read back: what is registered with axum is also remembered, so that a test can walk
-//! every route there is without being told of it.
+//! Introspectable route tables: each route registered with axum is also recorded, so that tests can iterate over all
+//! routes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use axum::routing::{self, MethodRouter};
 use bytes::Bytes;
 use http::Method;
 use http::header::CONTENT_TYPE;
-use store::Rides;
+use store::Hookable;
 use tokio::sync::Semaphore;
 
 use crate::cors::Origins;
-use crate::describe::{Described, Description, Inputs, Param, openapi};
+use crate::describe::{DescribedRoute, Description, Inputs, Param, openapi};
 use crate::family::Family;
 use crate::fault::{Dialect, Fault};
 use crate::microversion::{Microversion, Negotiation};
 use crate::platform::Platform;
-use crate::repeat::{Repeat, Repeatable, Riding};
+use crate::repeat::{Repeat, RepeatableRoute, WithCommitHook};
 use crate::schema::Schema;
 
 /// One entry of a table.
@@ -29,7 +29,7 @@ pub struct Route {
     pub method: Method,
     /// The path with its parameters in braces, from the server's root.
     pub path: String,
-    /// How its errors are written.
+    /// Its error format.
     pub dialect: Dialect,
 }
 
@@ -38,13 +38,13 @@ pub struct Routes<S> {
     dialect: Dialect,
     negotiation: Option<Negotiation>,
     entries: Vec<(Method, String, MethodRouter<S>)>,
-    /// What is known of each entry, in the same order.
+    /// The description of each entry, in the same order.
     about: Vec<Description>,
-    /// The name of the family's document, if it has one.
+    /// The title of the family's OpenAPI document, if it has one.
     title: Option<&'static str>,
-    /// What each `POST` says about being repeated, and the handlers that answer one that has happened.
+    /// The replay policy of each `POST`, and the replay handlers.
     repeats: Vec<(String, Repeat)>,
-    again: Vec<(String, MethodRouter<S>)>,
+    replay: Vec<(String, MethodRouter<S>)>,
 }
 
 impl<S: Clone + Send + Sync + 'static> Routes<S> {
@@ -57,7 +57,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
             about: Vec::new(),
             title: None,
             repeats: Vec::new(),
-            again: Vec::new(),
+            replay: Vec::new(),
         }
     }
 
@@ -78,17 +78,17 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     pub fn head<H: Handler<T, S>, T: Inputs + 'static>(self, path: &str, handler: H) -> Routes<S> {
         self.with(Method::HEAD, path, routing::head(handler), T::description())
     }
-    /// `POST path`; `repeat`: how a client is answered whose request has happened and whose answer was lost.
+    /// `POST path`. `repeat` defines how to replay a completed request whose response was lost.
     #[must_use]
     pub fn post<H: Handler<T, S>, T: Inputs + 'static>(mut self, path: &str, handler: H, repeat: Repeat) -> Routes<S> {
         self.repeats.push((path.to_owned(), repeat));
         self.with(Method::POST, path, routing::post(handler), T::description())
     }
-    /// What answers a `POST path` that has happened, for routes that say [`Repeat::again`]. Its handler changes nothing
-    /// that was done.
+    /// The replay handler of `POST path`, for routes declared with [`Repeat::custom`]. It must not change completed
+    /// work.
     #[must_use]
-    pub fn again<H: Handler<T, S>, T: Inputs + 'static>(mut self, path: &str, handler: H) -> Routes<S> {
-        self.again.push((path.to_owned(), routing::post(handler)));
+    pub fn replay<H: Handler<T, S>, T: Inputs + 'static>(mut self, path: &str, handler: H) -> Routes<S> {
+        self.replay.push((path.to_owned(), routing::post(handler)));
         self
     }
     /// `PUT path`.
@@ -113,7 +113,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// The last route takes a body, or a query, of this schema: for handlers whose types do not say it.
+    /// Declares the body or query schema of the last route, for handlers whose types do not define it.
     #[must_use]
     pub fn takes(mut self, body: Option<&'static Schema>, query: Option<&'static Schema>) -> Routes<S> {
         if let Some(about) = self.about.last_mut() {
@@ -138,10 +138,10 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// All routes with what is known of them, in the order of the table.
-    pub fn described(&self) -> Vec<Described> {
+    /// All routes with their descriptions, in table order.
+    pub fn described(&self) -> Vec<DescribedRoute> {
         let all = self.entries.iter().zip(&self.about);
-        let described = all.map(|((method, path, _), about)| Described {
+        let described = all.map(|((method, path, _), about)| DescribedRoute {
             method: method.clone(),
             path: path.clone(),
             about: about.clone(),
@@ -149,22 +149,22 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         described.collect()
     }
 
-    /// With all routes of `other` as well; its dialect and versions are given up for ours.
+    /// Adds the routes of `other`, discarding its dialect and versions.
     #[must_use]
     pub fn merge(mut self, other: Routes<S>) -> Routes<S> {
         self.entries.extend(other.entries);
         self.about.extend(other.about);
         self.repeats.extend(other.repeats);
-        self.again.extend(other.again);
+        self.replay.extend(other.replay);
         self
     }
 }
 
-impl<S: Rides + Clone + Send + Sync + 'static> Routes<S> {
-    /// A router with all layers, and the table. For one family alone; [`crate::Site`] puts several together.
+impl<S: Hookable + Clone + Send + Sync + 'static> Routes<S> {
+    /// Builds a router with all layers, and the table, for a standalone family. [`crate::Site`] combines several.
     ///
     /// # Panics
-    /// If a route is there twice: that is a defect which the first start shows.
+    /// If a route is registered twice, which is a bug that shows at the first start.
     pub fn build(self, state: S, platform: &Platform) -> (Router, Vec<Route>) {
         let platform = Arc::new(platform.clone());
         let family = self.family(&platform);
@@ -182,13 +182,13 @@ impl<S: Rides + Clone + Send + Sync + 'static> Routes<S> {
             platform: Arc::clone(platform),
             large_bodies,
             repeats: Arc::default(),
-            shown: Arc::new(|_| Router::new()),
+            replay_router: Arc::new(|_| Router::new()),
             methods: Arc::default(),
             origins: Origins::default(),
         }
     }
 
-    /// A router in which every path stands behind `prefix`.
+    /// Builds a router with every path under `prefix`.
     pub(crate) fn mount(
         self,
         prefix: &str,
@@ -199,13 +199,13 @@ impl<S: Rides + Clone + Send + Sync + 'static> Routes<S> {
         let document = self.title.map(|title| (title, self.described()));
         let mut family = self.family(platform);
         family.origins = origins.clone();
-        // Versions of a service stand below it: `/compute/v2.1`.
+        // A service's versions are below its root: `/compute/v2.1`.
         family.root = prefix.split_inclusive('/').take(2).collect::<String>().trim_end_matches('/').into();
         if self.dialect == Dialect::Placement {
             family.methods = Arc::new(methods(prefix, &self.entries));
         }
         family.repeats = Arc::new(repeatable(prefix, &self.entries, &self.repeats, &state));
-        family.shown = shown(prefix, &self.entries, self.again, &state);
+        family.replay_router = replay_router(prefix, &self.entries, self.replay, &state);
         let mut entries = self.entries;
         if let Some((title, about)) = document {
             let server = format!("{}{prefix}", platform.public_url);
@@ -217,7 +217,7 @@ impl<S: Rides + Clone + Send + Sync + 'static> Routes<S> {
         let mut router = Router::new();
         let mut routes = Vec::new();
         for (method, path, handler) in entries {
-            // The family's root answers with and without a slash at the end.
+            // The family's root is served with and without a trailing slash.
             let bare = path == "/" && !prefix.is_empty();
             if bare {
                 router = router.route(prefix, handler.clone());
@@ -246,39 +246,40 @@ fn methods<S>(prefix: &str, entries: &[(Method, String, MethodRouter<S>)]) -> BT
     methods
 }
 
-/// What each `POST` says about being repeated, with its handler.
-fn repeatable<S: Rides + Clone + Send + Sync + 'static>(
+/// The replay policy and handler of each `POST`.
+fn repeatable<S: Hookable + Clone + Send + Sync + 'static>(
     prefix: &str,
     entries: &[(Method, String, MethodRouter<S>)],
     repeats: &[(String, Repeat)],
     state: &S,
-) -> BTreeMap<String, Repeatable> {
+) -> BTreeMap<String, RepeatableRoute> {
     let repeats: BTreeMap<_, _> = repeats.iter().map(|(path, repeat)| (path, *repeat)).collect();
     let posts = entries.iter().filter(|(method, ..)| method == Method::POST);
     let repeatable = posts.filter_map(|(_, path, handler)| {
         let (repeat, handler, state) = (*repeats.get(path)?, handler.clone(), state.clone());
-        let handler: Riding<_> = Arc::new(move |rider| handler.clone().with_state(state.riding(Some(rider))));
-        Some((format!("{prefix}{path}"), Repeatable { repeat, handler }))
+        let handler: WithCommitHook<_> =
+            Arc::new(move |commit_hook| handler.clone().with_state(state.with_commit_hook(Some(commit_hook))));
+        Some((format!("{prefix}{path}"), RepeatableRoute { repeat, handler }))
     });
     repeatable.collect()
 }
 
-/// What may be asked on behalf of a request that has happened: it changes nothing, or finishes what was made in part.
-fn shown<S: Rides + Clone + Send + Sync + 'static>(
+/// The routes that may be called to replay a completed request. They change nothing, or finish a partial creation.
+fn replay_router<S: Hookable + Clone + Send + Sync + 'static>(
     prefix: &str,
     entries: &[(Method, String, MethodRouter<S>)],
-    again: Vec<(String, MethodRouter<S>)>,
+    replay: Vec<(String, MethodRouter<S>)>,
     state: &S,
-) -> Riding<Router> {
+) -> WithCommitHook<Router> {
     let mut router = Router::new();
     for (_, path, handler) in entries.iter().filter(|(method, path, _)| method == Method::GET && path != "/") {
         router = router.route(&format!("{prefix}{path}"), handler.clone());
     }
-    for (path, handler) in again {
+    for (path, handler) in replay {
         router = router.route(&format!("{prefix}{path}"), handler);
     }
     let state = state.clone();
-    Arc::new(move |rider| router.clone().with_state(state.riding(Some(rider))))
+    Arc::new(move |commit_hook| router.clone().with_state(state.with_commit_hook(Some(commit_hook))))
 }
 
 pub(crate) async fn no_such_route() -> Fault {

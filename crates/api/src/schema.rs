@@ -1,4 +1,4 @@
-//! What a document must look like, as data: requests are held to it ([`check()`]), and the API's description is written from it.
+//! Document schemas as data. They validate requests ([`check()`]) and generate the API description.
 
 mod check;
 mod words;
@@ -7,65 +7,65 @@ use serde_json::{Map, Value, json};
 
 use crate::microversion::Microversion;
 
-pub use check::{Mistake, check};
+pub use check::{ValidationError, check};
 pub(crate) use words::count;
-pub use words::{dashed, truth, uuid, whole};
+pub use words::{dashed, parse_bool, uuid, whole};
 
-/// What a value must be.
+/// The schema of a value.
 #[derive(Debug)]
 pub enum Schema {
     /// Anything.
     Any,
-    /// What this cloud does not have: nothing may be asked of it, so it is null, false or empty.
+    /// An unsupported feature: the value must be null, false or empty.
     Unsupported,
-    /// Text of so many letters, perhaps of a certain form.
+    /// A string with a minimum and maximum length, and optionally a format.
     Text(usize, usize, Option<&'static Form>),
-    /// The text of a UUID, also without dashes.
+    /// A UUID string, with or without dashes.
     Uuid,
     /// The same, or null.
     UuidOrNull,
-    /// The text of a UUID as it is written usually.
+    /// A UUID string with dashes.
     DashedUuid,
     /// True or false.
     Flag,
-    /// True or false, or one of the words and numbers that clients write for them.
-    Truth,
-    /// A whole number in a range.
+    /// A boolean, or one of the strings and numbers that clients use for one.
+    LenientBool,
+    /// An integer in a range.
     Whole(Option<i64>, Option<i64>),
-    /// The same, or text that says one.
+    /// The same, or a string that contains one.
     Count(i64, i64),
-    /// A whole number, or null.
+    /// An integer, or null.
     WholeOrNull,
-    /// A number up to a greatest.
+    /// A number with a maximum.
     Number(f64),
-    /// A list of at least and at most so many.
+    /// A list with a minimum and maximum length.
     List(&'static Schema, usize, usize),
-    /// A list in which nothing is twice.
+    /// A list without duplicates.
     Set(&'static Schema),
     /// An object.
     Object(&'static Object),
     /// This, or null.
     Nullable(&'static Schema),
-    /// This, null, or an empty text.
+    /// This, null, or an empty string.
     OrBlank(&'static Schema),
     /// This, or a list of such.
     OneOrList(&'static Schema),
-    /// An object with one of two members: one thing, or a list of such.
+    /// An object with one of two members: a single item, or a list of items.
     OneOrMany(&'static Object, &'static Object),
 }
 
-/// What an object must have.
+/// The schema of an object.
 #[derive(Debug)]
 pub struct Object {
     /// Members by name.
     pub known: &'static [Member],
-    /// Those that must be there, beside the members that say so themselves.
+    /// Required members, in addition to those that are marked as required.
     pub required: &'static [&'static str],
-    /// Members whose names are of a form.
+    /// Members whose names match a format.
     pub named: Option<(&'static Form, &'static Schema)>,
-    /// The fewest members.
+    /// The minimum number of members.
     pub least: usize,
-    /// Others are let pass, whatever they are.
+    /// Whether unknown members are accepted.
     pub open: bool,
 }
 
@@ -74,25 +74,25 @@ pub struct Object {
 pub struct Member {
     /// Its name.
     pub name: &'static str,
-    /// What it must be.
+    /// Its schema.
     pub schema: Schema,
-    /// Whether it must be there.
+    /// Whether it is required.
     pub required: bool,
-    /// The first version that knows it.
+    /// The first microversion that supports it.
     pub since: Option<Microversion>,
-    /// The first version that does not know it any more.
+    /// The first microversion that no longer supports it.
     pub until: Option<Microversion>,
-    /// What it means, for people.
+    /// Its description.
     pub doc: &'static str,
 }
 
 impl Member {
-    /// One that may be there, in all versions.
+    /// An optional member, in all versions.
     pub const fn new(name: &'static str, schema: Schema) -> Member {
         Member { name, schema, required: false, since: None, until: None, doc: "" }
     }
 
-    /// Whether `version` knows it.
+    /// Whether `version` supports it.
     fn is_in(&self, version: Microversion) -> bool {
         self.since.is_none_or(|since| version >= since) && self.until.is_none_or(|until| version < until)
     }
@@ -104,18 +104,18 @@ impl Object {
         Object { known, required, named: None, least: 0, open: false }
     }
 
-    /// One with these members, and any whose names are of a form.
+    /// One with these members, and any whose names match a format.
     pub const fn with(known: &'static [Member], form: &'static Form, of: &'static Schema) -> Object {
         Object { known, required: &[], named: Some((form, of)), least: 0, open: false }
     }
 
-    /// One with at least so many members whose names are of a form.
+    /// One with a minimum number of members whose names match a format.
     pub const fn map(form: &'static Form, of: &'static Schema, least: usize) -> Object {
         Object { known: &[], required: &[], named: Some((form, of)), least, open: false }
     }
 }
 
-/// Whether one of these names is `*`: an object with it lets pass what nobody knows.
+/// Whether one of these names is `*`, which makes an object accept unknown members.
 pub const fn is_open(names: &[&str]) -> bool {
     let mut at = 0;
     while at < names.len() {
@@ -127,19 +127,19 @@ pub const fn is_open(names: &[&str]) -> bool {
     false
 }
 
-/// What a text looks like.
+/// A string format.
 #[derive(Debug)]
 pub struct Form {
-    /// What it is, for people: `IP address`.
-    pub what: &'static str,
-    /// As a regular expression; empty: it has no short one.
+    /// The human-readable name, such as `IP address`.
+    pub name: &'static str,
+    /// A regular expression; empty if there is no short one.
     pub pattern: &'static str,
-    /// Whether a text does.
-    pub fits: fn(&str) -> bool,
+    /// Whether a string matches.
+    pub matches: fn(&str) -> bool,
 }
 
 impl Schema {
-    /// As JSON Schema writes it.
+    /// Converts to JSON Schema.
     pub fn to_json(&self) -> Value {
         match self {
             Schema::Any => json!({}),
@@ -149,7 +149,7 @@ impl Schema {
             Schema::Text(least, most, form) => text(*least, *most, *form),
             Schema::Uuid | Schema::DashedUuid => json!({ "type": "string", "format": "uuid" }),
             Schema::UuidOrNull => json!({ "type": ["string", "null"], "format": "uuid" }),
-            Schema::Flag | Schema::Truth => json!({ "type": "boolean" }),
+            Schema::Flag | Schema::LenientBool => json!({ "type": "boolean" }),
             Schema::Whole(least, most) => number(*least, *most),
             Schema::Count(least, most) => number(Some(*least), Some(*most)),
             Schema::WholeOrNull => json!({ "type": ["integer", "null"] }),
@@ -186,7 +186,7 @@ fn text(least: usize, most: usize, form: Option<&Form>) -> Value {
     }
     match form {
         Some(form) if !form.pattern.is_empty() => text["pattern"] = json!(form.pattern),
-        Some(form) => text["format"] = json!(form.what),
+        Some(form) => text["format"] = json!(form.name),
         None => {}
     }
     text
@@ -209,11 +209,11 @@ impl Object {
             let mut schema = member.schema.to_json();
             let since = member.since.map(|version| format!("Since {version}."));
             let until = member.until.map(|version| format!("Before {version}."));
-            let said = [Some(member.doc.trim().to_owned()), since, until];
-            let said: Vec<String> = said.into_iter().flatten().filter(|text| !text.is_empty()).collect();
-            if !said.is_empty() {
+            let parts = [Some(member.doc.trim().to_owned()), since, until];
+            let parts: Vec<String> = parts.into_iter().flatten().filter(|text| !text.is_empty()).collect();
+            if !parts.is_empty() {
                 let before = schema["description"].as_str().map(|text| format!(" {text}")).unwrap_or_default();
-                schema["description"] = json!(said.join(" ") + &before);
+                schema["description"] = json!(parts.join(" ") + &before);
             }
             (member.name.to_owned(), schema)
         };

@@ -1,18 +1,19 @@
-//! HTTPS for the public APIs: accepts, shakes hands, and bounds what a client can hold.
+//! The HTTPS server of the public APIs: accepts connections, does the TLS handshake, and limits each client's
+//! resources.
 //!
-//! A client can be slow, silent, huge or rude; none of it may cost more than one bounded connection for a bounded time.
-//! Headers have a size and a time in which to arrive; a connection on which nothing moves is closed; there is a most
-//! of connections, and of requests at a time on one; when all are taken, the one that has been idle for longest makes
-//! room. Bodies are bounded by those who read them ([`crate::extract`]), and who is refused in the middle of sending one
-//! is still heard out for a while, so that the refusal arrives.
+//! A slow, silent, oversized or misbehaving client may cost no more than one bounded connection for a bounded time.
+//! Headers have a size limit and a timeout, and idle connections are closed. Connections and concurrent requests per
+//! connection are limited; at the limit, the longest idle connection is evicted. Bodies are limited by their readers
+//! ([`crate::extract`]). After rejecting a request in mid-body, the server lingers and drains input, so that the
+//! response arrives.
 //!
-//! A head of up to twice [`HEAD_BYTES_MAX`] is read and refused in its family's words; what is larger, or is no HTTP, is
-//! refused with the bare status: there is no family to speak for.
+//! A head of up to twice [`HEAD_BYTES_MAX`] is read and rejected in its family's dialect. Larger or non-HTTP input gets
+//! a bare status, since its family is unknown.
 //!
 //! Deliberately absent: plain HTTP.
 
+mod connections;
 mod idle;
-mod rooms;
 #[cfg(test)]
 mod tests;
 
@@ -31,28 +32,28 @@ use tokio_rustls::TlsAcceptor;
 use world::World;
 
 use crate::request::HEAD_BYTES_MAX;
-use idle::Bounded;
-use rooms::{Counted, Key, Rooms};
+use connections::{ConnectionGuard, Connections, CountingService};
+use idle::IdleTimeoutStream;
 
-/// What one client, and all of them together, may hold.
+/// Resource limits, per client and in total.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Connections at a time, which may be moved while they are served; for a further one the longest idle one is closed.
+    /// Maximum concurrent connections, resizable at run time. At the limit, the longest idle one is closed.
     pub connections: Permits,
-    /// Requests at a time on one HTTP/2 connection.
+    /// Maximum concurrent requests on one HTTP/2 connection.
     pub streams: u32,
-    /// The time for a TLS handshake.
+    /// The TLS handshake timeout.
     pub handshake: Duration,
-    /// The time for a request's head, and for which a connection may wait for its next request.
+    /// The timeout for a request's head, which is also the keep-alive timeout between requests.
     pub head: Duration,
-    /// The time after which a connection on which no byte moves is closed, whatever it waits for.
-    pub silence: Duration,
-    /// The time, and the bytes, for which a client that was refused in the middle of sending is still heard out.
-    pub hearing: Duration,
-    /// See `hearing`.
-    pub hearing_bytes: usize,
-    /// The time that running requests get when the process is asked to end.
-    pub farewell: Duration,
+    /// The idle timeout: a connection that transfers no bytes for this long is closed, in any state.
+    pub idle_timeout: Duration,
+    /// How long input is drained from a client that was rejected while still sending.
+    pub linger: Duration,
+    /// The maximum bytes drained; see `linger`.
+    pub linger_bytes: usize,
+    /// The grace period for running requests at shutdown.
+    pub shutdown_grace: Duration,
 }
 
 impl Default for Limits {
@@ -61,19 +62,19 @@ impl Default for Limits {
             connections: Permits::new(2048),
             streams: 128,
             handshake: Duration::from_secs(10),
-            // Proxies keep connections that wait for a minute: one that closes first costs them a request.
+            // Proxies keep idle connections for a minute; closing earlier could make one of their requests fail.
             head: Duration::from_secs(80),
-            silence: Duration::from_secs(90),
-            hearing: Duration::from_secs(30),
-            hearing_bytes: 32 * 1024 * 1024,
-            farewell: Duration::from_secs(10),
+            idle_timeout: Duration::from_secs(90),
+            linger: Duration::from_secs(30),
+            linger_bytes: 32 * 1024 * 1024,
+            shutdown_grace: Duration::from_secs(10),
         }
     }
 }
 
 /// Serves `router` over TLS until `stop` completes, then lets running requests finish.
 ///
-/// Sets the ALPN names of `tls`: HTTP/2 is spoken with those who ask for it.
+/// Sets the ALPN protocols of `tls`, so that clients can negotiate HTTP/2.
 pub async fn serve(
     listener: TcpListener,
     mut tls: ServerConfig,
@@ -84,36 +85,41 @@ pub async fn serve(
 ) {
     tls.alpn_protocols = vec![H2.to_vec(), b"http/1.1".to_vec()];
     let acceptor = TlsAcceptor::from(Arc::new(tls));
-    let rooms = Rooms::new(&world, &limits.connections);
+    let connections = Connections::new(&world, &limits.connections);
     let (ending, end) = watch::channel(false);
-    let farewell = limits.farewell;
-    let front = Front { acceptor, router, world: world.clone(), limits, end };
+    let shutdown_grace = limits.shutdown_grace;
+    let server = ConnectionServer { acceptor, router, world: world.clone(), limits, end };
     let mut stop = std::pin::pin!(stop);
     for number in 0.. {
-        let next = std::pin::pin!(accept(&listener, &rooms, number, &world));
+        let next = std::pin::pin!(accept(&listener, &connections, number, &world));
         match select(stop.as_mut(), next).await {
             Either::Left(((), _)) => break,
-            Either::Right(((stream, key), _)) => {
-                let front = front.clone();
-                world.spawn("https connection", async move { front.serve(stream, &key).await });
+            Either::Right(((stream, guard), _)) => {
+                let server = server.clone();
+                world.spawn("https connection", async move { server.serve(stream, &guard).await });
             }
         }
     }
     drop(listener);
-    // Nobody listening is as good as everybody knowing.
+    // Sending fails only if there is no receiver to notify.
     let _nobody = ending.send(true);
-    let _late = world.timeout(farewell, rooms.empty()).await;
+    let _late = world.timeout(shutdown_grace, connections.empty()).await;
 }
 
 const H2: &[u8] = b"h2";
 
-/// The next connection, with room for it.
-async fn accept(listener: &TcpListener, rooms: &Rooms, number: u64, world: &World) -> (TcpStream, Key) {
+/// Accepts the next connection and acquires a slot for it.
+async fn accept(
+    listener: &TcpListener,
+    connections: &Connections,
+    number: u64,
+    world: &World,
+) -> (TcpStream, ConnectionGuard) {
     loop {
         match listener.accept().await {
-            Ok((stream, _peer)) => return (stream, rooms.enter(number).await),
+            Ok((stream, _peer)) => return (stream, connections.admit(number).await),
             Err(error) => {
-                // A connection that broke while it waited, or no descriptors left: both pass.
+                // An aborted pending connection, or exhausted file descriptors: both are transient.
                 tracing::warn!(%error, "a connection could not be accepted");
                 world.sleep(Duration::from_millis(20)).await;
             }
@@ -122,7 +128,7 @@ async fn accept(listener: &TcpListener, rooms: &Rooms, number: u64, world: &Worl
 }
 
 #[derive(Clone)]
-struct Front {
+struct ConnectionServer {
     acceptor: TlsAcceptor,
     router: Router,
     world: World,
@@ -130,37 +136,39 @@ struct Front {
     end: watch::Receiver<bool>,
 }
 
-impl Front {
-    /// Serves one connection until it ends, is told to end, or its room is needed.
-    async fn serve(self, stream: TcpStream, key: &Key) {
-        let needed = std::pin::pin!(key.room.is_needed());
-        let served = std::pin::pin!(self.converse(stream, key));
-        let (Either::Left(_) | Either::Right(_)) = select(served, needed).await;
+impl ConnectionServer {
+    /// Serves one connection until it ends, the server shuts down, or it is evicted.
+    async fn serve(self, stream: TcpStream, guard: &ConnectionGuard) {
+        let evicted = std::pin::pin!(guard.connection.evicted());
+        let served = std::pin::pin!(self.serve_http(stream, guard));
+        let (Either::Left(_) | Either::Right(_)) = select(served, evicted).await;
     }
 
-    async fn converse(&self, stream: TcpStream, key: &Key) {
-        // Without it small answers wait for acknowledgements; if it fails they are only slower.
+    async fn serve_http(&self, stream: TcpStream, guard: &ConnectionGuard) {
+        // Without TCP_NODELAY small responses wait for ACKs; a failure only makes them slower.
         let _slower = stream.set_nodelay(true);
         let handshake = self.acceptor.accept(stream);
         let Ok(Ok(stream)) = self.world.timeout(self.limits.handshake, handshake).await else { return };
         let h2 = stream.get_ref().1.alpn_protocol() == Some(H2);
-        let bounded = Bounded::new(stream, &self.world, &self.limits, &key.room, &self.end);
+        let bounded = IdleTimeoutStream::new(stream, &self.world, &self.limits, &guard.connection, &self.end);
         let builder = self.builder();
-        // Said from the start: to find out by looking would be a wait for the first bytes without a bound of its own.
+        // Fix the protocol from ALPN: auto-detection would wait for the first bytes without its own timeout.
         let builder = if h2 { builder.http2_only() } else { builder.http1_only() };
-        let connection =
-            builder.serve_connection_with_upgrades(TokioIo::new(bounded), Counted::new(&self.router, &key.room));
+        let connection = builder.serve_connection_with_upgrades(
+            TokioIo::new(bounded),
+            CountingService::new(&self.router, &guard.connection),
+        );
         let mut connection = std::pin::pin!(connection);
         let mut end = self.end.clone();
         let ending = std::pin::pin!(async {
-            // The sender lives as long as the accepting loop; if it is gone, we end as well.
+            // The sender lives as long as the accept loop; if it is dropped, shut down too.
             let _gone = end.wait_for(|end| *end).await;
         });
         match select(connection.as_mut(), ending).await {
             Either::Left((_result, _)) => {}
             Either::Right(((), _)) => {
                 connection.as_mut().graceful_shutdown();
-                let _late = self.world.timeout(self.limits.farewell, connection).await;
+                let _late = self.world.timeout(self.limits.shutdown_grace, connection).await;
             }
         }
     }

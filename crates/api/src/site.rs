@@ -1,4 +1,4 @@
-//! All families side by side under one address, in one tree of routes.
+//! All API families under one address, in one route tree.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use axum::extract::Request;
 use axum::response::Response;
 use axum::routing::{MethodRouter, any};
 use futures_util::future::BoxFuture;
-use store::Rides;
+use store::Hookable;
 use tower::util::MapRequest;
 use tower::{Layer, Service};
 
 use crate::cors::Origins;
-use crate::family::{Family, Wrapped};
+use crate::family::{Family, FamilyService};
 use crate::fault::Dialect;
+use crate::normalize;
 use crate::platform::Platform;
 use crate::routes::{Route, Routes, no_such_route};
-use crate::spelling;
 
-/// Families on their way to becoming one router.
+/// A builder that combines families into one router.
 pub struct Site {
     platform: Arc<Platform>,
     router: Router,
@@ -41,18 +41,23 @@ impl Site {
         }
     }
 
-    /// Pages of these origins may use what is put on the site from here on.
+    /// Sets the CORS origins for the families that are mounted afterwards.
     #[must_use]
     pub fn open_to(self, origins: &Origins) -> Site {
         Site { origins: origins.clone(), ..self }
     }
 
-    /// Puts `routes` behind `prefix`, such as `/compute/v2.1`. Unknown paths behind it are refused in its dialect.
+    /// Mounts `routes` under `prefix`, such as `/compute/v2.1`. Unknown paths under it are rejected in its dialect.
     ///
     /// # Panics
-    /// If a route is there twice: that is a defect which the first start shows.
+    /// If a route is registered twice, which is a bug that shows at the first start.
     #[must_use]
-    pub fn nest<S: Rides + Clone + Send + Sync + 'static>(mut self, prefix: &str, routes: Routes<S>, state: S) -> Site {
+    pub fn nest<S: Hookable + Clone + Send + Sync + 'static>(
+        mut self,
+        prefix: &str,
+        routes: Routes<S>,
+        state: S,
+    ) -> Site {
         let family = Family { origins: self.origins.clone(), ..routes.family(&self.platform) };
         self.families.push((prefix.to_owned(), family));
         let (router, table) = routes.mount(prefix, state, &self.platform, &self.origins);
@@ -68,27 +73,27 @@ impl Site {
         let mut families: Vec<_> =
             self.families.iter().map(|(prefix, family)| (prefix.clone(), wrap(family))).collect();
         families.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
-        let elsewhere = Elsewhere { families: families.into(), plain: wrap(&plain) };
-        let router = self.router.fallback_service(elsewhere);
+        let fallback = Fallback { families: families.into(), plain: wrap(&plain) };
+        let router = self.router.fallback_service(fallback);
         let routes: Arc<[Route]> = self.routes.as_slice().into();
-        let tidied = MapRequest::new(router, move |mut request: Request| {
-            if let Some(uri) = spelling::plain(&routes, request.method(), request.uri()) {
+        let normalized = MapRequest::new(router, move |mut request: Request| {
+            if let Some(uri) = normalize::normalize(&routes, request.method(), request.uri()) {
                 *request.uri_mut() = uri;
             }
             request
         });
-        (Router::new().fallback_service(tidied), self.routes)
+        (Router::new().fallback_service(normalized), self.routes)
     }
 }
 
-/// Answers what no route matches, in the dialect of the family whose prefix is longest.
+/// Handles unmatched paths, in the dialect of the family with the longest matching prefix.
 #[derive(Clone)]
-struct Elsewhere {
-    families: Arc<[(String, Wrapped<MethodRouter>)]>,
-    plain: Wrapped<MethodRouter>,
+struct Fallback {
+    families: Arc<[(String, FamilyService<MethodRouter>)]>,
+    plain: FamilyService<MethodRouter>,
 }
 
-impl Service<Request> for Elsewhere {
+impl Service<Request> for Fallback {
     type Response = Response;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response, Infallible>>;
@@ -99,9 +104,10 @@ impl Service<Request> for Elsewhere {
 
     fn call(&mut self, request: Request) -> Self::Future {
         let path = request.uri().path();
-        let behind =
+        let is_under =
             |prefix: &str| path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        let family = self.families.iter().find(|(prefix, _)| behind(prefix)).map_or(&self.plain, |(_, family)| family);
+        let family =
+            self.families.iter().find(|(prefix, _)| is_under(prefix)).map_or(&self.plain, |(_, family)| family);
         family.clone().call(request)
     }
 }

@@ -1,4 +1,4 @@
-//! Times as OpenStack's services write them. All are UTC.
+//! Timestamps in the formats of OpenStack's services. All are UTC.
 
 use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
@@ -40,7 +40,7 @@ pub fn http_date(wall: Wall) -> String {
     format(wall, HTTP)
 }
 
-/// Reads a moment in any form of ISO 8601 that people and clients write: with a zone, or in UTC without one, down to the day.
+/// Parses any common ISO 8601 form: with a zone, without one (as UTC), or only a date.
 pub fn parse(text: &str) -> Option<Wall> {
     use time::format_description::well_known::Iso8601;
     use time::{Date, PrimitiveDateTime};
@@ -48,7 +48,7 @@ pub fn parse(text: &str) -> Option<Wall> {
     for sign in ["+", "-", "Z"] {
         text = text.replace(&format!(" {sign}"), sign);
     }
-    // The first space stands for the T; another was a plus in a query, not escaped.
+    // The first space replaces the T; any other is an unescaped plus from a query string.
     if !text.contains('T') {
         text = text.replacen(' ', "T", 1);
     }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn every_usual_way_to_write_a_time_is_read() {
+    fn common_iso_8601_forms_are_parsed() {
         let noon = Some(Wall::from_micros(1_795_348_800_000_000));
         for text in [
             "2026-11-22t12:00:00z",

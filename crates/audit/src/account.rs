@@ -1,18 +1,18 @@
-//! Accounts, what is entered in them, and what is found wrong.
+//! Accounts, their entries, and audit findings.
 
 use std::collections::BTreeMap;
 
-use coordinator::WorkId;
+use coordinator::OperationId;
 use store::Key;
 
-/// Works and consumers that a finding names when it is written in one line.
+/// The maximum number of operations and consumers that a one-line finding names.
 const NAMED_MAX: usize = 8;
 
-/// In whose hands something is.
+/// The holder of a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
-    /// A work has claimed it.
-    Work(WorkId),
+    /// An operation has claimed it.
+    Operation(OperationId),
     /// It is allocated to this consumer.
     Consumer(String),
 }
@@ -20,18 +20,18 @@ pub enum Holder {
 impl std::fmt::Display for Holder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Holder::Work(work) => write!(f, "the work {work}"),
+            Holder::Operation(operation) => write!(f, "the operation {operation}"),
             Holder::Consumer(consumer) => write!(f, "the {consumer}"),
         }
     }
 }
 
-/// One entry of an account: who holds how much, and the record that says so.
+/// One entry of an account: a holder, an amount, and the record behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Posting {
-    /// Who.
+    /// The holder.
     pub holder: Holder,
-    /// How much.
+    /// The amount.
     pub amount: u64,
     /// The record.
     pub record: Key,
@@ -43,16 +43,16 @@ impl std::fmt::Display for Posting {
     }
 }
 
-/// One limited thing.
+/// The account of one limited resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
-    /// The counter; of a thing that is one of a kind, the key of its claim.
+    /// The counter; for a unique resource, the key of its claim.
     pub key: Key,
-    /// What the counter stands at; of one of a kind: 1 if it is claimed.
+    /// The counter's value; for a unique resource, 1 if it is claimed.
     pub count: u64,
-    /// The most that may be held together, where more can never be right.
+    /// The hard limit on the total, if there is one.
     pub capacity: Option<u64>,
-    /// Who holds what.
+    /// The holders and their amounts.
     pub entries: Vec<Posting>,
 }
 
@@ -65,87 +65,94 @@ impl Account {
     pub(crate) fn verdict(&self) -> Option<Finding> {
         let sum = self.sum();
         let (kind, text) = if self.count != sum {
-            (Kind::Unbalanced, format!("the store says {}, and its entries come to {sum}", self.count))
+            (FindingKind::Unbalanced, format!("the store says {}, and its entries come to {sum}", self.count))
         } else {
             let capacity = self.capacity.filter(|capacity| self.count > *capacity)?;
-            (Kind::Overused, format!("{} are held of {capacity}", self.count))
+            (FindingKind::Overused, format!("{} are held of {capacity}", self.count))
         };
         let behind = self.entries.iter().filter(|entry| entry.amount > 0).map(Posting::to_string).collect();
         Some(Finding { kind, about: self.key.to_string(), text, behind })
     }
 }
 
-/// What kind of thing is wrong.
+/// The kind of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum FindingKind {
     /// An account whose counter is not the sum of its entries.
     Unbalanced,
-    /// More is held than there is.
+    /// Usage exceeds capacity.
     Overused,
-    /// Something is held by who does not exist, or by who has it nowhere.
+    /// The holder of a resource does not exist, or does not refer to it.
     NoHolder,
-    /// Somebody who must hold something does not.
+    /// A consumer lacks a resource that it must hold.
     NotHeld,
-    /// A counter that nothing is known to be counted by.
+    /// A counter of unknown purpose.
     Unexplained,
     /// A record that cannot be read.
     Damaged,
-    /// Something on a node that is not placed there.
+    /// A resource on a node that is not placed there.
     Leftover,
-    /// Something that is placed on a node and is not there.
+    /// A resource that is placed on a node but absent from it.
     Missing,
     /// An image, a backup or a volume whose data cannot be read.
     NoContent,
 }
 
-impl Kind {
-    /// Its name, for people and programs.
+impl FindingKind {
+    /// Its name in text and JSON output.
     pub const fn name(self) -> &'static str {
         match self {
-            Kind::Unbalanced => "unbalanced",
-            Kind::Overused => "overused",
-            Kind::NoHolder => "no holder",
-            Kind::NotHeld => "not held",
-            Kind::Unexplained => "unexplained",
-            Kind::Damaged => "damaged",
-            Kind::Leftover => "leftover",
-            Kind::Missing => "missing",
-            Kind::NoContent => "no content",
+            FindingKind::Unbalanced => "unbalanced",
+            FindingKind::Overused => "overused",
+            FindingKind::NoHolder => "no holder",
+            FindingKind::NotHeld => "not held",
+            FindingKind::Unexplained => "unexplained",
+            FindingKind::Damaged => "damaged",
+            FindingKind::Leftover => "leftover",
+            FindingKind::Missing => "missing",
+            FindingKind::NoContent => "no content",
         }
     }
 
-    /// What an operator can do next.
+    /// The suggested next step for an operator.
     pub const fn next(self) -> &'static str {
         match self {
-            Kind::Unbalanced | Kind::NotHeld | Kind::Unexplained => {
-                "nothing of the cell leads here: keep a copy of the store, and report a defect with this finding"
+            FindingKind::Unbalanced | FindingKind::NotHeld | FindingKind::Unexplained => {
+                "normal operation cannot cause this: keep a copy of the store, and report a defect with this \
+                 finding"
             }
-            Kind::Overused => "move or delete servers there, or give the node back what it had when they were placed",
-            Kind::NoHolder => {
-                "look whether the work or server is named in `mainstay trace`; keep a copy of the store, and report a defect"
+            FindingKind::Overused => {
+                "migrate or delete servers there, or restore the capacity that the node had when they were placed"
             }
-            Kind::Damaged => "keep a copy of the store; if a newer release has written it, run that one",
-            Kind::Leftover => {
-                "nothing removes it by itself: look whose it is with `mainstay node list` before removing it by hand"
+            FindingKind::NoHolder => {
+                "look for the operation or server with `mainstay trace`; keep a copy of the store, and report \
+                 a defect"
             }
-            Kind::Missing => "its owner can start or rebuild it if only the guest is gone; a disk that is gone is gone",
-            Kind::NoContent => {
+            FindingKind::Damaged => "keep a copy of the store; if a newer release has written it, run that one",
+            FindingKind::Leftover => {
+                "it is not removed automatically: find its owner with `mainstay node list` before removing it \
+                 by hand"
+            }
+            FindingKind::Missing => {
+                "its owner can start or rebuild it if only the guest is gone; a lost disk cannot be recovered"
+            }
+            FindingKind::NoContent => {
                 "start its host, or restore the files from a copy; otherwise inform the project, and delete it"
             }
         }
     }
 }
 
-/// Something that does not add up.
+/// An inconsistency.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What kind.
-    pub kind: Kind,
+    /// Its kind.
+    pub kind: FindingKind,
     /// The account, record or guest.
     pub about: String,
-    /// What is wrong with it.
+    /// A description of the problem.
     pub text: String,
-    /// The works and consumers behind it.
+    /// The operations and consumers involved.
     pub behind: Vec<String>,
 }
 
@@ -160,21 +167,27 @@ impl std::fmt::Display for Finding {
     }
 }
 
-/// All accounts while they are being kept, and what was noticed on the way.
+/// The accounts under construction, and the findings so far.
 pub(crate) struct Ledger {
     pub(crate) accounts: BTreeMap<Key, Account>,
     pub(crate) findings: Vec<Finding>,
 }
 
 impl Ledger {
-    /// Enters in the account of `key` that `holder` holds `amount`, as `record` says.
-    pub(crate) fn enter(&mut self, key: Key, holder: Holder, amount: u64, record: Key) -> &mut Account {
+    /// Posts to the account of `key` that `holder` holds `amount`, according to `record`.
+    pub(crate) fn post(&mut self, key: Key, holder: Holder, amount: u64, record: Key) -> &mut Account {
         let account = self.accounts.entry(key).or_insert_with_key(|key| Account::empty(key.clone()));
         account.entries.push(Posting { holder, amount, record });
         account
     }
 
-    pub(crate) fn complain(&mut self, kind: Kind, about: impl std::fmt::Display, text: String, behind: Vec<String>) {
+    pub(crate) fn report(
+        &mut self,
+        kind: FindingKind,
+        about: impl std::fmt::Display,
+        text: String,
+        behind: Vec<String>,
+    ) {
         self.findings.push(Finding { kind, about: about.to_string(), text, behind });
     }
 }

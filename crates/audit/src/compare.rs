@@ -1,27 +1,27 @@
-//! What a node says is on it, beside what is placed there.
+//! Compares a node's inventory with the resources that are placed on it.
 //!
-//! A node and the store are looked at one after the other, and a work changes first the one and then the other: whatever a
-//! work has in hand is told apart as under way. Who wants to be sure of the rest looks twice.
+//! The node and the store are read one after the other, and an operation changes them one after the other. So
+//! differences on a resource with a running operation are reported as in progress. To confirm the rest, compare twice.
 
 use std::collections::BTreeSet;
 
 use coordinator::record::{busy_key, id_in, next_key};
 use networks::{Holder as Behind, Network, Port};
-use node_spec::{GuestId, Observed, PortId, Stock, VolumeId};
+use node_spec::{GuestId, Inventory, ObservedState, PortId, VolumeId};
 use placement::{Claim, Holder as HeldBy};
-use servers::migration::Remains;
+use servers::migration::StaleCopy;
 use servers::{Migration, Server};
 use store::{DecodeError, Reader, Record};
 use volumes::{Attachment, Volume};
 
-use crate::account::{Finding, Kind};
+use crate::account::{Finding, FindingKind};
 
-/// How one node compares.
+/// The result of comparing one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
-    /// What differs, and nobody is at it.
+    /// Differences that no operation explains.
     pub findings: Vec<Finding>,
-    /// What differs because a work has it in hand.
+    /// Differences that are due to a running operation.
     pub under_way: Vec<String>,
 }
 
@@ -31,43 +31,48 @@ struct Compare<'a> {
     out: Comparison,
 }
 
-/// Sets the stock of `node` beside the records.
+/// Compares the inventory of `node` with the records.
 ///
 /// # Errors
 /// If a record cannot be read, which [`crate::balance`] names.
-pub fn compare(reader: &Reader<'_>, node: &str, stock: &Stock) -> Result<Comparison, DecodeError> {
+pub fn compare(reader: &Reader<'_>, node: &str, inventory: &Inventory) -> Result<Comparison, DecodeError> {
     let mut compare = Compare { reader, node, out: Comparison::default() };
-    let there: BTreeSet<GuestId> = stock.guests.iter().map(|found| found.guest).collect();
-    let disks: BTreeSet<GuestId> = stock.disks.iter().copied().collect();
-    for guest in there.union(&disks) {
+    let present: BTreeSet<GuestId> = inventory.guests.iter().map(|found| found.guest).collect();
+    let disks: BTreeSet<GuestId> = inventory.disks.iter().copied().collect();
+    for guest in present.union(&disks) {
         compare.is_placed(*guest)?;
     }
-    let taps: Option<BTreeSet<PortId>> = stock.taps.as_ref().map(|taps| taps.iter().copied().collect());
+    let taps: Option<BTreeSet<PortId>> = inventory.taps.as_ref().map(|taps| taps.iter().copied().collect());
     for port in taps.iter().flatten() {
         compare.is_bound(*port)?;
     }
-    for network in &stock.networks {
+    for network in &inventory.networks {
         if reader.entry(&Network::key_of(network)).is_none() {
-            compare.finding(Kind::Leftover, format!("network {network}"), "it is made here and does not exist", vec![]);
+            compare.finding(
+                FindingKind::Leftover,
+                format!("network {network}"),
+                "it is set up here and does not exist",
+                vec![],
+            );
         }
     }
-    compare.volumes(&stock.volumes, |volume| volume.host() == Some(node))?;
-    // Every server and every port, since an auditor may have no index.
+    compare.volumes(&inventory.volumes, |volume| volume.host() == Some(node))?;
+    // Scan all servers and ports, because the reader may have no indexes.
     for found in reader.all::<Server>() {
         let (server, _) = found?;
         if server.node.as_deref() == Some(node) {
             let guest = server.id.guest();
-            compare.has(guest, there.contains(&guest), "guest");
+            compare.has(guest, present.contains(&guest), "guest");
             compare.has(guest, disks.contains(&guest), "disk");
         }
     }
     let up = |guest: GuestId| {
-        let found = stock.guests.iter().find(|found| found.guest == guest);
-        found.is_some_and(|found| matches!(found.observed, Observed::Running(_) | Observed::Paused(_)))
+        let found = inventory.guests.iter().find(|found| found.guest == guest);
+        found.is_some_and(|found| matches!(found.observed, ObservedState::Running(_) | ObservedState::Paused(_)))
     };
     for found in reader.all::<Port>() {
         let (port, _) = found?;
-        // A guest that does not run has its taps only until its machine is booted.
+        // A stopped guest has its taps only until the host reboots.
         let here = port.server().filter(|guest| port.node() == Some(node) && up(*guest));
         if let (Some(guest), Some(taps)) = (here, &taps) {
             compare.has_tap(guest, port.id, taps.contains(&port.id));
@@ -76,56 +81,60 @@ pub fn compare(reader: &Reader<'_>, node: &str, stock: &Stock) -> Result<Compari
     Ok(compare.out)
 }
 
-/// Sets the volumes that are `there` in a pool beside the records.
+/// Compares the volumes that are `present` in a pool with the records.
 ///
 /// # Errors
 /// If a record cannot be read, which [`crate::balance`] names.
-pub fn compare_pool(reader: &Reader<'_>, pool: &str, there: &[VolumeId]) -> Result<Comparison, DecodeError> {
+pub fn compare_pool(reader: &Reader<'_>, pool: &str, present: &[VolumeId]) -> Result<Comparison, DecodeError> {
     let name = format!("pool {pool}");
     let mut compare = Compare { reader, node: &name, out: Comparison::default() };
-    compare.volumes(there, |volume| volume.node.is_some() && volume.pool.as_deref() == Some(pool))?;
+    compare.volumes(present, |volume| volume.node.is_some() && volume.pool.as_deref() == Some(pool))?;
     Ok(compare.out)
 }
 
 impl Compare<'_> {
-    /// Whether exactly those volumes are `there` that belong here.
-    fn volumes(&mut self, there: &[VolumeId], belongs: impl Fn(&Volume) -> bool) -> Result<(), DecodeError> {
-        let there: BTreeSet<VolumeId> = there.iter().copied().collect();
-        for volume in &there {
+    /// Checks that exactly the volumes that belong here are `present`.
+    fn volumes(&mut self, present: &[VolumeId], belongs: impl Fn(&Volume) -> bool) -> Result<(), DecodeError> {
+        let present: BTreeSet<VolumeId> = present.iter().copied().collect();
+        for volume in &present {
             let text = match self.reader.get::<Volume>(volume)? {
                 Some((volume, _)) if belongs(&volume) => continue,
                 Some(_) => "its data is here, and the volume is placed elsewhere",
                 None => "its data is here, and there is no such volume",
             };
-            self.volume(*volume, Kind::Leftover, text);
+            self.volume(*volume, FindingKind::Leftover, text);
         }
         for found in self.reader.all::<Volume>() {
             let (volume, _) = found?;
-            if belongs(&volume) && !there.contains(&volume.id) {
+            if belongs(&volume) && !present.contains(&volume.id) {
                 let named = crate::content::describe_volume(self.reader, &volume);
-                self.volume(volume.id, Kind::Missing, &format!("its data is placed here, and is not there: {named}"));
+                self.volume(
+                    volume.id,
+                    FindingKind::Missing,
+                    &format!("its data is placed here, and is not there: {named}"),
+                );
             }
         }
         Ok(())
     }
 
-    /// Whether a guest of which something is here is placed here.
+    /// Checks that a guest with a process or a disk here is placed here.
     fn is_placed(&mut self, guest: GuestId) -> Result<(), DecodeError> {
         let server = self.reader.get::<Server>(&guest)?.map(|(server, _)| server);
-        let place = server.as_ref().and_then(|server| server.node.as_deref());
-        if place == Some(self.node) {
+        let placed_on = server.as_ref().and_then(|server| server.node.as_deref());
+        if placed_on == Some(self.node) {
             return Ok(());
         }
-        let text = match (place, &server) {
+        let text = match (placed_on, &server) {
             (Some(other), _) => format!("it is here, and its server is placed on {other}"),
             (None, Some(_)) => "it is here, and its server is placed nowhere".to_owned(),
             (None, None) => "it is here, and there is no such server".to_owned(),
         };
-        self.differs(guest, Kind::Leftover, format!("guest {guest}"), text);
+        self.differs(guest, FindingKind::Leftover, format!("guest {guest}"), text);
         Ok(())
     }
 
-    /// Whether a port that has a tap here is bound here.
+    /// Checks that a port with a tap here is bound here.
     fn is_bound(&mut self, id: PortId) -> Result<(), DecodeError> {
         let port = self.reader.get::<Port>(&id)?.map(|(port, _)| port);
         let about = format!("tap of the port {id}");
@@ -133,83 +142,90 @@ impl Compare<'_> {
             Some(port) if port.node() == Some(self.node) => {}
             Some(Port { holder: Behind::Server { server, node, .. }, .. }) => {
                 let text = format!("it is here, and the port is bound to {}", node.as_deref().unwrap_or("no node"));
-                self.differs(*server, Kind::Leftover, about, text);
+                self.differs(*server, FindingKind::Leftover, about, text);
             }
-            Some(_) => self.finding(Kind::Leftover, about, "it is here, and the port is no server's", vec![]),
-            None => self.finding(Kind::Leftover, about, "it is here, and there is no such port", vec![]),
+            Some(_) => self.finding(FindingKind::Leftover, about, "it is here, and the port is no server's", vec![]),
+            None => self.finding(FindingKind::Leftover, about, "it is here, and there is no such port", vec![]),
         }
         Ok(())
     }
 
-    fn has(&mut self, guest: GuestId, has: bool, what: &str) {
+    fn has(&mut self, guest: GuestId, has: bool, resource: &str) {
         if !has {
-            let text = format!("it is placed here, and there is no {what} of it");
-            self.differs(guest, Kind::Missing, format!("server {guest}"), text);
+            let text = format!("it is placed here, and there is no {resource} of it");
+            self.differs(guest, FindingKind::Missing, format!("server {guest}"), text);
         }
     }
 
-    /// Something of a guest differs: a finding, unless a work has the guest in hand.
-    fn differs(&mut self, guest: GuestId, kind: Kind, about: String, text: String) {
-        let subjects = self.clearing(|migration, _| migration.server.guest() == guest, vec![guest.to_string()]);
-        if !self.is_in_hand(&subjects, &about, &text) {
+    /// Reports a difference on a guest: as a finding, unless an operation is running on the guest.
+    fn differs(&mut self, guest: GuestId, kind: FindingKind, about: String, text: String) {
+        let subjects =
+            self.with_cleanup_subjects(|migration, _| migration.server.guest() == guest, vec![guest.to_string()]);
+        if !self.note_if_in_progress(&subjects, &about, &text) {
             let behind = vec![self.holder(guest)];
             self.finding(kind, about, &text, behind);
         }
     }
 
-    /// Whether the port of a guest has its tap. One that comes or goes is in the hands of a work of its own.
+    /// Checks that a guest's port has its tap. A port that is attaching or detaching has its own operation.
     fn has_tap(&mut self, guest: GuestId, port: PortId, has: bool) {
         let (about, text) = (format!("tap of the port {port}"), "it is bound here, and there is no tap of it");
-        if !has && !self.is_in_hand(&[port.to_string(), guest.to_string()], &about, text) {
+        if !has && !self.note_if_in_progress(&[port.to_string(), guest.to_string()], &about, text) {
             let behind = vec![self.holder(guest)];
-            self.finding(Kind::Missing, about, text, behind);
+            self.finding(FindingKind::Missing, about, text, behind);
         }
     }
 
-    /// The same of a volume, which goes with its server if its owner wants that.
-    fn volume(&mut self, volume: VolumeId, kind: Kind, text: &str) {
+    /// Reports a difference on a volume, which may be deleted together with its server.
+    fn volume(&mut self, volume: VolumeId, kind: FindingKind, text: &str) {
         let about = format!("volume {volume}");
         let attachment = self.reader.get::<Attachment>(&volume).ok().flatten();
         let server = attachment.map(|(attachment, _)| attachment.server.to_string());
         let subjects = [volume.to_string()].into_iter().chain(server).collect();
-        let subjects = self.clearing(|_, remains| remains.volumes.contains(&volume), subjects);
-        if !self.is_in_hand(&subjects, &about, text) {
+        let subjects = self.with_cleanup_subjects(|_, remains| remains.volumes.contains(&volume), subjects);
+        if !self.note_if_in_progress(&subjects, &about, text) {
             self.finding(kind, about, text, vec![]);
         }
     }
 
-    /// `subjects`, and those of the operations that remove what these migrations have left here.
-    fn clearing(&self, is_it: impl Fn(&Migration, &Remains) -> bool, mut subjects: Vec<String>) -> Vec<String> {
+    /// `subjects`, plus those of the operations that clean up after these migrations here.
+    fn with_cleanup_subjects(
+        &self,
+        is_it: impl Fn(&Migration, &StaleCopy) -> bool,
+        mut subjects: Vec<String>,
+    ) -> Vec<String> {
         let has_left =
-            |it: &Migration| it.remains.as_ref().is_some_and(|left| left.node == self.node && is_it(it, left));
+            |it: &Migration| it.stale_copy.as_ref().is_some_and(|left| left.node == self.node && is_it(it, left));
         let all = self.reader.all::<Migration>().filter_map(Result::ok).map(|(migration, _)| migration);
         subjects.extend(all.filter(has_left).map(|migration| migration.id.to_string()));
         subjects
     }
 
-    /// Whether a work has one of these in hand; then it is noted so.
-    fn is_in_hand(&mut self, subjects: &[String], about: &str, text: &str) -> bool {
-        let works = subjects.iter().flat_map(|subject| [busy_key(subject), next_key(subject)]);
-        let work = works.into_iter().find_map(|key| self.reader.entry(&key).and_then(id_in));
-        if let Some(work) = work {
-            self.out.under_way.push(format!("{}: {about}: {text}; the work {work} has it in hand", self.node));
+    /// Whether an operation is running on one of `subjects`; if so, records the difference as in progress.
+    fn note_if_in_progress(&mut self, subjects: &[String], about: &str, text: &str) -> bool {
+        let operations = subjects.iter().flat_map(|subject| [busy_key(subject), next_key(subject)]);
+        let operation = operations.into_iter().find_map(|key| self.reader.entry(&key).and_then(id_in));
+        if let Some(operation) = operation {
+            self.out
+                .under_way
+                .push(format!("{}: {about}: {text}; the operation {operation} is changing it", self.node));
         }
-        work.is_some()
+        operation.is_some()
     }
 
-    /// Who holds what is taken for a guest, and where.
+    /// Describes the holder and the node of a guest's claim.
     fn holder(&self, guest: GuestId) -> String {
         let Ok(Some((claim, _))) = self.reader.get::<Claim>(&guest) else {
-            return format!("nothing is taken for the server {guest}");
+            return format!("there is no claim for the server {guest}");
         };
         let node = claim.node(self.reader).ok().flatten().map_or_else(|| "no node".to_owned(), |node| node.name);
         match claim.holder {
-            HeldBy::Work(work) => format!("the work {work} holds its claim on {node}"),
+            HeldBy::Operation(operation) => format!("the operation {operation} holds its claim on {node}"),
             HeldBy::Consumer => format!("the server {guest} holds its claim on {node}"),
         }
     }
 
-    fn finding(&mut self, kind: Kind, about: String, text: &str, behind: Vec<String>) {
+    fn finding(&mut self, kind: FindingKind, about: String, text: &str, behind: Vec<String>) {
         let about = format!("{}: {about}", self.node);
         self.out.findings.push(Finding { kind, about, text: text.to_owned(), behind });
     }

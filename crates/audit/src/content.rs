@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use identity::record::Project;
-use images::{Image, Lack, Sha256};
+use images::{Image, Sha256, UnderReplicatedBlob};
 use placement::Node;
 use servers::Server;
 use store::{Reader, Record};
 use volumes::Volume;
 
-use crate::account::{Finding, Kind};
+use crate::account::{Finding, FindingKind};
 
 /// One finding for each resource with a blob that has no reachable replica, and for each volume on a removed node.
-pub fn findings(reader: &Reader<'_>, lacking: &[Lack]) -> Vec<Finding> {
-    let finding = |(about, text)| Finding { kind: Kind::NoContent, about, text, behind: Vec::new() };
-    let lost: BTreeMap<Sha256, &Lack> = lacking.iter().filter(|it| it.there == 0).map(|it| (it.hash, it)).collect();
+pub fn findings(reader: &Reader<'_>, lacking: &[UnderReplicatedBlob]) -> Vec<Finding> {
+    let finding = |(about, text)| Finding { kind: FindingKind::NoContent, about, text, behind: Vec::new() };
+    let lost: BTreeMap<Sha256, &UnderReplicatedBlob> =
+        lacking.iter().filter(|it| it.reachable == 0).map(|it| (it.hash, it)).collect();
     let mut found = BTreeMap::new();
     for (hash, users) in users_of(reader, &lost.keys().copied().collect()) {
         let holders: Vec<&str> = lost[&hash].holders.iter().map(String::as_str).collect();
@@ -50,7 +51,7 @@ pub fn users_of(reader: &Reader<'_>, blobs: &BTreeSet<Sha256>) -> BTreeMap<Sha25
         if hashes.is_empty() {
             continue;
         }
-        if !images::needed::is_kept(&image) {
+        if !images::needed::is_retained(&image) {
             let name = image.name.as_deref().unwrap_or_default();
             add(&hashes, describe(reader, ("image", name, &image.id), image.owner.as_str()));
         }
@@ -62,7 +63,7 @@ pub fn users_of(reader: &Reader<'_>, blobs: &BTreeSet<Sha256>) -> BTreeMap<Sha25
         }
     }
     for server in all::<Server>(reader) {
-        if let Some(hashes) = server.shelf.and_then(|image| by_image.get(&image.to_string())) {
+        if let Some(hashes) = server.shelved_image.and_then(|image| by_image.get(&image.to_string())) {
             add(hashes, describe(reader, ("shelved server", &server.name, &server.id), server.project.as_str()));
         }
     }
@@ -71,7 +72,7 @@ pub fn users_of(reader: &Reader<'_>, blobs: &BTreeSet<Sha256>) -> BTreeMap<Sha25
 
 /// A volume, a snapshot or a backup, by name, id and project.
 pub fn describe_volume(reader: &Reader<'_>, volume: &Volume) -> String {
-    describe(reader, (volume.shelf().noun(), &volume.name, &volume.id), volume.project.as_str())
+    describe(reader, (volume.resource_kind().noun(), &volume.name, &volume.id), volume.project.as_str())
 }
 
 /// Names are tenants' text, and are quoted and escaped.

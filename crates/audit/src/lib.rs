@@ -1,24 +1,24 @@
-//! The ledger of a cell, proven from the store alone.
+//! Audits the resource accounting of a cell, from the store alone.
 //!
-//! Every unit of every limited thing is in one account at every revision: free, claimed by a work, or allocated to a
-//! consumer. A counter moves only when a thing is taken or returned, in the commit that writes or removes the record that
-//! says who holds it. So the balance of an account is: its counter is the sum of its entries, and each entry is a record
-//! with a holder that exists. Nothing here repairs anything; what does not add up is a defect, and is named.
+//! At every revision, each unit of a limited resource is in one state: free, claimed by an operation, or allocated to a
+//! consumer. A counter changes only in the commit that writes or removes the record of the holder. So an account
+//! balances if its counter is the sum of its entries, and each entry is a record with an existing holder. This crate
+//! repairs nothing; it reports each inconsistency as a defect.
 //!
-//! - [`account`]: accounts, entries, findings. [`books`]: all records that say who holds what, read once.
+//! - [`account`]: accounts, entries, findings. [`snapshot`]: all records that hold resources, read once.
 //! - [`capacity`], [`charged`], [`ports`]: the accounts of nodes, of quota, of networks and addresses.
-//! - [`mod@compare`]: what a node says is on it, or in a pool, beside what is placed there.
+//! - [`mod@compare`]: the inventory of a node or a pool, compared with the resources placed there.
 //! - [`content`]: the images, backups and volumes whose data has no replica.
 //!
-//! Deliberately absent: the store's commits, RPC, time; any index, so that whoever has the entries can hold an audit.
+//! Deliberately absent: commits, RPC, time, and indexes, so that the entries alone suffice for an audit.
 
 pub mod account;
-mod books;
 mod capacity;
 mod charged;
 mod compare;
 pub mod content;
 mod ports;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -26,35 +26,35 @@ use std::collections::BTreeMap;
 
 use store::{Entry, Key, KeyRange, Reader};
 
-pub use account::{Account, Finding, Holder, Kind, Posting};
+pub use account::{Account, Finding, FindingKind, Holder, Posting};
 pub use compare::{Comparison, compare, compare_pool};
 
 use account::Ledger;
-use books::Books;
+use snapshot::RecordSnapshot;
 
-/// All accounts of the state, in the order of their keys.
+/// All accounts of the state, sorted by key.
 pub fn accounts(reader: &Reader<'_>) -> Vec<Account> {
-    keep(reader).accounts.into_values().collect()
+    build_ledger(reader).accounts.into_values().collect()
 }
 
-/// Everything that does not add up; on a healthy cell nothing, at any revision.
+/// All inconsistencies. A healthy cell has none, at any revision.
 pub fn balance(reader: &Reader<'_>) -> Vec<Finding> {
-    let mut ledger = keep(reader);
+    let mut ledger = build_ledger(reader);
     let unbalanced = ledger.accounts.values().filter_map(Account::verdict);
     ledger.findings.extend(unbalanced);
     ledger.findings.extend(damaged(reader));
     ledger.findings
 }
 
-/// Enters all records, then sets beside them what the store has counted.
-fn keep(reader: &Reader<'_>) -> Ledger {
+/// Posts all records to their accounts, then adds the store's counters.
+fn build_ledger(reader: &Reader<'_>) -> Ledger {
     let mut ledger = Ledger { accounts: BTreeMap::new(), findings: Vec::new() };
-    let books = Books::read(reader);
-    capacity::enter(&books, &mut ledger);
-    charged::enter(reader, &books, &mut ledger);
-    ports::enter(&books, &mut ledger);
+    let snapshot = RecordSnapshot::read(reader);
+    capacity::enter(&snapshot, &mut ledger);
+    charged::enter(reader, &snapshot, &mut ledger);
+    ports::enter(&snapshot, &mut ledger);
     for (key, entry) in reader.range(KeyRange::all()) {
-        count(&books, key, entry, &mut ledger);
+        count(&snapshot, key, entry, &mut ledger);
     }
     ledger
 }
@@ -65,39 +65,43 @@ fn damaged(reader: &Reader<'_>) -> Vec<Finding> {
         let range = reader.range(KeyRange::prefix(table.prefix.as_bytes()));
         range.filter_map(|(key, entry)| Some((key, (table.damage)(entry)?)))
     });
-    let finding =
-        |(key, text): (&Key, String)| Finding { kind: Kind::Damaged, about: key.to_string(), text, behind: Vec::new() };
+    let finding = |(key, text): (&Key, String)| Finding {
+        kind: FindingKind::Damaged,
+        about: key.to_string(),
+        text,
+        behind: Vec::new(),
+    };
     entries.map(finding).collect()
 }
 
-/// Notes what the store says of one account, if `entry` is what an account is counted by.
-fn count(books: &Books, key: &Key, entry: &Entry, ledger: &mut Ledger) {
+/// Records the store's count for an account, if `entry` is an account's counter or claim.
+fn count(snapshot: &RecordSnapshot, key: &Key, entry: &Entry, ledger: &mut Ledger) {
     match &entry.value {
         store::Value::Counter(number) => {
-            if *key == nodes::aggregate::made_key() {
-                charged::check_sequence(books, *number, ledger);
+            if *key == nodes::aggregate::sequence_key() {
+                charged::check_sequence(snapshot, *number, ledger);
             } else if let Some(account) = ledger.accounts.get_mut(key) {
                 account.count = *number;
-            } else if let Some(mut account) = empty(books, key) {
+            } else if let Some(mut account) = empty(snapshot, key) {
                 account.count = *number;
                 ledger.accounts.insert(key.clone(), account);
-            } else if !capacity::is_explained(books, key) {
+            } else if !capacity::is_explained(snapshot, key) {
                 ledger.findings.push(Finding {
-                    kind: Kind::Unexplained,
+                    kind: FindingKind::Unexplained,
                     about: key.to_string(),
-                    text: format!("the counter stands at {number}, and nothing is known that it counts"),
+                    text: format!("the counter stands at {number}, and its purpose is unknown"),
                     behind: Vec::new(),
                 });
             }
         }
         store::Value::Record(owner) => {
             ports::count(key, owner, ledger);
-            capacity::check_name(books, key, owner, ledger);
+            capacity::check_name(snapshot, key, owner, ledger);
         }
     }
 }
 
-/// The account of a counter that no record is entered in.
-fn empty(books: &Books, key: &Key) -> Option<Account> {
-    capacity::empty(books, key).or_else(|| charged::empty(key)).or_else(|| ports::empty(books, key))
+/// The account of a counter that has no entries.
+fn empty(snapshot: &RecordSnapshot, key: &Key) -> Option<Account> {
+    capacity::empty(snapshot, key).or_else(|| charged::empty(key)).or_else(|| ports::empty(snapshot, key))
 }

@@ -1,5 +1,5 @@
-//! Addresses and hardware addresses, each one of a kind and held by one port; how many ports a network has; and that a
-//! server has its ports from the step that claims its node to the one that returns it.
+//! Audits ports: each IP and MAC address is held by exactly one port, each network's port count is correct, and a
+//! server has its ports from the step that claims its node to the one that releases it.
 
 use std::collections::BTreeMap;
 
@@ -8,81 +8,81 @@ use ids::uuid::Uuid;
 use networks::{Holder as Behind, Port, keys, port};
 use store::{Key, Record};
 
-use crate::account::{Account, Holder, Kind, Ledger};
-use crate::books::Books;
+use crate::account::{Account, FindingKind, Holder, Ledger};
 use crate::capacity;
+use crate::snapshot::RecordSnapshot;
 
-pub(crate) fn enter(books: &Books, ledger: &mut Ledger) {
-    for network in books.networks.values() {
+pub(crate) fn enter(snapshot: &RecordSnapshot, ledger: &mut Ledger) {
+    for network in snapshot.networks.values() {
         let key = keys::network_use(network.id);
         ledger.accounts.entry(key).or_insert_with_key(|key| Account::empty(key.clone()));
     }
     let mut of_servers: BTreeMap<Uuid, usize> = BTreeMap::new();
-    for port in &books.ports {
-        let (holder, record) = (holder(books, port), port.key());
+    for port in &snapshot.ports {
+        let (holder, record) = (holder(snapshot, port), port.key());
         if let Some(server) = port.server() {
             *of_servers.entry(*server.as_uuid()).or_default() += 1;
-            check_place(books, port, *server.as_uuid(), ledger);
+            check_binding(snapshot, port, *server.as_uuid(), ledger);
         }
-        ledger.enter(keys::network_use(port.network), holder.clone(), 1, record.clone());
-        if !books.networks.contains_key(&port.network) {
+        ledger.post(keys::network_use(port.network), holder.clone(), 1, record.clone());
+        if !snapshot.networks.contains_key(&port.network) {
             let text = format!("its network {} does not exist", port.network);
-            ledger.complain(Kind::NoHolder, port.key(), text, vec![holder.to_string()]);
+            ledger.report(FindingKind::NoHolder, port.key(), text, vec![holder.to_string()]);
         }
-        for key in port::held_keys(port, |subnet| books.subnets.get(&subnet)) {
-            ledger.enter(key, holder.clone(), 1, record.clone());
+        for key in port::claimed_keys(port, |subnet| snapshot.subnets.get(&subnet)) {
+            ledger.post(key, holder.clone(), 1, record.clone());
         }
-        for fixed in port.fixed_ips.iter().filter(|fixed| !books.subnets.contains_key(&fixed.subnet)) {
+        for fixed in port.fixed_ips.iter().filter(|fixed| !snapshot.subnets.contains_key(&fixed.subnet)) {
             let text = format!("it has {} of the subnet {}, which does not exist", fixed.address, fixed.subnet);
-            ledger.complain(Kind::NoHolder, port.key(), text, vec![holder.to_string()]);
+            ledger.report(FindingKind::NoHolder, port.key(), text, vec![holder.to_string()]);
         }
     }
-    for (id, claim) in &books.claims {
-        let (has, server) = (of_servers.get(id).copied().unwrap_or(0), books.servers.get(id));
-        let partial = books.is_partial(claim);
-        let wrong = |server: &&servers::Server| has > server.cards.len() || (has < server.cards.len() && !partial);
+    for (id, claim) in &snapshot.claims {
+        let (has, server) = (of_servers.get(id).copied().unwrap_or(0), snapshot.servers.get(id));
+        let partial = snapshot.is_partial(claim);
+        let wrong = |server: &&servers::Server| has > server.nics.len() || (has < server.nics.len() && !partial);
         if let Some(server) = server.filter(wrong) {
-            let text = format!("its claim is there and {has} of its {} ports", server.cards.len());
-            ledger.complain(Kind::NotHeld, server.key(), text, vec![capacity::holder(claim).to_string()]);
+            let text = format!("its claim is there and {has} of its {} ports", server.nics.len());
+            ledger.report(FindingKind::NotHeld, server.key(), text, vec![capacity::holder(claim).to_string()]);
         }
     }
 }
 
-/// In whose hands a port is.
-fn holder(books: &Books, port: &Port) -> Holder {
+/// The holder of a port.
+fn holder(snapshot: &RecordSnapshot, port: &Port) -> Holder {
     match &port.holder {
         Behind::Free { .. } => Holder::Consumer(format!("port {}", port.id)),
         Behind::Floating(ip) => Holder::Consumer(format!("floating IP {ip}")),
         Behind::Router(router) | Behind::Gateway(router) => Holder::Consumer(format!("router {router}")),
-        Behind::Server { server, .. } => match books.claims.get(server.as_uuid()) {
+        Behind::Server { server, .. } => match snapshot.claims.get(server.as_uuid()) {
             Some(claim) => capacity::holder(claim),
             None => Holder::Consumer(format!("server {server}")),
         },
     }
 }
 
-/// The port of a server is where the server's claim is.
-fn check_place(books: &Books, port: &Port, server: Uuid, ledger: &mut Ledger) {
-    let behind = || vec![holder(books, port).to_string()];
-    let is_shelved = books.servers.get(&server).is_some_and(|server| server.state == servers::VmState::Shelved);
-    if books.migrating.contains(&server) || (is_shelved && port.node().is_none()) {
+/// Checks that a server's port is bound to the node of the server's claim.
+fn check_binding(snapshot: &RecordSnapshot, port: &Port, server: Uuid, ledger: &mut Ledger) {
+    let behind = || vec![holder(snapshot, port).to_string()];
+    let is_shelved = snapshot.servers.get(&server).is_some_and(|server| server.state == servers::VmState::Shelved);
+    if snapshot.migrating.contains(&server) || (is_shelved && port.node().is_none()) {
         return;
     }
-    match books.claims.get(&server) {
+    match snapshot.claims.get(&server) {
         None => {
-            let text = "it is a server's that holds nothing on any node".to_owned();
-            ledger.complain(Kind::NoHolder, port.key(), text, behind());
+            let text = "it belongs to a server that has no claim on any node".to_owned();
+            ledger.report(FindingKind::NoHolder, port.key(), text, behind());
         }
-        Some(claim) if books.node_of(claim) != port.node() => {
+        Some(claim) if snapshot.node_of(claim) != port.node() => {
             let text =
-                format!("it is bound to {:?}, and its server's claim to {:?}", port.node(), books.node_of(claim));
-            ledger.complain(Kind::NoHolder, port.key(), text, behind());
+                format!("it is bound to {:?}, and its server's claim to {:?}", port.node(), snapshot.node_of(claim));
+            ledger.report(FindingKind::NoHolder, port.key(), text, behind());
         }
         Some(_) => {}
     }
 }
 
-/// Notes that an address is claimed, and by whom the claim says it is.
+/// Counts the claim of an address, and checks the port that the claim names.
 pub(crate) fn count(key: &Key, owner: &Bytes, ledger: &mut Ledger) {
     let claims = [keys::ADDRESSES, keys::MACS];
     if !claims.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes())) {
@@ -96,13 +96,13 @@ pub(crate) fn count(key: &Key, owner: &Bytes, ledger: &mut Ledger) {
     });
     if !known {
         let named = port.map_or_else(|_| "nobody".to_owned(), |port| port.to_string());
-        ledger.complain(Kind::NoHolder, key, "it is claimed for a port that does not have it".into(), vec![named]);
+        ledger.report(FindingKind::NoHolder, key, "it is claimed for a port that does not have it".into(), vec![named]);
     }
 }
 
-/// The account of a network without ports is entered with the network, so a counter without account has no network.
-pub(crate) fn empty(books: &Books, key: &Key) -> Option<Account> {
+/// Every network gets an account even without ports, so a counter without an account has no network.
+pub(crate) fn empty(snapshot: &RecordSnapshot, key: &Key) -> Option<Account> {
     let text = key.to_text();
     let network = text.strip_prefix(keys::NETWORK_USES)?.parse().ok()?;
-    books.networks.contains_key(&network).then(|| Account::empty(key.clone()))
+    snapshot.networks.contains_key(&network).then(|| Account::empty(key.clone()))
 }

@@ -1,14 +1,14 @@
-//! A small cell by hand, and one thing of it broken at a time.
+//! A small hand-built cell, with one inconsistency injected at a time.
 
 use std::collections::BTreeMap;
 
-use coordinator::{JournalEntry, Work, WorkId};
+use coordinator::{JournalEntry, Operation, OperationId};
 use ids::uuid::Uuid;
 use networks::{
     FixedIp, Holder as Behind, Mac, Network, NetworkId, Port, Standard, Subnet, SubnetId, SubnetPool, SubnetPoolId,
 };
-use node_spec::{Found, GuestId, Observed, PortId, Run, Stock};
-use placement::{Claim, ConsumerId, Holder, Inventory, Node, Provider, ProviderId, TakerId, Takes};
+use node_spec::{FoundGuest, GuestId, Inventory, ObservedState, PortId, Run};
+use placement::{Allocations, Claim, ConsumerId, Holder, HolderId, Node, Provider, ProviderId};
 use proto::compute::state::v1 as compute;
 use proto::work::state::v1 as work;
 use servers::{Flavor, Server, ServerId};
@@ -69,15 +69,15 @@ fn server(id: u128, state: compute::VmState, node: &str) -> Server {
         ..compute::Server::default()
     };
     stored.set_state(state);
-    let card = servers::Card::plain(networks::PortRequest::Network { network: NETWORK, fixed_ip: None });
-    let server = Server::from_stored(stored).expect("it makes sense");
-    Server { flavor: Flavor::plain("f", "f", 2, 512, 1), cards: vec![card], ..server }
+    let nic = servers::Nic::plain(networks::PortRequest::Network { network: NETWORK, fixed_ip: None });
+    let server = Server::from_stored(stored).expect("it is valid");
+    Server { flavor: Flavor::plain("f", "f", 2, 512, 1), nics: vec![nic], ..server }
 }
 
 fn claim(server: &Server, holder: Holder) -> Claim {
-    let takes = Takes::from([(NODE, server.resources())]);
-    let taker = TakerId::from_uuid(Uuid::nil());
-    Claim { holder, ..Claim::of_work(server.id.consumer(), taker, takes, "p".into(), "u".into()) }
+    let takes = Allocations::from([(NODE, server.resources())]);
+    let taker = HolderId::from_uuid(Uuid::nil());
+    Claim { holder, ..Claim::of_operation(server.id.consumer(), taker, takes, "p".into(), "u".into()) }
 }
 
 fn port(id: u128, behind: Behind) -> Port {
@@ -101,24 +101,24 @@ fn port(id: u128, behind: Behind) -> Port {
 
 fn of(server: &Server) -> Behind {
     let (server, zone) = (server.id.guest(), String::new());
-    Behind::Server { server, made_for_it: true, node: Some("n1".into()), zone, card: 0 }
+    Behind::Server { server, created_for_server: true, node: Some("n1".into()), zone, nic: 0 }
 }
 
-fn work(id: u128, kind: &str, subject: ServerId) -> Work {
-    let stored = work::Work {
+fn operation(id: u128, kind: &str, subject: ServerId) -> Operation {
+    let stored = work::Operation {
         id: Uuid::from_u128(id).as_bytes().to_vec().into(),
         kind: kind.into(),
         subject: subject.to_string(),
         trace: vec![0; 16].into(),
-        ..work::Work::default()
+        ..work::Operation::default()
     };
-    Work::from_stored(stored).expect("it makes sense")
+    Operation::from_stored(stored).expect("it is valid")
 }
 
-/// That the first step of a work is done.
+/// A journal entry that marks the first step of an operation as done.
 fn first_step_of(id: u128) -> JournalEntry {
     JournalEntry {
-        work: WorkId::from_uuid(Uuid::from_u128(id)),
+        operation: OperationId::from_uuid(Uuid::from_u128(id)),
         number: 0,
         event: coordinator::record::Event::Done,
         step: 0,
@@ -129,11 +129,11 @@ fn first_step_of(id: u128) -> JournalEntry {
     }
 }
 
-/// One node; the server 1 runs on it, the server 2 is being built there by the work 12, the server 3 was accepted and
-/// waits for its boot, the work 13; a port 9 that is nobody's.
+/// One node. Server 1 runs on it, server 2 is being built there by operation 12, and server 3 is accepted and waits for
+/// its boot, operation 13. Port 9 is unattached.
 fn cell() -> Cell {
     let mut cell = Cell::default();
-    let inventory = |total| Inventory::plain(total, 1000);
+    let inventory = |total| placement::Inventory::plain(total, 1000);
     let inventories = [("VCPU", 8), ("MEMORY_MB", 2048), ("DISK_GB", 10)];
     let inventories = inventories.into_iter().map(|(class, total)| (class.to_owned(), inventory(total))).collect();
     cell.put(&Provider { inventories, ..Provider::new(NODE, "n1") });
@@ -168,7 +168,7 @@ fn cell() -> Cell {
         subnet_pool: None,
         service_types: Vec::new(),
     });
-    // Nothing is taken from it.
+    // No subnet is allocated from it.
     cell.put(&SubnetPool {
         id: POOL,
         standard: standard(),
@@ -185,13 +185,13 @@ fn cell() -> Cell {
     let (runs, built) = (server(1, compute::VmState::Active, "n1"), server(2, compute::VmState::Building, ""));
     let waits = server(3, compute::VmState::Building, "");
     for (id, server) in [(12, &built), (13, &waits)] {
-        cell.put(&work(id, servers::operation::BOOT, server.id));
+        cell.put(&operation(id, servers::operation::BOOT, server.id));
         if id == 12 {
             cell.put(&first_step_of(id));
         }
         cell.mark(coordinator::record::busy_key(&server.id.to_string()), id);
     }
-    let by = |work| Holder::Work(TakerId::from_uuid(Uuid::from_u128(work)));
+    let by = |operation| Holder::Operation(HolderId::from_uuid(Uuid::from_u128(operation)));
     cell.put(&claim(&runs, Holder::Consumer));
     cell.put(&claim(&built, by(12)));
     let mut first = port(7, of(&runs));
@@ -226,7 +226,7 @@ fn cell() -> Cell {
 }
 
 #[test]
-fn works_and_consumers_hold_all_that_is_counted() {
+fn every_counted_unit_has_a_holder() {
     let cell = cell();
     assert_eq!(cell.findings(), Vec::new());
     let accounts = cell.state().read(accounts);
@@ -235,16 +235,16 @@ fn works_and_consumers_hold_all_that_is_counted() {
         let entries = account.expect("it is there").entries.iter();
         entries.map(|entry| (entry.holder.to_string(), entry.amount)).collect::<Vec<_>>()
     };
-    let (work, server) = (Uuid::from_u128(12), Uuid::from_u128(1));
-    let both = vec![(format!("the server {server}"), 2), (format!("the work {work}"), 2)];
+    let (operation, server) = (Uuid::from_u128(12), Uuid::from_u128(1));
+    let both = vec![(format!("the server {server}"), 2), (format!("the operation {operation}"), 2)];
     assert_eq!(held(format!("p/used/{NODE}/VCPU")), both);
     assert_eq!(held(format!("addr/{SUBNET}/{ADDRESS}")), vec![(format!("the server {server}"), 1)]);
-    // A port that will be made is charged like one that is there, and stands for its boot.
-    assert!(held("quota-use/p/port".into()).contains(&(format!("the work {}", Uuid::from_u128(13)), 1)));
+    // A port that is still to be created is charged like an existing one, to the boot operation.
+    assert!(held("quota-use/p/port".into()).contains(&(format!("the operation {}", Uuid::from_u128(13)), 1)));
 }
 
-/// Breaks the cell, and expects that one finding is of this kind, about this, and names this.
-fn breaks(how: impl FnOnce(&mut Cell), kind: Kind, about: &str, names: &str) {
+/// Breaks the cell, and expects a finding of `kind` about `about` that mentions `names`.
+fn breaks(how: impl FnOnce(&mut Cell), kind: FindingKind, about: &str, names: &str) {
     let mut cell = cell();
     how(&mut cell);
     let findings = cell.findings();
@@ -254,63 +254,63 @@ fn breaks(how: impl FnOnce(&mut Cell), kind: Kind, about: &str, names: &str) {
 }
 
 #[test]
-fn what_does_not_add_up_is_named_with_who_is_behind_it() {
+fn findings_name_the_holders_involved() {
     let id = |id| Uuid::from_u128(id).to_string();
-    // Counters that are too high, too low, over what there is, or nobody's.
-    breaks(|cell| cell.set(format!("p/used/{NODE}/VCPU"), 5), Kind::Unbalanced, "/VCPU", &id(12));
-    breaks(|cell| cell.set("quota/used/p/ram", 1), Kind::Unbalanced, "/ram", &id(1));
-    breaks(|cell| cell.set("quota/used/g/server_group_members", 2), Kind::Unbalanced, "/server_group", &id(2));
-    breaks(|cell| cell.set("quota/used/u/key_pairs", 1), Kind::Unbalanced, "/key_pairs", "says 1");
-    breaks(|cell| cell.set("quota-use/p/port", 3), Kind::Unbalanced, "quota-use/p/port", &id(13));
-    breaks(|cell| cell.set("quota-use/q/router", 1), Kind::Unbalanced, "quota-use/q/router", "says 1");
-    breaks(|cell| cell.set(format!("net-use/{NETWORK}"), 2), Kind::Unbalanced, "net-use/", &id(9));
-    breaks(|cell| cell.set("quota/used/p/groups", 0), Kind::Unexplained, "/groups", "");
-    breaks(|cell| cell.set(format!("pool-use/{POOL}"), 1), Kind::Unbalanced, "pool-use/", "says 1");
-    breaks(|cell| cell.set(format!("net-use/{}", id(5)), 0), Kind::Unexplained, "net-use/", "");
+    // Counters that are too high, too low, over capacity, or unexplained.
+    breaks(|cell| cell.set(format!("p/used/{NODE}/VCPU"), 5), FindingKind::Unbalanced, "/VCPU", &id(12));
+    breaks(|cell| cell.set("quota/used/p/ram", 1), FindingKind::Unbalanced, "/ram", &id(1));
+    breaks(|cell| cell.set("quota/used/g/server_group_members", 2), FindingKind::Unbalanced, "/server_group", &id(2));
+    breaks(|cell| cell.set("quota/used/u/key_pairs", 1), FindingKind::Unbalanced, "/key_pairs", "says 1");
+    breaks(|cell| cell.set("quota-use/p/port", 3), FindingKind::Unbalanced, "quota-use/p/port", &id(13));
+    breaks(|cell| cell.set("quota-use/q/router", 1), FindingKind::Unbalanced, "quota-use/q/router", "says 1");
+    breaks(|cell| cell.set(format!("net-use/{NETWORK}"), 2), FindingKind::Unbalanced, "net-use/", &id(9));
+    breaks(|cell| cell.set("quota/used/p/groups", 0), FindingKind::Unexplained, "/groups", "");
+    breaks(|cell| cell.set(format!("pool-use/{POOL}"), 1), FindingKind::Unbalanced, "pool-use/", "says 1");
+    breaks(|cell| cell.set(format!("net-use/{}", id(5)), 0), FindingKind::Unexplained, "net-use/", "");
     breaks(
         |cell| {
-            let inventories = BTreeMap::from([("VCPU".to_owned(), Inventory::plain(3, 1000))]);
+            let inventories = BTreeMap::from([("VCPU".to_owned(), placement::Inventory::plain(3, 1000))]);
             cell.put(&Provider { inventories, ..Provider::new(NODE, "n1") });
         },
-        Kind::Overused,
+        FindingKind::Overused,
         "/VCPU",
         "4 are held of 3",
     );
-    // Claims whose holder is gone, elsewhere, or somebody else.
+    // Claims whose holder is gone, on another node, or the wrong one.
     let consumer = |id| ConsumerId::from_uuid(Uuid::from_u128(id));
-    breaks(|cell| cell.remove(Work::key_of(&id(12))), Kind::NoHolder, "p/claim/", &id(12));
-    breaks(|cell| cell.remove(Server::key_of(&id(1))), Kind::NoHolder, "p/claim/", &id(1));
-    breaks(|cell| cell.remove(Work::key_of(&id(13))), Kind::NoHolder, "srv/server/", &id(3));
-    breaks(|cell| cell.remove(Claim::key_of(&consumer(1))), Kind::NotHeld, "srv/server/", "n1");
-    breaks(|cell| cell.put(&server(1, compute::VmState::Active, "n2")), Kind::NoHolder, "p/claim/", "n2");
+    breaks(|cell| cell.remove(Operation::key_of(&id(12))), FindingKind::NoHolder, "p/claim/", &id(12));
+    breaks(|cell| cell.remove(Server::key_of(&id(1))), FindingKind::NoHolder, "p/claim/", &id(1));
+    breaks(|cell| cell.remove(Operation::key_of(&id(13))), FindingKind::NoHolder, "srv/server/", &id(3));
+    breaks(|cell| cell.remove(Claim::key_of(&consumer(1))), FindingKind::NotHeld, "srv/server/", "n1");
+    breaks(|cell| cell.put(&server(1, compute::VmState::Active, "n2")), FindingKind::NoHolder, "p/claim/", "n2");
     breaks(
         |cell| cell.put(&claim(&server(2, compute::VmState::Building, ""), Holder::Consumer)),
-        Kind::NoHolder,
+        FindingKind::NoHolder,
         "p/claim/",
         "no node",
     );
     // Addresses without their port, ports without their addresses, claims without their ports.
-    breaks(|cell| cell.mark(Key::from("addr/x/1".to_owned()), 7), Kind::NoHolder, "addr/x/1", &id(7));
-    breaks(|cell| cell.mark(Key::from(format!("addr/{SUBNET}/{ADDRESS}")), 8), Kind::NoHolder, ADDRESS, &id(8));
-    breaks(|cell| cell.remove(Key::from(format!("addr/{SUBNET}/{ADDRESS}"))), Kind::Unbalanced, ADDRESS, &id(7));
-    breaks(|cell| cell.remove(Port::key_of(&id(9))), Kind::NoHolder, "mac/", &id(9));
-    breaks(|cell| cell.remove(Port::key_of(&id(8))), Kind::NotHeld, "srv/server/", "0 of its 1 ports");
-    breaks(|cell| cell.mark(Key::from("srv/aggregate/1".to_owned()), 1), Kind::Damaged, "srv/aggregate/1", "");
+    breaks(|cell| cell.mark(Key::from("addr/x/1".to_owned()), 7), FindingKind::NoHolder, "addr/x/1", &id(7));
+    breaks(|cell| cell.mark(Key::from(format!("addr/{SUBNET}/{ADDRESS}")), 8), FindingKind::NoHolder, ADDRESS, &id(8));
+    breaks(|cell| cell.remove(Key::from(format!("addr/{SUBNET}/{ADDRESS}"))), FindingKind::Unbalanced, ADDRESS, &id(7));
+    breaks(|cell| cell.remove(Port::key_of(&id(9))), FindingKind::NoHolder, "mac/", &id(9));
+    breaks(|cell| cell.remove(Port::key_of(&id(8))), FindingKind::NotHeld, "srv/server/", "0 of its 1 ports");
+    breaks(|cell| cell.mark(Key::from("srv/aggregate/1".to_owned()), 1), FindingKind::Damaged, "srv/aggregate/1", "");
 }
 
-/// A provider that a client has made, with something that a client's consumer takes of it and of the node.
+/// Adds a provider created by a placement client, and an external consumer's claim on it and on the node.
 fn with_clients(cell: &mut Cell) {
     let (disks, consumer) =
         (ProviderId::from_uuid(Uuid::from_u128(0xd0)), ConsumerId::from_uuid(Uuid::from_u128(0xd1)));
-    let inventories = BTreeMap::from([("DISK_GB".to_owned(), Inventory::plain(100, 1000))]);
-    let made = Provider { inventories, ..Provider::new(disks, "disks") };
-    cell.put(&made);
-    let name = made.id.to_string().into_bytes();
+    let inventories = BTreeMap::from([("DISK_GB".to_owned(), placement::Inventory::plain(100, 1000))]);
+    let provider = Provider { inventories, ..Provider::new(disks, "disks") };
+    cell.put(&provider);
+    let name = provider.id.to_string().into_bytes();
     cell.0.insert(placement::provider::name_key("disks"), Value::Record(name.into()));
     let take = |class: &str, amount| BTreeMap::from([(class.to_owned(), amount)]);
-    let takes = Takes::from([(disks, take("DISK_GB", 40)), (NODE, take("VCPU", 1))]);
-    let taken = Claim::of_work(consumer, TakerId::from_uuid(Uuid::nil()), takes, "p".into(), "u".into());
-    cell.put(&Claim { holder: Holder::Consumer, outside: Some(Wall::from_micros(1)), ..taken });
+    let takes = Allocations::from([(disks, take("DISK_GB", 40)), (NODE, take("VCPU", 1))]);
+    let taken = Claim::of_operation(consumer, HolderId::from_uuid(Uuid::nil()), takes, "p".into(), "u".into());
+    cell.put(&Claim { holder: Holder::Consumer, client_updated: Some(Wall::from_micros(1)), ..taken });
     for (counter, number) in [
         (format!("p/used/{disks}/DISK_GB"), 40),
         (format!("p/used/{NODE}/VCPU"), 5),
@@ -339,18 +339,18 @@ fn audit_counts_claims_of_clients() {
             names,
         );
     };
-    // A leak is one all the same: of a counter, a provider, a generation, a name.
-    breaks(&|cell| cell.remove(Claim::key_of(&consumer)), Kind::Unbalanced, "/DISK_GB", "says 40");
-    breaks(&|cell| cell.remove(Provider::key_of(&disks)), Kind::NoHolder, "p/claim/", &disks);
-    breaks(&|cell| cell.remove(Provider::key_of(&disks)), Kind::Unexplained, "p/generation/", "stands at 2");
-    breaks(&|cell| cell.remove(Provider::key_of(&disks)), Kind::NoHolder, "p/name/disks", &disks);
-    // What was a server's before it went is no client's.
+    // Leaks are still found: of a counter, a provider, a generation and a name.
+    breaks(&|cell| cell.remove(Claim::key_of(&consumer)), FindingKind::Unbalanced, "/DISK_GB", "says 40");
+    breaks(&|cell| cell.remove(Provider::key_of(&disks)), FindingKind::NoHolder, "p/claim/", &disks);
+    breaks(&|cell| cell.remove(Provider::key_of(&disks)), FindingKind::Unexplained, "p/generation/", "stands at 2");
+    breaks(&|cell| cell.remove(Provider::key_of(&disks)), FindingKind::NoHolder, "p/name/disks", &disks);
+    // A server's claim must not be marked as a placement client's.
     let own = |cell: &mut Cell| {
         let mut claim = claim(&server(1, compute::VmState::Active, "n1"), Holder::Consumer);
-        claim.outside = Some(Wall::from_micros(1));
+        claim.client_updated = Some(Wall::from_micros(1));
         cell.put(&claim);
     };
-    breaks(&own, Kind::NoHolder, "p/claim/", "the cell itself sees to");
+    breaks(&own, FindingKind::NoHolder, "p/claim/", "the cell itself manages");
 }
 
 #[test]
@@ -359,8 +359,8 @@ fn deleted_server_leaves_its_claim_to_the_operation() {
         let mut cell = cell();
         let removed = server(1, compute::VmState::Active, "n1");
         cell.remove(removed.key());
-        cell.put(&claim(&removed, Holder::Work(TakerId::from_uuid(Uuid::from_u128(11)))));
-        cell.put(&work(11, kind, removed.id));
+        cell.put(&claim(&removed, Holder::Operation(HolderId::from_uuid(Uuid::from_u128(11)))));
+        cell.put(&operation(11, kind, removed.id));
         cell.set("quota/used/p/instances", 2);
         cell.set("quota/used/p/cores", 4);
         cell.set("quota/used/p/ram", 1024);
@@ -368,26 +368,26 @@ fn deleted_server_leaves_its_claim_to_the_operation() {
         cell.set("quota-use/p/port", ports);
         cell.findings()
     };
-    // A delete gives its ports' quota back when they are; a boot that is undone has done so already.
+    // A delete refunds the ports' quota when it releases them; a boot that is being undone has already done so.
     assert_eq!(gone(servers::operation::DELETE, 4), Vec::new());
     assert_eq!(gone(servers::operation::BOOT, 3), Vec::new());
-    assert_eq!(gone(servers::operation::POWER, 3).first().map(|found| found.kind), Some(Kind::NoHolder));
+    assert_eq!(gone(servers::operation::POWER, 3).first().map(|found| found.kind), Some(FindingKind::NoHolder));
 }
 
 #[test]
-fn a_node_has_what_is_placed_on_it_and_nothing_else() {
+fn node_inventory_must_match_placement() {
     let guest = |id| GuestId::from_uuid(Uuid::from_u128(id));
     let tap = |id| PortId::from_uuid(Uuid::from_u128(id));
-    let runs = |id| Found { guest: guest(id), observed: Observed::Running(Run(1)) };
-    let healthy = Stock {
+    let runs = |id| FoundGuest { guest: guest(id), observed: ObservedState::Running(Run(1)) };
+    let healthy = Inventory {
         guests: vec![runs(1), runs(2)],
         disks: vec![guest(1), guest(2)],
         taps: Some(vec![tap(7), tap(8)]),
         networks: vec![NETWORK],
         volumes: Vec::new(),
     };
-    let compared = |node: &str, stock: &Stock| {
-        cell().state().read(|reader| compare(reader, node, stock)).expect("all is readable")
+    let compared = |node: &str, inventory: &Inventory| {
+        cell().state().read(|reader| compare(reader, node, inventory)).expect("all is readable")
     };
     let clean = compared("n1", &healthy);
     assert_eq!(clean.findings, Vec::new());
@@ -395,25 +395,28 @@ fn a_node_has_what_is_placed_on_it_and_nothing_else() {
     assert_eq!(clean.under_way.len(), 1);
     assert!(clean.under_way[0].contains(&Uuid::from_u128(12).to_string()), "{:?}", clean.under_way);
 
-    let found = |node: &str, change: &dyn Fn(&mut Stock)| {
-        let mut stock = healthy.clone();
-        change(&mut stock);
-        compared(node, &stock).findings.iter().map(|found| format!("{found}")).collect::<Vec<_>>().join("\n")
+    let found = |node: &str, change: &dyn Fn(&mut Inventory)| {
+        let mut inventory = healthy.clone();
+        change(&mut inventory);
+        compared(node, &inventory).findings.iter().map(|found| format!("{found}")).collect::<Vec<_>>().join("\n")
     };
     let one = Uuid::from_u128(1);
-    let gone = found("n1", &|stock| stock.guests.truncate(0));
+    let gone = found("n1", &|inventory| inventory.guests.truncate(0));
     assert!(gone.contains(&format!("missing: n1: server {one}")) && gone.contains("no guest of it"), "{gone}");
-    let no_disk = found("n1", &|stock| stock.disks.truncate(0));
+    let no_disk = found("n1", &|inventory| inventory.disks.truncate(0));
     assert!(no_disk.contains("no disk of it"), "{no_disk}");
-    let no_tap = found("n1", &|stock| stock.taps = Some(vec![tap(8)]));
+    let no_tap = found("n1", &|inventory| inventory.taps = Some(vec![tap(8)]));
     assert!(no_tap.contains(&format!("tap of the port {}", Uuid::from_u128(7))), "{no_tap}");
-    // Without taps of any guest, none is missing.
-    assert_eq!(found("n1", &|stock| stock.taps = None), "");
-    let stranger = found("n1", &|stock| stock.guests.push(runs(77)));
-    assert!(stranger.contains("leftover: n1: guest") && stranger.contains("no such server"), "{stranger}");
-    let free = found("n1", &|stock| stock.taps.get_or_insert_default().push(tap(9)));
+    // If the node reports no taps at all, none counts as missing.
+    assert_eq!(found("n1", &|inventory| inventory.taps = None), "");
+    let unknown_guest = found("n1", &|inventory| inventory.guests.push(runs(77)));
+    assert!(
+        unknown_guest.contains("leftover: n1: guest") && unknown_guest.contains("no such server"),
+        "{unknown_guest}"
+    );
+    let free = found("n1", &|inventory| inventory.taps.get_or_insert_default().push(tap(9)));
     assert!(free.contains("the port is no server's"), "{free}");
-    let network = found("n1", &|stock| stock.networks.push(NetworkId::from_uuid(Uuid::from_u128(78))));
+    let network = found("n1", &|inventory| inventory.networks.push(NetworkId::from_uuid(Uuid::from_u128(78))));
     assert!(network.contains("does not exist"), "{network}");
     // The same guest on a second node.
     let twice = found("n2", &|_| {});

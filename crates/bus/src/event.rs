@@ -1,7 +1,7 @@
 //! An event in the form of CloudEvents 1.0, JSON.
 //!
-//! Attributes are text; what the event is about is in `data`. A consumer must bear attributes and members of `data` that it
-//! does not know: they may be added under the same [`VERSION`]. A change of meaning is another version.
+//! Attributes are text; details of the subject are in `data`. A consumer must tolerate unknown attributes and members
+//! of `data`: they may be added under the same [`VERSION`]. A change of meaning needs a new version.
 
 use serde_json::{Map, Value};
 use world::Wall;
@@ -14,7 +14,7 @@ pub const VERSION: u32 = 1;
 pub struct Draft {
     /// Its type, as OpenStack names its notifications: `compute.instance.create.end`.
     pub kind: String,
-    /// The id of what it is about.
+    /// The id of the resource that it is about.
     pub subject: String,
     /// When it was committed.
     pub at: Wall,
@@ -32,7 +32,7 @@ impl Event {
         Event(attributes)
     }
 
-    /// From JSON; `None`: it is no object.
+    /// Parses JSON; `None` if it is not an object.
     pub fn read(json: &[u8]) -> Option<Event> {
         match serde_json::from_slice(json).ok()? {
             Value::Object(attributes) => Some(Event(attributes)),
@@ -50,7 +50,7 @@ impl Event {
         self.text("type")
     }
 
-    /// All of it.
+    /// All attributes.
     pub fn attributes(&self) -> &Map<String, Value> {
         &self.0
     }

@@ -1,11 +1,12 @@
 //! Best-effort events about the cloud, published after the change has been committed.
 //!
-//! An [`Event`] is a CloudEvent, signed by the process that committed the change. [`Bus::publish`] never waits and never fails:
-//! events without room are dropped and counted. So a lost event loses no state, and nothing in the cell depends on one; a cell
-//! with [`Nothing`] as its bus works the same.
+//! An [`Event`] is a CloudEvent, signed by the process that committed the change. [`Bus::publish`] never blocks and
+//! never fails: when the queue is full, events are dropped and counted. A lost event loses no state, and nothing in the
+//! cell depends on one; a cell with [`NullBus`] works the same.
 //!
-//! - [`event`]: the form. [`sign`]: the signature, and how to check it.
-//! - [`Here`]: the bus of one process; subscribers get what is published from then on. [`nats`]: the same, and to NATS.
+//! - [`event`]: the format. [`sign`]: signing and verification.
+//! - [`LocalBus`]: the bus of one process; subscribers receive the events published after they subscribe. [`nats`]:
+//!   forwarding to NATS.
 //!
 //! Deliberately absent: delivery. There are no acknowledgements, no replay, and no order between processes.
 
@@ -22,27 +23,27 @@ use tokio::sync::{Notify, broadcast};
 use world::World;
 
 pub use event::{Draft, Event};
-pub use sign::{Forged, Signer, verify};
+pub use sign::{Signer, VerifyError, verify};
 
-/// Events that wait to be signed and sent.
+/// The maximum number of events that wait to be signed and sent.
 pub const QUEUE_MAX: usize = 4096;
-/// Events that a subscriber of this process may be behind; it loses the oldest.
-pub const BEHIND_MAX: usize = 1024;
+/// How many events an in-process subscriber may lag before it loses the oldest.
+pub const LAG_MAX: usize = 1024;
 
-/// Where facts go.
+/// A destination for events.
 pub trait Bus: Send + Sync {
-    /// Publishes an event. Never waits; events without room are lost.
+    /// Publishes an event. Never blocks; the event is dropped if the queue is full.
     fn publish(&self, draft: Draft);
 
-    /// Signed events from now on, in this process. `None`: there are none to be had.
+    /// Subscribes to this process's new signed events. `None`: this bus has none.
     fn subscribe(&self) -> Option<broadcast::Receiver<Arc<Event>>>;
 }
 
 /// The bus that drops everything.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Nothing;
+pub struct NullBus;
 
-impl Bus for Nothing {
+impl Bus for NullBus {
     fn publish(&self, _: Draft) {}
 
     fn subscribe(&self) -> Option<broadcast::Receiver<Arc<Event>>> {
@@ -50,7 +51,7 @@ impl Bus for Nothing {
     }
 }
 
-/// A bounded queue between who must not wait and who may.
+/// A bounded queue between a producer that must not block and a consumer that may.
 pub(crate) struct Queue<T> {
     waiting: Mutex<VecDeque<T>>,
     more: Notify,
@@ -61,7 +62,7 @@ impl<T> Queue<T> {
         Queue { waiting: Mutex::new(VecDeque::new()), more: Notify::new() }
     }
 
-    /// Whether there was room.
+    /// Returns `false` if the queue is full.
     pub(crate) fn push(&self, item: T) -> bool {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= QUEUE_MAX {
@@ -85,23 +86,24 @@ impl<T> Queue<T> {
 }
 
 /// The bus of this process.
-pub struct Here {
+pub struct LocalBus {
     drafts: Arc<Queue<Draft>>,
     events: broadcast::Sender<Arc<Event>>,
     counted: Counter,
 }
 
-impl Here {
-    /// A bus on which this process, which `signer` vouches for, publishes. With `beyond` its events go there as well.
-    pub fn start(world: &World, metrics: &Metrics, signer: Signer, beyond: Option<nats::Nats>) -> Arc<Here> {
+impl LocalBus {
+    /// Starts this process's bus. Events are signed by `signer`, and also forwarded to `remote`, if given.
+    pub fn start(world: &World, metrics: &Metrics, signer: Signer, remote: Option<nats::Nats>) -> Arc<LocalBus> {
         let counted = metrics.counter(&table::BUS_EVENTS);
-        let (events, _) = broadcast::channel(BEHIND_MAX);
-        let here = Arc::new(Here { drafts: Arc::new(Queue::new()), events: events.clone(), counted: counted.clone() });
-        let (drafts, own) = (Arc::clone(&here.drafts), world.clone());
+        let (events, _) = broadcast::channel(LAG_MAX);
+        let local =
+            Arc::new(LocalBus { drafts: Arc::new(Queue::new()), events: events.clone(), counted: counted.clone() });
+        let (drafts, own) = (Arc::clone(&local.drafts), world.clone());
         world.spawn("bus", async move {
             loop {
                 let draft = drafts.next().await;
-                if beyond.is_none() && events.receiver_count() == 0 {
+                if remote.is_none() && events.receiver_count() == 0 {
                     // There are no subscribers, so it need not be signed.
                     counted.count(&["published"]);
                     continue;
@@ -111,16 +113,16 @@ impl Here {
                     continue;
                 };
                 let event = Arc::new(event);
-                let room = beyond.as_ref().is_none_or(|beyond| beyond.send(Arc::clone(&event)));
+                let is_queued = remote.as_ref().is_none_or(|remote| remote.send(Arc::clone(&event)));
                 let _nobody_listens = events.send(event);
-                counted.count(&[if room { "published" } else { "dropped" }]);
+                counted.count(&[if is_queued { "published" } else { "dropped" }]);
             }
         });
-        here
+        local
     }
 }
 
-impl Bus for Here {
+impl Bus for LocalBus {
     fn publish(&self, draft: Draft) {
         if !self.drafts.push(draft) {
             self.counted.count(&["dropped"]);

@@ -1,8 +1,8 @@
 //! A NATS client that can only publish.
 //!
-//! One connection, under mutual TLS with the certificate of this process. While there is none, events wait in a bounded queue;
-//! events without room are lost. Reconnecting is tried with pauses that double. Events that were written but not received when
-//! a connection breaks are lost: NATS promises no more.
+//! One connection, with mutual TLS using this process's certificate. While disconnected, events wait in a bounded
+//! queue, and are dropped when it is full. Reconnects use exponential backoff. Events that were written but not
+//! received when a connection breaks are lost: NATS guarantees no more.
 //!
 //! Deliberately absent: subscriptions, headers, clusters' hints, streams.
 
@@ -20,13 +20,13 @@ use world::World;
 use crate::Queue;
 use crate::event::Event;
 
-/// The pause after the first failure to connect, and the longest.
+/// The initial and the maximum reconnect backoff.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(30));
 /// How long a server may take to greet.
 const GREETING_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long one event may take to be written.
 const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The longest line of a server.
+/// The maximum length of a line from a server.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Sends events to NATS. Ends with the process.
@@ -35,7 +35,7 @@ pub struct Nats {
 }
 
 /// An error of a connection; only for logs.
-type Broken = Box<dyn std::error::Error + Send + Sync>;
+type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 
 struct Connection {
     stream: BufReader<TlsStream<TcpStream>>,
@@ -52,7 +52,7 @@ impl Nats {
         Ok(Nats { queue })
     }
 
-    /// Whether there was room.
+    /// Returns `false` if the queue is full.
     pub(crate) fn send(&self, event: Arc<Event>) -> bool {
         self.queue.push(event)
     }
@@ -64,7 +64,7 @@ async fn run(world: &World, tls: &TlsConnector, servers: &[String], prefix: &str
         let connected = world.timeout(GREETING_WAIT_MAX, connect(tls, server)).await;
         let ended = match connected.unwrap_or_else(|late| Err(late.into())) {
             Ok(mut connection) => {
-                tracing::info!(server, "events go to NATS");
+                tracing::info!(server, "sending events to NATS");
                 pause = PAUSE.0;
                 match serve(world, &mut connection, prefix, queue).await {
                     Ok(never) => match never {},
@@ -79,7 +79,7 @@ async fn run(world: &World, tls: &TlsConnector, servers: &[String], prefix: &str
     }
 }
 
-async fn connect(tls: &TlsConnector, server: &str) -> Result<Connection, Broken> {
+async fn connect(tls: &TlsConnector, server: &str) -> Result<Connection, ConnectionError> {
     let tcp = TcpStream::connect(server).await?;
     tcp.set_nodelay(true)?;
     // The server speaks first, in the clear; then both change to TLS.
@@ -96,8 +96,8 @@ async fn connect(tls: &TlsConnector, server: &str) -> Result<Connection, Broken>
         r#"{"verbose":false,"pedantic":false,"tls_required":true,"lang":"rust","version":"1","name":"mainstay"}"#;
     connection.write(format!("CONNECT {hello}\r\nPING\r\n").as_bytes()).await?;
     loop {
-        let said = line(&mut connection.stream).await?;
-        match said.as_str() {
+        let received = line(&mut connection.stream).await?;
+        match received.as_str() {
             "PONG" => return Ok(connection),
             refused if refused.starts_with("-ERR") => return Err(refused.to_owned().into()),
             _ => {}
@@ -105,7 +105,7 @@ async fn connect(tls: &TlsConnector, server: &str) -> Result<Connection, Broken>
     }
 }
 
-async fn line<R: AsyncBufReadExt + Unpin>(from: &mut R) -> Result<String, Broken> {
+async fn line<R: AsyncBufReadExt + Unpin>(from: &mut R) -> Result<String, ConnectionError> {
     let mut line = String::new();
     if from.take(LINE_BYTES_MAX).read_line(&mut line).await? == 0 {
         return Err("the connection ended".into());
@@ -114,28 +114,28 @@ async fn line<R: AsyncBufReadExt + Unpin>(from: &mut R) -> Result<String, Broken
 }
 
 impl Connection {
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), Broken> {
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), ConnectionError> {
         self.stream.write_all(bytes).await?;
         Ok(self.stream.flush().await?)
     }
 }
 
-/// Sends what comes, and answers the server, until the connection breaks.
+/// Sends queued events and answers the server's pings until the connection breaks.
 async fn serve(
     world: &World,
     connection: &mut Connection,
     prefix: &str,
     queue: &Queue<Arc<Event>>,
-) -> Result<std::convert::Infallible, Broken> {
-    let mut said = Vec::new();
+) -> Result<std::convert::Infallible, ConnectionError> {
+    let mut received = Vec::new();
     loop {
         let answer = {
             let next = std::pin::pin!(queue.next());
-            // May be dropped while it waits: what has come stays in the buffer.
-            let heard = std::pin::pin!(connection.stream.fill_buf());
-            match futures_util::future::select(heard, next).await {
+            // Cancel-safe: received bytes stay in the buffer.
+            let incoming = std::pin::pin!(connection.stream.fill_buf());
+            match futures_util::future::select(incoming, next).await {
                 futures_util::future::Either::Left((bytes, _)) => {
-                    said.extend_from_slice(bytes?);
+                    received.extend_from_slice(bytes?);
                     None
                 }
                 futures_util::future::Either::Right((event, _)) => Some(published(prefix, &event)),
@@ -144,12 +144,12 @@ async fn serve(
         let bytes = match answer {
             Some(bytes) => bytes,
             None => {
-                let heard = connection.stream.buffer().len();
-                connection.stream.consume(heard);
-                if heard == 0 || said.len() > LINE_BYTES_MAX as usize {
-                    return Err("the server has ended".into());
+                let incoming = connection.stream.buffer().len();
+                connection.stream.consume(incoming);
+                if incoming == 0 || received.len() > LINE_BYTES_MAX as usize {
+                    return Err("the server closed the connection".into());
                 }
-                replies(&mut said)?
+                replies(&mut received)?
             }
         };
         if !bytes.is_empty() {
@@ -158,11 +158,11 @@ async fn serve(
     }
 }
 
-/// The replies to the complete lines in `said`, which are removed from it.
-fn replies(said: &mut Vec<u8>) -> Result<Vec<u8>, Broken> {
+/// The replies to the complete lines in `received`, which are removed from it.
+fn replies(received: &mut Vec<u8>) -> Result<Vec<u8>, ConnectionError> {
     let mut replies = Vec::new();
-    while let Some(end) = said.iter().position(|byte| *byte == b'\n') {
-        let line: Vec<u8> = said.drain(..=end).collect();
+    while let Some(end) = received.iter().position(|byte| *byte == b'\n') {
+        let line: Vec<u8> = received.drain(..=end).collect();
         match String::from_utf8_lossy(&line).trim_end() {
             "PING" => replies.extend_from_slice(b"PONG\r\n"),
             refused if refused.starts_with("-ERR") => return Err(refused.to_owned().into()),

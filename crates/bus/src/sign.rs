@@ -1,8 +1,8 @@
 //! Signs events, and checks signatures.
 //!
-//! The sender signs with the key of its certificate, and sends the certificate along: every reader that has the cell's
-//! authority can check both, wherever the event has been meanwhile. The source is trusted only because the certificate names
-//! it.
+//! The sender signs with the key of its certificate, and includes the certificate. Any reader with the cell's CA
+//! certificate can verify both, regardless of the event's path. The source is trusted only because the certificate
+//! names it.
 //!
 //! A signature does not prove that an event is new. [`verify`] refuses events that are further than [`WINDOW`] from the given
 //! time; within that, consumers that must not act twice have to remember the ids.
@@ -28,32 +28,32 @@ use crate::event::{Draft, Event, VERSION};
 /// How old, or how far ahead, an event may be when it is checked.
 pub const WINDOW: Duration = Duration::from_secs(300);
 
-/// Why an event is not believed.
+/// Why an event fails verification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Forged {
-    /// Something is lacking or makes no sense.
+pub enum VerifyError {
+    /// A field is missing or invalid.
     #[error("it is not a signed event: {0}")]
     Malformed(&'static str),
-    /// The certificate is not one of the cell's authority, or has ended.
+    /// The certificate was not issued by the cell's CA, or has expired.
     #[error("its certificate is not valid: {0}")]
     Certificate(String),
     /// The certificate belongs to another process.
-    #[error("it claims to come from {said}, but its certificate is that of {shown}")]
+    #[error("it claims to come from {claimed}, but its certificate is that of {certified}")]
     Source {
         /// The claimed source.
-        said: String,
+        claimed: String,
         /// The name in the certificate.
-        shown: String,
+        certified: String,
     },
     /// It was changed after it was signed.
     #[error("its signature is wrong: the event was changed, or signed with another key")]
     Signature,
-    /// It may be a repetition.
+    /// It may be a replay.
     #[error("its time is {0}, which is too far from now")]
     Late(String),
 }
 
-/// Signs what this process publishes.
+/// Signs this process's events.
 pub struct Signer {
     own: Identity,
     credentials: Credentials,
@@ -91,32 +91,35 @@ fn text_of(at: Wall) -> Option<String> {
     OffsetDateTime::from_unix_timestamp_nanos(i128::from(at.as_micros()) * 1000).ok()?.format(&Rfc3339).ok()
 }
 
-/// Whether an event is what a process of the cell of `authority_pem` has published lately: who.
-pub fn verify(event: &Event, authority_pem: &str, now: Wall) -> Result<Identity, Forged> {
+/// Verifies that a process of the cell of `authority_pem` published the event recently, and returns that process's
+/// identity.
+pub fn verify(event: &Event, authority_pem: &str, now: Wall) -> Result<Identity, VerifyError> {
     let decoded = |name: &'static str| STANDARD.decode(event.text(name)).ok().filter(|bytes| !bytes.is_empty());
-    let certificate = decoded("certificate").ok_or(Forged::Malformed("there is no certificate"))?;
-    let signature = decoded("signature").ok_or(Forged::Malformed("there is no signature"))?;
-    vouched(&certificate, authority_pem, now)?;
-    let (_, parsed) =
-        x509_parser::parse_x509_certificate(&certificate).map_err(|error| Forged::Certificate(error.to_string()))?;
+    let certificate = decoded("certificate").ok_or(VerifyError::Malformed("there is no certificate"))?;
+    let signature = decoded("signature").ok_or(VerifyError::Malformed("there is no signature"))?;
+    verify_certificate(&certificate, authority_pem, now)?;
+    let (_, parsed) = x509_parser::parse_x509_certificate(&certificate)
+        .map_err(|error| VerifyError::Certificate(error.to_string()))?;
     let key = &parsed.public_key().subject_public_key.data;
     let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key.as_ref());
-    key.verify(&event.canonical(), &signature).map_err(|_| Forged::Signature)?;
-    let who = Identity::from_certificate(&certificate).map_err(|error| Forged::Certificate(error.to_string()))?;
-    if who.uri() != event.text("source") {
-        return Err(Forged::Source { said: event.text("source").to_owned(), shown: who.uri() });
+    key.verify(&event.canonical(), &signature).map_err(|_| VerifyError::Signature)?;
+    let signer =
+        Identity::from_certificate(&certificate).map_err(|error| VerifyError::Certificate(error.to_string()))?;
+    if signer.uri() != event.text("source") {
+        return Err(VerifyError::Source { claimed: event.text("source").to_owned(), certified: signer.uri() });
     }
-    let at = OffsetDateTime::parse(event.text("time"), &Rfc3339).map_err(|_| Forged::Malformed("it has no time"))?;
+    let at =
+        OffsetDateTime::parse(event.text("time"), &Rfc3339).map_err(|_| VerifyError::Malformed("it has no time"))?;
     let now_secs = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     if at.unix_timestamp().abs_diff(now_secs) > WINDOW.as_secs() {
-        return Err(Forged::Late(event.text("time").to_owned()));
+        return Err(VerifyError::Late(event.text("time").to_owned()));
     }
-    Ok(who)
+    Ok(signer)
 }
 
-/// Whether the cell's authority has issued a certificate, and it is good now.
-fn vouched(certificate: &[u8], authority_pem: &str, now: Wall) -> Result<(), Forged> {
-    let bad = |error: &dyn std::fmt::Display| Forged::Certificate(error.to_string());
+/// Verifies that the cell's CA issued a certificate, and that it is currently valid.
+fn verify_certificate(certificate: &[u8], authority_pem: &str, now: Wall) -> Result<(), VerifyError> {
+    let bad = |error: &dyn std::fmt::Display| VerifyError::Certificate(error.to_string());
     let mut roots = rustls::RootCertStore::empty();
     for authority in CertificateDer::pem_slice_iter(authority_pem.as_bytes()) {
         roots.add(authority.map_err(|error| bad(&error))?).map_err(|error| bad(&error))?;

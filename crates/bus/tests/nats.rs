@@ -1,4 +1,5 @@
-//! Events over a real `nats-server`: they arrive signed, a forged one is refused, and it may end and come back.
+//! Events over a real `nats-server`: they arrive signed, a forged one is rejected, and delivery resumes after a server
+//! restart.
 
 mod server;
 
@@ -6,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bus::nats::Nats;
-use bus::{Bus, Draft, Event, Forged, Here, Signer, verify};
+use bus::{Bus, Draft, Event, LocalBus, Signer, VerifyError, verify};
 use pki::{Authority, Identity, Role};
 use rpc::tls::Credentials;
 use serde_json::{Map, json};
@@ -21,56 +22,59 @@ fn draft(world: &World, kind: &str) -> Draft {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_arrive_signed_and_again_after_the_server_was_killed() {
+async fn signed_events_arrive_and_resume_after_restart() {
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
     let authority = Authority::create(&world, "c.mainstay").unwrap();
     let port = process::free_port(std::net::Ipv4Addr::LOCALHOST.into());
     let mut server = Server::start(&world, &authority, port);
-    let who = |name: &str| Identity { cell: "c.mainstay".into(), role: Role::Api, name: name.into() };
+    let identity = |name: &str| Identity { cell: "c.mainstay".into(), role: Role::Api, name: name.into() };
     let credentials = |name: &str| {
-        Credentials::new(&authority.issue(&world, &who(name)).unwrap(), &authority.certificate_pem).unwrap()
+        Credentials::new(&authority.issue(&world, &identity(name)).unwrap(), &authority.certificate_pem).unwrap()
     };
     let sender = credentials("one");
     let nats = Nats::start(&world, "c.mainstay", vec![server.address()], &sender).unwrap();
-    let bus = Here::start(&world, &Metrics::default(), Signer::new(who("one"), &sender), Some(nats));
+    let bus = LocalBus::start(&world, &Metrics::default(), Signer::new(identity("one"), &sender), Some(nats));
 
-    let mut heard = server.subscribe(&credentials("ear"), "mainstay.c.mainstay.compute.>").await;
+    let mut subscriber = server.subscribe(&credentials("ear"), "mainstay.c.mainstay.compute.>").await;
     bus.publish(draft(&world, "compute.instance.create.end"));
-    let (subject, bytes) = heard.next().await;
+    let (subject, bytes) = subscriber.next().await;
     assert_eq!(subject, "mainstay.c.mainstay.compute.instance.create.end");
     let event = Event::read(&bytes).unwrap();
     assert_eq!((event.kind(), event.text("subject")), ("compute.instance.create.end", "7"));
     let now = world.wall();
-    assert_eq!(verify(&event, &authority.certificate_pem, now), Ok(who("one")));
-    // Changed on its way; of another source; of another authority; old.
+    assert_eq!(verify(&event, &authority.certificate_pem, now), Ok(identity("one")));
+    // Tampered content, wrong source, wrong CA, too old.
     let text = String::from_utf8(bytes).unwrap();
     let read = |text: String| Event::read(text.as_bytes()).unwrap();
     let check = |event: &Event| verify(event, &authority.certificate_pem, now);
-    assert_eq!(check(&read(text.replace("\"web\"", "\"wob\""))), Err(Forged::Signature));
-    assert_eq!(check(&read(text.replace("/api/one", "/api/two"))), Err(Forged::Signature));
+    assert_eq!(check(&read(text.replace("\"web\"", "\"wob\""))), Err(VerifyError::Signature));
+    assert_eq!(check(&read(text.replace("/api/one", "/api/two"))), Err(VerifyError::Signature));
     let other = Authority::create(&world, "c.mainstay").unwrap();
-    assert!(matches!(verify(&event, &other.certificate_pem, now), Err(Forged::Certificate(_))));
-    assert!(matches!(verify(&event, &authority.certificate_pem, now + Duration::from_secs(301)), Err(Forged::Late(_))));
-    let liar = Here::start(&world, &Metrics::default(), Signer::new(who("two"), &sender), None);
-    let mut liar_says = liar.subscribe().unwrap();
-    liar.publish(draft(&world, "image.update"));
-    let lie = liar_says.recv().await.unwrap();
-    assert!(matches!(check(&lie), Err(Forged::Source { .. })));
+    assert!(matches!(verify(&event, &other.certificate_pem, now), Err(VerifyError::Certificate(_))));
+    assert!(matches!(
+        verify(&event, &authority.certificate_pem, now + Duration::from_secs(301)),
+        Err(VerifyError::Late(_))
+    ));
+    let impostor = LocalBus::start(&world, &Metrics::default(), Signer::new(identity("two"), &sender), None);
+    let mut impostor_events = impostor.subscribe().unwrap();
+    impostor.publish(draft(&world, "image.update"));
+    let forged = impostor_events.recv().await.unwrap();
+    assert!(matches!(check(&forged), Err(VerifyError::Source { .. })));
 
-    // Killed, nobody waits; started again, what comes later arrives.
+    // Publishing does not block while the server is down, and later events arrive after its restart.
     server.kill();
     (0..10_000).for_each(|_| bus.publish(draft(&world, "compute.instance.create.start")));
     server.restart();
-    let mut heard = server.subscribe(&credentials("ear"), "mainstay.c.mainstay.compute.instance.delete.>").await;
+    let mut subscriber = server.subscribe(&credentials("ear"), "mainstay.c.mainstay.compute.instance.delete.>").await;
     let later = async {
         loop {
             bus.publish(draft(&world, "compute.instance.delete.end"));
-            if let Ok(message) = world.timeout(Duration::from_millis(200), heard.next()).await {
+            if let Ok(message) = world.timeout(Duration::from_millis(200), subscriber.next()).await {
                 return message;
             }
         }
     };
-    let (_, bytes) = world.timeout(Duration::from_secs(60), later).await.expect("events go on");
+    let (_, bytes) = world.timeout(Duration::from_secs(60), later).await.expect("delivery resumes");
     assert!(check(&Event::read(&bytes).unwrap()).is_ok());
     drop(Arc::clone(&bus));
 }

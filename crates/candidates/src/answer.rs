@@ -1,4 +1,4 @@
-//! The candidates that were found, and their form.
+//! The result of a candidate search.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,81 +6,83 @@ use std::sync::Arc;
 use placement::ProviderId;
 
 use crate::facts::Traits;
-use crate::grove::Grove;
 use crate::plan::Plan;
-use crate::sharing::Place;
+use crate::sharing::ProviderLocation;
 use crate::tree::{Member, Tree};
+use crate::tree_table::TreeTable;
 
-/// Candidates for what was asked for, with their providers as they were at one moment.
+/// The candidates for a request, with a snapshot of their providers.
 #[derive(Debug)]
-pub struct Answer {
+pub struct CandidateSet {
     pub(crate) plan: Arc<Plan>,
-    pub(crate) grove: Grove,
-    pub(crate) found: Vec<Box<[Place]>>,
+    pub(crate) tree_table: TreeTable,
+    pub(crate) found: Vec<Box<[ProviderLocation]>>,
 }
 
-/// One way to give all that was asked for.
+/// One allocation candidate: a way to satisfy the whole request.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
-    answer: &'a Answer,
-    places: &'a [Place],
+    set: &'a CandidateSet,
+    locations: &'a [ProviderLocation],
 }
 
-/// A provider that is a part of an answer.
+/// A provider that appears in the result.
 #[derive(Clone, Copy, Debug)]
-pub struct Shown<'a> {
+pub struct ProviderSummary<'a> {
     tree: &'a Tree,
     member: &'a Member,
 }
 
-impl Answer {
-    /// That there is none.
-    pub(crate) fn nothing() -> Answer {
-        Answer { plan: Arc::default(), grove: Grove::default(), found: Vec::new() }
+impl CandidateSet {
+    /// An empty result.
+    pub(crate) fn empty() -> CandidateSet {
+        CandidateSet { plan: Arc::default(), tree_table: TreeTable::default(), found: Vec::new() }
     }
 
     /// The candidates, each once.
     pub fn candidates(&self) -> impl ExactSizeIterator<Item = Candidate<'_>> {
-        self.found.iter().map(|places| Candidate { answer: self, places })
+        self.found.iter().map(|locations| Candidate { set: self, locations })
     }
 
-    /// The providers that belong to the candidates: all of the trees of which something is taken. Where providers of a tree do
-    /// not stand together, those of which something is taken.
-    pub fn providers(&self) -> impl Iterator<Item = Shown<'_>> {
-        let slots = self.found.iter().flat_map(|places| self.plan.slots.iter().zip(places.iter()));
-        let takes = slots.filter(|(slot, _)| !slot.wants.is_empty()).map(|(_, place)| *place);
+    /// The providers of the candidates: all members of the trees allocated from. Without nesting, only the providers
+    /// allocated from.
+    pub fn providers(&self) -> impl Iterator<Item = ProviderSummary<'_>> {
+        let slots = self.found.iter().flat_map(|locations| self.plan.slots.iter().zip(locations.iter()));
+        let takes = slots.filter(|(slot, _)| !slot.demands.is_empty()).map(|(_, location)| *location);
         let is_whole = self.plan.nested;
-        let places: BTreeSet<Place> =
-            takes.map(|place| if is_whole { Place { member: 0, ..place } } else { place }).collect();
-        places.into_iter().flat_map(move |place| {
-            let tree = self.tree(place);
-            let members = if is_whole { &tree.members[..] } else { &tree.members[place.member as usize..][..1] };
-            members.iter().map(|member| Shown { tree, member })
+        let locations: BTreeSet<ProviderLocation> = takes
+            .map(|location| if is_whole { ProviderLocation { member: 0, ..location } } else { location })
+            .collect();
+        locations.into_iter().flat_map(move |location| {
+            let tree = self.tree(location);
+            let members = if is_whole { &tree.members[..] } else { &tree.members[location.member as usize..][..1] };
+            members.iter().map(|member| ProviderSummary { tree, member })
         })
     }
 
-    fn tree(&self, place: Place) -> &Tree {
-        self.grove.get(place.row).expect("what was found in a snapshot is in it")
+    fn tree(&self, location: ProviderLocation) -> &Tree {
+        self.tree_table.get(location.row).expect("a row found in a snapshot exists in it")
     }
 
-    fn shown(&self, place: Place) -> Shown<'_> {
-        let tree = self.tree(place);
-        Shown { tree, member: &tree.members[place.member as usize] }
+    fn summary(&self, location: ProviderLocation) -> ProviderSummary<'_> {
+        let tree = self.tree(location);
+        ProviderSummary { tree, member: &tree.members[location.member as usize] }
     }
 }
 
 impl<'a> Candidate<'a> {
-    /// The resources that are taken from each provider: each provider once, each of its classes once.
-    pub fn takes(&self) -> Vec<(Shown<'a>, Vec<(&'a str, u64)>)> {
-        let slots = self.answer.plan.slots.iter().zip(self.places);
-        let wants = slots.flat_map(|(slot, place)| slot.wants.iter().map(|want| (*place, &*want.name, want.amount)));
-        let mut wants: Vec<(Place, &str, u64)> = wants.collect();
+    /// The amounts allocated from each provider, merged per provider and class.
+    pub fn allocations(&self) -> Vec<(ProviderSummary<'a>, Vec<(&'a str, u64)>)> {
+        let slots = self.set.plan.slots.iter().zip(self.locations);
+        let wants =
+            slots.flat_map(|(slot, location)| slot.demands.iter().map(|want| (*location, &*want.name, want.amount)));
+        let mut wants: Vec<(ProviderLocation, &str, u64)> = wants.collect();
         wants.sort_unstable();
-        let mut takes: Vec<(Shown<'a>, Vec<(&str, u64)>)> = Vec::new();
+        let mut takes: Vec<(ProviderSummary<'a>, Vec<(&str, u64)>)> = Vec::new();
         let mut last = None;
-        for (place, class, amount) in wants {
-            if last.replace(place) != Some(place) {
-                takes.push((self.answer.shown(place), Vec::new()));
+        for (location, class, amount) in wants {
+            if last.replace(location) != Some(location) {
+                takes.push((self.set.summary(location), Vec::new()));
             }
             let Some((_, resources)) = takes.last_mut() else { continue };
             match resources.last_mut() {
@@ -91,22 +93,23 @@ impl<'a> Candidate<'a> {
         takes
     }
 
-    /// The providers that serve a group, each once. `group` is its place in the question.
-    pub fn providers_of(&self, group: usize) -> impl Iterator<Item = Shown<'a>> {
-        let slots = self.answer.plan.slots.iter().zip(self.places);
-        let places: BTreeSet<Place> = slots.filter(|(slot, _)| slot.group == group).map(|(_, place)| *place).collect();
-        let answer = self.answer;
-        places.into_iter().map(move |place| answer.shown(place))
+    /// The distinct providers that satisfy a group. `group` is its index in the request.
+    pub fn providers_of(&self, group: usize) -> impl Iterator<Item = ProviderSummary<'a>> {
+        let slots = self.set.plan.slots.iter().zip(self.locations);
+        let locations: BTreeSet<ProviderLocation> =
+            slots.filter(|(slot, _)| slot.group == group).map(|(_, location)| *location).collect();
+        let answer = self.set;
+        locations.into_iter().map(move |location| answer.summary(location))
     }
 }
 
-impl<'a> Shown<'a> {
+impl<'a> ProviderSummary<'a> {
     /// Its id.
     pub fn id(&self) -> ProviderId {
         self.member.facts.id
     }
 
-    /// The provider that it is a part of.
+    /// Its parent.
     pub fn parent(&self) -> Option<ProviderId> {
         self.member.parent.map(|parent| self.tree.members[parent as usize].facts.id)
     }
@@ -121,9 +124,9 @@ impl<'a> Shown<'a> {
         &self.member.facts.traits
     }
 
-    /// Of each class that it has: the name, how much may be taken, and how much is.
-    pub fn stocks(&self) -> impl Iterator<Item = (&'a str, u64, u64)> {
-        let stocks = self.member.facts.stocks.iter().zip(&self.member.used);
-        stocks.map(|(stock, used)| (&*stock.name, stock.capacity, *used))
+    /// For each class in its inventory: name, capacity and usage.
+    pub fn inventories(&self) -> impl Iterator<Item = (&'a str, u64, u64)> {
+        let inventories = self.member.facts.inventories.iter().zip(&self.member.used);
+        inventories.map(|(inventory, used)| (&*inventory.name, inventory.capacity, *used))
     }
 }

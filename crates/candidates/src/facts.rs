@@ -6,16 +6,16 @@ use columns::{Mark, Number};
 use ids::uuid::Uuid;
 use placement::{Inventory, ProviderId};
 
-/// The trait of those who share what they have with the trees of their aggregates.
+/// The trait of providers that share their inventory with the trees in their aggregates.
 pub(crate) const SHARES: &str = "MISC_SHARES_VIA_AGGREGATE";
 
-/// A provider, whatever is in use of it.
+/// A provider's properties, without its usage.
 #[derive(Debug)]
 pub(crate) struct Facts {
     pub(crate) id: ProviderId,
     pub(crate) traits: Arc<Traits>,
     pub(crate) aggregates: Box<[(Mark, Uuid)]>,
-    pub(crate) stocks: Box<[Stock]>,
+    pub(crate) inventories: Box<[ClassInventory]>,
 }
 
 impl Facts {
@@ -27,22 +27,22 @@ impl Facts {
 
 /// A provider's inventory of a class.
 #[derive(Debug)]
-pub(crate) struct Stock {
+pub(crate) struct ClassInventory {
     pub(crate) class: Number,
     pub(crate) name: Arc<str>,
     pub(crate) capacity: u64,
     pub(crate) inventory: Inventory,
 }
 
-/// Traits of a provider. Providers with the same ones share them.
+/// A provider's traits. Providers with equal traits share one instance.
 #[derive(Debug)]
 pub struct Traits {
-    /// Those that every cloud knows first, then its own; each in order.
+    /// Standard traits first, then custom ones; each part sorted.
     names: Box<[Arc<str>]>,
     /// Sorted.
     pub(crate) marks: Box<[Mark]>,
     pub(crate) shares: bool,
-    written: OnceLock<Box<str>>,
+    rendered: OnceLock<Box<str>>,
 }
 
 impl Traits {
@@ -54,7 +54,7 @@ impl Traits {
         });
         let names: Box<[Arc<str>]> = named.into_iter().map(|(name, _)| name).collect();
         let shares = names.iter().any(|name| **name == *SHARES);
-        Traits { names, marks, shares, written: OnceLock::new() }
+        Traits { names, marks, shares, rendered: OnceLock::new() }
     }
 
     /// Their names.
@@ -62,13 +62,13 @@ impl Traits {
         self.names.iter().map(|name| &**name)
     }
 
-    /// What `write` makes of them: it is asked once, since they are written far more often than they change.
-    pub fn written(&self, write: impl FnOnce(&Traits) -> String) -> &str {
-        self.written.get_or_init(|| write(self).into_boxed_str())
+    /// The cached output of `write`, which is called once: traits are serialized far more often than they change.
+    pub fn rendered(&self, write: impl FnOnce(&Traits) -> String) -> &str {
+        self.rendered.get_or_init(|| write(self).into_boxed_str())
     }
 
     /// Whether any of these is among them.
-    pub(crate) fn have(&self, any: &[Mark]) -> bool {
+    pub(crate) fn contains_any(&self, any: &[Mark]) -> bool {
         any.iter().any(|mark| self.marks.binary_search(mark).is_ok())
     }
 }

@@ -1,14 +1,14 @@
-//! Providers for a list: each has by itself all that is asked for, so nothing is put together.
+//! Provider lists: each provider must satisfy the whole filter by itself, so nothing is combined.
 
-use placement::find::{Filter, Rooted};
+use placement::find::{Filter, ProviderRoots};
 
 use crate::forest::{Forest, place};
 use crate::plan::Plan;
-use crate::question::{Group, Question};
+use crate::request::{CandidateRequest, Group};
 
-/// A search does not give up before it has found so many providers.
+/// A search never gives up before it has found this many providers.
 const FOUND_MIN: usize = 100;
-/// Beyond that it gives up at an eighth of all: to look up more of them takes longer than to read everything.
+/// Above that it gives up at an eighth of all providers: looking up more takes longer than a full scan.
 const PART: usize = 8;
 
 impl Forest {
@@ -17,14 +17,14 @@ impl Forest {
         self.traits.find(name).is_some()
     }
 
-    /// The providers with the traits, aggregates and free resources of `filter`, whatever else it says. `None`: it names none of
-    /// these, or a large part of all providers has them.
-    pub fn providers(&self, filter: &Filter) -> Option<Rooted> {
+    /// The providers with the traits, aggregates and free resources of `filter`, ignoring its other conditions. `None`
+    /// if it names none of these, or a large share of all providers matches.
+    pub fn providers(&self, filter: &Filter) -> Option<ProviderRoots> {
         self.at_most(FOUND_MIN.max(self.count_providers() / PART), filter)
     }
 
     /// The same; `None` also if there are more than `most`.
-    pub(crate) fn at_most(&self, most: usize, filter: &Filter) -> Option<Rooted> {
+    pub(crate) fn at_most(&self, most: usize, filter: &Filter) -> Option<ProviderRoots> {
         if filter.required.is_empty() && filter.member_of.is_empty() && filter.resources.is_empty() {
             return None;
         }
@@ -37,16 +37,16 @@ impl Forest {
             not_member_of: filter.not_member_of.clone(),
             in_tree: None,
         };
-        let mut found = Rooted::new();
-        // There is no plan if no provider has something that is named.
-        let question = Question { groups: vec![group], ..Question::default() };
-        let Some(plan) = Plan::new(self, &question) else { return Some(found) };
+        let mut found = ProviderRoots::new();
+        // There is no plan if the filter names something that no provider has.
+        let request = CandidateRequest { groups: vec![group], ..CandidateRequest::default() };
+        let Some(plan) = Plan::new(self, &request) else { return Some(found) };
         let slot = plan.slots.first()?;
-        let wanted = plan.wanted_for(slot);
+        let wanted = plan.row_filter_for(slot);
         for row in self.trees.find(&wanted, 0).map(place) {
-            let Some(tree) = self.grove.get(row) else { continue };
-            let able = (0..tree.members.len()).filter(|member| plan.can_serve(slot, (row, tree), *member, true));
-            found.extend(able.map(|member| (tree.members[member].facts.id, tree.root().facts.id)));
+            let Some(tree) = self.tree_table.get(row) else { continue };
+            let matching = (0..tree.members.len()).filter(|member| plan.can_serve(slot, (row, tree), *member, true));
+            found.extend(matching.map(|member| (tree.members[member].facts.id, tree.root().facts.id)));
             if found.len() > most {
                 return None;
             }

@@ -1,4 +1,4 @@
-//! Columns by name: each name has one as long as it is in use; afterwards another name gets the column.
+//! Maps names to columns. A name keeps its column while in use; afterwards the column is reused.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -6,54 +6,54 @@ use std::collections::BTreeMap;
 /// Names of one kind, with their columns.
 #[derive(Debug)]
 pub(crate) struct Names<K, C> {
-    /// The column, and how many bear the name.
-    borne: BTreeMap<K, (C, usize)>,
+    /// The column and the reference count of each name.
+    columns: BTreeMap<K, (C, usize)>,
     vacant: Vec<C>,
 }
 
 impl<K, C> Default for Names<K, C> {
     fn default() -> Names<K, C> {
-        Names { borne: BTreeMap::new(), vacant: Vec::new() }
+        Names { columns: BTreeMap::new(), vacant: Vec::new() }
     }
 }
 
 impl<K: Ord + Clone, C: Copy> Names<K, C> {
-    /// The column of `name`, if anything bears it.
+    /// The column of `name`, if it is in use.
     pub(crate) fn find<Q: Ord + ?Sized>(&self, name: &Q) -> Option<C>
     where
         K: Borrow<Q>,
     {
-        self.borne.get(name).map(|(column, _)| *column)
+        self.columns.get(name).map(|(column, _)| *column)
     }
 
-    /// The same, and the name as all share it.
-    pub(crate) fn known<Q: Ord + ?Sized>(&self, name: &Q) -> Option<(K, C)>
+    /// The same, with the interned name.
+    pub(crate) fn find_interned<Q: Ord + ?Sized>(&self, name: &Q) -> Option<(K, C)>
     where
         K: Borrow<Q>,
     {
-        self.borne.get_key_value(name).map(|(kept, (column, _))| (kept.clone(), *column))
+        self.columns.get_key_value(name).map(|(interned, (column, _))| (interned.clone(), *column))
     }
 
-    /// One more bears `name`. Returns the name as all share it, and its column.
-    pub(crate) fn take(&mut self, name: K, make: impl FnOnce() -> C) -> (K, C) {
-        let name = self.borne.get_key_value(&name).map_or(name, |(kept, _)| kept.clone());
+    /// Adds a reference to `name`. Returns the interned name and its column.
+    pub(crate) fn acquire(&mut self, name: K, make: impl FnOnce() -> C) -> (K, C) {
+        let name = self.columns.get_key_value(&name).map_or(name, |(interned, _)| interned.clone());
         let vacant = &mut self.vacant;
         let new = || (vacant.pop().unwrap_or_else(make), 0);
-        let (column, bearers) = self.borne.entry(name.clone()).or_insert_with(new);
-        *bearers += 1;
+        let (column, references) = self.columns.entry(name.clone()).or_insert_with(new);
+        *references += 1;
         (name, *column)
     }
 
-    /// One that bore `name` does not any more.
-    pub(crate) fn drop<Q: Ord + ?Sized>(&mut self, name: &Q)
+    /// Drops a reference to `name`.
+    pub(crate) fn release<Q: Ord + ?Sized>(&mut self, name: &Q)
     where
         K: Borrow<Q>,
     {
-        let Some((column, bearers)) = self.borne.get_mut(name) else { return };
-        *bearers -= 1;
-        if *bearers == 0 {
+        let Some((column, references)) = self.columns.get_mut(name) else { return };
+        *references -= 1;
+        if *references == 0 {
             self.vacant.push(*column);
-            self.borne.remove(name);
+            self.columns.remove(name);
         }
     }
 }

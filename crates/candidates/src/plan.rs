@@ -1,55 +1,55 @@
-//! A question in terms of the forest: names are columns, and what is to be found are slots.
+//! A request resolved against the forest: names become columns, and requirements become slots.
 //!
-//! A slot is the part of one provider: everything that a group wants, or one class of a group that may be spread.
+//! A slot is satisfied by one provider: all resources of a group, or one class of a spread (unsuffixed) group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use columns::{Mark, Number, Wanted};
+use columns::{Mark, Number, RowFilter};
 use ids::uuid::Uuid;
 
 use crate::facts::Facts;
 use crate::forest::Forest;
-use crate::question::{Group, Question};
-use crate::sharing::Place;
+use crate::request::{CandidateRequest, Group};
+use crate::sharing::ProviderLocation;
 use crate::tree::Tree;
 
-/// How many sharing providers are checked before trees are. What they have left is checked around each tree.
-const SHARING_LOOKED_AT_MAX: usize = 256;
-/// The limit of conditions on rows: a question with a thousand groups must not hold the lock of the forest for long.
+/// How many sharing providers are checked before the trees. Their free capacity is checked again for each tree.
+const SHARING_CHECKS_MAX: usize = 256;
+/// The maximum number of row conditions: a request with a thousand groups must not hold the forest's lock for long.
 const CONDITIONS_MAX: usize = 64;
 
-/// What is to be found.
+/// A resolved request.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) slots: Vec<Slot>,
-    pub(crate) groups: Vec<Terms>,
+    pub(crate) groups: Vec<GroupConstraints>,
     root_required: Vec<Mark>,
     root_forbidden: Vec<Mark>,
-    /// Sets of slots whose providers are under one of them.
+    /// Sets of slots whose providers must be in the subtree of one of them.
     pub(crate) same_subtree: Vec<Vec<usize>>,
     pub(crate) isolate: bool,
     pub(crate) nested: bool,
 }
 
-/// What one provider has to give.
+/// The resources that one provider must supply.
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub(crate) group: usize,
-    pub(crate) wants: Vec<Want>,
+    pub(crate) demands: Vec<Demand>,
 }
 
-/// How much of a class.
+/// An amount of a class.
 #[derive(Debug)]
-pub(crate) struct Want {
+pub(crate) struct Demand {
     pub(crate) class: Number,
     pub(crate) name: Arc<str>,
     pub(crate) amount: u64,
 }
 
-/// What the providers of a group have to be like.
+/// The constraints on the providers of a group.
 #[derive(Debug)]
-pub(crate) struct Terms {
+pub(crate) struct GroupConstraints {
     pub(crate) spread: bool,
     pub(crate) required: Vec<Vec<Mark>>,
     forbidden: Vec<Mark>,
@@ -59,20 +59,20 @@ pub(crate) struct Terms {
 }
 
 impl Plan {
-    /// `None`: no provider has what the question asks for.
-    pub(crate) fn new(forest: &Forest, question: &Question) -> Option<Plan> {
-        let groups: Vec<Terms> =
-            question.groups.iter().map(|group| Terms::new(forest, group)).collect::<Option<_>>()?;
+    /// `None`: the request needs something that no provider has.
+    pub(crate) fn new(forest: &Forest, request: &CandidateRequest) -> Option<Plan> {
+        let groups: Vec<GroupConstraints> =
+            request.groups.iter().map(|group| GroupConstraints::new(forest, group)).collect::<Option<_>>()?;
         let mut slots = Vec::new();
-        for (at, group) in question.groups.iter().enumerate() {
+        for (at, group) in request.groups.iter().enumerate() {
             let want = |(name, amount): (&String, &u64)| {
-                let (name, class) = forest.classes.known(name.as_str())?;
-                Some(Want { class, name, amount: *amount })
+                let (name, class) = forest.classes.find_interned(name.as_str())?;
+                Some(Demand { class, name, amount: *amount })
             };
-            let wants: Vec<Want> = group.resources.iter().map(want).collect::<Option<_>>()?;
+            let wants: Vec<Demand> = group.resources.iter().map(want).collect::<Option<_>>()?;
             match group.spread {
-                true => slots.extend(wants.into_iter().map(|want| Slot { group: at, wants: vec![want] })),
-                false => slots.push(Slot { group: at, wants }),
+                true => slots.extend(wants.into_iter().map(|want| Slot { group: at, demands: vec![want] })),
+                false => slots.push(Slot { group: at, demands: wants }),
             }
         }
         let slots_of = |set: &BTreeSet<usize>| {
@@ -81,56 +81,57 @@ impl Plan {
         };
         let trait_mark = |name: &String| forest.traits.find(name.as_str());
         Some(Plan {
-            same_subtree: question.same_subtree.iter().map(slots_of).filter(|set| set.len() > 1).collect(),
-            root_required: question.root_required.iter().map(trait_mark).collect::<Option<_>>()?,
-            root_forbidden: question.root_forbidden.iter().filter_map(trait_mark).collect(),
-            isolate: question.isolate,
-            nested: question.nested,
+            same_subtree: request.same_subtree.iter().map(slots_of).filter(|set| set.len() > 1).collect(),
+            root_required: request.root_required.iter().map(trait_mark).collect::<Option<_>>()?,
+            root_forbidden: request.root_forbidden.iter().filter_map(trait_mark).collect(),
+            isolate: request.isolate,
+            nested: request.nested,
             groups,
             slots,
         })
     }
 
-    /// Whether an answer may be found around this tree.
-    pub(crate) fn may_stand_on(&self, row: u32, tree: &Tree) -> bool {
+    /// Whether a candidate may be anchored at this tree.
+    pub(crate) fn may_anchor_at(&self, row: u32, tree: &Tree) -> bool {
         let Facts { traits, .. } = &*tree.root().facts;
         let spread = self.groups.iter().filter(|terms| terms.spread);
-        self.root_required.iter().all(|mark| traits.have(&[*mark]))
-            && !traits.have(&self.root_forbidden)
+        self.root_required.iter().all(|mark| traits.contains_any(&[*mark]))
+            && !traits.contains_any(&self.root_forbidden)
             && spread.into_iter().all(|terms| {
-                // An aggregate of the root is one of the whole tree.
-                !tree.root().facts.is_in(&terms.not_member_of) && terms.in_tree.is_none_or(|there| there == row)
+                // An aggregate of the root applies to the whole tree.
+                !tree.root().facts.is_in(&terms.not_member_of)
+                    && terms.in_tree.is_none_or(|required_row| required_row == row)
             })
     }
 
-    /// Whether aggregates are asked for which a provider may have from its root.
-    pub(crate) fn asks_for_members(&self) -> bool {
+    /// Whether the request requires aggregates that a provider may inherit from its root.
+    pub(crate) fn requires_spread_aggregates(&self) -> bool {
         self.groups.iter().any(|terms| terms.spread && !terms.member_of.is_empty())
     }
 
-    /// Whether a provider can serve a slot. `is_own`: it is of the tree around which an answer is looked for; else it shares
-    /// with that.
+    /// Whether a provider can serve a slot. `is_own`: it belongs to the anchor tree; otherwise it shares with that
+    /// tree.
     pub(crate) fn can_serve(&self, slot: &Slot, (row, tree): (u32, &Tree), member: usize, is_own: bool) -> bool {
         let terms = &self.groups[slot.group];
         let facts = &tree.members[member].facts;
         let is_member = |facts: &Facts| terms.member_of.iter().all(|any| facts.is_in(any));
-        slot.wants.iter().all(|want| tree.members[member].gives(want.class, want.amount).is_some())
-            && (terms.spread || terms.required.iter().all(|any| facts.traits.have(any)))
-            && !facts.traits.have(&terms.forbidden)
+        slot.demands.iter().all(|want| tree.members[member].available_for(want.class, want.amount).is_some())
+            && (terms.spread || terms.required.iter().all(|any| facts.traits.contains_any(any)))
+            && !facts.traits.contains_any(&terms.forbidden)
             && !facts.is_in(&terms.not_member_of)
             && (is_member(facts) || (terms.spread && is_own && is_member(&tree.root().facts)))
-            && terms.in_tree.is_none_or(|there| there == row && (is_own || !terms.spread))
+            && terms.in_tree.is_none_or(|required_row| required_row == row && (is_own || !terms.spread))
     }
 
-    /// The conditions on the row of a tree around which an answer is possible.
-    pub(crate) fn wanted(&self, forest: &Forest) -> Wanted {
-        let mut wanted = Wanted { all: self.root_required.clone(), ..Wanted::default() };
-        let mut looks = SHARING_LOOKED_AT_MAX;
+    /// The conditions that the row of an anchor tree must meet.
+    pub(crate) fn row_filter(&self, forest: &Forest) -> RowFilter {
+        let mut wanted = RowFilter { all: self.root_required.clone(), ..RowFilter::default() };
+        let mut budget = SHARING_CHECKS_MAX;
         let instead: Vec<Option<Vec<Mark>>> =
-            self.slots.iter().map(|slot| self.shared(forest, slot, &mut looks)).collect();
+            self.slots.iter().map(|slot| self.shared(forest, slot, &mut budget)).collect();
         for (slot, instead) in self.slots.iter().zip(&instead) {
             let Some(instead) = instead else { continue };
-            for Want { class, amount, .. } in &slot.wants {
+            for Demand { class, amount, .. } in &slot.demands {
                 match instead.is_empty() {
                     true => wanted.amounts.push((*class, *amount)),
                     false => wanted.amounts_or.push((*class, *amount, instead.clone())),
@@ -140,7 +141,7 @@ impl Plan {
             let traits = terms.required.iter().filter(|_| !terms.spread);
             wanted.any.extend(traits.chain(&terms.member_of).map(|any| [any.as_slice(), instead].concat()));
         }
-        // Traits of the group that may be spread can be anybody's who serves it.
+        // The traits of the spread group may come from any provider that serves it.
         let spread = |slot: &Slot| self.groups[slot.group].spread;
         let others = self.slots.iter().zip(&instead).filter(|(slot, _)| spread(slot)).map(|(_, marks)| marks.clone());
         if let Some(others) = others.collect::<Option<Vec<_>>>() {
@@ -154,60 +155,60 @@ impl Plan {
     }
 
     /// The conditions on the row of a tree that has a provider which can serve a slot.
-    pub(crate) fn wanted_for(&self, slot: &Slot) -> Wanted {
+    pub(crate) fn row_filter_for(&self, slot: &Slot) -> RowFilter {
         let terms = &self.groups[slot.group];
-        let mut wanted = Wanted {
-            amounts: slot.wants.iter().map(|want| (want.class, want.amount)).collect(),
+        let mut wanted = RowFilter {
+            amounts: slot.demands.iter().map(|want| (want.class, want.amount)).collect(),
             any: terms.required.iter().chain(&terms.member_of).cloned().collect(),
-            ..Wanted::default()
+            ..RowFilter::default()
         };
         shorten(&mut wanted.amounts);
         shorten(&mut wanted.any);
         wanted
     }
 
-    /// The aggregates in which a provider shares what serves a slot. `None`: they are too many to list.
-    fn shared(&self, forest: &Forest, slot: &Slot, looks: &mut usize) -> Option<Vec<Mark>> {
-        let serves = |place: Place| {
-            let tree = forest.grove.get(place.row);
-            tree.is_some_and(|tree| self.can_serve(slot, (place.row, tree), place.member as usize, false))
+    /// The aggregates in which a sharing provider can serve a slot. `None`: there are too many to list.
+    fn shared(&self, forest: &Forest, slot: &Slot, budget: &mut usize) -> Option<Vec<Mark>> {
+        let serves = |location: ProviderLocation| {
+            let tree = forest.tree_table.get(location.row);
+            tree.is_some_and(|tree| self.can_serve(slot, (location.row, tree), location.member as usize, false))
         };
         let mut marks = Vec::new();
-        for (mark, place) in forest.sharing.all() {
-            *looks = looks.checked_sub(1)?;
-            if marks.last() != Some(&mark) && serves(place) {
+        for (mark, location) in forest.sharing.all() {
+            *budget = budget.checked_sub(1)?;
+            if marks.last() != Some(&mark) && serves(location) {
                 marks.push(mark);
             }
         }
         Some(marks)
     }
 
-    /// The row of the only tree around which there may be answers, if the question names it.
+    /// The row of the only possible anchor tree, if the request names it.
     pub(crate) fn only_row(&self, forest: &Forest) -> Option<u32> {
         let named = self.slots.iter().filter_map(|slot| Some((slot, self.groups[slot.group].in_tree?)));
-        let mut looks = SHARING_LOOKED_AT_MAX;
+        let mut budget = SHARING_CHECKS_MAX;
         let mut alone =
-            named.filter(|(slot, _)| self.shared(forest, slot, &mut looks).is_some_and(|marks| marks.is_empty()));
+            named.filter(|(slot, _)| self.shared(forest, slot, &mut budget).is_some_and(|marks| marks.is_empty()));
         alone.next().map(|(_, row)| row)
     }
 }
 
-/// Each condition once, and not too many: those that are left out are found out around each tree.
+/// Deduplicates and truncates conditions: the omitted ones are checked for each tree.
 fn shorten<T: Ord>(conditions: &mut Vec<T>) {
     conditions.sort_unstable();
     conditions.dedup();
     conditions.truncate(CONDITIONS_MAX);
 }
 
-impl Terms {
-    fn new(forest: &Forest, group: &Group) -> Option<Terms> {
+impl GroupConstraints {
+    fn new(forest: &Forest, group: &Group) -> Option<GroupConstraints> {
         let trait_mark = |name: &String| forest.traits.find(name.as_str());
         let aggregate = |id: &Uuid| forest.aggregates.find(id);
         // A name that no provider has cannot be satisfied if required, and has no effect if forbidden.
         let known = |marks: Vec<Mark>| (!marks.is_empty()).then_some(marks);
         let required = group.required.iter().map(|any| known(any.iter().filter_map(trait_mark).collect()));
         let member_of = group.member_of.iter().map(|any| known(any.iter().filter_map(aggregate).collect()));
-        let terms = Terms {
+        let terms = GroupConstraints {
             spread: group.spread,
             required: required.collect::<Option<_>>()?,
             forbidden: group.forbidden.iter().filter_map(trait_mark).collect(),
@@ -218,8 +219,8 @@ impl Terms {
                 None => None,
             },
         };
-        // As OpenStack has it: what wants nothing of a provider must say what it is.
-        let says_nothing = group.resources.is_empty() && terms.required.is_empty() && terms.member_of.is_empty();
-        (!says_nothing).then_some(terms)
+        // As in OpenStack, a group without resources must have a required trait or aggregate.
+        let is_unconstrained = group.resources.is_empty() && terms.required.is_empty() && terms.member_of.is_empty();
+        (!is_unconstrained).then_some(terms)
     }
 }

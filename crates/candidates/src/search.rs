@@ -1,33 +1,34 @@
-//! The search around one tree: for each slot a provider, of the tree or sharing with it, so that all fit together.
+//! The search anchored at one tree: assigns each slot a provider, from the tree or sharing with it, so that all
+//! constraints hold.
 //!
-//! Slots are served one after the other, those with the fewest offers first; attempts that cannot succeed are abandoned as soon
-//! as possible. The search can pause anywhere and continue later. It finds nothing twice: an answer is defined by the provider
-//! of each slot.
+//! A backtracking search: slots with the fewest offers are filled first, and hopeless branches are pruned as early as
+//! possible. It can pause anywhere and resume later. It finds no candidate twice, since a candidate is defined by the
+//! provider of each slot.
 
-mod ahead;
-mod under;
+mod lookahead;
+mod subtree;
 
 use std::sync::Arc;
 
 use columns::Number;
 
-use crate::plan::{Plan, Want};
-use crate::sharing::Place;
+use crate::plan::{Demand, Plan};
+use crate::sharing::ProviderLocation;
 use crate::tree::Tree;
-use under::Under;
+use subtree::SubtreeConstraint;
 
-/// A search looks further ahead when it has made so many steps for each of its slots without a find.
-const PATIENCE: u64 = 4;
+/// Lookahead starts after this many steps per slot without a result.
+const LOOKAHEAD_AFTER: u64 = 4;
 
-/// Steps that may still be made.
+/// The remaining step budget.
 #[derive(Debug)]
 pub(crate) struct Steps {
     pub(crate) left: u64,
 }
 
 impl Steps {
-    /// Makes `count` steps, or as many as there are.
-    pub(crate) fn make(&mut self, count: usize) {
+    /// Spends `count` steps, or the rest of the budget.
+    pub(crate) fn spend(&mut self, count: usize) {
         self.left = self.left.saturating_sub(count as u64);
     }
 }
@@ -35,27 +36,27 @@ impl Steps {
 /// A provider that can serve a slot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Offer {
-    pub(crate) place: Place,
-    /// Where its parts end.
+    pub(crate) location: ProviderLocation,
+    /// The member index at which its subtree ends.
     end: u32,
-    /// Whether it can be had around other trees as well.
+    /// Whether it is also available to other trees.
     pub(crate) shares: bool,
 }
 
 impl Offer {
-    /// Whether `other` is it, or a part of it.
-    fn is_above(&self, other: &Offer) -> bool {
-        self.place.row == other.place.row && (self.place.member..self.end).contains(&other.place.member)
+    /// Whether `other` is this provider or a descendant.
+    fn contains(&self, other: &Offer) -> bool {
+        self.location.row == other.location.row && (self.location.member..self.end).contains(&other.location.member)
     }
 }
 
-/// All that can serve a slot.
+/// All providers that can serve a slot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offers {
     offers: Vec<Offer>,
-    /// How much can be taken at once of what the slot wants: for each offer as many numbers as there are wants.
-    rooms: Vec<u64>,
-    /// Which of the traits that may be spread each has: a bit for each, in whole words.
+    /// The largest allocatable amounts: for each offer, one number per demand of the slot.
+    available: Vec<u64>,
+    /// A bitmap per offer, in whole words, of the spread group's traits that it has.
     traits: Vec<u64>,
 }
 
@@ -73,12 +74,12 @@ impl Offers {
         let terms = &plan.groups[slot.group];
         for at in members.filter(|at| plan.can_serve(slot, (row, tree), *at as usize, is_own)) {
             let member = &tree.members[at as usize];
-            let (place, shares) = (Place { row, member: at }, member.facts.traits.shares);
-            self.offers.push(Offer { place, end: member.end, shares });
-            self.rooms.extend(slot.wants.iter().filter_map(|want| member.gives(want.class, want.amount)));
+            let (location, shares) = (ProviderLocation { row, member: at }, member.facts.traits.shares);
+            self.offers.push(Offer { location, end: member.end, shares });
+            self.available.extend(slot.demands.iter().filter_map(|want| member.available_for(want.class, want.amount)));
             if terms.spread {
                 self.traits.extend(terms.required.chunks(WORD).map(|sets| {
-                    let has = sets.iter().enumerate().filter(|(_, any)| member.facts.traits.have(any));
+                    let has = sets.iter().enumerate().filter(|(_, any)| member.facts.traits.contains_any(any));
                     has.fold(0, |word, (bit, _)| word | 1 << bit)
                 }));
             }
@@ -87,54 +88,55 @@ impl Offers {
 
     fn append(&mut self, others: &Offers, wants: usize, words: usize, row: u32) {
         // A sharing provider may belong to the tree itself: then it is among its members.
-        for at in (0..others.offers.len()).filter(|at| others.offers[*at].place.row != row) {
+        for at in (0..others.offers.len()).filter(|at| others.offers[*at].location.row != row) {
             self.offers.push(others.offers[at]);
-            self.rooms.extend(&others.rooms[at * wants..(at + 1) * wants]);
+            self.available.extend(&others.available[at * wants..(at + 1) * wants]);
             self.traits.extend(&others.traits[at * words..(at + 1) * words]);
         }
     }
 
-    fn keep(&mut self, wants: usize, words: usize, is_kept: impl Fn(&Offer) -> bool) {
-        let kept: Vec<usize> = (0..self.offers.len()).filter(|at| is_kept(&self.offers[*at])).collect();
-        if kept.len() < self.offers.len() {
-            self.rooms = kept.iter().flat_map(|at| &self.rooms[at * wants..(at + 1) * wants]).copied().collect();
-            self.traits = kept.iter().flat_map(|at| &self.traits[at * words..(at + 1) * words]).copied().collect();
-            self.offers = kept.iter().map(|at| self.offers[*at]).collect();
+    fn retain(&mut self, wants: usize, words: usize, predicate: impl Fn(&Offer) -> bool) {
+        let retained: Vec<usize> = (0..self.offers.len()).filter(|at| predicate(&self.offers[*at])).collect();
+        if retained.len() < self.offers.len() {
+            self.available =
+                retained.iter().flat_map(|at| &self.available[at * wants..(at + 1) * wants]).copied().collect();
+            self.traits = retained.iter().flat_map(|at| &self.traits[at * words..(at + 1) * words]).copied().collect();
+            self.offers = retained.iter().map(|at| self.offers[*at]).collect();
         }
     }
 }
 
 const WORD: usize = u64::BITS as usize;
 
-/// A search around one tree.
+/// A search anchored at one tree.
 #[derive(Debug)]
 pub(crate) struct Search {
     plan: Arc<Plan>,
-    /// The slots in the order in which they are served, and what serves them.
+    /// The slots in fill order, each with its offers.
     order: Vec<(usize, Offers)>,
-    /// The offers that the first slots are served by now.
+    /// The offers currently chosen for the first slots.
     chosen: Vec<usize>,
-    /// How many offers of each slot have been tried, after those that are chosen.
+    /// How many offers of each slot have been tried under the current choices.
     tried: Vec<usize>,
-    under: Vec<Under>,
-    /// Words of the traits that may be spread, and those that the slots from each place on can still have.
+    subtrees: Vec<SubtreeConstraint>,
+    /// The number of words in a trait bitmap, and the traits still available from each position on.
     words: usize,
-    ahead: Vec<u64>,
-    /// One that does not share must be among those that serve: answers without have been looked for around another tree.
-    /// Behind the last slot that can have one there is no hope.
+    remaining_traits: Vec<u64>,
+    /// Set if a non-sharing provider is required, because candidates without one were searched at another tree. Holds
+    /// the position after the last slot that can have one.
     own_until: Option<usize>,
-    fruitless: u64,
+    failed_steps: u64,
 }
 
-/// How a search went on.
+/// The result of advancing a search.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// An answer: who serves each slot, and whether all of them share.
-    Found(Box<[Place]>, bool),
-    /// There is no other.
+    /// A candidate: the provider of each slot, and whether all of them are sharing providers.
+    Found(Box<[ProviderLocation]>, bool),
+    /// There are no more candidates.
     End,
-    /// The steps were used up.
-    Later,
+    /// The step budget is used up.
+    Paused,
 }
 
 impl Search {
@@ -155,7 +157,7 @@ impl Search {
         for slot in 0..plan.slots.len() {
             let mut offers = Offers::default();
             offers.add(plan, slot, (row, tree), 0..members, true);
-            steps.make(tree.members.len());
+            steps.spend(tree.members.len());
             if offers.offers.is_empty() && others.is_none_or(|others| others[slot].offers.is_empty()) {
                 return None;
             }
@@ -165,18 +167,18 @@ impl Search {
             return None;
         }
         for ((slot, offers), others) in order.iter_mut().zip(others.into_iter().flatten()) {
-            offers.append(others, plan.slots[*slot].wants.len(), words(*slot), row);
-            steps.make(others.offers.len());
+            offers.append(others, plan.slots[*slot].demands.len(), words(*slot), row);
+            steps.spend(others.offers.len());
             if offers.offers.is_empty() {
                 return None;
             }
         }
         let mut under = Vec::with_capacity(plan.same_subtree.len());
         for set in &plan.same_subtree {
-            let found = Under::new(set, &order, steps)?;
+            let found = SubtreeConstraint::new(set, &order, steps)?;
             for slot in set {
-                let wants = plan.slots[*slot].wants.len();
-                order[*slot].1.keep(wants, 0, |offer| found.may_hold(offer));
+                let wants = plan.slots[*slot].demands.len();
+                order[*slot].1.retain(wants, 0, |offer| found.may_hold(offer));
             }
             under.push(found);
         }
@@ -193,27 +195,27 @@ impl Search {
         let mut search = Search {
             tried: vec![0; order.len()],
             chosen: Vec::with_capacity(order.len()),
-            ahead: Vec::new(),
-            fruitless: 0,
+            remaining_traits: Vec::new(),
+            failed_steps: 0,
             plan: Arc::clone(plan),
             order,
-            under,
+            subtrees: under,
             words,
             own_until,
         };
-        (search.finds_traits() && search.may_end(steps)).then_some(search)
+        (search.index_traits() && search.is_feasible(steps)).then_some(search)
     }
 
-    /// Whether there is nothing but what was found.
+    /// Whether the search is exhausted.
     pub(crate) fn is_over(&self) -> bool {
         self.order.iter().zip(&self.tried).all(|((_, offers), tried)| *tried == offers.offers.len())
     }
 
-    /// Goes on behind the last answer.
+    /// Resumes after the last candidate.
     pub(crate) fn next(&mut self, steps: &mut Steps) -> Next {
         while steps.left > 0 {
             let depth = self.chosen.len();
-            steps.make(1 + depth);
+            steps.spend(1 + depth);
             let offer = self.tried[depth];
             if offer == self.order[depth].1.offers.len() {
                 if depth == 0 {
@@ -224,91 +226,91 @@ impl Search {
                 continue;
             }
             self.tried[depth] += 1;
-            self.fruitless += 1;
+            self.failed_steps += 1;
             if !self.fits(depth, offer) {
                 continue;
             }
             self.chosen.push(offer);
             if self.chosen.len() == self.order.len() {
-                let found = self.answer();
+                let found = self.candidate();
                 self.chosen.pop();
-                self.fruitless = 0;
+                self.failed_steps = 0;
                 return found;
             }
-            if self.fruitless > PATIENCE * self.order.len() as u64 && !self.may_end(steps) {
+            if self.failed_steps > LOOKAHEAD_AFTER * self.order.len() as u64 && !self.is_feasible(steps) {
                 self.chosen.pop();
             }
         }
-        Next::Later
+        Next::Paused
     }
 
-    fn answer(&self) -> Next {
-        let mut places = vec![Place { row: 0, member: 0 }; self.order.len()];
+    fn candidate(&self) -> Next {
+        let mut locations = vec![ProviderLocation { row: 0, member: 0 }; self.order.len()];
         let mut all_share = true;
         for (at, (slot, _)) in self.order.iter().enumerate() {
             let offer = self.offer(at);
-            places[*slot] = offer.place;
+            locations[*slot] = offer.location;
             all_share &= offer.shares;
         }
-        Next::Found(places.into(), all_share)
+        Next::Found(locations.into(), all_share)
     }
 
-    /// What serves the slot at a place of the order now.
+    /// The offer currently chosen at a position of the fill order.
     fn offer(&self, at: usize) -> &Offer {
         &self.order[at].1.offers[self.chosen[at]]
     }
 
-    /// Whether the slot at a place of the order is that of a group which wants one provider.
-    fn is_alone(&self, at: usize) -> bool {
+    /// Whether the slot at a position belongs to a single-provider group.
+    fn is_single_provider(&self, at: usize) -> bool {
         !self.plan.groups[self.plan.slots[self.order[at].0].group].spread
     }
 
-    /// How much of a class the slots that are served take of a provider.
-    fn taken(&self, place: Place, class: Number) -> u64 {
-        let same = (0..self.chosen.len()).filter(|at| self.offer(*at).place == place);
-        let taken = same.flat_map(|at| &self.plan.slots[self.order[at].0].wants).filter(|want| want.class == class);
+    /// The amount of a class that the filled slots allocate from a provider.
+    fn taken(&self, location: ProviderLocation, class: Number) -> u64 {
+        let same = (0..self.chosen.len()).filter(|at| self.offer(*at).location == location);
+        let taken = same.flat_map(|at| &self.plan.slots[self.order[at].0].demands).filter(|want| want.class == class);
         taken.map(|want| want.amount).fold(0, u64::saturating_add)
     }
 
-    /// Whether an offer for the next slot goes with what is chosen.
+    /// Whether an offer for the next slot is compatible with the current choices.
     fn fits(&self, depth: usize, offer: usize) -> bool {
         let (slot, offers) = &self.order[depth];
-        let wants = &self.plan.slots[*slot].wants;
-        let rooms = &offers.rooms[offer * wants.len()..];
+        let wants = &self.plan.slots[*slot].demands;
+        let available = &offers.available[offer * wants.len()..];
         let new = &offers.offers[offer];
         for at in 0..depth {
-            let place = self.offer(at).place;
-            if place == new.place {
-                if self.plan.isolate && self.is_alone(depth) && self.is_alone(at) {
+            let location = self.offer(at).location;
+            if location == new.location {
+                if self.plan.isolate && self.is_single_provider(depth) && self.is_single_provider(at) {
                     return false;
                 }
-            } else if !self.plan.nested && place.row == new.place.row {
+            } else if !self.plan.nested && location.row == new.location.row {
                 return false;
             }
         }
-        let has_room =
-            |(want, room): (&Want, &u64)| want.amount.saturating_add(self.taken(new.place, want.class)) <= *room;
-        wants.iter().zip(rooms).all(has_room)
-            && self.under.iter().all(|under| under.allows(self, depth, new))
+        let has_capacity =
+            |(want, free): (&Demand, &u64)| want.amount.saturating_add(self.taken(new.location, want.class)) <= *free;
+        wants.iter().zip(available).all(has_capacity)
+            && self.subtrees.iter().all(|under| under.allows(self, depth, new))
             && self.can_have_traits(depth, offer)
             && self
                 .own_until
                 .is_none_or(|until| depth + 1 < until || !new.shares || (0..depth).any(|at| !self.offer(at).shares))
     }
 
-    /// Looks up which of the traits that may be spread are available, from each place of the order on; returns whether all are.
-    fn finds_traits(&mut self) -> bool {
+    /// Computes which of the spread group's traits are available from each position on; returns whether all are.
+    fn index_traits(&mut self) -> bool {
         let sets =
             self.plan.groups.iter().filter(|terms| terms.spread).map(|terms| terms.required.len()).sum::<usize>();
-        self.ahead = vec![0; (self.order.len() + 1) * self.words];
+        self.remaining_traits = vec![0; (self.order.len() + 1) * self.words];
         for at in (0..self.order.len()).rev() {
             for word in 0..self.words {
                 let all = self.order[at].1.traits.iter().skip(word).step_by(self.words);
-                let behind = self.ahead[(at + 1) * self.words + word];
-                self.ahead[at * self.words + word] = all.fold(behind, |all, one| all | one);
+                let behind = self.remaining_traits[(at + 1) * self.words + word];
+                self.remaining_traits[at * self.words + word] = all.fold(behind, |all, one| all | one);
             }
         }
-        self.ahead[..self.words].iter().map(|word| word.count_ones() as usize).sum::<usize>() == sets
+        self.remaining_traits[..self.words].iter().map(|word| word.count_ones() as usize).sum::<usize>() == sets
     }
 
     fn can_have_traits(&self, depth: usize, offer: usize) -> bool {
@@ -318,9 +320,9 @@ impl Search {
         (0..self.words).all(|word| {
             let chosen = (0..depth).map(|at| traits(at, self.chosen[at], word));
             let now = chosen.fold(traits(depth, offer, word), |all, one| all | one);
-            let ahead = self.ahead[(depth + 1) * self.words + word];
-            // The first place can still have all that are wanted, or there would be no search.
-            (now | ahead) == self.ahead[word]
+            let ahead = self.remaining_traits[(depth + 1) * self.words + word];
+            // All required traits are available from the first position, or there would be no search.
+            (now | ahead) == self.remaining_traits[word]
         })
     }
 }

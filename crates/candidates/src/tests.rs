@@ -1,4 +1,4 @@
-//! The forest against one that is looked through provider by provider, and questions that are built to explode.
+//! Compares the forest with a brute-force search, and tests requests with exponential search spaces.
 
 mod naive;
 
@@ -11,8 +11,8 @@ use placement::{Inventory, Provider, ProviderId, Ratio};
 use proptest::prelude::*;
 use store::{Derived, Entry, Record, Revision, Value};
 
-use crate::{Answer, Forest, Group, Progress, Question, STEPS_MAX};
-use naive::Plain;
+use crate::{CandidateRequest, CandidateSet, Forest, Group, Progress, STEPS_MAX};
+use naive::BruteForce;
 
 const CLASSES: [&str; 3] = ["VCPU", "MEMORY_MB", "CUSTOM_VF"];
 const TRAITS: [&str; 4] = ["MISC_SHARES_VIA_AGGREGATE", "HW_NUMA_ROOT", "CUSTOM_FAST", "CUSTOM_NEAR"];
@@ -29,53 +29,53 @@ fn entry(value: Value) -> Entry {
     Entry { value, created: Revision::ZERO, modified: Revision::ZERO }
 }
 
-/// The forest, and what it was told.
+/// The forest, and a reference model with the same data.
 #[derive(Default)]
-struct Told {
+struct Fixture {
     forest: Forest,
-    plain: Plain,
+    plain: BruteForce,
 }
 
-impl Told {
+impl Fixture {
     fn provider(&mut self, provider: Provider) {
-        self.forest.place(&provider.key(), Some(&entry(Value::Record(provider.encode()))));
+        self.forest.set_entry(&provider.key(), Some(&entry(Value::Record(provider.encode()))));
         self.plain.providers.insert(provider.id, provider);
     }
 
     fn removed(&mut self, id: ProviderId) {
-        self.forest.place(&Provider::key_of(&id), None);
+        self.forest.set_entry(&Provider::key_of(&id), None);
         self.plain.providers.remove(&id);
     }
 
     fn used(&mut self, id: ProviderId, class: &str, used: u64) {
-        self.forest.place(&used_key(id, class), Some(&entry(Value::Counter(used))));
+        self.forest.set_entry(&used_key(id, class), Some(&entry(Value::Counter(used))));
         self.plain.used.insert((id, class.to_owned()), used);
     }
 }
 
-/// The answer, unless it was refused, and how many slices it took.
-fn sliced(forest: &Forest, question: &Question, from: u64, steps: u64) -> (Option<Answer>, u64) {
-    let mut progress = forest.ask(question, from);
+/// The result, unless the request was rejected, and the number of slices used.
+fn sliced(forest: &Forest, request: &CandidateRequest, from: u64, steps: u64) -> (Option<CandidateSet>, u64) {
+    let mut progress = forest.start_search(request, from);
     for slice in 0.. {
         progress = match progress {
-            Progress::More(asking) => asking.go_on(steps),
+            Progress::More(search) => search.resume(steps),
             Progress::Done(answer) => return (Some(answer), slice),
-            Progress::TooMuch => return (None, slice),
+            Progress::TooExpensive => return (None, slice),
         };
     }
-    unreachable!("steps end")
+    unreachable!("the step budget is finite")
 }
 
-fn answer(forest: &Forest, question: &Question, from: u64) -> Option<Answer> {
-    sliced(forest, question, from, 100).0
+fn answer(forest: &Forest, request: &CandidateRequest, from: u64) -> Option<CandidateSet> {
+    sliced(forest, request, from, 100).0
 }
 
-/// What an answer says: what is taken of whom, and who serves each group.
-type Said = (BTreeMap<(ProviderId, String), u64>, Vec<BTreeSet<ProviderId>>);
+/// A candidate's allocations, and the providers of each group.
+type CandidateSummary = (BTreeMap<(ProviderId, String), u64>, Vec<BTreeSet<ProviderId>>);
 
-fn said(answer: &Answer, groups: usize) -> Vec<Said> {
+fn summarize(answer: &CandidateSet, groups: usize) -> Vec<CandidateSummary> {
     let one = |candidate: crate::Candidate<'_>| {
-        let takes = candidate.takes().into_iter().flat_map(|(shown, resources)| {
+        let takes = candidate.allocations().into_iter().flat_map(|(shown, resources)| {
             resources.into_iter().map(move |(class, amount)| ((shown.id(), class.to_owned()), amount))
         });
         let served = (0..groups).map(|group| candidate.providers_of(group).map(|shown| shown.id()).collect());
@@ -86,14 +86,14 @@ fn said(answer: &Answer, groups: usize) -> Vec<Said> {
 
 #[derive(Clone, Debug)]
 enum Change {
-    /// A provider is this now: its number, that of the one above (if lower), and what it is.
+    /// Sets a provider: its number, its parent's number (if lower), inventories, traits and aggregates.
     Provider(usize, usize, Vec<(usize, Inventory)>, BTreeSet<usize>, BTreeSet<usize>),
     Removed(usize),
     Used(usize, usize, u64),
     Settled,
 }
 
-/// Mostly what needs no care.
+/// Usually `usual`, sometimes a value from `other`.
 fn mostly(usual: u64, other: std::ops::Range<u64>) -> impl Strategy<Value = u64> {
     prop_oneof![4 => Just(usual), 1 => other]
 }
@@ -114,10 +114,10 @@ const PROVIDERS: usize = 8;
 
 fn change() -> impl Strategy<Value = Change> {
     let marks = |count: usize| prop::collection::btree_set(0..count, 0..3);
-    let stocks = prop::collection::vec((0..CLASSES.len(), inventory()), 0..6);
+    let inventories = prop::collection::vec((0..CLASSES.len(), inventory()), 0..6);
     prop_oneof![
-        12 => (0..PROVIDERS, 0..PROVIDERS, stocks, marks(TRAITS.len()), marks(3)).prop_map(
-            |(number, parent, stocks, traits, aggregates)| Change::Provider(number, parent, stocks, traits, aggregates)
+        12 => (0..PROVIDERS, 0..PROVIDERS, inventories, marks(TRAITS.len()), marks(3)).prop_map(
+            |(number, parent, inventories, traits, aggregates)| Change::Provider(number, parent, inventories, traits, aggregates)
         ),
         1 => (0..PROVIDERS).prop_map(Change::Removed),
         4 => (0..PROVIDERS, 0..CLASSES.len(), 0..4_u64).prop_map(|(number, class, used)| Change::Used(number, class, used)),
@@ -125,16 +125,16 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-impl Told {
+impl Fixture {
     fn apply(&mut self, change: Change) {
         match change {
-            Change::Provider(number, parent, stocks, traits, aggregates) => {
-                // A parent is there before its parts.
+            Change::Provider(number, parent, inventories, traits, aggregates) => {
+                // A parent exists before its children.
                 let parent =
                     Some(provider_id(parent)).filter(|id| parent < number && self.plain.providers.contains_key(id));
                 let provider = Provider {
                     parent,
-                    inventories: stocks
+                    inventories: inventories
                         .into_iter()
                         .map(|(class, inventory)| (CLASSES[class].into(), inventory))
                         .collect(),
@@ -170,7 +170,7 @@ fn aggregates(count: usize) -> impl Strategy<Value = BTreeSet<Uuid>> {
     prop::collection::btree_set((0..3_usize).prop_map(aggregate), count..3)
 }
 
-/// Mostly nothing.
+/// Usually the default value.
 fn seldom<T: Default + Clone + std::fmt::Debug + 'static>(
     strategy: impl Strategy<Value = T> + 'static,
 ) -> impl Strategy<Value = T> {
@@ -195,11 +195,11 @@ fn group(spread: bool) -> impl Strategy<Value = Group> {
     )
 }
 
-fn question() -> impl Strategy<Value = Question> {
+fn request() -> impl Strategy<Value = CandidateRequest> {
     let groups = (any::<bool>(), prop::collection::vec((group(false), 0..4), 0..4)).prop_flat_map(|(spread, alone)| {
         (group(true), Just(spread || alone.is_empty()), Just(alone)).prop_map(|(first, spread, alone)| {
             let alone = alone.into_iter().map(|(group, odds)| match odds {
-                // One that wants nothing but a provider which is so.
+                // A resourceless group.
                 0 if !group.required.is_empty() || !group.member_of.is_empty() => {
                     Group { resources: BTreeMap::new(), ..group }
                 }
@@ -213,7 +213,7 @@ fn question() -> impl Strategy<Value = Question> {
         |(groups, isolate, (root_required, root_forbidden), subtrees, nested)| {
             let alone = |at: &usize| groups.get(*at).is_some_and(|group| !group.spread);
             let same_subtree = subtrees.into_iter().map(|set| set.into_iter().filter(alone).collect()).collect();
-            Question { groups, isolate, root_required, root_forbidden, same_subtree, nested, limit: None }
+            CandidateRequest { groups, isolate, root_required, root_forbidden, same_subtree, nested, limit: None }
         },
     )
 }
@@ -222,23 +222,23 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_found_is_what_trying_everything_finds(
+    fn search_matches_brute_force(
         changes in prop::collection::vec(change(), 5..40),
-        questions in prop::collection::vec((question(), 0..20_u64), 1..6),
+        requests in prop::collection::vec((request(), 0..20_u64), 1..6),
         limit in 1..6_usize,
     ) {
-        let mut told = Told::default();
-        changes.into_iter().for_each(|change| told.apply(change));
-        told.forest.settle();
-        for (question, from) in questions {
-            let expected = told.plain.answers(&question);
-            let answer = answer(&told.forest, &question, from).unwrap();
-            let found = said(&answer, question.groups.len());
-            let distinct: BTreeSet<Said> = found.iter().cloned().collect();
-            prop_assert_eq!(distinct.len(), found.len(), "something was found twice");
+        let mut fixture = Fixture::default();
+        changes.into_iter().for_each(|change| fixture.apply(change));
+        fixture.forest.settle();
+        for (request, from) in requests {
+            let expected = fixture.plain.answers(&request);
+            let answer = answer(&fixture.forest, &request, from).unwrap();
+            let found = summarize(&answer, request.groups.len());
+            let distinct: BTreeSet<CandidateSummary> = found.iter().cloned().collect();
+            prop_assert_eq!(distinct.len(), found.len(), "a candidate was found twice");
             prop_assert_eq!(&distinct, &expected);
-            let few = super::tests::answer(&told.forest, &Question { limit: Some(limit), ..question.clone() }, from).unwrap();
-            let few = said(&few, question.groups.len());
+            let few = super::tests::answer(&fixture.forest, &CandidateRequest { limit: Some(limit), ..request.clone() }, from).unwrap();
+            let few = summarize(&few, request.groups.len());
             prop_assert_eq!(few.len(), limit.min(expected.len()));
             prop_assert!(few.iter().all(|one| expected.contains(one)));
         }
@@ -251,54 +251,54 @@ proptest! {
         changes in prop::collection::vec(change(), 5..40),
         groups in prop::collection::vec(group(false), 1..6),
     ) {
-        let mut told = Told::default();
-        changes.into_iter().for_each(|change| told.apply(change));
-        told.forest.settle();
+        let mut fixture = Fixture::default();
+        changes.into_iter().for_each(|change| fixture.apply(change));
+        fixture.forest.settle();
         for group in groups {
             let group = Group { in_tree: None, ..group };
-            let expected = told.plain.able(&group);
+            let expected = fixture.plain.able(&group);
             let Group { resources, required, forbidden, member_of, not_member_of, .. } = group;
             let filter = Filter { resources, required, forbidden, member_of, not_member_of, ..Filter::default() };
-            let found = told.forest.at_most(PROVIDERS, &filter).unwrap();
+            let found = fixture.forest.at_most(PROVIDERS, &filter).unwrap();
             prop_assert_eq!(found.keys().copied().collect::<BTreeSet<_>>(), expected.clone());
             if let Some(fewer) = expected.len().checked_sub(1) {
-                prop_assert!(told.forest.at_most(fewer, &filter).is_none());
+                prop_assert!(fixture.forest.at_most(fewer, &filter).is_none());
             }
         }
         for name in TRAITS {
-            prop_assert_eq!(told.forest.has_trait(name), told.plain.providers.values().any(|one| one.has(name)));
+            prop_assert_eq!(fixture.forest.has_trait(name), fixture.plain.providers.values().any(|one| one.has(name)));
         }
     }
 }
 
-/// So many trees, each a root with cells that have so much of each class. All are in one aggregate, and so many providers of
-/// `CUSTOM_VF` share with it.
-fn hosts(count: usize, cells: usize, amount: u64, sharing: usize) -> Told {
-    let mut told = Told::default();
+/// `count` trees, each a root with `cells` children that have `amount` of each class. All are in one aggregate, with
+/// `sharing` sharing providers of `CUSTOM_VF`.
+fn hosts(count: usize, cells: usize, amount: u64, sharing: usize) -> Fixture {
+    let mut fixture = Fixture::default();
     let stocks = |classes: &[&str]| -> BTreeMap<String, Inventory> {
         classes.iter().map(|class| ((*class).to_owned(), Inventory::plain(amount, 1000))).collect()
     };
     for host in 0..count {
         let root = provider_id(host * (cells + 1));
-        told.provider(Provider { aggregates: [aggregate(0)].into(), ..Provider::new(root, "host") });
+        fixture.provider(Provider { aggregates: [aggregate(0)].into(), ..Provider::new(root, "host") });
         for cell in 1..=cells {
             let id = provider_id(host * (cells + 1) + cell);
             let inventories = stocks(&["VCPU", "MEMORY_MB"]);
-            told.provider(Provider { parent: Some(root), inventories, ..Provider::new(id, "cell") });
+            fixture.provider(Provider { parent: Some(root), inventories, ..Provider::new(id, "cell") });
         }
     }
     for number in 0..sharing {
         let id = provider_id(1_000_000 + number);
         let (traits, aggregates) = (vec![TRAITS[0].to_owned()], [aggregate(0)].into());
-        told.provider(Provider {
+        fixture.provider(Provider {
             inventories: stocks(&["CUSTOM_VF"]),
             traits,
             aggregates,
             ..Provider::new(id, "shared")
         });
     }
-    told.forest.settle();
-    told
+    fixture.forest.settle();
+    fixture
 }
 
 fn alone(class: &str, amounts: &[u64]) -> Vec<Group> {
@@ -306,32 +306,42 @@ fn alone(class: &str, amounts: &[u64]) -> Vec<Group> {
     amounts.iter().map(group).collect()
 }
 
-/// What a question costs: how many answers it has, if it is not refused, within so many steps.
-fn costs(told: &Told, question: &Question, found: Option<usize>, steps_max: u64) {
-    let (answer, slices) = sliced(&told.forest, question, 0, 1000);
+/// Asserts the number of candidates (`None`: rejected) and a bound on the steps.
+fn assert_cost(fixture: &Fixture, request: &CandidateRequest, found: Option<usize>, steps_max: u64) {
+    let (answer, slices) = sliced(&fixture.forest, request, 0, 1000);
     assert_eq!(answer.map(|answer| answer.candidates().len()), found);
     assert!(slices * 1000 <= steps_max, "it took {slices} thousand steps");
 }
 
 #[test]
-fn questions_that_explode_are_answered_or_refused_within_bounds() {
-    let ask =
-        |groups: Vec<Group>, isolate, limit| Question { groups, isolate, limit, nested: true, ..Question::default() };
-    // One device less than wanted: there are more ways to try that than anybody can.
+fn exponential_requests_finish_within_bounds() {
+    let ask = |groups: Vec<Group>, isolate, limit| CandidateRequest {
+        groups,
+        isolate,
+        limit,
+        nested: true,
+        ..CandidateRequest::default()
+    };
+    // One device too few: far too many permutations to try.
     let devices = hosts(2, 63, 1, 0);
     for isolate in [false, true] {
-        costs(&devices, &ask(alone("VCPU", &[1; 64]), isolate, None), Some(0), 100_000);
-        costs(&devices, &ask(alone("VCPU", &[1; 63]), isolate, Some(10)), Some(10), 1_000_000);
-        costs(&devices, &ask(alone("VCPU", &[1; 63]), isolate, None), None, 2 * STEPS_MAX);
+        assert_cost(&devices, &ask(alone("VCPU", &[1; 64]), isolate, None), Some(0), 100_000);
+        assert_cost(&devices, &ask(alone("VCPU", &[1; 63]), isolate, Some(10)), Some(10), 1_000_000);
+        assert_cost(&devices, &ask(alone("VCPU", &[1; 63]), isolate, None), None, 2 * STEPS_MAX);
     }
-    // Many groups over many that share.
+    // Many groups over many sharing providers.
     let sharing = hosts(1000, 1, 100, 1000);
-    costs(&sharing, &ask(alone("CUSTOM_VF", &[1; 8]), true, Some(10)), Some(10), 1_000_000);
-    costs(&sharing, &ask(alone("CUSTOM_VF", &[1; 8]), true, None), None, 2 * STEPS_MAX);
-    // What nobody can pack: eight cells of ten, and what is wanted is all of it in pieces that do not fit.
+    assert_cost(&sharing, &ask(alone("CUSTOM_VF", &[1; 8]), true, Some(10)), Some(10), 1_000_000);
+    assert_cost(&sharing, &ask(alone("CUSTOM_VF", &[1; 8]), true, None), None, 2 * STEPS_MAX);
+    // An infeasible bin packing: eight cells of ten, requested in amounts that do not fit together.
     let cells = hosts(3, 8, 10, 0);
-    costs(&cells, &ask(alone("VCPU", &[7, 7, 7, 7, 7, 7, 7, 7, 4, 4, 4, 4, 4]), false, Some(1)), Some(0), 2_000_000);
-    costs(
+    assert_cost(
+        &cells,
+        &ask(alone("VCPU", &[7, 7, 7, 7, 7, 7, 7, 7, 4, 4, 4, 4, 4]), false, Some(1)),
+        Some(0),
+        2_000_000,
+    );
+    assert_cost(
         &cells,
         &ask(alone("VCPU", &[6, 6, 6, 5, 5, 5, 5, 5, 5, 5, 5, 4, 4, 4, 4, 6]), false, Some(1)),
         Some(1),

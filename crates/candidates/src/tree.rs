@@ -1,21 +1,21 @@
-//! A tree of providers as a question sees it: members one behind the other, each before its parts.
+//! A provider tree as searches see it: a flat list of members in pre-order.
 
 use std::sync::Arc;
 
 use columns::{Mark, Number};
 
-use crate::facts::{Facts, Stock};
+use crate::facts::{ClassInventory, Facts};
 
-/// A provider and all that are parts of it.
+/// A root provider and its descendants.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
-    /// The root is the first. The parts of a member stand right behind it.
+    /// The root comes first. Each member is directly followed by its descendants.
     pub(crate) members: Vec<Member>,
     /// The aggregates that any of them is in, sorted.
     pub(crate) aggregates: Arc<[Mark]>,
-    /// Whether any of them shares what it has.
+    /// Whether any member is a sharing provider.
     pub(crate) shares: bool,
-    /// Whether any that shares is in no aggregate: then only this tree has it.
+    /// Whether any sharing member is in no aggregate, so that only this tree can use it.
     pub(crate) stands_alone: bool,
 }
 
@@ -34,10 +34,10 @@ impl Tree {
         &self.members[0]
     }
 
-    /// The most of `class` that can be taken of one of them.
+    /// The largest amount of `class` that one member can supply.
     pub(crate) fn greatest(&self, class: Number) -> u64 {
-        let rooms = self.members.iter().filter_map(|member| Some(member.room(member.stock(class)?)));
-        rooms.max().unwrap_or(0)
+        let amounts = self.members.iter().filter_map(|member| Some(member.available(member.inventory_index(class)?)));
+        amounts.max().unwrap_or(0)
     }
 }
 
@@ -45,30 +45,30 @@ impl Tree {
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) facts: Arc<Facts>,
-    /// Where the provider stands that it is a part of.
+    /// The index of its parent.
     pub(crate) parent: Option<u32>,
-    /// Where its parts end: it and they stand before this.
+    /// The exclusive end index of its subtree.
     pub(crate) end: u32,
-    /// What is taken of each stock.
+    /// The usage of each inventory.
     pub(crate) used: Box<[u64]>,
 }
 
 impl Member {
-    /// The place of its stock of `class`.
-    pub(crate) fn stock(&self, class: Number) -> Option<usize> {
-        self.facts.stocks.iter().position(|stock| stock.class == class)
+    /// The index of its inventory of `class`.
+    pub(crate) fn inventory_index(&self, class: Number) -> Option<usize> {
+        self.facts.inventories.iter().position(|inventory| inventory.class == class)
     }
 
-    /// How much can be taken of a stock at once.
-    pub(crate) fn room(&self, stock: usize) -> u64 {
-        let Stock { capacity, inventory, .. } = &self.facts.stocks[stock];
-        capacity.saturating_sub(self.used[stock]).min(inventory.max_unit)
+    /// The largest single allocation that an inventory allows.
+    pub(crate) fn available(&self, index: usize) -> u64 {
+        let ClassInventory { capacity, inventory, .. } = &self.facts.inventories[index];
+        capacity.saturating_sub(self.used[index]).min(inventory.max_unit)
     }
 
-    /// How much of `class` can be taken at once, if `amount` can.
-    pub(crate) fn gives(&self, class: Number, amount: u64) -> Option<u64> {
-        let stock = self.stock(class)?;
-        let room = self.room(stock);
-        (amount <= room && self.facts.stocks[stock].inventory.allows(amount)).then_some(room)
+    /// The largest single allocation of `class`, if `amount` can be allocated.
+    pub(crate) fn available_for(&self, class: Number, amount: u64) -> Option<u64> {
+        let index = self.inventory_index(class)?;
+        let free = self.available(index);
+        (amount <= free && self.facts.inventories[index].inventory.allows(amount)).then_some(free)
     }
 }

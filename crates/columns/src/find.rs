@@ -3,12 +3,12 @@
 use crate::marks::bits;
 use crate::{Columns, Mark, Number, PAGE, Row, WIDTH};
 
-/// What a row must have.
+/// The conditions that a row must meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
-    /// At least so much.
+pub struct RowFilter {
+    /// Minimum amounts.
     pub amounts: Vec<(Number, u64)>,
-    /// At least so much, or one of these marks instead.
+    /// Minimum amounts, each waived by any of its marks.
     pub amounts_or: Vec<(Number, u64, Vec<Mark>)>,
     /// All of these marks.
     pub all: Vec<Mark>,
@@ -18,10 +18,10 @@ pub struct Wanted {
     pub any: Vec<Vec<Mark>>,
 }
 
-impl Wanted {
-    /// Whether `row` has it.
+impl RowFilter {
+    /// Whether `row` matches.
     pub fn fits(&self, table: &Columns, row: Row) -> bool {
-        self.word(table, row.place() / PAGE, row.place() % PAGE / WIDTH) >> (row.place() % WIDTH) & 1 == 1
+        self.word(table, row.index() / PAGE, row.index() % PAGE / WIDTH) >> (row.index() % WIDTH) & 1 == 1
             && self.suffices(table, row)
     }
 
@@ -32,7 +32,7 @@ impl Wanted {
             })
     }
 
-    /// The blocks of a page in which there may be such a row.
+    /// The blocks of a page that may contain a matching row.
     fn blocks(&self, table: &Columns, page: usize) -> u64 {
         if self.amounts.iter().any(|(number, amount)| table.numbers[number.0].of_page(page) < *amount) {
             return 0;
@@ -45,7 +45,7 @@ impl Wanted {
         self.any.iter().fold(all, |blocks, list| blocks & any_of(list))
     }
 
-    /// The rows of a block whose marks are right.
+    /// The rows of a block whose marks match.
     fn word(&self, table: &Columns, page: usize, block: usize) -> u64 {
         let marked = |mark: &Mark| table.marks[mark.0].word(page, block);
         let all = self.all.iter().fold(table.rows.word(page, block), |word, mark| word & marked(mark));
@@ -62,15 +62,15 @@ impl Wanted {
     }
 }
 
-/// The rows that were found, one after the other: the search goes on when the next one is asked for.
+/// A lazy iterator over the matching rows.
 #[derive(Clone, Debug)]
-pub struct Found<'a> {
+pub struct RowMatches<'a> {
     table: &'a Columns,
-    wanted: &'a Wanted,
-    /// Where it began.
+    filter: &'a RowFilter,
+    /// The start index.
     from: usize,
-    /// Whether it has gone on at the first row.
-    is_round: bool,
+    /// Whether the search has wrapped around to the first row.
+    has_wrapped: bool,
     page: usize,
     /// Blocks of the page that are still to be looked at.
     blocks: u64,
@@ -79,64 +79,64 @@ pub struct Found<'a> {
     rows: u64,
 }
 
-impl<'a> Found<'a> {
-    pub(crate) fn new(table: &'a Columns, wanted: &'a Wanted, from: usize) -> Found<'a> {
-        let from = if from < table.places { from } else { 0 };
+impl<'a> RowMatches<'a> {
+    pub(crate) fn new(table: &'a Columns, filter: &'a RowFilter, from: usize) -> RowMatches<'a> {
+        let from = if from < table.slots { from } else { 0 };
         let (page, block) = (from / PAGE, from % PAGE / WIDTH);
-        let mut found = Found { table, wanted, from, is_round: false, page, blocks: 0, block, rows: 0 };
-        // The block of `from` is looked at from `from` on; what is before it comes last.
-        let blocks = wanted.blocks(table, page) & (u64::MAX << block);
+        let mut found = RowMatches { table, filter, from, has_wrapped: false, page, blocks: 0, block, rows: 0 };
+        // Scan the first block from `from` on; the rows before it come last.
+        let blocks = filter.blocks(table, page) & (u64::MAX << block);
         found.blocks = blocks & !(1 << block);
-        if blocks >> block & 1 == 1 && wanted.may_suffice(table, page, block) {
-            found.rows = wanted.word(table, page, block) & (u64::MAX << (from % WIDTH));
+        if blocks >> block & 1 == 1 && filter.may_suffice(table, page, block) {
+            found.rows = filter.word(table, page, block) & (u64::MAX << (from % WIDTH));
         }
         found
     }
 
-    /// Goes on to the next block that may have something; false: there is none.
-    fn go_on(&mut self) -> bool {
+    /// Advances to the next block that may contain a match; false if there is none.
+    fn advance(&mut self) -> bool {
         loop {
             while let Some(block) = bits(self.blocks).next() {
                 self.blocks &= self.blocks - 1;
-                if self.wanted.may_suffice(self.table, self.page, block) {
+                if self.filter.may_suffice(self.table, self.page, block) {
                     self.block = block;
-                    self.rows = self.wanted.word(self.table, self.page, block);
+                    self.rows = self.filter.word(self.table, self.page, block);
                     return true;
                 }
             }
-            let pages = self.table.places.div_ceil(PAGE);
-            let last = if self.is_round { self.from / PAGE + 1 } else { pages };
+            let pages = self.table.slots.div_ceil(PAGE);
+            let last = if self.has_wrapped { self.from / PAGE + 1 } else { pages };
             self.page += 1;
             if self.page >= last {
-                if self.is_round || self.from == 0 {
+                if self.has_wrapped || self.from == 0 {
                     return false;
                 }
-                (self.is_round, self.page) = (true, 0);
+                (self.has_wrapped, self.page) = (true, 0);
             }
-            self.blocks = self.wanted.blocks(self.table, self.page);
+            self.blocks = self.filter.blocks(self.table, self.page);
         }
     }
 }
 
-impl Iterator for Found<'_> {
+impl Iterator for RowMatches<'_> {
     type Item = Row;
 
     fn next(&mut self) -> Option<Row> {
         loop {
             while self.rows != 0 {
-                let place = self.page * PAGE + self.block * WIDTH + self.rows.trailing_zeros() as usize;
+                let index = self.page * PAGE + self.block * WIDTH + self.rows.trailing_zeros() as usize;
                 self.rows &= self.rows - 1;
-                if self.is_round && place >= self.from {
-                    // All behind it has been looked at before.
-                    (self.rows, self.blocks, self.page) = (0, 0, self.table.places.div_ceil(PAGE));
+                if self.has_wrapped && index >= self.from {
+                    // All later rows were scanned before the wraparound.
+                    (self.rows, self.blocks, self.page) = (0, 0, self.table.slots.div_ceil(PAGE));
                     return None;
                 }
-                let row = Row::at(place);
-                if self.wanted.suffices(self.table, row) {
+                let row = Row::at(index);
+                if self.filter.suffices(self.table, row) {
                     return Some(row);
                 }
             }
-            if !self.go_on() {
+            if !self.advance() {
                 return None;
             }
         }

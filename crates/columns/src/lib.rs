@@ -1,12 +1,12 @@
-//! A table in columns: finds rows that have enough of everything and the right marks, without looking at each.
+//! A columnar table that finds rows with sufficient amounts and the right marks, without scanning every row.
 //!
-//! Think of a hundred thousand rows, each with a few numbers and any number of yes-or-no marks, and of a question that
-//! wants a handful of rows. Rows stand in blocks of 64, and blocks in pages of 64. A number has, beside its values, the
-//! greatest of each block and of each page ([`numbers`]); a mark is one bit a row, and one a block that says whether any
-//! row of it is marked ([`marks`]). So a search ([`find`]) passes over blocks and pages in which nothing can be found, and
-//! its cost grows with what it finds rather than with what there is.
+//! It is meant for about a hundred thousand rows, each with a few numbers and any number of boolean marks, and for
+//! queries that need a handful of rows. Rows are grouped in blocks of 64, and blocks in pages of 64. A number column
+//! stores the maximum of each block and page beside its values ([`numbers`]); a mark is one bit per row, plus one per
+//! block for whether any of its rows is marked ([`marks`]). So a search ([`find`]) skips blocks and pages that cannot
+//! match, and its cost grows with the matches rather than with the table.
 //!
-//! Deliberately absent: what numbers and marks mean, keys, and any order among the rows found but that of their places.
+//! Deliberately absent: the meaning of numbers and marks, keys, and any order of results other than by index.
 
 mod find;
 mod marks;
@@ -14,7 +14,7 @@ mod numbers;
 #[cfg(test)]
 mod tests;
 
-pub use find::{Found, Wanted};
+pub use find::{RowFilter, RowMatches};
 
 use marks::Marks;
 use numbers::Numbers;
@@ -24,18 +24,18 @@ const WIDTH: usize = 64;
 /// Rows of a page.
 const PAGE: usize = WIDTH * WIDTH;
 
-/// A row. It keeps its place until it is removed; then the place may be another's.
+/// A row. It keeps its index until it is removed; then the index may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Row(u32);
 
 impl Row {
-    /// Its place: for tables beside this one.
-    pub fn place(self) -> usize {
+    /// Its index, for parallel tables.
+    pub fn index(self) -> usize {
         self.0 as usize
     }
 
-    fn at(place: usize) -> Row {
-        Row(u32::try_from(place).expect("a table has fewer rows than a u32 can count"))
+    fn at(index: usize) -> Row {
+        Row(u32::try_from(index).expect("a table has fewer rows than a u32 can count"))
     }
 }
 
@@ -50,12 +50,12 @@ pub struct Mark(usize);
 /// The table.
 #[derive(Clone, Debug, Default)]
 pub struct Columns {
-    /// Rows that are there.
+    /// The rows that exist.
     rows: Marks,
     count: usize,
-    /// Places up to here have been given out.
-    places: usize,
-    /// Places among them that are free again.
+    /// The number of slots allocated so far.
+    slots: usize,
+    /// Allocated slots that are free again.
     vacant: Vec<Row>,
     numbers: Vec<Numbers>,
     marks: Vec<Marks>,
@@ -77,9 +77,9 @@ impl Columns {
         self.count == 0
     }
 
-    /// All places of rows are below this.
-    pub fn places(&self) -> usize {
-        self.places
+    /// An exclusive upper bound on row indexes.
+    pub fn slots(&self) -> usize {
+        self.slots
     }
 
     /// A new column of numbers: 0 in each row.
@@ -94,62 +94,62 @@ impl Columns {
         Mark(self.marks.len() - 1)
     }
 
-    /// A new row, with nothing and without marks.
+    /// Adds a row with zero amounts and no marks.
     pub fn insert(&mut self) -> Row {
         let row = self.vacant.pop().unwrap_or_else(|| {
-            self.places += 1;
-            Row::at(self.places - 1)
+            self.slots += 1;
+            Row::at(self.slots - 1)
         });
-        self.rows.set(row.place(), true);
+        self.rows.set(row.index(), true);
         self.count += 1;
         row
     }
 
-    /// Removes a row, with all that it has. Costs a look at each column.
+    /// Removes a row and its values. Visits every column.
     pub fn remove(&mut self, row: Row) {
-        if !self.rows.has(row.place()) {
+        if !self.rows.has(row.index()) {
             return;
         }
-        self.rows.set(row.place(), false);
-        self.numbers.iter_mut().for_each(|numbers| numbers.set(row.place(), 0));
-        self.marks.iter_mut().for_each(|marks| marks.set(row.place(), false));
+        self.rows.set(row.index(), false);
+        self.numbers.iter_mut().for_each(|numbers| numbers.set(row.index(), 0));
+        self.marks.iter_mut().for_each(|marks| marks.set(row.index(), false));
         self.vacant.push(row);
         self.count -= 1;
     }
 
     /// How much `row` has of `number`.
     pub fn amount(&self, row: Row, number: Number) -> u64 {
-        self.numbers[number.0].get(row.place())
+        self.numbers[number.0].get(row.index())
     }
 
     /// Sets it.
     pub fn set_amount(&mut self, row: Row, number: Number, amount: u64) {
-        self.numbers[number.0].set(row.place(), amount);
+        self.numbers[number.0].set(row.index(), amount);
     }
 
-    /// Whether `row` bears `mark`.
+    /// Whether `row` has `mark`.
     pub fn has(&self, row: Row, mark: Mark) -> bool {
-        self.marks[mark.0].has(row.place())
+        self.marks[mark.0].has(row.index())
     }
 
     /// Sets or removes it.
     pub fn set_mark(&mut self, row: Row, mark: Mark, is_set: bool) {
-        self.marks[mark.0].set(row.place(), is_set);
+        self.marks[mark.0].set(row.index(), is_set);
     }
 
-    /// Which rows of the `block`th 64 places bear `mark`: one bit each, the lowest for the first.
+    /// The rows of the `block`th block that have `mark`: one bit each, the lowest for the first row.
     pub fn marked(&self, mark: Mark, block: usize) -> u64 {
         self.marks[mark.0].word(block / WIDTH, block % WIDTH)
     }
 
-    /// How many rows bear `mark`. Costs a look at each block that has one.
+    /// How many rows have `mark`. Visits every block that has one.
     pub fn count(&self, mark: Mark) -> usize {
         self.marks[mark.0].count()
     }
 
-    /// The rows that have what is `wanted`: first those from place `from` on, then those before it.
-    pub fn find<'a>(&'a self, wanted: &'a Wanted, from: usize) -> Found<'a> {
-        Found::new(self, wanted, from)
+    /// The rows that match `filter`: first those from index `from` on, then those before it.
+    pub fn find<'a>(&'a self, filter: &'a RowFilter, from: usize) -> RowMatches<'a> {
+        RowMatches::new(self, filter, from)
     }
 
     /// Every row.

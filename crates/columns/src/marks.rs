@@ -1,4 +1,4 @@
-//! One bit a row. Pages are made when their first row is marked: ten thousand marks that few rows bear cost little.
+//! One bit per row. Pages are allocated when their first row is marked, so ten thousand sparse marks cost little.
 
 use crate::{PAGE, WIDTH};
 
@@ -16,12 +16,12 @@ struct Page {
 }
 
 impl Marks {
-    pub(crate) fn has(&self, place: usize) -> bool {
-        self.word(place / PAGE, place % PAGE / WIDTH) >> (place % WIDTH) & 1 == 1
+    pub(crate) fn has(&self, index: usize) -> bool {
+        self.word(index / PAGE, index % PAGE / WIDTH) >> (index % WIDTH) & 1 == 1
     }
 
-    pub(crate) fn set(&mut self, place: usize, is_set: bool) {
-        let (page, block, bit) = (place / PAGE, place % PAGE / WIDTH, 1 << (place % WIDTH));
+    pub(crate) fn set(&mut self, index: usize, is_set: bool) {
+        let (page, block, bit) = (index / PAGE, index % PAGE / WIDTH, 1 << (index % WIDTH));
         if self.pages.len() <= page {
             if !is_set {
                 return;
@@ -67,7 +67,7 @@ impl Marks {
         blocks.flat_map(|(page, block)| bits(self.word(page, block)).map(move |bit| page * PAGE + block * WIDTH + bit))
     }
 
-    /// The pages that were made.
+    /// The allocated pages.
     #[cfg(test)]
     pub(crate) fn pages(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.pages.len()).filter(|page| self.page(*page).is_some())
@@ -78,11 +78,11 @@ impl Marks {
     }
 }
 
-/// The places of the bits that are set, the lowest first.
+/// The indexes of the set bits, the lowest first.
 pub(crate) fn bits(mut word: u64) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
-        let place = (word != 0).then_some(word.trailing_zeros() as usize);
+        let index = (word != 0).then_some(word.trailing_zeros() as usize);
         word &= word.wrapping_sub(1);
-        place
+        index
     })
 }

@@ -1,4 +1,4 @@
-//! The table against one that is looked at row by row.
+//! Tests the table against a naive row-by-row model.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The same table, looked at row by row.
+/// The naive model of the table.
 #[derive(Clone, Debug, Default)]
 struct Plain {
     rows: BTreeMap<Row, ([u64; 2], [bool; 3])>,
@@ -14,7 +14,7 @@ struct Plain {
 
 #[derive(Clone, Debug)]
 enum Change {
-    /// So many rows.
+    /// Inserts this many rows.
     Insert(u16),
     Remove(u16),
     Number(u16, usize, u64),
@@ -34,7 +34,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_search_finds_what_looking_at_each_row_finds(
+    fn search_matches_a_full_scan(
         changes in prop::collection::vec(change(), 1..120),
         least in (0..6_u64, 0..6_u64),
         (all, none, any) in (prop::collection::vec(0..3_usize, 0..2), prop::collection::vec(0..3_usize, 0..2), any::<bool>()),
@@ -47,8 +47,8 @@ proptest! {
         let mut plain = Plain::default();
         for change in changes {
             let pick = |number: u16| {
-                let place = usize::from(number) % plain.rows.len().max(1);
-                plain.rows.keys().nth(place).copied()
+                let index = usize::from(number) % plain.rows.len().max(1);
+                plain.rows.keys().nth(index).copied()
             };
             match change {
                 Change::Insert(count) => {
@@ -71,7 +71,7 @@ proptest! {
                 },
             }
         }
-        let wanted = Wanted {
+        let filter = RowFilter {
             amounts: vec![(numbers[0], least.0)],
             amounts_or: vec![(numbers[1], least.1, instead.iter().map(|mark| marks[*mark]).collect())],
             all: all.iter().map(|mark| marks[*mark]).collect(),
@@ -86,20 +86,20 @@ proptest! {
                 && (!any || marked[1] || marked[2])
         };
         let fitting: Vec<Row> = plain.rows.iter().filter(|(_, row)| fits(row)).map(|(row, _)| *row).collect();
-        let from = if from < table.places() { from } else { 0 };
-        let (before, behind): (Vec<Row>, Vec<Row>) = fitting.iter().partition(|row| row.place() < from);
-        prop_assert_eq!(table.find(&wanted, from).collect::<Vec<_>>(), [behind, before].concat());
+        let from = if from < table.slots() { from } else { 0 };
+        let (before, behind): (Vec<Row>, Vec<Row>) = fitting.iter().partition(|row| row.index() < from);
+        prop_assert_eq!(table.find(&filter, from).collect::<Vec<_>>(), [behind, before].concat());
         prop_assert_eq!(table.len(), plain.rows.len());
         prop_assert!(plain.rows.keys().copied().eq(table.rows()));
-        prop_assert!(plain.rows.iter().all(|(row, values)| wanted.fits(&table, *row) == fits(values)));
+        prop_assert!(plain.rows.iter().all(|(row, values)| filter.fits(&table, *row) == fits(values)));
         prop_assert_eq!(table.count(marks[0]), plain.rows.values().filter(|(_, marked)| marked[0]).count());
-        let bit = |row: &Row| table.marked(marks[1], row.place() / WIDTH) >> (row.place() % WIDTH) & 1 == 1;
+        let bit = |row: &Row| table.marked(marks[1], row.index() / WIDTH) >> (row.index() % WIDTH) & 1 == 1;
         prop_assert!(plain.rows.iter().all(|(row, (_, marked))| bit(row) == marked[1]));
     }
 }
 
 #[test]
-fn marks_that_few_bear_cost_little() {
+fn sparse_marks_allocate_few_pages() {
     let mut table = Columns::new();
     let rows: Vec<Row> = (0..100_000).map(|_| table.insert()).collect();
     let marks: Vec<Mark> = (0..10_000).map(|_| table.mark()).collect();
@@ -108,6 +108,6 @@ fn marks_that_few_bear_cost_little() {
     }
     let pages = table.marks.iter().map(|marks| marks.pages().count()).sum::<usize>();
     assert_eq!(pages, marks.len());
-    let wanted = Wanted { all: vec![marks[9]], ..Wanted::default() };
-    assert_eq!(table.find(&wanted, 50_000).collect::<Vec<_>>(), [rows[63]]);
+    let filter = RowFilter { all: vec![marks[9]], ..RowFilter::default() };
+    assert_eq!(table.find(&filter, 50_000).collect::<Vec<_>>(), [rows[63]]);
 }

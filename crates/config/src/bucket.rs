@@ -1,20 +1,20 @@
-//! The address of a bucket for objects, at any service that speaks S3.
+//! The address of a bucket in any S3-compatible object store.
 
 use std::fmt;
 
 use crate::physnets::is_plain;
 
-/// What Amazon's own service is addressed by.
+/// The scheme of Amazon's own service.
 const AMAZON: &str = "s3://";
-/// The names of buckets, as all services take them.
+/// The length of bucket names that all services accept.
 const NAME_BYTES: std::ops::RangeInclusive<usize> = 3..=63;
-/// The most bytes of an address.
+/// The maximum length of an address in bytes.
 const ADDRESS_MAX: usize = 500;
 
-/// A bucket: `s3://images` at Amazon, `https://s3.example.org/images` elsewhere, perhaps with a folder behind it.
+/// A bucket: `s3://images` at Amazon, `https://s3.example.org/images` elsewhere, optionally followed by a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
-    /// The address of the service, without a path; nothing: Amazon's.
+    /// The address of the service, without a path; `None`: Amazon's.
     pub endpoint: Option<String>,
     /// Its name there.
     pub name: String,
@@ -23,7 +23,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Reads an address. Two that mean the same give the same bucket.
+    /// Parses an address. Equivalent addresses yield equal buckets.
     pub fn parse(text: &str) -> Option<Bucket> {
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").filter(|_| text.len() <= ADDRESS_MAX)?;
@@ -43,7 +43,7 @@ impl Bucket {
     }
 }
 
-/// A host with its port, if that is not the usual one.
+/// A host, with its port unless that is the scheme's default.
 fn host_of(scheme: &str, host: &str) -> Option<String> {
     let host = host.to_ascii_lowercase();
     let usual = if scheme == "https" { ":443" } else { ":80" };

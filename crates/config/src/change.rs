@@ -1,9 +1,9 @@
-//! Commits what [`crate::plan`] decides.
+//! Commits the transaction that [`crate::plan`] builds.
 
-use store::{DecodeError, Undecided, View};
+use store::{DecideError, DecodeError, View};
 use world::World;
 
-use crate::plan::{Planned, Refusal, Stamp, Wish, plan};
+use crate::plan::{ChangePlan, ChangeRequest, Refusal, Stamp, plan};
 use crate::stored::Line;
 
 /// Why a change was not made.
@@ -17,32 +17,34 @@ pub enum Error {
     Damaged(#[source] DecodeError),
     /// It was not made, or its outcome is unknown, as the reason says. It can be requested again.
     #[error("the change could not be made")]
-    Undecided(#[from] Undecided),
+    Undecided(#[from] DecideError),
 }
 
-/// A change that was made, or was not needed.
+/// The outcome of a change that was applied or not needed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Changed {
+pub struct ChangeOutcome {
     /// The configuration's revision after it.
     pub revision: u64,
-    /// The differences; empty if everything was so already.
+    /// The differences; empty if nothing had to change.
     pub lines: Vec<Line>,
 }
 
-/// Carries out `wish` for `who`, in one transaction; when this returns, this process's view shows the change. May be repeated:
-/// values that are so already are not changed.
-pub async fn change(world: &World, view: &View, who: &str, wish: &Wish) -> Result<Changed, Error> {
-    let stamp = Stamp { who: who.to_owned(), at: world.wall(), token: world.random() };
-    let decided = view.decide(|reader, txn| match plan(reader, wish, &stamp).map_err(Error::Damaged)?? {
-        Planned::Nothing(document) => Ok::<_, Error>(Changed { revision: document.revision, lines: Vec::new() }),
-        Planned::Write { txn: planned, lines } => {
+/// Applies `request` on behalf of `author`, in one transaction; on return, this process's view shows the change.
+/// Idempotent: values that already match are not changed.
+pub async fn change(world: &World, view: &View, author: &str, request: &ChangeRequest) -> Result<ChangeOutcome, Error> {
+    let stamp = Stamp { author: author.to_owned(), at: world.wall(), token: world.random() };
+    let decided = view.decide(|reader, txn| match plan(reader, request, &stamp).map_err(Error::Damaged)?? {
+        ChangePlan::Nothing(document) => {
+            Ok::<_, Error>(ChangeOutcome { revision: document.revision, lines: Vec::new() })
+        }
+        ChangePlan::Write { txn: planned, lines } => {
             *txn = planned;
-            Ok(Changed { revision: 0, lines })
+            Ok(ChangeOutcome { revision: 0, lines })
         }
     });
     let decided = decided.await?;
     let Some(revision) = decided.revision else { return Ok(decided.value) };
-    // If the view is late, the change is made nevertheless.
+    // The change is committed even if the view lags.
     let _late = view.reach(revision).await;
-    Ok(Changed { revision: revision.as_u64(), ..decided.value })
+    Ok(ChangeOutcome { revision: revision.as_u64(), ..decided.value })
 }

@@ -1,4 +1,5 @@
-//! What a key is: a name with a type, a range, a default, a schema version, and the scopes at which it may be set.
+//! The definition of a key: a name with a type, a range, a default, a schema version, and the scopes at which it may be
+//! set.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -9,17 +10,17 @@ use crate::networks::Networks;
 use crate::physnets::Physnets;
 use crate::pools::Pools;
 use crate::scope::Level;
-use crate::value::{Kind, Ratio, Unit, Value, Weights, Words};
+use crate::value::{Ratio, Unit, Value, ValueKind, Weights, Words};
 
 /// The description of a key, except for the Rust type of its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spec {
     /// Its name.
     pub name: &'static str,
-    /// What it is for.
+    /// Its help text.
     pub doc: &'static str,
     /// The possible values.
-    pub kind: Kind,
+    pub kind: ValueKind,
     /// The value if nothing is set.
     pub default: Value<&'static str>,
     /// The version of its schema that this release writes, and the newest that it understands.
@@ -50,7 +51,7 @@ pub struct Key<T> {
 /// A type with a range and a default within it.
 #[derive(Clone, Copy)]
 pub(crate) struct Shape<T> {
-    kind: Kind,
+    kind: ValueKind,
     default: Value<&'static str>,
     of: PhantomData<fn() -> T>,
 }
@@ -74,75 +75,75 @@ impl<T> Key<T> {
 }
 
 impl<T> Shape<T> {
-    const fn new(kind: Kind, default: Value<&'static str>) -> Shape<T> {
+    const fn new(kind: ValueKind, default: Value<&'static str>) -> Shape<T> {
         Shape { kind, default, of: PhantomData }
     }
 }
 
-/// A number of something.
+/// An integer with a unit.
 pub(crate) const fn integer(unit: &'static str, least: u64, most: u64, default: u64) -> Shape<u64> {
-    Shape::new(Kind::Integer { unit, least, most }, Value::Integer(default))
+    Shape::new(ValueKind::Integer { unit, least, most }, Value::Integer(default))
 }
 
 /// A factor; all arguments in thousandths.
 pub(crate) const fn ratio(least: u64, most: u64, default: u64) -> Shape<Ratio> {
-    let kind = Kind::Ratio { least: Ratio::from_milli(least), most: Ratio::from_milli(most) };
+    let kind = ValueKind::Ratio { least: Ratio::from_milli(least), most: Ratio::from_milli(most) };
     Shape::new(kind, Value::Ratio(Ratio::from_milli(default)))
 }
 
-/// A span of time, counted in `unit`.
+/// A duration, counted in `unit`.
 pub(crate) const fn duration(unit: Unit, least: u64, most: u64, default: Duration) -> Shape<Duration> {
-    Shape::new(Kind::Duration { unit, least, most }, Value::Duration(default))
+    Shape::new(ValueKind::Duration { unit, least, most }, Value::Duration(default))
 }
 
-/// Yes or no.
+/// A boolean.
 pub(crate) const fn boolean(default: bool) -> Shape<bool> {
-    Shape::new(Kind::Boolean, Value::Boolean(default))
+    Shape::new(ValueKind::Boolean, Value::Boolean(default))
 }
 
 /// One of a few words.
 pub(crate) const fn choice(of: &'static [&'static str], default: &'static str) -> Shape<&'static str> {
-    Shape::new(Kind::Choice { of }, Value::Choice(default))
+    Shape::new(ValueKind::Choice { of }, Value::Choice(default))
 }
 
 /// Origins of web pages: none by default.
 pub(crate) const fn origins(most: usize) -> Shape<Arc<str>> {
-    Shape::new(Kind::Origins { most }, Value::Text(""))
+    Shape::new(ValueKind::Origins { most }, Value::Text(""))
 }
 
-/// Some of a few words.
+/// A subset of a few words.
 pub(crate) const fn words(of: &'static [&'static str], default: &'static str) -> Shape<Words> {
-    Shape::new(Kind::Words { of }, Value::Words(default))
+    Shape::new(ValueKind::Words { of }, Value::Words(default))
 }
 
-/// Weights of some of a few things.
+/// Weights for a subset of a few names.
 pub(crate) const fn weights(of: &'static [&'static str], default: &'static str) -> Shape<Weights> {
-    Shape::new(Kind::Weights { of }, Value::Weights(default))
+    Shape::new(ValueKind::Weights { of }, Value::Weights(default))
 }
 
 /// The address of a program on the same machine; none by default.
 pub(crate) const fn local() -> Shape<Arc<str>> {
-    Shape::new(Kind::Local, Value::Text(""))
+    Shape::new(ValueKind::Local, Value::Text(""))
 }
 
-/// Addresses and networks, perhaps with ports; none by default.
+/// Addresses and networks, optionally with ports; none by default.
 pub(crate) const fn networks(most: usize) -> Shape<Networks> {
-    Shape::new(Kind::Networks { most }, Value::Text(""))
+    Shape::new(ValueKind::Networks { most }, Value::Text(""))
 }
 
 /// Physical networks and their bridges; none by default.
 pub(crate) const fn physnets(most: usize) -> Shape<Physnets> {
-    Shape::new(Kind::Physnets { most }, Value::Text(""))
+    Shape::new(ValueKind::Physnets { most }, Value::Text(""))
 }
 
-/// Pools of Ceph; none by default.
+/// Ceph pools; none by default.
 pub(crate) const fn pools(most: usize) -> Shape<Pools> {
-    Shape::new(Kind::Pools { most }, Value::Text(""))
+    Shape::new(ValueKind::Pools { most }, Value::Text(""))
 }
 
 /// A bucket; none by default.
 pub(crate) const fn bucket() -> Shape<Option<Bucket>> {
-    Shape::new(Kind::Bucket, Value::Text(""))
+    Shape::new(ValueKind::Bucket, Value::Text(""))
 }
 
 /// A Rust type that values of some kind have.

@@ -44,19 +44,19 @@ macro_rules! table {
 }
 
 table! {
-    /// Client connections that one API process keeps. For a further one the longest idle is closed. Never more than half of the
-    /// process's limit of open files.
+    /// The maximum number of client connections of one API process. At the limit, the longest idle connection is
+    /// closed. Capped at half of the process's open file limit.
     API_CONNECTIONS_MAX: u64 = "api.connections_max", integer("connections", 16, 1_000_000, 2048), schema 1, ZONES;
     /// Origins whose web pages may use the public API from a browser. Empty: none.
     API_ORIGINS: Arc<str> = "api.origins", origins(64), schema 1, ZONES;
-    /// How far a node's memory is overcommitted.
+    /// The overcommit ratio for a node's memory.
     MEMORY_RATIO: Ratio = "compute.memory_ratio", ratio(100, 16_000, 1000), schema 1, NODES;
-    /// Memory of a node that is reserved for its own programs.
+    /// Memory of a node that is reserved for the host.
     RESERVED_MEMORY: u64 = "compute.reserved_memory_mib", integer("MiB", 0, 16 << 20, 0), schema 1, NODES;
-    /// How far a node's processors are overcommitted. Most guests are idle most of the time.
+    /// The overcommit ratio for a node's CPUs. Most guests are idle most of the time.
     VCPU_RATIO: Ratio = "compute.vcpu_ratio", ratio(100, 64_000, 16_000), schema 1, NODES;
     /// Operations that one coordinator runs at the same time. Others wait.
-    WORKS_MAX: u64 = "coordinator.works_max", integer("operations", 1, 65_536, 1024), schema 1, ZONES;
+    OPERATIONS_MAX: u64 = "coordinator.works_max", integer("operations", 1, 65_536, 1024), schema 1, ZONES;
     /// How long DNS clients may cache an answer.
     DNS_TTL: Duration = "dns.ttl_seconds", duration(Unit::Seconds, 0, 3600, Duration::from_secs(1)), schema 1, CELL;
     /// How many wrong passwords or passcodes in a row lock a user. 0: any number may be tried.
@@ -68,22 +68,24 @@ table! {
     PASSWORD_CHANGE_FIRST: bool = "identity.password_change_first", boolean(false), schema 1, CELL;
     /// How long a new password is valid. 0: it does not expire.
     PASSWORD_DAYS: u64 = "identity.password_days", integer("days", 0, 3650, 0), schema 1, CELL;
-    /// How many of a user's last passwords, with the present one, the user cannot choose again. 0: all can be chosen.
+    /// How many of a user's most recent passwords, including the current one, cannot be reused. 0: all can be reused.
     PASSWORD_HISTORY: u64 = "identity.password_history", integer("passwords", 0, 24, 0), schema 1, CELL;
     /// How long users must keep a password that they chose themselves. 0: they can change it at any time.
     PASSWORD_MIN_DAYS: u64 = "identity.password_min_days", integer("days", 0, 3650, 0), schema 1, CELL;
-    /// How long new tokens are valid. One that was issued for another token ends with that at the latest.
+    /// How long new tokens are valid. A token that was issued in exchange for another expires no later than that one.
     TOKEN_SPAN: Duration = "identity.token_hours",
         duration(Unit::Hours, 1, TOKEN_HOURS_MAX, Duration::from_secs(3600)), schema 1, CELL;
-    /// A bucket of S3 that has a copy of each image and backup. Empty: none. The keys are in the environment of the API processes.
+    /// An S3 bucket that stores a replica of each image and backup. Empty: none. The API processes read the credentials
+    /// from their environment.
     IMAGE_BUCKET: Option<Bucket> = "image.bucket", bucket(), schema 1, CELL;
-    /// How many copies there are of each image, each with another API process, if there are that many. The one in image.bucket counts.
+    /// The number of replicas of each image, each on a different API process, if there are enough. The replica in
+    /// image.bucket counts as one.
     IMAGE_COPIES: u64 = "image.copies", integer("copies", 1, 5, 2), schema 1, CELL;
-    /// Addresses and networks, perhaps with ports, from which users may import images although they are not public, such as a mirror
-    /// in your data centre. Without a port, all ports. From public addresses, images are imported on ports 80 and 443 without being
-    /// named here.
+    /// Non-public addresses and networks, optionally with ports, from which users may import images, such as a mirror
+    /// in your data centre. An entry without a port allows all ports. Public addresses are always allowed on ports 80
+    /// and 443.
     IMAGE_IMPORT_FROM: Networks = "image.import_from", networks(64), schema 1, CELL;
-    /// How long an API process may be gone before its copies of images are made elsewhere.
+    /// How long an API process may be down before its images are replicated elsewhere.
     IMAGE_SETTLE: Duration = "image.settle_seconds",
         duration(Unit::Seconds, 1, 86_400, Duration::from_secs(60)), schema 1, CELL;
     /// How long a process may take to reconnect before it counts as unreachable.
@@ -92,18 +94,19 @@ table! {
     /// The least severe messages that are logged. A process that was started with MAINSTAY_LOG ignores this.
     LOG_LEVEL: &'static str = "log.level",
         choice(&["off", "error", "warn", "info", "debug", "trace"], "info"), schema 1, ANYWHERE;
-    /// How packets of guests are protected between nodes. With "wireguard", networks end at nodes that cannot do that. "off" sends
-    /// them in plain text: only where nobody else can reach the wire.
+    /// Encryption of guest traffic between nodes. With "wireguard", networks do not extend to nodes that lack support
+    /// for it. "off" sends plaintext: use it only on a trusted underlay network.
     NETWORK_ENCRYPTION: &'static str = "network.encryption", choice(&["wireguard", "off"], "wireguard"), schema 1, CELL;
-    /// The largest packet that the network between nodes carries. New networks of tenants have an MTU that fits into it with all that
-    /// is put around their packets.
+    /// The MTU of the underlay network between nodes. New tenant networks get this MTU minus the encapsulation
+    /// overhead.
     UNDERLAY_MTU: u64 = "network.mtu", integer("bytes", 1500, 9216, 1500), schema 1, CELL;
-    /// Physical networks that nodes reach, and the bridge of the host behind each: `physnet1:br-ex, physnet2:br-lan`.
-    /// Administrators make networks on them, such as those that lead out of the cloud.
+    /// The physical networks of nodes, each with its host bridge: `physnet1:br-ex, physnet2:br-lan`. Administrators
+    /// create provider networks on them, such as external networks.
     PHYSNETS: Physnets = "network.physnets", physnets(32), schema 1, NODES;
-    /// How long nobody must have reached a node before its fence program is run. 0: only when an operator asks for it.
+    /// How long a node must be unreachable before its fence program is run. 0: only on an operator's request.
     FENCE_SPAN: Duration = "node.fence_seconds", duration(Unit::Seconds, 0, 86_400, Duration::from_secs(60)), schema 1, CELL;
-    /// Calls of other processes that one process serves at the same time. More are refused, and repeated by their callers.
+    /// The maximum number of concurrent RPCs that one process serves. Further calls are refused, and retried by their
+    /// callers.
     CALLS_MAX: u64 = "rpc.calls_max", integer("calls", 64, 1_000_000, 4096), schema 1, ANYWHERE;
     /// Filters that exclude hosts for a server, in addition to free capacity and health. A zone's value applies to requests for
     /// that zone.
@@ -123,9 +126,10 @@ table! {
     SHADOW_PROGRAM: Arc<str> = "scheduler.shadow_program", local(), schema 1, CELL;
     /// How much each weigher counts when suitable hosts are ranked. A zone's value applies to requests for that zone.
     WEIGHERS_OF_HOSTS: Weights = "scheduler.weighers", weights(WEIGHERS, "groups=2, spread=1"), schema 1, ZONES;
-    /// The pool of new volumes whose type does not say where they are: one of `volume.pools`. Empty: on the disks of hosts.
-    USUAL_POOL: Pools = "volume.pool", pools(1), schema 1, CELL;
-    /// Pools of Ceph that nodes reach, for volumes. A volume type asks for one by `volume_backend_name`.
+    /// The default pool for new volumes whose type names no backend: one of `volume.pools`. Empty: the hosts' local
+    /// disks.
+    DEFAULT_POOL: Pools = "volume.pool", pools(1), schema 1, CELL;
+    /// The Ceph pools for volumes that nodes can access. A volume type selects one with `volume_backend_name`.
     POOLS: Pools = "volume.pools", pools(32), schema 1, NODES;
 }
 
@@ -150,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_in_order_and_every_default_is_allowed() {
+    fn table_is_sorted_and_defaults_are_valid() {
         assert!(TABLE.is_sorted_by(|one, two| one.name < two.name));
         for spec in TABLE {
             let text = spec.kind.write(&spec.default());
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_of_the_pen_is_understood() {
+    fn typo_suggests_the_nearest_key() {
         assert_eq!(nearest("compute.vpcu_ratio"), Some("compute.vcpu_ratio"));
         assert_eq!(nearest("vcpu_ratio"), Some("compute.vcpu_ratio"));
         assert_eq!(nearest("log.levle"), Some("log.level"));

@@ -4,16 +4,16 @@
 //! in the store. Each process receives the whole [`Document`] whenever it changes, keeps it in its [`Settings`], and reads a
 //! value there at the moment at which it is needed. So no change needs a restart.
 //!
-//! - [`keys`]: the table. [`key`], [`value`], [`scope`]: what a key is, which values it has, where it can be set. **The most
-//!   specific value applies: node, then role, then zone, then cell, then the key's default.** [`networks`], [`physnets`], [`pools`],
-//!   [`bucket`]: values that name addresses, physical networks and storage.
-//! - [`document`]: all values, and which of them a release understands. [`explain`] says why a value is what it is.
-//! - [`plan`]: turns a wish and the present state into one transaction, or a refusal that says what is allowed. Pure.
-//!   [`mod@change`]: the shell that commits it. [`stored`]: the tables, and the history of changes.
+//! - [`keys`]: the table. [`key`], [`value`], [`scope`]: a key's definition, its values, and where it can be set. **The
+//!   most specific value applies: node, then role, then zone, then cell, then the key's default.** [`networks`],
+//!   [`physnets`], [`pools`], [`bucket`]: values that name addresses, physical networks and storage.
+//! - [`document`]: all values, and which of them a release understands. [`explain`]: the origin of an effective value.
+//! - [`plan`]: turns a change request and the current state into one transaction, or a refusal that lists the allowed
+//!   values. Pure. [`mod@change`]: commits it. [`stored`]: the tables, and the history of changes.
 //! - [`source`]: the document and its changes, for the processes that distribute it. [`wire`]: its form between processes.
 //! - [`settings`]: the configuration that a process uses.
 //!
-//! Deliberately absent: files, environment variables, any way in which the document travels, and what a value does.
+//! Deliberately absent: files, environment variables, the transport of the document, and the effect of values.
 
 pub mod bucket;
 pub mod change;
@@ -33,23 +33,23 @@ pub mod value;
 pub mod wire;
 
 pub use bucket::Bucket;
-pub use change::{Changed, change};
-pub use document::{Document, Held, Slot};
+pub use change::{ChangeOutcome, change};
+pub use document::{Document, Slot, StoredValue};
 pub use key::{Key, Spec};
 pub use networks::Networks;
 pub use physnets::Physnets;
-pub use plan::{Refusal, Wish};
+pub use plan::{ChangeRequest, Refusal};
 pub use pools::Pools;
-pub use scope::{Level, Place, Scope};
+pub use scope::{ConfigLocation, Level, Scope};
 pub use settings::Settings;
 pub use source::Source;
 pub use stored::carry;
-pub use value::{Kind, Ratio, Unit, Value, Weights, Words};
+pub use value::{Ratio, Unit, Value, ValueKind, Weights, Words};
 
 #[cfg(test)]
 mod tests;
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: stored::Set, stored::Head, stored::Change
+    pub TABLES: stored::ValueRecord, stored::Head, stored::Change
 }

@@ -1,11 +1,11 @@
-//! Addresses that a key names: single ones and whole networks, each with every port or with one.
+//! A configuration value that lists addresses and networks, each with one port or all ports.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-/// Addresses and networks, each perhaps with a port: `127.0.0.1:8080, 10.0.0.0/8, [fd00::/8]:443`.
+/// Addresses and networks, each optionally with a port: `127.0.0.1:8080, 10.0.0.0/8, [fd00::/8]:443`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Networks(Vec<(IpNet, Option<u16>)>);
 
@@ -27,30 +27,28 @@ impl Networks {
 }
 
 fn entry(text: &str) -> Option<(IpNet, Option<u16>)> {
-    let (place, port) = match text.strip_prefix('[') {
+    let (host, port) = match text.strip_prefix('[') {
         Some(rest) => match rest.split_once(']')? {
-            (place, "") => (place, None),
-            (place, port) => (place, Some(port.strip_prefix(':')?)),
+            (host, "") => (host, None),
+            (host, port) => (host, Some(port.strip_prefix(':')?)),
         },
         None if network(text).is_some() => (text, None),
         // Without brackets a port would look like a part of an IPv6 address.
-        None => {
-            text.rsplit_once(':').filter(|(place, _)| !place.contains(':')).map(|(place, port)| (place, Some(port)))?
-        }
+        None => text.rsplit_once(':').filter(|(host, _)| !host.contains(':')).map(|(host, port)| (host, Some(port)))?,
     };
     let plain = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit()).then(|| port.parse().ok()).flatten();
     let port = match port {
         Some(port) => Some(plain(port).filter(|port| *port > 0)?),
         None => None,
     };
-    Some((network(place)?, port))
+    Some((network(host)?, port))
 }
 
-/// Leading zeros are refused: some programs take a number with them for octal, so nobody can be sure what is meant.
+/// Leading zeros are rejected as ambiguous: some programs read such numbers as octal.
 fn network(text: &str) -> Option<IpNet> {
     let Some((address, length)) = text.split_once('/') else { return text.parse::<IpAddr>().ok().map(IpNet::from) };
     let is_plain = length == "0" || !length.starts_with(['0', '+']);
-    // Addresses are read strictly by themselves.
+    // The address parser is already strict.
     let network = IpNet::new(address.parse().ok()?, length.parse().ok()?).ok()?;
     is_plain.then(|| network.trunc())
 }
@@ -59,11 +57,11 @@ impl fmt::Display for Networks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let one = |(network, port): &(IpNet, Option<u16>)| {
             let whole = network.prefix_len() == network.max_prefix_len();
-            let place = if whole { network.addr().to_string() } else { network.to_string() };
+            let host = if whole { network.addr().to_string() } else { network.to_string() };
             match port {
-                Some(port) if place.contains(':') => format!("[{place}]:{port}"),
-                Some(port) => format!("{place}:{port}"),
-                None => place,
+                Some(port) if host.contains(':') => format!("[{host}]:{port}"),
+                Some(port) => format!("{host}:{port}"),
+                None => host,
             }
         };
         f.write_str(&self.0.iter().map(one).collect::<Vec<_>>().join(", "))
@@ -78,7 +76,7 @@ mod tests {
         let found = Networks::parse(text);
         assert_eq!(found.as_ref().map(Networks::to_string).as_deref(), canonical, "{text:?}");
         if let Some(found) = found {
-            assert_eq!(Networks::parse(&found.to_string()), Some(found), "what is written is read again");
+            assert_eq!(Networks::parse(&found.to_string()), Some(found), "the text round-trips");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Physical networks that a key names, each with the bridge of the host behind it.
+//! A configuration value that maps physical networks to host bridges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,9 +10,9 @@ use crate::key::Typed;
 use crate::keys;
 use crate::source;
 
-/// The most characters of a bridge's name; Linux takes no more.
+/// The maximum length of a bridge's name, as limited by Linux.
 const BRIDGE_MAX: usize = 15;
-/// The most characters of a physical network's name.
+/// The maximum length of a physical network's name.
 const NAME_MAX: usize = 64;
 
 /// Bridges by physical network: `physnet1:br-ex, physnet2:br-lan`. No two networks have the same bridge.
@@ -41,7 +41,7 @@ impl Physnets {
         self.0.len()
     }
 
-    /// The bridge behind a physical network.
+    /// The bridge of a physical network.
     pub fn bridge(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
@@ -52,7 +52,7 @@ impl Physnets {
     }
 }
 
-/// Letters, digits, `-`, `_` and `.`, but no name that the file system has for itself.
+/// Whether a name has only letters, digits, `-`, `_` and `.`, and does not start with `.` or `-`.
 pub(crate) fn is_plain(name: &str, most: usize) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     (1..=most).contains(&name.len()) && name.bytes().all(plain) && !name.starts_with(['.', '-'])
@@ -69,7 +69,7 @@ impl fmt::Display for Physnets {
 pub fn known(reader: &Reader<'_>) -> BTreeSet<String> {
     let values = source::document(reader).values;
     let of_key = values.iter().filter(|(slot, _)| slot.key == keys::PHYSNETS.spec().name);
-    let understood = of_key.filter_map(|(slot, held)| document::understand(slot, held).ok());
+    let understood = of_key.filter_map(|(slot, configured)| document::understand(slot, configured).ok());
     understood
         .filter_map(|(_, value)| Physnets::from_value(&value))
         .flat_map(|physnets| physnets.0.into_keys())

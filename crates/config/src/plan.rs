@@ -1,17 +1,18 @@
-//! Turns a wish and the present state into one transaction, or into a refusal that says what is allowed. Pure.
+//! Turns a change request and the current state into one transaction, or into a refusal that lists the allowed values.
+//! Pure.
 //!
-//! Every transaction rewrites the head, which must be unchanged since it was read. So changes happen one after the other,
-//! whatever values they concern, and one whose outcome is unknown can be sent again.
+//! Every transaction rewrites the head, which must be unchanged since it was read. So all changes are serialized, and
+//! one with an unknown outcome can be retried.
 
 use store::{DecodeError, Key, Reader, Record, Revision, Txn};
 use world::Wall;
 
-use crate::document::{Document, Held, Slot, Values};
+use crate::document::{Document, Slot, StoredValue, Values};
 use crate::key::Spec;
 use crate::keys;
 use crate::scope::Level;
 use crate::source;
-use crate::stored::{Change, Head, Line, Set};
+use crate::stored::{Change, Head, Line, ValueRecord};
 
 /// Changes that the history keeps.
 pub const HISTORY_MAX: u64 = 1000;
@@ -23,7 +24,7 @@ pub const LINES_MAX: usize = 96;
 
 /// A requested change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum ChangeRequest {
     /// Set this value.
     Set(Slot, String),
     /// Remove the value.
@@ -38,7 +39,7 @@ pub enum Refusal {
     /// No such key.
     #[error("there is no key {key:?}{}", did_you_mean(*nearest))]
     UnknownKey {
-        /// What was named.
+        /// The given name.
         key: String,
         /// The most similar key, if there is one.
         nearest: Option<&'static str>,
@@ -59,7 +60,7 @@ pub enum Refusal {
         crate::scope::NAME_BYTES_MAX
     )]
     BadName {
-        /// What was named.
+        /// The given scope.
         scope: String,
     },
     /// The key does not accept this value.
@@ -67,7 +68,7 @@ pub enum Refusal {
     BadValue {
         /// The key.
         key: &'static str,
-        /// What it was to be.
+        /// The rejected value.
         text: String,
         /// The value that it accepts.
         allowed: String,
@@ -89,7 +90,7 @@ pub enum Refusal {
         reaches: u64,
     },
     /// The revision does not exist yet.
-    #[error("revision {wanted} is still to come: the store is at {now}")]
+    #[error("revision {wanted} does not exist yet: the store is at {now}")]
     NotYet {
         /// The revision to restore.
         wanted: u64,
@@ -118,13 +119,13 @@ fn did_you_mean(nearest: Option<&'static str>) -> String {
 
 /// The kinds of scopes, as the end of a sentence.
 pub fn levels(allowed: &[Level]) -> String {
-    let said = |level: &Level| match level {
+    let label = |level: &Level| match level {
         Level::Cell => "the cell",
         Level::Zone => "a zone",
         Level::Role => "a role",
         Level::Node => "a node",
     };
-    let all: Vec<&str> = allowed.iter().map(said).collect();
+    let all: Vec<&str> = allowed.iter().map(label).collect();
     match all.split_last() {
         Some((last, [])) => (*last).to_owned(),
         Some((last, rest)) => format!("{} or {last}", rest.join(", ")),
@@ -135,60 +136,64 @@ pub fn levels(allowed: &[Level]) -> String {
 /// The author and time of a change.
 #[derive(Clone, Debug)]
 pub struct Stamp {
-    /// Who.
-    pub who: String,
-    /// When.
+    /// The author.
+    pub author: String,
+    /// The time.
     pub at: Wall,
-    /// Drawn for this change.
+    /// A random token for this change.
     pub token: [u8; 16],
 }
 
-/// What to do.
+/// The plan for a change.
 #[derive(Debug)]
-pub(crate) enum Planned {
-    /// Nothing: everything is so already.
+pub(crate) enum ChangePlan {
+    /// No change is needed.
     Nothing(Document),
     /// Commit this.
     Write { txn: Txn, lines: Vec<Line> },
 }
 
-/// The result of planning a wish.
-pub(crate) type Looked = Result<Result<Planned, Refusal>, DecodeError>;
+/// The result of planning a change request.
+pub(crate) type PlanResult = Result<Result<ChangePlan, Refusal>, DecodeError>;
 
-/// Plans `wish` in the state that `reader` shows.
-pub(crate) fn plan(reader: &Reader<'_>, wish: &Wish, stamp: &Stamp) -> Looked {
+/// Plans `request` in the state that `reader` shows.
+pub(crate) fn plan(reader: &Reader<'_>, request: &ChangeRequest, stamp: &Stamp) -> PlanResult {
     let document = source::document(reader);
-    let target = match target(reader, &document, wish)? {
+    let target = match target(reader, &document, request)? {
         Ok(target) => target,
         Err(refusal) => return Ok(Err(refusal)),
     };
     let lines = difference(&document.values, &target);
     if lines.is_empty() {
-        return Ok(Ok(Planned::Nothing(document)));
+        return Ok(Ok(ChangePlan::Nothing(document)));
     }
     // If there are too many values already (set by another release), their number may be reduced.
     if target.len() > VALUES_MAX && target.len() > document.values.len() {
         return Ok(Err(Refusal::TooMany));
     }
-    let rolled_back_to = match wish {
-        Wish::RollBack(wanted) if lines.len() > LINES_MAX => {
+    let rolled_back_to = match request {
+        ChangeRequest::RollBack(wanted) if lines.len() > LINES_MAX => {
             return Ok(Err(Refusal::TooLarge { wanted: *wanted, lines: lines.len() }));
         }
-        Wish::RollBack(wanted) => Some(*wanted),
-        Wish::Set(..) | Wish::Unset(_) => None,
+        ChangeRequest::RollBack(wanted) => Some(*wanted),
+        ChangeRequest::Set(..) | ChangeRequest::Unset(_) => None,
     };
     write(reader, lines, rolled_back_to, stamp).map(Ok)
 }
 
-/// All values after `wish`.
-fn target(reader: &Reader<'_>, document: &Document, wish: &Wish) -> Result<Result<Values, Refusal>, DecodeError> {
+/// All values after `request`.
+fn target(
+    reader: &Reader<'_>,
+    document: &Document,
+    request: &ChangeRequest,
+) -> Result<Result<Values, Refusal>, DecodeError> {
     let mut values = document.values.clone();
-    match wish {
-        Wish::Set(slot, text) => match check(slot, text) {
-            Ok(held) => drop(values.insert(slot.clone(), held)),
+    match request {
+        ChangeRequest::Set(slot, text) => match check(slot, text) {
+            Ok(configured) => drop(values.insert(slot.clone(), configured)),
             Err(refusal) => return Ok(Err(refusal)),
         },
-        Wish::Unset(slot) => {
+        ChangeRequest::Unset(slot) => {
             // A key that this release does not know can be removed at its scope, by its exact name.
             if values.remove(slot).is_none()
                 && let Err(refusal) = check_slot(slot)
@@ -196,20 +201,20 @@ fn target(reader: &Reader<'_>, document: &Document, wish: &Wish) -> Result<Resul
                 return Ok(Err(refusal));
             }
         }
-        Wish::RollBack(wanted) => return earlier(reader, values, *wanted),
+        ChangeRequest::RollBack(wanted) => return earlier(reader, values, *wanted),
     }
     Ok(Ok(values))
 }
 
 /// Whether `text` can be set in `slot`; the value in its canonical form.
-pub fn check(slot: &Slot, text: &str) -> Result<Held, Refusal> {
+pub fn check(slot: &Slot, text: &str) -> Result<StoredValue, Refusal> {
     let spec = check_slot(slot)?;
     let value = spec.kind.parse(text).ok_or_else(|| Refusal::BadValue {
         key: spec.name,
         text: text.to_owned(),
         allowed: spec.kind.allowed(),
     })?;
-    Ok(Held { schema: spec.schema, text: spec.kind.write(&value) })
+    Ok(StoredValue { schema: spec.schema, text: spec.kind.write(&value) })
 }
 
 /// The key of this name.
@@ -225,7 +230,7 @@ fn check_slot(slot: &Slot) -> Result<&'static Spec, Refusal> {
         let scope = level.map_or_else(|| slot.scope.to_string(), |level| levels(&[level]));
         return Err(Refusal::WrongScope { key: spec.name, scope, allowed: spec.levels });
     }
-    if !slot.scope.is_named_well() {
+    if !slot.scope.has_valid_name() {
         return Err(Refusal::BadName { scope: slot.scope.to_string() });
     }
     Ok(spec)
@@ -246,7 +251,7 @@ fn earlier(reader: &Reader<'_>, mut values: Values, wanted: u64) -> Result<Resul
     let lines: Vec<Line> = later.flat_map(|(change, _)| change.lines).collect();
     for line in lines.into_iter().rev() {
         match line.old {
-            Some(held) => drop(values.insert(line.slot, held)),
+            Some(configured) => drop(values.insert(line.slot, configured)),
             None => drop(values.remove(&line.slot)),
         }
     }
@@ -259,14 +264,14 @@ fn head(reader: &Reader<'_>) -> Result<(Head, Option<Revision>), DecodeError> {
 }
 
 fn difference(present: &Values, target: &Values) -> Vec<Line> {
-    let changed = target.iter().filter(|(slot, held)| present.get(slot) != Some(held));
+    let changed = target.iter().filter(|(slot, configured)| present.get(slot) != Some(configured));
     let gone = present.iter().filter(|(slot, _)| !target.contains_key(slot));
-    let changed = changed.map(|(slot, held)| Line {
+    let changed = changed.map(|(slot, configured)| Line {
         slot: slot.clone(),
         old: present.get(slot).cloned(),
-        new: Some(held.clone()),
+        new: Some(configured.clone()),
     });
-    let gone = gone.map(|(slot, held)| Line { slot: slot.clone(), old: Some(held.clone()), new: None });
+    let gone = gone.map(|(slot, configured)| Line { slot: slot.clone(), old: Some(configured.clone()), new: None });
     changed.chain(gone).collect()
 }
 
@@ -275,7 +280,7 @@ fn write(
     lines: Vec<Line>,
     rolled_back_to: Option<u64>,
     stamp: &Stamp,
-) -> Result<Planned, DecodeError> {
+) -> Result<ChangePlan, DecodeError> {
     let (head, at) = head(reader)?;
     let number = head.changes.saturating_add(1);
     let mut txn = Txn::new();
@@ -294,22 +299,22 @@ fn write(
     };
     for line in &lines {
         match &line.new {
-            Some(held) => {
-                let set = Set { slot: line.slot.clone(), held: held.clone() };
+            Some(configured) => {
+                let set = ValueRecord { slot: line.slot.clone(), configured: configured.clone() };
                 txn.put(set.key(), set.encode());
             }
-            None => drop(txn.delete(Set::key_of(&line.slot))),
+            None => drop(txn.delete(ValueRecord::key_of(&line.slot))),
         }
     }
     let change = Change {
         number,
         at: stamp.at,
-        who: stamp.who.clone(),
+        author: stamp.author.clone(),
         lines: lines.clone(),
         rolled_back_to,
         token: stamp.token,
-        made: None,
+        original_revision: None,
     };
     txn.put(change.key(), change.encode());
-    Ok(Planned::Write { txn, lines })
+    Ok(ChangePlan::Write { txn, lines })
 }

@@ -1,4 +1,4 @@
-//! Pools of Ceph that a key names.
+//! A configuration value that lists Ceph pools.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,12 +9,12 @@ use crate::document::{self, Layers};
 use crate::key::Typed;
 use crate::keys;
 use crate::physnets::is_plain;
-use crate::scope::Place;
+use crate::scope::ConfigLocation;
 use crate::source;
 
-/// The most characters of a pool's name here.
+/// The maximum length of a pool's name here.
 const NAME_MAX: usize = 64;
-/// What stands for the disks of hosts where a pool could.
+/// The reserved pool name for the hosts' local disks.
 pub const LOCAL: &str = "local";
 
 /// Names of pools: `volumes, archive`.
@@ -59,20 +59,20 @@ impl fmt::Display for Pools {
 pub fn known(reader: &Reader<'_>) -> BTreeSet<String> {
     let values = source::document(reader).values;
     let of_key = values.iter().filter(|(slot, _)| slot.key == keys::POOLS.spec().name);
-    let understood = of_key.filter_map(|(slot, held)| document::understand(slot, held).ok());
+    let understood = of_key.filter_map(|(slot, configured)| document::understand(slot, configured).ok());
     understood.filter_map(|(_, value)| Pools::from_value(&value)).flat_map(Pools::into_names).collect()
 }
 
-/// The pools that the node at `place` reaches.
-pub fn at(reader: &Reader<'_>, place: &Place) -> Pools {
+/// The pools that the node at `location` can access.
+pub fn at(reader: &Reader<'_>, location: &ConfigLocation) -> Pools {
     let layers = Layers::of(&source::document(reader));
-    Pools::from_value(&layers.winner(keys::POOLS.spec(), place).0).unwrap_or_default()
+    Pools::from_value(&layers.winner(keys::POOLS.spec(), location).0).unwrap_or_default()
 }
 
-/// The pool of new volumes whose type does not say where they are; nothing: the disks of hosts.
-pub fn usual(reader: &Reader<'_>) -> Option<String> {
+/// The default pool for new volumes whose type names no backend; `None`: the hosts' local disks.
+pub fn default_pool(reader: &Reader<'_>) -> Option<String> {
     let layers = Layers::of(&source::document(reader));
-    let named = Pools::from_value(&layers.winner(keys::USUAL_POOL.spec(), &Place::default()).0);
+    let named = Pools::from_value(&layers.winner(keys::DEFAULT_POOL.spec(), &ConfigLocation::default()).0);
     named.unwrap_or_default().0.into_iter().next()
 }
 

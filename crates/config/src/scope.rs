@@ -5,7 +5,7 @@ use std::fmt;
 
 use pki::Role;
 
-/// The most bytes of a zone's or node's name.
+/// The maximum length of a zone's or node's name in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 
 /// A kind of scope, from the widest to the most specific.
@@ -13,9 +13,9 @@ pub const NAME_BYTES_MAX: usize = 255;
 pub enum Level {
     /// Everything.
     Cell,
-    /// What is in one availability zone.
+    /// One availability zone.
     Zone,
-    /// The processes that play one role.
+    /// The processes with one role.
     Role,
     /// One node.
     Node,
@@ -38,9 +38,9 @@ impl Level {
 pub enum Scope {
     /// For everything.
     Cell,
-    /// For what is in this availability zone.
+    /// For this availability zone.
     Zone(String),
-    /// For the processes that play this role.
+    /// For the processes with this role.
     Role(Role),
     /// For this node.
     Node(String),
@@ -73,7 +73,7 @@ impl Scope {
     }
 
     /// Whether its name is valid.
-    pub fn is_named_well(&self) -> bool {
+    pub fn has_valid_name(&self) -> bool {
         match self {
             Scope::Cell | Scope::Role(_) => true,
             Scope::Zone(name) | Scope::Node(name) => {
@@ -96,18 +96,19 @@ impl fmt::Display for Scope {
     }
 }
 
-/// The place of a process, or of a node that another process decides about.
+/// The zone, roles and node for which values are resolved: those of a process, or of a node that another process
+/// decides about.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct ConfigLocation {
     /// Its availability zone.
     pub zone: Option<String>,
-    /// The roles that it plays.
+    /// Its roles.
     pub roles: BTreeSet<Role>,
     /// The node that it is, or that it exclusively serves.
     pub node: Option<String>,
 }
 
-impl Place {
+impl ConfigLocation {
     /// The scopes that cover it, the most specific first: node, role, zone, cell. Several roles count in the order of [`Role`],
     /// so for a process with all of them a value for `control` has priority over one for a part of it.
     pub fn scopes(&self) -> impl Iterator<Item = Scope> {
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_of_a_scope_is_read_again() {
+    fn scope_round_trips_through_text() {
         let all = [
             (Scope::Cell, "cell"),
             (Scope::Zone("a b".into()), "zone/a b"),
@@ -139,8 +140,9 @@ mod tests {
 
     #[test]
     fn the_most_specific_comes_first() {
-        let place = Place { zone: Some("z".into()), roles: [Role::Api, Role::Control].into(), node: Some("n".into()) };
-        let all: Vec<String> = place.scopes().map(|scope| scope.to_string()).collect();
+        let location =
+            ConfigLocation { zone: Some("z".into()), roles: [Role::Api, Role::Control].into(), node: Some("n".into()) };
+        let all: Vec<String> = location.scopes().map(|scope| scope.to_string()).collect();
         assert_eq!(all, ["node/n", "role/control", "role/api", "zone/z", "cell"]);
     }
 }

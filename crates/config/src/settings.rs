@@ -1,8 +1,7 @@
-//! The configuration that a process uses: the newest document that it has received, as it applies at its own place.
+//! The configuration that a process uses: the newest document that it has received, resolved for its own location.
 //!
-//! Read a value at the moment at which it is needed, and do not keep it. Code that must react to a change uses
-//! [`Settings::changed`] or [`Settings::follow`].
-//! [`Settings::changed`], or is called by [`Settings::follow`]. Nobody reads a value once and keeps it.
+//! Read a value when it is needed, and do not cache it. Code that must react to a change uses [`Settings::changed`] or
+//! [`Settings::follow`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,12 +13,12 @@ use world::World;
 
 use crate::document::{Document, Layers};
 use crate::key::{Key, Typed};
-use crate::scope::Place;
+use crate::scope::ConfigLocation;
 
 /// The configuration of a process. Share it in an [`Arc`].
 pub struct Settings {
-    place: Place,
-    running: RwLock<Running>,
+    location: ConfigLocation,
+    running: RwLock<ActiveConfig>,
     /// The newest revision that is known to exist, here or elsewhere.
     known: Mutex<u64>,
     changed: Notify,
@@ -27,16 +26,16 @@ pub struct Settings {
 }
 
 #[derive(Default)]
-struct Running {
+struct ActiveConfig {
     document: Arc<Document>,
     layers: Layers,
 }
 
 impl Settings {
-    /// For a process at `place`. It uses the defaults until it receives a document.
-    pub fn new(place: Place) -> Arc<Settings> {
+    /// For a process at `location`. It uses the defaults until it receives a document.
+    pub fn new(location: ConfigLocation) -> Arc<Settings> {
         Arc::new(Settings {
-            place,
+            location,
             running: RwLock::default(),
             known: Mutex::new(0),
             changed: Notify::new(),
@@ -44,20 +43,20 @@ impl Settings {
         })
     }
 
-    /// The defaults, for code without a place.
+    /// The defaults, for code without a location.
     pub fn defaults() -> Arc<Settings> {
-        Settings::new(Place::default())
+        Settings::new(ConfigLocation::default())
     }
 
     /// Where the process is.
-    pub fn place(&self) -> &Place {
-        &self.place
+    pub fn location(&self) -> &ConfigLocation {
+        &self.location
     }
 
     /// Uses `document` from now on, unless the present one is as new; returns whether it does.
     pub fn take(&self, document: Document) -> bool {
         let (revision, layers) = (document.revision, Layers::of(&document));
-        let fresh = Running { document: Arc::new(document), layers };
+        let fresh = ActiveConfig { document: Arc::new(document), layers };
         let mut running = self.running.write();
         if running.document.revision >= revision {
             return false;
@@ -71,14 +70,14 @@ impl Settings {
 
     /// The value for this process.
     pub fn get<T: Typed>(&self, key: &Key<T>) -> T {
-        self.get_at(key, &self.place)
+        self.get_at(key, &self.location)
     }
 
-    /// The value at `place`: for decisions about something that is elsewhere.
-    pub fn get_at<T: Typed>(&self, key: &Key<T>, place: &Place) -> T {
+    /// The value at `location`, for decisions about another node or zone.
+    pub fn get_at<T: Typed>(&self, key: &Key<T>, location: &ConfigLocation) -> T {
         let running = self.running.read();
-        let (value, _) = running.layers.winner(key.spec(), place);
-        T::from_value(&value).expect("the shape of a key makes values of its type only")
+        let (value, _) = running.layers.winner(key.spec(), location);
+        T::from_value(&value).expect("a key's shape produces only values of its type")
     }
 
     /// The revision of the present document; 0: the defaults.
@@ -156,13 +155,17 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::document::{Held, Slot};
+    use crate::document::{Slot, StoredValue};
     use crate::keys;
     use crate::scope::Scope;
 
     fn document(revision: u64, calls: &str) -> Document {
         let slot = Slot { key: "rpc.calls_max".into(), scope: Scope::Cell };
-        Document { revision, values: [(slot, Held { schema: 1, text: calls.into() })].into(), ..Document::default() }
+        Document {
+            revision,
+            values: [(slot, StoredValue { schema: 1, text: calls.into() })].into(),
+            ..Document::default()
+        }
     }
 
     #[test]
@@ -180,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_behind_wants_the_newer_one_until_it_has_it() {
+    fn stale_settings_wait_for_the_newer_revision() {
         let settings = Settings::defaults();
         let mut waiting = Box::pin(settings.wanted());
         assert_eq!(waiting.as_mut().now_or_never(), None);

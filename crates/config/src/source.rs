@@ -5,14 +5,14 @@ use std::sync::Arc;
 use store::{DecodeError, Reader, Record, Revision, View};
 
 use crate::document::Document;
-use crate::stored::{Change, Head, Set};
+use crate::stored::{Change, Head, ValueRecord};
 
 /// All values and revoked keys in the state that `reader` shows. A record that this release cannot read is left out, and stays
 /// unchanged.
 pub fn document(reader: &Reader<'_>) -> Document {
     reader.skip_unreadable();
-    let values = reader.all::<Set>().filter_map(|found| match found {
-        Ok((set, _)) => Some((set.slot, set.held)),
+    let values = reader.all::<ValueRecord>().filter_map(|found| match found {
+        Ok((set, _)) => Some((set.slot, set.configured)),
         Err(error) => {
             tracing::warn!(%error, "cannot read a configured value; it is not applied");
             None
@@ -25,11 +25,11 @@ pub fn document(reader: &Reader<'_>) -> Document {
 
 /// The history, the oldest change first, each with its revision.
 pub fn history(reader: &Reader<'_>) -> Result<Vec<(Change, Revision)>, DecodeError> {
-    let made = |(change, modified): (Change, Revision)| {
+    let with_revision = |(change, modified): (Change, Revision)| {
         let revision = change.revision(modified);
         (change, revision)
     };
-    reader.all::<Change>().map(|found| found.map(made)).collect()
+    reader.all::<Change>().map(|found| found.map(with_revision)).collect()
 }
 
 /// The oldest revision that can be restored.
@@ -46,13 +46,13 @@ fn revision(reader: &Reader<'_>) -> Revision {
 pub struct Source {
     view: Arc<View>,
     /// The revision that was returned last.
-    told: Option<Revision>,
+    last_returned: Option<Revision>,
 }
 
 impl Source {
     /// Begins with the view's present state.
     pub fn new(view: &Arc<View>) -> Source {
-        Source { view: Arc::clone(view), told: None }
+        Source { view: Arc::clone(view), last_returned: None }
     }
 
     /// Returns the present configuration the first time, then each newer one; if there were several meanwhile, only the newest.
@@ -60,9 +60,9 @@ impl Source {
     pub async fn next(&mut self) -> Document {
         loop {
             let (seen, now) = self.view.peek(|reader| (reader.revision(), revision(reader)));
-            if self.told.is_none_or(|told| now > told) {
+            if self.last_returned.is_none_or(|last_returned| now > last_returned) {
                 let document = self.view.peek(document);
-                self.told = Some(Revision::from_u64(document.revision));
+                self.last_returned = Some(Revision::from_u64(document.revision));
                 return document;
             }
             self.view.advanced(seen).await;

@@ -1,11 +1,11 @@
-//! The tables: values, the head, and the history. The one place that knows both forms.
+//! The tables: values, the head, and the history. Only this module converts between their stored and in-memory forms.
 
 use bytes::Bytes;
 use proto::config::state::v1 as stored;
 use store::{About, Entry, Key, Record, Revision, WrittenBy};
 use world::Wall;
 
-use crate::document::{Held, Slot};
+use crate::document::{Slot, StoredValue};
 use crate::scope::Scope;
 
 /// The prefix of all records of the configuration.
@@ -13,14 +13,14 @@ pub const PREFIX: &str = "config/";
 
 /// A value that is set. The change that unsets it removes this record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Set {
+pub(crate) struct ValueRecord {
     pub(crate) slot: Slot,
-    pub(crate) held: Held,
+    pub(crate) configured: StoredValue,
 }
 
-impl Record for Set {
+impl Record for ValueRecord {
     const TABLE: &'static str = "config/value/";
-    const ABOUT: About<Set> = About::new("configuration value", WrittenBy::Cell);
+    const ABOUT: About<ValueRecord> = About::new("configuration value", WrittenBy::Cell);
     type Stored = stored::Value;
 
     fn id(&self) -> String {
@@ -31,14 +31,14 @@ impl Record for Set {
         stored::Value {
             key: self.slot.key.clone(),
             scope: self.slot.scope.to_string(),
-            schema: self.held.schema,
-            text: self.held.text.clone(),
+            schema: self.configured.schema,
+            text: self.configured.text.clone(),
         }
     }
 
-    fn from_stored(stored: stored::Value) -> Result<Set, String> {
+    fn from_stored(stored: stored::Value) -> Result<ValueRecord, String> {
         let slot = Slot { key: stored.key, scope: Scope::from_text(&stored.scope) };
-        Ok(Set { slot, held: Held { schema: stored.schema, text: stored.text } })
+        Ok(ValueRecord { slot, configured: StoredValue { schema: stored.schema, text: stored.text } })
     }
 }
 
@@ -78,12 +78,12 @@ impl Record for Head {
 /// One value's change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// The place of the value.
+    /// The key and scope of the value.
     pub slot: Slot,
     /// The old value.
-    pub old: Option<Held>,
+    pub old: Option<StoredValue>,
     /// The new value.
-    pub new: Option<Held>,
+    pub new: Option<StoredValue>,
 }
 
 /// A change of the configuration. Its revision is that of its record (in the store in which it was made), which is written
@@ -92,18 +92,18 @@ pub struct Line {
 pub struct Change {
     /// Its number.
     pub number: u64,
-    /// When, by the clock of the process that made it; for people.
+    /// When, by the clock of the process that made it; informational only.
     pub at: Wall,
-    /// The person who asked for it.
-    pub who: String,
-    /// What it changed.
+    /// The author.
+    pub author: String,
+    /// The changed values.
     pub lines: Vec<Line>,
     /// The revision that it restored, if it is a rollback.
     pub rolled_back_to: Option<u64>,
-    /// Drawn for it, so that its writer can recognize it.
+    /// A random token by which its writer recognizes it.
     pub token: [u8; 16],
     /// The revision at which it was made, if that was in another store: a copy of the store has revisions of its own.
-    pub made: Option<Revision>,
+    pub original_revision: Option<Revision>,
 }
 
 impl Record for Change {
@@ -116,39 +116,41 @@ impl Record for Change {
     }
 
     fn to_stored(&self) -> stored::Change {
-        let held = |held: &Held| stored::Held { schema: held.schema, text: held.text.clone() };
+        let configured =
+            |configured: &StoredValue| stored::StoredValue { schema: configured.schema, text: configured.text.clone() };
         let line = |line: &Line| stored::Line {
             key: line.slot.key.clone(),
             scope: line.slot.scope.to_string(),
-            old: line.old.as_ref().map(held),
-            new: line.new.as_ref().map(held),
+            old: line.old.as_ref().map(configured),
+            new: line.new.as_ref().map(configured),
         };
         stored::Change {
             number: self.number,
             at_us: self.at.as_micros(),
-            who: self.who.clone(),
+            author: self.author.clone(),
             lines: self.lines.iter().map(line).collect(),
             rolled_back_to: self.rolled_back_to,
             token: Bytes::copy_from_slice(&self.token),
-            made: self.made.map(Revision::as_u64),
+            original_revision: self.original_revision.map(Revision::as_u64),
         }
     }
 
     fn from_stored(stored: stored::Change) -> Result<Change, String> {
-        let held = |held: stored::Held| Held { schema: held.schema, text: held.text };
+        let configured =
+            |configured: stored::StoredValue| StoredValue { schema: configured.schema, text: configured.text };
         let line = |line: stored::Line| Line {
             slot: Slot { key: line.key, scope: Scope::from_text(&line.scope) },
-            old: line.old.map(held),
-            new: line.new.map(held),
+            old: line.old.map(configured),
+            new: line.new.map(configured),
         };
         Ok(Change {
             number: stored.number,
             at: Wall::from_micros(stored.at_us),
-            who: stored.who,
+            author: stored.author,
             lines: stored.lines.into_iter().map(line).collect(),
             rolled_back_to: stored.rolled_back_to,
             token: stored.token.as_ref().try_into().map_err(|_| "its token is not 16 bytes".to_owned())?,
-            made: stored.made.map(Revision::from_u64),
+            original_revision: stored.original_revision.map(Revision::from_u64),
         })
     }
 }
@@ -161,7 +163,7 @@ impl Change {
 
     /// Its revision, given that of its record.
     pub(crate) fn revision(&self, modified: Revision) -> Revision {
-        self.made.unwrap_or(modified)
+        self.original_revision.unwrap_or(modified)
     }
 }
 
@@ -177,7 +179,7 @@ pub fn carry(key: &Key, entry: &Entry) -> Result<Option<Bytes>, String> {
     let read = Change::decode_entry(entry);
     let (change, modified) = read.map_err(|error| format!("the configuration change {key} cannot be read: {error}"))?;
     let made = Some(change.revision(modified));
-    Ok(Some(Change { made, ..change }.encode()))
+    Ok(Some(Change { original_revision: made, ..change }.encode()))
 }
 
 #[cfg(test)]
@@ -185,24 +187,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_stored_is_read_again() {
+    fn records_round_trip() {
         let slot = Slot { key: "k".into(), scope: Scope::Node("n".into()) };
-        let held = Held { schema: 3, text: "höre".into() };
-        let set = Set { slot: slot.clone(), held: held.clone() };
-        assert_eq!(Set::decode(&set.encode()), Ok(set));
+        let configured = StoredValue { schema: 3, text: "höre".into() };
+        let set = ValueRecord { slot: slot.clone(), configured: configured.clone() };
+        assert_eq!(ValueRecord::decode(&set.encode()), Ok(set));
         let head = Head { changes: 7, forgotten: Revision::from_u64(5) };
         assert_eq!(Head::decode(&head.encode()), Ok(head));
         let change = Change {
             number: 8,
             at: Wall::from_micros(9),
-            who: "operator/admin".into(),
+            author: "operator/admin".into(),
             lines: vec![
-                Line { slot: slot.clone(), old: None, new: Some(held.clone()) },
-                Line { slot, old: Some(held), new: None },
+                Line { slot: slot.clone(), old: None, new: Some(configured.clone()) },
+                Line { slot, old: Some(configured), new: None },
             ],
             rolled_back_to: Some(0),
             token: [4; 16],
-            made: Some(Revision::from_u64(6)),
+            original_revision: Some(Revision::from_u64(6)),
         };
         assert_eq!(Change::decode(&change.encode()), Ok(change));
     }

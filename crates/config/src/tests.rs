@@ -8,13 +8,13 @@ use proptest::prelude::*;
 use store::{Key, Record, Store, Txn, View};
 use world::World;
 
-use crate::Changed;
+use crate::ChangeOutcome;
 use crate::change::{Error, change};
-use crate::document::{Document, Held, Slot};
-use crate::plan::{HISTORY_MAX, LINES_MAX, Wish};
+use crate::document::{Document, Slot, StoredValue};
+use crate::plan::{ChangeRequest, HISTORY_MAX, LINES_MAX};
 use crate::scope::Scope;
 use crate::source::{self, Source};
-use crate::stored::{Change, Set};
+use crate::stored::{Change, ValueRecord};
 
 struct Cell {
     world: World,
@@ -36,20 +36,20 @@ fn slot(key: &str, scope: &str) -> Slot {
 }
 
 impl Cell {
-    async fn wish(&self, wish: Wish) -> Result<Changed, Error> {
-        change(&self.world, &self.view, "operator/admin", &wish).await
+    async fn submit(&self, request: ChangeRequest) -> Result<ChangeOutcome, Error> {
+        change(&self.world, &self.view, "operator/admin", &request).await
     }
 
     async fn set(&self, key: &str, scope: &str, text: &str) -> Result<u64, Error> {
-        self.wish(Wish::Set(slot(key, scope), text.into())).await.map(|changed| changed.revision)
+        self.submit(ChangeRequest::Set(slot(key, scope), text.into())).await.map(|changed| changed.revision)
     }
 
     async fn unset(&self, key: &str, scope: &str) -> Result<u64, Error> {
-        self.wish(Wish::Unset(slot(key, scope))).await.map(|changed| changed.revision)
+        self.submit(ChangeRequest::Unset(slot(key, scope))).await.map(|changed| changed.revision)
     }
 
     async fn back(&self, revision: u64) -> Result<u64, Error> {
-        self.wish(Wish::RollBack(revision)).await.map(|changed| changed.revision)
+        self.submit(ChangeRequest::RollBack(revision)).await.map(|changed| changed.revision)
     }
 
     fn document(&self) -> Document {
@@ -58,7 +58,7 @@ impl Cell {
 
     /// All values, as `key@scope=value`.
     fn shown(&self) -> Vec<String> {
-        self.document().values.iter().map(|(slot, held)| format!("{slot}={}", held.text)).collect()
+        self.document().values.iter().map(|(slot, configured)| format!("{slot}={}", configured.text)).collect()
     }
 
     fn history(&self) -> Vec<(Change, u64)> {
@@ -66,8 +66,8 @@ impl Cell {
         history.into_iter().map(|(change, revision)| (change, revision.as_u64())).collect()
     }
 
-    /// Writes something else than configuration.
-    async fn elsewhere(&self, name: &str) -> u64 {
+    /// Writes a key outside the configuration.
+    async fn write_other_key(&self, name: &str) -> u64 {
         let mut txn = Txn::new();
         txn.create(Key::from(name), "x");
         let revision = self.view.store().commit(txn).await.unwrap();
@@ -80,12 +80,12 @@ impl Cell {
 fn refused(result: Result<u64, Error>, parts: &[&str]) {
     let error = result.expect_err("refused");
     assert!(matches!(error, Error::Refused(_)), "{error:?}");
-    let said = error.to_string();
-    assert!(parts.iter().all(|part| said.contains(part)), "{said}");
+    let message = error.to_string();
+    assert!(parts.iter().all(|part| message.contains(part)), "{message}");
 }
 
 #[test]
-fn a_refusal_says_what_is_allowed_and_changes_nothing() {
+fn refusal_lists_allowed_values_and_changes_nothing() {
     world_sim::run(async {
         let cell = cell().await;
         let tries: [(&str, &str, &str, &[&str]); 10] = [
@@ -104,17 +104,17 @@ fn a_refusal_says_what_is_allowed_and_changes_nothing() {
             refused(cell.set(key, scope, text).await, parts);
         }
         refused(cell.unset("colour", "cell").await, &["no key"]);
-        refused(cell.back(7).await, &["revision 7 is still to come", "the store is at 0"]);
+        refused(cell.back(7).await, &["revision 7 does not exist yet", "the store is at 0"]);
         assert_eq!((cell.document(), cell.history()), (Document::default(), Vec::new()));
     });
 }
 
 #[test]
-fn a_change_is_remembered_and_what_is_so_already_is_none() {
+fn history_records_changes_but_not_no_ops() {
     world_sim::run(async {
         let cell = cell().await;
         let first = cell.set("compute.vcpu_ratio", "cell", "8.0").await.unwrap();
-        cell.elsewhere("a").await;
+        cell.write_other_key("a").await;
         assert_eq!(cell.document().revision, first, "other writes do not move it");
         assert_eq!(cell.set("compute.vcpu_ratio", "cell", "8").await.unwrap(), first);
         assert_eq!(cell.unset("compute.vcpu_ratio", "node/n1").await.unwrap(), first);
@@ -126,22 +126,22 @@ fn a_change_is_remembered_and_what_is_so_already_is_none() {
         let revisions: Vec<u64> = history.iter().map(|(_, revision)| *revision).collect();
         assert_eq!(revisions, [first, second, third]);
         let (last, _) = &history[2];
-        assert_eq!((last.number, last.who.as_str(), last.rolled_back_to), (3, "operator/admin", None));
+        assert_eq!((last.number, last.author.as_str(), last.rolled_back_to), (3, "operator/admin", None));
         let line = &last.lines[0];
         assert_eq!((line.slot.to_string().as_str(), &line.new), ("compute.vcpu_ratio@cell", &None));
-        assert_eq!(line.old, Some(Held { schema: 1, text: "8".into() }));
-        let told = crate::wire::decode(&crate::wire::encode(&cell.document()));
-        assert_eq!(told, Ok(cell.document()));
+        assert_eq!(line.old, Some(StoredValue { schema: 1, text: "8".into() }));
+        let received = crate::wire::decode(&crate::wire::encode(&cell.document()));
+        assert_eq!(received, Ok(cell.document()));
     });
 }
 
 #[test]
-fn a_rollback_restores_what_was_and_is_a_change_itself() {
+fn rollback_restores_values_as_a_new_change() {
     world_sim::run(async {
         let cell = cell().await;
         cell.set("rpc.calls_max", "cell", "100").await.unwrap();
         let then = cell.set("rpc.calls_max", "role/api", "200").await.unwrap();
-        let between = cell.elsewhere("a").await;
+        let between = cell.write_other_key("a").await;
         let before = cell.shown();
         cell.set("rpc.calls_max", "cell", "300").await.unwrap();
         cell.unset("rpc.calls_max", "role/api").await.unwrap();
@@ -153,7 +153,7 @@ fn a_rollback_restores_what_was_and_is_a_change_itself() {
         assert_eq!((cell.shown(), cell.document().revision), (before.clone(), rolled));
         let (change, _) = cell.history().pop().unwrap();
         assert_eq!((change.rolled_back_to, change.lines.len()), (Some(between), 3));
-        assert_eq!(cell.back(then).await.unwrap(), rolled, "it is so already");
+        assert_eq!(cell.back(then).await.unwrap(), rolled, "nothing has to change");
         cell.back(newest).await.unwrap();
         assert_eq!(cell.shown(), after, "a rollback is rolled back as any other change");
         cell.back(0).await.unwrap();
@@ -162,7 +162,7 @@ fn a_rollback_restores_what_was_and_is_a_change_itself() {
 }
 
 #[test]
-fn the_history_is_bounded_and_a_rollback_beyond_it_is_refused() {
+fn rollback_past_the_bounded_history_is_refused() {
     world_sim::run(async {
         let cell = cell().await;
         let mut revisions = Vec::new();
@@ -179,7 +179,7 @@ fn the_history_is_bounded_and_a_rollback_beyond_it_is_refused() {
 }
 
 #[test]
-fn a_rollback_that_no_transaction_holds_is_refused_whole() {
+fn oversized_rollback_is_refused_entirely() {
     world_sim::run(async {
         let cell = cell().await;
         for number in 0..LINES_MAX {
@@ -197,12 +197,12 @@ fn a_rollback_that_no_transaction_holds_is_refused_whole() {
 }
 
 #[test]
-fn what_another_release_wrote_is_kept_shown_and_can_be_removed() {
+fn unknown_values_are_retained_and_removable() {
     world_sim::run(async {
         let cell = cell().await;
         let mut txn = Txn::new();
         for (key, scope) in [("rpc.calls_max", "cell"), ("rpc.colour", "planet/mars")] {
-            let set = Set { slot: slot(key, scope), held: Held { schema: 9, text: "red".into() } };
+            let set = ValueRecord { slot: slot(key, scope), configured: StoredValue { schema: 9, text: "red".into() } };
             txn.create(set.key(), set.encode());
         }
         let revision = cell.view.store().commit(txn).await.unwrap();
@@ -220,17 +220,17 @@ fn what_another_release_wrote_is_kept_shown_and_can_be_removed() {
 }
 
 #[test]
-fn a_source_tells_every_newest_document_and_nothing_else() {
+fn source_returns_only_the_newest_document() {
     world_sim::run(async {
         let cell = cell().await;
         let mut source = Source::new(&cell.view);
         assert_eq!(source.next().await, Document::default());
-        cell.elsewhere("a").await;
+        cell.write_other_key("a").await;
         assert_eq!(source.next().now_or_never(), None);
         cell.set("log.level", "cell", "debug").await.unwrap();
         let newest = cell.set("log.level", "cell", "warn").await.unwrap();
-        let told = source.next().await;
-        assert_eq!((told.revision, told), (newest, cell.document()));
+        let received = source.next().await;
+        assert_eq!((received.revision, received), (newest, cell.document()));
         assert_eq!(source.next().now_or_never(), None);
     });
 }
@@ -238,8 +238,9 @@ fn a_source_tells_every_newest_document_and_nothing_else() {
 #[test]
 fn an_unknown_outcome_is_decided_by_committing_again() {
     world_sim::run(async {
-        let cell = over(|world| Arc::new(store::double::Forgetful::new(Arc::new(store::memory::open(world))))).await;
-        let changed = cell.wish(Wish::Set(slot("log.level", "cell"), "debug".into())).await.unwrap();
+        let cell =
+            over(|world| Arc::new(store::double::ForgetfulStore::new(Arc::new(store::memory::open(world))))).await;
+        let changed = cell.submit(ChangeRequest::Set(slot("log.level", "cell"), "debug".into())).await.unwrap();
         assert_eq!((changed.lines.len(), changed.revision), (1, cell.document().revision));
         cell.unset("log.level", "cell").await.unwrap();
         cell.back(changed.revision).await.unwrap();
@@ -261,57 +262,57 @@ fn changes_that_race_all_happen_once() {
 }
 
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     Set(u8, u8),
     Unset(u8),
     Back(prop::sample::Index),
     Elsewhere,
 }
 
-fn acts() -> impl Strategy<Value = Vec<Act>> {
-    let act = prop_oneof![
-        4 => (0..4_u8, 0..3_u8).prop_map(|(place, value)| Act::Set(place, value)),
-        2 => (0..4_u8).prop_map(Act::Unset),
-        1 => any::<prop::sample::Index>().prop_map(Act::Back),
-        1 => Just(Act::Elsewhere),
+fn actions() -> impl Strategy<Value = Vec<Action>> {
+    let action = prop_oneof![
+        4 => (0..4_u8, 0..3_u8).prop_map(|(scope_index, value)| Action::Set(scope_index, value)),
+        2 => (0..4_u8).prop_map(Action::Unset),
+        1 => any::<prop::sample::Index>().prop_map(Action::Back),
+        1 => Just(Action::Elsewhere),
     ];
-    prop::collection::vec(act, 1..40)
+    prop::collection::vec(action, 1..40)
 }
 
-const PLACES: [&str; 4] = ["cell", "zone/z", "role/api", "node/n"];
+const SCOPES: [&str; 4] = ["cell", "zone/z", "role/api", "node/n"];
 
-/// Applies `acts` to a cell and to a map, and compares them after each; every revision may be restored.
-async fn play(acts: Vec<Act>) {
+/// Applies `actions` to a cell and to a map, and compares them after each; every revision may be restored.
+async fn play(actions: Vec<Action>) {
     let cell = cell().await;
     let mut states = vec![BTreeMap::new()];
-    for (step, act) in acts.into_iter().enumerate() {
+    for (step, action) in actions.into_iter().enumerate() {
         let before = states.len() as u64 - 1;
         let mut state: BTreeMap<Slot, String> = states.last().cloned().unwrap_or_default();
-        let at = |place: u8| slot("rpc.calls_max", PLACES[usize::from(place)]);
-        match act {
-            Act::Set(place, value) => {
+        let at = |scope_index: u8| slot("rpc.calls_max", SCOPES[usize::from(scope_index)]);
+        match action {
+            Action::Set(scope_index, value) => {
                 let text = (100 + u64::from(value)).to_string();
-                state.insert(at(place), text.clone());
-                cell.wish(Wish::Set(at(place), text)).await.unwrap();
+                state.insert(at(scope_index), text.clone());
+                cell.submit(ChangeRequest::Set(at(scope_index), text)).await.unwrap();
             }
-            Act::Unset(place) => {
-                state.remove(&at(place));
-                cell.wish(Wish::Unset(at(place))).await.unwrap();
+            Action::Unset(scope_index) => {
+                state.remove(&at(scope_index));
+                cell.submit(ChangeRequest::Unset(at(scope_index))).await.unwrap();
             }
-            Act::Back(index) => {
+            Action::Back(index) => {
                 let to = index.index(states.len());
                 state = states[to].clone();
                 cell.back(to as u64).await.unwrap();
             }
-            Act::Elsewhere => drop(cell.elsewhere(&format!("x{step}")).await),
+            Action::Elsewhere => drop(cell.write_other_key(&format!("x{step}")).await),
         }
-        // Each change has a revision, unless everything was so already.
+        // Each change has a revision, unless it changed nothing.
         if cell.view.revision().as_u64() > before {
             states.push(state.clone());
         }
         assert_eq!(cell.view.revision().as_u64(), states.len() as u64 - 1);
         let shown: BTreeMap<Slot, String> =
-            cell.document().values.into_iter().map(|(slot, held)| (slot, held.text)).collect();
+            cell.document().values.into_iter().map(|(slot, configured)| (slot, configured.text)).collect();
         assert_eq!(shown, state);
     }
 }
@@ -319,8 +320,8 @@ async fn play(acts: Vec<Act>) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn agrees_with_the_model(acts in acts()) {
-        world_sim::run(play(acts));
+    fn agrees_with_the_model(actions in actions()) {
+        world_sim::run(play(actions));
     }
 }
 
@@ -332,7 +333,7 @@ fn refused_keys_travel_with_the_configuration() {
         let mut source = Source::new(&cell.view);
         let before = source.next().await;
         assert!(before.refused.is_empty());
-        let desk = members::Desk::new(&cell.world, &cell.view);
+        let desk = members::MemberRegistry::new(&cell.world, &cell.view);
         let wanted = (pki::Role::Agent, None);
         let (invite, _) = desk
             .create_token(("c", [1; 32]), wanted, std::time::Duration::from_secs(60), "operator/admin")
@@ -346,7 +347,7 @@ fn refused_keys_travel_with_the_configuration() {
         desk.remove(&removal, |_| members::Holdings::default()).await.unwrap();
         let after = source.next().await;
         assert!(after.revision > before.revision && after.values == before.values);
-        let told = crate::wire::decode(&crate::wire::encode(&after)).unwrap();
-        assert_eq!((&told, told.refused.clone()), (&after, [key].into()));
+        let received = crate::wire::decode(&crate::wire::encode(&after)).unwrap();
+        assert_eq!((&received, received.refused.clone()), (&after, [key].into()));
     });
 }

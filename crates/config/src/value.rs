@@ -1,4 +1,4 @@
-//! What a key can hold: types with ranges and units, read from text and written as text.
+//! The value types of keys, with ranges and units, parsed from and formatted as text.
 //!
 //! Text is the stored form: a person can read it in the store, and a release that does not know a key can still show it.
 
@@ -16,7 +16,7 @@ use crate::pools::Pools;
 pub struct Ratio(u64);
 
 impl Ratio {
-    /// So many thousandths.
+    /// From thousandths.
     pub const fn from_milli(milli: u64) -> Ratio {
         Ratio(milli)
     }
@@ -43,12 +43,12 @@ impl fmt::Display for Ratio {
     }
 }
 
-/// A number without sign, blanks or other liberties that `parse` would take.
+/// Parses digits only, without the sign that `parse` would accept.
 fn digits(text: &str) -> Option<u64> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
-/// What a span of time is counted in.
+/// The unit of a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     /// Milliseconds.
@@ -86,12 +86,12 @@ impl Unit {
     }
 }
 
-/// How much each of a few things counts, in the order in which it was said.
+/// Weights by name, in the given order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Weights(pub Vec<(String, Ratio)>);
 
 impl Weights {
-    /// The most that something may count.
+    /// The maximum weight.
     const MOST: Ratio = Ratio::from_milli(1_000_000);
 
     /// `spread=1, holes=0.2`: each name once.
@@ -116,7 +116,7 @@ impl fmt::Display for Weights {
     }
 }
 
-/// Some of a few words.
+/// A subset of a few words.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Words(pub Vec<String>);
 
@@ -140,13 +140,13 @@ impl fmt::Display for Words {
     }
 }
 
-/// What stands between commas; nothing, if there is only blank.
+/// The comma-separated items; none for a blank text.
 fn parts(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(move |_| !text.trim().is_empty())
 }
 
-/// Whether `text` is where a program on this machine answers: on loopback, or at a socket in the file system.
-fn is_here(text: &str) -> bool {
+/// Whether `text` is a local address: loopback, or a Unix socket.
+fn is_local_address(text: &str) -> bool {
     match text.strip_prefix("unix:") {
         Some(path) => path.starts_with('/') && !path.chars().any(char::is_control),
         None => text.parse().is_ok_and(|at: std::net::SocketAddr| at.ip().is_loopback() && at.port() > 0),
@@ -155,30 +155,30 @@ fn is_here(text: &str) -> bool {
 
 /// The type of a key, with its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// A number of something.
+pub enum ValueKind {
+    /// An integer.
     Integer {
-        /// Of what, in the plural.
+        /// Its unit, in the plural.
         unit: &'static str,
-        /// The least.
+        /// The minimum.
         least: u64,
-        /// The most.
+        /// The maximum.
         most: u64,
     },
     /// A factor.
     Ratio {
-        /// The least.
+        /// The minimum.
         least: Ratio,
-        /// The most.
+        /// The maximum.
         most: Ratio,
     },
-    /// A span of time.
+    /// A duration.
     Duration {
-        /// What it is counted in.
+        /// Its unit.
         unit: Unit,
-        /// The least, in that unit.
+        /// The minimum, in that unit.
         least: u64,
-        /// The most, in that unit.
+        /// The maximum, in that unit.
         most: u64,
     },
     /// Yes or no.
@@ -190,41 +190,41 @@ pub enum Kind {
     },
     /// Printable text.
     Text {
-        /// The most bytes.
+        /// The maximum length in bytes.
         bytes_max: usize,
     },
-    /// Origins of web pages, with commas between; a text as well.
+    /// Comma-separated web origins; stored as text.
     Origins {
-        /// The most of them.
+        /// The maximum count.
         most: usize,
     },
-    /// Some of a few words.
+    /// A subset of a few words.
     Words {
         /// The words.
         of: &'static [&'static str],
     },
-    /// How much some of a few things count.
+    /// Weights for a subset of a few names.
     Weights {
         /// Their names.
         of: &'static [&'static str],
     },
-    /// Where a program on the same machine answers, or nothing.
+    /// The address of a program on the same machine, or empty.
     Local,
-    /// Addresses and networks, perhaps with ports; a text as well.
+    /// Addresses and networks, optionally with ports; stored as text.
     Networks {
-        /// The most of them.
+        /// The maximum count.
         most: usize,
     },
-    /// Physical networks and their bridges; a text as well.
+    /// Physical networks and their bridges; stored as text.
     Physnets {
-        /// The most of them.
+        /// The maximum count.
         most: usize,
     },
-    /// The address of a bucket for objects, or nothing; a text as well.
+    /// The address of an S3 bucket, or empty; stored as text.
     Bucket,
-    /// Pools of Ceph; a text as well.
+    /// Ceph pools; stored as text.
     Pools {
-        /// The most of them.
+        /// The maximum count.
         most: usize,
     },
 }
@@ -232,11 +232,11 @@ pub enum Kind {
 /// A value; `T` is how text is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<T = Arc<str>> {
-    /// A number of something.
+    /// An integer.
     Integer(u64),
     /// A factor.
     Ratio(Ratio),
-    /// A span of time.
+    /// A duration.
     Duration(Duration),
     /// Yes or no.
     Boolean(bool),
@@ -244,9 +244,9 @@ pub enum Value<T = Arc<str>> {
     Choice(&'static str),
     /// Printable text.
     Text(T),
-    /// Some of a few words.
+    /// A subset of a few words.
     Words(T),
-    /// How much some of a few things count.
+    /// Weights for a subset of a few names.
     Weights(T),
 }
 
@@ -265,81 +265,81 @@ impl From<Value<&'static str>> for Value {
     }
 }
 
-impl Kind {
-    /// The value that `text` says, if this kind allows it.
+impl ValueKind {
+    /// Parses `text`, if this kind allows it.
     pub fn parse(&self, text: &str) -> Option<Value> {
         match *self {
-            Kind::Integer { least, most, .. } => {
+            ValueKind::Integer { least, most, .. } => {
                 digits(text).filter(|number| (least..=most).contains(number)).map(Value::Integer)
             }
-            Kind::Ratio { least, most } => {
+            ValueKind::Ratio { least, most } => {
                 Ratio::parse(text).filter(|ratio| (least..=most).contains(ratio)).map(Value::Ratio)
             }
-            Kind::Duration { unit, least, most } => {
+            ValueKind::Duration { unit, least, most } => {
                 let count = digits(text).filter(|count| (least..=most).contains(count))?;
                 Some(Value::Duration(unit.span(count)))
             }
-            Kind::Boolean => match text {
+            ValueKind::Boolean => match text {
                 "true" => Some(Value::Boolean(true)),
                 "false" => Some(Value::Boolean(false)),
                 _ => None,
             },
-            Kind::Choice { of } => of.iter().find(|word| **word == text).map(|word| Value::Choice(word)),
-            Kind::Text { bytes_max } => {
+            ValueKind::Choice { of } => of.iter().find(|word| **word == text).map(|word| Value::Choice(word)),
+            ValueKind::Text { bytes_max } => {
                 let fine = text.len() <= bytes_max && !text.chars().any(char::is_control);
                 fine.then(|| Value::Text(text.into()))
             }
-            Kind::Origins { most } => {
+            ValueKind::Origins { most } => {
                 let all: Vec<&str> = text.split(',').map(str::trim).filter(|one| !one.is_empty()).collect();
                 let fine = all.len() <= most && all.iter().all(|one| is_origin(one));
                 fine.then(|| Value::Text(all.join(",").into()))
             }
-            Kind::Words { of } => {
+            ValueKind::Words { of } => {
                 let words = Words::parse(text).filter(|words| words.0.iter().all(|word| of.contains(&word.as_str())));
                 words.map(|words| Value::Words(words.to_string().into()))
             }
-            Kind::Weights { of } => {
+            ValueKind::Weights { of } => {
                 let known = |weights: &Weights| weights.0.iter().all(|(name, _)| of.contains(&name.as_str()));
                 Weights::parse(text).filter(known).map(|weights| Value::Weights(weights.to_string().into()))
             }
-            Kind::Local => (text.is_empty() || is_here(text)).then(|| Value::Text(text.into())),
-            Kind::Bucket if text.trim().is_empty() => Some(Value::Text("".into())),
-            Kind::Bucket => Bucket::parse(text).map(|bucket| Value::Text(bucket.to_string().into())),
-            Kind::Networks { most } => {
+            ValueKind::Local => (text.is_empty() || is_local_address(text)).then(|| Value::Text(text.into())),
+            ValueKind::Bucket if text.trim().is_empty() => Some(Value::Text("".into())),
+            ValueKind::Bucket => Bucket::parse(text).map(|bucket| Value::Text(bucket.to_string().into())),
+            ValueKind::Networks { most } => {
                 let networks = Networks::parse(text).filter(|networks| networks.count() <= most);
                 networks.map(|networks| Value::Text(networks.to_string().into()))
             }
-            Kind::Physnets { most } => {
+            ValueKind::Physnets { most } => {
                 let physnets = Physnets::parse(text).filter(|physnets| physnets.count() <= most);
                 physnets.map(|physnets| Value::Text(physnets.to_string().into()))
             }
-            Kind::Pools { most } => {
+            ValueKind::Pools { most } => {
                 let pools = Pools::parse(text).filter(|pools| pools.count() <= most);
                 pools.map(|pools| Value::Text(pools.to_string().into()))
             }
         }
     }
 
-    /// `value` as the text that [`Kind::parse`] reads.
+    /// `value` as the text that [`ValueKind::parse`] reads.
     pub fn write(&self, value: &Value) -> String {
         match value {
             Value::Integer(number) => number.to_string(),
             Value::Ratio(ratio) => ratio.to_string(),
             Value::Duration(span) => match *self {
-                Kind::Duration { unit, .. } => unit.count(*span).to_string(),
-                Kind::Integer { .. }
-                | Kind::Ratio { .. }
-                | Kind::Boolean
-                | Kind::Choice { .. }
-                | Kind::Text { .. }
-                | Kind::Origins { .. }
-                | Kind::Words { .. }
-                | Kind::Weights { .. }
-                | Kind::Local
-                | Kind::Bucket
-                | Kind::Networks { .. }
-                | Kind::Physnets { .. }
-                | Kind::Pools { .. } => Unit::Millis.count(*span).to_string(),
+                ValueKind::Duration { unit, .. } => unit.count(*span).to_string(),
+                ValueKind::Integer { .. }
+                | ValueKind::Ratio { .. }
+                | ValueKind::Boolean
+                | ValueKind::Choice { .. }
+                | ValueKind::Text { .. }
+                | ValueKind::Origins { .. }
+                | ValueKind::Words { .. }
+                | ValueKind::Weights { .. }
+                | ValueKind::Local
+                | ValueKind::Bucket
+                | ValueKind::Networks { .. }
+                | ValueKind::Physnets { .. }
+                | ValueKind::Pools { .. } => Unit::Millis.count(*span).to_string(),
             },
             Value::Boolean(yes) => yes.to_string(),
             Value::Choice(word) => (*word).to_owned(),
@@ -350,107 +350,113 @@ impl Kind {
     /// Its name.
     pub fn name(&self) -> &'static str {
         match self {
-            Kind::Integer { .. } => "integer",
-            Kind::Ratio { .. } => "ratio",
-            Kind::Duration { .. } => "duration",
-            Kind::Boolean => "boolean",
-            Kind::Choice { .. } => "choice",
-            Kind::Text { .. } => "text",
-            Kind::Origins { .. } => "origins",
-            Kind::Words { .. } => "words",
-            Kind::Weights { .. } => "weights",
-            Kind::Local => "address",
-            Kind::Bucket => "bucket",
-            Kind::Networks { .. } => "networks",
-            Kind::Physnets { .. } => "physical networks",
-            Kind::Pools { .. } => "pools",
+            ValueKind::Integer { .. } => "integer",
+            ValueKind::Ratio { .. } => "ratio",
+            ValueKind::Duration { .. } => "duration",
+            ValueKind::Boolean => "boolean",
+            ValueKind::Choice { .. } => "choice",
+            ValueKind::Text { .. } => "text",
+            ValueKind::Origins { .. } => "origins",
+            ValueKind::Words { .. } => "words",
+            ValueKind::Weights { .. } => "weights",
+            ValueKind::Local => "address",
+            ValueKind::Bucket => "bucket",
+            ValueKind::Networks { .. } => "networks",
+            ValueKind::Physnets { .. } => "physical networks",
+            ValueKind::Pools { .. } => "pools",
         }
     }
 
-    /// What it is counted in; empty where nothing is counted.
+    /// Its unit; empty if it has none.
     pub fn unit(&self) -> &'static str {
         match self {
-            Kind::Integer { unit, .. } => unit,
-            Kind::Duration { unit, .. } => unit.name(),
-            Kind::Ratio { .. } | Kind::Boolean | Kind::Choice { .. } | Kind::Text { .. } => "",
-            Kind::Origins { .. } | Kind::Words { .. } | Kind::Weights { .. } => "",
-            Kind::Local | Kind::Bucket | Kind::Networks { .. } | Kind::Physnets { .. } | Kind::Pools { .. } => "",
+            ValueKind::Integer { unit, .. } => unit,
+            ValueKind::Duration { unit, .. } => unit.name(),
+            ValueKind::Ratio { .. } | ValueKind::Boolean | ValueKind::Choice { .. } | ValueKind::Text { .. } => "",
+            ValueKind::Origins { .. } | ValueKind::Words { .. } | ValueKind::Weights { .. } => "",
+            ValueKind::Local
+            | ValueKind::Bucket
+            | ValueKind::Networks { .. }
+            | ValueKind::Physnets { .. }
+            | ValueKind::Pools { .. } => "",
         }
     }
 
-    /// What it allows, without its unit.
+    /// The allowed range, without the unit.
     pub fn range(&self) -> String {
         match self {
-            Kind::Integer { least, most, .. } | Kind::Duration { least, most, .. } => format!("{least} to {most}"),
-            Kind::Ratio { least, most } => format!("{least} to {most}"),
-            Kind::Boolean => "true, false".into(),
-            Kind::Choice { of } => of.join(", "),
-            Kind::Text { bytes_max } => format!("up to {bytes_max} bytes"),
-            Kind::Origins { most } => format!("up to {most} origins"),
-            Kind::Words { of } => format!("any of {}", of.join(", ")),
-            Kind::Weights { of } => format!("NAME=0 to {} of {}", Weights::MOST, of.join(", ")),
-            Kind::Local => "127.0.0.1:PORT, [::1]:PORT, unix:/PATH, nothing".into(),
-            Kind::Bucket => "https://HOST/BUCKET, s3://BUCKET, nothing".into(),
-            Kind::Networks { most } => format!("up to {most} addresses or networks"),
-            Kind::Physnets { most } => format!("up to {most} physical networks, each as NAME:BRIDGE"),
-            Kind::Pools { most: 1 } => "the name of a pool, nothing".into(),
-            Kind::Pools { most } => format!("up to {most} names of pools"),
+            ValueKind::Integer { least, most, .. } | ValueKind::Duration { least, most, .. } => {
+                format!("{least} to {most}")
+            }
+            ValueKind::Ratio { least, most } => format!("{least} to {most}"),
+            ValueKind::Boolean => "true, false".into(),
+            ValueKind::Choice { of } => of.join(", "),
+            ValueKind::Text { bytes_max } => format!("up to {bytes_max} bytes"),
+            ValueKind::Origins { most } => format!("up to {most} origins"),
+            ValueKind::Words { of } => format!("any of {}", of.join(", ")),
+            ValueKind::Weights { of } => format!("NAME=0 to {} of {}", Weights::MOST, of.join(", ")),
+            ValueKind::Local => "127.0.0.1:PORT, [::1]:PORT, unix:/PATH, nothing".into(),
+            ValueKind::Bucket => "https://HOST/BUCKET, s3://BUCKET, nothing".into(),
+            ValueKind::Networks { most } => format!("up to {most} addresses or networks"),
+            ValueKind::Physnets { most } => format!("up to {most} physical networks, each as NAME:BRIDGE"),
+            ValueKind::Pools { most: 1 } => "the name of a pool, nothing".into(),
+            ValueKind::Pools { most } => format!("up to {most} names of pools"),
         }
     }
 
-    /// What it allows, as the end of a sentence that begins with "it takes".
+    /// The allowed values, as the end of a sentence that begins with "it takes".
     pub fn allowed(&self) -> String {
         match self {
-            Kind::Integer { unit, least, most } => format!("a whole number of {unit} from {least} to {most}"),
-            Kind::Ratio { least, most } => {
+            ValueKind::Integer { unit, least, most } => format!("a whole number of {unit} from {least} to {most}"),
+            ValueKind::Ratio { least, most } => {
                 format!("a ratio from {least} to {most}, with at most three digits after the point")
             }
-            Kind::Duration { unit, least, most } => {
+            ValueKind::Duration { unit, least, most } => {
                 format!("a whole number of {} from {least} to {most}", unit.name())
             }
-            Kind::Boolean => "true or false".into(),
-            Kind::Choice { of } => format!("one of {}", of.join(", ")),
-            Kind::Text { bytes_max } => format!("a text of at most {bytes_max} bytes without control characters"),
-            Kind::Origins { most } => {
+            ValueKind::Boolean => "true or false".into(),
+            ValueKind::Choice { of } => format!("one of {}", of.join(", ")),
+            ValueKind::Text { bytes_max } => format!("a text of at most {bytes_max} bytes without control characters"),
+            ValueKind::Origins { most } => {
                 format!(
                     "up to {most} origins such as https://console.example.com:8443, with commas between, or nothing"
                 )
             }
-            Kind::Words { of } => format!("some of {}, each once, with commas between them", of.join(", ")),
-            Kind::Weights { of } => format!(
+            ValueKind::Words { of } => format!("some of {}, each once, with commas between them", of.join(", ")),
+            ValueKind::Weights { of } => format!(
                 "weights such as \"{}=1, {}=0.5\", each from 0 to {} with at most three digits after the point, of {}",
                 of.first().unwrap_or(&"a"),
                 of.last().unwrap_or(&"b"),
                 Weights::MOST,
                 of.join(", ")
             ),
-            Kind::Local => {
+            ValueKind::Local => {
                 "the address of a program on the same machine (127.0.0.1:PORT, [::1]:PORT or unix:/PATH), or nothing"
                     .into()
             }
-            Kind::Bucket => {
+            ValueKind::Bucket => {
                 "the address of a bucket, such as https://s3.example.org/BUCKET, or s3://BUCKET at Amazon, perhaps with a folder \
                  behind it, or nothing"
                     .into()
             }
-            Kind::Networks { most } => format!(
+            ValueKind::Networks { most } => format!(
                 "up to {most} addresses or networks with commas between, each perhaps with a port, such as \
                  \"10.0.0.0/8, 127.0.0.1:8080\", or nothing"
             ),
-            Kind::Physnets { most } => format!(
+            ValueKind::Physnets { most } => format!(
                 "up to {most} physical networks with commas between, each with a bridge of its own, such as \
                  \"physnet1:br-ex, physnet2:br-lan\", or nothing; a bridge has up to 15 letters, digits, hyphens, \
                  underscores and dots"
             ),
-            Kind::Pools { most: 1 } => "the name of a pool of Ceph, or nothing; no pool is called local".into(),
-            Kind::Pools { most } => format!(
+            ValueKind::Pools { most: 1 } => "the name of a pool of Ceph, or nothing; no pool is called local".into(),
+            ValueKind::Pools { most } => format!(
                 "up to {most} names of pools of Ceph, each once, with commas between, or nothing; no pool is called local"
             ),
         }
     }
 }
 
-/// Whether `text` is scheme, host and perhaps port, as browsers write them.
+/// Whether `text` is a scheme, a host and an optional port, as browsers write them.
 fn is_origin(text: &str) -> bool {
     let Some(rest) = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")) else { return false };
     let (host, port) = match rest.rsplit_once(':') {
@@ -465,20 +471,20 @@ fn is_origin(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    const RATIO: Kind = Kind::Ratio { least: Ratio(100), most: Ratio(64_000) };
-    const SPAN: Kind = Kind::Duration { unit: Unit::Seconds, least: 0, most: 3600 };
-    const NUMBER: Kind = Kind::Integer { unit: "works", least: 1, most: 10 };
+    const RATIO: ValueKind = ValueKind::Ratio { least: Ratio(100), most: Ratio(64_000) };
+    const SPAN: ValueKind = ValueKind::Duration { unit: Unit::Seconds, least: 0, most: 3600 };
+    const NUMBER: ValueKind = ValueKind::Integer { unit: "works", least: 1, most: 10 };
 
-    fn check(kind: Kind, text: &str, canonical: Option<&str>) {
+    fn check(kind: ValueKind, text: &str, canonical: Option<&str>) {
         let value = kind.parse(text);
         assert_eq!(value.as_ref().map(|value| kind.write(value)).as_deref(), canonical, "{kind:?} {text:?}");
         if let Some(value) = value {
-            assert_eq!(kind.parse(&kind.write(&value)), Some(value), "what is written is read again");
+            assert_eq!(kind.parse(&kind.write(&value)), Some(value), "the text round-trips");
         }
     }
 
     #[test]
-    fn a_kind_takes_what_it_says_and_nothing_else() {
+    fn each_kind_accepts_only_its_allowed_values() {
         for (text, canonical) in [("16", "16"), ("16.0", "16"), ("1.50", "1.5"), ("0.125", "0.125"), ("64", "64")] {
             check(RATIO, text, Some(canonical));
         }
@@ -495,15 +501,15 @@ mod tests {
         for bad in ["0", "11", "ten"] {
             check(NUMBER, bad, None);
         }
-        check(Kind::Boolean, "true", Some("true"));
-        check(Kind::Boolean, "yes", None);
-        check(Kind::Choice { of: &["info", "debug"] }, "debug", Some("debug"));
-        check(Kind::Choice { of: &["info", "debug"] }, "Debug", None);
-        check(Kind::Text { bytes_max: 5 }, "höre", Some("höre"));
+        check(ValueKind::Boolean, "true", Some("true"));
+        check(ValueKind::Boolean, "yes", None);
+        check(ValueKind::Choice { of: &["info", "debug"] }, "debug", Some("debug"));
+        check(ValueKind::Choice { of: &["info", "debug"] }, "Debug", None);
+        check(ValueKind::Text { bytes_max: 5 }, "höre", Some("höre"));
         for bad in ["hören!", "a\nb"] {
-            check(Kind::Text { bytes_max: 5 }, bad, None);
+            check(ValueKind::Text { bytes_max: 5 }, bad, None);
         }
-        let origins = Kind::Origins { most: 2 };
+        let origins = ValueKind::Origins { most: 2 };
         for (text, canonical) in [
             ("", ""),
             ("https://a.example.com", "https://a.example.com"),
@@ -520,25 +526,25 @@ mod tests {
         for (text, canonical) in
             [(" spread =1.0,holes=0.25 ", "spread=1, holes=0.25"), ("holes=0", "holes=0"), ("", "")]
         {
-            check(Kind::Weights { of }, text, Some(canonical));
+            check(ValueKind::Weights { of }, text, Some(canonical));
         }
         for bad in
             ["spread", "spread=-1", "spread=1001", "pack=1", "spread=1, spread=2", "spread=1,", "spread=1 holes=1"]
         {
-            check(Kind::Weights { of }, bad, None);
+            check(ValueKind::Weights { of }, bad, None);
         }
-        check(Kind::Words { of }, "holes ,spread", Some("holes, spread"));
-        check(Kind::Words { of }, " ", Some(""));
+        check(ValueKind::Words { of }, "holes ,spread", Some("holes, spread"));
+        check(ValueKind::Words { of }, " ", Some(""));
         for bad in ["holes, holes", "pack", "holes,", "holes spread"] {
-            check(Kind::Words { of }, bad, None);
+            check(ValueKind::Words { of }, bad, None);
         }
         for fine in ["", "127.0.0.1:7000", "[::1]:7000", "unix:/run/policy.sock"] {
-            check(Kind::Local, fine, Some(fine));
+            check(ValueKind::Local, fine, Some(fine));
         }
         for bad in
             ["127.0.0.1", "127.0.0.1:0", "192.0.2.1:7000", "localhost:7000", "unix:policy.sock", "http://127.0.0.1:1"]
         {
-            check(Kind::Local, bad, None);
+            check(ValueKind::Local, bad, None);
         }
     }
 }

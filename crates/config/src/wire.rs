@@ -1,20 +1,20 @@
-//! The document between processes: the one place that knows both forms.
+//! Converts the document to and from its wire form.
 
 use bytes::Bytes;
 use pki::KeyHash;
 use prost::{DecodeError, Message};
 use proto::config::v1 as wire;
 
-use crate::document::{Document, Held, Slot};
+use crate::document::{Document, Slot, StoredValue};
 use crate::scope::Scope;
 
 impl From<&Document> for wire::Document {
     fn from(document: &Document) -> wire::Document {
-        let entry = |(slot, held): (&Slot, &Held)| wire::Entry {
+        let entry = |(slot, configured): (&Slot, &StoredValue)| wire::Entry {
             key: slot.key.clone(),
             scope: slot.scope.to_string(),
-            schema: held.schema,
-            value: held.text.clone(),
+            schema: configured.schema,
+            value: configured.text.clone(),
         };
         wire::Document {
             revision: document.revision,
@@ -26,31 +26,31 @@ impl From<&Document> for wire::Document {
 }
 
 impl From<wire::Document> for Document {
-    fn from(told: wire::Document) -> Document {
+    fn from(message: wire::Document) -> Document {
         let value = |entry: wire::Entry| {
             let slot = Slot { key: entry.key, scope: Scope::from_text(&entry.scope) };
-            (slot, Held { schema: entry.schema, text: entry.value })
+            (slot, StoredValue { schema: entry.schema, text: entry.value })
         };
-        // What has not the length of a hash is the hash of no key.
-        let refused = told.refused_keys.iter().filter_map(|key| Some(KeyHash(key.as_ref().try_into().ok()?)));
+        // An entry of the wrong length cannot be the hash of any key.
+        let refused = message.refused_keys.iter().filter_map(|key| Some(KeyHash(key.as_ref().try_into().ok()?)));
         Document {
-            revision: told.revision,
+            revision: message.revision,
             refused: refused.collect(),
-            format: release::Format::new(told.format),
-            values: told.entries.into_iter().map(value).collect(),
+            format: release::Format::new(message.format),
+            values: message.entries.into_iter().map(value).collect(),
         }
     }
 }
 
-/// The document as bytes, for who passes it on without looking into it.
+/// The document as bytes, for processes that forward it without parsing it.
 pub fn encode(document: &Document) -> Bytes {
     wire::Document::from(document).encode_to_vec().into()
 }
 
-/// The document that [`encode`] made into `bytes`.
+/// Decodes the output of [`encode`].
 ///
 /// # Errors
-/// If they are no document.
+/// If the bytes are not a document.
 pub fn decode(bytes: &[u8]) -> Result<Document, DecodeError> {
     wire::Document::decode(bytes).map(Document::from)
 }

@@ -1,13 +1,14 @@
 //! Which process acts under a coordinator's name: the one that took the name last.
 //!
-//! Two processes of one name may be alive: one that was paused or cut off and taken for dead, and its replacement. So each
-//! process takes the name when it starts, by writing the record `owner/NAME` with a random number, its *incarnation* (`Life` in
-//! the code). An operation names the incarnation that it was given to, and no other process drives it. Taking over the
-//! operations of an earlier incarnation raises their epochs, and requires that the process still has the name. A superseded
-//! process that comes back therefore fails when it reaches for the operations of its successor, learns that it has lost the
-//! name, and stops.
+//! Two processes with one name may be alive: one that was paused or partitioned and presumed dead, and its replacement.
+//! So each process takes the name when it starts, by writing the record `owner/NAME` with a random number, its
+//! *incarnation*. An operation names the incarnation that it is assigned to, and no other process drives it. Taking
+//! over the operations of an earlier incarnation raises their epochs, and requires that the process still has the name.
+//! A superseded process that returns therefore fails to take over its successor's operations, learns that it has lost
+//! the name, and stops.
 //!
-//! The record also says which operations the process can run: during an upgrade, new ones are given to those who know them.
+//! The record also lists the workflows that the process can run: during an upgrade, new operations are assigned to
+//! coordinators that support them.
 
 use bytes::Bytes;
 use proto::work::state::v1 as stored;
@@ -17,24 +18,24 @@ use world::World;
 use crate::workflow::Workflow;
 
 /// How long to wait after a failure before asking the store again.
-const RETRY_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
+const RETRY_BACKOFF: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// The incarnation: a random number that each process draws when it starts, to tell processes of one name apart. All zero:
-/// none.
-pub type Life = [u8; 16];
+/// The incarnation: a random number that each process draws when it starts, to distinguish processes with one name. All
+/// zero means none.
+pub type Incarnation = [u8; 16];
 
 /// The incarnation that acts under `name` now, as far as this view knows; all zero if no process has taken the name yet.
-pub fn present(reader: &Reader<'_>, name: &str) -> Life {
-    reader.get::<Owner>(&name).ok().flatten().map_or(Life::default(), |(owner, _)| owner.life)
+pub fn present(reader: &Reader<'_>, name: &str) -> Incarnation {
+    reader.get::<Owner>(&name).ok().flatten().map_or(Incarnation::default(), |(owner, _)| owner.incarnation)
 }
 
 /// Whether the process that has `name` says that it can run operations of this kind and version.
 pub fn runs(reader: &Reader<'_>, name: &str, kind: &str, version: u32) -> bool {
     let found = reader.get::<Owner>(&name).ok().flatten();
-    found.is_some_and(|(owner, _)| owner.runs.contains(&operation(kind, version)))
+    found.is_some_and(|(owner, _)| owner.runs.contains(&workflow_id(kind, version)))
 }
 
-fn operation(kind: &str, version: u32) -> String {
+fn workflow_id(kind: &str, version: u32) -> String {
     format!("{kind}/{version}")
 }
 
@@ -50,16 +51,16 @@ pub struct Owner {
     /// The name.
     pub name: String,
     /// The incarnation of the process that has it.
-    pub life: Life,
-    /// The operations that this process can run, as kind/version; none: it is of a release that does not say it.
+    pub incarnation: Incarnation,
+    /// The workflows that this process can run, as kind/version; empty for a release that does not list them.
     pub runs: Vec<String>,
 }
 
 impl Owner {
     /// The record of a process that has begun to act under `name` and can run `workflows`.
     pub(crate) fn new(world: &World, name: &str, workflows: &[Workflow]) -> Owner {
-        let runs = workflows.iter().map(|workflow| operation(workflow.kind, workflow.version)).collect();
-        Owner { name: name.to_owned(), life: world.random(), runs }
+        let runs = workflows.iter().map(|workflow| workflow_id(workflow.kind, workflow.version)).collect();
+        Owner { name: name.to_owned(), incarnation: world.random(), runs }
     }
 }
 
@@ -73,13 +74,13 @@ impl Record for Owner {
     }
 
     fn to_stored(&self) -> stored::Owner {
-        stored::Owner { life: Bytes::copy_from_slice(&self.life), runs: self.runs.clone() }
+        stored::Owner { incarnation: Bytes::copy_from_slice(&self.incarnation), runs: self.runs.clone() }
     }
 
     fn from_stored(stored: stored::Owner) -> Result<Owner, String> {
-        let life = Life::try_from(&stored.life[..]).map_err(|error| error.to_string())?;
+        let incarnation = Incarnation::try_from(&stored.incarnation[..]).map_err(|error| error.to_string())?;
         // `name` is filled in from the key.
-        Ok(Owner { name: String::new(), life, runs: stored.runs })
+        Ok(Owner { name: String::new(), incarnation, runs: stored.runs })
     }
 }
 
@@ -88,7 +89,7 @@ impl Record for Owner {
 pub(crate) struct Name {
     key: Key,
     revision: Revision,
-    life: Life,
+    incarnation: Incarnation,
 }
 
 impl Name {
@@ -101,11 +102,11 @@ impl Name {
                 Ok(None) => {}
                 Err(reason) => tracing::warn!(name, reason, "cannot register the name of this coordinator yet"),
             }
-            world.sleep(RETRY_PAUSE).await;
+            world.sleep(RETRY_BACKOFF).await;
         }
     }
 
-    /// `None`: another process has written it meanwhile.
+    /// Returns `None` if another process has written the record meanwhile.
     async fn try_take(view: &View, own: &Owner) -> Result<Option<Name>, String> {
         let key = own.key();
         let read = view.read_skipping_unreadable(|reader| {
@@ -116,25 +117,25 @@ impl Name {
         match found {
             // An earlier commit of ours with an unknown outcome did happen.
             Some((revision, Some(value))) if value == own.encode() => {
-                return Ok(Some(Name { key, revision, life: own.life }));
+                return Ok(Some(Name { key, revision, incarnation: own.incarnation }));
             }
             Some((revision, _)) => txn.replace(key.clone(), revision, own.encode()),
             None => txn.create(key.clone(), own.encode()),
         };
         match view.store().commit(txn).await {
-            Ok(revision) => Ok(Some(Name { key, revision, life: own.life })),
+            Ok(revision) => Ok(Some(Name { key, revision, incarnation: own.incarnation })),
             Err(CommitError::Conflict { .. }) => Ok(None),
             Err(error) => Err(error.to_string()),
         }
     }
 
     /// The incarnation that has it.
-    pub(crate) fn life(&self) -> Life {
-        self.life
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        self.incarnation
     }
 
-    /// Makes `txn` depend on this process still having the name. This precondition comes first, so that a lost name is what a
-    /// conflict reports.
+    /// Makes `txn` depend on this process still having the name. This precondition comes first, so that a conflict
+    /// reports a lost name.
     pub(crate) fn bind(&self, txn: &mut Txn) {
         txn.preconditions.insert(0, store::Precondition::RevisionIs(self.key.clone(), self.revision));
     }

@@ -1,8 +1,8 @@
-//! How far an operation is, and what comes next: a pure function of its journal.
+//! An operation's position and next step: a pure function of its journal.
 //!
-//! Steps run forward in order. A failure names the step that failed and the step from which to try again, if any. It is
-//! journalled before anything is undone, so that a successor continues the undoing. Undoing goes backwards from the failed
-//! step, which counts as possibly done unless the failure says that nothing of it exists.
+//! Steps run forward in order. A failure names the step that failed and the step from which to retry, if any. It is
+//! journalled before anything is undone, so that a successor continues the undo. Undo runs backwards from the failed
+//! step, which counts as possibly done unless the failure is clean.
 //!
 //! A step may take several transactions, forward or back: each but the last journals its progress. The entries before
 //! [`Progress::since`] are not needed to find the position.
@@ -12,16 +12,16 @@ use planted::Bug;
 
 use crate::record::{Event, JournalEntry};
 
-/// Steps that a workflow may have.
+/// Maximum number of steps in a workflow.
 pub const STEPS_MAX: u32 = 32;
-/// Bits of an order's number below the number of restores. A journal cannot have more entries than that: its keys hold fewer.
-const ORDER_BITS: u32 = 26;
-/// Restores that an order's number can tell apart.
-pub const RESTORES_MAX: u32 = (1 << (u32::BITS - ORDER_BITS)) - 1;
+/// Bits of a command number below the restore count. A journal cannot overflow them: its keys allow fewer entries.
+const COMMAND_BITS: u32 = 26;
+/// Maximum number of restores that a command number can represent.
+pub const RESTORES_MAX: u32 = (1 << (u32::BITS - COMMAND_BITS)) - 1;
 
-/// What to do next.
+/// The next transition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum NextStep {
     /// Run this step.
     Run(usize),
     /// Undo this step.
@@ -92,7 +92,7 @@ impl Progress {
         Progress { restores: restores.min(RESTORES_MAX), ..self }
     }
 
-    /// Moves on by one entry.
+    /// Advances by one entry.
     pub fn apply(&mut self, entry: &JournalEntry) {
         self.entries = entry.number + 1;
         self.state = entry.state.clone();
@@ -136,25 +136,26 @@ impl Progress {
         }
     }
 
-    /// What comes next.
-    pub fn next(&self) -> Next {
+    /// The next transition.
+    pub fn next(&self) -> NextStep {
         match &self.mode {
-            Mode::Forward if self.next >= self.steps => Next::Succeed,
-            Mode::Forward => Next::Run(self.next),
-            Mode::Undo { at: Some(step), .. } => Next::Undo(*step),
-            Mode::Undo { at: None, reason, .. } => Next::Fail(reason.clone()),
+            Mode::Forward if self.next >= self.steps => NextStep::Succeed,
+            Mode::Forward => NextStep::Run(self.next),
+            Mode::Undo { at: Some(step), .. } => NextStep::Undo(*step),
+            Mode::Undo { at: None, reason, .. } => NextStep::Fail(reason.clone()),
         }
     }
 
-    /// The number that an order of `step` to another process carries now: the same when sent again after a crash, higher for
-    /// each later step and after each entry, and different for undo and run.
+    /// The current number of a command that `step` sends to another process: the same when resent after a crash, higher
+    /// for each later step and after each entry, and different for undo and run.
     ///
-    /// An operation that was restored from a backup starts above all numbers that it may have used before: what a node
-    /// remembers of those belongs to the time that was lost, and is no answer. A copy loses nothing, and keeps its numbers.
-    pub fn order(&self, step: usize) -> u32 {
+    /// An operation restored from a backup starts above all numbers that it may have used before: responses that a node
+    /// stored for those belong to the lost period, and must not be reused. A copy loses nothing, and retains its
+    /// numbers.
+    pub fn command_number(&self, step: usize) -> u32 {
         let within = u32::try_from(step).unwrap_or(STEPS_MAX - 1).min(STEPS_MAX - 1);
         let number = (self.entries * STEPS_MAX + within) * 2 + u32::from(matches!(self.mode, Mode::Undo { .. }));
-        self.restores << ORDER_BITS | number
+        self.restores << COMMAND_BITS | number
     }
 
     /// Why the operation is being undone, if it is.
@@ -179,20 +180,20 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::WorkId;
+    use crate::record::OperationId;
     use world::Wall;
 
-    /// Plays `journal` (`d0` done, `p1` progress, `f2` failed dirty, `c2` failed clean, `c2>1` resume at 1, `u1` undone)
-    /// on three steps and tells what comes next.
+    /// Replays `journal` (`d0` done, `p1` progress, `f2` failed dirty, `c2` failed clean, `c2>1` resume at 1, `u1`
+    /// undone) on three steps and checks the next transition.
     fn check(journal: &str, want: &str) {
         let entries: Vec<JournalEntry> =
             journal.split_whitespace().enumerate().map(|(at, word)| entry(at, word)).collect();
         let progress = Progress::replay(3, &entries);
         let got = match progress.next() {
-            Next::Run(step) => format!("run {step}"),
-            Next::Undo(step) => format!("undo {step}"),
-            Next::Succeed => "succeed".into(),
-            Next::Fail(reason) => format!("fail: {reason}"),
+            NextStep::Run(step) => format!("run {step}"),
+            NextStep::Undo(step) => format!("undo {step}"),
+            NextStep::Succeed => "succeed".into(),
+            NextStep::Fail(reason) => format!("fail: {reason}"),
         };
         assert_eq!(got, want, "after {journal:?}");
     }
@@ -209,7 +210,7 @@ mod tests {
             other => panic!("{other}"),
         };
         JournalEntry {
-            work: WorkId::from_uuid(ids::uuid::Uuid::nil()),
+            operation: OperationId::from_uuid(ids::uuid::Uuid::nil()),
             number: u32::try_from(number).unwrap(),
             event,
             step,
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_step_counts_as_possibly_done_unless_it_is_clean() {
+    fn failed_step_is_undone_unless_clean() {
         check("d0 f1", "undo 1");
         check("d0 c1", "undo 0");
         check("d0 f1 u1", "undo 0");
@@ -239,24 +240,24 @@ mod tests {
     }
 
     #[test]
-    fn an_undo_in_parts_goes_on_until_it_is_done() {
+    fn partial_undo_continues_until_done() {
         check("d0 f1 u1 p0 p0", "undo 0");
         check("d0 f1 u1 p0 u0", "fail: why");
     }
 
     #[test]
-    fn a_journal_without_spent_entries_tells_the_same() {
+    fn shortened_journal_replays_to_the_same_position() {
         for journal in ["p0 p0 d0 p1", "d0 f1>0 u1 p0 u0 d0", "d0 f1>0 u1 u0", "p0 c1>0 u0 d0 d1 f2 u2 p1"] {
             let words: Vec<JournalEntry> =
                 journal.split_whitespace().enumerate().map(|(at, word)| entry(at, word)).collect();
             let whole = Progress::replay(3, &words);
-            let kept = Progress::replay(3, &words[whole.since as usize..]);
-            assert_eq!((kept.next(), kept.entries), (whole.next(), whole.entries), "{journal}");
+            let shortened = Progress::replay(3, &words[whole.since as usize..]);
+            assert_eq!((shortened.next(), shortened.entries), (whole.next(), whole.entries), "{journal}");
         }
     }
 
     #[test]
-    fn after_undoing_down_to_the_resume_point_it_goes_forward_again() {
+    fn undo_to_the_resume_point_runs_forward_again() {
         check("d0 c1>0", "undo 0");
         check("d0 c1>0 u0", "run 0");
         check("d0 f1>1", "undo 1");
@@ -266,19 +267,25 @@ mod tests {
     }
 
     #[test]
-    fn an_order_has_one_number_until_the_journal_moves() {
+    fn command_numbers_increase_with_the_journal() {
         let mut progress = Progress::start(3);
-        let mut orders = vec![progress.order(0), progress.order(1)];
+        let mut numbers = vec![progress.command_number(0), progress.command_number(1)];
         for (at, word) in ["d0", "f2>0", "u2", "u1", "u0", "d0"].iter().enumerate() {
             progress.apply(&entry(at, word));
             match progress.next() {
-                Next::Run(step) | Next::Undo(step) => orders.push(progress.order(step)),
-                Next::Succeed | Next::Fail(_) => {}
+                NextStep::Run(step) | NextStep::Undo(step) => numbers.push(progress.command_number(step)),
+                NextStep::Succeed | NextStep::Fail(_) => {}
             }
         }
-        assert!(orders.windows(2).all(|pair| pair[0] < pair[1]), "{orders:?}");
+        assert!(numbers.windows(2).all(|pair| pair[0] < pair[1]), "{numbers:?}");
         let restored = Progress::start(3).restored(1);
-        assert!(restored.order(0) > *orders.last().unwrap(), "a restored work repeats none, however far it had come");
-        assert!(Progress { entries: 999_999, ..restored.clone() }.order(31) < restored.restored(2).order(0));
+        assert!(
+            restored.command_number(0) > *numbers.last().unwrap(),
+            "a restored operation reuses no number, regardless of its progress"
+        );
+        assert!(
+            Progress { entries: 999_999, ..restored.clone() }.command_number(31)
+                < restored.restored(2).command_number(0)
+        );
     }
 }

@@ -9,29 +9,28 @@ use store::{About, DecodeError, Generation, Key, KeyRange, Reader, Record, Revis
 use telemetry::{SpanId, TraceId};
 use world::Wall;
 
-use crate::name::Life;
+use crate::name::Incarnation;
 
 ids::uuid_id! {
     /// The id of an operation.
-    pub struct WorkId;
+    pub struct OperationId;
 }
 
 /// Prefix of all keys of this crate.
 pub const PREFIX: &str = "w/";
 
-/// Journal entries that the transaction that ends an operation can remove; of a longer journal, unneeded ones are removed
-/// before.
+/// Maximum journal entries that an operation's final transaction can delete; a longer journal is shortened first.
 const ENTRIES_AT_END_MAX: usize = 24;
 /// Unneeded entries that one transaction removes.
-const ENTRIES_A_COMMIT: usize = 90;
-/// Preconditions and changes that a step's transaction may have, together with those of the workflow's conclusion. The rest is
-/// for the journal and for the end of the operation.
-pub const ROOM: usize = store::port::LIMITS.operations - ENTRIES_AT_END_MAX - 6;
+const ENTRIES_PER_COMMIT: usize = 90;
+/// Maximum preconditions and changes in a step's transaction, including those of the workflow's conclusion. The rest is
+/// reserved for the journal and for ending the operation.
+pub const STEP_OPS_MAX: usize = store::port::LIMITS.operations - ENTRIES_AT_END_MAX - 6;
 
-/// The fencing number of an operation's owner. Only accepting and taking over create one.
+/// The fencing token of an operation's owner. Only accepting and taking over create one.
 ///
-/// As in a [`Revision`], its upper part is the generation of the cell. Orders of a restored cell therefore outrank everything
-/// that the cell ordered before it was lost.
+/// As in a [`Revision`], its upper part is the generation of the cell. Commands of a restored cell therefore outrank
+/// all commands that the cell sent before it was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Epoch(u64);
 
@@ -41,7 +40,7 @@ impl Epoch {
         Epoch(Revision::first_of(generation).next().as_u64())
     }
 
-    /// The epoch of the next owner, who takes over in `generation`.
+    /// The epoch of the next owner, after a takeover in `generation`.
     #[must_use]
     pub(crate) fn raised(self, generation: Generation) -> Epoch {
         Epoch(self.0.max(Epoch::first(generation).0) + 1)
@@ -65,14 +64,14 @@ impl Epoch {
 
 /// A durable operation of the coordinator.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Work {
+pub struct Operation {
     /// Its id.
-    pub id: WorkId,
+    pub id: OperationId,
     /// The workflow.
     pub kind: String,
     /// The workflow's version.
     pub version: u32,
-    /// What it changes: a server, for example.
+    /// The resource that it changes, such as a server.
     pub subject: String,
     /// The workflow's input.
     pub input: Bytes,
@@ -82,13 +81,13 @@ pub struct Work {
     pub span: SpanId,
     /// The request that asked for it.
     pub request_id: String,
-    /// How long it may take before it is given up, in milliseconds.
+    /// Its timeout, in milliseconds.
     pub budget_ms: u64,
     /// The coordinator that owns it.
     pub owner: String,
-    /// The incarnation of that owner that it was given to.
-    pub life: Life,
-    /// The owner's fencing number.
+    /// The incarnation of that owner that it is assigned to.
+    pub incarnation: Incarnation,
+    /// The owner's fencing token.
     pub epoch: Epoch,
     /// Why it is to be undone, if it is.
     pub abort: Option<String>,
@@ -103,24 +102,24 @@ pub struct Work {
     pub taken_from: Option<String>,
 }
 
-impl Work {
+impl Operation {
     /// Its age: the revision that created it, given its entry.
     pub fn began_at(&self, entry: &store::Entry) -> Revision {
         self.began.unwrap_or(entry.created)
     }
 }
 
-impl Record for Work {
+impl Record for Operation {
     const TABLE: &'static str = "w/work/";
-    const ABOUT: About<Work> = About::new("operation", WrittenBy::Both);
-    type Stored = stored::Work;
+    const ABOUT: About<Operation> = About::new("operation", WrittenBy::Both);
+    type Stored = stored::Operation;
 
     fn id(&self) -> String {
         self.id.to_string()
     }
 
-    fn to_stored(&self) -> stored::Work {
-        stored::Work {
+    fn to_stored(&self) -> stored::Operation {
+        stored::Operation {
             id: Bytes::copy_from_slice(self.id.as_uuid().as_bytes()),
             kind: self.kind.clone(),
             version: self.version,
@@ -131,7 +130,7 @@ impl Record for Work {
             request_id: self.request_id.clone(),
             budget_ms: self.budget_ms,
             owner: self.owner.clone(),
-            owner_life: Bytes::copy_from_slice(&self.life),
+            owner_incarnation: Bytes::copy_from_slice(&self.incarnation),
             epoch: self.epoch.0,
             abort: self.abort.clone().unwrap_or_default(),
             accepted_us: self.accepted.as_micros(),
@@ -141,11 +140,11 @@ impl Record for Work {
         }
     }
 
-    fn from_stored(stored: stored::Work) -> Result<Work, String> {
+    fn from_stored(stored: stored::Operation) -> Result<Operation, String> {
         let id = ids::uuid::Uuid::from_slice(&stored.id).map_err(|error| error.to_string())?;
         let trace = <[u8; 16]>::try_from(&stored.trace[..]).map_err(|error| error.to_string())?;
-        Ok(Work {
-            id: WorkId::from_uuid(id),
+        Ok(Operation {
+            id: OperationId::from_uuid(id),
             kind: stored.kind,
             version: stored.version,
             subject: stored.subject,
@@ -156,7 +155,7 @@ impl Record for Work {
             budget_ms: stored.budget_ms,
             owner: stored.owner,
             // An earlier release named none: the process that has the name now takes the operation over.
-            life: Life::try_from(&stored.owner_life[..]).unwrap_or_default(),
+            incarnation: Incarnation::try_from(&stored.owner_incarnation[..]).unwrap_or_default(),
             epoch: Epoch(stored.epoch),
             abort: (!stored.abort.is_empty()).then_some(stored.abort),
             accepted: Wall::from_micros(stored.accepted_us),
@@ -167,20 +166,20 @@ impl Record for Work {
     }
 }
 
-/// What happened in an operation.
+/// An event in an operation's journal.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     /// The step is done.
     Done,
-    /// The step made progress and goes on.
+    /// The step made progress and continues.
     Progress,
-    /// The step failed for good: undo from here on.
+    /// The step failed permanently: undo from here on.
     Failed {
-        /// Nothing of the failed step exists, so that only what was before it is undone.
+        /// The failed step left no effect, so only earlier steps are undone.
         clean: bool,
-        /// The step from which to go on after undoing; `None`: give up.
+        /// The step from which to resume after the undo; `None` fails the operation.
         resume: Option<usize>,
-        /// Why.
+        /// The reason.
         reason: String,
     },
     /// The step is undone.
@@ -191,16 +190,16 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq)]
 pub struct JournalEntry {
     /// The operation.
-    pub work: WorkId,
-    /// Its place in the journal.
+    pub operation: OperationId,
+    /// Its index in the journal.
     pub number: u32,
-    /// What happened.
+    /// The event.
     pub event: Event,
     /// The step that it happened to.
     pub step: usize,
     /// The workflow's state afterwards.
     pub state: Bytes,
-    /// What is left of the budget.
+    /// The remaining time budget.
     pub left_ms: u64,
     /// When it happened.
     pub at: Wall,
@@ -210,13 +209,13 @@ pub struct JournalEntry {
 
 impl JournalEntry {
     /// All entries of `work`.
-    pub fn of(work: WorkId) -> KeyRange {
-        KeyRange::prefix(format!("w/journal/{work}/").as_bytes())
+    pub fn of(operation: OperationId) -> KeyRange {
+        KeyRange::prefix(format!("w/journal/{operation}/").as_bytes())
     }
 
     /// The key of entry `number` of `work`.
-    pub fn key_at(work: WorkId, number: u32) -> Key {
-        Key::from(format!("w/journal/{work}/{number:06}"))
+    pub fn key_at(operation: OperationId, number: u32) -> Key {
+        Key::from(format!("w/journal/{operation}/{number:06}"))
     }
 }
 
@@ -226,7 +225,7 @@ impl Record for JournalEntry {
     type Stored = stored::JournalEntry;
 
     fn id(&self) -> String {
-        format!("{}/{:06}", self.work, self.number)
+        format!("{}/{:06}", self.operation, self.number)
     }
 
     fn to_stored(&self) -> stored::JournalEntry {
@@ -267,7 +266,7 @@ impl Record for JournalEntry {
             stored::Event::Unspecified => return Err(format!("no such event: {}", stored.event)),
         };
         Ok(JournalEntry {
-            work: WorkId::from_uuid(ids::uuid::Uuid::nil()),
+            operation: OperationId::from_uuid(ids::uuid::Uuid::nil()),
             number: 0,
             event,
             step: stored.step as usize,
@@ -283,10 +282,10 @@ impl Record for JournalEntry {
 ///
 /// # Errors
 /// If an entry cannot be read.
-pub fn journal(reader: &Reader<'_>, work: WorkId) -> Result<Vec<JournalEntry>, DecodeError> {
-    let entries = reader.range(JournalEntry::of(work)).map(|(key, entry)| {
+pub fn journal(reader: &Reader<'_>, operation: OperationId) -> Result<Vec<JournalEntry>, DecodeError> {
+    let entries = reader.range(JournalEntry::of(operation)).map(|(key, entry)| {
         let (entry, _) = JournalEntry::decode_entry(entry)?;
-        Ok(JournalEntry { work, number: number_in(key), ..entry })
+        Ok(JournalEntry { operation, number: number_in(key), ..entry })
     });
     entries.collect()
 }
@@ -305,20 +304,20 @@ pub fn next_key(subject: &str) -> Key {
     Key::from(format!("w/next/{subject}"))
 }
 
-fn id_bytes(id: WorkId) -> Bytes {
+fn id_bytes(id: OperationId) -> Bytes {
     Bytes::copy_from_slice(id.as_uuid().as_bytes())
 }
 
 /// The id in a `w/busy/…` or `w/next/…` entry.
-pub fn id_in(entry: &store::Entry) -> Option<WorkId> {
+pub fn id_in(entry: &store::Entry) -> Option<OperationId> {
     let bytes = entry.record()?;
-    ids::uuid::Uuid::from_slice(bytes).ok().map(WorkId::from_uuid)
+    ids::uuid::Uuid::from_slice(bytes).ok().map(OperationId::from_uuid)
 }
 
 /// The operation that runs on `subject`, with the revision of its record.
-pub fn running(reader: &Reader<'_>, subject: &str) -> Option<(Work, Revision)> {
+pub fn running(reader: &Reader<'_>, subject: &str) -> Option<(Operation, Revision)> {
     let id = reader.entry(&busy_key(subject)).and_then(id_in)?;
-    reader.get::<Work>(&id).ok().flatten()
+    reader.get::<Operation>(&id).ok().flatten()
 }
 
 /// Whether an operation already waits for `subject`.
@@ -326,31 +325,31 @@ pub fn waits(reader: &Reader<'_>, subject: &str) -> bool {
     reader.entry(&next_key(subject)).is_some()
 }
 
-/// What is needed to accept an operation.
-pub struct Accept {
+/// The parameters for accepting an operation.
+pub struct NewOperation {
     /// Its id, drawn by the caller.
-    pub id: WorkId,
+    pub id: OperationId,
     /// The workflow.
     pub kind: &'static str,
     /// The workflow's version.
     pub version: u32,
-    /// What it changes: a server, for example.
+    /// The resource that it changes, such as a server.
     pub subject: String,
     /// The workflow's input.
     pub input: Bytes,
-    /// How long it may take before it is given up.
+    /// Its timeout.
     pub budget: std::time::Duration,
     /// Its first owner.
     pub owner: String,
     /// The incarnation that has the owner's name ([`present`](crate::name::present)).
-    pub life: Life,
+    pub incarnation: Incarnation,
     /// The generation of the store in which it is accepted.
     pub generation: Generation,
 }
 
-impl Accept {
-    fn into_work(self, cx: &telemetry::Cx) -> Work {
-        Work {
+impl NewOperation {
+    fn into_operation(self, cx: &telemetry::Cx) -> Operation {
+        Operation {
             id: self.id,
             kind: self.kind.to_owned(),
             version: self.version,
@@ -361,7 +360,7 @@ impl Accept {
             request_id: cx.request().map(|request| request.to_string()).unwrap_or_default(),
             budget_ms: u64::try_from(self.budget.as_millis()).unwrap_or(u64::MAX),
             owner: self.owner,
-            life: self.life,
+            incarnation: self.incarnation,
             epoch: Epoch::first(self.generation),
             abort: None,
             accepted: cx.world().wall(),
@@ -373,32 +372,32 @@ impl Accept {
 
     /// Begins this operation with `txn`. Conflicts on [`busy_key`] if another one runs on the subject.
     pub fn begin(self, cx: &telemetry::Cx, txn: &mut Txn) {
-        let work = self.into_work(cx);
-        txn.create(busy_key(&work.subject), id_bytes(work.id));
-        txn.create(work.key(), work.encode());
+        let operation = self.into_operation(cx);
+        txn.create(busy_key(&operation.subject), id_bytes(operation.id));
+        txn.create(operation.key(), operation.encode());
     }
 
     /// Undoes `running` for `reason` with `txn`, and lets this operation begin when that one has ended. Conflicts if `running`
     /// has ended meanwhile, or if another operation waits already.
-    pub fn supersede(self, cx: &telemetry::Cx, running: &(Work, Revision), reason: &str, txn: &mut Txn) {
-        let work = self.into_work(cx);
+    pub fn supersede(self, cx: &telemetry::Cx, running: &(Operation, Revision), reason: &str, txn: &mut Txn) {
+        let operation = self.into_operation(cx);
         let (old, revision) = running;
-        let aborted = Work { abort: Some(reason.to_owned()), ..old.clone() };
+        let aborted = Operation { abort: Some(reason.to_owned()), ..old.clone() };
         txn.replace(old.key(), *revision, aborted.encode());
-        txn.create(next_key(&work.subject), id_bytes(work.id));
-        txn.create(work.key(), work.encode());
+        txn.create(next_key(&operation.subject), id_bytes(operation.id));
+        txn.create(operation.key(), operation.encode());
     }
 }
 
 /// Removes entries before `since` with `txn`, if there are more than the end of an operation can remove. Returns whether there
 /// are.
-pub(crate) fn shorten(reader: &Reader<'_>, work: &Work, since: u32, txn: &mut Txn) -> bool {
-    let entries: Vec<_> = reader.range(JournalEntry::of(work.id)).collect();
+pub(crate) fn shorten(reader: &Reader<'_>, operation: &Operation, since: u32, txn: &mut Txn) -> bool {
+    let entries: Vec<_> = reader.range(JournalEntry::of(operation.id)).collect();
     if entries.len() <= ENTRIES_AT_END_MAX {
         return false;
     }
-    let spent = entries.into_iter().filter(|(key, _)| number_in(key) < since).take(ENTRIES_A_COMMIT);
-    for (key, entry) in spent {
+    let unneeded = entries.into_iter().filter(|(key, _)| number_in(key) < since).take(ENTRIES_PER_COMMIT);
+    for (key, entry) in unneeded {
         if txn.ops.is_empty() {
             txn.unchanged(key.clone(), entry.modified);
         }
@@ -408,12 +407,12 @@ pub(crate) fn shorten(reader: &Reader<'_>, work: &Work, since: u32, txn: &mut Tx
 }
 
 /// Ends `work` with `txn`, and begins the operation that waits for its subject.
-pub(crate) fn end(reader: &Reader<'_>, work: &Work, txn: &mut Txn) {
-    for (key, _) in reader.range(JournalEntry::of(work.id)) {
+pub(crate) fn end(reader: &Reader<'_>, operation: &Operation, txn: &mut Txn) {
+    for (key, _) in reader.range(JournalEntry::of(operation.id)) {
         txn.delete(key.clone());
     }
-    txn.delete(work.key());
-    let (busy, next) = (busy_key(&work.subject), next_key(&work.subject));
+    txn.delete(operation.key());
+    let (busy, next) = (busy_key(&operation.subject), next_key(&operation.subject));
     match reader.entry(&next) {
         Some(entry) => {
             txn.remove(next, entry.modified);
@@ -435,7 +434,7 @@ mod tests {
         let failed = |resume| Event::Failed { clean: true, resume, reason: "no room".into() };
         for event in [Event::Done, Event::Progress, Event::Undone, failed(None), failed(Some(0)), failed(Some(3))] {
             let entry = JournalEntry {
-                work: WorkId::from_uuid(ids::uuid::Uuid::nil()),
+                operation: OperationId::from_uuid(ids::uuid::Uuid::nil()),
                 number: 0,
                 event,
                 step: 2,

@@ -1,9 +1,9 @@
 //! The shell: finds the operations that this coordinator owns and drives each to its end.
 //!
-//! When a coordinator starts, it takes over what earlier incarnations left: it raises the epoch of each such operation, so that
-//! whatever the earlier process still has in flight is refused. From then on, one watch reports operations that begin, end or
-//! are aborted. It also takes over operations of dead coordinators ([`crate::takeover`] decides which, and when). Operations
-//! are independent; a bounded number makes progress at a time.
+//! When a coordinator starts, it takes over the operations of earlier incarnations: it raises the epoch of each, so
+//! that any command that the earlier process still has in flight is rejected. From then on, one watch reports
+//! operations that begin, end or are aborted. It also takes over operations of dead coordinators ([`crate::takeover`]
+//! decides which, and when). Operations are independent; a bounded number makes progress at a time.
 
 mod drive;
 mod take;
@@ -23,13 +23,13 @@ use store::{CommitError, Key, KeyRange, Record, Revision, Txn, View, WatchError}
 use telemetry::Ring;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::name::{Life, Name, Owner};
-use crate::record::{self, JournalEntry, PREFIX, Work, WorkId};
+use crate::name::{Incarnation, Name, Owner};
+use crate::record::{self, JournalEntry, Operation, OperationId, PREFIX};
 use crate::takeover::TakeOver;
 use crate::workflow::Workflow;
 
 /// How long to wait after a failure before asking the store again.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Options of a coordinator.
 #[derive(Clone, Debug)]
@@ -54,10 +54,10 @@ pub struct Attempt {
 }
 
 #[derive(Default)]
-struct Active {
+struct ActiveOperation {
     changed: Arc<Notify>,
     attempt: Attempt,
-    /// The operation was to begin while it was already being looked at: that look may have been too early.
+    /// A start was requested while the operation's task was already running, and that task may have read it too early.
     again: bool,
 }
 
@@ -70,7 +70,7 @@ pub struct Coordinator {
     /// May contain several versions of a workflow: operations finish under the version that they began with.
     workflows: Vec<Workflow>,
     options: Options,
-    active: Mutex<BTreeMap<WorkId, Active>>,
+    active: Mutex<BTreeMap<OperationId, ActiveOperation>>,
     permits: Permits,
     /// The name, while this process has it.
     name: Mutex<Option<Name>>,
@@ -79,7 +79,7 @@ pub struct Coordinator {
     /// Operations of dead coordinators.
     take_over: Mutex<TakeOver>,
     /// Notified when one of those has changed.
-    stirred: Notify,
+    orphans_changed: Notify,
 }
 
 impl Coordinator {
@@ -101,7 +101,7 @@ impl Coordinator {
             workflows,
             permits: Permits::new(options.concurrent),
             take_over: Mutex::new(TakeOver::new(&options.owner)),
-            stirred: Notify::new(),
+            orphans_changed: Notify::new(),
             options,
             active: Mutex::default(),
             name: Mutex::default(),
@@ -119,23 +119,23 @@ impl Coordinator {
     }
 
     /// The limit of operations that make progress at the same time. It can be changed at any time.
-    pub fn works(&self) -> &Permits {
+    pub fn concurrency_limit(&self) -> &Permits {
         &self.permits
     }
 
-    /// What is known of an operation that runs here.
-    pub fn attempt(&self, work: WorkId) -> Option<Attempt> {
-        self.active.lock().get(&work).map(|active| active.attempt.clone())
+    /// The state of an operation that runs here.
+    pub fn attempt(&self, operation: OperationId) -> Option<Attempt> {
+        self.active.lock().get(&operation).map(|active| active.attempt.clone())
     }
 
     /// The names of the steps of an operation, if this release knows its workflow.
-    pub fn step_names(&self, work: &Work) -> Vec<&'static str> {
-        self.workflow(work).map(Workflow::step_names).unwrap_or_default()
+    pub fn step_names(&self, operation: &Operation) -> Vec<&'static str> {
+        self.workflow(operation).map(Workflow::step_names).unwrap_or_default()
     }
 
     /// Retries a stuck operation at once.
-    pub fn retry(&self, work: WorkId) {
-        if let Some(active) = self.active.lock().get(&work) {
+    pub fn retry(&self, operation: OperationId) {
+        if let Some(active) = self.active.lock().get(&operation) {
             active.changed.notify_one();
         }
     }
@@ -162,33 +162,37 @@ impl Coordinator {
                 Err(error) => error,
             };
             if let WatchError::Compacted { .. } = error {
-                seen = self.look().await;
+                seen = self.resync().await;
             }
-            self.ring.world().sleep(RETRY_PAUSE).await;
+            self.ring.world().sleep(RETRY_BACKOFF).await;
         }
     }
 
     /// Raises the epoch of every operation that an earlier incarnation owned, and drives it. Returns the revision up to which
     /// all operations are known.
     async fn take_over_earlier(self: &Arc<Self>) -> Revision {
-        let (works, seen) = self.mine().await;
-        for (work, revision) in works {
-            let id = work.id;
-            self.raise(work, revision).await;
+        let (operations, seen) = self.own_operations().await;
+        for (operation, revision) in operations {
+            let id = operation.id;
+            self.raise(operation, revision).await;
             self.begin(id);
         }
         seen
     }
 
-    /// Gives an operation of this name to this incarnation: raises its epoch, so that any other process that acts under the
-    /// present one is refused from here on.
-    async fn raise(&self, work: Work, mut revision: Revision) {
+    /// Assigns an operation of this name to this incarnation: raises its epoch, which fences any other process that
+    /// acts under the current one.
+    async fn raise(&self, operation: Operation, mut revision: Revision) {
         let generation = self.view.revision().generation();
-        let raised = |work: Work, life| Work { epoch: work.epoch.raised(generation), life, ..work };
-        let mut work = work;
+        let raised = |operation: Operation, incarnation| Operation {
+            epoch: operation.epoch.raised(generation),
+            incarnation,
+            ..operation
+        };
+        let mut operation = operation;
         loop {
             let Some(name) = self.name.lock().clone() else { return };
-            let taken = raised(work.clone(), name.life());
+            let taken = raised(operation.clone(), name.incarnation());
             let mut txn = Txn::new();
             if !planted::is(Bug::SkipsTheName) {
                 name.bind(&mut txn);
@@ -199,54 +203,56 @@ impl Coordinator {
                 Err(CommitError::Conflict { key, .. }) if self.loses_name(&key) => return,
                 Err(CommitError::Conflict { .. }) => match self.reload(taken.id).await {
                     // A commit of ours with an unknown outcome did happen, or an abort came between.
-                    Some((now, at)) if now.owner == self.options.owner => (work, revision) = (now, at),
+                    Some((now, at)) if now.owner == self.options.owner => (operation, revision) = (now, at),
                     Some(_) | None => return,
                 },
                 Err(error) => {
                     tracing::warn!(work = %taken.id, %error, "cannot take over an operation yet; retrying");
-                    self.ring.world().sleep(RETRY_PAUSE).await;
+                    self.ring.world().sleep(RETRY_BACKOFF).await;
                 }
             }
         }
     }
 
-    /// Begins operations that are not being driven yet, and looks again at those that are. Used when the watch has missed
+    /// Starts operations that are not being driven yet, and rechecks those that are. Used when the watch has missed
     /// changes.
-    async fn look(self: &Arc<Self>) -> Revision {
-        let (works, seen) = self.mine().await;
-        works.iter().for_each(|(work, _)| self.begin(work.id));
+    async fn resync(self: &Arc<Self>) -> Revision {
+        let (operations, seen) = self.own_operations().await;
+        operations.iter().for_each(|(operation, _)| self.begin(operation.id));
         // Some may have ended meanwhile, driven by another coordinator.
         if !planted::is(Bug::GoesOnAfterAGap) {
             self.active.lock().values().for_each(|active| active.changed.notify_one());
         }
-        self.take_over.lock().begin_anew();
-        self.stirred.notify_one();
+        self.take_over.lock().reset();
+        self.orphans_changed.notify_one();
         seen
     }
 
-    async fn mine(&self) -> (Vec<(Work, Revision)>, Revision) {
+    async fn own_operations(&self) -> (Vec<(Operation, Revision)>, Revision) {
         loop {
             let listed = self.view.read_skipping_unreadable(|reader| {
-                let works = reader.all::<Work>().filter_map(|found| match found {
-                    Ok((work, revision)) => (work.owner == self.options.owner).then_some((work, revision)),
+                let operations = reader.all::<Operation>().filter_map(|found| match found {
+                    Ok((operation, revision)) => {
+                        (operation.owner == self.options.owner).then_some((operation, revision))
+                    }
                     Err(error) => {
                         tracing::error!(%error, "cannot read an operation; it is not run");
                         None
                     }
                 });
-                (works.collect::<Vec<_>>(), reader.revision())
+                (operations.collect::<Vec<_>>(), reader.revision())
             });
             match listed.await {
                 Ok(listed) => return listed,
                 Err(error) => tracing::warn!(%error, "cannot list operations yet; retrying"),
             }
-            self.ring.world().sleep(RETRY_PAUSE).await;
+            self.ring.world().sleep(RETRY_BACKOFF).await;
         }
     }
 
-    async fn reload(&self, id: WorkId) -> Option<(Work, Revision)> {
+    async fn reload(&self, id: OperationId) -> Option<(Operation, Revision)> {
         loop {
-            match self.view.read_skipping_unreadable(|reader| reader.get::<Work>(&id)).await {
+            match self.view.read_skipping_unreadable(|reader| reader.get::<Operation>(&id)).await {
                 Ok(Ok(found)) => return found,
                 Ok(Err(error)) => {
                     tracing::error!(work = %id, %error, "cannot read an operation; it is not run");
@@ -254,71 +260,71 @@ impl Coordinator {
                 }
                 Err(error) => tracing::warn!(%error, "cannot read an operation yet; retrying"),
             }
-            self.ring.world().sleep(RETRY_PAUSE).await;
+            self.ring.world().sleep(RETRY_BACKOFF).await;
         }
     }
 
     fn notice(self: &Arc<Self>, key: &Key, entry: Option<&store::Entry>) {
         let text = key.to_text();
         if text.starts_with("w/busy/") {
-            if let Some(work) = entry.and_then(record::id_in) {
-                self.begin(work);
+            if let Some(operation) = entry.and_then(record::id_in) {
+                self.begin(operation);
             }
-        } else if let Some(id) = text.strip_prefix(Work::TABLE) {
+        } else if let Some(id) = text.strip_prefix(Operation::TABLE) {
             if let Ok(id) = id.parse() {
-                self.notice_work(id, entry);
+                self.notice_operation(id, entry);
             }
         } else if let Some(line) = text.strip_prefix(JournalEntry::TABLE) {
             self.notice_journal(line, entry);
         }
     }
 
-    fn begin(self: &Arc<Self>, work: WorkId) {
+    fn begin(self: &Arc<Self>, operation: OperationId) {
         if self.name.lock().is_none() {
             return;
         }
         let changed = {
             let mut active = self.active.lock();
-            if let Some(there) = active.get_mut(&work) {
-                there.again = true;
+            if let Some(running) = active.get_mut(&operation) {
+                running.again = true;
                 return;
             }
-            Arc::clone(&active.entry(work).or_default().changed)
+            Arc::clone(&active.entry(operation).or_default().changed)
         };
         let coordinator = Arc::clone(self);
         self.ring.world().spawn("work", async move {
             loop {
-                drive::drive(&coordinator, work, &changed).await;
-                if coordinator.settled(work) {
+                drive::drive(&coordinator, operation, &changed).await;
+                if coordinator.settled(operation) {
                     return;
                 }
             }
         });
     }
 
-    /// Forgets an operation that is not driven any more, unless it was to begin meanwhile.
-    fn settled(&self, work: WorkId) -> bool {
+    /// Forgets an operation that is no longer driven, unless a start was requested meanwhile.
+    fn settled(&self, operation: OperationId) -> bool {
         let mut active = self.active.lock();
-        match active.get_mut(&work) {
-            Some(there) if there.again => {
-                there.again = false;
+        match active.get_mut(&operation) {
+            Some(running) if running.again => {
+                running.again = false;
                 false
             }
             Some(_) | None => {
-                active.remove(&work);
+                active.remove(&operation);
                 true
             }
         }
     }
 
     /// The workflow of `work`, if this release has that version of it.
-    fn workflow(&self, work: &Work) -> Option<&Workflow> {
-        self.workflows.iter().find(|flow| flow.kind == work.kind && flow.version == work.version)
+    fn workflow(&self, operation: &Operation) -> Option<&Workflow> {
+        self.workflows.iter().find(|flow| flow.kind == operation.kind && flow.version == operation.version)
     }
 
     /// The incarnation of this process; `None` once it has lost its name.
-    fn life(&self) -> Option<Life> {
-        self.name.lock().as_ref().map(Name::life)
+    fn incarnation(&self) -> Option<Incarnation> {
+        self.name.lock().as_ref().map(Name::incarnation)
     }
 
     /// Whether a conflict on `key` means that another process has taken the name; this one then stops.
@@ -335,8 +341,8 @@ impl Coordinator {
         false
     }
 
-    fn tell(&self, work: WorkId, attempt: Attempt) {
-        if let Some(active) = self.active.lock().get_mut(&work) {
+    fn publish_attempt(&self, operation: OperationId, attempt: Attempt) {
+        if let Some(active) = self.active.lock().get_mut(&operation) {
             active.attempt = attempt;
         }
     }

@@ -1,4 +1,4 @@
-//! What a workflow is made of.
+//! The parts of a workflow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use store::{DecodeError, ReadError, Revision, Txn, View};
 use telemetry::Cx;
 use world::Wall;
 
-use crate::record::{Epoch, WorkId};
+use crate::record::{Epoch, OperationId};
 
-/// What a step touches.
+/// The kind of effect that a step has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Only the store, through the transaction that it returns.
@@ -23,54 +23,54 @@ pub enum Effect {
     Call,
 }
 
-/// What a step is given.
+/// The context of a step.
 pub struct StepCx {
     /// Trace, request id and deadline.
     pub cx: Cx,
     /// The operation.
-    pub work: WorkId,
+    pub operation: OperationId,
     /// The age of the operation: the revision that created it.
     pub created: Revision,
     /// The age of the oldest unfinished operation.
     pub floor: Revision,
-    /// The owner's fencing number.
+    /// The owner's fencing token.
     pub epoch: Epoch,
-    /// What the operation changes.
+    /// The resource that the operation changes.
     pub subject: String,
-    /// The number for orders to other processes.
-    pub order: u32,
+    /// The number for commands to other processes.
+    pub command_number: u32,
     /// The workflow's input.
     pub input: Bytes,
     /// The store, for reading.
     pub view: Arc<View>,
     /// Other processes.
     pub peers: Arc<dyn Peers>,
-    /// Whether an order of this very step may have been sent before this attempt, by this owner or an earlier one.
+    /// Whether a command of this step may have been sent before this attempt, by this owner or an earlier one.
     pub maybe_sent: bool,
-    /// Whether the operation was restored from a backup: what it did after the backup is not known, and nodes may be further
-    /// than it is.
+    /// Whether the operation was restored from a backup: its progress after the backup is unknown, and nodes may be
+    /// ahead of it.
     pub restored: bool,
     /// Why the operation is being undone, while it is.
     pub failure: Option<String>,
-    /// What must be kept until the outcome of this attempt's transaction is known.
-    pub(crate) held: parking_lot::Mutex<Vec<Box<dyn std::any::Any + Send>>>,
+    /// Guards to hold until the outcome of this attempt's transaction is known.
+    pub(crate) guards: parking_lot::Mutex<Vec<Box<dyn std::any::Any + Send>>>,
 }
 
 impl StepCx {
-    /// Keeps `guard` until the outcome of this attempt's transaction is known: picks of free addresses, for example.
+    /// Holds `guard` until the outcome of this attempt's transaction is known: picks of free addresses, for example.
     pub fn hold(&self, guard: impl std::any::Any + Send) {
-        self.held.lock().push(Box::new(guard));
+        self.guards.lock().push(Box::new(guard));
     }
 }
 
 /// How far a step, or its undo, got.
 ///
-/// A transaction has limited [room](crate::record::ROOM). A change whose size depends on a user is therefore made in parts.
-/// Each part leaves a state from which the step continues, forward or back.
+/// A transaction has a [limited size](crate::record::STEP_OPS_MAX). A change whose size depends on a user is therefore
+/// made in parts. Each part leaves a state from which the step continues, forward or back.
 pub enum Advance {
     /// It is done, with this change of the store.
     Done(Txn),
-    /// It is not done, but this part is to be kept; the step is run again.
+    /// It is not done: commit this part, and run the step again.
     Again(Txn),
 }
 
@@ -84,33 +84,34 @@ impl Advance {
 /// Why a step did not succeed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StepError {
-    /// It cannot be done. `clean`: nothing of it exists now. `resume`: undo down to that step and continue from there.
+    /// It has failed permanently. `clean` means that it left no effect. `resume` is the step to undo down to and
+    /// continue from.
     #[error("{reason}")]
     Failed {
-        /// For people: becomes the fault that a tenant sees.
+        /// Human-readable; becomes the fault that a tenant sees.
         reason: String,
-        /// Nothing of this step exists.
+        /// This step left no effect.
         clean: bool,
-        /// The step to continue from, if the operation need not be given up.
+        /// The step to continue from, if the operation need not fail.
         resume: Option<usize>,
     },
     /// It did not succeed this time, and can be tried again.
     #[error("{reason}")]
     Retry {
-        /// For people.
+        /// A human-readable reason.
         reason: String,
-        /// Whether an order may have reached another process, so that something may have happened or may still happen.
+        /// Whether a command may have reached another process, and may have taken effect or still take effect.
         unknown: bool,
     },
 }
 
 impl StepError {
-    /// Gives up; something of this step may exist.
+    /// Fails the operation; this step may have had an effect.
     pub fn fatal(reason: impl std::fmt::Display) -> StepError {
         StepError::Failed { reason: reason.to_string(), clean: false, resume: None }
     }
 
-    /// Gives up; nothing of this step exists.
+    /// Fails the operation; this step had no effect.
     pub fn refused(reason: impl std::fmt::Display) -> StepError {
         StepError::Failed { reason: reason.to_string(), clean: true, resume: None }
     }
@@ -142,13 +143,13 @@ impl From<rpc::Error> for StepError {
 /// One step of a workflow whose state is `S`.
 #[async_trait]
 pub trait Step<S>: Send + Sync {
-    /// Its name, for people.
+    /// Its human-readable name.
     fn name(&self) -> &'static str;
 
-    /// What it touches.
+    /// The kind of effect that it has.
     fn effect(&self) -> Effect;
 
-    /// Does it, or finds that it is done. May be run again with the same order number at any time.
+    /// Performs the step. Must be idempotent: it may be run again with the same command number at any time.
     async fn run(&self, cx: &StepCx, state: &mut S) -> Result<Advance, StepError>;
 
     /// Makes sure that nothing of it is left, whether all, a part or nothing of it was done. Retried until it succeeds.
@@ -175,14 +176,15 @@ pub struct StepTime {
     pub start: Wall,
     /// How long it took.
     pub took: Duration,
-    /// What it failed with.
+    /// The error, if it failed.
     pub error: Option<String>,
 }
 
-/// What a workflow adds to the transactions that give up or end an operation.
+/// A workflow's additions to the transactions that fail or end an operation.
 #[async_trait]
 pub trait Conclusion<S>: Send + Sync {
-    /// Committed with the journal entry that gives the operation up, before undoing: what the user is to see at once.
+    /// Committed with the journal entry that fails the operation, before the undo: the changes that the user sees
+    /// immediately.
     async fn failing(&self, cx: &StepCx, state: &mut S, reason: &str) -> Result<Txn, StepError>;
 
     /// Committed with the end of the operation.
@@ -195,7 +197,7 @@ pub struct Workflow {
     pub kind: &'static str,
     /// Its version, stored with each operation.
     pub version: u32,
-    /// The first step that is never undone: from there on the operation only goes forward.
+    /// The point of no return: the first step that is never undone.
     pub no_return: usize,
     pub(crate) steps: Box<dyn Steps>,
 }
@@ -209,7 +211,7 @@ impl Workflow {
         steps: Vec<Box<dyn Step<S>>>,
         conclusion: impl Conclusion<S> + 'static,
     ) -> Workflow {
-        Workflow { kind, version, no_return, steps: Box::new(Typed { steps, conclusion: Box::new(conclusion) }) }
+        Workflow { kind, version, no_return, steps: Box::new(TypedSteps { steps, conclusion: Box::new(conclusion) }) }
     }
 }
 
@@ -220,7 +222,7 @@ impl Workflow {
     }
 }
 
-struct Typed<S> {
+struct TypedSteps<S> {
     steps: Vec<Box<dyn Step<S>>>,
     conclusion: Box<dyn Conclusion<S>>,
 }
@@ -243,7 +245,7 @@ fn read<S: Message + Default>(state: &Bytes) -> Result<S, StepError> {
 }
 
 #[async_trait]
-impl<S: Message + Default + 'static> Steps for Typed<S> {
+impl<S: Message + Default + 'static> Steps for TypedSteps<S> {
     fn len(&self) -> usize {
         self.steps.len()
     }

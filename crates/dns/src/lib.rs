@@ -1,11 +1,11 @@
 //! The name service for programs that know nothing of Mainstay: an authoritative DNS server for the cell's zone.
 //!
-//! - A [`zone::Zone`] turns a directory into names and records, and answers a question purely: it alone decides which process
-//!   is listed under which name.
-//! - `wire` turns a query into its answer: what is refused, what is truncated, and what is not answered.
-//! - A [`Listener`] is a pair of sockets, UDP and TCP, and the loops over them with their bounds.
+//! - A [`zone::Zone`] turns a directory into names and records, and answers a query as a pure function. It alone
+//!   decides which process is listed under which name.
+//! - `wire` turns a query into its response, and handles rejection, truncation and dropping.
+//! - A [`Listener`] is a pair of sockets, UDP and TCP, with their serving loops and limits.
 //!
-//! For a cell `CELL`, a process `NAME` with a certificate of `ROLE`, and any process that plays a `PART`:
+//! For a cell `CELL`, a process `NAME` with a certificate of `ROLE`, and any process with the role `PART`:
 //!
 //! | name | types | says |
 //! | --- | --- | --- |
@@ -18,8 +18,8 @@
 //! | `NAME.node.CELL` | A, AAAA | the node of the agent `NAME` |
 //! | `MACHINE.machine.CELL` | A, AAAA | where processes of that machine are called |
 //!
-//! Deliberately absent: recursion, transfers, updates, signatures, and any judgement of which processes are alive. When a
-//! directory changes to another liveness instance, its serial may go back; that is harmless, because the zone is never copied.
+//! Deliberately absent: recursion, transfers, updates, signatures, and failure detection. When a directory switches to
+//! another liveness instance, its serial may decrease; that is harmless, because the zone is never transferred.
 
 mod server;
 mod wire;

@@ -1,4 +1,4 @@
-//! The sockets, and the limits on what a client can make this server do.
+//! The sockets, and the limits on a client's resource use.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,28 +15,28 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Notify;
 use world::{Mono, World};
 
-use crate::wire::{Over, respond};
+use crate::wire::{Transport, respond};
 use crate::zone::Zone;
 
 /// Connections of one listener. A new one replaces the oldest (RFC 7766, section 6.2.2), so a client with many connections
 /// cannot keep others out.
 const CONNECTIONS_MAX: usize = 256;
-/// Questions on one connection.
+/// The maximum number of queries on one connection.
 const QUESTIONS_MAX: usize = 128;
-/// How long a connection waits for a question, all of it, and for its answer to be taken.
+/// Timeout for receiving a complete query and sending its response.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-/// A longer question over UDP is cut off, and is none then.
+/// A longer UDP query is truncated, and so invalid.
 const DATAGRAM_READ: usize = 4096;
-/// A longer question over TCP ends the connection.
+/// A longer TCP query closes the connection.
 const QUESTION_MAX: usize = 4096;
-/// Wait before the next try when a socket failed.
+/// Delay before retrying after a socket error.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A zone is used for at least this many times as long as it took to make. So in a large cell with constant changes this needs
-/// at most a tenth of one processor, and answers may be that much older.
-const RESTS: u32 = 9;
-/// But no longer than this, however long its maker was held up.
-const REST_MAX: Duration = Duration::from_secs(5);
-/// How often another free port is tried for, when one is free for TCP and not for UDP.
+/// A zone is reused for at least this multiple of its build time. So in a large cell with constant changes, rebuilding
+/// uses at most a tenth of one CPU, and answers may be that much older.
+const REUSE_FACTOR: u32 = 9;
+/// The upper limit on that reuse time, even after a slow build.
+const REUSE_MAX: Duration = Duration::from_secs(5);
+/// Attempts to find a port that is free for both TCP and UDP.
 const TRIES: usize = 16;
 
 /// A server cannot be set up.
@@ -47,10 +47,10 @@ pub enum ListenError {
     Address {
         /// The address.
         address: SocketAddr,
-        /// What the operating system said.
+        /// The operating system's error.
         reason: io::Error,
     },
-    /// The cell's name is none of the DNS.
+    /// The cell's name is not a valid DNS name.
     #[error("{cell:?} cannot be the name of a zone: {reason}")]
     Cell {
         /// The cell.
@@ -73,22 +73,22 @@ struct Source {
     apex: Name,
     directory: Arc<Directory>,
     ttl: Box<dyn Fn() -> Duration + Send + Sync>,
-    /// The zone when it was asked for last.
-    made: Mutex<Made>,
+    /// The most recently built zone.
+    cached: Mutex<CachedZone>,
 }
 
-struct Made {
+struct CachedZone {
     zone: Arc<Zone>,
-    /// It is not made again before.
-    rests_until: Mono,
+    /// The earliest time for a rebuild.
+    rebuild_after: Mono,
 }
 
-/// The connections that are open, in the order in which they came, and how to end each.
-type Open = Arc<Mutex<BTreeMap<u64, Arc<Notify>>>>;
+/// The open connections in arrival order, each with a signal to close it.
+type OpenConnections = Arc<Mutex<BTreeMap<u64, Arc<Notify>>>>;
 
 impl Listener {
-    /// Binds `address`; port 0 is replaced by one that is free for both. It should be one address, not "any": answers to
-    /// datagrams leave from the address that the way back prefers, and only one that is theirs is believed.
+    /// Binds `address`; port 0 selects a port that is free for both protocols. Use a specific address, not a wildcard:
+    /// otherwise the route selects the source address of UDP responses, and clients reject those from another address.
     pub async fn bind(address: SocketAddr) -> Result<Listener, ListenError> {
         let mut tries = if address.port() == 0 { TRIES } else { 1 };
         loop {
@@ -122,8 +122,8 @@ impl Listener {
         let apex = named
             .map_err(|error| ListenError::Cell { cell: cell.to_owned(), reason: error.to_string() })?
             .to_lowercase();
-        let made = Mutex::new(make(world, &apex, &directory));
-        let source = Arc::new(Source { world: world.clone(), apex, directory, ttl: Box::new(ttl), made });
+        let cached = Mutex::new(build_zone(world, &apex, &directory));
+        let source = Arc::new(Source { world: world.clone(), apex, directory, ttl: Box::new(ttl), cached });
         let Listener { udp, tcp, .. } = self;
         let (task, datagrams) = (world.clone(), Arc::clone(&source));
         world.spawn("dns datagrams", async move { answer_datagrams(&task, &udp, &datagrams).await });
@@ -141,27 +141,27 @@ async fn bind(address: SocketAddr) -> io::Result<Listener> {
 }
 
 impl Source {
-    fn respond(&self, request: &[u8], over: Over) -> Option<Vec<u8>> {
+    fn respond(&self, request: &[u8], over: Transport) -> Option<Vec<u8>> {
         respond(&self.zone(), (self.ttl)(), request, over)
     }
 
-    /// The zone of the present directory; made anew if that has changed since the last question.
+    /// The zone of the current directory, rebuilt if that has changed since the last query.
     fn zone(&self) -> Arc<Zone> {
-        let mut made = self.made.lock();
-        if made.zone.version() != self.directory.version() && self.world.now() >= made.rests_until {
-            *made = make(&self.world, &self.apex, &self.directory);
+        let mut cached = self.cached.lock();
+        if cached.zone.version() != self.directory.version() && self.world.now() >= cached.rebuild_after {
+            *cached = build_zone(&self.world, &self.apex, &self.directory);
         }
-        Arc::clone(&made.zone)
+        Arc::clone(&cached.zone)
     }
 }
 
-fn make(world: &World, apex: &Name, directory: &Directory) -> Made {
+fn build_zone(world: &World, apex: &Name, directory: &Directory) -> CachedZone {
     let begun = world.now();
-    // Asked for before the listings: if those are newer, the next question finds another version and looks again.
+    // Read before the listings: if those are newer, the next query sees another version and rebuilds.
     let version = directory.version();
     let zone = Arc::new(Zone::new(apex, version, &directory.all()));
     let now = world.now();
-    Made { zone, rests_until: now + REST_MAX.min(now.since(begun) * RESTS) }
+    CachedZone { zone, rebuild_after: now + REUSE_MAX.min(now.since(begun) * REUSE_FACTOR) }
 }
 
 async fn answer_datagrams(world: &World, socket: &UdpSocket, source: &Source) {
@@ -169,8 +169,8 @@ async fn answer_datagrams(world: &World, socket: &UdpSocket, source: &Source) {
     loop {
         match socket.recv_from(&mut request).await {
             Ok((length, from)) => {
-                if let Some(answer) = source.respond(&request[..length], Over::Udp) {
-                    // An answer that is lost is asked for again.
+                if let Some(answer) = source.respond(&request[..length], Transport::Udp) {
+                    // The client retries if the response is lost.
                     let _lost = socket.send_to(&answer, from).await;
                 }
             }
@@ -183,13 +183,13 @@ async fn answer_datagrams(world: &World, socket: &UdpSocket, source: &Source) {
 }
 
 async fn accept(world: &World, listener: &TcpListener, source: &Arc<Source>) {
-    let open = Open::default();
+    let open = OpenConnections::default();
     let mut number = 0;
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                // Out of descriptors, mostly: what is open must end before more can begin.
+                // Usually out of file descriptors: wait for open connections to close.
                 tracing::warn!(%error, "cannot accept a connection");
                 world.sleep(PAUSE).await;
                 continue;
@@ -208,15 +208,15 @@ async fn accept(world: &World, listener: &TcpListener, source: &Arc<Source>) {
         }
         let (task, source, open) = (world.clone(), Arc::clone(source), Arc::clone(&open));
         world.spawn("dns connection", async move {
-            let work = std::pin::pin!(answer_stream(&task, stream, &source));
+            let serving = std::pin::pin!(answer_stream(&task, stream, &source));
             let ended = std::pin::pin!(end.notified());
-            let _either = select(work, ended).await;
+            let _either = select(serving, ended).await;
             open.lock().remove(&number);
         });
     }
 }
 
-/// Answers questions one after the other. The kernel holds up a client that sends many without reading the answers.
+/// Answers queries sequentially. TCP backpressure stalls a client that sends many without reading the responses.
 async fn answer_stream(world: &World, mut stream: TcpStream, source: &Source) {
     for _ in 0..QUESTIONS_MAX {
         let exchange = world.timeout(IDLE_MAX, exchange(&mut stream, source)).await;
@@ -224,12 +224,11 @@ async fn answer_stream(world: &World, mut stream: TcpStream, source: &Source) {
             return;
         }
     }
-    let _gone = world.timeout(IDLE_MAX, part(&mut stream)).await;
+    let _gone = world.timeout(IDLE_MAX, close_gracefully(&mut stream)).await;
 }
 
-/// Ends a connection after its last answer: closing it over questions that were not read would make the system take back
-/// answers that are still on their way.
-async fn part(stream: &mut TcpStream) -> io::Result<()> {
+/// Closes a connection gracefully: closing it with unread queries would reset it and discard responses in flight.
+async fn close_gracefully(stream: &mut TcpStream) -> io::Result<()> {
     stream.shutdown().await?;
     let mut unread = [0; QUESTION_MAX];
     while stream.read(&mut unread).await? > 0 {}
@@ -243,8 +242,8 @@ async fn exchange(stream: &mut TcpStream, source: &Source) -> io::Result<()> {
     }
     let mut request = vec![0; length];
     stream.read_exact(&mut request).await?;
-    // The connection ends if the client sends anything but questions.
-    let answer = source.respond(&request, Over::Tcp).ok_or(io::ErrorKind::InvalidData)?;
+    // The connection is closed if the client sends anything but queries.
+    let answer = source.respond(&request, Transport::Tcp).ok_or(io::ErrorKind::InvalidData)?;
     let length = u16::try_from(answer.len()).map_err(|_| io::ErrorKind::InvalidData)?;
     let mut framed = Vec::with_capacity(answer.len() + 2);
     framed.extend_from_slice(&length.to_be_bytes());

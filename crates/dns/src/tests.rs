@@ -1,4 +1,4 @@
-//! Which records processes have, how they are sent, what hostile clients cannot do, and what a system's own resolvers get.
+//! Tests of the records of processes, the wire format, hostile clients, and system resolvers.
 
 mod hostile;
 mod system;
@@ -18,7 +18,7 @@ use crate::zone::{Reply, Zone};
 const CELL: &str = "ab12.mainstay.internal";
 const TTL: Duration = Duration::from_secs(1);
 
-/// A process of `role` that plays `parts` and is well.
+/// A healthy process of `role` with the roles `parts`.
 fn listing(role: Role, name: &str, parts: &[Role], rpc: &str) -> Listing {
     Listing {
         session: 1,

@@ -14,18 +14,18 @@ const DATAGRAM_MAX: u16 = 1232;
 const STREAM_MAX: usize = 65_535;
 const HEADER_BYTES: usize = 12;
 
-/// How a message came, and its answer goes.
+/// The transport of a query and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Over {
+pub(crate) enum Transport {
     /// One datagram each.
     Udp,
     /// A stream of them.
     Tcp,
 }
 
-/// The answer to `request`. None is due to what is no message, or is an answer itself: two servers that answered
-/// each other's errors would never stop.
-pub(crate) fn respond(zone: &Zone, ttl: Duration, request: &[u8], over: Over) -> Option<Vec<u8>> {
+/// The response to `request`. Input without a DNS header gets none, and neither does a response: two servers that
+/// answered each other's errors would loop forever.
+pub(crate) fn respond(zone: &Zone, ttl: Duration, request: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let header = request.get(..HEADER_BYTES)?;
     if header[2] & 0x80 != 0 {
         return None;
@@ -35,33 +35,33 @@ pub(crate) fn respond(zone: &Zone, ttl: Duration, request: &[u8], over: Over) ->
     if op_code != OpCode::Query {
         return Message::error_msg(id, op_code, ResponseCode::NotImp).to_vec().ok();
     }
-    let asked = Message::from_vec(request).ok().filter(|message| message.queries.len() == 1);
-    let Some(asked) = asked else {
+    let query = Message::from_vec(request).ok().filter(|message| message.queries.len() == 1);
+    let Some(query) = query else {
         return Message::error_msg(id, op_code, ResponseCode::FormErr).to_vec().ok();
     };
-    let reply = match (&asked.edns, asked.queries.first()) {
+    let reply = match (&query.edns, query.queries.first()) {
         (Some(edns), _) if edns.version() > 0 => Reply::of(ResponseCode::BADVERS),
         (_, Some(question)) => zone.answer(question, ttl),
         (_, None) => Reply::of(ResponseCode::FormErr),
     };
-    let room = match (over, &asked.edns) {
-        (Over::Tcp, _) => STREAM_MAX,
-        (Over::Udp, Some(edns)) => usize::from(edns.max_payload().min(DATAGRAM_MAX)).max(PLAIN_MAX),
-        (Over::Udp, None) => PLAIN_MAX,
+    let size_limit = match (transport, &query.edns) {
+        (Transport::Tcp, _) => STREAM_MAX,
+        (Transport::Udp, Some(edns)) => usize::from(edns.max_payload().min(DATAGRAM_MAX)).max(PLAIN_MAX),
+        (Transport::Udp, None) => PLAIN_MAX,
     };
-    fit(message(&asked, reply), room)
+    fit(message(&query, reply), size_limit)
 }
 
-fn message(asked: &Message, reply: Reply) -> Message {
-    let mut message = Message::response(asked.metadata.id, OpCode::Query);
-    message.metadata.recursion_desired = asked.metadata.recursion_desired;
+fn message(query: &Message, reply: Reply) -> Message {
+    let mut message = Message::response(query.metadata.id, OpCode::Query);
+    message.metadata.recursion_desired = query.metadata.recursion_desired;
     message.metadata.authoritative = matches!(reply.code, ResponseCode::NoError | ResponseCode::NXDomain);
     message.metadata.response_code = reply.code;
-    message.queries = asked.queries.clone();
+    message.queries = query.queries.clone();
     message.answers = reply.answers;
     message.authorities = reply.authorities;
     message.additionals = reply.additionals;
-    message.edns = asked.edns.as_ref().map(|_| {
+    message.edns = query.edns.as_ref().map(|_| {
         let mut edns = Edns::new();
         edns.set_max_payload(DATAGRAM_MAX).set_rcode_high(reply.code.high());
         edns
@@ -69,9 +69,9 @@ fn message(asked: &Message, reply: Reply) -> Message {
     message
 }
 
-/// Additional records are left out without notice if there is no room; answers are not (RFC 2181, section 9).
-fn fit(mut message: Message, room: usize) -> Option<Vec<u8>> {
-    let encode = |message: &Message| message.to_vec().ok().filter(|bytes| bytes.len() <= room);
+/// Additional records are silently dropped if they do not fit; answers are not (RFC 2181, section 9).
+fn fit(mut message: Message, size_limit: usize) -> Option<Vec<u8>> {
+    let encode = |message: &Message| message.to_vec().ok().filter(|bytes| bytes.len() <= size_limit);
     if let Some(bytes) = encode(&message) {
         return Some(bytes);
     }

@@ -13,12 +13,12 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use names::{Listing, Status, Version};
 use pki::Role;
 
-/// Records of one type under one name; of more, the least loaded are told. So many always fit into a TCP answer, also
-/// with the longest of names.
+/// The maximum number of records of one type under one name; the least loaded are chosen. This many always fit into a
+/// TCP response, even with the longest names.
 const SET_MAX: usize = 200;
-/// Nodes move less often than roles do.
-const NODE_LASTS: u32 = 5;
-/// The largest TTL that there is (RFC 2181, section 8).
+/// The TTL multiplier for nodes, whose addresses change less often than those of roles.
+const NODE_TTL_FACTOR: u32 = 5;
+/// The maximum TTL (RFC 2181, section 8).
 const TTL_MAX: u64 = (1 << 31) - 1;
 /// For secondary servers, which this zone does not have.
 const REFRESH_SECS: i32 = 3600;
@@ -32,7 +32,7 @@ const OPENSTACK: &str = "openstack";
 pub(crate) struct Zone {
     apex: Name,
     version: Version,
-    /// By labels from the apex down, with dots between: a name and what is below it stand side by side.
+    /// Keyed by labels from the apex down, joined with dots, so that a name and its descendants sort together.
     names: BTreeMap<String, Entry>,
 }
 
@@ -54,42 +54,42 @@ struct Service {
 /// The answer to a question.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Reply {
-    /// Whether there is one.
+    /// The response code.
     pub(crate) code: ResponseCode,
     /// The answer.
     pub(crate) answers: Vec<Record>,
-    /// How long its absence may be remembered.
+    /// The SOA record for negative caching.
     pub(crate) authorities: Vec<Record>,
     /// Records that the client is likely to ask for next.
     pub(crate) additionals: Vec<Record>,
 }
 
-/// One process as a player of something.
-struct Player {
+/// One process as a member of a role's record set.
+struct Backend {
     key: String,
     address: SocketAddr,
     load: u32,
 }
 
 impl Zone {
-    /// The zone of the cell whose name is `apex`, with what `listings` say.
+    /// Builds the zone `apex` of a cell from `listings`.
     pub(crate) fn new(apex: &Name, version: Version, listings: &[Arc<Listing>]) -> Zone {
         let mut zone = Zone { apex: apex.clone(), version, names: BTreeMap::new() };
-        let there = || listings.iter().filter(|one| !one.status.is_final() && is_label(&one.who.name));
-        for listing in there() {
+        let live = || listings.iter().filter(|one| !one.status.is_final() && is_label(&one.identity.name));
+        for listing in live() {
             zone.add_process(listing);
         }
         for role in Role::ALL {
-            let players: Vec<&Listing> =
-                there().filter(|one| one.who.role == role || one.roles.contains(&role)).map(|one| &**one).collect();
-            let chosen = if role == Role::Agent { players } else { callable(players) };
-            let players = chosen.into_iter().filter_map(|one| player(one, Listing::RPC, process_key(one)));
-            zone.add_group(role.as_str(), role == Role::Agent, players.collect());
+            let backends: Vec<&Listing> =
+                live().filter(|one| one.identity.role == role || one.roles.contains(&role)).map(|one| &**one).collect();
+            let chosen = if role == Role::Agent { backends } else { callable(backends) };
+            let backends = chosen.into_iter().filter_map(|one| backend(one, Listing::RPC, process_key(one)));
+            zone.add_group(role.as_str(), role == Role::Agent, backends.collect());
         }
         let public = |one: &&Arc<Listing>| address(one, Listing::HTTPS).is_some();
-        let public = callable(there().filter(public).map(|one| &**one).collect());
-        let players = public.into_iter().filter_map(|one| player(one, Listing::HTTPS, public_key(one)));
-        zone.add_group(OPENSTACK, false, players.collect());
+        let public = callable(live().filter(public).map(|one| &**one).collect());
+        let backends = public.into_iter().filter_map(|one| backend(one, Listing::HTTPS, public_key(one)));
+        zone.add_group(OPENSTACK, false, backends.collect());
         zone
     }
 
@@ -99,11 +99,11 @@ impl Zone {
     }
 
     fn add_process(&mut self, listing: &Listing) {
-        let is_node = listing.who.role == Role::Agent;
+        let is_node = listing.identity.role == Role::Agent;
         if let Some(address) = address(listing, Listing::RPC) {
             self.add_address(process_key(listing), is_node, address);
             if is_node {
-                self.add_address(format!("node.{}", lower(&listing.who.name)), true, address);
+                self.add_address(format!("node.{}", lower(&listing.identity.name)), true, address);
             }
             if is_label(&listing.machine) {
                 self.add_address(format!("machine.{}", lower(&listing.machine)), true, address);
@@ -122,19 +122,19 @@ impl Zone {
         }
     }
 
-    fn add_group(&mut self, label: &str, is_node: bool, mut players: Vec<Player>) {
-        players.sort_by(|a, b| (a.load, &a.key).cmp(&(b.load, &b.key)));
-        players.truncate(SET_MAX);
-        for player in players {
-            self.add_address(label.to_owned(), is_node, player.address);
+    fn add_group(&mut self, label: &str, is_node: bool, mut backends: Vec<Backend>) {
+        backends.sort_by(|a, b| (a.load, &a.key).cmp(&(b.load, &b.key)));
+        backends.truncate(SET_MAX);
+        for backend in backends {
+            self.add_address(label.to_owned(), is_node, backend.address);
             let entry = self.names.entry(format!("_tcp._{label}")).or_default();
             entry.is_node = is_node;
-            let port = player.address.port();
-            entry.services.push(Service { target: player.key, port, weight: weight(player.load) });
+            let port = backend.address.port();
+            entry.services.push(Service { target: backend.key, port, weight: weight(backend.load) });
         }
     }
 
-    /// Answers `question`; what belongs to roles may be remembered for `ttl`.
+    /// Answers `question`; records of roles may be cached for `ttl`.
     pub(crate) fn answer(&self, question: &Query, ttl: Duration) -> Reply {
         let refused = Reply::of(ResponseCode::Refused);
         let kind = question.query_type;
@@ -150,7 +150,7 @@ impl Zone {
             None => Reply::of(ResponseCode::NXDomain),
         };
         if reply.answers.is_empty() {
-            // How long an absence is remembered is the lesser of the SOA's TTL and its minimum (RFC 2308, section 5).
+            // The negative caching time is the lesser of the SOA's TTL and its minimum (RFC 2308, section 5).
             reply.authorities.extend(self.soa(self.apex.clone(), ttl));
         }
         reply
@@ -158,11 +158,11 @@ impl Zone {
 
     fn about_itself(&self, question: &Query, ttl: Duration) -> Reply {
         let mut reply = Reply::of(ResponseCode::NoError);
-        let asked = |kind| question.query_type == kind || question.query_type == RecordType::ANY;
-        if asked(RecordType::SOA) {
+        let is_requested = |kind| question.query_type == kind || question.query_type == RecordType::ANY;
+        if is_requested(RecordType::SOA) {
             reply.answers.extend(self.soa(question.name.clone(), ttl));
         }
-        if asked(RecordType::NS) {
+        if is_requested(RecordType::NS) {
             let names = self.server();
             reply.answers.extend(names.map(|names| {
                 let data = RData::NS(NS(names));
@@ -175,31 +175,32 @@ impl Zone {
 
     fn about(&self, key: &str, question: &Query, ttl: Duration) -> Reply {
         let Some(entry) = self.names.get(key) else {
-            // A name that only has names below it is there, and has nothing to say (RFC 8020).
+            // An empty non-terminal exists, but has no records (RFC 8020).
             let exists = self.has_below(key);
             return Reply::of(if exists { ResponseCode::NoError } else { ResponseCode::NXDomain });
         };
         let mut reply = Reply::of(ResponseCode::NoError);
-        let asked = |kind| question.query_type == kind || question.query_type == RecordType::ANY;
-        let lasts = entry.lasts(ttl);
-        let addresses = entry.addresses.iter().map(|ip| address_data(*ip)).filter(|data| asked(data.record_type()));
-        reply.answers.extend(addresses.map(|data| Record::from_rdata(question.name.clone(), lasts, data)));
-        if asked(RecordType::SRV) {
+        let is_requested = |kind| question.query_type == kind || question.query_type == RecordType::ANY;
+        let ttl_secs = entry.ttl_secs(ttl);
+        let addresses =
+            entry.addresses.iter().map(|ip| address_data(*ip)).filter(|data| is_requested(data.record_type()));
+        reply.answers.extend(addresses.map(|data| Record::from_rdata(question.name.clone(), ttl_secs, data)));
+        if is_requested(RecordType::SRV) {
             for service in &entry.services {
                 let Ok(target) = self.name(&service.target) else { continue };
                 let data = RData::SRV(SRV::new(0, service.weight, service.port, target));
-                reply.answers.push(Record::from_rdata(question.name.clone(), lasts, data));
+                reply.answers.push(Record::from_rdata(question.name.clone(), ttl_secs, data));
                 reply.additionals.extend(self.addresses(&service.target, ttl));
             }
         }
         reply
     }
 
-    /// The addresses of a name, for those who will ask for them next.
+    /// The address records of a name, for the additional section.
     fn addresses(&self, key: &str, ttl: Duration) -> Vec<Record> {
         let (Some(entry), Ok(name)) = (self.names.get(key), self.name(key)) else { return Vec::new() };
-        let lasts = entry.lasts(ttl);
-        entry.addresses.iter().map(|ip| Record::from_rdata(name.clone(), lasts, address_data(*ip))).collect()
+        let ttl_secs = entry.ttl_secs(ttl);
+        entry.addresses.iter().map(|ip| Record::from_rdata(name.clone(), ttl_secs, address_data(*ip))).collect()
     }
 
     fn has_below(&self, key: &str) -> bool {
@@ -212,9 +213,9 @@ impl Zone {
         let person = self.apex.prepend_label("hostmaster").ok()?;
         // Serials wrap around (RFC 1982).
         let serial = u32::try_from(self.version.number & u64::from(u32::MAX)).unwrap_or_default();
-        let lasts = seconds(ttl);
-        let data = SOA::new(self.server()?, person, serial, REFRESH_SECS, RETRY_SECS, EXPIRE_SECS, lasts);
-        Some(Record::from_rdata(owner, lasts, RData::SOA(data)))
+        let ttl_secs = seconds(ttl);
+        let data = SOA::new(self.server()?, person, serial, REFRESH_SECS, RETRY_SECS, EXPIRE_SECS, ttl_secs);
+        Some(Record::from_rdata(owner, ttl_secs, RData::SOA(data)))
     }
 
     fn server(&self) -> Option<Name> {
@@ -225,14 +226,14 @@ impl Zone {
         key.split('.').try_fold(self.apex.clone(), |name, label| name.prepend_label(label))
     }
 
-    /// Where a name of this zone would be; nothing if no name here can be like that.
+    /// The key of a name in this zone; `None` if no such name can exist here.
     fn key(&self, name: &Name) -> Option<String> {
         let own = name.iter().count().checked_sub(self.apex.iter().count())?;
         let labels: Vec<&[u8]> = name.iter().take(own).collect();
         let mut key = String::new();
         for label in labels.into_iter().rev() {
             let label = std::str::from_utf8(label).ok()?;
-            // A dot within a label is none between two.
+            // A dot within a label must not be mistaken for a separator.
             if !label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')) {
                 return None;
             }
@@ -246,8 +247,8 @@ impl Zone {
 }
 
 impl Entry {
-    fn lasts(&self, ttl: Duration) -> u32 {
-        seconds(if self.is_node { ttl.saturating_mul(NODE_LASTS) } else { ttl })
+    fn ttl_secs(&self, ttl: Duration) -> u32 {
+        seconds(if self.is_node { ttl.saturating_mul(NODE_TTL_FACTOR) } else { ttl })
     }
 }
 
@@ -259,27 +260,27 @@ impl Reply {
 
 /// Those that accept calls; if there are none, those that are suspected: a suspicion may be wrong, an empty answer certainly
 /// is.
-fn callable(players: Vec<&Listing>) -> Vec<&Listing> {
-    let (able, others): (Vec<&Listing>, Vec<&Listing>) = players.into_iter().partition(|one| one.takes_calls());
+fn callable(backends: Vec<&Listing>) -> Vec<&Listing> {
+    let (able, others): (Vec<&Listing>, Vec<&Listing>) = backends.into_iter().partition(|one| one.takes_calls());
     if !able.is_empty() {
         return able;
     }
     others.into_iter().filter(|one| one.serving && matches!(one.status, Status::Suspected { .. })).collect()
 }
 
-fn player(listing: &Listing, kind: &str, key: String) -> Option<Player> {
-    Some(Player { key, address: address(listing, kind)?, load: listing.load })
+fn backend(listing: &Listing, kind: &str, key: String) -> Option<Backend> {
+    Some(Backend { key, address: address(listing, kind)?, load: listing.load })
 }
 
 fn process_key(listing: &Listing) -> String {
-    format!("{}.{}", listing.who.role, lower(&listing.who.name))
+    format!("{}.{}", listing.identity.role, lower(&listing.identity.name))
 }
 
 fn public_key(listing: &Listing) -> String {
-    format!("{OPENSTACK}.{}.{}", listing.who.role, lower(&listing.who.name))
+    format!("{OPENSTACK}.{}.{}", listing.identity.role, lower(&listing.identity.name))
 }
 
-/// An address that others can call: one that means "any of mine" says nothing to them.
+/// An address that others can call; a wildcard address is useless to them.
 fn address(listing: &Listing, kind: &str) -> Option<SocketAddr> {
     let stated = listing.endpoints.get(kind)?;
     let stated = stated.strip_prefix("https://").unwrap_or(stated).trim_end_matches('/');
@@ -294,12 +295,12 @@ fn address_data(ip: IpAddr) -> RData {
     }
 }
 
-/// 1000 for who has nothing to do, 1 for who is full: never 0, which would mean "hardly ever".
+/// The SRV weight: 1000 for an idle process, 1 for a full one. Never 0, which would mean "hardly ever".
 fn weight(load: u32) -> u16 {
     u16::try_from(1000_u32.saturating_sub(load).max(1)).unwrap_or(1)
 }
 
-/// Rounded down: what lasts for less than a second is not remembered.
+/// Rounded down, so a TTL below one second disables caching.
 fn seconds(ttl: Duration) -> u32 {
     u32::try_from(ttl.as_secs().min(TTL_MAX)).unwrap_or_default()
 }

@@ -1,11 +1,11 @@
-//! Delays and failures to order.
+//! Injected delays and failures.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// What a driver is asked for.
+/// A kind of driver call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Operation {
+pub enum DriverCall {
     /// `Driver::find`.
     Find,
     /// `Driver::ensure_network`.
@@ -20,12 +20,12 @@ pub enum Operation {
     Stop,
     /// `Driver::ensure_paused`.
     Pause,
-    /// `Driver::ensure_remade`, `Driver::ensure_confirmed`.
-    Remake,
+    /// `Driver::ensure_reconfigured`, `Driver::ensure_confirmed`.
+    Reconfigure,
     /// `Driver::ensure_sent`.
     Send,
-    /// `Driver::ensure_staying`, `Driver::ensure_taken`.
-    Settle,
+    /// `Driver::ensure_rolled_back`, `Driver::ensure_activated`.
+    FinishMigration,
     /// `Driver::ensure_absent`.
     Absent,
     /// `Driver::export_disk`.
@@ -38,56 +38,56 @@ pub enum Operation {
     Grow,
     /// `Driver::ensure_copied`.
     Copy,
-    /// `Driver::ensure_lent`.
-    Lend,
+    /// `Driver::ensure_exported`.
+    NbdExport,
     /// `Driver::ensure_no_volume`.
     Erase,
-    /// `Driver::ensure_card`.
+    /// `Driver::ensure_nic`.
     Plug,
-    /// `Driver::ensure_no_card`.
+    /// `Driver::ensure_no_nic`.
     Unplug,
 }
 
-/// How long something takes: evenly spread between two bounds.
+/// The duration of a call, uniformly distributed between two bounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Latency {
-    /// At least.
-    pub least: Duration,
-    /// And up to this much more.
+    /// The minimum.
+    pub min: Duration,
+    /// The maximum added to the minimum.
     pub spread: Duration,
 }
 
-/// How one call goes wrong.
+/// The way in which one call fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Refused before anything was done, with this reason.
     Refused(String),
     /// Failed before anything was done, with this reason.
     Failed(String),
-    /// Done, and then said to have failed.
+    /// Completed, but reported as failed.
     DoneButFailed(String),
-    /// Never answered; nothing is done.
+    /// Never returns, and has no effect.
     Hang,
 }
 
-/// What is ordered.
+/// The faults to inject.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// How long operations take; those that are not named take no time.
-    pub latency: BTreeMap<Operation, Latency>,
-    /// What befalls the next calls of an operation, one fault a call.
-    pub next: BTreeMap<Operation, VecDeque<Fault>>,
-    /// No space is left: preparing a guest is refused, and so is bringing it a volume or making one larger.
+    /// The latency of each kind of call; unlisted calls take no time.
+    pub latency: BTreeMap<DriverCall, Latency>,
+    /// Faults for the next calls of each kind, one per call.
+    pub next: BTreeMap<DriverCall, VecDeque<Fault>>,
+    /// The disk is full: preparing a guest, attaching a volume and extending a volume are refused.
     pub disk_full: bool,
 }
 
 impl Faults {
-    /// Lets the next `count` calls of `operation` end with `fault`.
-    pub fn fail(&mut self, operation: Operation, fault: Fault, count: usize) {
+    /// Makes the next `count` calls of `operation` end with `fault`.
+    pub fn fail(&mut self, operation: DriverCall, fault: Fault, count: usize) {
         self.next.entry(operation).or_default().extend(std::iter::repeat_n(fault, count));
     }
 
-    pub(crate) fn take(&mut self, operation: Operation) -> Option<Fault> {
+    pub(crate) fn take(&mut self, operation: DriverCall) -> Option<Fault> {
         self.next.get_mut(&operation).and_then(VecDeque::pop_front)
     }
 }

@@ -1,8 +1,8 @@
-//! What a machine in a directory remembers: one line a change, `NODE GUEST STATE RUN`.
+//! The state file of a persistent fake machine: one line per change, `NODE GUEST STATE RUN`.
 //!
-//! The first line names the boot of the real machine. In another boot nothing runs any more. A last line without its end
-//! was torn by the death of the writer, whose caller was not answered: it counts for nothing. One that a full disk tore is
-//! cut off before the next is written behind it.
+//! The first line is the boot id of the real host. After another boot no guest is running. An unterminated last line
+//! means that the writer died before answering its caller, and is ignored. A line torn by a full disk is truncated
+//! before the next append.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,45 +10,50 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
-use driver::{GuestId, Observed, Run};
+use driver::{GuestId, ObservedState, Run};
 
-pub(crate) type Guests = BTreeMap<(String, GuestId), Observed>;
+pub(crate) type Guests = BTreeMap<(String, GuestId), ObservedState>;
 
-pub(crate) struct Book {
+pub(crate) struct StateFile {
     file: File,
-    /// The length of its whole lines.
+    /// The length of its complete lines.
     length: u64,
 }
 
-impl Book {
-    /// Opens the book and returns it with what is in it.
-    pub(crate) fn open(path: &Path, boot: &str) -> std::io::Result<(Book, Guests)> {
-        let guests = parse(&whole_lines(path)?, boot);
+impl StateFile {
+    /// Opens the state file and returns it with its contents.
+    pub(crate) fn open(path: &Path, boot: &str) -> std::io::Result<(StateFile, Guests)> {
+        let guests = parse(&complete_lines(path)?, boot);
         let mut fresh = format!("boot {boot}\n");
         guests.iter().for_each(|((node, guest), observed)| line(&mut fresh, node, *guest, Some(*observed)));
-        Ok((Book::renew(path, &fresh)?, guests))
+        Ok((StateFile::replace(path, &fresh)?, guests))
     }
 
-    /// A book with this text, in place of the one that was there.
-    pub(crate) fn renew(path: &Path, text: &str) -> std::io::Result<Book> {
-        // The old book is good until the new one is whole.
-        let beside = path.with_extension("new");
-        std::fs::write(&beside, text)?;
-        std::fs::rename(&beside, path)?;
+    /// Replaces the state file with one that contains this text.
+    pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<StateFile> {
+        // The old file stays valid until the new one is complete.
+        let temporary = path.with_extension("new");
+        std::fs::write(&temporary, text)?;
+        std::fs::rename(&temporary, path)?;
         let file = File::options().append(true).open(path)?;
         let length = file.metadata()?.len();
-        Ok(Book { file, length })
+        Ok(StateFile { file, length })
     }
 
-    /// Notes how a guest stands; `None`: it is gone.
-    pub(crate) fn note(&mut self, node: &str, guest: GuestId, observed: Option<Observed>) -> std::io::Result<()> {
+    /// Records a guest's state; `None`: it was deleted.
+    pub(crate) fn record(
+        &mut self,
+        node: &str,
+        guest: GuestId,
+        observed: Option<ObservedState>,
+    ) -> std::io::Result<()> {
         let mut text = String::new();
         line(&mut text, node, guest, observed);
-        self.add(&text)
+        self.append(&text)
     }
 
-    /// Adds whole lines.
-    pub(crate) fn add(&mut self, text: &str) -> std::io::Result<()> {
+    /// Appends complete lines.
+    pub(crate) fn append(&mut self, text: &str) -> std::io::Result<()> {
         self.write(text.as_bytes(), |file, bytes| file.write_all(bytes))
     }
 
@@ -66,8 +71,8 @@ impl Book {
     }
 }
 
-/// The text of a book, without a last line that was torn; empty if there is none.
-pub(crate) fn whole_lines(path: &Path) -> std::io::Result<String> {
+/// The text of a state file without a torn last line; empty if the file does not exist.
+pub(crate) fn complete_lines(path: &Path) -> std::io::Result<String> {
     let mut text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
@@ -77,12 +82,12 @@ pub(crate) fn whole_lines(path: &Path) -> std::io::Result<String> {
     Ok(text)
 }
 
-fn line(to: &mut String, node: &str, guest: GuestId, observed: Option<Observed>) {
+fn line(to: &mut String, node: &str, guest: GuestId, observed: Option<ObservedState>) {
     let (state, run) = match observed {
         None => ("absent", 0),
-        Some(Observed::Stopped) => ("stopped", 0),
-        Some(Observed::Running(run)) => ("running", run.0),
-        Some(Observed::Paused(run)) => ("paused", run.0),
+        Some(ObservedState::Stopped) => ("stopped", 0),
+        Some(ObservedState::Running(run)) => ("running", run.0),
+        Some(ObservedState::Paused(run)) => ("paused", run.0),
     };
     writeln!(to, "{node} {guest} {state} {run}").expect("writing to a String does not fail");
 }
@@ -101,10 +106,10 @@ fn parse(text: &str, boot: &str) -> Guests {
         let (Ok(guest), Ok(run)) = (guest.parse(), run.parse().map(Run)) else { continue };
         let key = (node.to_owned(), guest);
         match state {
-            "running" if same_boot => guests.insert(key, Observed::Running(run)),
-            "paused" if same_boot => guests.insert(key, Observed::Paused(run)),
+            "running" if same_boot => guests.insert(key, ObservedState::Running(run)),
+            "paused" if same_boot => guests.insert(key, ObservedState::Paused(run)),
             "absent" => guests.remove(&key),
-            _ => guests.insert(key, Observed::Stopped),
+            _ => guests.insert(key, ObservedState::Stopped),
         };
     }
     guests
@@ -115,18 +120,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_a_full_disk_tore_spoils_no_other() {
+    fn line_torn_by_full_disk_does_not_corrupt_others() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("guests");
-        let (mut book, _) = Book::open(&path, "boot").unwrap();
+        let (mut state_file, _) = StateFile::open(&path, "boot").unwrap();
         let guest: GuestId = "00000000-0000-4000-8000-000000000001".parse().unwrap();
         let full = |file: &mut File, bytes: &[u8]| {
             file.write_all(&bytes[..5])?;
             Err(std::io::ErrorKind::StorageFull.into())
         };
-        book.write(b"n1 00000000-0000-4000-8000-000000000002 running 1\n", full).unwrap_err();
-        book.note("n1", guest, Some(Observed::Running(Run(1)))).unwrap();
-        let (_, guests) = Book::open(&path, "boot").unwrap();
-        assert_eq!(guests, Guests::from([(("n1".to_owned(), guest), Observed::Running(Run(1)))]));
+        state_file.write(b"n1 00000000-0000-4000-8000-000000000002 running 1\n", full).unwrap_err();
+        state_file.record("n1", guest, Some(ObservedState::Running(Run(1)))).unwrap();
+        let (_, guests) = StateFile::open(&path, "boot").unwrap();
+        assert_eq!(guests, Guests::from([(("n1".to_owned(), guest), ObservedState::Running(Run(1)))]));
     }
 }

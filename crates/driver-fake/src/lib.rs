@@ -1,28 +1,28 @@
-//! A driver that does everything but run a guest: for tests, for scale, and for faults to order.
+//! A driver that simulates guests instead of running them: for tests, scale tests and fault injection.
 //!
-//! A [`FakeMachine`] stands for the machines under the agents: it holds what would be processes, disks and bridges, and
-//! outlives the agents that work on it. A [`FakeDriver`] is one node's handle on it.
+//! A [`FakeMachine`] represents the hosts under the agents: it holds simulated processes, disks and bridges, and
+//! outlives the agents that use it. A [`FakeDriver`] is one node's handle on it.
 //!
-//! - In a test or a simulation the machine lives in memory, beside what is killed.
-//! - In a real process it is [kept in a directory](FakeMachine::open): each change is written to a file before it is
-//!   answered, but not synced. A guest thus survives `kill -9` of its agent as a real one would, and does not survive a
-//!   power cut: as a real one would not.
+//! - In a test or a simulation the machine lives in memory, outside the process that is killed.
+//! - In a real process it is [stored in a directory](FakeMachine::open): each change is written to a file before the
+//!   call returns, but not synced. Like a real guest, a fake one therefore survives `kill -9` of its agent but not a
+//!   power cut.
 //!
-//! [`Faults`] can be ordered at any moment: how long an operation takes, and how its next calls fail. What ought never to
-//! happen is counted: [`FakeMachine::ran_twice`], [`FakeMachine::two_writers`], [`FakeMachine::wrong_copies`].
+//! [`Faults`] can be injected at any time: the latency of a call, and how the next calls fail. Invariant violations are
+//! recorded: [`FakeMachine::ran_twice`], [`FakeMachine::two_writers`], [`FakeMachine::wrong_copies`].
 //!
-//! Deliberately absent: packets, disks and processors. An address is never answered, a console is three lines.
+//! Not simulated: packets, disks and CPUs. No address ever responds, and a console log is three lines.
 
 mod faults;
 mod file;
 mod machine;
-mod moves;
+mod migrations;
 mod node;
 mod qcow2;
 #[cfg(test)]
 mod tests;
 mod volumes;
 
-pub use faults::{Fault, Faults, Latency, Operation};
+pub use faults::{DriverCall, Fault, Faults, Latency};
 pub use machine::{FakeMachine, OpenError, Write};
 pub use node::FakeDriver;

@@ -1,56 +1,58 @@
-//! What stands under the agents and outlives them.
+//! The simulated hosts, which outlive the agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use driver::{DriverError, Found, GuestId, NetworkId, Observed, PortId, Posting, Run, Stock, StopCause, Watcher};
+use driver::{
+    DriverError, FoundGuest, GuestId, Inventory, NetworkId, ObservedState, PortId, PostFuture, Run, StopCause, Watcher,
+};
 use parking_lot::Mutex;
 use world::World;
 
-use crate::faults::{Fault, Faults, Operation};
-use crate::file::{Book, Guests};
-use crate::moves::Moves;
+use crate::faults::{DriverCall, Fault, Faults};
+use crate::file::{Guests, StateFile};
+use crate::migrations::Migrations;
 use crate::node::FakeDriver;
 use crate::volumes::Volumes;
 
-/// The directory of a machine cannot be used.
+/// The directory of a fake machine is unusable.
 #[derive(Debug, thiserror::Error)]
-#[error("the fake driver cannot keep its guests in {dir}")]
+#[error("the fake driver cannot store its guests in {dir}")]
 pub struct OpenError {
     dir: String,
     #[source]
     source: std::io::Error,
 }
 
-/// Makes a file anew.
+/// Creates or overwrites a file.
 pub type Write = dyn Fn(&Path, Vec<u8>) -> std::io::Result<()> + Send + Sync;
 
-/// The machines under any number of nodes.
+/// The simulated hosts of any number of nodes.
 pub struct FakeMachine {
     pub(crate) world: World,
     dir: Option<PathBuf>,
     /// Writes exported disks.
     write: Mutex<Arc<Write>>,
-    /// Images that were fetched and verified; held while one is.
+    /// Images that were fetched and verified; locked during a fetch.
     pub(crate) images: tokio::sync::Mutex<BTreeSet<String>>,
     /// Locked before `inner`.
     pub(crate) volumes: Mutex<Volumes>,
-    /// Never locked together with another.
-    pub(crate) moves: Mutex<Moves>,
+    /// Never locked together with another mutex.
+    pub(crate) migrations: Mutex<Migrations>,
     inner: Mutex<Inner>,
 }
 
 #[derive(Default)]
 struct Inner {
-    book: Option<Book>,
+    state_file: Option<StateFile>,
     guests: Guests,
-    /// The nodes on which each guest is, as far as it came while this machine was open.
-    places: BTreeMap<GuestId, BTreeSet<String>>,
+    /// The nodes that have each guest, as recorded since this machine was opened.
+    locations: BTreeMap<GuestId, BTreeSet<String>>,
     networks: BTreeMap<(String, NetworkId), Arc<[PortId]>>,
-    elsewhere: BTreeMap<(String, NetworkId), BTreeMap<PortId, String>>,
+    remote_ports: BTreeMap<(String, NetworkId), BTreeMap<PortId, String>>,
     watchers: BTreeMap<String, Arc<dyn Watcher>>,
-    /// What nodes can do that was changed by order.
+    /// Overridden traits, by node.
     traits: BTreeMap<String, BTreeSet<String>>,
     faults: Faults,
     /// Runs that were started, of guests that exist.
@@ -58,37 +60,37 @@ struct Inner {
     /// Nodes that have a driver here.
     nodes: BTreeSet<String>,
     ran_twice: Vec<(GuestId, Run)>,
-    calls: BTreeMap<Operation, u64>,
+    calls: BTreeMap<DriverCall, u64>,
 }
 
 impl FakeMachine {
     /// A machine in memory.
     pub fn new(world: &World) -> Arc<FakeMachine> {
-        FakeMachine::make(world, None, Inner::default(), Volumes::default())
+        FakeMachine::from_parts(world, None, Inner::default(), Volumes::default())
     }
 
-    /// A machine that is kept in `dir`: it holds what it held when the last process ended. `boot` is the id of the real
-    /// machine's boot; in another boot its guests do not run any more.
+    /// Opens a machine stored in `dir`, in the state that the last process left. `boot` is the real host's boot id;
+    /// after another boot its guests are stopped.
     ///
     /// # Errors
-    /// If the directory cannot be made, read or written.
+    /// If the directory cannot be created, read or written.
     pub fn open(world: &World, dir: &Path, boot: &str) -> Result<Arc<FakeMachine>, OpenError> {
         let failed = |source| OpenError { dir: dir.display().to_string(), source };
         std::fs::create_dir_all(dir.join("images")).map_err(failed)?;
-        let (book, guests) = Book::open(&dir.join("guests"), boot).map_err(failed)?;
+        let (state_file, guests) = StateFile::open(&dir.join("guests"), boot).map_err(failed)?;
         let volumes = Volumes::open(&dir.join("volumes")).map_err(failed)?;
-        let inner = Inner { book: Some(book), guests, ..Inner::default() };
-        Ok(FakeMachine::make(world, Some(dir.to_path_buf()), inner, volumes))
+        let inner = Inner { state_file: Some(state_file), guests, ..Inner::default() };
+        Ok(FakeMachine::from_parts(world, Some(dir.to_path_buf()), inner, volumes))
     }
 
-    fn make(world: &World, dir: Option<PathBuf>, inner: Inner, volumes: Volumes) -> Arc<FakeMachine> {
+    fn from_parts(world: &World, dir: Option<PathBuf>, inner: Inner, volumes: Volumes) -> Arc<FakeMachine> {
         Arc::new(FakeMachine {
             world: world.clone(),
             dir,
             write: Mutex::new(Arc::new(|path: &Path, content| std::fs::write(path, content))),
             images: tokio::sync::Mutex::default(),
             volumes: Mutex::new(volumes),
-            moves: Mutex::default(),
+            migrations: Mutex::default(),
             inner: Mutex::new(inner),
         })
     }
@@ -99,12 +101,12 @@ impl FakeMachine {
         Arc::new(FakeDriver::new(self, node))
     }
 
-    /// Changes what is ordered.
+    /// Changes the injected faults.
     pub fn faults(&self, change: impl FnOnce(&mut Faults)) {
         change(&mut self.inner.lock().faults);
     }
 
-    /// From now on `write` writes exported disks, and not the file system.
+    /// Writes exported disks with `write` instead of to the file system.
     pub fn export_with(&self, write: Arc<Write>) {
         *self.write.lock() = write;
     }
@@ -114,8 +116,8 @@ impl FakeMachine {
         write(path, content)
     }
 
-    /// What exists on `node`.
-    pub fn guests(&self, node: &str) -> BTreeMap<GuestId, Observed> {
+    /// The guests on `node`.
+    pub fn guests(&self, node: &str) -> BTreeMap<GuestId, ObservedState> {
         let inner = self.inner.lock();
         inner.guests.iter().filter(|((of, _), _)| of == node).map(|((_, guest), seen)| (*guest, *seen)).collect()
     }
@@ -127,12 +129,12 @@ impl FakeMachine {
         there.map(|((_, id), ports)| (*id, Arc::clone(ports))).collect()
     }
 
-    /// All of it, as an audit asks for it.
-    pub fn stock(&self, node: &str) -> Stock {
-        let found = |(guest, observed)| Found { guest, observed };
-        let guests: Vec<Found> = self.guests(node).into_iter().map(found).collect();
+    /// The inventory of `node`, as an audit requests it.
+    pub fn inventory(&self, node: &str) -> Inventory {
+        let found = |(guest, observed)| FoundGuest { guest, observed };
+        let guests: Vec<FoundGuest> = self.guests(node).into_iter().map(found).collect();
         let networks = self.networks(node);
-        Stock {
+        Inventory {
             disks: guests.iter().map(|found| found.guest).collect(),
             guests,
             taps: Some(networks.values().flat_map(|ports| ports.iter().copied()).collect()),
@@ -141,25 +143,25 @@ impl FakeMachine {
         }
     }
 
-    /// Runs that were started more than once: none, or something is wrong with the agent.
+    /// Runs that were started more than once. Any entry indicates a bug in the agent.
     pub fn ran_twice(&self) -> Vec<(GuestId, Run)> {
         self.inner.lock().ran_twice.clone()
     }
 
-    /// How often an operation was asked for.
-    pub fn calls(&self, operation: Operation) -> u64 {
+    /// The number of calls of this kind.
+    pub fn calls(&self, operation: DriverCall) -> u64 {
         self.inner.lock().calls.get(&operation).copied().unwrap_or(0)
     }
 
-    /// Lets a guest that runs end by itself. Tells whether there was one.
+    /// Ends a running guest as if it had stopped by itself. Returns whether it was running.
     pub fn end(&self, node: &str, guest: GuestId, cause: StopCause) -> bool {
         let (run, watcher) = {
             let mut inner = self.inner.lock();
             let key = (node.to_owned(), guest);
             let Some(run) = inner.guests.get(&key).and_then(|seen| run_of(*seen)) else { return false };
-            // A fake guest that ends in memory only is found running after a kill: as bad as a lost process table, and
-            // as loud.
-            if inner.set(node, guest, Some(Observed::Stopped)).is_err() {
+            // If the stop were recorded only in memory, the guest would be found running after a kill: as harmful as a
+            // lost process table, and as visible.
+            if inner.set(node, guest, Some(ObservedState::Stopped)).is_err() {
                 return false;
             }
             (run, inner.watchers.get(node).cloned())
@@ -170,8 +172,8 @@ impl FakeMachine {
         true
     }
 
-    /// Lets a guest that runs post a password. `None`: it runs nowhere, or nobody listens to its node.
-    pub fn post(&self, guest: GuestId, password: &str) -> Option<Posting> {
+    /// Makes a running guest post a password. `None`: it is not running, or its node has no watcher.
+    pub fn post(&self, guest: GuestId, password: &str) -> Option<PostFuture> {
         let inner = self.inner.lock();
         let runs = inner.guests.iter().find(|((_, id), seen)| *id == guest && run_of(**seen).is_some());
         let watcher = inner.watchers.get(&runs?.0.0).cloned()?;
@@ -179,8 +181,8 @@ impl FakeMachine {
         Some(watcher.posted(guest, password.to_owned()))
     }
 
-    /// From now on `node` can do exactly this, and says so.
-    pub fn can_do(&self, node: &str, traits: &[&str]) {
+    /// Replaces the traits of `node` and notifies its watcher.
+    pub fn set_traits(&self, node: &str, traits: &[&str]) {
         let mut inner = self.inner.lock();
         inner.traits.insert(node.to_owned(), traits.iter().map(|name| (*name).to_owned()).collect());
         let watcher = inner.watchers.get(node).cloned();
@@ -190,22 +192,22 @@ impl FakeMachine {
         }
     }
 
-    /// What [`FakeMachine::can_do`] said last of `node`.
-    pub fn offered(&self, node: &str) -> Option<BTreeSet<String>> {
+    /// The traits last set for `node` by [`FakeMachine::set_traits`].
+    pub fn traits(&self, node: &str) -> Option<BTreeSet<String>> {
         self.inner.lock().traits.get(node).cloned()
     }
 
-    /// The machine under `node` is booted: nothing runs, no network is there, nobody is told.
+    /// Reboots the host of `node`: stops all guests and removes all networks, without notifying the watcher.
     pub fn boot(&self, node: &str) {
         let mut inner = self.inner.lock();
         inner.networks.retain(|(of, _), _| of != node);
         inner.watchers.remove(node);
         for ((_, _), seen) in inner.guests.iter_mut().filter(|((of, _), _)| of == node) {
-            *seen = Observed::Stopped;
+            *seen = ObservedState::Stopped;
         }
     }
 
-    /// Where the image with this hash is kept, if the machine has a directory.
+    /// The path of the image with this hash, if the machine has a directory.
     pub(crate) fn image_path(&self, sha256: &str) -> Option<PathBuf> {
         self.dir.as_ref().map(|dir| dir.join("images").join(sha256))
     }
@@ -214,9 +216,9 @@ impl FakeMachine {
         self.inner.lock().watchers.insert(node.to_owned(), watcher);
     }
 
-    /// Lets the time pass that `operation` takes, and the fault happen that was ordered for it. Returns what is to be
-    /// said in the end.
-    pub(crate) async fn suffer(&self, operation: Operation) -> Result<Result<(), DriverError>, DriverError> {
+    /// Applies the latency and the next fault injected for `operation`. Returns the result to report after the call has
+    /// taken effect.
+    pub(crate) async fn inject_faults(&self, operation: DriverCall) -> Result<Result<(), DriverError>, DriverError> {
         let (fault, latency, full) = {
             let mut inner = self.inner.lock();
             *inner.calls.entry(operation).or_default() += 1;
@@ -225,13 +227,14 @@ impl FakeMachine {
         };
         let spread = u64::try_from(latency.spread.as_micros()).unwrap_or(u64::MAX);
         let more = if spread == 0 { 0 } else { self.world.random_below(spread) };
-        let span = latency.least + std::time::Duration::from_micros(more);
+        let span = latency.min + std::time::Duration::from_micros(more);
         if !span.is_zero() {
             self.world.sleep(span).await;
         }
-        let needs_room = [Operation::Prepare, Operation::Attach, Operation::Grow, Operation::Copy].contains(&operation);
+        let needs_space =
+            [DriverCall::Prepare, DriverCall::Attach, DriverCall::Grow, DriverCall::Copy].contains(&operation);
         match fault {
-            None if full && needs_room => Err(DriverError::Refused("no space left on the node's disk".into())),
+            None if full && needs_space => Err(DriverError::Refused("no space left on the node's disk".into())),
             None => Ok(Ok(())),
             Some(Fault::Refused(reason)) => Err(DriverError::Refused(reason)),
             Some(Fault::Failed(reason)) => Err(DriverError::Failed(reason)),
@@ -240,7 +243,7 @@ impl FakeMachine {
         }
     }
 
-    pub(crate) fn seen(&self, node: &str, guest: GuestId) -> Option<Observed> {
+    pub(crate) fn observed(&self, node: &str, guest: GuestId) -> Option<ObservedState> {
         self.inner.lock().guests.get(&(node.to_owned(), guest)).copied()
     }
 
@@ -250,12 +253,12 @@ impl FakeMachine {
         inner.guests.iter().any(|((_, id), seen)| *id == guest && run_of(*seen).is_some())
     }
 
-    pub(crate) fn set(&self, node: &str, guest: GuestId, to: Option<Observed>) -> Result<(), DriverError> {
+    pub(crate) fn set(&self, node: &str, guest: GuestId, to: Option<ObservedState>) -> Result<(), DriverError> {
         self.inner.lock().set(node, guest, to)?;
         match to {
-            Some(Observed::Running(_)) => self.note_copies(node, guest),
-            None => self.forget_move(node, guest),
-            Some(Observed::Paused(_) | Observed::Stopped) => {}
+            Some(ObservedState::Running(_)) => self.check_single_copy(node, guest),
+            None => self.forget_migration(node, guest),
+            Some(ObservedState::Paused(_) | ObservedState::Stopped) => {}
         }
         Ok(())
     }
@@ -264,11 +267,11 @@ impl FakeMachine {
         self.inner.lock().nodes.contains(node)
     }
 
-    /// The nodes on which anything of `guest` is.
-    pub(crate) fn nodes_of(&self, guest: GuestId) -> Vec<(String, Observed)> {
+    /// The nodes that have any resource of `guest`.
+    pub(crate) fn nodes_of(&self, guest: GuestId) -> Vec<(String, ObservedState)> {
         let inner = self.inner.lock();
         inner
-            .places
+            .locations
             .get(&guest)
             .into_iter()
             .flatten()
@@ -285,16 +288,16 @@ impl FakeMachine {
         }
     }
 
-    /// Where the ports of a network are on other nodes, as far as `node` was told; `None`: it was not.
-    pub fn elsewhere(&self, node: &str, network: NetworkId) -> Option<BTreeMap<PortId, String>> {
-        self.inner.lock().elsewhere.get(&(node.to_owned(), network)).cloned()
+    /// The locations of a network's ports on other nodes, as sent to `node`; `None`: none were sent.
+    pub fn remote_ports(&self, node: &str, network: NetworkId) -> Option<BTreeMap<PortId, String>> {
+        self.inner.lock().remote_ports.get(&(node.to_owned(), network)).cloned()
     }
 
-    pub(crate) fn set_elsewhere(&self, node: &str, network: NetworkId, places: Option<BTreeMap<PortId, String>>) {
+    pub(crate) fn set_remote_ports(&self, node: &str, network: NetworkId, locations: Option<BTreeMap<PortId, String>>) {
         let key = (node.to_owned(), network);
-        let elsewhere = &mut self.inner.lock().elsewhere;
-        match places {
-            Some(places) => drop(elsewhere.insert(key, places)),
+        let elsewhere = &mut self.inner.lock().remote_ports;
+        match locations {
+            Some(locations) => drop(elsewhere.insert(key, locations)),
             None => drop(elsewhere.remove(&key)),
         }
     }
@@ -312,25 +315,25 @@ impl FakeMachine {
 }
 
 impl Inner {
-    fn set(&mut self, node: &str, guest: GuestId, to: Option<Observed>) -> Result<(), DriverError> {
+    fn set(&mut self, node: &str, guest: GuestId, to: Option<ObservedState>) -> Result<(), DriverError> {
         let key = (node.to_owned(), guest);
         if self.guests.get(&key).copied() == to {
             return Ok(());
         }
-        if let Some(book) = &mut self.book {
-            let failed = |error| DriverError::Failed(format!("the fake driver cannot write its book: {error}"));
-            book.note(node, guest, to).map_err(failed)?;
+        if let Some(state_file) = &mut self.state_file {
+            let failed = |error| DriverError::Failed(format!("the fake driver cannot write its state file: {error}"));
+            state_file.record(node, guest, to).map_err(failed)?;
         }
         match to {
             Some(observed) => {
                 self.guests.insert(key, observed);
-                self.places.entry(guest).or_default().insert(node.to_owned());
+                self.locations.entry(guest).or_default().insert(node.to_owned());
             }
             None => {
                 self.guests.remove(&key);
                 self.started.remove(&key);
-                if self.places.get_mut(&guest).is_some_and(|nodes| nodes.remove(node) && nodes.is_empty()) {
-                    self.places.remove(&guest);
+                if self.locations.get_mut(&guest).is_some_and(|nodes| nodes.remove(node) && nodes.is_empty()) {
+                    self.locations.remove(&guest);
                 }
             }
         }
@@ -338,9 +341,9 @@ impl Inner {
     }
 }
 
-pub(crate) fn run_of(observed: Observed) -> Option<Run> {
+pub(crate) fn run_of(observed: ObservedState) -> Option<Run> {
     match observed {
-        Observed::Running(run) | Observed::Paused(run) => Some(run),
-        Observed::Stopped => None,
+        ObservedState::Running(run) | ObservedState::Paused(run) => Some(run),
+        ObservedState::Stopped => None,
     }
 }

@@ -8,24 +8,25 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use driver::{
-    CEPH, Capacity, Conversation, Data, Departure, DiskChange, Driver, DriverError, ENCRYPTION, Found, GuestId,
-    GuestSpec, Hardware, ImageFormat, ImageRef, ImageSource, Loan, NetworkId, NetworkState, Nic, Observed, Power,
-    Progress, Reception, Run, Seat, Stock, Volume, VolumeId, Watcher, Wish,
+    CEPH, Capacity, ConsoleSession, ConsoleType, DiskChange, Driver, DriverError, ENCRYPTION, FoundGuest, GuestId,
+    GuestSpec, Hardware, ImageFormat, ImageRef, ImageSource, Inventory, MigrationControl, MigrationPorts, NetworkId,
+    NetworkState, Nic, ObservedState, OutgoingMigration, Power, Progress, Run, Volume, VolumeExport, VolumeId,
+    VolumeLocation, Watcher,
 };
 use tokio::sync::mpsc;
 
-use crate::faults::Operation;
+use crate::faults::DriverCall;
 use crate::machine::{FakeMachine, run_of};
 use crate::qcow2;
 
-/// Pieces of a conversation that wait for their reader.
-const CONVERSATION_PIECES: usize = 16;
-/// Where volumes that are lent are pretended to be served.
+/// Chunks of a console session queued for their reader.
+const CONSOLE_QUEUE_CHUNKS: usize = 16;
+/// The simulated NBD port of exported volumes.
 const PORT: u16 = 1;
 /// Bytes of the raw image of a volume.
 const RAW_DISK_BYTES: usize = 1 << 20;
 
-/// Runs no guests, on one node of a [`FakeMachine`].
+/// The simulated driver of one node of a [`FakeMachine`].
 pub struct FakeDriver {
     machine: Arc<FakeMachine>,
     node: String,
@@ -42,8 +43,8 @@ impl FakeDriver {
             hypervisor_version: 1_000_000,
             facts: BTreeMap::from([
                 ("acceleration".into(), "none: guests are not run".into()),
-                (CEPH.into(), "none: pools are pretended too".into()),
-                (ENCRYPTION.into(), "none: it is pretended too".into()),
+                (CEPH.into(), "none: pools are simulated".into()),
+                (ENCRYPTION.into(), "none: encryption is simulated".into()),
             ]),
             traits: ["COMPUTE_NODE", "HW_ARCH_X86_64", "COMPUTE_ARCH_X86_64"]
                 .map(str::to_owned)
@@ -55,18 +56,18 @@ impl FakeDriver {
         FakeDriver { machine: Arc::clone(machine), node: node.to_owned(), capacity }
     }
 
-    /// The same with another capacity.
+    /// A copy of this driver with a different capacity.
     #[must_use]
     pub fn with_capacity(&self, vcpus: u32, memory_mib: u64, disk_gib: u64) -> Arc<FakeDriver> {
         let capacity = Capacity { vcpus, memory_mib, disk_gib, ..self.capacity.clone() };
         Arc::new(FakeDriver { machine: Arc::clone(&self.machine), node: self.node.clone(), capacity })
     }
 
-    fn seen(&self, guest: GuestId) -> Option<Observed> {
-        self.machine.seen(&self.node, guest)
+    fn observed(&self, guest: GuestId) -> Option<ObservedState> {
+        self.machine.observed(&self.node, guest)
     }
 
-    fn set(&self, guest: GuestId, to: Option<Observed>) -> Result<(), DriverError> {
+    fn set(&self, guest: GuestId, to: Option<ObservedState>) -> Result<(), DriverError> {
         self.machine.set(&self.node, guest, to)
     }
 
@@ -76,7 +77,7 @@ impl FakeDriver {
             ImageFormat::Qcow2 => qcow2::with_version(version),
             ImageFormat::Raw | ImageFormat::Iso => vec![0; RAW_DISK_BYTES],
             ImageFormat::Vmdk | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => {
-                return Err(DriverError::Refused("pretended volumes become raw and qcow2 images only".into()));
+                return Err(DriverError::Refused("fake volumes can be exported only as raw or qcow2 images".into()));
             }
         };
         let failed =
@@ -84,7 +85,7 @@ impl FakeDriver {
         self.machine.write(into, content).map_err(failed)
     }
 
-    /// Fetches what a volume without data starts from.
+    /// Fetches the source image of a fresh volume.
     async fn content(&self, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
         match &volume.image {
             Some(image) if volume.fresh => self.image(image, images).await,
@@ -92,18 +93,21 @@ impl FakeDriver {
         }
     }
 
-    /// Fetches and verifies an image as a real driver would, once; only a machine with a directory has where to.
+    /// Fetches and verifies an image once, as a real driver would. Does nothing on a machine without a directory.
     async fn image(&self, image: &ImageRef, images: &dyn ImageSource) -> Result<(), DriverError> {
         let Some(path) = self.machine.image_path(&image.sha256) else { return Ok(()) };
         let mut verified = self.machine.images.lock().await;
         if verified.contains(&image.sha256) {
             return Ok(());
         }
-        if !holds(&path, &image.sha256)? {
+        if !has_hash(&path, &image.sha256)? {
             images.fetch(image, &path).await?;
-            if !holds(&path, &image.sha256)? {
+            if !has_hash(&path, &image.sha256)? {
                 let _leftover = std::fs::remove_file(&path);
-                return Err(DriverError::Refused(format!("image {} is corrupt: its content is other", image.sha256)));
+                return Err(DriverError::Refused(format!(
+                    "image {} is corrupt: its SHA-256 does not match",
+                    image.sha256
+                )));
             }
         }
         verified.insert(image.sha256.clone());
@@ -111,7 +115,7 @@ impl FakeDriver {
     }
 }
 
-fn holds(path: &Path, sha256: &str) -> Result<bool, DriverError> {
+fn has_hash(path: &Path, sha256: &str) -> Result<bool, DriverError> {
     let failed = |error: std::io::Error| DriverError::Failed(format!("image cache: {error}"));
     let mut file = match std::fs::File::open(path) {
         Ok(file) => file,
@@ -119,13 +123,13 @@ fn holds(path: &Path, sha256: &str) -> Result<bool, DriverError> {
         Err(error) => return Err(failed(error)),
     };
     let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
-    let mut piece = vec![0; 64 * 1024];
+    let mut chunk = vec![0; 64 * 1024];
     loop {
-        let length = std::io::Read::read(&mut file, &mut piece).map_err(failed)?;
+        let length = std::io::Read::read(&mut file, &mut chunk).map_err(failed)?;
         if length == 0 {
             break;
         }
-        digest.update(&piece[..length]);
+        digest.update(&chunk[..length]);
     }
     let found: String = digest.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     Ok(found == sha256)
@@ -135,20 +139,20 @@ fn holds(path: &Path, sha256: &str) -> Result<bool, DriverError> {
 impl Driver for FakeDriver {
     fn capacity(&self) -> Capacity {
         let mut capacity = self.capacity.clone();
-        if let Some(traits) = self.machine.offered(&self.node) {
+        if let Some(traits) = self.machine.traits(&self.node) {
             capacity.traits = traits;
         }
         capacity
     }
 
-    async fn find(&self) -> Result<Vec<Found>, DriverError> {
-        let told = self.machine.suffer(Operation::Find).await?;
+    async fn find(&self) -> Result<Vec<FoundGuest>, DriverError> {
+        let outcome = self.machine.inject_faults(DriverCall::Find).await?;
         let guests = self.machine.guests(&self.node);
-        told.map(|()| guests.into_iter().map(|(guest, observed)| Found { guest, observed }).collect())
+        outcome.map(|()| guests.into_iter().map(|(guest, observed)| FoundGuest { guest, observed }).collect())
     }
 
-    async fn take_stock(&self) -> Result<Stock, DriverError> {
-        Ok(self.machine.stock(&self.node))
+    async fn inventory(&self) -> Result<Inventory, DriverError> {
+        Ok(self.machine.inventory(&self.node))
     }
 
     async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
@@ -160,26 +164,26 @@ impl Driver for FakeDriver {
     }
 
     async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Network).await?;
+        let outcome = self.machine.inject_faults(DriverCall::Network).await?;
         let ports = network.ports.iter().map(|port| port.id).collect();
         self.machine.set_network(&self.node, network.spec.id, Some(ports));
-        // What nobody has told yet leaves what was told before.
-        if let Some(places) = &network.beyond.places {
-            let places = places.iter().map(|(port, place)| (*port, place.node.to_string())).collect();
-            self.machine.set_elsewhere(&self.node, network.spec.id, Some(places));
+        // Keep the previous locations until new ones are received.
+        if let Some(locations) = &network.remote.locations {
+            let locations = locations.iter().map(|(port, location)| (*port, location.node.to_string())).collect();
+            self.machine.set_remote_ports(&self.node, network.spec.id, Some(locations));
         }
-        told
+        outcome
     }
 
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::NoNetwork).await?;
+        let outcome = self.machine.inject_faults(DriverCall::NoNetwork).await?;
         self.machine.set_network(&self.node, network, None);
-        self.machine.set_elsewhere(&self.node, network, None);
-        told
+        self.machine.set_remote_ports(&self.node, network, None);
+        outcome
     }
 
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Prepare).await?;
+        let outcome = self.machine.inject_faults(DriverCall::Prepare).await?;
         if let Some(nic) = guest.nics.iter().find(|nic| !self.machine.has_network(&self.node, nic.network)) {
             return Err(DriverError::Failed(format!("network {} is not on this node", nic.network)));
         }
@@ -189,110 +193,111 @@ impl Driver for FakeDriver {
         for volume in &guest.volumes {
             self.content(volume, images).await?;
         }
-        // The others are its source's until it is taken.
-        let comes = |volume: &&Volume| guest.arrival().is_none_or(|arrival| arrival.volumes.contains(&volume.id));
-        let volumes: Vec<Volume> = guest.volumes.iter().filter(comes).cloned().collect();
+        // The other volumes belong to the source until the guest is activated.
+        let is_transferred =
+            |volume: &&Volume| guest.incoming_migration().is_none_or(|arrival| arrival.volumes.contains(&volume.id));
+        let volumes: Vec<Volume> = guest.volumes.iter().filter(is_transferred).cloned().collect();
         self.machine.attach_all(&self.node, guest.id, &volumes)?;
-        if self.seen(guest.id).is_none() {
-            self.set(guest.id, Some(Observed::Stopped))?;
+        if self.observed(guest.id).is_none() {
+            self.set(guest.id, Some(ObservedState::Stopped))?;
         }
-        told
+        outcome
     }
 
     async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Start).await?;
-        match self.seen(guest.id) {
+        let outcome = self.machine.inject_faults(DriverCall::Start).await?;
+        match self.observed(guest.id) {
             None => return Err(DriverError::Failed("the guest has no disk yet".into())),
             Some(observed) if run_of(observed) == Some(run) => {}
-            Some(_) if let Some(arrival) = guest.arrival() => {
-                self.set(guest.id, Some(Observed::Paused(run)))?;
+            Some(_) if let Some(arrival) = guest.incoming_migration() => {
+                self.set(guest.id, Some(ObservedState::Paused(run)))?;
                 self.machine.receive(&self.node, guest.id, &arrival.key);
             }
             Some(_) => {
-                self.set(guest.id, Some(Observed::Running(run)))?;
+                self.set(guest.id, Some(ObservedState::Running(run)))?;
                 self.machine.started(&self.node, guest.id, run);
-                self.machine.note_writers(&self.node, guest.id);
+                self.machine.check_single_writer(&self.node, guest.id);
             }
         }
-        told
+        outcome
     }
 
     async fn ensure_stopped(&self, guest: GuestId, _graceful: Option<Duration>) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Stop).await?;
-        if self.seen(guest).is_some() {
-            self.set(guest, Some(Observed::Stopped))?;
+        let outcome = self.machine.inject_faults(DriverCall::Stop).await?;
+        if self.observed(guest).is_some() {
+            self.set(guest, Some(ObservedState::Stopped))?;
         }
-        told
+        outcome
     }
 
     async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Pause).await?;
-        let Some(run) = self.seen(guest).and_then(run_of) else {
+        let outcome = self.machine.inject_faults(DriverCall::Pause).await?;
+        let Some(run) = self.observed(guest).and_then(run_of) else {
             return Err(DriverError::Refused("the guest does not run".into()));
         };
-        self.set(guest, Some(if paused { Observed::Paused(run) } else { Observed::Running(run) }))?;
-        told
+        self.set(guest, Some(if paused { ObservedState::Paused(run) } else { ObservedState::Running(run) }))?;
+        outcome
     }
 
     async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError> {
         self.ensure_stopped(guest, None).await
     }
 
-    async fn ensure_remade(
+    async fn ensure_reconfigured(
         &self,
         _guest: &GuestSpec,
         disk: &DiskChange,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Remake).await?;
-        if let DiskChange::Anew(Some(root)) = disk {
+        let outcome = self.machine.inject_faults(DriverCall::Reconfigure).await?;
+        if let DiskChange::Rebuild(Some(root)) = disk {
             self.content(root, images).await?;
         }
-        told
+        outcome
     }
 
     async fn ensure_confirmed(&self, _guest: GuestId) -> Result<(), DriverError> {
-        self.machine.suffer(Operation::Remake).await?
+        self.machine.inject_faults(DriverCall::Reconfigure).await?
     }
 
     async fn hardware(&self, _guest: GuestId) -> Result<String, DriverError> {
         Ok(String::new())
     }
 
-    async fn reception(&self, _guest: GuestId) -> Result<Reception, DriverError> {
-        Ok(Reception { disks: PORT, memory: PORT })
+    async fn migration_ports(&self, _guest: GuestId) -> Result<MigrationPorts, DriverError> {
+        Ok(MigrationPorts { disks: PORT, memory: PORT })
     }
 
-    async fn ensure_sent(&self, guest: &GuestSpec, departure: &Departure) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Send).await?;
-        self.machine.send(&self.node, guest.id, departure).and(told)
+    async fn ensure_sent(&self, guest: &GuestSpec, departure: &OutgoingMigration) -> Result<(), DriverError> {
+        let outcome = self.machine.inject_faults(DriverCall::Send).await?;
+        self.machine.send(&self.node, guest.id, departure).and(outcome)
     }
 
-    fn steer(&self, guest: GuestId, seat: u64, wish: Wish) -> Progress {
-        self.machine.steer(guest, seat, wish);
+    fn control_migration(&self, guest: GuestId, placement_epoch: u64, control: MigrationControl) -> Progress {
+        self.machine.control_migration(guest, placement_epoch, control);
         Progress::default()
     }
 
-    async fn ensure_staying(&self, guest: GuestId, power: Power) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Settle).await?;
-        self.machine.stay(&self.node, guest, power).and(told)
+    async fn ensure_rolled_back(&self, guest: GuestId, power: Power) -> Result<(), DriverError> {
+        let outcome = self.machine.inject_faults(DriverCall::FinishMigration).await?;
+        self.machine.roll_back(&self.node, guest, power).and(outcome)
     }
 
-    async fn ensure_taken(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Settle).await?;
-        self.machine.take(&self.node, guest, power).and(told)
+    async fn ensure_activated(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError> {
+        let outcome = self.machine.inject_faults(DriverCall::FinishMigration).await?;
+        self.machine.activate(&self.node, guest, power).and(outcome)
     }
 
     async fn set_password(&self, guest: GuestId, _user: &str, _password: &str) -> Result<(), DriverError> {
-        let runs = matches!(self.seen(guest), Some(Observed::Running(_)));
+        let runs = matches!(self.observed(guest), Some(ObservedState::Running(_)));
         if runs { Ok(()) } else { Err(DriverError::Refused("the guest does not run".into())) }
     }
 
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Absent).await?;
+        let outcome = self.machine.inject_faults(DriverCall::Absent).await?;
         self.set(guest, None)?;
         self.machine.attach_all(&self.node, guest, &[])?;
-        told
+        outcome
     }
 
     async fn ensure_attached(
@@ -301,10 +306,10 @@ impl Driver for FakeDriver {
         volume: &Volume,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Attach).await?;
+        let outcome = self.machine.inject_faults(DriverCall::Attach).await?;
         self.content(volume, images).await?;
         self.machine.attach(&self.node, guest.id, volume)?;
-        told
+        outcome
     }
 
     async fn ensure_detached(
@@ -313,86 +318,91 @@ impl Driver for FakeDriver {
         volume: VolumeId,
         _grace: Option<Duration>,
     ) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Detach).await?;
+        let outcome = self.machine.inject_faults(DriverCall::Detach).await?;
         self.machine.detach(&self.node, guest, volume)?;
-        told
+        outcome
     }
 
-    async fn ensure_size(&self, guest: Option<GuestId>, volume: &Data, gib: u64) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Grow).await?;
+    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<(), DriverError> {
+        let outcome = self.machine.inject_faults(DriverCall::Grow).await?;
         self.machine.resize((&self.node, guest), volume, gib)?;
-        told
+        outcome
     }
 
-    async fn ensure_copied(&self, _guest: Option<GuestId>, from: &Data, to: &Volume) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Copy).await?;
+    async fn ensure_copied(
+        &self,
+        _guest: Option<GuestId>,
+        from: &VolumeLocation,
+        to: &Volume,
+    ) -> Result<(), DriverError> {
+        let outcome = self.machine.inject_faults(DriverCall::Copy).await?;
         self.machine.copy(&self.node, from, to)?;
-        told
+        outcome
     }
 
     async fn export_volume(
         &self,
         _guest: Option<GuestId>,
-        volume: &Data,
+        volume: &VolumeLocation,
         format: ImageFormat,
         into: &Path,
     ) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Export).await?;
+        let outcome = self.machine.inject_faults(DriverCall::Export).await?;
         self.machine.has_data(&self.node, volume)?;
-        self.export(format, self.machine.content(&self.node, volume).unwrap_or(0), into).and(told)
+        self.export(format, self.machine.content(&self.node, volume).unwrap_or(0), into).and(outcome)
     }
 
-    async fn export_unmade(
+    async fn export_unallocated(
         &self,
         volume: &Volume,
         images: &dyn ImageSource,
         format: ImageFormat,
         into: &Path,
     ) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Export).await?;
+        let outcome = self.machine.inject_faults(DriverCall::Export).await?;
         self.content(volume, images).await?;
-        self.export(format, 0, into).and(told)
+        self.export(format, 0, into).and(outcome)
     }
 
-    fn learn_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
-        self.machine.learn_key(volume, key);
+    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
+        self.machine.set_volume_key(volume, key);
         Ok(())
     }
 
-    async fn ensure_lent(&self, volume: VolumeId, loan: &Loan) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Lend).await?;
-        self.machine.lend(&self.node, volume, loan)?;
-        told
+    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
+        let outcome = self.machine.inject_faults(DriverCall::NbdExport).await?;
+        self.machine.export_nbd(&self.node, volume, export)?;
+        outcome
     }
 
-    async fn lent_at(&self, _volume: VolumeId) -> Result<u16, DriverError> {
+    async fn export_port(&self, _volume: VolumeId) -> Result<u16, DriverError> {
         Ok(PORT)
     }
 
-    async fn ensure_no_volume(&self, volume: &Data) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Erase).await?;
+    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError> {
+        let outcome = self.machine.inject_faults(DriverCall::Erase).await?;
         self.machine.erase(&self.node, volume)?;
-        told
+        outcome
     }
 
-    async fn ensure_card(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Plug).await?;
+    async fn ensure_nic(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError> {
+        let outcome = self.machine.inject_faults(DriverCall::Plug).await?;
         if !self.machine.has_network(&self.node, nic.network) {
             return Err(DriverError::Failed(format!("network {} is not on this node", nic.network)));
         }
-        if self.seen(guest.id).is_none() {
+        if self.observed(guest.id).is_none() {
             return Err(DriverError::Refused("this node has no such guest".into()));
         }
-        told
+        outcome
     }
 
-    async fn ensure_no_card(&self, _guest: GuestId, _nic: &Nic, _grace: Option<Duration>) -> Result<(), DriverError> {
-        // Its ports are those of the networks here.
-        self.machine.suffer(Operation::Unplug).await?
+    async fn ensure_no_nic(&self, _guest: GuestId, _nic: &Nic, _grace: Option<Duration>) -> Result<(), DriverError> {
+        // Its ports are tracked with the node's networks.
+        self.machine.inject_faults(DriverCall::Unplug).await?
     }
 
     async fn console(&self, guest: GuestId, bytes: usize) -> Result<String, DriverError> {
-        let Some(observed) = self.seen(guest) else {
+        let Some(observed) = self.observed(guest) else {
             return Err(DriverError::Refused("this node has no such guest".into()));
         };
         let text = match run_of(observed) {
@@ -405,35 +415,35 @@ impl Driver for FakeDriver {
         Ok(text[text.len().saturating_sub(bytes)..].to_owned())
     }
 
-    async fn converse(&self, guest: GuestId, seat: Seat) -> Result<Conversation, DriverError> {
-        if self.seen(guest).and_then(run_of).is_none() {
+    async fn open_console(&self, guest: GuestId, console_type: ConsoleType) -> Result<ConsoleSession, DriverError> {
+        if self.observed(guest).and_then(run_of).is_none() {
             return Err(DriverError::Refused("the guest does not run".into()));
         }
-        if seat == Seat::Screen {
-            return Err(DriverError::Refused("pretended guests have no screen".into()));
+        if console_type == ConsoleType::Screen {
+            return Err(DriverError::Refused("fake guests have no screen".into()));
         }
-        let (say, mut said) = mpsc::channel::<Bytes>(CONVERSATION_PIECES);
-        let (told, heard) = mpsc::channel(CONVERSATION_PIECES);
+        let (input, mut input_receiver) = mpsc::channel::<Bytes>(CONSOLE_QUEUE_CHUNKS);
+        let (output_sender, output) = mpsc::channel(CONSOLE_QUEUE_CHUNKS);
         self.machine.world.spawn("fake serial port", async move {
             let mut next = Some(Bytes::from_static(b"fake login: "));
-            // It says everything again.
+            // Echo all input.
             while let Some(bytes) = next {
-                if told.send(bytes).await.is_err() {
+                if output_sender.send(bytes).await.is_err() {
                     return;
                 }
-                next = said.recv().await;
+                next = input_receiver.recv().await;
             }
         });
-        Ok(Conversation { say, heard })
+        Ok(ConsoleSession { input, output })
     }
 
     async fn export_disk(&self, guest: GuestId, into: &Path) -> Result<(), DriverError> {
-        let told = self.machine.suffer(Operation::Export).await?;
-        if self.seen(guest).is_none() {
+        let outcome = self.machine.inject_faults(DriverCall::Export).await?;
+        if self.observed(guest).is_none() {
             return Err(DriverError::Refused("this node has no such guest".into()));
         }
         let failed = |error| DriverError::Failed(format!("the disk cannot be written to {}: {error}", into.display()));
         self.machine.write(into, qcow2::empty(qcow2::EMPTY_DISK_BYTES)).map_err(failed)?;
-        told
+        outcome
     }
 }

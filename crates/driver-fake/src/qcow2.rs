@@ -1,14 +1,14 @@
-//! The smallest honest qcow2: a disk of zeros, nothing allocated.
+//! The smallest valid qcow2 file: a disk of zeros with nothing allocated.
 
-/// Size of the disk that an export describes.
+/// Virtual size of an exported disk.
 pub(crate) const EMPTY_DISK_BYTES: u64 = 1024 * 1024 * 1024;
 
 const CLUSTER_BITS: u32 = 16;
 const CLUSTER: usize = 1 << CLUSTER_BITS;
-/// Bytes of disk that one entry of the first table stands for.
+/// Disk bytes covered by one L1 table entry.
 const L1_ENTRY_BYTES: u64 = (CLUSTER as u64 / 8) * CLUSTER as u64;
 
-/// A version 3 file: header, table of reference counts, one block of them, first-level table; one cluster each.
+/// A version 3 file: header, refcount table, one refcount block and L1 table, one cluster each.
 pub(crate) fn empty(disk_bytes: u64) -> Vec<u8> {
     let mut file = vec![0; 4 * CLUSTER];
     let mut put = |at: usize, bytes: &[u8]| file[at..at + bytes.len()].copy_from_slice(bytes);

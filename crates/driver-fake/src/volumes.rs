@@ -1,58 +1,58 @@
-//! Pretended volumes: which have data on which node, and which guests have them.
+//! Simulated volumes: the nodes that store their data, and the guests they are attached to.
 //!
-//! In a directory they have a file of their own. Each of its lines, `NODE VOLUME GIB GUEST…`, is all that the node has of the volume
-//! from then on; without data that is nothing. A pool, which all nodes reach, has a name there as nodes have: `pool/NAME`. Behind the guest
-//! that has a volume in it stands the number of its attachment, as `turn/NUMBER`. Behind a volume that its node lends to another stands the
-//! key of the loan, as `key/KEY`. The version of its content is `content/NUMBER`.
+//! A persistent machine stores them in a separate file. Each line, `NODE VOLUME GIB GUEST…`, replaces the node's state
+//! of the volume; without data that state is empty. A pool, which all nodes can reach, appears as a node named
+//! `pool/NAME`. The guest of a volume in a pool is followed by its attachment epoch, as `turn/NUMBER`. A volume
+//! exported to another node is followed by the export key, as `key/KEY`. The content version is `content/NUMBER`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
-use driver::{Data, DriverError, GuestId, Loan, Observed, Volume, VolumeId};
+use driver::{DriverError, GuestId, ObservedState, Volume, VolumeExport, VolumeId, VolumeLocation};
 
-use crate::file::{self, Book};
+use crate::file::{self, StateFile};
 use crate::machine::{FakeMachine, run_of};
 
-/// What a node has of a volume.
+/// A node's state of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Kept {
+struct VolumeState {
     /// 0: there is no data.
     gib: u64,
     guests: BTreeSet<GuestId>,
-    /// The number of the latest attachment, in a pool or by a loan.
-    turn: u64,
-    /// The key of the loan to another node; empty: it is not lent.
+    /// The latest attachment epoch, in a pool or of an export.
+    attachment_epoch: u64,
+    /// The key of the export to another node; empty: not exported.
     key: String,
     /// The version of the data. 0: no guest has written to it.
     content: u64,
 }
 
 const POOL: &str = "pool/";
-const TURN: &str = "turn/";
+const EPOCH: &str = "turn/";
 const KEY: &str = "key/";
 const CONTENT: &str = "content/";
 
-/// Where a volume is kept that a guest of `node` has.
-fn place_of(node: &str, volume: &Volume) -> String {
-    match &volume.lender {
-        Some(lender) => lender.node.clone(),
-        None => place(node, volume.pool.as_ref()),
+/// The location of a volume attached to a guest on `node`.
+fn location_of(node: &str, volume: &Volume) -> String {
+    match &volume.exporter {
+        Some(exporter) => exporter.node.clone(),
+        None => location(node, volume.pool.as_ref()),
     }
 }
 
-/// Where a volume is kept that `node` has to do with.
-fn place(node: &str, pool: Option<&String>) -> String {
+/// The location of a volume as seen from `node`.
+fn location(node: &str, pool: Option<&String>) -> String {
     pool.map_or_else(|| node.to_owned(), |pool| format!("{POOL}{pool}"))
 }
 
 #[derive(Default)]
 pub(crate) struct Volumes {
-    book: Option<Book>,
-    kept: BTreeMap<VolumeId, BTreeMap<String, Kept>>,
-    /// Keys that were told.
+    state_file: Option<StateFile>,
+    states: BTreeMap<VolumeId, BTreeMap<String, VolumeState>>,
+    /// The encryption keys received.
     keys: BTreeMap<VolumeId, String>,
-    /// Volumes that two guests could write to at once, and which.
+    /// Volumes that two guests could write to at once, with those guests.
     two_writers: BTreeMap<VolumeId, BTreeSet<GuestId>>,
     /// The content that each volume must have: that of the last write, or of the volume that it was copied from.
     acknowledged: BTreeMap<VolumeId, u64>,
@@ -63,288 +63,306 @@ pub(crate) struct Volumes {
 }
 
 impl Volumes {
-    /// Volumes that are kept in this file.
+    /// Opens the volumes stored in this file.
     pub(crate) fn open(path: &Path) -> std::io::Result<Volumes> {
         let mut volumes = Volumes::default();
-        for (node, volume, kept) in file::whole_lines(path)?.lines().filter_map(parse) {
-            volumes.put(&node, volume, kept);
+        for (node, volume, state) in file::complete_lines(path)?.lines().filter_map(parse) {
+            volumes.put(&node, volume, state);
         }
         let mut fresh = String::new();
-        for (volume, nodes) in &volumes.kept {
-            nodes.iter().for_each(|(node, kept)| line(&mut fresh, node, *volume, kept));
+        for (volume, nodes) in &volumes.states {
+            nodes.iter().for_each(|(node, state)| line(&mut fresh, node, *volume, state));
         }
-        volumes.book = Some(Book::renew(path, &fresh)?);
+        volumes.state_file = Some(StateFile::replace(path, &fresh)?);
         Ok(volumes)
     }
 
-    fn get(&self, node: &str, volume: VolumeId) -> Kept {
-        self.kept.get(&volume).and_then(|nodes| nodes.get(node)).cloned().unwrap_or_default()
+    fn get(&self, node: &str, volume: VolumeId) -> VolumeState {
+        self.states.get(&volume).and_then(|nodes| nodes.get(node)).cloned().unwrap_or_default()
     }
 
-    fn set(&mut self, node: &str, volume: VolumeId, kept: Kept) -> Result<(), DriverError> {
-        if self.get(node, volume) == kept {
+    fn set(&mut self, node: &str, volume: VolumeId, state: VolumeState) -> Result<(), DriverError> {
+        if self.get(node, volume) == state {
             return Ok(());
         }
-        if let Some(book) = &mut self.book {
+        if let Some(state_file) = &mut self.state_file {
             let mut text = String::new();
-            line(&mut text, node, volume, &kept);
-            book.add(&text).map_err(|error| {
-                DriverError::Failed(format!("the fake driver cannot write its book of volumes: {error}"))
+            line(&mut text, node, volume, &state);
+            state_file.append(&text).map_err(|error| {
+                DriverError::Failed(format!("the fake driver cannot write its volume state file: {error}"))
             })?;
         }
-        self.put(node, volume, kept);
+        self.put(node, volume, state);
         Ok(())
     }
 
-    fn put(&mut self, node: &str, volume: VolumeId, kept: Kept) {
-        let nodes = self.kept.entry(volume).or_default();
-        if kept == Kept::default() {
+    fn put(&mut self, node: &str, volume: VolumeId, state: VolumeState) {
+        let nodes = self.states.entry(volume).or_default();
+        if state == VolumeState::default() {
             nodes.remove(node);
         } else {
-            nodes.insert(node.to_owned(), kept);
+            nodes.insert(node.to_owned(), state);
         }
     }
 
-    fn on(&self, node: &str) -> impl Iterator<Item = (VolumeId, &Kept)> {
-        self.kept.iter().filter_map(move |(volume, nodes)| Some((*volume, nodes.get(node)?)))
+    fn on(&self, node: &str) -> impl Iterator<Item = (VolumeId, &VolumeState)> {
+        self.states.iter().filter_map(move |(volume, nodes)| Some((*volume, nodes.get(node)?)))
     }
 
-    /// The volumes that a guest of `node` has, and where each is.
+    /// The volumes attached to a guest on `node`, with their locations.
     fn of(&self, node: &str, guest: GuestId) -> Vec<(VolumeId, String)> {
-        let places = self.kept.iter().flat_map(|(volume, places)| places.iter().map(move |it| (*volume, it)));
-        let is_reached = |place: &String, kept: &Kept| place == node || place.starts_with(POOL) || !kept.key.is_empty();
-        let had = places.filter(|(_, (place, kept))| is_reached(place, kept) && kept.guests.contains(&guest));
-        had.map(|(volume, (place, _))| (volume, place.clone())).collect()
+        let locations =
+            self.states.iter().flat_map(|(volume, locations)| locations.iter().map(move |it| (*volume, it)));
+        let is_reached = |location: &String, state: &VolumeState| {
+            location == node || location.starts_with(POOL) || !state.key.is_empty()
+        };
+        let had =
+            locations.filter(|(_, (location, state))| is_reached(location, state) && state.guests.contains(&guest));
+        had.map(|(volume, (location, _))| (volume, location.clone())).collect()
     }
 }
 
-fn line(to: &mut String, node: &str, volume: VolumeId, kept: &Kept) {
-    let guests: String = kept.guests.iter().map(|guest| format!(" {guest}")).collect();
-    let turn = if kept.turn > 0 { format!(" {TURN}{}", kept.turn) } else { String::new() };
-    let key = if kept.key.is_empty() { String::new() } else { format!(" {KEY}{}", kept.key) };
-    let content = if kept.content > 0 { format!(" {CONTENT}{}", kept.content) } else { String::new() };
-    writeln!(to, "{node} {volume} {}{guests}{turn}{key}{content}", kept.gib)
+fn line(to: &mut String, node: &str, volume: VolumeId, state: &VolumeState) {
+    let guests: String = state.guests.iter().map(|guest| format!(" {guest}")).collect();
+    let attachment_epoch =
+        if state.attachment_epoch > 0 { format!(" {EPOCH}{}", state.attachment_epoch) } else { String::new() };
+    let key = if state.key.is_empty() { String::new() } else { format!(" {KEY}{}", state.key) };
+    let content = if state.content > 0 { format!(" {CONTENT}{}", state.content) } else { String::new() };
+    writeln!(to, "{node} {volume} {}{guests}{attachment_epoch}{key}{content}", state.gib)
         .expect("writing to a String does not fail");
 }
 
-fn parse(line: &str) -> Option<(String, VolumeId, Kept)> {
+fn parse(line: &str) -> Option<(String, VolumeId, VolumeState)> {
     let mut words = line.split(' ');
     let (node, volume, gib) = (words.next()?, words.next()?.parse().ok()?, words.next()?.parse().ok()?);
     let words: Vec<&str> = words.collect();
-    let turn = words.iter().find_map(|word| word.strip_prefix(TURN)?.parse().ok()).unwrap_or(0);
+    let attachment_epoch = words.iter().find_map(|word| word.strip_prefix(EPOCH)?.parse().ok()).unwrap_or(0);
     let key = words.iter().find_map(|word| word.strip_prefix(KEY)).unwrap_or_default().to_owned();
     let guests = words.iter().filter_map(|guest| guest.parse().ok()).collect();
     let content = words.iter().find_map(|word| word.strip_prefix(CONTENT)?.parse().ok()).unwrap_or(0);
-    Some((node.to_owned(), volume, Kept { gib, guests, turn, key, content }))
+    Some((node.to_owned(), volume, VolumeState { gib, guests, attachment_epoch, key, content }))
 }
 
 impl FakeMachine {
-    /// Volumes whose data is on `node`, with the guests that have them.
+    /// Volumes whose data is on `node`, with the guests they are attached to.
     pub fn volumes(&self, node: &str) -> BTreeMap<VolumeId, Vec<GuestId>> {
         let volumes = self.volumes.lock();
-        let there = volumes.on(node).filter(|(_, kept)| kept.gib > 0);
-        there.map(|(volume, kept)| (volume, kept.guests.iter().copied().collect())).collect()
+        let there = volumes.on(node).filter(|(_, state)| state.gib > 0);
+        there.map(|(volume, state)| (volume, state.guests.iter().copied().collect())).collect()
     }
 
-    /// Volumes whose data is in `pool`, with the guests that have them.
+    /// Volumes whose data is in `pool`, with the guests they are attached to.
     pub fn pool(&self, pool: &str) -> BTreeMap<VolumeId, Vec<GuestId>> {
         self.volumes(&format!("{POOL}{pool}"))
     }
 
-    /// Volumes that two guests ran with at once, and which guests: none, or something is wrong with the agent.
+    /// Volumes that two running guests had attached at once, with those guests. Any entry indicates a bug in the agent.
     pub fn two_writers(&self) -> Vec<(VolumeId, Vec<GuestId>)> {
         let volumes = self.volumes.lock();
         volumes.two_writers.iter().map(|(volume, guests)| (*volume, guests.iter().copied().collect())).collect()
     }
 
-    /// A guest that is about to be started has exactly these.
+    /// Sets the exact volumes of a guest that is about to start.
     pub(crate) fn attach_all(&self, node: &str, guest: GuestId, all: &[Volume]) -> Result<(), DriverError> {
-        let runs = self.seen(node, guest).and_then(run_of).is_some();
+        let runs = self.observed(node, guest).and_then(run_of).is_some();
         let mut had = self.volumes.lock().of(node, guest);
         if self.nodes_of(guest).iter().any(|(other, _)| other != node) {
-            // What is not on this node's own disk its other copy has too.
-            had.retain(|(_, place)| place == node);
+            // The guest's other copy also uses the volumes that are not on this node's local disk.
+            had.retain(|(_, location)| location == node);
         }
-        for (old, place) in had.into_iter().filter(|(old, _)| !runs && all.iter().all(|volume| volume.id != *old)) {
-            self.let_go(&place, guest, old)?;
+        for (old, location) in had.into_iter().filter(|(old, _)| !runs && all.iter().all(|volume| volume.id != *old)) {
+            self.release(&location, guest, old)?;
         }
-        let all = all.iter().filter(|volume| volume.is_root || !self.is_taken(node, volume));
+        let all = all.iter().filter(|volume| volume.is_root || !self.is_fenced(node, volume));
         all.into_iter().try_for_each(|volume| self.attach(node, guest, volume))
     }
 
-    /// Whether another guest has got a volume meanwhile that is not on the guest's own node.
-    fn is_taken(&self, node: &str, volume: &Volume) -> bool {
-        let kept = self.volumes.lock().get(&place_of(node, volume), volume.id);
-        kept.turn > volume.turn || volume.lender.as_ref().is_some_and(|lender| lender.key != kept.key)
+    /// Whether a non-local volume has since been attached to another guest.
+    fn is_fenced(&self, node: &str, volume: &Volume) -> bool {
+        let state = self.volumes.lock().get(&location_of(node, volume), volume.id);
+        state.attachment_epoch > volume.attachment_epoch
+            || volume.exporter.as_ref().is_some_and(|exporter| exporter.key != state.key)
     }
 
-    pub(crate) fn learn_key(&self, volume: VolumeId, key: &str) {
+    pub(crate) fn set_volume_key(&self, volume: VolumeId, key: &str) {
         self.volumes.lock().keys.insert(volume, key.to_owned());
     }
 
-    /// Lends a volume, or does so no more: whoever had it on another node writes nothing more.
-    pub(crate) fn lend(&self, node: &str, volume: VolumeId, loan: &Loan) -> Result<(), DriverError> {
+    /// Starts or ends the export of a volume, fencing any previous writer on another node.
+    pub(crate) fn export_nbd(&self, node: &str, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
         let mut volumes = self.volumes.lock();
-        let mut kept = volumes.get(node, volume);
-        if loan.turn < kept.turn {
-            let taken = || DriverError::Refused(format!("another guest has got the volume {volume} meanwhile"));
-            return if loan.key.is_some() { Err(taken()) } else { Ok(()) };
+        let mut state = volumes.get(node, volume);
+        if export.attachment_epoch < state.attachment_epoch {
+            let taken =
+                || DriverError::Refused(format!("the volume {volume} has since been attached to another guest"));
+            return if export.key.is_some() { Err(taken()) } else { Ok(()) };
         }
-        let key = loan.key.clone().unwrap_or_default();
-        if kept.gib == 0 && !key.is_empty() {
+        let key = export.key.clone().unwrap_or_default();
+        if state.gib == 0 && !key.is_empty() {
             return Err(DriverError::Refused(format!("the data of the volume {volume} is not on this node")));
         }
-        if let Some(guest) = kept.guests.iter().find(|_| kept.key.is_empty() && !key.is_empty()) {
-            return Err(DriverError::Refused(format!("the guest {guest} has the volume {volume}")));
+        if let Some(guest) = state.guests.iter().find(|_| state.key.is_empty() && !key.is_empty()) {
+            return Err(DriverError::Refused(format!("the volume {volume} is attached to the guest {guest}")));
         }
-        if kept.key != key {
-            (kept.key, kept.guests) = (key, BTreeSet::new());
+        if state.key != key {
+            (state.key, state.guests) = (key, BTreeSet::new());
         }
-        kept.turn = loan.turn;
-        volumes.set(node, volume, kept)
+        state.attachment_epoch = export.attachment_epoch;
+        volumes.set(node, volume, state)
     }
 
     pub(crate) fn attach(&self, node: &str, guest: GuestId, volume: &Volume) -> Result<(), DriverError> {
-        // Of nodes on other machines it knows nothing.
-        if volume.lender.as_ref().is_some_and(|lender| !self.has_node(&lender.node)) {
+        // Nodes on other machines are unknown here.
+        if volume.exporter.as_ref().is_some_and(|exporter| !self.has_node(&exporter.node)) {
             return Ok(());
         }
-        if self.is_taken(node, volume) {
-            return Err(DriverError::Refused(format!("another guest has got the volume {} meanwhile", volume.id)));
+        if self.is_fenced(node, volume) {
+            return Err(DriverError::Refused(format!(
+                "the volume {} has since been attached to another guest",
+                volume.id
+            )));
         }
         {
-            let place = place_of(node, volume);
-            let is_arriving =
-                self.volumes.lock().kept.get(&volume.id).is_some_and(|all| all.values().any(|it| it.gib > 0));
+            let location = location_of(node, volume);
+            let is_incoming =
+                self.volumes.lock().states.get(&volume.id).is_some_and(|all| all.values().any(|it| it.gib > 0));
             let mut volumes = self.volumes.lock();
             if volume.encryption.is_some() && !volumes.keys.contains_key(&volume.id) {
-                return Err(DriverError::Refused(format!("the key of the volume {} was not told", volume.id)));
+                return Err(DriverError::Refused(format!("the key of the volume {} was not received", volume.id)));
             }
-            let mut kept = volumes.get(&place, volume.id);
-            let was_lent = volume.is_here() && !kept.key.is_empty();
-            if volume.turn > kept.turn || was_lent {
-                // Who had it before writes nothing more.
-                (kept.turn, kept.guests) = (volume.turn, BTreeSet::new());
+            let mut state = volumes.get(&location, volume.id);
+            let was_exported = volume.is_local() && !state.key.is_empty();
+            if volume.attachment_epoch > state.attachment_epoch || was_exported {
+                // Fence the previous writer.
+                (state.attachment_epoch, state.guests) = (volume.attachment_epoch, BTreeSet::new());
             }
-            if was_lent {
-                kept.key = String::new();
+            if was_exported {
+                state.key = String::new();
             }
-            if kept.gib == 0 {
+            if state.gib == 0 {
                 if !volume.fresh {
                     let reason = format!("the data of the volume {} is not on this node", volume.id);
                     return Err(DriverError::Refused(reason));
                 }
-                if let Some(source) = volume.copy_of.filter(|source| volumes.get(&place, *source).gib == 0) {
-                    let reason = format!("the data of the volume {source}, from which it starts, is not on this node");
+                if let Some(source) = volume.copy_of.filter(|source| volumes.get(&location, *source).gib == 0) {
+                    let reason = format!("the data of the source volume {source} is not on this node");
                     return Err(DriverError::Refused(reason));
                 }
-                kept.gib = volume.gib;
-                kept.content = volume.copy_of.map_or(0, |source| volumes.get(&place, source).content);
-                // Its owner has asked for this content. The empty disk of an arriving guest is filled later.
-                if !is_arriving && (volume.image.is_some() || volume.copy_of.is_some()) {
-                    volumes.acknowledged.insert(volume.id, kept.content);
+                state.gib = volume.gib;
+                state.content = volume.copy_of.map_or(0, |source| volumes.get(&location, source).content);
+                // The owner requested this content. The empty disk of an incoming guest is filled later.
+                if !is_incoming && (volume.image.is_some() || volume.copy_of.is_some()) {
+                    volumes.acknowledged.insert(volume.id, state.content);
                 }
             }
-            kept.guests.insert(guest);
-            volumes.set(&place, volume.id, kept)?;
+            state.guests.insert(guest);
+            volumes.set(&location, volume.id, state)?;
         }
-        self.note_writers(node, guest);
+        self.check_single_writer(node, guest);
         Ok(())
     }
 
     pub(crate) fn detach(&self, node: &str, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
         let had = self.volumes.lock().of(node, guest);
-        had.iter().filter(|(had, _)| *had == volume).try_for_each(|(_, place)| self.let_go(place, guest, volume))
+        had.iter().filter(|(had, _)| *had == volume).try_for_each(|(_, location)| self.release(location, guest, volume))
     }
 
-    fn let_go(&self, place: &str, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
+    fn release(&self, location: &str, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
         let mut volumes = self.volumes.lock();
-        let mut kept = volumes.get(place, volume);
-        kept.guests.remove(&guest);
-        volumes.set(place, volume, kept)
+        let mut state = volumes.get(location, volume);
+        state.guests.remove(&guest);
+        volumes.set(location, volume, state)
     }
 
     pub(crate) fn resize(
         &self,
         (node, guest): (&str, Option<GuestId>),
-        Data { volume, pool }: &Data,
+        VolumeLocation { volume, pool }: &VolumeLocation,
         gib: u64,
     ) -> Result<(), DriverError> {
-        let place = place(node, pool.as_ref());
+        let location = location(node, pool.as_ref());
         let mut volumes = self.volumes.lock();
         let had = guest.map(|guest| volumes.of(node, guest)).unwrap_or_default();
-        if had.iter().any(|(had, at)| had == volume && *at != place) {
-            // The node that lends it has done it.
+        if had.iter().any(|(had, at)| had == volume && *at != location) {
+            // The exporting node has already resized it.
             return Ok(());
         }
-        let kept = volumes.get(&place, *volume);
-        if kept.gib == 0 || kept.gib > gib {
-            return Err(DriverError::Refused(format!("the volume {volume} has {} GiB here, not {gib}", kept.gib)));
+        let state = volumes.get(&location, *volume);
+        if state.gib == 0 || state.gib > gib {
+            return Err(DriverError::Refused(format!("the volume {volume} has {} GiB here, not {gib}", state.gib)));
         }
-        volumes.set(&place, *volume, Kept { gib, ..kept })
+        volumes.set(&location, *volume, VolumeState { gib, ..state })
     }
 
     /// Whether the data of a volume is on `node`.
-    pub(crate) fn has_data(&self, node: &str, Data { volume, pool }: &Data) -> Result<(), DriverError> {
-        if self.volumes.lock().get(&place(node, pool.as_ref()), *volume).gib > 0 {
+    pub(crate) fn has_data(
+        &self,
+        node: &str,
+        VolumeLocation { volume, pool }: &VolumeLocation,
+    ) -> Result<(), DriverError> {
+        if self.volumes.lock().get(&location(node, pool.as_ref()), *volume).gib > 0 {
             return Ok(());
         }
         Err(DriverError::Refused(format!("the data of the volume {volume} is not on this node")))
     }
 
-    pub(crate) fn copy(&self, node: &str, from: &Data, to: &Volume) -> Result<(), DriverError> {
-        let source = to.lender.as_ref().map_or(node, |lender| &lender.node);
-        // Of nodes on other machines it knows nothing.
+    pub(crate) fn copy(&self, node: &str, from: &VolumeLocation, to: &Volume) -> Result<(), DriverError> {
+        let source = to.exporter.as_ref().map_or(node, |exporter| &exporter.node);
+        // Nodes on other machines are unknown here.
         let is_known = self.has_node(source);
         if is_known {
             self.has_data(source, from)?;
         }
-        let (there, here) = (place(source, from.pool.as_ref()), place(node, to.pool.as_ref()));
+        let (there, here) = (location(source, from.pool.as_ref()), location(node, to.pool.as_ref()));
         let mut volumes = self.volumes.lock();
-        let (original, kept) = (volumes.get(&there, from.volume), volumes.get(&here, to.id));
-        if is_known && to.lender.as_ref().is_some_and(|lender| lender.key != original.key) {
+        let (original, state) = (volumes.get(&there, from.volume), volumes.get(&here, to.id));
+        if is_known && to.exporter.as_ref().is_some_and(|exporter| exporter.key != original.key) {
             return Err(DriverError::Refused(format!("{source} does not export the volume {}", to.id)));
         }
         if from.volume != to.id {
             volumes.acknowledged.insert(to.id, original.content);
         }
-        volumes.set(&here, to.id, Kept { gib: to.gib, content: original.content, ..kept })
+        volumes.set(&here, to.id, VolumeState { gib: to.gib, content: original.content, ..state })
     }
 
-    /// The data of volumes that migrate with their guest reaches the node `to`.
+    /// Transfers the data of volumes that migrate with their guest to the node `to`.
     pub(crate) fn send_volumes(&self, (from, to): (&str, &str), carried: &[VolumeId]) -> Result<(), DriverError> {
         let mut volumes = self.volumes.lock();
         for volume in carried {
-            let (Kept { gib, content, .. }, kept) = (volumes.get(from, *volume), volumes.get(to, *volume));
+            let (VolumeState { gib, content, .. }, state) = (volumes.get(from, *volume), volumes.get(to, *volume));
             if gib == 0 {
                 return Err(DriverError::Refused(format!("the data of the volume {volume} is not on this node")));
             }
-            if kept.gib > 0 {
-                volumes.set(to, *volume, Kept { content, ..kept })?;
+            if state.gib > 0 {
+                volumes.set(to, *volume, VolumeState { content, ..state })?;
             }
         }
         Ok(())
     }
 
-    /// `guest` writes to `volume`, if it runs and has it. The write is acknowledged.
+    /// Simulates an acknowledged write by `guest`, if it runs and has `volume` attached.
     pub fn write_volume(&self, guest: GuestId, volume: VolumeId) {
         let nodes = self.nodes_of(guest).into_iter();
-        let Some((node, _)) = nodes.into_iter().find(|(_, seen)| matches!(seen, Observed::Running(_))) else { return };
+        let Some((node, _)) = nodes.into_iter().find(|(_, seen)| matches!(seen, ObservedState::Running(_))) else {
+            return;
+        };
         let mut volumes = self.volumes.lock();
-        let Some((_, place)) = volumes.of(&node, guest).into_iter().find(|(id, _)| *id == volume) else { return };
-        let kept = volumes.get(&place, volume);
-        if kept.content != volumes.acknowledged.get(&volume).copied().unwrap_or(0) {
+        let Some((_, location)) = volumes.of(&node, guest).into_iter().find(|(id, _)| *id == volume) else { return };
+        let state = volumes.get(&location, volume);
+        if state.content != volumes.acknowledged.get(&volume).copied().unwrap_or(0) {
             volumes.stale.insert(volume);
         }
         volumes.writes += 1;
         let content = volumes.writes;
         volumes.acknowledged.insert(volume, content);
-        volumes.put(&place, volume, Kept { content, ..kept });
+        volumes.put(&location, volume, VolumeState { content, ..state });
     }
 
     /// The content of a volume on a node or in a pool, if it has data there.
-    pub fn content(&self, node: &str, Data { volume, pool }: &Data) -> Option<u64> {
-        Some(self.volumes.lock().get(&place(node, pool.as_ref()), *volume)).filter(|it| it.gib > 0).map(|it| it.content)
+    pub fn content(&self, node: &str, VolumeLocation { volume, pool }: &VolumeLocation) -> Option<u64> {
+        Some(self.volumes.lock().get(&location(node, pool.as_ref()), *volume))
+            .filter(|it| it.gib > 0)
+            .map(|it| it.content)
     }
 
     /// The content that `volume` must have. 0: no write to it was acknowledged.
@@ -361,40 +379,47 @@ impl FakeMachine {
     pub fn lose_volumes(&self, node: &str) -> Vec<VolumeId> {
         let lost: Vec<VolumeId> = self.volumes(node).into_keys().collect();
         let mut volumes = self.volumes.lock();
-        lost.iter().for_each(|volume| volumes.put(node, *volume, Kept::default()));
+        lost.iter().for_each(|volume| volumes.put(node, *volume, VolumeState::default()));
         lost
     }
 
-    pub(crate) fn erase(&self, node: &str, Data { volume, pool }: &Data) -> Result<(), DriverError> {
-        let place = place(node, pool.as_ref());
+    pub(crate) fn erase(
+        &self,
+        node: &str,
+        VolumeLocation { volume, pool }: &VolumeLocation,
+    ) -> Result<(), DriverError> {
+        let location = location(node, pool.as_ref());
         let mut volumes = self.volumes.lock();
-        // In a pool, or on another node, it may be one that was not told yet that it has lost it.
-        let kept = volumes.get(&place, *volume);
-        if let Some(guest) = kept.guests.first().filter(|_| pool.is_none() && kept.key.is_empty()) {
-            return Err(DriverError::Refused(format!("the guest {guest} has the volume {volume}")));
+        // In a pool or on another node, the listed guest may not have learned yet that it was fenced.
+        let state = volumes.get(&location, *volume);
+        if let Some(guest) = state.guests.first().filter(|_| pool.is_none() && state.key.is_empty()) {
+            return Err(DriverError::Refused(format!("the volume {volume} is attached to the guest {guest}")));
         }
-        volumes.set(&place, *volume, Kept::default())
+        volumes.set(&location, *volume, VolumeState::default())
     }
 
-    /// `guest` may have begun to write to its volumes.
-    pub(crate) fn note_writers(&self, node: &str, guest: GuestId) {
+    /// Called when `guest` may have started writing to its volumes.
+    pub(crate) fn check_single_writer(&self, node: &str, guest: GuestId) {
         let mut volumes = self.volumes.lock();
         for (volume, _) in volumes.of(node, guest) {
-            let having = volumes.kept.get(&volume).into_iter().flatten();
-            let having = having.flat_map(|(place, kept)| kept.guests.iter().map(move |guest| (place, *guest)));
-            let lent: BTreeSet<&String> = volumes
-                .kept
+            let attached = volumes.states.get(&volume).into_iter().flatten();
+            let attached =
+                attached.flat_map(|(location, state)| state.guests.iter().map(move |guest| (location, *guest)));
+            let exported: BTreeSet<&String> = volumes
+                .states
                 .get(&volume)
                 .into_iter()
                 .flatten()
-                .filter(|(_, kept)| !kept.key.is_empty())
-                .map(|(place, _)| place)
+                .filter(|(_, state)| !state.key.is_empty())
+                .map(|(location, _)| location)
                 .collect();
-            let runs = |(place, guest): &(&String, GuestId)| match place.starts_with(POOL) || lent.contains(place) {
+            let runs = |(location, guest): &(&String, GuestId)| match location.starts_with(POOL)
+                || exported.contains(location)
+            {
                 true => self.runs(*guest),
-                false => self.seen(place, *guest).and_then(run_of).is_some(),
+                false => self.observed(location, *guest).and_then(run_of).is_some(),
             };
-            let writers: BTreeSet<GuestId> = having.filter(runs).map(|(_, guest)| guest).collect();
+            let writers: BTreeSet<GuestId> = attached.filter(runs).map(|(_, guest)| guest).collect();
             if writers.len() > 1 {
                 volumes.two_writers.entry(volume).or_default().extend(writers);
             }

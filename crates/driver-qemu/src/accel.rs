@@ -1,9 +1,9 @@
-//! KVM or TCG: decided by a test guest that really runs.
+//! Chooses KVM or TCG by running a test guest.
 //!
-//! It proves nothing that `/dev/kvm` can be opened, or that firmware prints something: there are hosts on which every guest
-//! hangs after that. So a small test guest ([`crate::probe`]) is run with KVM before the first guest is started. A success is
-//! remembered as long as kernel, processor and QEMU are the same; a failure only for this boot of the host, because it may have
-//! had another cause. An operator who knows better can force KVM, or forbid it.
+//! Opening `/dev/kvm` or seeing firmware output proves nothing: on some hosts every guest hangs after that. So a small
+//! test guest ([`crate::probe`]) is run with KVM before the first guest starts. A success is cached while kernel, CPU
+//! and QEMU are unchanged; a failure only for this host boot, because it may have had another cause. An operator can
+//! force or forbid KVM.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -11,14 +11,14 @@ use std::path::PathBuf;
 use driver::DriverError;
 use serde::{Deserialize, Serialize};
 
-use crate::layout::write_whole;
+use crate::layout::write_atomic;
 
-/// How guests' processors are made.
+/// The QEMU accelerator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Accel {
-    /// By the real ones.
+    /// Hardware virtualization.
     Kvm,
-    /// By translation.
+    /// Software emulation.
     Tcg,
 }
 
@@ -34,21 +34,21 @@ impl Accel {
 /// The operator's setting for KVM on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Acceleration {
-    /// KVM if a guest has run with it, else translation.
+    /// KVM if a test guest has run with it, otherwise TCG.
     #[default]
     Auto,
-    /// KVM without a try.
+    /// KVM, without a test.
     Kvm,
-    /// Translation, whatever the node could do.
+    /// TCG, even if the node supports KVM.
     Tcg,
 }
 
 /// The stored result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Kept {
-    /// Kernel, processor and QEMU.
+struct KvmProbeResult {
+    /// Kernel, CPU and QEMU.
     host: String,
-    /// The boot in which it was tried.
+    /// The boot in which the test ran.
     boot: String,
     works: bool,
 }
@@ -56,16 +56,16 @@ struct Kept {
 /// Whether guests could open `/dev/kvm` at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Device {
-    /// There is none, or it does not open.
+    /// It does not exist, or cannot be opened.
     Absent,
-    /// Only root opens it, and no guest runs as root.
+    /// Only root can open it, and no guest runs as root.
     RootOnly,
-    /// A guest's user opens it, with the device's group where that is needed.
+    /// A guest's user can open it, using the device's group if needed.
     Open,
 }
 
 impl Device {
-    /// Whether an agent can use the device, as root or not.
+    /// Checks the device for an agent that does or does not run as root.
     pub(crate) fn detect(root: bool) -> Device {
         let path = "/dev/kvm";
         let (opened, meta) = (std::fs::File::options().read(true).write(true).open(path), std::fs::metadata(path));
@@ -79,7 +79,7 @@ impl Device {
     fn describe(self) -> &'static str {
         match self {
             Device::Absent => "no /dev/kvm",
-            Device::RootOnly => "only root opens /dev/kvm: give it a group of its own that may read and write it",
+            Device::RootOnly => "only root can open /dev/kvm: assign it a dedicated group with read and write access",
             Device::Open => "/dev/kvm opens",
         }
     }
@@ -89,7 +89,7 @@ fn reachable(mode: u32, group: u32) -> bool {
     mode & 0o006 == 0o006 || (mode & 0o060 == 0o060 && group != 0)
 }
 
-/// Kernel, processor and the version of QEMU, as one text.
+/// Kernel, CPU and QEMU version, as one string.
 pub(crate) fn host(qemu: &str) -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     let mut facts = std::collections::BTreeMap::new();
@@ -99,8 +99,8 @@ pub(crate) fn host(qemu: &str) -> String {
     format!("Linux {release} {build}, {processor}, QEMU {qemu}")
 }
 
-/// The present knowledge about KVM on this node.
-pub(crate) struct Knowledge {
+/// The known state of KVM on this node.
+pub(crate) struct KvmStatus {
     file: PathBuf,
     wanted: Acceleration,
     device: Device,
@@ -109,16 +109,17 @@ pub(crate) struct Knowledge {
     works: parking_lot::Mutex<Option<bool>>,
 }
 
-impl Knowledge {
-    /// Reads what an earlier process found out, if it still holds.
-    pub(crate) fn open(file: PathBuf, host: String, boot: &str, device: Device, wanted: Acceleration) -> Knowledge {
-        let read: Option<Kept> = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let holds = |kept: &Kept| kept.host == host && (kept.works || kept.boot == boot);
-        let works = parking_lot::Mutex::new(read.filter(holds).map(|kept| kept.works));
-        Knowledge { file, wanted, device, host, boot: boot.to_owned(), works }
+impl KvmStatus {
+    /// Loads the result of an earlier process, if it is still valid.
+    pub(crate) fn open(file: PathBuf, host: String, boot: &str, device: Device, wanted: Acceleration) -> KvmStatus {
+        let read: Option<KvmProbeResult> =
+            std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let is_valid = |result: &KvmProbeResult| result.host == host && (result.works || result.boot == boot);
+        let works = parking_lot::Mutex::new(read.filter(is_valid).map(|result| result.works));
+        KvmStatus { file, wanted, device, host, boot: boot.to_owned(), works }
     }
 
-    /// Refuses what an operator forces and the node does not have.
+    /// Fails if the operator forces KVM and the node cannot use it.
     pub(crate) fn check(&self) -> Result<(), DriverError> {
         match (self.wanted, self.device) {
             (Acceleration::Kvm, Device::Absent | Device::RootOnly) => {
@@ -128,17 +129,17 @@ impl Knowledge {
         }
     }
 
-    /// Whether a guest should be run to find out.
-    pub(crate) fn is_open(&self) -> bool {
+    /// Whether the test guest must be run.
+    pub(crate) fn needs_probe(&self) -> bool {
         self.wanted == Acceleration::Auto && self.device == Device::Open && self.works.lock().is_none()
     }
 
-    /// Keeps what came of it.
-    pub(crate) fn learn(&self, works: bool) {
+    /// Stores the test result.
+    pub(crate) fn record(&self, works: bool) {
         *self.works.lock() = Some(works);
-        let kept = Kept { host: self.host.clone(), boot: self.boot.clone(), works };
-        let bytes = serde_json::to_vec(&kept).expect("plain texts have a JSON form");
-        if let Err(error) = write_whole(&self.file, &bytes) {
+        let result = KvmProbeResult { host: self.host.clone(), boot: self.boot.clone(), works };
+        let bytes = serde_json::to_vec(&result).expect("strings serialize to JSON");
+        if let Err(error) = write_atomic(&self.file, &bytes) {
             tracing::warn!(%error, "the result of the KVM test was not saved: the next agent tests again");
         }
     }
@@ -151,7 +152,7 @@ impl Knowledge {
         }
     }
 
-    /// For people.
+    /// A human-readable explanation.
     pub(crate) fn describe(&self) -> &'static str {
         match (self.wanted, self.device, *self.works.lock()) {
             (Acceleration::Kvm, ..) => "forced by the operator",
@@ -174,14 +175,14 @@ mod tests {
     fn kvm_success_lasts_for_one_host_and_failure_for_one_boot() {
         let dir = tempfile::tempdir().unwrap();
         let with = |host: &str, boot, device, wanted| {
-            Knowledge::open(dir.path().join("kvm.json"), host.to_owned(), boot, device, wanted)
+            KvmStatus::open(dir.path().join("kvm.json"), host.to_owned(), boot, device, wanted)
         };
         let open = |host, boot| with(host, boot, Device::Open, Acceleration::Auto);
-        assert!(open("one", "boot 1").is_open());
-        open("one", "boot 1").learn(false);
-        assert!(!open("one", "boot 1").is_open() && open("one", "boot 2").is_open());
-        open("one", "boot 2").learn(true);
-        assert!(!open("one", "boot 3").is_open() && open("other kernel", "boot 3").is_open());
+        assert!(open("one", "boot 1").needs_probe());
+        open("one", "boot 1").record(false);
+        assert!(!open("one", "boot 1").needs_probe() && open("one", "boot 2").needs_probe());
+        open("one", "boot 2").record(true);
+        assert!(!open("one", "boot 3").needs_probe() && open("other kernel", "boot 3").needs_probe());
         let accel = |device, wanted| with("one", "boot 3", device, wanted).accel();
         assert_eq!(accel(Device::Open, Acceleration::Auto), Accel::Kvm);
         assert_eq!(accel(Device::RootOnly, Acceleration::Auto), Accel::Tcg);

@@ -1,36 +1,36 @@
-//! QEMU's command line, as a pure function of what is to run.
+//! QEMU's command line, as a pure function of the guest's plan.
 //!
-//! Files never appear by path: disks, console, monitor and taps are open descriptors at fixed numbers, so the confined
-//! process needs permission for nothing, and image formats are stated at every node. The marker in `-name` is how a
-//! guest's process is found again ([`crate::process`]).
+//! Files never appear by path: disks, console, monitor and taps are open descriptors with fixed numbers, so the
+//! confined process needs no file permissions, and every block node states its format. The marker in `-name` identifies
+//! a guest's process ([`crate::process`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use driver::hardware::{Bus, Firmware, Hardware, NicModel, Screen, ScsiModel};
-use driver::{GuestId, GuestSpec, ImageFormat, Lender, Nic, PortId, Run, Volume};
+use driver::{Exporter, GuestId, GuestSpec, ImageFormat, Nic, PortId, Run, Volume};
 use serde_json::json;
 
 use crate::accel::Accel;
 use crate::ceph::Ceph;
-use crate::drive::{self, Between, Drive, Source};
-use crate::hardware::{BRIDGE, Kept, model};
+use crate::drive::{self, Drive, Filters, Source};
+use crate::hardware::{BRIDGE, HardwareRecord, model};
 use crate::{smbios, tls};
 
-/// Where the child finds what it inherits. 0 to 2 are nothing, and twice the process's own log.
+/// The descriptors that the child inherits. 0 is `/dev/null`; 1 and 2 are the process's log.
 pub(crate) mod fd {
     /// The guest's lock, held as long as any process of it lives.
     pub(crate) const LOCK: i32 = 3;
     /// The firmware's code, if it is UEFI.
     pub(crate) const FIRMWARE: i32 = 4;
-    /// The pipe of the process's own log, open for both ends: what is in it stays while the agent is away.
+    /// The process's log pipe, open at both ends so that its content survives while the agent is down.
     pub(crate) const LOG_HOLD: i32 = 5;
     /// The firmware's variables, if it is UEFI.
     pub(crate) const NVRAM: i32 = 6;
     /// The listening socket of the monitor.
     pub(crate) const MONITOR: i32 = 7;
-    /// The guest's own disk.
+    /// The guest's local disk.
     pub(crate) const DISK: i32 = 8;
-    /// The image under it.
+    /// Its base image.
     pub(crate) const BASE: i32 = 9;
     /// The config drive, if there is one.
     pub(crate) const CONFIG: i32 = 10;
@@ -38,59 +38,60 @@ pub(crate) mod fd {
     pub(crate) const TAPS: i32 = 11;
 }
 
-/// MiB that QEMU may use for translated code under TCG. Its own default, 1 GiB, would dwarf small guests.
+/// MiB that QEMU may use for translated code under TCG. Its default, 1 GiB, would dwarf small guests.
 pub(crate) const TCG_CACHE_MIB: u64 = 128;
 
-/// Bytes of the console that QEMU keeps for an agent that is away: the newest. A power of two.
+/// Bytes of the newest console output that QEMU buffers while the agent is down. A power of two.
 pub(crate) const CONSOLE_BYTES: u32 = 512 << 10;
 
-/// The set of the first volume's descriptor; those below are the guest's own.
+/// The fd set of the first volume; lower sets are for the guest's own files.
 const VOLUMES_SET: u64 = 16;
 
 const VIRTIO_NIC: &str = "virtio-net-pci";
-/// Before the id of a port, as QEMU names the card.
-pub(crate) const CARD: &str = "card-";
+/// The prefix of a NIC's QEMU device id, followed by the port id.
+pub(crate) const NIC_ID_PREFIX: &str = "card-";
 
-/// Interfaces of Hyper-V that Windows keeps time and yields by.
+/// The Hyper-V enlightenments that Windows uses for timekeeping and yielding.
 const HYPER_V: &str = ",hv-relaxed,hv-vapic,hv-spinlocks=0x1fff,hv-time,hv-vpindex,hv-runtime,hv-synic,hv-stimer";
 
-/// The backend of a network card.
-pub(crate) enum Behind {
+/// The backend of a NIC.
+pub(crate) enum Netdev {
     /// A tap, inherited at this descriptor.
     Tap(i32),
     /// QEMU's user-mode network with these options.
     User(String),
 }
 
-/// Where the data of a volume is.
-pub(crate) enum Stored {
+/// The location of a volume's data.
+pub(crate) enum VolumeBackend {
     /// In a file, inherited at this descriptor.
     File(i32),
     /// In this pool.
     Pool(Ceph, String),
-    /// On another node, which lends it. The directory with the key is inherited at this descriptor.
-    Lent(Lender, i32),
+    /// On another node, exported over NBD. The key directory is inherited at this descriptor.
+    Nbd(Exporter, i32),
 }
 
-/// All that the command line depends on.
+/// All inputs of the command line.
 pub(crate) struct Plan<'a> {
     pub(crate) spec: &'a GuestSpec,
-    /// The hardware that its image and flavor ask for.
+    /// The hardware that its image and flavor request.
     pub(crate) wanted: Hardware,
     pub(crate) run: Run,
     pub(crate) accel: Accel,
     pub(crate) config_drive: bool,
-    /// One for each of the guest's cards, in their order.
-    pub(crate) cards: Vec<Behind>,
-    /// The data of its volumes, in their order.
-    pub(crate) volumes: Vec<Stored>,
-    /// The descriptors of the keys of those that are encrypted, in their order; where the list ends, none is.
+    /// One for each of the guest's NICs, in order.
+    pub(crate) netdevs: Vec<Netdev>,
+    /// The data of its volumes, in order.
+    pub(crate) volumes: Vec<VolumeBackend>,
+    /// The key descriptors of its volumes, in order. Volumes past the end of the list are unencrypted.
     pub(crate) secrets: Vec<Option<i32>>,
-    /// The descriptor of the key for pools, if any of them is in one. The guest is held then, until somebody lets it begin.
+    /// The descriptor of the Ceph key, if any volume is in a pool. The guest then starts paused, until the agent
+    /// resumes it.
     pub(crate) key: Option<i32>,
-    /// The descriptors of the disk that rescues it and of the image under that.
+    /// The descriptors of the rescue disk and its base image.
     pub(crate) rescue: Option<(i32, i32)>,
-    /// Whether its memory comes from another node or from a file. It is held then, too.
+    /// Whether its memory is loaded from another node or a file. It then starts paused too.
     pub(crate) awaits_memory: bool,
 }
 
@@ -99,7 +100,7 @@ pub(crate) fn marker(guest: GuestId, run: Run) -> String {
     format!("guest={guest}-run-{}", run.0)
 }
 
-/// The guest and run that a `-name` value of ours names.
+/// Parses guest and run from one of our `-name` values.
 pub(crate) fn parse_marker(name: &str) -> Option<(GuestId, Run)> {
     let (guest, run) = name.strip_prefix("guest=")?.split_once("-run-")?;
     Some((guest.parse().ok()?, Run(run.parse().ok()?)))
@@ -113,11 +114,11 @@ pub(crate) fn format_name(format: ImageFormat) -> &'static str {
     }
 }
 
-/// Everything after the program's name. Cards that the guest did not have before get their place in `kept`: the order of
-/// what follows is that in which earlier releases had them.
-pub(crate) fn argv(plan: &Plan<'_>, kept: &mut Kept) -> Vec<String> {
-    let mut line = Line(Vec::new());
-    machine(plan, kept, &mut line);
+/// The arguments after the program name. New devices are assigned a slot in `recorded`, in the same device order as in
+/// earlier releases.
+pub(crate) fn argv(plan: &Plan<'_>, recorded: &mut HardwareRecord) -> Vec<String> {
+    let mut line = CommandLine(Vec::new());
+    machine(plan, recorded, &mut line);
     if plan.key.is_some() || plan.awaits_memory {
         line.flag("-S");
     }
@@ -127,26 +128,26 @@ pub(crate) fn argv(plan: &Plan<'_>, kept: &mut Kept) -> Vec<String> {
     if let Some(key) = plan.key {
         line.pair("-object", drive::key_at(key));
     }
-    disks(plan, kept, &mut line);
-    cards(plan, false, kept, &mut line);
-    screen(plan, kept, &mut line);
+    disks(plan, recorded, &mut line);
+    nics(plan, false, recorded, &mut line);
+    screen(plan, recorded, &mut line);
     if plan.wanted.agent {
-        line.pair("-device", format!("virtio-serial-pci,id=channels,{}", kept.place("channels")));
+        line.pair("-device", format!("virtio-serial-pci,id=channels,{}", recorded.address("channels")));
         line.pair("-chardev", "null,id=agent");
         line.pair("-device", "virtserialport,bus=channels.0,chardev=agent,name=org.qemu.guest_agent.0");
     }
-    volumes(plan, kept, &mut line);
-    cards(plan, true, kept, &mut line);
+    volumes(plan, recorded, &mut line);
+    nics(plan, true, recorded, &mut line);
     line.pair("-chardev", format!("ringbuf,id=console,size={CONSOLE_BYTES}"));
     line.pair("-serial", "chardev:console");
-    // A guest that powered itself off waits until its last words were read.
+    // After a guest powers itself off, QEMU waits until its last output has been read.
     line.pair("-action", "shutdown=pause");
     line.pair("-chardev", format!("socket,id=monitor,fd={},server=on,wait=off", fd::MONITOR));
     line.pair("-mon", "chardev=monitor,mode=control");
     line.0
 }
 
-fn machine(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
+fn machine(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
     let (spec, wanted) = (plan.spec, &plan.wanted);
     line.pair("-name", marker(spec.id, plan.run));
     line.pair("-uuid", spec.id.to_string());
@@ -154,10 +155,10 @@ fn machine(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
     line.flag("-nodefaults");
     line.flag("-no-user-config");
     line.pair("-display", "none");
-    // Nobody can connect to it: whoever may is handed over through the monitor.
+    // No listener: authorized clients are passed in through QMP.
     line.pair("-vnc", "none");
     line.pair("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny");
-    let mut machine = format!("{},usb=off,dump-guest-core=off", kept.machine);
+    let mut machine = format!("{},usb=off,dump-guest-core=off", recorded.machine);
     match wanted.firmware {
         Firmware::Bios => {}
         Firmware::Uefi => {
@@ -173,15 +174,15 @@ fn machine(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
         Accel::Kvm => line.pair("-accel", "kvm"),
         Accel::Tcg => line.pair("-accel", format!("tcg,thread=multi,tb-size={TCG_CACHE_MIB}")),
     }
-    line.pair("-cpu", processor(plan, kept));
+    line.pair("-cpu", cpu_argument(plan, recorded));
     line.pair("-smp", spec.vcpus.to_string());
     line.pair("-m", format!("{}M", spec.memory_mib));
     line.pair("-rtc", if wanted.windows { "base=localtime,driftfix=slew" } else { "base=utc" });
-    line.pair("-device", format!("virtio-rng-pci,{}", kept.place("rng")));
+    line.pair("-device", format!("virtio-rng-pci,{}", recorded.address("rng")));
 }
 
-/// The firmware's code, which is the node's, and its variables, which are the guest's.
-fn firmware(line: &mut Line) {
+/// The firmware's code, which belongs to the node, and its variables, which belong to the guest.
+fn firmware(line: &mut CommandLine) {
     for (name, fd, set, read_only) in [("firmware", fd::FIRMWARE, 4, true), ("nvram", fd::NVRAM, 5, false)] {
         line.pair("-add-fd", format!("fd={fd},set={set}"));
         let file = format!("{name}-file");
@@ -193,8 +194,8 @@ fn firmware(line: &mut Line) {
     }
 }
 
-fn processor(plan: &Plan<'_>, kept: &Kept) -> String {
-    let mut name = model(plan.accel, &kept.processor).to_owned();
+fn cpu_argument(plan: &Plan<'_>, recorded: &HardwareRecord) -> String {
+    let mut name = model(plan.accel, &recorded.processor).to_owned();
     match plan.accel {
         Accel::Kvm if plan.wanted.windows => name.push_str(HYPER_V),
         Accel::Kvm | Accel::Tcg => {}
@@ -207,23 +208,31 @@ fn processor(plan: &Plan<'_>, kept: &Kept) -> String {
     name
 }
 
-fn disks(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
+fn disks(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
     let wanted = &plan.wanted;
     let mut buses = Buses { scsi: wanted.scsi, used: BTreeMap::new() };
     if let (Some(image), Some((disk, base))) = (&plan.spec.rescue, plan.rescue) {
         overlay(line, ("rescue-disk", disk, 6), Some(("rescue-base", base, 7, image.format)));
         match image.format == ImageFormat::Iso {
-            true => buses.attach(cd_bus(plan, kept), Medium::Cd, "drive=rescue-base,id=rescue,bootindex=0", kept, line),
-            false => buses.attach(wanted.disk_bus, Medium::Disk, "drive=rescue-disk,id=rescue,bootindex=0", kept, line),
+            true => buses.attach(
+                cd_bus(plan, recorded),
+                Medium::Cd,
+                "drive=rescue-base,id=rescue,bootindex=0",
+                recorded,
+                line,
+            ),
+            false => {
+                buses.attach(wanted.disk_bus, Medium::Disk, "drive=rescue-disk,id=rescue,bootindex=0", recorded, line)
+            }
         }
     }
     if !plan.spec.has_disk() {
-        // First of all disks: guests name them in the order of their places.
+        // Before all other disks: guests name disks in slot order.
         for at in volumes_of(plan).filter(|at| at.0.is_root) {
-            volume(at, kept, line);
+            volume(at, recorded, line);
         }
     } else {
-        root(plan, kept, &mut buses, line);
+        root(plan, recorded, &mut buses, line);
     }
     if plan.config_drive {
         line.pair("-add-fd", format!("fd={},set=3", fd::CONFIG));
@@ -235,28 +244,28 @@ fn disks(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
             "-blockdev",
             json!({"driver": "raw", "node-name": "config", "file": "config-file", "read-only": true}),
         );
-        // A system that cannot read its disk by virtio cannot read this either.
+        // A guest OS that cannot read its disk over virtio cannot read this over virtio either.
         let bus = wanted.cd_bus.unwrap_or(wanted.disk_bus);
-        buses.attach(bus, Medium::Cd, "drive=config,id=config-drive", kept, line);
+        buses.attach(bus, Medium::Cd, "drive=config,id=config-drive", recorded, line);
     }
 }
 
-/// The disk over its image, and the CD if its image is one.
-fn root(plan: &Plan<'_>, kept: &mut Kept, buses: &mut Buses, line: &mut Line) {
+/// The overlay disk, and the CD if the image is an ISO.
+fn root(plan: &Plan<'_>, recorded: &mut HardwareRecord, buses: &mut Buses, line: &mut CommandLine) {
     let format = plan.spec.image.format;
     overlay(line, ("disk", fd::DISK, 1), (!plan.spec.is_flat).then_some(("base", fd::BASE, 2, format)));
-    buses.attach(plan.wanted.disk_bus, Medium::Disk, "drive=disk,id=root,bootindex=1", kept, line);
+    buses.attach(plan.wanted.disk_bus, Medium::Disk, "drive=disk,id=root,bootindex=1", recorded, line);
     if format == ImageFormat::Iso {
-        buses.attach(cd_bus(plan, kept), Medium::Cd, "drive=base,id=cd,bootindex=2", kept, line);
+        buses.attach(cd_bus(plan, recorded), Medium::Cd, "drive=base,id=cd,bootindex=2", recorded, line);
     }
 }
 
-fn cd_bus(plan: &Plan<'_>, kept: &Kept) -> Bus {
-    plan.wanted.cd_bus.unwrap_or(if kept.is_q35() { Bus::Sata } else { Bus::Ide })
+fn cd_bus(plan: &Plan<'_>, recorded: &HardwareRecord) -> Bus {
+    plan.wanted.cd_bus.unwrap_or(if recorded.is_q35() { Bus::Sata } else { Bus::Ide })
 }
 
-/// The nodes of a disk and of the image under it: each by its name, its descriptor and the number of the set for that.
-fn overlay(line: &mut Line, (name, fd, set): (&str, i32, u8), image: Option<(&str, i32, u8, ImageFormat)>) {
+/// The block nodes of a disk and its base image, each specified by name, descriptor and fd set.
+fn overlay(line: &mut CommandLine, (name, fd, set): (&str, i32, u8), image: Option<(&str, i32, u8, ImageFormat)>) {
     line.pair("-add-fd", format!("fd={fd},set={set}"));
     let mut backing = serde_json::Value::Null;
     if let Some((name, fd, set, format)) = image {
@@ -268,11 +277,12 @@ fn overlay(line: &mut Line, (name, fd, set): (&str, i32, u8), image: Option<(&st
         );
         let mut base = json!({"driver": format_name(format), "node-name": name, "file": file, "read-only": true});
         if format_name(format) == "qcow2" {
-            // An image has no backing file, whatever its header says.
+            // An image has no backing file, regardless of its header.
             base["backing"] = serde_json::Value::Null;
         }
         line.json("-blockdev", base);
-        // A CD stands beside the disk, which begins empty: the firmware goes on to the CD until there is a system on the disk.
+        // A CD is attached next to the disk, which starts empty: the firmware falls back to the CD until the disk is
+        // bootable.
         if format != ImageFormat::Iso {
             backing = name.into();
         }
@@ -288,30 +298,30 @@ fn overlay(line: &mut Line, (name, fd, set): (&str, i32, u8), image: Option<(&st
     );
 }
 
-/// Its network cards; those that came `later` are behind the bridge.
-fn cards(plan: &Plan<'_>, later: bool, kept: &mut Kept, line: &mut Line) {
-    for (nic, behind) in plan.spec.nics.iter().zip(&plan.cards) {
-        if kept.is_later(nic.port) != later {
+/// Its NICs; `hotplugged` ones are behind the bridge.
+fn nics(plan: &Plan<'_>, hotplugged: bool, recorded: &mut HardwareRecord, line: &mut CommandLine) {
+    for (nic, netdev) in plan.spec.nics.iter().zip(&plan.netdevs) {
+        if recorded.is_hotplugged(nic.port) != hotplugged {
             continue;
         }
         let backend = backend(nic.port);
         line.pair(
             "-netdev",
-            match behind {
-                Behind::Tap(fd) => format!("tap,id={backend},fd={fd},vhost=off"),
-                Behind::User(options) => format!("user,id={backend}{options}"),
+            match netdev {
+                Netdev::Tap(fd) => format!("tap,id={backend},fd={fd},vhost=off"),
+                Netdev::User(options) => format!("user,id={backend}{options}"),
             },
         );
-        line.pair("-device", card(nic, device(plan.wanted.nic), &kept.place_of_card(nic.port)));
+        line.pair("-device", nic_device(nic, device(plan.wanted.nic), &recorded.nic_address(nic.port)));
     }
 }
 
-/// What is behind the card of a port, as QEMU names it.
+/// The QEMU netdev id of a port.
 pub(crate) fn backend(port: PortId) -> String {
     format!("port-{port}")
 }
 
-/// How QEMU calls cards of this model.
+/// QEMU's device name for this NIC model.
 pub(crate) fn device(model: NicModel) -> &'static str {
     match model {
         NicModel::Virtio => VIRTIO_NIC,
@@ -324,14 +334,19 @@ pub(crate) fn device(model: NicModel) -> &'static str {
     }
 }
 
-/// The card at `place`, as the command line has it. Without a boot ROM: nothing is ever booted from the network, and reading it costs
+/// The `-device` value of the NIC at `address`. No boot ROM: guests never boot from the network, and loading it costs
 /// time.
-pub(crate) fn card(nic: &Nic, device: &str, place: &str) -> String {
+pub(crate) fn nic_device(nic: &Nic, device: &str, address: &str) -> String {
     let mtu = if device == VIRTIO_NIC { format!("host_mtu={},", nic.mtu) } else { String::new() };
-    format!("{device},netdev={},id={CARD}{},mac={},{mtu}romfile=,{place}", backend(nic.port), nic.port, nic.mac)
+    format!(
+        "{device},netdev={},id={NIC_ID_PREFIX}{},mac={},{mtu}romfile=,{address}",
+        backend(nic.port),
+        nic.port,
+        nic.mac
+    )
 }
 
-fn screen(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
+fn screen(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
     let device = match plan.wanted.screen {
         Screen::Vga => "VGA",
         Screen::Cirrus => "cirrus-vga",
@@ -340,37 +355,41 @@ fn screen(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
         Screen::Bochs => "bochs-display",
         Screen::None => return,
     };
-    line.pair("-device", format!("{device},id=screen,{}", kept.place("screen")));
+    line.pair("-device", format!("{device},id=screen,{}", recorded.address("screen")));
 }
 
-/// Its volumes, each as it would be if it was plugged in later.
-fn volumes(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
-    if kept.is_q35() {
-        line.pair("-device", format!("pcie-pci-bridge,id={BRIDGE},{}", kept.place(BRIDGE)));
+/// Its volumes, each configured as if it were hot-plugged.
+fn volumes(plan: &Plan<'_>, recorded: &mut HardwareRecord, line: &mut CommandLine) {
+    if recorded.is_q35() {
+        line.pair("-device", format!("pcie-pci-bridge,id={BRIDGE},{}", recorded.address(BRIDGE)));
     }
     for at in volumes_of(plan).filter(|at| !at.0.is_root) {
-        volume(at, kept, line);
+        volume(at, recorded, line);
     }
 }
 
-/// Its volumes, each with its data, the descriptor of its key, and the number of the set for its data.
-fn volumes_of<'a>(plan: &'a Plan<'_>) -> impl Iterator<Item = (&'a Volume, &'a Stored, Option<i32>, u64)> {
+/// Its volumes, each with its backend, key descriptor and fd set.
+fn volumes_of<'a>(plan: &'a Plan<'_>) -> impl Iterator<Item = (&'a Volume, &'a VolumeBackend, Option<i32>, u64)> {
     let secrets = plan.secrets.iter().copied().chain(std::iter::repeat(None));
     let all = plan.spec.volumes.iter().zip(&plan.volumes).zip(secrets).zip(VOLUMES_SET..);
     all.map(|(((volume, stored), secret), set)| (volume, stored, secret, set))
 }
 
-fn volume((volume, stored, secret, set): (&Volume, &Stored, Option<i32>, u64), kept: &mut Kept, line: &mut Line) {
+fn volume(
+    (volume, stored, secret, set): (&Volume, &VolumeBackend, Option<i32>, u64),
+    recorded: &mut HardwareRecord,
+    line: &mut CommandLine,
+) {
     let drive = Drive(volume.id);
     let source = match stored {
-        Stored::File(fd) => {
+        VolumeBackend::File(fd) => {
             line.pair("-add-fd", format!("fd={fd},set={set},opaque={}", drive.device()));
             Source::Set(set)
         }
-        Stored::Pool(ceph, pool) => Source::Pool(ceph.clone(), pool.clone()),
-        Stored::Lent(lender, keys) => {
+        VolumeBackend::Pool(ceph, pool) => Source::Pool(ceph.clone(), pool.clone()),
+        VolumeBackend::Nbd(exporter, keys) => {
             line.json("-object", tls::credentials(&drive.credentials(), tls::End::Client, (*keys).into()));
-            Source::Lent(lender.clone())
+            Source::Nbd(exporter.clone())
         }
     };
     let limits = drive.limits(&volume.limits);
@@ -382,15 +401,15 @@ fn volume((volume, stored, secret, set): (&Volume, &Stored, Option<i32>, u64), k
         line.pair("-object", format!("secret,id={},file=/proc/self/fd/{secret}", drive.secret()));
     }
     for layer in
-        drive.layers(&source, Between { is_sealed: secret.is_some(), is_limited, is_read_only: volume.is_read_only })
+        drive.layers(&source, Filters { is_encrypted: secret.is_some(), is_limited, is_read_only: volume.is_read_only })
     {
         line.json("-blockdev", layer);
     }
     line.pair(
         "-device",
         match volume.is_root {
-            true => format!("{},bootindex=1", drive.disk(&kept.place_of_root(volume.id))),
-            false => drive.disk(&kept.place_of(volume.id, &BTreeSet::new())),
+            true => format!("{},bootindex=1", drive.disk(&recorded.root_volume_address(volume.id))),
+            false => drive.disk(&recorded.volume_address(volume.id, &BTreeSet::new())),
         },
     );
 }
@@ -402,28 +421,35 @@ enum Medium {
     Cd,
 }
 
-/// The controllers for disks, which are added when they are needed.
+/// The disk controllers, added on demand.
 struct Buses {
     scsi: ScsiModel,
-    /// How many are on each.
+    /// The number of drives on each.
     used: BTreeMap<&'static str, u8>,
 }
 
 impl Buses {
-    fn attach(&mut self, bus: Bus, medium: Medium, options: &str, kept: &mut Kept, line: &mut Line) {
+    fn attach(
+        &mut self,
+        bus: Bus,
+        medium: Medium,
+        options: &str,
+        recorded: &mut HardwareRecord,
+        line: &mut CommandLine,
+    ) {
         let before = self.used.entry(bus.word()).or_default();
         let number = *before;
         *before += 1;
-        let is_q35 = kept.is_q35();
+        let is_q35 = recorded.is_q35();
         let mut controller = |device: &str, name: &str| {
             if number == 0 {
-                line.pair("-device", format!("{device},id={name},{}", kept.place(name)));
+                line.pair("-device", format!("{device},id={name},{}", recorded.address(name)));
             }
         };
         let device = match (bus, medium) {
             (Bus::Virtio, _) => {
-                let card = options.split("id=").nth(1).and_then(|rest| rest.split(',').next()).unwrap_or(options);
-                format!("virtio-blk-pci,{options},{}", kept.place(card))
+                let id = options.split("id=").nth(1).and_then(|rest| rest.split(',').next()).unwrap_or(options);
+                format!("virtio-blk-pci,{options},{}", recorded.address(id))
             }
             (Bus::Scsi, _) => {
                 let model = match self.scsi {
@@ -440,26 +466,26 @@ impl Buses {
                 format!("usb-storage,bus=usb.0,{options}")
             }
             (Bus::Ide | Bus::Sata, _) => {
-                let place = match (bus, is_q35) {
+                let address = match (bus, is_q35) {
                     (Bus::Sata, false) => {
                         controller("ich9-ahci", "sata");
                         format!("sata.{number}")
                     }
-                    // The machine's own controller, which is of this kind.
+                    // The machine's built-in controller, which is of this type.
                     (_, true) => format!("ide.{number}"),
                     (_, false) => format!("ide.{},unit={}", number / 2, number % 2),
                 };
                 let device = if medium == Medium::Cd { "ide-cd" } else { "ide-hd" };
-                format!("{device},bus={place},{options}")
+                format!("{device},bus={address},{options}")
             }
         };
         line.pair("-device", device);
     }
 }
 
-struct Line(Vec<String>);
+struct CommandLine(Vec<String>);
 
-impl Line {
+impl CommandLine {
     fn flag(&mut self, name: &str) {
         self.0.push(name.to_owned());
     }
@@ -474,10 +500,10 @@ impl Line {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests_support::{kept, plan, spec};
+    use crate::tests_support::{hardware_record, plan, spec};
 
     fn text(plan: &Plan<'_>) -> String {
-        let words = argv(plan, &mut kept());
+        let words = argv(plan, &mut hardware_record());
         let mut text = String::new();
         for word in &words {
             text.push_str(if word.starts_with('-') && !text.is_empty() {
@@ -493,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_line_under_tcg_with_a_tap_and_a_config_drive() {
+    fn command_line_with_tcg_tap_and_config_drive() {
         let spec = spec();
         assert_eq!(
             text(&plan(&spec)),
@@ -538,8 +564,8 @@ mod tests {
     fn each_hardware_option_changes_only_its_own_arguments() {
         let mut spec = spec();
         spec.image.format = ImageFormat::Raw;
-        let cards = vec![Behind::User(",net=10.0.0.0/24".into())];
-        let line = text(&Plan { accel: Accel::Kvm, config_drive: false, cards, ..plan(&spec) });
+        let netdevs = vec![Netdev::User(",net=10.0.0.0/24".into())];
+        let line = text(&Plan { accel: Accel::Kvm, config_drive: false, netdevs, ..plan(&spec) });
         for part in [
             "-accel kvm\n-cpu Westmere\n",
             "{\"driver\":\"raw\",\"file\":\"base-file\"",
@@ -551,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn volume_is_plugged_in_at_the_start_as_it_is_later() {
+    fn volume_at_boot_matches_hotplugged_volume() {
         let mut spec = spec();
         let id = "7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50".parse().unwrap();
         let (image, limits, pool) = (None, BTreeMap::new(), None);
@@ -563,13 +589,13 @@ mod tests {
             is_root: false,
             limits,
             pool,
-            turn: 0,
+            attachment_epoch: 0,
             copy_of: None,
-            lender: None,
+            exporter: None,
             encryption: None,
             is_read_only: false,
         }];
-        let line = text(&Plan { volumes: vec![Stored::File(12)], ..plan(&spec) });
+        let line = text(&Plan { volumes: vec![VolumeBackend::File(12)], ..plan(&spec) });
         let wanted = r#"
 -add-fd fd=12,set=16,opaque=volume-7e2a4d69-6b2d-4dac-9a1f-1b6e2d3c4f50
 -blockdev {"discard":"unmap","driver":"file","filename":"/dev/fdset/16","node-name":"v7e2a4d69-6b2d-4dac-9-file"}
@@ -581,18 +607,18 @@ mod tests {
     }
 
     /// QEMU's error for a command line that it does not accept, without starting a guest.
-    fn complaint(words: &[(&str, &str)]) -> String {
+    fn qemu_error_for(words: &[(&str, &str)]) -> String {
         let mut spec = spec();
         spec.hardware = words.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let wanted = crate::hardware::wanted(&spec).unwrap();
-        let mut kept = kept();
+        let mut recorded = hardware_record();
         if wanted.is_q35() {
-            kept.machine = "pc-q35-7.2".into();
+            recorded.machine = "pc-q35-7.2".into();
         }
-        let cards = vec![Behind::User(String::new())];
+        let netdevs = vec![Netdev::User(String::new())];
         let dir = tempfile::tempdir().unwrap();
-        let mut line = argv(&Plan { wanted, cards, ..plan(&spec) }, &mut kept);
-        // Files take the place of what a real start hands over.
+        let mut line = argv(&Plan { wanted, netdevs, ..plan(&spec) }, &mut recorded);
+        // Use files in place of the descriptors that a real start passes.
         let file = |name: &str, bytes: u64| {
             let path = dir.path().join(name);
             std::fs::File::create(&path).unwrap().set_len(bytes).unwrap();
@@ -629,7 +655,7 @@ mod tests {
     }
 
     #[test]
-    fn qemu_has_all_hardware_that_can_be_asked_for() {
+    fn qemu_accepts_every_hardware_option() {
         let models = |key: &'static str, values: &[&'static str]| {
             values.iter().map(|value| vec![(key, *value)]).collect::<Vec<_>>()
         };
@@ -646,12 +672,12 @@ mod tests {
         ]);
         all.push(vec![("hw_firmware_type", "uefi"), ("os_type", "windows"), ("img_hide_hypervisor_id", "true")]);
         for words in all {
-            assert_eq!(complaint(&words), "", "{words:?}");
+            assert_eq!(qemu_error_for(&words), "", "{words:?}");
         }
     }
 
     #[test]
-    fn a_marker_names_its_run_and_nothing_else_does() {
+    fn marker_round_trips_and_other_names_are_rejected() {
         let spec = spec();
         assert_eq!(parse_marker(&marker(spec.id, Run(41))), Some((spec.id, Run(41))));
         for other in ["guest=vm1", "guest=6d1f3c58-5a1c-4c9b-8f0e-0a5d1c2b3e4f-run-", "guest=x-run-1", ""] {

@@ -1,16 +1,17 @@
-//! Looks after a running guest: reads its console, and handles processors that stop without an order.
+//! Supervises a running guest: reads its console, and handles vCPUs that stop without a command.
 //!
-//! QEMU reports that the processors stopped, and the reason if it is asked. So a stop while no agent was running is handled in
-//! the same way as one that happens now. There are two reasons:
+//! QEMU reports that the vCPUs stopped, and the reason can be queried. So a stop while no agent was running is handled
+//! like any other. There are two reasons:
 //!
-//! - The guest powered itself off. QEMU waits, so that its last output can be read, and is then ended here.
-//! - The node's disk is full, or that of a node which lends it a volume. QEMU pauses the guest before its write is lost. The cell is
-//!   informed, unused images are removed, and the guest continues when there is space.
+//! - The guest powered itself off. QEMU waits so that its last output can be read, and is then terminated here.
+//! - The disk of this node, or of a node that exports one of its volumes, is full. QEMU pauses the guest before the
+//!   write is lost. The cell is informed, unused images are removed, and the guest continues when there is space.
 //!
-//! A volume or network card that the guest's system has let go of, and that it is to keep, is plugged in again.
+//! An attached volume or NIC that the guest OS ejects is plugged in again.
 //!
-//! A pause that was ordered is a state of its own in QEMU, but a guest without disk space does not get into it. Then a mark is
-//! left in QEMU itself, an unused character device: it lasts as long as the guest runs, whatever happens to the agent.
+//! A commanded pause is a separate state in QEMU, but a guest without disk space cannot enter it. In that case an
+//! unused character device in QEMU serves as a marker: it lasts as long as the guest runs, regardless of agent
+//! restarts.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -22,73 +23,74 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use world::Mono;
 
-use crate::argv::CARD;
+use crate::argv::NIC_ID_PREFIX;
 use crate::drive::Drive;
-use crate::elsewhere::Place;
 use crate::guests::{Guests, Stall};
-use crate::hardware::Kept;
+use crate::hardware::HardwareRecord;
 use crate::qmp::Event;
-use crate::running::{COMMAND, Running};
+use crate::remote_volume::RemoteLocation;
+use crate::running::{COMMAND_TIMEOUT, Running};
 
-/// How often the console is read of its own accord: a guest that talks, and one that is silent.
-const REST_MIN: Duration = Duration::from_millis(50);
-const REST_MAX: Duration = Duration::from_secs(2);
-/// Free space that is needed before a paused guest continues: otherwise it would stop again at once.
-const ROOM_BYTES: u64 = 64 << 20;
-/// How soon after something was plugged in again the next can be: a guest may throw them out as often as it likes.
-const PLUG_REST: Duration = Duration::from_secs(5);
-const NO_ROOM: &str = "the disk of its host is full: the server is paused and continues when there is space";
-/// How long a guest must go on until it counts as having room again. Only by trying is it known whether another host has any.
-const GOES_ON: Duration = Duration::from_secs(2);
-/// How QEMU calls the state of a guest that has no room.
-pub(crate) const NO_ROOM_STATUS: &str = "io-error";
-/// The mark of one that was to be held besides.
-const HELD: &str = "held";
+/// The console polling interval for a guest with output, and for a silent one.
+const CONSOLE_POLL_MIN: Duration = Duration::from_millis(50);
+const CONSOLE_POLL_MAX: Duration = Duration::from_secs(2);
+/// Free space needed before a paused guest continues; with less it would stop again at once.
+const RESUME_FREE_BYTES: u64 = 64 << 20;
+/// The minimum interval between re-plugs: a guest can eject devices as often as it likes.
+const REPLUG_INTERVAL: Duration = Duration::from_secs(5);
+const DISK_FULL: &str = "the disk of its host is full: the server is paused and continues when there is space";
+/// How long a guest must run before it counts as having space again. Free space on another host can only be detected by
+/// trying.
+const RECOVERED_AFTER: Duration = Duration::from_secs(2);
+/// QEMU's status of a guest that is out of disk space.
+pub(crate) const IO_ERROR_STATUS: &str = "io-error";
+/// The marker of a guest that was also paused by command.
+const PAUSED_MARKER: &str = "held";
 
-/// Cares for a guest until it has ended or the agent has let go of it.
+/// Supervises a guest until it ends or the agent stops managing it.
 pub(crate) async fn care(
     guests: Weak<Guests>,
     guest: GuestId,
     running: Weak<Running>,
     mut events: broadcast::Receiver<Event>,
 ) {
-    let (mut rest, mut changed, mut stalled) = (REST_MIN, true, None);
-    // It may have let go of one while no agent was there.
+    let (mut interval, mut changed, mut stalled) = (CONSOLE_POLL_MIN, true, None);
+    // It may have ejected a device while no agent was running.
     let (mut unplugged, mut plugged_at) = (true, None);
-    // It may have been started held by an agent that has ended since.
-    let mut is_held = true;
+    // It may have been started paused by an agent that has since exited.
+    let mut is_paused = true;
     loop {
         let world = {
             let Some(running) = running.upgrade().filter(|running| !running.is_over()) else { return };
             let Some(guests) = guests.upgrade() else { return };
-            if is_held {
-                is_held = guests.begin(guest, &running).await;
+            if is_paused {
+                is_paused = guests.resume_prelaunch(guest, &running).await;
             }
             if changed || stalled.is_some() {
-                stalled = guests.find_out(guest, &running, stalled).await;
+                stalled = guests.check_status(guest, &running, stalled).await;
             }
             let now = running.world.now();
-            if unplugged && plugged_at.is_none_or(|at| now.since(at) >= PLUG_REST) {
-                // While something is being taken away, that is how it should be.
+            if unplugged && plugged_at.is_none_or(|at| now.since(at) >= REPLUG_INTERVAL) {
+                // During a detach, a missing device is expected.
                 if let Ok(_alone) = running.plugging.try_lock() {
                     (unplugged, plugged_at) = (false, Some(now));
-                    for restored in [guests.restore(guest, &running).await, guests.restore_cards(guest, &running).await]
+                    for restored in [guests.restore(guest, &running).await, guests.restore_nics(guest, &running).await]
                     {
                         if let Err(error) = restored {
-                            tracing::warn!(%guest, %error, "a guest lacks a volume or a network card that it is to have");
+                            tracing::warn!(%guest, %error, "a guest lacks an attached volume or NIC");
                             unplugged = true;
                         }
                     }
                 }
             }
-            let talks = running.console.pull(&running.monitor).await == Ok(true);
-            rest = if talks { REST_MIN } else { (rest * 2).min(REST_MAX) };
+            let has_output = running.console.pull(&running.monitor).await == Ok(true);
+            interval = if has_output { CONSOLE_POLL_MIN } else { (interval * 2).min(CONSOLE_POLL_MAX) };
             running.world.clone()
         };
-        changed = match world.timeout(rest, events.recv()).await {
+        changed = match world.timeout(interval, events.recv()).await {
             Ok(Ok(Event::Changed | Event::Shutdown(_))) => true,
             Ok(Ok(Event::Unplugged(device))) => {
-                unplugged |= Drive::is_device(&device) || device.starts_with(CARD);
+                unplugged |= Drive::is_device(&device) || device.starts_with(NIC_ID_PREFIX);
                 false
             }
             Ok(Err(RecvError::Lagged(_))) => {
@@ -102,92 +104,99 @@ pub(crate) async fn care(
 }
 
 impl Guests {
-    /// Lets a guest begin that was started held. Returns whether it still is.
-    async fn begin(&self, guest: GuestId, running: &Running) -> bool {
-        match self.release(guest, running).await {
+    /// Resumes a guest that was started paused. Returns whether it is still paused.
+    async fn resume_prelaunch(&self, guest: GuestId, running: &Running) -> bool {
+        match self.resume_after_confirm(guest, running).await {
             Ok(()) => false,
             Err(error @ DriverError::Failed(_)) => {
-                tracing::warn!(%guest, %error, "a guest cannot begin yet");
+                tracing::warn!(%guest, %error, "a guest cannot start yet");
                 true
             }
             Err(error @ DriverError::Refused(_)) => {
-                tracing::warn!(%guest, %error, "a guest cannot begin, and is ended");
-                let _it_may_have_ended = running.monitor.execute("quit", Value::Null, COMMAND).await;
+                tracing::warn!(%guest, %error, "a guest cannot start, and is terminated");
+                let _it_may_have_ended = running.monitor.execute("quit", Value::Null, COMMAND_TIMEOUT).await;
                 false
             }
         }
     }
 
-    /// Asks QEMU how the guest stands, and does what follows from it. `stalled`, and what it returns: when a guest without room was last
-    /// let go on.
-    async fn find_out(&self, guest: GuestId, running: &Arc<Running>, stalled: Option<Mono>) -> Option<Mono> {
-        let Ok(status) = running.monitor.execute("query-status", Value::Null, COMMAND).await else { return stalled };
-        let held = status["status"] == NO_ROOM_STATUS && running.is_held().await != Ok(true);
+    /// Queries the guest's status and reacts to it. `stalled` and the result: when a guest without disk space was last
+    /// resumed.
+    async fn check_status(&self, guest: GuestId, running: &Arc<Running>, stalled: Option<Mono>) -> Option<Mono> {
+        let Ok(status) = running.monitor.execute("query-status", Value::Null, COMMAND_TIMEOUT).await else {
+            return stalled;
+        };
+        let held = status["status"] == IO_ERROR_STATUS && running.has_pause_marker().await != Ok(true);
         let now = running.world.now();
         if status["status"] == "shutdown" {
             let _what_is_there_is_kept = running.console.pull(&running.monitor).await;
             running.powered_off.store(true, Ordering::Relaxed);
-            let _it_may_have_ended = running.monitor.execute("quit", Value::Null, COMMAND).await;
+            let _it_may_have_ended = running.monitor.execute("quit", Value::Null, COMMAND_TIMEOUT).await;
         }
-        if stalled.is_some_and(|since| now.since(since) < GOES_ON) {
+        if stalled.is_some_and(|since| now.since(since) < RECOVERED_AFTER) {
             return stalled;
         }
         if held != stalled.is_some() {
             tracing::warn!(%guest, held, "a guest was paused because a disk is full, or continues");
-            let why = if held { Some(self.why_no_room(guest, running).await) } else { None };
+            let why = if held { Some(self.disk_full_reason(guest, running).await) } else { None };
             self.report_stall(guest, running.run, Stall::Disk, why);
         }
-        if held && self.make_room(ROOM_BYTES).unwrap_or(false) {
-            let _asked_again_soon = running.monitor.execute("cont", Value::Null, COMMAND).await;
+        if held && self.ensure_free_space(RESUME_FREE_BYTES).unwrap_or(false) {
+            let _asked_again_soon = running.monitor.execute("cont", Value::Null, COMMAND_TIMEOUT).await;
         }
         held.then_some(now)
     }
 
-    /// Which disk is full, for the guest's owner.
-    async fn why_no_room(&self, guest: GuestId, running: &Running) -> String {
-        let disks = running.tell("query-block", Value::Null).await.unwrap_or_default();
+    /// Describes which disk is full, for the guest's owner.
+    async fn disk_full_reason(&self, guest: GuestId, running: &Running) -> String {
+        let disks = running.execute("query-block", Value::Null).await.unwrap_or_default();
         let is_full = |volume: &VolumeId| {
             let mut all = disks.as_array().into_iter().flatten();
             all.any(|disk| disk["io-status"] == "nospace" && disk["inserted"]["node-name"] == Drive(*volume).top())
         };
-        let volumes = Kept::read(&self.layout.guest(guest)).ok().flatten().map_or(Vec::new(), |kept| kept.volumes());
-        let is_lent = |volume: &VolumeId| {
-            self.layout.elsewhere(*volume).is_ok_and(|by| by.is_some_and(|by| matches!(by.place, Place::Lender { .. })))
+        let volumes = HardwareRecord::read(&self.layout.guest(guest))
+            .ok()
+            .flatten()
+            .map_or(Vec::new(), |recorded| recorded.volumes());
+        let is_remote = |volume: &VolumeId| {
+            self.layout
+                .remote_volume(*volume)
+                .is_ok_and(|by| by.is_some_and(|by| matches!(by.place, RemoteLocation::Lender { .. })))
         };
-        match volumes.into_iter().filter(is_full).find(is_lent) {
+        match volumes.into_iter().filter(is_full).find(is_remote) {
             Some(volume) => format!(
                 "the disk of the host of its volume {volume} is full: the server is paused and continues when there is space"
             ),
-            None => NO_ROOM.to_owned(),
+            None => DISK_FULL.to_owned(),
         }
     }
 }
 
 impl Running {
-    /// Holds or releases the guest's processors.
+    /// Pauses or resumes the guest's vCPUs.
     pub(crate) async fn pause(&self, paused: bool) -> Result<(), DriverError> {
         let run = async |command, arguments| {
-            let done = self.monitor.execute(command, arguments, COMMAND).await;
+            let done = self.monitor.execute(command, arguments, COMMAND_TIMEOUT).await;
             done.map_err(|error| DriverError::Failed(format!("cannot {command} the guest: {error}")))
         };
         if !paused {
-            // It is there only if the guest was held while it had no room.
-            let _may_not_be_there = run("chardev-remove", json!({"id": HELD})).await;
+            // It exists only if the guest was paused while out of disk space.
+            let _may_not_be_there = run("chardev-remove", json!({"id": PAUSED_MARKER})).await;
             return run("cont", Value::Null).await.map(drop);
         }
         run("stop", Value::Null).await?;
-        if run("query-status", Value::Null).await?["status"] == NO_ROOM_STATUS && !self.is_held().await? {
-            let mark = json!({"id": HELD, "backend": {"type": "null", "data": {}}});
+        if run("query-status", Value::Null).await?["status"] == IO_ERROR_STATUS && !self.has_pause_marker().await? {
+            let mark = json!({"id": PAUSED_MARKER, "backend": {"type": "null", "data": {}}});
             run("chardev-add", mark).await?;
         }
         Ok(())
     }
 
-    /// Whether a guest that has no room was to be held besides.
-    pub(crate) async fn is_held(&self) -> Result<bool, DriverError> {
-        let all = self.monitor.execute("query-chardev", Value::Null, COMMAND).await;
-        let all = all.map_err(|error| DriverError::Failed(format!("cannot look at the guest: {error}")))?;
-        Ok(all.as_array().is_some_and(|all| all.iter().any(|one| one["label"] == HELD)))
+    /// Whether a guest that is out of disk space was also paused by command.
+    pub(crate) async fn has_pause_marker(&self) -> Result<bool, DriverError> {
+        let all = self.monitor.execute("query-chardev", Value::Null, COMMAND_TIMEOUT).await;
+        let all = all.map_err(|error| DriverError::Failed(format!("cannot query the guest: {error}")))?;
+        Ok(all.as_array().is_some_and(|all| all.iter().any(|one| one["label"] == PAUSED_MARKER)))
     }
 }
 
@@ -197,22 +206,22 @@ mod tests {
     use std::process::Command;
 
     use async_trait::async_trait;
-    use driver::{GuestSpec, ImageFormat, ImageRef, ImageSource, Observed, Run, StopCause, Watcher};
+    use driver::{GuestSpec, ImageFormat, ImageRef, ImageSource, ObservedState, Run, StopCause, Watcher};
     use tokio::sync::watch;
 
     use super::*;
     use crate::cgroup::Cgroups;
-    use crate::tests_support::{self, outside};
+    use crate::tests_support::{self, rerun_in_namespaces};
 
     /// Writes 8 MiB to its disk through the firmware, 32 KiB at a time, then powers itself off.
     const WRITER: [u8; 56] = [
         0x31, 0xc0, 0x8e, 0xd8, 0x8e, 0xd0, 0xbc, 0x00, 0x7c, // segments and stack
         0xbe, 0x28, 0x7c, 0xb8, 0x00, 0x43, 0xb2, 0x80, 0xcd,
-        0x13, // write: mov si, what; mov ax, 0x4300; int 0x13
+        0x13, // write: mov si, packet; mov ax, 0x4300; int 0x13
         0x83, 0x06, 0x30, 0x7c, 0x40, // add word [where], 64
         0x81, 0x3e, 0x30, 0x7c, 0x00, 0x48, 0x75, 0xe9, // cmp word [where], 0x4800; jne write
         0xba, 0x04, 0x06, 0xb8, 0x00, 0x20, 0xef, 0xf4, // mov dx, 0x604; mov ax, 0x2000; out dx, ax
-        0x10, 0x00, 0x40, 0x00, 0x00, 0x00, 0x00, 0x10, // what: 64 sectors from 0x10000
+        0x10, 0x00, 0x40, 0x00, 0x00, 0x00, 0x00, 0x10, // packet: 64 sectors from 0x10000
         0x00, 0x08, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, // where: from sector 2048 on
     ];
 
@@ -226,12 +235,12 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Heard {
+    struct RecordingWatcher {
         stalled: watch::Sender<Option<String>>,
         ended: watch::Sender<Option<StopCause>>,
     }
 
-    impl Watcher for Heard {
+    impl Watcher for RecordingWatcher {
         fn ended(&self, _: GuestId, _: Run, cause: StopCause) {
             self.ended.send_replace(Some(cause));
         }
@@ -245,7 +254,7 @@ mod tests {
     fn guest_on_a_full_disk_waits_and_goes_on_with_room() {
         let name = "care::tests::guest_on_a_full_disk_waits_and_goes_on_with_room";
         let home = Path::new("/mnt");
-        if outside(name, "--mount", "mount -t tmpfs -o size=400m none /mnt") {
+        if rerun_in_namespaces(name, "--mount", "mount -t tmpfs -o size=400m none /mnt") {
             return;
         }
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -254,9 +263,9 @@ mod tests {
             let mut guests = tests_support::guests(&world, &home.join("state"));
             (guests.root, guests.cgroups) = (false, Cgroups::default());
             let guests = Arc::new(guests);
-            let heard = Arc::new(Heard::default());
-            let (mut stalled, mut ended) = (heard.stalled.subscribe(), heard.ended.subscribe());
-            guests.watch(heard);
+            let watcher = Arc::new(RecordingWatcher::default());
+            let (mut stalled, mut ended) = (watcher.stalled.subscribe(), watcher.ended.subscribe());
+            guests.watch(watcher);
 
             let mut disk = vec![0; 1 << 20];
             disk[..WRITER.len()].copy_from_slice(&WRITER);
@@ -282,9 +291,9 @@ mod tests {
             let seen = async || guests.find().await.unwrap()[0].observed;
             guests.run(&spec, Run(1)).await.unwrap();
             stalled.wait_for(Option::is_some).await.unwrap();
-            assert_eq!(seen().await, Observed::Running(Run(1)), "nobody wanted it to be held");
+            assert_eq!(seen().await, ObservedState::Running(Run(1)), "no pause was commanded");
             guests.pause(spec.id, true).await.unwrap();
-            assert_eq!(seen().await, Observed::Paused(Run(1)), "this is wanted");
+            assert_eq!(seen().await, ObservedState::Paused(Run(1)), "the pause was commanded");
             stalled.wait_for(Option::is_none).await.unwrap();
             guests.pause(spec.id, false).await.unwrap();
             stalled.wait_for(Option::is_some).await.unwrap();

@@ -7,9 +7,9 @@
 use driver::{DriverError, GuestId, VolumeId};
 
 use crate::ceph::image;
-use crate::elsewhere::Place;
 use crate::guests::Guests;
-use crate::layout::{self, failed};
+use crate::layout::{self, io_error};
+use crate::remote_volume::RemoteLocation;
 
 /// The file, in the guest's directory, with the name of this copy of the guest.
 const COPY_NAME: &str = "ceph-client.json";
@@ -27,14 +27,14 @@ impl Guests {
             Some(name) => name,
             None => {
                 let name = format!("{:016x}", u64::from_le_bytes(self.world.random()));
-                layout::write(&file, &name).map_err(|error| failed("cannot register the guest with Ceph", &error))?;
+                layout::write(&file, &name).map_err(|error| io_error("cannot register the guest with Ceph", &error))?;
                 name
             }
         };
         self.ceph()?.register(&image(pool, volume), &name).await
     }
 
-    /// The same for all volumes of a guest that is about to arrive.
+    /// The same for all volumes of an incoming guest.
     pub(crate) async fn register_clients(&self, spec: &driver::GuestSpec) -> Result<(), DriverError> {
         for volume in spec.volumes.iter().filter(|volume| !volume.is_read_only) {
             if let Some(pool) = &volume.pool {
@@ -44,13 +44,16 @@ impl Guests {
         Ok(())
     }
 
-    /// Removes the registration of a guest that has closed the volume. One that stays costs only an entry in the blocklist.
+    /// Removes the registration of a guest that has closed the volume. A leftover registration costs only a blocklist
+    /// entry.
     pub(crate) async fn unregister_client(&self, guest: GuestId, volume: VolumeId) {
         let removed = async {
             let name = layout::read::<String>(&self.layout.guest(guest).join(COPY_NAME))?;
-            match (name, self.layout.elsewhere(volume)?.map(|it| it.place)) {
-                (Some(name), Some(Place::Pool(pool))) => self.ceph()?.unregister(&image(&pool, volume), &name).await,
-                (Some(_) | None, Some(Place::Pool(_) | Place::Lender { .. }) | None) => Ok(()),
+            match (name, self.layout.remote_volume(volume)?.map(|it| it.place)) {
+                (Some(name), Some(RemoteLocation::Pool(pool))) => {
+                    self.ceph()?.unregister(&image(&pool, volume), &name).await
+                }
+                (Some(_) | None, Some(RemoteLocation::Pool(_) | RemoteLocation::Lender { .. }) | None) => Ok(()),
             }
         };
         if let Err(error) = removed.await {

@@ -1,8 +1,8 @@
-//! Limits of a guest's process: a control group of its own, outside the agent's.
+//! Resource limits of a guest's process: its own cgroup, outside the agent's.
 //!
-//! Each controller is used where it is: in the unified hierarchy (version 2), or in its own (version 1, which hybrid
-//! systems still have). A controller that is in neither is reported in the node's facts and not used. The child enters
-//! its groups itself, before it becomes QEMU, so that nothing of it is ever counted elsewhere.
+//! Each controller is used where it is mounted: in the unified hierarchy (v2), or in its own (v1, on hybrid systems). A
+//! controller in neither is reported in the node's facts and not used. The child enters its cgroups itself before it
+//! execs QEMU, so none of its usage is ever charged elsewhere.
 
 use std::path::{Path, PathBuf};
 
@@ -41,16 +41,16 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// The guest's memory, and what QEMU needs beside it: devices, I/O buffers, stacks, translated code.
+    /// The guest's memory plus QEMU's overhead: devices, I/O buffers, stacks, translated code.
     pub(crate) fn of(vcpus: u32, memory_mib: u64, accel: Accel) -> Limits {
         let vcpus = u64::from(vcpus);
         let code = match accel {
             Accel::Kvm => 0,
-            // Twice: beside the code itself there is what describes it.
+            // Doubled, for the metadata of the translated code.
             Accel::Tcg => 2 * TCG_CACHE_MIB,
         };
         let overhead_mib = 256 + 16 * vcpus + memory_mib / 64 + code;
-        // 64 threads of the I/O pool, and what else QEMU starts.
+        // 64 threads of the I/O pool, plus QEMU's other threads.
         Limits { memory_bytes: (memory_mib + overhead_mib) << 20, threads: 128 + vcpus, vcpus }
     }
 }
@@ -62,7 +62,7 @@ pub(crate) struct Cgroups {
     unified: Option<(PathBuf, Vec<Controller>)>,
     /// Controllers with a hierarchy of their own.
     single: Vec<(PathBuf, Controller)>,
-    /// Before the names of groups, where several agents share the machine.
+    /// The prefix of group names when several agents share the host.
     prefix: String,
 }
 
@@ -93,7 +93,7 @@ impl Cgroups {
         found
     }
 
-    /// For people: which limits apply on this node.
+    /// A human-readable list of the limits that apply on this node.
     pub(crate) fn describe(&self) -> String {
         let has = |controller: &Controller| {
             self.unified.as_ref().is_some_and(|(_, have)| have.contains(controller))
@@ -108,11 +108,11 @@ impl Cgroups {
         }
     }
 
-    /// Makes the guest's groups with these limits, and returns the files into which its process writes itself.
+    /// Creates the guest's groups with these limits, and returns the files to which its process writes its pid.
     pub(crate) fn ensure(&self, guest: GuestId, limits: Limits) -> std::io::Result<Vec<PathBuf>> {
         let mut entries = Vec::new();
         if let Some((root, controllers)) = &self.unified {
-            let group = make(&self.group(root, guest))?;
+            let group = create_group(&self.group(root, guest))?;
             for controller in controllers {
                 let enable = format!("+{}", controller.name());
                 std::fs::write(root.join("cgroup.subtree_control"), &enable)?;
@@ -128,7 +128,7 @@ impl Cgroups {
             entries.push(group.join("cgroup.procs"));
         }
         for (root, controller) in &self.single {
-            let group = make(&self.group(root, guest))?;
+            let group = create_group(&self.group(root, guest))?;
             match controller {
                 Controller::Memory => {
                     std::fs::write(group.join("memory.limit_in_bytes"), limits.memory_bytes.to_string())?
@@ -151,13 +151,13 @@ impl Cgroups {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             }
-            // The last one takes the parent with it; with other guests in it this fails, as it should.
+            // The last guest removes the parent; with other guests in it this fails, as intended.
             let _others_are_left = std::fs::remove_dir(root.join(PARENT));
         }
         Ok(())
     }
 
-    /// Whether the kernel killed something in the guest's groups for want of memory.
+    /// Whether the OOM killer has killed a process in the guest's groups.
     pub(crate) fn out_of_memory(&self, guest: GuestId) -> bool {
         let counted = |root: &PathBuf| {
             ["memory.events", "memory.oom_control"].iter().any(|file| {
@@ -177,8 +177,8 @@ impl Cgroups {
     }
 }
 
-fn make(group: &Path) -> std::io::Result<PathBuf> {
-    // The parent may be taken away by the last other guest between the two steps inside.
+fn create_group(group: &Path) -> std::io::Result<PathBuf> {
+    // Removal of the last other guest may delete the parent between the two `mkdir` calls.
     let mut result = std::fs::create_dir_all(group);
     for _ in 0..3 {
         if result.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
@@ -193,14 +193,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guest_has_room_for_its_memory_and_for_what_runs_it() {
+    fn memory_limit_includes_qemu_overhead() {
         let small = Limits::of(1, 128, Accel::Tcg);
         assert_eq!(small.memory_bytes >> 20, 128 + 256 + 16 + 2 + 256);
         assert!(Limits::of(1, 128, Accel::Kvm).memory_bytes < small.memory_bytes);
     }
 
     #[test]
-    fn agents_on_one_machine_name_their_groups_apart() {
+    fn agents_on_one_host_use_distinct_group_names() {
         let guest = crate::tests_support::spec().id;
         let named = |own| Cgroups::detect(own).group(Path::new("/x"), guest);
         assert_eq!(named(None), Path::new("/x/mainstay").join(guest.to_string()));

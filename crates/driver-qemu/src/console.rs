@@ -1,8 +1,9 @@
-//! A guest's serial console: from QEMU's memory into bounded files.
+//! A guest's serial console: copied from QEMU's memory into bounded files.
 //!
-//! QEMU keeps the newest output of the serial port in a ring buffer and never waits for a reader. The agent reads it when the
-//! console is requested, when the guest ends, and now and then in between. After a restart, the agent still finds the newest
-//! output. If the agent is killed between reading and writing, one block of output is lost, and QEMU keeps the rest.
+//! QEMU keeps the newest serial output in a ring buffer and never waits for a reader. The agent reads it when the
+//! console is requested, when the guest ends, and periodically in between. After a restart, the agent still finds the
+//! newest output. If the agent is killed between reading and writing, one block of output is lost, and QEMU keeps the
+//! rest.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -12,76 +13,76 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 use crate::argv::CONSOLE_BYTES;
+use crate::console_session::SerialSession;
 use crate::monitor::{CommandError, Monitor};
-use crate::seats::Talk;
 use crate::tail::Stream;
 
-/// Bytes that are read at a time: a line of the monitor has room for many more.
-const BITE_BYTES: usize = 64 << 10;
-const PATIENCE: Duration = Duration::from_secs(3);
+/// Bytes read at a time, well below the limit of a QMP line.
+const CHUNK_BYTES: usize = 64 << 10;
+const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The console of a guest that runs.
+/// The console of a running guest.
 pub(crate) struct Console {
     stream: Stream,
-    /// Two readers at a time would mix up its parts.
-    turn: tokio::sync::Mutex<()>,
-    /// Those who speak with the guest, while somebody does ([`crate::seats`]).
-    pub(crate) talk: tokio::sync::Mutex<Weak<Talk>>,
+    /// Concurrent readers would reorder the output.
+    read_lock: tokio::sync::Mutex<()>,
+    /// The interactive serial session, while a user is connected ([`crate::console_session`]).
+    pub(crate) session: tokio::sync::Mutex<Weak<SerialSession>>,
 }
 
 impl Console {
     pub(crate) fn new(stream: Stream) -> Console {
-        Console { stream, turn: tokio::sync::Mutex::default(), talk: tokio::sync::Mutex::default() }
+        Console { stream, read_lock: tokio::sync::Mutex::default(), session: tokio::sync::Mutex::default() }
     }
 
-    /// The newest output that was kept.
+    /// The newest stored output.
     pub(crate) fn last(&self, bytes: usize) -> Vec<u8> {
         self.stream.last(bytes).unwrap_or_default()
     }
 
-    /// Keeps output that did not pass QEMU's memory.
-    pub(crate) fn keep(&self, bytes: &[u8]) {
-        self.stream.keep(bytes);
+    /// Stores output that bypassed the ring buffer.
+    pub(crate) fn append(&self, bytes: &[u8]) {
+        self.stream.append(bytes);
     }
 
-    /// Moves what QEMU holds into the files. Returns whether there was anything.
+    /// Drains QEMU's ring buffer into the files. Returns whether it had any output.
     pub(crate) async fn pull(&self, monitor: &Monitor) -> Result<bool, CommandError> {
-        let _turn = self.turn.lock().await;
-        match self.empty(monitor).await {
-            // An agent that was killed in the middle of a conversation leaves the port without anybody who listens.
-            Err(CommandError::Refused(_)) if self.talk.lock().await.strong_count() == 0 => {
-                monitor.execute("chardev-change", to_memory(), PATIENCE).await?;
+        let _turn = self.read_lock.lock().await;
+        match self.drain(monitor).await {
+            // An agent killed during a console session leaves the port without a reader.
+            Err(CommandError::Refused(_)) if self.session.lock().await.strong_count() == 0 => {
+                monitor.execute("chardev-change", to_memory(), TIMEOUT).await?;
                 Ok(false)
             }
-            // What is said in one is kept as it comes.
+            // During a session, output is stored as it arrives.
             Err(CommandError::Refused(_)) => Ok(false),
             done => done,
         }
     }
 
-    async fn empty(&self, monitor: &Monitor) -> Result<bool, CommandError> {
-        // Guests of an earlier release write into a pipe, which is followed all the time.
+    async fn drain(&self, monitor: &Monitor) -> Result<bool, CommandError> {
+        // Guests of an earlier release write to a pipe, which is read continuously.
         if self.stream.has_pipe() {
             return Ok(false);
         }
         let mut any = false;
         loop {
-            let wanted = json!({"device": "console", "size": BITE_BYTES, "format": "base64"});
-            let answer = monitor.execute("ringbuf-read", wanted, PATIENCE).await?;
+            let wanted = json!({"device": "console", "size": CHUNK_BYTES, "format": "base64"});
+            let answer = monitor.execute("ringbuf-read", wanted, TIMEOUT).await?;
             let bytes = STANDARD.decode(answer.as_str().unwrap_or_default());
             let bytes = bytes.map_err(|error| CommandError::Refused(format!("its console is not base64: {error}")))?;
             if !bytes.is_empty() {
-                self.stream.keep(&bytes);
+                self.stream.append(&bytes);
                 any = true;
             }
-            if bytes.len() < BITE_BYTES {
+            if bytes.len() < CHUNK_BYTES {
                 return Ok(any);
             }
         }
     }
 }
 
-/// The guest's serial port writes into QEMU's memory, as it does from the start.
+/// The QMP arguments that connect the serial port to the ring buffer, as at startup.
 pub(crate) fn to_memory() -> serde_json::Value {
     json!({"id": "console", "backend": {"type": "ringbuf", "data": {"size": CONSOLE_BYTES}}})
 }
@@ -91,7 +92,7 @@ mod tests {
     use crate::accel::Accel;
     use crate::{argv, tests_support};
 
-    /// Prints 1.1 MiB as drivers of serial ports do, waiting until the port takes the next byte; then ends.
+    /// Prints 1.1 MiB as serial drivers do, waiting until the port accepts each byte; then exits.
     const TALKATIVE: [u8; 35] = [
         0x66, 0xb9, 0x00, 0x00, 0x11, 0x00, // mov ecx, 0x110000
         0xba, 0xfd, 0x03, 0xec, // line: mov dx, 0x3fd; wait: in al, dx
@@ -108,7 +109,7 @@ mod tests {
         let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
         let guests = tests_support::guests(&world, dir.path());
         let spec = tests_support::spec();
-        let line = argv::argv(&tests_support::plan(&spec), &mut tests_support::kept());
+        let line = argv::argv(&tests_support::plan(&spec), &mut tests_support::hardware_record());
         let start = line.iter().position(|word| word.contains("id=console")).unwrap() - 1;
         let port: Vec<&str> = line[start..start + 4].iter().map(String::as_str).collect();
         assert_eq!((port[0], port[2]), ("-chardev", "-serial"));

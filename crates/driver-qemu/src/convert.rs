@@ -1,8 +1,8 @@
-//! Makes the disk of an image from a file in another format, by `qemu-img` in confinement.
+//! Converts an image from another format with a confined `qemu-img`.
 //!
-//! The file comes from a tenant. So the program has a user of its own and no way to become another, limits on memory, time and
-//! output, and two open files; it ends with the agent. The format is stated, and a file that refers to others was refused when
-//! it was uploaded.
+//! The file comes from a tenant. So the process has a dedicated user and no way to gain privileges, limits on memory,
+//! time and output, and two open files; it dies with the agent. The format is stated, and a file that refers to other
+//! files was refused at upload.
 
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -13,30 +13,30 @@ use std::path::Path;
 use driver::{DriverError, ImageFormat};
 
 use crate::accel::Accel;
-use crate::disk::missing;
+use crate::disk::spawn_error;
 use crate::launch::Launch;
-use crate::layout::failed;
+use crate::layout::io_error;
 use crate::process::{Exit, Process};
 
-/// The user of the program; no guest has this one.
+/// The uid of the process; no guest uses it.
 const USER: u32 = 1_999_999_999;
 const MEMORY_BYTES_MAX: u64 = 2 << 30;
-/// Processor time: so much, and a second for each so many bytes of the disk.
+/// CPU time limit: a base amount, plus one second per this many bytes of disk.
 const SECONDS_MAX: u64 = 120;
 const BYTES_PER_SECOND: u64 = 8 << 20;
-/// Where the program finds its files.
+/// The descriptors of its files.
 const FROM: i32 = 3;
 const INTO: i32 = 4;
-/// The signals of the limits on time and on what is written.
+/// The signals raised by the CPU time and file size limits.
 const TIME_UP: i32 = 24;
 const TOO_LARGE: i32 = 25;
 
-/// How QEMU calls a format that must be converted; `None`: guests start from the file as it is.
+/// QEMU's name for a format that must be converted; `None`: guests use the file as it is.
 pub(crate) fn driver_of(format: ImageFormat) -> Option<&'static str> {
     match format {
         ImageFormat::Raw | ImageFormat::Qcow2 | ImageFormat::Iso => None,
         ImageFormat::Vmdk => Some("vmdk"),
-        // The size that Hyper-V takes, as the image service does: see there.
+        // Use the size that Hyper-V uses, as the image service does: see there.
         ImageFormat::Vhd => Some("vpc,force_size_calc=current_size"),
         ImageFormat::Vhdx => Some("vhdx"),
         ImageFormat::Vdi => Some("vdi"),
@@ -52,24 +52,24 @@ pub(crate) async fn convert(
     into: &Path,
     max_bytes: u64,
 ) -> Result<(), DriverError> {
-    let cannot = |error: std::io::Error| failed("cannot convert the image", &error);
+    let cannot = |error: std::io::Error| io_error("cannot convert the image", &error);
     let root = rustix::process::geteuid().is_root();
     let input = File::open(from).map_err(cannot)?;
     let output = File::options().read(true).write(true).create(true).truncate(true).open(into).map_err(cannot)?;
-    let given_to = |user: u32| {
+    let chown_output = |user: u32| {
         let (user, group) = (rustix::fs::Uid::from_raw(user), rustix::fs::Gid::from_raw(user));
         if root { rustix::fs::fchown(output.as_fd(), Some(user), Some(group)) } else { Ok(()) }
     };
-    // Several may read one image at a time, so it is given to none of them. Nobody else gets into its directory.
+    // Several processes may read one image at once, so it is not chowned. Its directory is closed to other users.
     input.set_permissions(std::fs::Permissions::from_mode(0o644)).map_err(cannot)?;
-    given_to(USER).map_err(|error| cannot(error.into()))?;
+    chown_output(USER).map_err(|error| cannot(error.into()))?;
     let mut log = rustix::fs::memfd_create("qemu-img", rustix::fs::MemfdFlags::CLOEXEC)
         .map(File::from)
         .map_err(|error| cannot(error.into()))?;
     let seconds = SECONDS_MAX + virtual_bytes / BYTES_PER_SECOND;
     let program = qemu_img.to_string_lossy();
     let argv = [
-        // Ends with its parent.
+        // Dies with its parent.
         ["--pdeathsig", "KILL", "prlimit"].map(str::to_owned).to_vec(),
         vec![
             format!("--as={MEMORY_BYTES_MAX}"),
@@ -93,34 +93,34 @@ pub(crate) async fn convert(
         accel: Accel::Tcg,
         background: true,
     };
-    let running = Running(launch.spawn().map_err(|error| missing(Path::new("/bin/sh"), &error))?);
+    let running = KillOnDrop(launch.spawn().map_err(|error| spawn_error(Path::new("/bin/sh"), &error))?);
     running.0.ended().await.map_err(cannot)?;
     let exit = running.0.reap();
-    given_to(0).map_err(|error| cannot(error.into()))?;
-    let mut said = Vec::new();
-    log.rewind().and_then(|()| log.read_to_end(&mut said)).map_err(cannot)?;
-    let said = String::from_utf8_lossy(&said).trim().to_owned();
+    chown_output(0).map_err(|error| cannot(error.into()))?;
+    let mut output = Vec::new();
+    log.rewind().and_then(|()| log.read_to_end(&mut output)).map_err(cannot)?;
+    let output = String::from_utf8_lossy(&output).trim().to_owned();
     let refused = |why: &str| Err(DriverError::Refused(format!("cannot convert the image: {why}")));
     match exit {
         Exit::Code(0) => Ok(()),
         Exit::Signal(TOO_LARGE) => refused("no space left on the node's disk"),
-        Exit::Signal(TIME_UP) => refused(&format!("it takes more than {seconds} seconds of processor time")),
-        Exit::Code(_) if said.contains("No space left on device") || said.contains("File too large") => {
+        Exit::Signal(TIME_UP) => refused(&format!("it takes more than {seconds} seconds of CPU time")),
+        Exit::Code(_) if output.contains("No space left on device") || output.contains("File too large") => {
             refused("no space left on the node's disk")
         }
         Exit::Code(127) => refused(&format!("{program} is not installed on this node")),
-        Exit::Code(_) => refused(&said),
+        Exit::Code(_) => refused(&output),
         Exit::Signal(signal) => refused(&format!("qemu-img was ended by signal {signal}")),
         Exit::Unknown => refused("the exit status of qemu-img is unknown"),
     }
 }
 
-/// The program, which is ended when this is dropped.
-struct Running(Process);
+/// The process, which is killed on drop.
+struct KillOnDrop(Process);
 
-impl Drop for Running {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        // It has ended if all went well.
+        // On success it has already exited.
         let _too_late = self.0.kill();
         self.0.reap();
     }

@@ -1,24 +1,24 @@
-//! Checks that the destination of a live migration gives the guest every CPU feature that it has at the source.
+//! Checks that the destination of a live migration offers every CPU feature that the guest has at the source.
 //!
-//! QEMU starts a CPU model even if the host lacks some of its features. The guest would meet missing instructions later.
+//! QEMU starts a CPU model even if the host lacks some of its features. The guest would hit missing instructions later.
 
 use driver::DriverError;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::plug::unsure;
+use crate::plug::qmp_error;
 use crate::running::Running;
 
-/// The CPU that a running QEMU gives its guest.
+/// The CPU that a running QEMU presents to its guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cpu {
     vendor: String,
-    words: Vec<Word>,
+    words: Vec<FeatureWord>,
 }
 
-/// One register of CPUID, as QEMU's property `feature-words` has it.
+/// One CPUID register, as in QEMU's `feature-words` property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Word {
+struct FeatureWord {
     #[serde(rename = "cpuid-input-eax")]
     leaf: u64,
     #[serde(rename = "cpuid-input-ecx", default)]
@@ -29,12 +29,13 @@ struct Word {
 }
 
 impl Cpu {
-    /// What a guest with this CPU would lose on `destination`.
+    /// The features that a guest with this CPU would lose on `destination`.
     fn lost_on(&self, destination: &Cpu) -> Vec<String> {
         let vendor = (self.vendor != destination.vendor).then(|| format!("the vendor {}", self.vendor));
         // QEMU lists MSR features too, which have no leaf. They describe the host, and QEMU checks them itself.
         let lost = self.words.iter().filter(|word| word.leaf != 0).filter_map(|word| {
-            let is_same = |it: &&Word| (it.leaf, it.subleaf, &it.register) == (word.leaf, word.subleaf, &word.register);
+            let is_same =
+                |it: &&FeatureWord| (it.leaf, it.subleaf, &it.register) == (word.leaf, word.subleaf, &word.register);
             let bits = word.features & !destination.words.iter().filter(is_same).fold(0, |all, it| all | it.features);
             (bits != 0).then(|| format!("CPUID {:#x}.{} {} bits {bits:#x}", word.leaf, word.subleaf, word.register))
         });
@@ -47,7 +48,8 @@ impl Running {
         Ok(Cpu { vendor: self.cpu_property("vendor").await?, words: self.cpu_property("feature-words").await? })
     }
 
-    /// Refuses a guest that has the CPU `source` now. Release 0.1.0 does not report that: then the model must be complete here.
+    /// Refuses a guest whose CPU `source` has features missing here. Release 0.1.0 does not report the CPU; then the
+    /// complete model is required.
     pub(crate) async fn check_cpu(&self, source: Option<&Cpu>) -> Result<(), DriverError> {
         let unavailable: Vec<String> = self.cpu_property("unavailable-features").await?;
         let lost = match source {
@@ -65,9 +67,9 @@ impl Running {
     }
 
     async fn cpu_property<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<T, DriverError> {
-        let cannot = |error| unsure("cannot read the guest's CPU features", error);
-        let path = self.tell("query-cpus-fast", Value::Null).await.map_err(cannot)?[0]["qom-path"].take();
-        let value = self.tell("qom-get", json!({"path": path, "property": name})).await.map_err(cannot)?;
+        let cannot = |error| qmp_error("cannot read the guest's CPU features", error);
+        let path = self.execute("query-cpus-fast", Value::Null).await.map_err(cannot)?[0]["qom-path"].take();
+        let value = self.execute("qom-get", json!({"path": path, "property": name})).await.map_err(cannot)?;
         serde_json::from_value(value)
             .map_err(|error| DriverError::Failed(format!("QEMU's CPU property {name}: {error}")))
     }
@@ -78,7 +80,10 @@ mod tests {
     use super::*;
 
     fn cpu(vendor: &str, features: u64) -> Cpu {
-        Cpu { vendor: vendor.into(), words: vec![Word { leaf: 7, subleaf: 0, register: "EBX".into(), features }] }
+        Cpu {
+            vendor: vendor.into(),
+            words: vec![FeatureWord { leaf: 7, subleaf: 0, register: "EBX".into(), features }],
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Makes space on a full disk: removes images that no guest of the node uses from the cache, the oldest first.
+//! Frees space on a full disk by evicting cached images that no guest of the node uses, oldest first.
 //!
 //! A guest is recorded with its image before the image is looked up, and the image is locked meanwhile, so an image that is
 //! about to be used is never removed. An image that was removed too early is fetched again.
@@ -11,29 +11,29 @@ use driver::DriverError;
 
 use crate::guests::Guests;
 use crate::host::free_bytes;
-use crate::layout::failed;
+use crate::layout::io_error;
 
-/// An image in the cache: when it came, and its files.
-type Cached = (SystemTime, Vec<PathBuf>);
+/// A cached image: when it was added, and its files.
+type CachedImage = (SystemTime, Vec<PathBuf>);
 
 impl Guests {
-    /// Whether so many bytes are free on the node's disk, after unused images were removed if that was needed.
-    pub(crate) fn make_room(&self, bytes: u64) -> Result<bool, DriverError> {
-        let is_there = || free_bytes(self.layout.root()).map(|free| free >= bytes);
-        let cannot = |error: std::io::Error| failed("cannot make room on the node's disk", &error);
-        if is_there().map_err(cannot)? {
+    /// Whether this many bytes are free on the node's disk, after evicting unused images if needed.
+    pub(crate) fn ensure_free_space(&self, bytes: u64) -> Result<bool, DriverError> {
+        let has_space = || free_bytes(self.layout.root()).map(|free| free >= bytes);
+        let cannot = |error: std::io::Error| io_error("cannot free space on the node's disk", &error);
+        if has_space().map_err(cannot)? {
             return Ok(true);
         }
-        let mut unused: Vec<(String, Cached)> = self.cached().map_err(cannot)?.into_iter().collect();
-        unused.sort_by_key(|(_, (came, _))| *came);
+        let mut unused: Vec<(String, CachedImage)> = self.cached().map_err(cannot)?.into_iter().collect();
+        unused.sort_by_key(|(_, (added, _))| *added);
         for (image, (_, files)) in unused {
-            let Some(_turn) = self.images.turn_of(&image) else { continue };
+            let Some(_turn) = self.images.try_lock(&image) else { continue };
             if self.images_in_use()?.contains(&image) {
                 continue;
             }
             files.iter().try_for_each(std::fs::remove_file).map_err(cannot)?;
             tracing::info!(image, "removed an unused image from the node's cache: its disk is full");
-            if is_there().map_err(cannot)? {
+            if has_space().map_err(cannot)? {
                 return Ok(true);
             }
         }
@@ -41,7 +41,7 @@ impl Guests {
     }
 
     fn images_in_use(&self) -> Result<BTreeSet<String>, DriverError> {
-        let guests = self.layout.all_guests().map_err(|error| failed("cannot list the guests", &error))?;
+        let guests = self.layout.all_guests().map_err(|error| io_error("cannot list the guests", &error))?;
         let mut used = BTreeSet::new();
         for guest in guests {
             used.extend(self.layout.guest(guest).record()?.map(|record| record.image));
@@ -50,8 +50,8 @@ impl Guests {
     }
 
     /// All images of the cache, by their hash, without those that are being fetched.
-    fn cached(&self) -> std::io::Result<BTreeMap<String, Cached>> {
-        let mut found: BTreeMap<String, Cached> = BTreeMap::new();
+    fn cached(&self) -> std::io::Result<BTreeMap<String, CachedImage>> {
+        let mut found: BTreeMap<String, CachedImage> = BTreeMap::new();
         for entry in std::fs::read_dir(self.layout.images())? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -59,9 +59,9 @@ impl Guests {
                 continue;
             }
             let hash = name.split(['.', '-']).next().unwrap_or_default().to_owned();
-            let came = entry.metadata()?.modified()?;
-            let cached = found.entry(hash).or_insert((came, Vec::new()));
-            cached.0 = cached.0.max(came);
+            let added = entry.metadata()?.modified()?;
+            let cached = found.entry(hash).or_insert((added, Vec::new()));
+            cached.0 = cached.0.max(added);
             cached.1.push(entry.path());
         }
         Ok(found)
@@ -91,9 +91,9 @@ mod tests {
             .write_record(&GuestRecord { version: 1, name: "a".into(), uid: 5, image: "bb".into(), root: None, ports })
             .unwrap();
 
-        assert_eq!(guests.make_room(0), Ok(true));
-        assert_eq!(std::fs::read_dir(guests.layout.images()).unwrap().count(), 7, "there was room");
-        assert_eq!(guests.make_room(u64::MAX), Ok(false));
+        assert_eq!(guests.ensure_free_space(0), Ok(true));
+        assert_eq!(std::fs::read_dir(guests.layout.images()).unwrap().count(), 7, "there was enough space");
+        assert_eq!(guests.ensure_free_space(u64::MAX), Ok(false));
         let mut left: Vec<_> =
             std::fs::read_dir(guests.layout.images()).unwrap().map(|one| one.unwrap().file_name()).collect();
         left.sort();

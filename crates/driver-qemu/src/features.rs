@@ -1,7 +1,7 @@
 //! The features that guests get on this node, as traits of os-traits.
 //!
-//! The processor is the one that QEMU would show a guest with the present accelerator, so QEMU itself is asked: under
-//! translation it has little to do with the real one. Devices and formats are those that this driver provides.
+//! CPU traits describe the CPU that QEMU would present with the current accelerator, so QEMU itself is queried: under
+//! TCG it has little to do with the host CPU. Devices and formats are those that this driver provides.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -13,17 +13,17 @@ use driver::{DriverError, Part};
 use serde_json::{Value, json};
 
 use crate::accel::Accel;
-use crate::disk::{Tools, missing};
-use crate::hardware::{OWN, has_uefi, model};
-use crate::layout::failed;
+use crate::disk::{Tools, spawn_error};
+use crate::hardware::{HOST_CPU_MODEL, has_uefi, model};
+use crate::layout::io_error;
 use crate::qmp::{self, Line};
 
-/// How long QEMU may take to say it.
+/// The timeout of the query.
 pub(crate) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
-/// The id of the question.
-const ASKED: u64 = 1;
+/// The QMP id of the query.
+const QUERY_ID: u64 = 1;
 
-/// Traits that every guest of this driver can have, on any processor.
+/// Traits that this driver offers on any CPU.
 const ALWAYS: [&str; 22] = [
     "COMPUTE_NODE",
     "COMPUTE_FIRMWARE_BIOS",
@@ -49,8 +49,8 @@ const ALWAYS: [&str; 22] = [
     "COMPUTE_STORAGE_BUS_VIRTIO",
 ];
 
-/// Features as QEMU names them, and the traits that they are.
-const PROCESSOR: [(&str, &str); 45] = [
+/// QEMU's CPU feature names and their traits.
+const CPU_TRAITS: [(&str, &str); 45] = [
     ("3dnow", "HW_CPU_X86_3DNOW"),
     ("abm", "HW_CPU_X86_ABM"),
     ("aes", "HW_CPU_X86_AESNI"),
@@ -98,11 +98,11 @@ const PROCESSOR: [(&str, &str); 45] = [
     ("xop", "HW_CPU_X86_XOP"),
 ];
 
-/// All of it, for guests with this processor under `accel` whose disks are below `disks`.
+/// All traits for guests with this CPU model under `accel`, whose disks are below `disks`.
 ///
 /// # Errors
-/// If QEMU does not say what processor a guest would see.
-pub(crate) async fn ask(
+/// If QEMU does not report the guest CPU model.
+pub(crate) async fn query(
     tools: &Tools,
     accel: Accel,
     processor: &str,
@@ -116,21 +116,25 @@ pub(crate) async fn ask(
         traits.insert("COMPUTE_FIRMWARE_UEFI".to_owned());
     }
     // QEMU describes a named model completely, also where the host lacks some of its features.
-    let (modelled, own) = futures_util::future::join(shown(tools, accel, processor), shown(tools, accel, OWN)).await;
-    let possible: BTreeSet<String> = abilities(&own?).collect();
-    traits.extend(abilities(&modelled?).filter(|name| possible.contains(name)));
+    let (modelled, own) = futures_util::future::join(
+        expand_cpu_model(tools, accel, processor),
+        expand_cpu_model(tools, accel, HOST_CPU_MODEL),
+    )
+    .await;
+    let possible: BTreeSet<String> = cpu_traits(&own?).collect();
+    traits.extend(cpu_traits(&modelled?).filter(|name| possible.contains(name)));
     traits.extend(storage(disks).map(str::to_owned));
     Ok(traits)
 }
 
-/// QEMU's description of the processor that it would show a guest.
-async fn shown(tools: &Tools, accel: Accel, processor: &str) -> Result<Value, DriverError> {
-    let cannot = |error: std::io::Error| failed("cannot ask QEMU what processor guests see", &error);
+/// QEMU's description of the CPU that it would present to a guest.
+async fn expand_cpu_model(tools: &Tools, accel: Accel, processor: &str) -> Result<Value, DriverError> {
+    let cannot = |error: std::io::Error| io_error("cannot query QEMU for the guest CPU model", &error);
     let model = model(accel, processor);
     let question = json!({ "type": "full", "model": { "name": model } });
     let lines = [
         qmp::command(0, "qmp_capabilities", &Value::Null),
-        qmp::command(ASKED, "query-cpu-model-expansion", &question),
+        qmp::command(QUERY_ID, "query-cpu-model-expansion", &question),
         qmp::command(2, "quit", &Value::Null),
     ];
     // All input is written before it starts, and it ends by itself, even if this process has been killed meanwhile.
@@ -140,13 +144,13 @@ async fn shown(tools: &Tools, accel: Accel, processor: &str) -> Result<Value, Dr
     let mut command = tokio::process::Command::new(&tools.qemu);
     command.args(["-M", "none", "-nodefaults", "-no-user-config", "-display", "none", "-qmp", "stdio"]);
     command.args(["-accel", accel.name()]).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
-    let qemu = command.kill_on_drop(true).spawn().map_err(|error| missing(&tools.qemu, &error))?;
+    let qemu = command.kill_on_drop(true).spawn().map_err(|error| spawn_error(&tools.qemu, &error))?;
     let output = qemu.wait_with_output().await.map_err(cannot)?;
     let answers = output.stdout.split(|byte| *byte == b'\n').filter_map(|line| qmp::parse(line).ok());
-    let refused = |said: &str| DriverError::Refused(format!("QEMU does not say what processor guests see: {said}"));
+    let refused = |said: &str| DriverError::Refused(format!("QEMU does not report the guest CPU model: {said}"));
     for answer in answers {
         match answer {
-            Line::Return(ASKED, mut value) => return Ok(value["model"]["props"].take()),
+            Line::Return(QUERY_ID, mut value) => return Ok(value["model"]["props"].take()),
             Line::Error(_, said) => return Err(refused(&said)),
             Line::Greeting | Line::Return(..) | Line::Event(_) => {}
         }
@@ -154,23 +158,23 @@ async fn shown(tools: &Tools, accel: Accel, processor: &str) -> Result<Value, Dr
     Err(refused("it ended without an answer"))
 }
 
-fn abilities(properties: &Value) -> impl Iterator<Item = String> {
-    PROCESSOR.into_iter().filter(|(feature, _)| properties[feature] == true).map(|(_, name)| name.to_owned())
+fn cpu_traits(properties: &Value) -> impl Iterator<Item = String> {
+    CPU_TRAITS.into_iter().filter(|(feature, _)| properties[feature] == true).map(|(_, name)| name.to_owned())
 }
 
-/// The kind of disk that holds `path`, if the kernel knows.
+/// The type of the disk that holds `path`, if the kernel knows it.
 fn storage(path: &Path) -> Option<&'static str> {
     use std::os::unix::fs::MetadataExt;
     let device = std::fs::metadata(path).ok()?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let block = std::fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()?;
-    // A partition has no queue: its disk has.
+    // A partition has no queue; its disk does.
     let queues = [block.join("queue/rotational"), block.parent()?.join("queue/rotational")];
-    let turns = queues.iter().find_map(|file| std::fs::read_to_string(file).ok())?;
-    Some(if turns.trim() == "0" { "STORAGE_DISK_SSD" } else { "STORAGE_DISK_HDD" })
+    let rotational = queues.iter().find_map(|file| std::fs::read_to_string(file).ok())?;
+    Some(if rotational.trim() == "0" { "STORAGE_DISK_SSD" } else { "STORAGE_DISK_HDD" })
 }
 
-/// The NUMA cells of the machine, if it has several. Guests are not bound to one, so none has anything of its own to give.
+/// The NUMA cells of the host, if it has several. Guests are not pinned, so no cell has resources of its own.
 pub(crate) fn cells() -> Vec<Part> {
     let listed = std::fs::read_dir("/sys/devices/system/node").into_iter().flatten().flatten();
     let names = listed.filter_map(|entry| entry.file_name().into_string().ok());
@@ -188,17 +192,18 @@ pub(crate) fn cells() -> Vec<Part> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hardware::PROCESSOR;
+    use crate::hardware::DEFAULT_CPU_MODEL;
 
     #[tokio::test]
-    async fn qemu_says_what_processor_guests_see() {
-        let traits = ask(&Tools::default().found(), Accel::Tcg, PROCESSOR, &std::env::temp_dir()).await.unwrap();
+    async fn traits_follow_the_guest_cpu_model() {
+        let traits =
+            query(&Tools::default().resolved(), Accel::Tcg, DEFAULT_CPU_MODEL, &std::env::temp_dir()).await.unwrap();
         let names = ["COMPUTE_NODE", "HW_ARCH_X86_64", "HW_CPU_X86_SSE42"].map(str::to_owned);
         for expected in names.into_iter().chain(driver::Hardware::traits()) {
             assert!(traits.contains(&expected), "{expected} is not in {traits:?}");
         }
-        assert!(!traits.contains("HW_CPU_X86_AVX512F"), "no such processor does that: {traits:?}");
+        assert!(!traits.contains("HW_CPU_X86_AVX512F"), "this CPU model lacks that feature: {traits:?}");
         let properties = json!({ "avx": true, "avx2": false, "sse": "true" });
-        assert_eq!(abilities(&properties).collect::<Vec<_>>(), ["HW_CPU_X86_AVX"]);
+        assert_eq!(cpu_traits(&properties).collect::<Vec<_>>(), ["HW_CPU_X86_AVX"]);
     }
 }

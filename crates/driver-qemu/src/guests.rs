@@ -1,4 +1,4 @@
-//! All guests of a node: checks their state, then does what is missing.
+//! All guests of a node: checks their state, then applies the missing changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -6,34 +6,34 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use driver::{
-    CEPH, DriverError, ENCRYPTION, Found, GuestId, GuestSpec, Observed, Run, Stock, StopCause, Volume, VolumeId,
-    Watcher,
+    CEPH, DriverError, ENCRYPTION, FoundGuest, GuestId, GuestSpec, Inventory, ObservedState, Run, StopCause, Volume,
+    VolumeId, Watcher,
 };
 use world::World;
 
 use crate::Config;
-use crate::accel::{self, Device, Knowledge};
+use crate::accel::{self, Device, KvmStatus};
 use crate::care::care;
 use crate::ceph::Ceph;
 use crate::cgroup::Cgroups;
 use crate::disk::Tools;
+use crate::encryption::Keys;
 use crate::features;
 use crate::full_pools::{self, FullPools};
-use crate::hardware::{self, Kept, OWN, PROCESSOR};
+use crate::hardware::{self, DEFAULT_CPU_MODEL, HOST_CPU_MODEL, HardwareRecord};
 use crate::images::Images;
-use crate::layout::{GuestDir, Layout, failed};
+use crate::layout::{GuestDir, Layout, io_error};
 use crate::net::Net;
-use crate::process::{self, Marked, Process};
+use crate::outgoing::OutgoingMigrations;
+use crate::process::{self, MarkedProcess, Process};
 use crate::running::{Phase, Running};
-use crate::sealing::Keys;
-use crate::send::Sending;
 use crate::share::Share;
 use crate::start::{self, Start};
-use crate::{arrive, sleep};
+use crate::{incoming, suspend};
 
-/// How long a process that holds a guest's lock may take to be recognized: it is between two of its first execs.
-const RECOGNIZE: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// How long it may take to identify a process that holds a guest's lock: it may be between two of its first execs.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct Guests {
     pub(crate) world: World,
@@ -42,44 +42,44 @@ pub(crate) struct Guests {
     pub(crate) cgroups: Cgroups,
     pub(crate) share: Share,
     pub(crate) images: Images,
-    pub(crate) kvm: Knowledge,
-    /// The processor model of new guests.
+    pub(crate) kvm: KvmStatus,
+    /// The CPU model of new guests.
     pub(crate) processor: String,
     pub(crate) net: Box<dyn Net>,
-    /// What reaches pools, if this node can.
+    /// The Ceph client, if this node has one.
     pub(crate) ceph: Option<Ceph>,
     pub(crate) full_pools: FullPools,
     /// The release of QEMU.
     pub(crate) version: (u64, u64, u64),
-    pub(crate) sending: Sending,
+    pub(crate) sending: OutgoingMigrations,
     pub(crate) root: bool,
     /// The sum of all reservations of disk space.
     pub(crate) reserved_bytes: std::sync::atomic::AtomicU64,
     running: parking_lot::Mutex<BTreeMap<GuestId, Arc<Running>>>,
     reports: parking_lot::Mutex<Reports>,
     features: parking_lot::Mutex<BTreeSet<String>>,
-    /// Of encrypted volumes.
+    /// The keys of encrypted volumes.
     pub(crate) keys: Keys,
-    /// The processes that serve volumes to other nodes.
-    pub(crate) lenders: parking_lot::Mutex<BTreeMap<VolumeId, Arc<Running>>>,
-    /// Volumes that are served anew if their process ends.
-    pub(crate) tended: parking_lot::Mutex<BTreeSet<VolumeId>>,
-    /// Held while a volume is lent, or is not any more.
-    pub(crate) lending: tokio::sync::Mutex<()>,
+    /// The processes that export volumes to other nodes.
+    pub(crate) exporters: parking_lot::Mutex<BTreeMap<VolumeId, Arc<Running>>>,
+    /// Volumes whose export process is restarted if it ends.
+    pub(crate) supervised_exports: parking_lot::Mutex<BTreeSet<VolumeId>>,
+    /// Held while an export is started or ended.
+    pub(crate) export_lock: tokio::sync::Mutex<()>,
     /// Held while a user is chosen and recorded.
     pub(crate) users: tokio::sync::Mutex<()>,
 }
 
-/// Ends of guests that were not ordered: sent to the watcher, or kept until there is one.
+/// Unexpected ends of guests: sent to the watcher, or queued until there is one.
 #[derive(Default)]
 struct Reports {
     watcher: Option<Arc<dyn Watcher>>,
     waiting: Vec<(GuestId, Run, StopCause)>,
-    /// Guests that stand still, and why.
+    /// Stalled guests, with the reasons.
     stalled: BTreeMap<GuestId, (Run, BTreeMap<Stall, String>)>,
 }
 
-/// Where a guest lacks room to write.
+/// The storage on which a guest is out of space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stall {
     /// On the disk of a host.
@@ -99,7 +99,7 @@ impl Guests {
         let qemu = format!("{}.{}.{}", version.0, version.1, version.2);
         let root = rustix::process::geteuid().is_root();
         let device = Device::detect(root);
-        let kvm = Knowledge::open(layout.kvm(), accel::host(&qemu), &config.boot_id, device, config.acceleration);
+        let kvm = KvmStatus::open(layout.kvm(), accel::host(&qemu), &config.boot_id, device, config.acceleration);
         Ok(Guests {
             world,
             tools: config.tools,
@@ -108,21 +108,21 @@ impl Guests {
             images: Images::open(&layout)?,
             layout,
             kvm,
-            processor: config.processor.unwrap_or_else(|| PROCESSOR.to_owned()),
+            processor: config.processor.unwrap_or_else(|| DEFAULT_CPU_MODEL.to_owned()),
             net,
             ceph: None,
             full_pools: FullPools::default(),
             version,
-            sending: Sending::default(),
+            sending: OutgoingMigrations::default(),
             root,
             reserved_bytes: 0.into(),
             running: parking_lot::Mutex::default(),
             reports: parking_lot::Mutex::default(),
             features: parking_lot::Mutex::default(),
             keys: Keys::open(root),
-            lenders: parking_lot::Mutex::default(),
-            tended: parking_lot::Mutex::default(),
-            lending: tokio::sync::Mutex::default(),
+            exporters: parking_lot::Mutex::default(),
+            supervised_exports: parking_lot::Mutex::default(),
+            export_lock: tokio::sync::Mutex::default(),
             users: tokio::sync::Mutex::default(),
         })
     }
@@ -154,14 +154,14 @@ impl Guests {
         self.features.lock().clone()
     }
 
-    /// Asks QEMU what guests get under the accelerator that the next one will run with, and tells the watcher if that is new.
-    pub(crate) async fn learn_features(&self) -> Result<(), DriverError> {
-        let asked = features::ask(&self.tools, self.kvm.accel(), &self.processor, self.layout.root());
-        let late = |_| DriverError::Failed("QEMU does not say what processor guests see".into());
-        let learnt = self.world.timeout(features::ANSWER_WAIT_MAX, asked).await.map_err(late)??;
-        let before = std::mem::replace(&mut *self.features.lock(), learnt.clone());
+    /// Queries QEMU for the guest features under the current accelerator, and notifies the watcher if they changed.
+    pub(crate) async fn refresh_features(&self) -> Result<(), DriverError> {
+        let asked = features::query(&self.tools, self.kvm.accel(), &self.processor, self.layout.root());
+        let late = |_| DriverError::Failed("QEMU does not report the guest CPU model".into());
+        let current = self.world.timeout(features::ANSWER_WAIT_MAX, asked).await.map_err(late)??;
+        let before = std::mem::replace(&mut *self.features.lock(), current.clone());
         let watcher = self.reports.lock().watcher.clone();
-        if let Some(watcher) = watcher.filter(|_| before != learnt) {
+        if let Some(watcher) = watcher.filter(|_| before != current) {
             watcher.changed();
         }
         Ok(())
@@ -203,39 +203,43 @@ impl Guests {
         }
     }
 
-    pub(crate) async fn find(self: &Arc<Self>) -> Result<Vec<Found>, DriverError> {
+    pub(crate) async fn find(self: &Arc<Self>) -> Result<Vec<FoundGuest>, DriverError> {
         let mut found = Vec::new();
-        let guests = self.layout.all_guests().map_err(|error| failed("cannot list the guests", &error))?;
-        let all = process::scan().map_err(cannot_look)?;
+        let guests = self.layout.all_guests().map_err(|error| io_error("cannot list the guests", &error))?;
+        let all = process::scan().map_err(scan_error)?;
         for guest in guests {
-            let running = self.look_in(guest, &all).await;
+            let running = self.find_running_in(guest, &all).await;
             let running = running.map_err(|error| DriverError::Failed(format!("guest {guest}: {error}")))?;
             let observed = match running {
                 Some(running) => running.observe().await,
-                None => Observed::Stopped,
+                None => ObservedState::Stopped,
             };
-            found.push(Found { guest, observed });
+            found.push(FoundGuest { guest, observed });
         }
         Ok(found)
     }
 
     /// The guests in the state directory, and the networks of the node.
-    pub(crate) async fn take_stock(self: &Arc<Self>) -> Result<Stock, DriverError> {
+    pub(crate) async fn inventory(self: &Arc<Self>) -> Result<Inventory, DriverError> {
         let guests = self.find().await?;
-        let plugged = self.net.found().await?;
+        let plugged = self.net.inventory().await?;
         let disks = guests.iter().map(|found| found.guest).filter(|guest| self.layout.has_disk(*guest));
-        let volumes = self.layout.all_volumes().map_err(|error| failed("cannot list the volumes", &error))?;
-        Ok(Stock { disks: disks.collect(), guests, taps: plugged.taps, networks: plugged.networks, volumes })
+        let volumes = self.layout.all_volumes().map_err(|error| io_error("cannot list the volumes", &error))?;
+        Ok(Inventory { disks: disks.collect(), guests, taps: plugged.taps, networks: plugged.networks, volumes })
     }
 
-    /// The guest's run, if it runs; taken hold of if it was not yet.
-    pub(crate) async fn look(self: &Arc<Self>, guest: GuestId) -> Result<Option<Arc<Running>>, DriverError> {
-        self.look_in(guest, &[]).await
+    /// The guest's run, if it is running. Adopts the process if it is not tracked yet.
+    pub(crate) async fn find_running(self: &Arc<Self>, guest: GuestId) -> Result<Option<Arc<Running>>, DriverError> {
+        self.find_running_in(guest, &[]).await
     }
 
     /// The same, looking first among `seen`.
-    async fn look_in(self: &Arc<Self>, guest: GuestId, seen: &[Marked]) -> Result<Option<Arc<Running>>, DriverError> {
-        if let Some(running) = self.held(guest) {
+    async fn find_running_in(
+        self: &Arc<Self>,
+        guest: GuestId,
+        seen: &[MarkedProcess],
+    ) -> Result<Option<Arc<Running>>, DriverError> {
+        if let Some(running) = self.tracked(guest) {
             return Ok(Some(running));
         }
         let dir = self.layout.guest(guest);
@@ -244,25 +248,25 @@ impl Guests {
         }
         let uid = dir.record()?.map_or(0, |record| record.uid);
         let find = || process::find(seen, (guest, uid), &dir.lock());
-        match self.found(&dir.lock(), find).await? {
-            Some((process, run)) => self.hold(guest, &dir, process, run, Phase::Up).map(Some),
+        match self.find_lock_holder(&dir.lock(), find).await? {
+            Some((process, run)) => self.track(guest, &dir, process, run, Phase::Up).map(Some),
             None => Ok(None),
         }
     }
 
-    /// The process that holds this lock, as `find` finds it; nothing if there is none.
-    pub(crate) async fn found(
+    /// The process that holds this lock, as returned by `find`; `None` if the lock is free.
+    pub(crate) async fn find_lock_holder(
         &self,
         lock: &Path,
         find: impl Fn() -> std::io::Result<Option<(Process, Run)>>,
     ) -> Result<Option<(Process, Run)>, DriverError> {
-        let deadline = self.world.now() + RECOGNIZE;
+        let deadline = self.world.now() + IDENTIFY_TIMEOUT;
         loop {
-            if let Some(free) = process::lock(lock).map_err(cannot_look)? {
+            if let Some(free) = process::lock(lock).map_err(scan_error)? {
                 drop(free);
                 return Ok(None);
             }
-            if let Some(found) = find().map_err(cannot_look)? {
+            if let Some(found) = find().map_err(scan_error)? {
                 return Ok(Some(found));
             }
             if self.world.now() >= deadline {
@@ -270,15 +274,15 @@ impl Guests {
                     "a process holds the guest's lock, but is not recognized as the guest's QEMU".into(),
                 ));
             }
-            self.world.sleep(LOOK_AGAIN).await;
+            self.world.sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn held(&self, guest: GuestId) -> Option<Arc<Running>> {
+    fn tracked(&self, guest: GuestId) -> Option<Arc<Running>> {
         self.running.lock().get(&guest).filter(|running| !running.is_over()).map(Arc::clone)
     }
 
-    fn hold(
+    fn track(
         self: &Arc<Self>,
         guest: GuestId,
         dir: &GuestDir,
@@ -286,8 +290,8 @@ impl Guests {
         run: Run,
         phase: Phase,
     ) -> Result<Arc<Running>, DriverError> {
-        let mut held = self.running.lock();
-        if let Some(running) = held.get(&guest).filter(|running| running.run == run && !running.is_over()) {
+        let mut tracked = self.running.lock();
+        if let Some(running) = tracked.get(&guest).filter(|running| running.run == run && !running.is_over()) {
             return Ok(Arc::clone(running));
         }
         let weak: Weak<Guests> = Arc::downgrade(self);
@@ -295,7 +299,7 @@ impl Guests {
         let out_of_memory = move || cgroups.out_of_memory(guest);
         let ended = move |running: &Arc<Running>, before: Phase, cause: StopCause| {
             let Some(guests) = weak.upgrade() else { return };
-            guests.let_go(guest, running);
+            guests.untrack(guest, running);
             tracing::info!(%guest, run = running.run.0, ?cause, "a guest's process has ended");
             match before {
                 Phase::Up => guests.report(guest, running.run, cause),
@@ -308,29 +312,31 @@ impl Guests {
         if self.ceph.is_some() {
             self.world.spawn("guest's pools", full_pools::watch(Arc::downgrade(self), guest, Arc::downgrade(&running)));
         }
-        held.insert(guest, Arc::clone(&running));
+        tracked.insert(guest, Arc::clone(&running));
         Ok(running)
     }
 
-    fn let_go(&self, guest: GuestId, running: &Arc<Running>) {
-        let mut held = self.running.lock();
-        if held.get(&guest).is_some_and(|one| Arc::ptr_eq(one, running)) {
-            held.remove(&guest);
+    fn untrack(&self, guest: GuestId, running: &Arc<Running>) {
+        let mut tracked = self.running.lock();
+        if tracked.get(&guest).is_some_and(|one| Arc::ptr_eq(one, running)) {
+            tracked.remove(&guest);
         }
     }
 
     pub(crate) async fn run(self: &Arc<Self>, spec: &GuestSpec, run: Run) -> Result<(), DriverError> {
-        let (dir, spec) = (self.layout.guest(spec.id), &*arrive::as_run(spec));
+        let (dir, spec) = (self.layout.guest(spec.id), &*incoming::effective_spec(spec));
         let lock = loop {
-            match self.look(spec.id).await? {
-                // One that does not listen yet was left half way.
-                Some(running) if running.run == run && spec.arrival().is_some() => match self.reception(spec.id) {
-                    Ok(_) => return Ok(()),
-                    Err(_) => running.stop(None).await?,
-                },
+            match self.find_running(spec.id).await? {
+                // An incoming guest that does not listen yet was only partly started.
+                Some(running) if running.run == run && spec.incoming_migration().is_some() => {
+                    match self.migration_ports(spec.id) {
+                        Ok(_) => return Ok(()),
+                        Err(_) => running.stop(None).await?,
+                    }
+                }
                 Some(running) if running.run == run => {
-                    running.up().await?;
-                    return self.let_run(spec, &running).await;
+                    running.wait_until_up().await?;
+                    return self.finish_start(spec, &running).await;
                 }
                 Some(running) if running.run > run => {
                     return Err(DriverError::Refused(format!(
@@ -341,34 +347,34 @@ impl Guests {
                 Some(earlier) => earlier.stop(None).await?,
                 None => {}
             }
-            if !self.layout.has_disk(spec.id) && spec.arrival().is_none() {
+            if !self.layout.has_disk(spec.id) && spec.incoming_migration().is_none() {
                 return Err(DriverError::Failed("the guest has no disk on this node: it was not prepared".into()));
             }
             // An agent that checks the guest holds its lock for a moment.
-            match process::lock(&dir.lock()).map_err(|error| failed("cannot lock the guest", &error))? {
+            match process::lock(&dir.lock()).map_err(|error| io_error("cannot lock the guest", &error))? {
                 Some(lock) => break lock,
-                None => self.world.sleep(LOOK_AGAIN).await,
+                None => self.world.sleep(POLL_INTERVAL).await,
             }
         };
-        self.forget_arrival(spec.id)?;
-        sleep::forget_memory(&dir, false)?;
-        let spec = &*self.with_its_volumes(spec).await?;
-        for volume in spec.volumes.iter().filter(|volume| volume.is_here()) {
-            self.reclaim(volume.id, volume.turn).await?;
+        self.remove_incoming_record(spec.id)?;
+        suspend::discard_memory(&dir, false)?;
+        let spec = &*self.without_fenced_volumes(spec).await?;
+        for volume in spec.volumes.iter().filter(|volume| volume.is_local()) {
+            self.reclaim(volume.id, volume.attachment_epoch).await?;
         }
         let record = self.record(&dir, spec).await?;
         let wanted = hardware::wanted(spec)?;
-        let kept = match Kept::read(&dir)? {
-            Some(kept) => kept,
-            // An earlier release has made it, and gave it this processor.
-            None => Kept::fresh(&self.tools, &wanted, OWN).await?,
+        let recorded = match HardwareRecord::read(&dir)? {
+            Some(recorded) => recorded,
+            // An earlier release created it, with this CPU model.
+            None => HardwareRecord::fresh(&self.tools, &wanted, HOST_CPU_MODEL).await?,
         };
         for volume in &spec.volumes {
             self.check_data(volume).await?;
         }
-        let mut cards = Vec::new();
+        let mut nic_backends = Vec::new();
         for nic in &spec.nics {
-            cards.push(if spec.arrival().is_some() {
+            nic_backends.push(if spec.incoming_migration().is_some() {
                 self.net.stand_by(nic).await?
             } else {
                 self.net.plug(nic).await?
@@ -392,41 +398,41 @@ impl Guests {
             run,
             accel: self.kvm.accel(),
             wanted,
-            kept,
+            recorded,
             config_drive: self.wants_config_drive(spec),
-            cards,
+            nic_backends,
             user: self.root.then_some(record.uid),
             background: false,
             lock,
         };
         let process = start.start()?;
-        let running = self.hold(spec.id, &dir, process, run, Phase::Starting)?;
-        running.up().await?;
-        let released = self.let_run(spec, &running).await;
+        let running = self.track(spec.id, &dir, process, run, Phase::Starting)?;
+        running.wait_until_up().await?;
+        let released = self.finish_start(spec, &running).await;
         if released.is_err() {
             running.stop(None).await?;
         }
         released
     }
 
-    /// Lets the process of a guest do what it was started for.
-    async fn let_run(&self, spec: &GuestSpec, running: &Running) -> Result<(), DriverError> {
-        if let Some(arrival) = spec.arrival() {
-            return self.receive(running, spec, arrival).await;
+    /// Completes the start of a guest's process: receives, restores or resumes the guest.
+    async fn finish_start(&self, spec: &GuestSpec, running: &Running) -> Result<(), DriverError> {
+        if let Some(incoming) = spec.incoming_migration() {
+            return self.receive(running, spec, incoming).await;
         }
-        self.wake(spec.id, running).await?;
-        self.release(spec.id, running).await
+        self.resume_suspended(spec.id, running).await?;
+        self.resume_after_confirm(spec.id, running).await
     }
 
     pub(crate) async fn stop(self: &Arc<Self>, guest: GuestId, graceful: Option<Duration>) -> Result<(), DriverError> {
-        if let Some(running) = self.look(guest).await? {
+        if let Some(running) = self.find_running(guest).await? {
             running.stop(graceful).await?;
         }
-        sleep::forget_memory(&self.layout.guest(guest), true)
+        suspend::discard_memory(&self.layout.guest(guest), true)
     }
 
     pub(crate) async fn pause(self: &Arc<Self>, guest: GuestId, paused: bool) -> Result<(), DriverError> {
-        let Some(running) = self.look(guest).await? else {
+        let Some(running) = self.find_running(guest).await? else {
             return Err(DriverError::Failed("the guest does not run".into()));
         };
         running.pause(paused).await
@@ -436,9 +442,9 @@ impl Guests {
         self.stop(guest, None).await?;
         self.sending.forget(guest);
         let dir = self.layout.guest(guest);
-        for volume in Kept::read(&dir)?.map_or(Vec::new(), |kept| kept.volumes()) {
+        for volume in HardwareRecord::read(&dir)?.map_or(Vec::new(), |recorded| recorded.volumes()) {
             self.unregister_client(guest, volume).await;
-            self.layout.forget_elsewhere(volume)?;
+            self.layout.remove_remote_volume(volume)?;
         }
         for port in dir.record()?.map_or(Vec::new(), |record| record.ports) {
             let (Ok(network), Ok(port)) = (port.network.parse(), port.port.parse()) else {
@@ -450,31 +456,31 @@ impl Guests {
             self.net.unplug(network, port).await?;
         }
         self.remove_groups(guest).await?;
-        dir.remove().map_err(|error| failed("cannot remove the guest's files", &error))
+        dir.remove().map_err(|error| io_error("cannot remove the guest's files", &error))
     }
 
     /// Removes the guest's control groups, as soon as the kernel has taken its last process out of them.
     pub(crate) async fn remove_groups(&self, guest: GuestId) -> Result<(), DriverError> {
-        let deadline = self.world.now() + RECOGNIZE;
+        let deadline = self.world.now() + IDENTIFY_TIMEOUT;
         loop {
             match self.cgroups.remove(guest) {
                 Ok(()) => return Ok(()),
                 Err(error) if self.world.now() >= deadline => {
-                    return Err(failed("cannot remove the guest's control groups", &error));
+                    return Err(io_error("cannot remove the guest's control groups", &error));
                 }
-                Err(_busy) => self.world.sleep(LOOK_AGAIN).await,
+                Err(_busy) => self.world.sleep(POLL_INTERVAL).await,
             }
         }
     }
 
     pub(crate) async fn console(&self, guest: GuestId, bytes: usize) -> Result<String, DriverError> {
-        if let Some(running) = self.held(guest) {
-            // A monitor that does not answer leaves what was read before.
+        if let Some(running) = self.tracked(guest) {
+            // If the monitor does not answer, return the output read earlier.
             let _may_be_older = running.console.pull(&running.monitor).await;
         }
         let last = start::console(&self.layout.guest(guest)).last(bytes);
         last.map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-            .map_err(|error| failed("cannot read the guest's console", &error))
+            .map_err(|error| io_error("cannot read the guest's console", &error))
     }
 
     pub(crate) async fn export(self: &Arc<Self>, guest: GuestId, into: &Path) -> Result<(), DriverError> {
@@ -484,7 +490,7 @@ impl Guests {
         }
         let extent = self.tools.extent(&disk).await?;
         let _space = self.reserve_export(extent, (driver::ImageFormat::Qcow2, 1))?;
-        match self.look(guest).await? {
+        match self.find_running(guest).await? {
             Some(running) => {
                 self.tools.create_empty(into, extent.virtual_bytes).await?;
                 running.export("disk", into).await?;
@@ -495,6 +501,6 @@ impl Guests {
     }
 }
 
-fn cannot_look(error: std::io::Error) -> DriverError {
-    failed("cannot look for the guest's process", &error)
+fn scan_error(error: std::io::Error) -> DriverError {
+    io_error("cannot look for the guest's process", &error)
 }

@@ -1,14 +1,14 @@
-//! The resources of the node: processors, memory, disk.
+//! The resources of the node: CPUs, memory, disk.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// Memory that is never given to guests, in MiB; at least this, or a tenth.
+/// Memory reserved for the host, in MiB: this much or a tenth, whichever is larger.
 const RESERVED_MIB_MIN: u64 = 512;
 
-/// The machine's processors. How often each is given out is the cell's to say (`compute.vcpu_ratio`).
+/// The host's CPUs. The cell sets the overcommit ratio (`compute.vcpu_ratio`).
 pub(crate) fn cpus() -> u32 {
     std::thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX))
 }
@@ -31,7 +31,7 @@ pub(crate) fn free_bytes(path: &Path) -> std::io::Result<u64> {
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
-/// Disk for guests: what is free at `root`, and what the disks in these directories have taken of it already.
+/// Disk capacity for guests: the free space at `root` plus the space already used by the disks in these directories.
 pub(crate) fn guest_disk_bytes(root: &Path, disks: &[PathBuf]) -> u64 {
     let mut bytes = free_bytes(root).unwrap_or(0);
     for disk in disks.iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten() {
@@ -40,7 +40,8 @@ pub(crate) fn guest_disk_bytes(root: &Path, disks: &[PathBuf]) -> u64 {
     bytes
 }
 
-/// For people: when this machine started, in seconds since 1970. Read once: the kernel moves it with each corrected clock.
+/// The host's boot time, in seconds since 1970, for display. Read once: the kernel shifts it with each clock
+/// correction.
 pub(crate) fn booted() -> Option<u64> {
     static BOOTED: LazyLock<Option<u64>> = LazyLock::new(|| booted_of(&std::fs::read_to_string("/proc/stat").ok()?));
     *BOOTED
@@ -50,7 +51,7 @@ fn booted_of(stat: &str) -> Option<u64> {
     stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
 }
 
-/// For people: what processor this is.
+/// Adds human-readable facts about the CPU.
 pub(crate) fn cpu_facts(facts: &mut BTreeMap<String, String>) {
     let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     if let Some((_, model)) =
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_tells_when_it_started() {
+    fn boot_time_is_read_from_proc_stat() {
         assert_eq!(booted_of("cpu  1 2 3\nbtime 1766396704\nprocesses 7\n"), Some(1_766_396_704));
         assert_eq!(booted_of("cpu  1 2 3\n"), None);
         assert!(booted().is_some());

@@ -1,4 +1,4 @@
-//! The node's cache of images, by content.
+//! The node's content-addressed image cache.
 //!
 //! An image appears in the cache by a rename, after its data has been verified against size, hash and its own header: no
 //! backing file, no external data file, the promised format and size. Its file attributes are stored beside it; an image whose
@@ -8,7 +8,7 @@
 //! Images that QEMU's guests cannot use directly (compressed files, disks of other hypervisors) are unpacked and converted
 //! once, and only the result is kept. After a crash, the next start removes the temporary files.
 //!
-//! Absent: eviction ([`crate::evict`]).
+//! Eviction is in [`crate::evict`].
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,23 +22,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::convert::{convert, driver_of};
 use crate::disk::Tools;
-use crate::layout::{Layout, failed, off_thread, rename_synced, write_whole};
+use crate::layout::{Layout, io_error, off_thread, rename_synced, write_atomic};
 
-/// Bytes that must stay free on the node beside a new image.
+/// Bytes that must stay free on the node in addition to a new image.
 pub(crate) const FREE_BYTES_MIN: u64 = 256 << 20;
 
 /// The attributes of an image file when it was verified.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Seen {
+struct FileStamp {
     bytes: u64,
     modified_s: i64,
     modified_ns: i64,
 }
 
-impl Seen {
-    fn of(path: &Path) -> std::io::Result<Seen> {
+impl FileStamp {
+    fn of(path: &Path) -> std::io::Result<FileStamp> {
         let meta = path.metadata()?;
-        Ok(Seen { bytes: meta.len(), modified_s: meta.mtime(), modified_ns: meta.mtime_nsec() })
+        Ok(FileStamp { bytes: meta.len(), modified_s: meta.mtime(), modified_ns: meta.mtime_nsec() })
     }
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Images {
 }
 
 impl Images {
-    /// The cache under `layout`. Fetches that an earlier process left half done are removed.
+    /// Opens the cache under `layout`, removing fetches that an earlier process left incomplete.
     pub(crate) fn open(layout: &Layout) -> std::io::Result<Images> {
         for entry in std::fs::read_dir(layout.images())? {
             let path = entry?.path();
@@ -69,13 +69,13 @@ impl Images {
         if image.sha256.len() != 64 || !image.sha256.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
             return Err(DriverError::Refused(format!("{:?} is not the hash of an image", image.sha256)));
         }
-        let turn = Arc::clone(self.fetches.lock().entry(image.sha256.clone()).or_default());
-        let _turn = turn.lock().await;
+        let lock = Arc::clone(self.fetches.lock().entry(image.sha256.clone()).or_default());
+        let _lock = lock.lock().await;
         let path = self.layout.base(image);
         if self.intact(&path, image) {
             return Ok(path);
         }
-        self.room_for(image)?;
+        self.check_space_for(image)?;
         let part = path.with_extension("part");
         let result = self.fetch(image, source, tools, &part, &path).await;
         if result.is_err() {
@@ -85,16 +85,16 @@ impl Images {
     }
 
     /// Locks the image with this hash against being fetched or used, unless it is locked already.
-    pub(crate) fn turn_of(&self, sha256: &str) -> Option<tokio::sync::OwnedMutexGuard<()>> {
-        let turn = Arc::clone(self.fetches.lock().entry(sha256.to_owned()).or_default());
-        turn.try_lock_owned().ok()
+    pub(crate) fn try_lock(&self, sha256: &str) -> Option<tokio::sync::OwnedMutexGuard<()>> {
+        let lock = Arc::clone(self.fetches.lock().entry(sha256.to_owned()).or_default());
+        lock.try_lock_owned().ok()
     }
 
     fn intact(&self, path: &Path, image: &ImageRef) -> bool {
-        let recorded: Option<Seen> =
+        let recorded: Option<FileStamp> =
             std::fs::read(path.with_extension("seen")).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let now = Seen::of(path).ok();
-        let whole = |seen: Seen| kept_as_made(image) || seen.bytes == image.size_bytes;
+        let now = FileStamp::of(path).ok();
+        let whole = |stamp: FileStamp| needs_conversion(image) || stamp.bytes == image.size_bytes;
         let intact = now.is_some() && now == recorded && now.is_some_and(whole);
         if path.exists() && !intact {
             tracing::warn!(
@@ -105,13 +105,14 @@ impl Images {
         intact
     }
 
-    fn room_for(&self, image: &ImageRef) -> Result<(), DriverError> {
-        let free =
-            crate::host::free_bytes(self.layout.root()).map_err(|error| failed("cannot look at the disk", &error))?;
-        let needed = room_for(image);
+    fn check_space_for(&self, image: &ImageRef) -> Result<(), DriverError> {
+        let free = crate::host::free_bytes(self.layout.root())
+            .map_err(|error| io_error("cannot read the free disk space", &error))?;
+        let needed = space_needed(image);
         if free < needed.saturating_add(FREE_BYTES_MIN) {
             return Err(DriverError::Refused(format!(
-                "no space left on the node's disk: the image takes {} MiB, {} MiB are free, and {} MiB must stay so",
+                "no space left on the node's disk: the image takes {} MiB, {} MiB are free, and {} MiB must \
+                 stay free",
                 needed >> 20,
                 free >> 20,
                 FREE_BYTES_MIN >> 20
@@ -120,23 +121,30 @@ impl Images {
         Ok(())
     }
 
-    /// Puts in place of the file at `part` what guests start from.
-    async fn make(&self, image: &ImageRef, tools: &Tools, part: &Path, fresh: &Path) -> Result<(), DriverError> {
-        let cannot = |error: std::io::Error| failed("cannot convert the image", &error);
-        let room = || {
+    /// Replaces the file at `part` with the disk that guests boot from.
+    async fn unpack_and_convert(
+        &self,
+        image: &ImageRef,
+        tools: &Tools,
+        part: &Path,
+        fresh: &Path,
+    ) -> Result<(), DriverError> {
+        let cannot = |error: std::io::Error| io_error("cannot convert the image", &error);
+        let free_space = || {
             let free = crate::host::free_bytes(self.layout.root()).map_err(cannot)?;
             Ok::<_, DriverError>(free.saturating_sub(FREE_BYTES_MIN))
         };
         if image.packed {
-            let (from, into, what, room) = (part.to_path_buf(), fresh.to_path_buf(), image.clone(), room()?);
-            off_thread("unpack an image", move || unpack(&from, &into, &what, room)).await?;
+            let (from, into, spec, free_space) =
+                (part.to_path_buf(), fresh.to_path_buf(), image.clone(), free_space()?);
+            off_thread("unpack an image", move || unpack(&from, &into, &spec, free_space)).await?;
             std::fs::rename(fresh, part).map_err(cannot)?;
         }
         if let Some(driver) = driver_of(image.format) {
-            convert(&tools.qemu_img, driver, image.virtual_size_bytes, part, fresh, room()?).await?;
+            convert(&tools.qemu_img, driver, image.virtual_size_bytes, part, fresh, free_space()?).await?;
             let into = fresh.to_path_buf();
             let sync = move || File::open(into).and_then(|file| file.sync_all()).map_err(cannot);
-            off_thread("keep an image", sync).await?;
+            off_thread("sync an image", sync).await?;
             std::fs::rename(fresh, part).map_err(cannot)?;
         }
         Ok(())
@@ -153,54 +161,54 @@ impl Images {
         source.fetch(image, part).await?;
         let (file, wanted) = (part.to_path_buf(), image.clone());
         off_thread("verify an image", move || verify(&file, &wanted)).await?;
-        if kept_as_made(image) {
+        if needs_conversion(image) {
             let fresh = path.with_extension("made.part");
-            let made = self.make(image, tools, part, &fresh).await;
+            let made = self.unpack_and_convert(image, tools, part, &fresh).await;
             if made.is_err() {
                 let _may_not_exist = std::fs::remove_file(&fresh);
             }
             made?;
         }
         tools.check_image(part, image).await?;
-        let keep = |error: std::io::Error| failed("cannot keep the image", &error);
+        let keep = |error: std::io::Error| io_error("cannot store the image", &error);
         rename_synced(part, path).map_err(keep)?;
-        let seen = serde_json::to_vec(&Seen::of(path).map_err(keep)?).expect("three numbers have a JSON form");
-        write_whole(&path.with_extension("seen"), &seen).map_err(keep)
+        let stamp = serde_json::to_vec(&FileStamp::of(path).map_err(keep)?).expect("three numbers serialize to JSON");
+        write_atomic(&path.with_extension("seen"), &stamp).map_err(keep)
     }
 }
 
-/// Bytes that an image takes on its way into the cache: its file, and beside it what is made of that, which is mostly about as
-/// large. Where it is larger, unpacking or converting says so if it does not fit.
-pub(crate) fn room_for(image: &ImageRef) -> u64 {
-    if kept_as_made(image) { image.size_bytes.saturating_mul(2) } else { image.size_bytes }
+/// Bytes needed to add an image to the cache: its file, plus the unpacked or converted result, which is usually about
+/// as large. If the result is larger and does not fit, unpacking or converting fails.
+pub(crate) fn space_needed(image: &ImageRef) -> u64 {
+    if needs_conversion(image) { image.size_bytes.saturating_mul(2) } else { image.size_bytes }
 }
 
-/// Whether guests start from something that is made of the image's file, not from the file.
-pub(crate) fn kept_as_made(image: &ImageRef) -> bool {
+/// Whether the image's file must be unpacked or converted before guests can use it.
+pub(crate) fn needs_conversion(image: &ImageRef) -> bool {
     image.packed || driver_of(image.format).is_some()
 }
 
 /// Unpacks an image, with holes for zeros.
-fn unpack(from: &Path, into: &Path, image: &ImageRef, room_bytes: u64) -> Result<(), DriverError> {
-    let cannot = |error: std::io::Error| failed("cannot unpack the image", &error);
+fn unpack(from: &Path, into: &Path, image: &ImageRef, free_bytes: u64) -> Result<(), DriverError> {
+    let cannot = |error: std::io::Error| io_error("cannot unpack the image", &error);
     let (from, fresh) = (File::open(from).map_err(cannot)?, File::create(into).map_err(cannot)?);
     let max_bytes = match image.format {
         ImageFormat::Raw | ImageFormat::Iso => image.virtual_size_bytes,
         ImageFormat::Qcow2 | ImageFormat::Vmdk | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => u64::MAX,
     };
-    match unpack::unpack(&from, &fresh, max_bytes, room_bytes) {
+    match unpack::unpack(&from, &fresh, max_bytes, free_bytes) {
         Ok(_) => fresh.sync_all().map_err(cannot),
         Err(unpack::UnpackError::Io(error)) => Err(cannot(error)),
-        Err(unpack::UnpackError::NoRoom) => {
+        Err(unpack::UnpackError::NoSpace) => {
             Err(DriverError::Refused("cannot unpack the image: no space left on the node's disk".into()))
         }
         Err(error) => Err(DriverError::Refused(error.to_string())),
     }
 }
 
-/// Compares size and hash, and makes the file durable.
+/// Verifies size and hash, and syncs the file.
 fn verify(path: &Path, image: &ImageRef) -> Result<(), DriverError> {
-    let unreadable = |error: std::io::Error| failed("cannot read the fetched image", &error);
+    let unreadable = |error: std::io::Error| io_error("cannot read the fetched image", &error);
     let mut file = std::fs::File::open(path).map_err(unreadable)?;
     let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
     let mut buffer = vec![0; 1 << 20];
@@ -220,7 +228,7 @@ fn verify(path: &Path, image: &ImageRef) -> Result<(), DriverError> {
             image.size_bytes, image.sha256
         )));
     }
-    file.sync_all().map_err(|error| failed("cannot keep the image", &error))
+    file.sync_all().map_err(|error| io_error("cannot store the image", &error))
 }
 
 #[cfg(test)]
@@ -231,17 +239,17 @@ mod tests {
 
     use super::*;
 
-    struct Counted {
+    struct CountingSource {
         content: Vec<u8>,
         fetches: AtomicUsize,
     }
 
     #[async_trait]
-    impl ImageSource for Counted {
+    impl ImageSource for CountingSource {
         async fn fetch(&self, _: &ImageRef, into: &Path) -> Result<(), DriverError> {
             self.fetches.fetch_add(1, Ordering::Relaxed);
             tokio::task::yield_now().await;
-            std::fs::write(into, &self.content).map_err(|error| failed("cannot write", &error))
+            std::fs::write(into, &self.content).map_err(|error| io_error("cannot write", &error))
         }
     }
 
@@ -255,7 +263,7 @@ mod tests {
     async fn one_fetch_serves_all_and_damage_is_fetched_again() {
         let dir = tempfile::tempdir().unwrap();
         let images = Images::open(&Layout::create(dir.path()).unwrap()).unwrap();
-        let source = Counted { content: vec![1; 4096], fetches: AtomicUsize::new(0) };
+        let source = CountingSource { content: vec![1; 4096], fetches: AtomicUsize::new(0) };
         let (image, tools) = (image_of(&source.content), Tools::default());
         let (one, two) = tokio::join!(images.ensure(&image, &source, &tools), images.ensure(&image, &source, &tools));
         assert_eq!((one.clone(), source.fetches.load(Ordering::Relaxed)), (two, 1));
@@ -264,7 +272,7 @@ mod tests {
         assert_eq!((source.fetches.load(Ordering::Relaxed), std::fs::read(one.unwrap()).unwrap()), (2, source.content));
     }
 
-    /// Each kind of file, made of one disk by the ordinary tools.
+    /// Each kind of file, created from one disk with the standard tools.
     const KINDS: [(ImageFormat, bool, &str); 10] = [
         (ImageFormat::Vmdk, false, "qemu-img convert -f raw -O vmdk disk made"),
         (ImageFormat::Vmdk, false, "qemu-img convert -f raw -O vmdk -o subformat=streamOptimized disk made"),
@@ -302,8 +310,10 @@ mod tests {
         assert!(names().is_empty());
         for (format, packed, script) in KINDS {
             run(script);
-            let source =
-                Counted { content: std::fs::read(dir.path().join("made")).unwrap(), fetches: AtomicUsize::new(0) };
+            let source = CountingSource {
+                content: std::fs::read(dir.path().join("made")).unwrap(),
+                fetches: AtomicUsize::new(0),
+            };
             let image = ImageRef { format, packed, virtual_size_bytes: disk.len() as u64, ..image_of(&source.content) };
             let (one, two) =
                 tokio::join!(images.ensure(&image, &source, &tools), images.ensure(&image, &source, &tools));
@@ -322,7 +332,7 @@ mod tests {
         let (from, into) = (dir.path().join("made"), dir.path().join("made.qcow2"));
         let full = convert(&tools.qemu_img, "vdi", disk.len() as u64, &from, &into, 300_000).await;
         assert!(matches!(&full, Err(DriverError::Refused(text)) if text.contains("no space left")), "{full:?}");
-        let source = Counted { content: vec![1; 4096], fetches: AtomicUsize::new(0) };
+        let source = CountingSource { content: vec![1; 4096], fetches: AtomicUsize::new(0) };
         let no_vmdk = ImageRef { format: ImageFormat::Vmdk, ..image_of(&source.content) };
         let refused = images.ensure(&no_vmdk, &source, &tools).await;
         assert!(matches!(&refused, Err(DriverError::Refused(text)) if text.contains("cannot convert")), "{refused:?}");
@@ -330,12 +340,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wrong_image_is_refused_with_the_reason_and_not_kept() {
+    async fn invalid_image_is_rejected_and_not_cached() {
         let dir = tempfile::tempdir().unwrap();
         let images = Images::open(&Layout::create(dir.path()).unwrap()).unwrap();
         let tools = Tools::default();
         let refused = async |content: &[u8], image: &ImageRef| {
-            let source = Counted { content: content.to_vec(), fetches: AtomicUsize::new(0) };
+            let source = CountingSource { content: content.to_vec(), fetches: AtomicUsize::new(0) };
             match images.ensure(image, &source, &tools).await {
                 Err(DriverError::Refused(text)) => text,
                 other => panic!("{other:?}"),

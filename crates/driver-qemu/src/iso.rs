@@ -1,10 +1,11 @@
 //! A writer of small ISO 9660 images with Rock Ridge names: the config drive.
 //!
-//! The whole image is built in memory: volume descriptor, path tables, directories, files, each in sectors of 2048
-//! bytes. Plain ISO names are numbers (nobody looks at them); the real names, in lower case and of any length that a
-//! directory record holds, are Rock Ridge `NM` entries, which Linux and the BSDs read.
+//! The whole image is built in memory: volume descriptor, path tables, directories and files, each in sectors of 2048
+//! bytes. Plain ISO names are numbers, since no reader uses them; the real names, in lower case and of any length that
+//! a directory record holds, are Rock Ridge `NM` entries, which Linux and the BSDs read.
 //!
-//! Absent: Joliet, boot records, dates other than the epoch (equal content gives equal bytes), files above 4 GiB.
+//! Not supported: Joliet, boot records, dates other than the epoch (so equal content yields equal bytes), files above 4
+//! GiB.
 
 use std::collections::BTreeMap;
 
@@ -22,13 +23,13 @@ struct Directory<'a> {
 /// An image labelled `label` with these files: path (components of at most 100 bytes, joined by `/`) and content.
 pub(crate) fn build(label: &str, files: &[(&str, &[u8])]) -> Vec<u8> {
     let tree = tree(files);
-    // Every directory fits one sector: a dozen records of about 100 bytes. `extents` is where each one lies.
+    // Every directory fits in one sector: a dozen records of about 100 bytes. `extent_of` returns that sector.
     let extent_of = |index: usize| FIRST_FREE + u32::try_from(index).expect("a handful of directories");
     let mut at = extent_of(tree.len());
-    let mut places = BTreeMap::new();
+    let mut extents = BTreeMap::new();
     for (index, directory) in tree.iter().enumerate() {
         for (name, content) in &directory.files {
-            places.insert((index, *name), at);
+            extents.insert((index, *name), at);
             at += sectors(content.len());
         }
     }
@@ -50,9 +51,9 @@ pub(crate) fn build(label: &str, files: &[(&str, &[u8])]) -> Vec<u8> {
             bytes.extend(record(&plain_name('D', number), extent_of(*child), SECTOR, true, &named(name, true)));
         }
         for (number, (name, content)) in directory.files.iter().enumerate() {
-            let place = places[&(index, *name)];
-            bytes.extend(record(&plain_name('F', number), place, content.len(), false, &named(name, false)));
-            put(&mut image, place, content);
+            let extent = extents[&(index, *name)];
+            bytes.extend(record(&plain_name('F', number), extent, content.len(), false, &named(name, false)));
+            put(&mut image, extent, content);
         }
         assert!(bytes.len() <= SECTOR, "a config drive has few files to a directory");
         put(&mut image, extent_of(index), &bytes);
@@ -90,7 +91,7 @@ fn put(image: &mut [u8], sector: u32, bytes: &[u8]) {
     image[start..start + bytes.len()].copy_from_slice(bytes);
 }
 
-/// A number in both byte orders, as ISO 9660 has it.
+/// A number in both byte orders, as ISO 9660 requires.
 fn both32(value: u32) -> [u8; 8] {
     let mut out = [0; 8];
     out[..4].copy_from_slice(&value.to_le_bytes());
@@ -139,7 +140,7 @@ fn susp_start(root: bool) -> Vec<u8> {
     }
 }
 
-/// Mode, links and owner: readable by root alone, for user data holds secrets.
+/// Mode, links and owner: readable only by root, because user data holds secrets.
 fn px(directory: bool) -> Vec<u8> {
     let (mode, links) = if directory { (0o040_500, 2) } else { (0o100_400, 1) };
     [&b"PX\x24\x01"[..], &both32(mode), &both32(links), &both32(0), &both32(0)].concat()
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_in_is_found_under_its_own_name() {
+    fn files_are_found_under_their_rock_ridge_names() {
         let large = vec![7; 5000];
         let mut files: Vec<(&str, &[u8])> = vec![
             ("openstack/latest/meta_data.json", b"{\"uuid\":\"x\"}"),

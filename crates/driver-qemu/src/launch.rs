@@ -1,9 +1,9 @@
 //! Starting a confined process that outlives the agent.
 //!
-//! The child enters its control groups, leaves the agent's session, drops its user and every way to gain another, and
-//! only then becomes QEMU; all that by small programs of the base system, one exec after the other in one process, so
-//! no code of ours runs between fork and exec. Descriptors are handed over by number ([`crate::argv::fd`]); every
-//! other descriptor of the agent is closed on exec.
+//! The child enters its cgroups, leaves the agent's session, drops its user and all ways to gain privileges, and only
+//! then execs QEMU. Small base-system programs do this in a chain of execs in one process, so none of our code runs
+//! between fork and exec. Descriptors are passed by number ([`crate::argv::fd`]); every other descriptor of the agent
+//! is closed on exec.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -16,8 +16,8 @@ use command_fds::{CommandFdExt, FdMapping};
 use crate::accel::Accel;
 use crate::process::Process;
 
-/// Enters the groups named before `--`, then becomes what is named after it. No core dumps: they hold guests' memory. When the
-/// host runs out of memory, the kernel spares the agent and not what it starts.
+/// Enters the cgroups named before `--`, then execs the command after it. No core dumps: they contain guest memory. The
+/// agent's protection from the OOM killer is not inherited.
 const ENTER: &str = r#"ulimit -c 0
 read -r score < /proc/self/oom_score_adj; [ "$score" -ge 0 ] || echo 0 > /proc/self/oom_score_adj
 while [ "$1" != -- ]; do echo $$ > "$1" || exit 1; shift; done; shift; exec "$@""#;
@@ -27,13 +27,13 @@ pub(crate) struct Launch<'a> {
     pub(crate) argv: Vec<String>,
     /// The descriptors that the child inherits, with their numbers.
     pub(crate) descriptors: Vec<(OwnedFd, i32)>,
-    /// Where what it says of itself goes.
+    /// The destination of its stdout and stderr.
     pub(crate) log: OwnedFd,
     pub(crate) groups: Vec<PathBuf>,
-    /// The user that it becomes; `None`: it stays the agent's, who is not root.
+    /// The uid to switch to; `None`: it keeps the uid of the agent, which is not root.
     pub(crate) user: Option<u32>,
     pub(crate) accel: Accel,
-    /// Lets everything else on the node go first.
+    /// Run at the lowest CPU priority.
     pub(crate) background: bool,
 }
 
@@ -51,7 +51,7 @@ impl Launch<'_> {
         command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("LC_ALL", "C").current_dir("/");
         let mappings = self.descriptors.into_iter().map(|(parent_fd, child_fd)| FdMapping { parent_fd, child_fd });
         command.fd_mappings(mappings.collect()).map_err(|_| std::io::Error::other("two descriptors for one number"))?;
-        // The child is not reaped before its pidfd is open, so the number is still its own.
+        // The child is not reaped before its pidfd is open, so the pid cannot be reused.
         Process::open(command.spawn()?.id())
     }
 }

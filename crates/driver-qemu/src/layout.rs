@@ -1,4 +1,4 @@
-//! The files of the state directory, and how they are written so that a crash leaves either the old or the new version.
+//! The files of the state directory, written so that a crash leaves either the old or the new version.
 //!
 //! ```text
 //! images/<sha256>            an image, verified; <sha256>.seen says what it looked like then; <sha256>.part is a fetch
@@ -37,15 +37,15 @@ use driver::{DriverError, GuestId, ImageRef, Volume, VolumeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::elsewhere::Elsewhere;
-use crate::images::kept_as_made;
-use crate::lend::Lent;
+use crate::images::needs_conversion;
+use crate::lend::ExportRecord;
+use crate::remote_volume::RemoteVolume;
 
 const LIMITS: &str = "limits.json";
-/// By this name earlier releases knew pools only.
-const ELSEWHERE: &str = "pool.json";
-const LOAN: &str = "loan.json";
-const SEALED: &str = "encrypted";
+/// The name dates from releases that supported only pools.
+const REMOTE_RECORD: &str = "pool.json";
+const EXPORT_RECORD: &str = "loan.json";
+const ENCRYPTED: &str = "encrypted";
 const READ_ONLY: &str = "read-only";
 
 /// The driver's directory.
@@ -64,7 +64,7 @@ impl Layout {
         private(&layout.root)?;
         Ok(layout)
     }
-    /// One that may be there, to be looked at.
+    /// The layout of a directory that may exist, without creating anything.
     pub(crate) fn at(root: &Path) -> std::io::Result<Layout> {
         Ok(Layout { root: std::path::absolute(root)? })
     }
@@ -79,7 +79,7 @@ impl Layout {
     }
     /// The disk on which guests of this image are based.
     pub(crate) fn base(&self, image: &ImageRef) -> PathBuf {
-        if kept_as_made(image) {
+        if needs_conversion(image) {
             self.images().join(format!("{}-disk", image.sha256))
         } else {
             self.image(&image.sha256)
@@ -106,82 +106,85 @@ impl Layout {
     pub(crate) fn volume_limits(&self, id: VolumeId) -> Result<BTreeMap<String, u64>, DriverError> {
         Ok(read(&self.volume(id).join(LIMITS))?.unwrap_or_default())
     }
-    /// The same directory, for the process that serves a volume to other nodes.
-    pub(crate) fn lender(&self, id: VolumeId) -> GuestDir {
+    /// The same directory, as used by the process that exports a volume to other nodes.
+    pub(crate) fn exporter_dir(&self, id: VolumeId) -> GuestDir {
         GuestDir { path: self.volume(id) }
     }
-    /// By what a volume of this node is lent, if it is.
-    pub(crate) fn lent(&self, id: VolumeId) -> Result<Option<Lent>, DriverError> {
-        read(&self.volume(id).join(LOAN))
+    /// The export record of a local volume, if it is exported.
+    pub(crate) fn export_record(&self, id: VolumeId) -> Result<Option<ExportRecord>, DriverError> {
+        read(&self.volume(id).join(EXPORT_RECORD))
     }
-    pub(crate) fn keep_lent(&self, id: VolumeId, lent: &Lent) -> Result<(), DriverError> {
-        write(&self.volume(id).join(LOAN), lent).map_err(|error| failed("cannot note that a volume is lent", &error))
+    pub(crate) fn write_export_record(&self, id: VolumeId, record: &ExportRecord) -> Result<(), DriverError> {
+        write(&self.volume(id).join(EXPORT_RECORD), record)
+            .map_err(|error| io_error("cannot record the export of a volume", &error))
     }
-    pub(crate) fn forget_lent(&self, id: VolumeId) -> Result<(), DriverError> {
-        match std::fs::remove_file(self.volume(id).join(LOAN)) {
+    pub(crate) fn remove_export_record(&self, id: VolumeId) -> Result<(), DriverError> {
+        match std::fs::remove_file(self.volume(id).join(EXPORT_RECORD)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(failed("cannot note that a volume is not lent any more", &error))
+                Err(io_error("cannot remove the export record of a volume", &error))
             }
             Ok(()) | Err(_) => Ok(()),
         }
     }
-    /// By what a guest has a volume whose data is elsewhere; nothing if there is none with this id.
-    pub(crate) fn elsewhere(&self, id: VolumeId) -> Result<Option<Elsewhere>, DriverError> {
-        read(&self.volume(id).join(ELSEWHERE))
+    /// The attachment of a remote volume; `None` if there is none with this id.
+    pub(crate) fn remote_volume(&self, id: VolumeId) -> Result<Option<RemoteVolume>, DriverError> {
+        read(&self.volume(id).join(REMOTE_RECORD))
     }
-    /// Notes that a guest has a volume whose data is elsewhere.
-    pub(crate) fn keep_elsewhere(&self, volume: &Volume) -> Result<(), DriverError> {
-        let Some(by) = Elsewhere::of(volume) else { return Ok(()) };
-        if self.elsewhere(volume.id).is_ok_and(|kept| kept.as_ref() == Some(&by)) {
+    /// Records the attachment of a remote volume.
+    pub(crate) fn write_remote_volume(&self, volume: &Volume) -> Result<(), DriverError> {
+        let Some(remote) = RemoteVolume::of(volume) else { return Ok(()) };
+        if self.remote_volume(volume.id).is_ok_and(|stored| stored.as_ref() == Some(&remote)) {
             return Ok(());
         }
-        let kept = std::fs::create_dir_all(self.volume(volume.id));
-        let kept = kept.and_then(|()| write(&self.volume(volume.id).join(ELSEWHERE), &by));
-        kept.map_err(|error| failed("cannot note where a volume is", &error))
+        let stored = std::fs::create_dir_all(self.volume(volume.id));
+        let stored = stored.and_then(|()| write(&self.volume(volume.id).join(REMOTE_RECORD), &remote));
+        stored.map_err(|error| io_error("cannot record the location of a volume", &error))
     }
-    /// No guest here has a volume any more. Of one whose data is here nothing changes.
-    pub(crate) fn forget_elsewhere(&self, id: VolumeId) -> Result<(), DriverError> {
-        if self.elsewhere(id).is_ok_and(|kept| kept.is_none()) {
+    /// Removes the record of a remote volume that no local guest uses any more. Does not affect a local volume.
+    pub(crate) fn remove_remote_volume(&self, id: VolumeId) -> Result<(), DriverError> {
+        if self.remote_volume(id).is_ok_and(|stored| stored.is_none()) {
             return Ok(());
         }
         let gone = match self.volume_disk(id).exists() {
-            // It has come here since.
-            true => std::fs::remove_file(self.volume(id).join(ELSEWHERE)),
+            // Its data has since migrated to this node.
+            true => std::fs::remove_file(self.volume(id).join(REMOTE_RECORD)),
             false => std::fs::remove_dir_all(self.volume(id)),
         };
-        gone.map_err(|error| failed("cannot forget a volume", &error))
+        gone.map_err(|error| io_error("cannot remove the record of a volume", &error))
     }
     /// Whether a volume is encrypted.
-    pub(crate) fn is_sealed(&self, id: VolumeId) -> bool {
-        self.volume(id).join(SEALED).exists()
+    pub(crate) fn is_encrypted(&self, id: VolumeId) -> bool {
+        self.volume(id).join(ENCRYPTED).exists()
     }
-    /// Whether its guest can only read a volume.
+    /// Whether a volume is read-only for its guest.
     pub(crate) fn is_read_only(&self, id: VolumeId) -> bool {
         self.volume(id).join(READ_ONLY).exists()
     }
-    /// Keeps the limits of a volume that is there, and whether it is encrypted and read-only.
-    pub(crate) fn keep_volume_limits(&self, volume: &Volume) -> Result<(), DriverError> {
+    /// Stores an existing volume's limits, and whether it is encrypted and read-only.
+    pub(crate) fn write_volume_limits(&self, volume: &Volume) -> Result<(), DriverError> {
         let dir = self.volume(volume.id);
-        for (name, is_so) in [(SEALED, volume.encryption.is_some()), (READ_ONLY, volume.is_read_only)] {
+        for (name, is_so) in [(ENCRYPTED, volume.encryption.is_some()), (READ_ONLY, volume.is_read_only)] {
             let mark = dir.join(name);
             let noted = match (is_so, mark.exists()) {
-                (true, false) => write_whole(&mark, &[]),
+                (true, false) => write_atomic(&mark, &[]),
                 (false, true) => std::fs::remove_file(&mark),
                 (true, true) | (false, false) => Ok(()),
             };
-            noted.map_err(|error| failed(&format!("cannot note whether a volume is {name}"), &error))?;
+            noted.map_err(|error| io_error(&format!("cannot record whether a volume is {name}"), &error))?;
         }
-        if self.volume_limits(volume.id).is_ok_and(|kept| kept == volume.limits) {
+        if self.volume_limits(volume.id).is_ok_and(|stored| stored == volume.limits) {
             return Ok(());
         }
-        let kept = write(&dir.join(LIMITS), &volume.limits);
-        kept.map_err(|error| failed("cannot keep the limits of a volume", &error))
+        let stored = write(&dir.join(LIMITS), &volume.limits);
+        stored.map_err(|error| io_error("cannot store the limits of a volume", &error))
     }
-    /// Whether the disk that a guest boots from is there.
+    /// Whether a guest's boot disk exists.
     pub(crate) fn has_disk(&self, id: GuestId) -> bool {
         let guest = self.guest(id);
         let root = || guest.record().ok().flatten()?.root?.parse().ok();
-        let has = |volume| self.volume_disk(volume).exists() || self.elsewhere(volume).is_ok_and(|kept| kept.is_some());
+        let has = |volume| {
+            self.volume_disk(volume).exists() || self.remote_volume(volume).is_ok_and(|stored| stored.is_some())
+        };
         guest.disk().exists() || root().is_some_and(has)
     }
     /// Where earlier releases tested KVM; laid out like guests, but not belonging to any.
@@ -195,7 +198,7 @@ impl Layout {
         self.root.join("kvm.json")
     }
 
-    /// The guests of which something lies here.
+    /// The guests that have a directory here.
     pub(crate) fn all_guests(&self) -> std::io::Result<Vec<GuestId>> {
         ids_in(&self.guests())
     }
@@ -238,7 +241,7 @@ impl GuestDir {
     pub(crate) fn disk(&self) -> PathBuf {
         self.join("disk.qcow2")
     }
-    pub(crate) fn earlier_disk(&self) -> PathBuf {
+    pub(crate) fn pre_resize_disk(&self) -> PathBuf {
         self.join("earlier.qcow2")
     }
     pub(crate) fn rescue_disk(&self) -> PathBuf {
@@ -257,16 +260,16 @@ impl GuestDir {
         self.join("lock")
     }
 
-    /// The record of the guest; `None` if there is none, so that no port of it was ever plugged.
+    /// The guest's record; `None` if there is none, in which case none of its ports was ever plugged.
     pub(crate) fn record(&self) -> Result<Option<GuestRecord>, DriverError> {
         read(&self.join("guest.json"))
     }
 
     pub(crate) fn write_record(&self, record: &GuestRecord) -> Result<(), DriverError> {
-        write(&self.join("guest.json"), record).map_err(|error| failed("cannot record the guest", &error))
+        write(&self.join("guest.json"), record).map_err(|error| io_error("cannot record the guest", &error))
     }
 
-    /// Removes everything, the record last: until then the guest can still be taken away.
+    /// Removes everything, the record last, so that an interrupted removal can be retried.
     pub(crate) fn remove(&self) -> std::io::Result<()> {
         let entries = match std::fs::read_dir(&self.path) {
             Ok(entries) => entries,
@@ -288,15 +291,15 @@ impl GuestDir {
 /// Everything that is needed to remove a guest, even by an agent that has not created it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GuestRecord {
-    /// Of this record's form.
+    /// The version of this record's format.
     pub(crate) version: u32,
-    /// For people who read the directory.
+    /// For operators reading the directory.
     pub(crate) name: String,
     /// The user of its process, which no other guest has.
     pub(crate) uid: u32,
-    /// The image under its disk.
+    /// The base image of its disk.
     pub(crate) image: String,
-    /// The volume that it boots from, if it has no disk of its own.
+    /// Its boot volume, if it has no local disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) root: Option<String>,
     /// Its ports.
@@ -308,40 +311,40 @@ pub(crate) struct GuestRecord {
 pub(crate) struct PortRecord {
     pub(crate) network: String,
     pub(crate) port: String,
-    /// The hardware address of its card; empty: it was written by an earlier release.
+    /// The MAC address of its NIC; empty in records of an earlier release.
     #[serde(default)]
     pub(crate) mac: String,
     #[serde(default)]
     pub(crate) mtu: u16,
-    /// How QEMU calls it.
+    /// The QEMU device model of its NIC.
     #[serde(default)]
     pub(crate) device: String,
 }
 
-/// Makes `path` readable by its owner alone: guests' disks and user data lie below it.
+/// Makes `path` readable only by its owner: it contains guests' disks and user data.
 pub(crate) fn private(path: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))
 }
 
-/// What a JSON file says; nothing if it is not there.
+/// Reads a JSON file; `None` if it does not exist.
 pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DriverError> {
     match std::fs::read(path) {
         Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
             .map_err(|error| DriverError::Failed(format!("{} is damaged: {error}", path.display()))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed(&format!("cannot read {}", path.display()), &error)),
+        Err(error) => Err(io_error(&format!("cannot read {}", path.display()), &error)),
     }
 }
 
-/// Writes a JSON file as [`write_whole`] does.
-pub(crate) fn write<T: Serialize>(path: &Path, what: &T) -> std::io::Result<()> {
-    write_whole(path, &serde_json::to_vec(what).expect("plain texts and numbers have a JSON form"))
+/// Writes a JSON file as [`write_atomic`] does.
+pub(crate) fn write<T: Serialize>(path: &Path, value: &T) -> std::io::Result<()> {
+    write_atomic(path, &serde_json::to_vec(value).expect("strings and numbers serialize to JSON"))
 }
 
 /// Writes a file so that after a crash it holds its old content or the new one.
-pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
+pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let fresh = path.with_extension("new");
     let mut file = File::create(&fresh)?;
     file.write_all(bytes)?;
@@ -349,13 +352,13 @@ pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     rename_synced(&fresh, path)
 }
 
-/// Removes a file durably, if it is there.
-pub(crate) fn forget(path: &Path) -> Result<(), DriverError> {
+/// Removes a file durably, if it exists.
+pub(crate) fn remove_synced(path: &Path) -> Result<(), DriverError> {
     let removed = match std::fs::remove_file(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         removed => removed.and_then(|()| path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())),
     };
-    removed.map_err(|error| failed(&format!("cannot remove {}", path.display()), &error))
+    removed.map_err(|error| io_error(&format!("cannot remove {}", path.display()), &error))
 }
 
 /// Renames within one directory, durably.
@@ -367,12 +370,12 @@ pub(crate) fn rename_synced(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// An error of the operating system as the driver's: a full disk is no reason to try again here.
-pub(crate) fn failed(what: &str, error: &std::io::Error) -> DriverError {
+/// Converts an OS error to a driver error. A full disk is not retryable on this node.
+pub(crate) fn io_error(context: &str, error: &std::io::Error) -> DriverError {
     if matches!(error.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded) {
-        return DriverError::Refused(format!("{what}: no space left on the node's disk"));
+        return DriverError::Refused(format!("{context}: no space left on the node's disk"));
     }
-    DriverError::Failed(format!("{what}: {error}"))
+    DriverError::Failed(format!("{context}: {error}"))
 }
 
 /// Runs `work`, which blocks, on a thread of its own.
@@ -384,7 +387,7 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     std::thread::Builder::new()
         .name(name.to_owned())
         .spawn(move || drop(done.send(work())))
-        .map_err(|error| failed("cannot start a thread", &error))?;
+        .map_err(|error| io_error("cannot start a thread", &error))?;
     answer.await.unwrap_or_else(|_| Err(DriverError::Failed(format!("the thread that should {name} has panicked"))))
 }
 
@@ -393,7 +396,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guest_can_be_taken_away_until_its_record_is_gone() {
+    fn guest_removal_is_idempotent() {
         let dir = tempfile::tempdir().unwrap();
         let layout = Layout::create(dir.path()).unwrap();
         let spec = crate::tests_support::spec();
@@ -414,7 +417,7 @@ mod tests {
     fn a_full_disk_is_named_and_not_tried_again() {
         let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
         assert_eq!(
-            failed("cannot copy", &full),
+            io_error("cannot copy", &full),
             DriverError::Refused("cannot copy: no space left on the node's disk".into())
         );
     }

@@ -1,12 +1,12 @@
-//! Volumes on this node's disk that guests of other nodes have.
+//! NBD export of this node's local volumes to guests on other nodes.
 //!
-//! A QEMU without a machine has such a volume open, as a guest would, and serves it by NBD: encrypted, and only to whoever knows the key of
-//! the loan. Its process outlives the agent, like those of guests, and has a user of its own. The same commands copy the volume and make it
-//! larger.
+//! A QEMU without a machine opens the volume, as a guest would, and serves it over NBD with TLS, using the export key
+//! as PSK. Like a guest's process, it outlives the agent and has its own user. The same QMP commands copy and extend
+//! the volume.
 //!
-//! `loan.json` is there from before the process is started until after it has ended. So an agent that starts, also after a boot of the
-//! machine, goes on to lend what was lent, at the same port: the guest elsewhere waits meanwhile. To end the process is the fence: whatever
-//! becomes of the other node, it writes nothing more.
+//! `loan.json` exists from before the process starts until after it has ended. So a starting agent, even after a host
+//! boot, resumes each export at the same port, while the remote guest waits. Ending the process is the fence: the other
+//! node cannot write any more, regardless of its state.
 
 use std::fs::File;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
@@ -14,164 +14,179 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use driver::{DriverError, GuestId, Loan, Run, VolumeId};
+use driver::{DriverError, GuestId, Run, VolumeExport, VolumeId};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::accel::Accel;
 use crate::cgroup::Limits;
-use crate::disk::missing;
-use crate::drive::{Drive, LENT_AS};
+use crate::disk::spawn_error;
+use crate::drive::{Drive, EXPORT_NAME};
 use crate::guests::Guests;
 use crate::launch::Launch;
-use crate::layout::failed;
+use crate::layout::io_error;
 use crate::monitor;
-use crate::plug::{Opened, Terms, unsure};
+use crate::plug::{AttachOptions, VolumeData, qmp_error};
 use crate::process::{self, Process};
-use crate::running::{COMMAND, Phase, Running};
+use crate::running::{COMMAND_TIMEOUT, Phase, Running};
 use crate::start::log_pipe;
 use crate::tls;
 
-/// The users of these processes: neither accounts nor guests have such numbers.
+/// The uids of these processes: no account or guest uses this range.
 const USERS_FIRST: u32 = 2_100_000_000;
 const USERS: u64 = 40_000_000;
-/// MiB for what is being read and written.
+/// MiB for I/O buffers.
 const MEMORY_MIB: u64 = 256;
-/// How soon a volume is served again after that has failed.
-const REST_MIN: Duration = Duration::from_millis(200);
-const REST_MAX: Duration = Duration::from_secs(30);
-/// Where the process finds what it inherits: the lock, both ends of its log, its monitor.
+/// The backoff before a failed export is retried.
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The descriptors that the process inherits: the lock, its log pipe, its monitor.
 const LOCK: i32 = 3;
 const LOG_HOLD: i32 = 4;
 const MONITOR: i32 = 5;
-/// How QEMU calls what it serves.
+/// The QEMU id of the export.
 const EXPORT: &str = "volume";
 const LISTENER: &str = "listener";
 const CREDENTIALS: &str = "loan";
-/// Where volumes are served: from the port that NBD has by its standard on. The first that is free is taken.
+/// The ports for exports, starting at the standard NBD port. The first free one is used.
 const PORTS: std::ops::Range<u16> = 10809..14809;
 
-/// By what a volume is lent.
+/// The stored details of a volume's export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lent {
-    /// The number of the attachment.
+pub(crate) struct ExportRecord {
+    /// The attachment epoch.
     pub(crate) turn: u64,
     pub(crate) key: String,
-    /// The node of the guest.
+    /// The guest's node.
     pub(crate) node: String,
     pub(crate) port: u16,
 }
 
 impl Guests {
-    pub(crate) async fn lend(self: &Arc<Self>, volume: VolumeId, loan: &Loan) -> Result<(), DriverError> {
-        let _alone = self.lending.lock().await;
-        let had = self.layout.lent(volume)?;
-        if had.as_ref().is_some_and(|had| had.turn > loan.turn) {
-            let taken = || DriverError::Refused(format!("another server has got the volume {volume} meanwhile"));
-            return if loan.key.is_some() { Err(taken()) } else { Ok(()) };
+    pub(crate) async fn set_nbd_export(
+        self: &Arc<Self>,
+        volume: VolumeId,
+        export: &VolumeExport,
+    ) -> Result<(), DriverError> {
+        let _alone = self.export_lock.lock().await;
+        let previous = self.layout.export_record(volume)?;
+        if previous.as_ref().is_some_and(|previous| previous.turn > export.attachment_epoch) {
+            let taken =
+                || DriverError::Refused(format!("the volume {volume} has since been attached to another server"));
+            return if export.key.is_some() { Err(taken()) } else { Ok(()) };
         }
-        let Some(key) = &loan.key else {
-            return if had.is_some() { self.end_loan(volume).await } else { Ok(()) };
+        let Some(key) = &export.key else {
+            return if previous.is_some() { self.end_export(volume).await } else { Ok(()) };
         };
-        let lent = match had {
-            Some(had) if had.key == *key => had,
+        let record = match previous {
+            Some(previous) if previous.key == *key => previous,
             Some(_) | None => {
-                self.end_loan(volume).await?;
+                self.end_export(volume).await?;
                 self.check_file(volume).await?;
                 let port = free_port()?;
-                let lent = Lent { turn: loan.turn, key: key.clone(), node: loan.node.clone(), port };
-                self.layout.keep_lent(volume, &lent)?;
-                lent
+                let record =
+                    ExportRecord { turn: export.attachment_epoch, key: key.clone(), node: export.node.clone(), port };
+                self.layout.write_export_record(volume, &record)?;
+                record
             }
         };
-        let served = self.serve(volume, &lent).await;
+        let served = self.serve(volume, &record).await;
         match served {
-            Ok(_) => self.tend(volume),
-            Err(_) => self.end_loan(volume).await?,
+            Ok(_) => self.supervise_export(volume),
+            Err(_) => self.end_export(volume).await?,
         }
         served.map(drop)
     }
 
-    pub(crate) fn lent_at(&self, volume: VolumeId) -> Result<u16, DriverError> {
-        let lent = self.layout.lent(volume)?;
-        lent.map(|lent| lent.port).ok_or_else(|| DriverError::Failed(format!("the volume {volume} is not lent")))
+    pub(crate) fn export_port(&self, volume: VolumeId) -> Result<u16, DriverError> {
+        let record = self.layout.export_record(volume)?;
+        record
+            .map(|record| record.port)
+            .ok_or_else(|| DriverError::Failed(format!("the volume {volume} is not exported")))
     }
 
-    /// Takes back a volume that an attachment with an earlier number, or with this one, had on another node.
-    pub(crate) async fn reclaim(self: &Arc<Self>, volume: VolumeId, turn: u64) -> Result<(), DriverError> {
-        if self.layout.lent(volume)?.is_none() {
+    /// Ends the export of a volume to another node, if its attachment epoch is this one or lower.
+    pub(crate) async fn reclaim(self: &Arc<Self>, volume: VolumeId, attachment_epoch: u64) -> Result<(), DriverError> {
+        if self.layout.export_record(volume)?.is_none() {
             return Ok(());
         }
-        self.lend(volume, &Loan { turn, key: None, node: String::new() }).await?;
-        match self.layout.lent(volume)? {
+        self.set_nbd_export(volume, &VolumeExport { attachment_epoch, key: None, node: String::new() }).await?;
+        match self.layout.export_record(volume)? {
             None => Ok(()),
-            Some(lent) => Err(DriverError::Refused(format!("a server on {} has got the volume {volume}", lent.node))),
+            Some(record) => {
+                Err(DriverError::Refused(format!("the volume {volume} is attached to a server on {}", record.node)))
+            }
         }
     }
 
-    /// The process that serves a volume, if it is lent.
-    pub(crate) async fn lender(self: &Arc<Self>, volume: VolumeId) -> Result<Option<Arc<Running>>, DriverError> {
-        let _alone = self.lending.lock().await;
-        match self.layout.lent(volume)? {
-            Some(lent) => self.serve(volume, &lent).await.map(Some),
+    /// The process that serves a volume, if it is exported.
+    pub(crate) async fn exporter(self: &Arc<Self>, volume: VolumeId) -> Result<Option<Arc<Running>>, DriverError> {
+        let _alone = self.export_lock.lock().await;
+        match self.layout.export_record(volume)? {
+            Some(record) => self.serve(volume, &record).await.map(Some),
             None => Ok(None),
         }
     }
 
-    /// Makes a volume that is lent larger. Its guest's QEMU finds that when it connects again.
-    pub(crate) async fn grow_lent(&self, lender: &Running, volume: VolumeId, bytes: u64) -> Result<(), DriverError> {
+    /// Extends an exported volume. The guest's QEMU sees the new size when it reconnects.
+    pub(crate) async fn grow_exported(
+        &self,
+        exporter: &Running,
+        volume: VolumeId,
+        bytes: u64,
+    ) -> Result<(), DriverError> {
         let drive = Drive(volume);
-        let (_, now) = lender.size(drive).await?;
+        let (_, now) = exporter.size(drive).await?;
         if now < bytes {
-            let cannot = |error| unsure("cannot make the volume larger", error);
-            let _may_not_be_there = lender.tell("block-export-del", json!({"id": EXPORT, "mode": "hard"})).await;
-            while lender
-                .tell("query-block-exports", json!({}))
+            let cannot = |error| qmp_error("cannot extend the volume", error);
+            let _may_not_be_there = exporter.execute("block-export-del", json!({"id": EXPORT, "mode": "hard"})).await;
+            while exporter
+                .execute("query-block-exports", json!({}))
                 .await
                 .map_err(cannot)?
                 .as_array()
                 .is_some_and(|all| !all.is_empty())
             {
-                self.world.sleep(REST_MIN / 10).await;
+                self.world.sleep(BACKOFF_MIN / 10).await;
             }
-            // Killed before the volume is served again, the next agent starts another process.
-            let grown = lender.resize(drive, bytes).await;
-            self.export_lent(lender, volume).await?;
+            // If the agent is killed before the volume is served again, the next agent starts another process.
+            let grown = exporter.resize(drive, bytes).await;
+            self.add_block_export(exporter, volume).await?;
             grown?;
         }
         Ok(())
     }
 
-    /// Ends the processes that serve volumes. What is lent stays so: the next agent serves it again.
-    pub(crate) async fn stop_lending(self: &Arc<Self>) -> Result<(), DriverError> {
-        for volume in self.layout.all_volumes().map_err(|error| failed("cannot list the volumes", &error))? {
-            if self.layout.lent(volume)?.is_some() {
-                let _alone = self.lending.lock().await;
+    /// Ends the export processes. The export records remain, so the next agent serves the volumes again.
+    pub(crate) async fn stop_exports(self: &Arc<Self>) -> Result<(), DriverError> {
+        for volume in self.layout.all_volumes().map_err(|error| io_error("cannot list the volumes", &error))? {
+            if self.layout.export_record(volume)?.is_some() {
+                let _alone = self.export_lock.lock().await;
                 self.stop_serving(volume).await?;
             }
         }
         Ok(())
     }
 
-    /// Goes on to lend what was lent.
-    pub(crate) fn lend_again(self: &Arc<Self>) {
+    /// Resumes all recorded exports.
+    pub(crate) fn resume_exports(self: &Arc<Self>) {
         for volume in self.layout.all_volumes().unwrap_or_default() {
-            if !matches!(self.layout.lent(volume), Ok(None)) {
-                self.tend(volume);
+            if !matches!(self.layout.export_record(volume), Ok(None)) {
+                self.supervise_export(volume);
             }
         }
     }
 
-    /// Serves the volume for as long as it is lent, whatever happens to the process.
-    fn tend(self: &Arc<Self>, volume: VolumeId) {
-        if self.tended.lock().insert(volume) {
-            self.world.spawn("lent volume", tend(Arc::downgrade(self), volume));
+    /// Serves the volume as long as it is exported, restarting the process if needed.
+    fn supervise_export(self: &Arc<Self>, volume: VolumeId) {
+        if self.supervised_exports.lock().insert(volume) {
+            self.world.spawn("exported volume", supervise_export(Arc::downgrade(self), volume));
         }
     }
 
-    async fn end_loan(self: &Arc<Self>, volume: VolumeId) -> Result<(), DriverError> {
+    async fn end_export(self: &Arc<Self>, volume: VolumeId) -> Result<(), DriverError> {
         self.stop_serving(volume).await?;
-        self.layout.forget_lent(volume)
+        self.layout.remove_export_record(volume)
     }
 
     async fn stop_serving(self: &Arc<Self>, volume: VolumeId) -> Result<(), DriverError> {
@@ -181,23 +196,23 @@ impl Guests {
         self.remove_groups(as_guest(volume)).await
     }
 
-    /// The process that has the volume open for others, if there is one.
+    /// The running export process of the volume, if any.
     async fn serving(self: &Arc<Self>, volume: VolumeId) -> Result<Option<Arc<Running>>, DriverError> {
-        if let Some(running) = self.lenders.lock().get(&volume).filter(|running| !running.is_over()) {
+        if let Some(running) = self.exporters.lock().get(&volume).filter(|running| !running.is_over()) {
             return Ok(Some(Arc::clone(running)));
         }
-        let dir = self.layout.lender(volume);
+        let dir = self.layout.exporter_dir(volume);
         if !dir.path().exists() {
             return Ok(None);
         }
         let find = || process::find(&[], (as_guest(volume), user(volume)), &dir.lock());
-        match self.found(&dir.lock(), find).await? {
-            Some((process, run)) => self.hold_lender(volume, process, run, Phase::Up).map(Some),
+        match self.find_lock_holder(&dir.lock(), find).await? {
+            Some((process, run)) => self.track_exporter(volume, process, run, Phase::Up).map(Some),
             None => Ok(None),
         }
     }
 
-    fn hold_lender(
+    fn track_exporter(
         self: &Arc<Self>,
         volume: VolumeId,
         process: Process,
@@ -207,31 +222,31 @@ impl Guests {
         let ended = move |_: &Arc<Running>, _: Phase, cause| {
             tracing::info!(%volume, ?cause, "the process that served a volume has ended");
         };
-        let dir = self.layout.lender(volume);
+        let dir = self.layout.exporter_dir(volume);
         let running = Running::attach(&self.world, &dir, process, run, phase, || false, ended)?;
-        self.lenders.lock().insert(volume, Arc::clone(&running));
+        self.exporters.lock().insert(volume, Arc::clone(&running));
         Ok(running)
     }
 
-    /// Makes sure that the volume is served.
-    async fn serve(self: &Arc<Self>, volume: VolumeId, lent: &Lent) -> Result<Arc<Running>, DriverError> {
+    /// Ensures that the volume is served.
+    async fn serve(self: &Arc<Self>, volume: VolumeId, record: &ExportRecord) -> Result<Arc<Running>, DriverError> {
         if let Some(running) = self.serving(volume).await? {
-            let exports = running.tell("query-block-exports", json!({})).await;
-            let exports = exports.map_err(|error| unsure("cannot look at what is served", error))?;
+            let exports = running.execute("query-block-exports", json!({})).await;
+            let exports = exports.map_err(|error| qmp_error("cannot query the NBD exports", error))?;
             if exports.as_array().is_some_and(|exports| !exports.is_empty()) {
                 return Ok(running);
             }
-            // An agent was killed while it set this up: nobody has it yet.
+            // An agent was killed during the setup, so no client is connected yet.
             running.stop(None).await?;
         }
-        let running = self.start_lender(volume).await?;
+        let running = self.start_exporter(volume).await?;
         let ready = async {
-            running.up().await?;
+            running.wait_until_up().await?;
             let file = File::options().read(true).write(true).open(self.layout.volume_disk(volume));
-            let file = file.map_err(|error| failed("cannot open the volume", &error))?;
-            running.open(Drive(volume), Opened::File(file), Terms::default()).await?;
-            self.listen_for(&running, volume, lent).await?;
-            self.export_lent(&running, volume).await
+            let file = file.map_err(|error| io_error("cannot open the volume", &error))?;
+            running.open(Drive(volume), VolumeData::File(file), AttachOptions::default()).await?;
+            self.listen_for(&running, volume, record).await?;
+            self.add_block_export(&running, volume).await
         };
         if let Err(error) = ready.await {
             running.stop(None).await?;
@@ -240,28 +255,28 @@ impl Guests {
         Ok(running)
     }
 
-    async fn listen_for(&self, running: &Running, volume: VolumeId, lent: &Lent) -> Result<(), DriverError> {
-        let cannot = |error| unsure("cannot serve the volume", error);
-        let listener = listen(lent.port).map_err(cannot_serve)?;
-        let keys = tls::keep(&self.layout.volume(volume), &lent.key, self.root.then(|| user(volume)))?;
+    async fn listen_for(&self, running: &Running, volume: VolumeId, record: &ExportRecord) -> Result<(), DriverError> {
+        let cannot = |error| qmp_error("cannot serve the volume", error);
+        let listener = listen(record.port).map_err(cannot_serve)?;
+        let keys = tls::write_key(&self.layout.volume(volume), &record.key, self.root.then(|| user(volume)))?;
         running.add_key(CREDENTIALS, tls::End::Server, keys).await.map_err(cannot)?;
         let named = json!({"fdname": LISTENER});
-        running.monitor.send("getfd", named, Some(listener.into()), COMMAND).await.map_err(cannot)?;
+        running.monitor.send("getfd", named, Some(listener.into()), COMMAND_TIMEOUT).await.map_err(cannot)?;
         let address = json!({"type": "fd", "data": {"str": LISTENER}});
-        let started = running.tell("nbd-server-start", json!({"addr": address, "tls-creds": CREDENTIALS})).await;
+        let started = running.execute("nbd-server-start", json!({"addr": address, "tls-creds": CREDENTIALS})).await;
         started.map(drop).map_err(cannot)
     }
 
-    async fn export_lent(&self, running: &Running, volume: VolumeId) -> Result<(), DriverError> {
-        let what = json!({
-            "type": "nbd", "id": EXPORT, "node-name": Drive(volume).top(), "name": LENT_AS, "writable": true,
+    async fn add_block_export(&self, running: &Running, volume: VolumeId) -> Result<(), DriverError> {
+        let arguments = json!({
+            "type": "nbd", "id": EXPORT, "node-name": Drive(volume).top(), "name": EXPORT_NAME, "writable": true,
         });
-        let done = running.tell("block-export-add", what).await;
-        done.map(drop).map_err(|error| unsure("cannot serve the volume", error))
+        let done = running.execute("block-export-add", arguments).await;
+        done.map(drop).map_err(|error| qmp_error("cannot serve the volume", error))
     }
 
-    async fn start_lender(self: &Arc<Self>, volume: VolumeId) -> Result<Arc<Running>, DriverError> {
-        let dir = self.layout.lender(volume);
+    async fn start_exporter(self: &Arc<Self>, volume: VolumeId) -> Result<Arc<Running>, DriverError> {
+        let dir = self.layout.exporter_dir(volume);
         let lock = process::lock(&dir.lock()).map_err(cannot_serve)?;
         let lock = lock.ok_or_else(|| DriverError::Failed("another process still serves the volume".into()))?;
         let (log_hold, log) = log_pipe(&dir).map_err(cannot_serve)?;
@@ -279,22 +294,22 @@ impl Guests {
             accel: Accel::Tcg,
             background: false,
         };
-        let process = launch.spawn().map_err(|error| missing(Path::new("/bin/sh"), &error))?;
-        self.hold_lender(volume, process, run, Phase::Starting)
+        let process = launch.spawn().map_err(|error| spawn_error(Path::new("/bin/sh"), &error))?;
+        self.track_exporter(volume, process, run, Phase::Starting)
     }
 }
 
-async fn tend(guests: Weak<Guests>, volume: VolumeId) {
-    let mut rest = REST_MIN;
+async fn supervise_export(guests: Weak<Guests>, volume: VolumeId) {
+    let mut backoff = BACKOFF_MIN;
     loop {
         let (world, served) = {
             let Some(guests) = guests.upgrade() else { return };
-            let _alone = guests.lending.lock().await;
-            let served = match guests.layout.lent(volume) {
-                Ok(Some(lent)) => guests.serve(volume, &lent).await,
+            let _alone = guests.export_lock.lock().await;
+            let served = match guests.layout.export_record(volume) {
+                Ok(Some(record)) => guests.serve(volume, &record).await,
                 Ok(None) => {
-                    guests.tended.lock().remove(&volume);
-                    guests.lenders.lock().remove(&volume);
+                    guests.supervised_exports.lock().remove(&volume);
+                    guests.exporters.lock().remove(&volume);
                     return;
                 }
                 Err(error) => Err(error),
@@ -303,36 +318,36 @@ async fn tend(guests: Weak<Guests>, volume: VolumeId) {
         };
         match served {
             Ok(running) => {
-                rest = REST_MIN;
+                backoff = BACKOFF_MIN;
                 running.ended(Duration::MAX).await;
             }
             Err(error) => {
-                tracing::warn!(%volume, %error, "a volume that is lent to another node cannot be served");
-                world.sleep(rest).await;
-                rest = (rest * 2).min(REST_MAX);
+                tracing::warn!(%volume, %error, "a volume that is exported to another node cannot be served");
+                world.sleep(backoff).await;
+                backoff = (backoff * 2).min(BACKOFF_MAX);
             }
         }
     }
 }
 
 fn cannot_serve(error: std::io::Error) -> DriverError {
-    failed("cannot serve the volume", &error)
+    io_error("cannot serve the volume", &error)
 }
 
-/// The first port at which nothing is served or received.
+/// The first port not used by an export or an incoming migration.
 pub(crate) fn free_port() -> Result<u16, DriverError> {
     let port = PORTS.into_iter().find(|port| listen(*port).is_ok());
     port.ok_or_else(|| DriverError::Failed(format!("no port from {} to {} is free", PORTS.start, PORTS.end - 1)))
 }
 
-/// A socket for whoever can reach the node.
+/// Listens on all of the node's addresses.
 pub(crate) fn listen(port: u16) -> std::io::Result<TcpListener> {
     let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
-    // A host without IPv6 has the other kind only.
+    // Fall back to IPv4 on a host without IPv6.
     TcpListener::bind(any).or_else(|_| TcpListener::bind(("0.0.0.0", port)))
 }
 
-/// As what the process is known: no guest has this id.
+/// The guest id under which the process is tracked; no real guest has it.
 fn as_guest(volume: VolumeId) -> GuestId {
     GuestId::from_uuid(*volume.as_uuid())
 }

@@ -1,48 +1,48 @@
 //! Real VMs: QEMU processes that the agent starts and finds again, but that do not depend on it.
 //!
-//! A guest is a directory, a confined process and its ports. The process has its own session, user and control groups, and
-//! holds everything it needs as open descriptors, so agents can stop and start beside it. The actual state counts more than any
-//! record: a guest runs if a process carries its marker and its lock is held. Every action checks the state first, and does
-//! what is missing.
+//! A guest is a directory, a confined process and its ports. The process has its own session, user and cgroups, and
+//! holds everything it needs as open descriptors, so agents can stop and start independently of it. The actual state
+//! takes precedence over any record: a guest runs if a process carries its marker and its lock is held. Every action
+//! checks the state first, and applies only the missing changes.
 //!
 //! - all guests: `guests`
-//! - the process: `argv` (pure), `hardware` (what a guest keeps), `launch`, `start`, `process`, `cgroup`, `accel` (KVM only
-//!   when proven), `probe`
-//! - people before it: `seats`
+//! - the process: `argv` (pure), `hardware` (fixed for a guest's lifetime), `launch`, `start`, `process`, `cgroup`,
+//!   `accel` (KVM only when proven), `probe`
+//! - interactive consoles: `console_session`
 //! - its output: `qmp` (pure) and `monitor`, `console`, `tail` (bounded logs), `running` (a guest that this agent manages),
 //!   `care` (tasks while it runs)
 //! - its disks: `prepare`, `images` and `evict`, `convert`, `disk`, `iso` (config drive), `layout`
-//! - disks that outlive it: `volumes`, `volume_data`, `volume_copies`, `drive` (pure), `plug`; `pools`, `ceph` and `full_pools` where other nodes
-//!   reach them too; `lend` and `tls` for guests of other nodes; `elsewhere`; `sealing` (encrypted ones)
-//! - what changes it: `remake`, `sleep`, `inside` (its own agent); what moves it: `send`, `arrive`, `migration`
+//! - its volumes: `volumes`, `volume_data`, `volume_copies`, `drive` (pure), `plug`; `pools`, `ceph` and `full_pools`
+//!   for shared storage; `nbd_export` and `tls` for guests on other nodes; `remote_volume`; `encryption`
+//! - changes to it: `reconfigure`, `suspend`, `guest_agent`; its migration: `outgoing`, `incoming`, `migration`
 //! - its network: `net`
 //! - features of guests, for placement: `features`
-//! - this agent's part of a machine that several agents share: `share`
+//! - this agent's share of a host with several agents: `share`
 //!
-//! Absent: any decision about which guests should run, and where.
+//! Out of scope: deciding which guests should run, and where.
 
 mod accel;
 mod argv;
-mod arrive;
-mod cards;
 mod care;
 mod ceph;
 mod ceph_clients;
 mod cgroup;
 mod console;
+mod console_session;
 mod convert;
 mod cpu;
 mod disk;
 mod drive;
-mod elsewhere;
+mod encryption;
 mod evict;
 mod features;
 mod full_pools;
+mod guest_agent;
 mod guests;
 mod hardware;
 mod host;
 mod images;
-mod inside;
+mod incoming;
 mod iso;
 mod keepalive;
 mod launch;
@@ -51,22 +51,22 @@ mod lend;
 mod migration;
 mod monitor;
 mod net;
+mod nics;
+mod outgoing;
 mod plug;
 mod pools;
 mod prepare;
 mod probe;
 mod process;
 mod qmp;
-mod remake;
+mod reconfigure;
+mod remote_volume;
 mod running;
-mod sealing;
-mod seats;
-mod send;
 mod share;
-mod sleep;
 mod smbios;
 mod space;
 mod start;
+mod suspend;
 mod tail;
 #[cfg(test)]
 mod tests_support;
@@ -83,9 +83,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::{
-    Capacity, Conversation, Data, Departure, DiskChange, Driver, DriverError, Found, GuestId, GuestSpec, ImageFormat,
-    ImageSource, Loan, NetworkId, NetworkState, Nic, Power, Progress, Reception, Run, Seat, Stock, Volume, VolumeId,
-    Watcher, Wish,
+    Capacity, ConsoleSession, ConsoleType, DiskChange, Driver, DriverError, FoundGuest, GuestId, GuestSpec,
+    ImageFormat, ImageSource, Inventory, MigrationControl, MigrationPorts, NetworkId, NetworkState, Nic,
+    OutgoingMigration, Power, Progress, Run, Volume, VolumeExport, VolumeId, VolumeLocation, Watcher,
 };
 use world::World;
 
@@ -93,34 +93,35 @@ pub use accel::Acceleration;
 use ceph::Ceph;
 pub use disk::Tools;
 use guests::Guests;
-use layout::failed;
+use layout::io_error;
 pub use share::Share;
 
-/// How guests reach anything.
+/// The networking mode of guests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Networking {
-    /// Through QEMU's user-mode network: needs no root, and nothing reaches the guests.
+    /// QEMU's user-mode network: needs no root, and guests are unreachable from outside.
     User,
-    /// Through the node's own networks.
+    /// The node's own networks.
     Node(node_net::Config),
 }
 
 /// The configuration of a driver.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Everything of it lies below this directory, which is its own.
+    /// The directory for all its state, used by no other driver.
     pub state_dir: PathBuf,
-    /// Identifies this boot of the machine.
+    /// Identifies this boot of the host.
     pub boot_id: String,
     /// The programs that it starts.
     pub tools: Tools,
-    /// How guests reach anything.
+    /// The networking mode of guests.
     pub networking: Networking,
-    /// This driver's part of the machine.
+    /// This driver's share of the host.
     pub share: Share,
     /// The operator's setting for KVM.
     pub acceleration: Acceleration,
-    /// The processor of new guests, as QEMU names it, or `host`: the node's own. `None`: one that every node can be.
+    /// The CPU model of new guests, as QEMU names it, or `host` for the node's CPU. `None`: a model that every node
+    /// supports.
     pub processor: Option<String>,
 }
 
@@ -130,35 +131,35 @@ pub struct QemuDriver {
 }
 
 impl QemuDriver {
-    /// Opens the driver on its directory. Running guests are taken hold of by [`Driver::find`].
+    /// Opens the driver on its directory. Running guests are adopted by [`Driver::find`].
     ///
     /// # Errors
-    /// If QEMU is missing or the directory cannot be used; the text says which.
+    /// If QEMU is missing or the directory cannot be used; the message says which.
     pub async fn open(world: World, mut config: Config) -> Result<QemuDriver, DriverError> {
-        config.tools = config.tools.found();
+        config.tools = config.tools.resolved();
         let version = config.tools.version().await?;
         let net = net::open(&world, &config.networking)?;
         let mut guests = Guests::open(world, config, net, version)
-            .map_err(|error| failed("cannot open the state directory", &error))?;
+            .map_err(|error| io_error("cannot open the state directory", &error))?;
         guests.ceph = Ceph::find(&guests.tools).await;
         guests.kvm.check()?;
         guests.remove_old_probes().await?;
-        guests.learn_kvm().await;
-        if let Err(error) = guests.learn_features().await {
-            tracing::warn!(%error, "the node offers no features of processors and disks");
+        guests.probe_kvm().await;
+        if let Err(error) = guests.refresh_features().await {
+            tracing::warn!(%error, "the node reports no CPU or disk traits");
         }
         Ok(QemuDriver { guests: Arc::new(guests) })
     }
 
-    /// Removes the control groups of a guest that does not run; its next run makes them again. For taking a cell down:
-    /// otherwise they are kept for as long as the guest is, and removed with it.
+    /// Removes the cgroups of a stopped guest; its next run creates them again. For shutting down a cell: otherwise
+    /// they exist as long as the guest, and are removed with it.
     pub async fn remove_groups(&self, guest: GuestId) -> Result<(), DriverError> {
         self.guests.remove_groups(guest).await
     }
 
-    /// Ends the processes that serve volumes to other nodes. The next agent starts them again.
-    pub async fn stop_lending(&self) -> Result<(), DriverError> {
-        self.guests.stop_lending().await
+    /// Ends the processes that export volumes to other nodes. The next agent starts them again.
+    pub async fn stop_exports(&self) -> Result<(), DriverError> {
+        self.guests.stop_exports().await
     }
 }
 
@@ -182,12 +183,12 @@ impl Driver for QemuDriver {
         }
     }
 
-    async fn find(&self) -> Result<Vec<Found>, DriverError> {
+    async fn find(&self) -> Result<Vec<FoundGuest>, DriverError> {
         self.guests.find().await
     }
 
-    async fn take_stock(&self) -> Result<Stock, DriverError> {
-        self.guests.take_stock().await
+    async fn inventory(&self) -> Result<Inventory, DriverError> {
+        self.guests.inventory().await
     }
 
     async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
@@ -196,7 +197,7 @@ impl Driver for QemuDriver {
 
     fn watch(&self, watcher: Arc<dyn Watcher>) {
         self.guests.watch(watcher);
-        self.guests.lend_again();
+        self.guests.resume_exports();
     }
 
     async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
@@ -227,41 +228,41 @@ impl Driver for QemuDriver {
         self.guests.suspend(guest).await
     }
 
-    async fn ensure_remade(
+    async fn ensure_reconfigured(
         &self,
         guest: &GuestSpec,
         disk: &DiskChange,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
-        self.guests.remake(guest, disk, images).await
+        self.guests.reconfigure(guest, disk, images).await
     }
 
     async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError> {
-        layout::forget(&self.guests.layout.guest(guest).earlier_disk())
+        layout::remove_synced(&self.guests.layout.guest(guest).pre_resize_disk())
     }
 
     async fn hardware(&self, guest: GuestId) -> Result<String, DriverError> {
         self.guests.hardware(guest).await
     }
 
-    async fn reception(&self, guest: GuestId) -> Result<Reception, DriverError> {
-        self.guests.reception(guest)
+    async fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts, DriverError> {
+        self.guests.migration_ports(guest)
     }
 
-    async fn ensure_sent(&self, guest: &GuestSpec, departure: &Departure) -> Result<(), DriverError> {
-        self.guests.send(guest, departure).await
+    async fn ensure_sent(&self, guest: &GuestSpec, outgoing: &OutgoingMigration) -> Result<(), DriverError> {
+        self.guests.send(guest, outgoing).await
     }
 
-    fn steer(&self, guest: GuestId, seat: u64, wish: Wish) -> Progress {
-        self.guests.sending.steer(guest, seat, wish)
+    fn control_migration(&self, guest: GuestId, placement_epoch: u64, control: MigrationControl) -> Progress {
+        self.guests.sending.control_migration(guest, placement_epoch, control)
     }
 
-    async fn ensure_staying(&self, guest: GuestId, power: Power) -> Result<(), DriverError> {
-        self.guests.stay(guest, power).await
+    async fn ensure_rolled_back(&self, guest: GuestId, power: Power) -> Result<(), DriverError> {
+        self.guests.roll_back(guest, power).await
     }
 
-    async fn ensure_taken(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError> {
-        self.guests.take_guest(guest, power).await
+    async fn ensure_activated(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError> {
+        self.guests.activate(guest, power).await
     }
 
     async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<(), DriverError> {
@@ -290,64 +291,69 @@ impl Driver for QemuDriver {
         self.guests.detach(guest, volume, grace).await
     }
 
-    async fn ensure_size(&self, guest: Option<GuestId>, volume: &Data, gib: u64) -> Result<(), DriverError> {
+    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<(), DriverError> {
         self.guests.grow(guest, volume, gib).await
     }
 
-    async fn ensure_copied(&self, guest: Option<GuestId>, from: &Data, to: &Volume) -> Result<(), DriverError> {
+    async fn ensure_copied(
+        &self,
+        guest: Option<GuestId>,
+        from: &VolumeLocation,
+        to: &Volume,
+    ) -> Result<(), DriverError> {
         self.guests.copy_volume(guest, from, to).await
     }
 
     async fn export_volume(
         &self,
         guest: Option<GuestId>,
-        volume: &Data,
+        volume: &VolumeLocation,
         format: ImageFormat,
         into: &Path,
     ) -> Result<(), DriverError> {
         self.guests.export_volume(guest, volume, format, into).await
     }
 
-    async fn export_unmade(
+    async fn export_unallocated(
         &self,
         volume: &Volume,
         images: &dyn ImageSource,
         format: ImageFormat,
         into: &Path,
     ) -> Result<(), DriverError> {
-        self.guests.export_unmade(volume, images, format, into).await
+        self.guests.export_unallocated(volume, images, format, into).await
     }
 
-    fn learn_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
-        self.guests.keys.learn(volume, key)
+    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
+        self.guests.keys.insert(volume, key)
     }
 
-    async fn ensure_lent(&self, volume: VolumeId, loan: &Loan) -> Result<(), DriverError> {
-        self.guests.lend(volume, loan).await
+    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
+        self.guests.set_nbd_export(volume, export).await
     }
 
-    async fn lent_at(&self, volume: VolumeId) -> Result<u16, DriverError> {
-        self.guests.lent_at(volume)
+    async fn export_port(&self, volume: VolumeId) -> Result<u16, DriverError> {
+        self.guests.export_port(volume)
     }
 
-    async fn ensure_no_volume(&self, volume: &Data) -> Result<(), DriverError> {
+    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError> {
         self.guests.remove_data(volume).await
     }
 
-    async fn ensure_card(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError> {
-        self.guests.plug_card(guest, nic).await
+    async fn ensure_nic(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError> {
+        self.guests.plug_nic(guest, nic).await
     }
 
-    async fn ensure_no_card(&self, guest: GuestId, nic: &Nic, grace: Option<Duration>) -> Result<(), DriverError> {
-        self.guests.unplug_card(guest, nic, grace).await
+    async fn ensure_no_nic(&self, guest: GuestId, nic: &Nic, grace: Option<Duration>) -> Result<(), DriverError> {
+        self.guests.unplug_nic(guest, nic, grace).await
     }
 
     async fn console(&self, guest: GuestId, bytes: usize) -> Result<String, DriverError> {
         self.guests.console(guest, bytes).await
     }
 
-    async fn converse(&self, guest: GuestId, seat: Seat) -> Result<Conversation, DriverError> {
-        self.guests.converse(guest, seat).await
+    async fn open_console(&self, guest: GuestId, console_type: ConsoleType) -> Result<ConsoleSession, DriverError> {
+        self.guests.open_console(guest, console_type).await
     }
 
     async fn export_disk(&self, guest: GuestId, into: &Path) -> Result<(), DriverError> {

@@ -1,10 +1,10 @@
-//! The agent's side of a QEMU monitor: one task for each running guest.
+//! The agent's QMP client: one task for each running guest.
 //!
-//! The task keeps a connection (QEMU serves one at a time, and an agent that restarts takes it up again), sends the
-//! commands of its [`Monitor`] handles, publishes events, and sees the process end: by its pidfd, so at once and
-//! without polling. Dropping all handles ends the task and changes nothing for the guest.
+//! The task keeps a connection (QEMU serves one at a time, and a restarted agent reconnects), sends the commands of its
+//! [`Monitor`] handles, publishes events, and detects the exit of the process through its pidfd, immediately and
+//! without polling. Dropping all handles ends the task and does not affect the guest.
 //!
-//! A command waits while there is no connection; every caller sets its own time limit.
+//! A command waits while there is no connection; every caller sets its own timeout.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -23,15 +23,15 @@ use world::World;
 use crate::process::{Exit, Process};
 use crate::qmp::{self, Event, Line, Shutdown};
 
-/// A line may not be longer: QEMU's longest answers that we ask for are a few KiB.
+/// The maximum line length. The longest responses to our queries are a few KiB.
 const LINE_BYTES_MAX: usize = 1 << 20;
 const COMMANDS_WAITING_MAX: usize = 16;
 const EVENTS_WAITING_MAX: usize = 64;
 const RECONNECT_AFTER: Duration = Duration::from_millis(300);
-/// How long what QEMU said last is waited for once it has ended.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+/// How long to wait for QEMU's last messages after it has exited.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why a command was not done.
+/// Why a command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CommandError {
     /// QEMU refused it, for this reason.
@@ -39,7 +39,7 @@ pub(crate) enum CommandError {
     /// QEMU ended, or the connection broke while the command was under way.
     Gone,
     /// No answer in time.
-    Silent,
+    TimedOut,
 }
 
 impl std::fmt::Display for CommandError {
@@ -47,7 +47,7 @@ impl std::fmt::Display for CommandError {
         match self {
             CommandError::Refused(reason) => write!(f, "QEMU refused: {reason}"),
             CommandError::Gone => write!(f, "QEMU has ended or closed its monitor"),
-            CommandError::Silent => write!(f, "QEMU's monitor does not answer"),
+            CommandError::TimedOut => write!(f, "QEMU's monitor does not answer"),
         }
     }
 }
@@ -55,7 +55,7 @@ impl std::fmt::Display for CommandError {
 struct Request {
     name: &'static str,
     arguments: Value,
-    /// Passed along with the line.
+    /// Sent together with the line.
     descriptor: Option<OwnedFd>,
     reply: oneshot::Sender<Result<Value, CommandError>>,
 }
@@ -70,7 +70,7 @@ pub(crate) struct Monitor {
 
 /// How a run ended, as far as monitor and kernel know.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub(crate) struct RunEnd {
     pub(crate) exit: Exit,
     pub(crate) shutdown: Option<Shutdown>,
 }
@@ -81,21 +81,21 @@ impl Monitor {
         world: &World,
         socket: PathBuf,
         process: Process,
-    ) -> (Monitor, impl Future<Output = Option<Ending>> + Send + 'static) {
+    ) -> (Monitor, impl Future<Output = Option<RunEnd>> + Send + 'static) {
         let (requests, inbox) = mpsc::channel(COMMANDS_WAITING_MAX);
         let (events, _) = broadcast::channel(EVENTS_WAITING_MAX);
         let monitor = Monitor { world: world.clone(), requests, events: events.clone() };
-        let served = Served { world: world.clone(), socket, process, events, shutdown: None, next_id: 0 };
-        (monitor, served.run(inbox))
+        let task = MonitorTask { world: world.clone(), socket, process, events, shutdown: None, next_id: 0 };
+        (monitor, task.run(inbox))
     }
 
     pub(crate) async fn execute(
         &self,
         name: &'static str,
         arguments: Value,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Value, CommandError> {
-        self.send(name, arguments, None, patience).await
+        self.send(name, arguments, None, timeout).await
     }
 
     pub(crate) async fn send(
@@ -103,7 +103,7 @@ impl Monitor {
         name: &'static str,
         arguments: Value,
         descriptor: Option<OwnedFd>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Value, CommandError> {
         let (reply, answer) = oneshot::channel();
         let request = Request { name, arguments, descriptor, reply };
@@ -111,7 +111,7 @@ impl Monitor {
             self.requests.send(request).await.map_err(|_| CommandError::Gone)?;
             answer.await.unwrap_or(Err(CommandError::Gone))
         };
-        self.world.timeout(patience, exchange).await.unwrap_or(Err(CommandError::Silent))
+        self.world.timeout(timeout, exchange).await.unwrap_or(Err(CommandError::TimedOut))
     }
 
     pub(crate) fn events(&self) -> broadcast::Receiver<Event> {
@@ -119,7 +119,7 @@ impl Monitor {
     }
 }
 
-/// Binds the socket on which QEMU will listen, in place of an older one.
+/// Binds the socket on which QEMU will listen, replacing any older one.
 pub(crate) fn bind(path: &Path) -> std::io::Result<std::os::unix::net::UnixListener> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
@@ -129,7 +129,7 @@ pub(crate) fn bind(path: &Path) -> std::io::Result<std::os::unix::net::UnixListe
     std::os::unix::net::UnixListener::bind(short)
 }
 
-/// The same place by a name that fits into a socket address (108 bytes) however deep the state directory lies.
+/// An equivalent path that fits into a socket address (108 bytes), however deep the state directory is.
 fn shortened(path: &Path) -> std::io::Result<(File, PathBuf)> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(std::io::ErrorKind::InvalidInput.into());
@@ -139,7 +139,7 @@ fn shortened(path: &Path) -> std::io::Result<(File, PathBuf)> {
     Ok((dir, short))
 }
 
-struct Served {
+struct MonitorTask {
     world: World,
     socket: PathBuf,
     process: Process,
@@ -148,8 +148,8 @@ struct Served {
     next_id: u64,
 }
 
-/// Why one connection is over.
-enum Over {
+/// Why a connection ended.
+enum Disconnect {
     /// All handles were dropped.
     Dropped,
     /// The process has ended.
@@ -158,13 +158,13 @@ enum Over {
     Broken(String),
 }
 
-impl Served {
-    async fn run(mut self, mut inbox: mpsc::Receiver<Request>) -> Option<Ending> {
+impl MonitorTask {
+    async fn run(mut self, mut inbox: mpsc::Receiver<Request>) -> Option<RunEnd> {
         loop {
             match self.connection(&mut inbox).await {
-                Over::Dropped => return None,
-                Over::Ended => return Some(Ending { exit: self.process.reap(), shutdown: self.shutdown }),
-                Over::Broken(reason) => {
+                Disconnect::Dropped => return None,
+                Disconnect::Ended => return Some(RunEnd { exit: self.process.reap(), shutdown: self.shutdown }),
+                Disconnect::Broken(reason) => {
                     tracing::debug!(socket = %self.socket.display(), reason, "no monitor connection")
                 }
             }
@@ -177,7 +177,7 @@ impl Served {
         }
     }
 
-    async fn connection(&mut self, inbox: &mut mpsc::Receiver<Request>) -> Over {
+    async fn connection(&mut self, inbox: &mut mpsc::Receiver<Request>) -> Disconnect {
         let process = self.process.clone();
         let mut ended = std::pin::pin!(process.ended());
         let connect = async {
@@ -186,60 +186,60 @@ impl Served {
         };
         let stream = match connect.await {
             Ok(stream) => stream,
-            // No process listens where a running QEMU would: most likely it has ended. If not, this only waits.
+            // No process is listening, so QEMU has most likely exited. If not, this only waits.
             Err(error) => {
                 let soon = self.world.timeout(Duration::from_millis(1), ended.as_mut()).await;
-                return if soon.is_ok() { Over::Ended } else { Over::Broken(error.to_string()) };
+                return if soon.is_ok() { Disconnect::Ended } else { Disconnect::Broken(error.to_string()) };
             }
         };
         let (read, write) = stream.into_split();
         let mut lines = Lines { read, buffer: Vec::new() };
         let mut waiting = BTreeMap::new();
         let mut ready = false;
-        // A command that came before QEMU was ready to take one.
-        let mut held = None;
+        // A command received before QEMU was ready for it.
+        let mut pending = None;
         loop {
             tokio::select! {
                 biased;
                 line = lines.next() => match line {
-                    Ok(line) => match self.take(&line, &mut waiting, &mut ready, &write).await {
+                    Ok(line) => match self.handle_line(&line, &mut waiting, &mut ready, &write).await {
                         Ok(()) => {}
-                        Err(reason) => return Over::Broken(reason),
+                        Err(reason) => return Disconnect::Broken(reason),
                     },
                     Err(reason) => {
-                        // A closed monitor is what an ending QEMU leaves first.
+                        // An exiting QEMU closes its monitor first.
                         let soon = self.world.timeout(RECONNECT_AFTER, ended.as_mut()).await;
-                        return if soon.is_ok() { Over::Ended } else { Over::Broken(reason) };
+                        return if soon.is_ok() { Disconnect::Ended } else { Disconnect::Broken(reason) };
                     }
                 },
                 _ = ended.as_mut() => {
                     let world = self.world.clone();
                     let rest = async {
                         while let Ok(line) = lines.next().await {
-                            let _nobody_reads_answers = self.take(&line, &mut waiting, &mut ready, &write).await;
+                            let _nobody_reads_answers = self.handle_line(&line, &mut waiting, &mut ready, &write).await;
                         }
                     };
-                    let _all_was_read = world.timeout(LAST_WORDS, rest).await;
-                    return Over::Ended;
+                    let _all_was_read = world.timeout(DRAIN_TIMEOUT, rest).await;
+                    return Disconnect::Ended;
                 }
-                request = inbox.recv(), if held.is_none() => match request {
-                    None => return Over::Dropped,
-                    Some(request) => held = Some(request),
+                request = inbox.recv(), if pending.is_none() => match request {
+                    None => return Disconnect::Dropped,
+                    Some(request) => pending = Some(request),
                 },
             }
-            if ready && let Some(request) = held.take() {
+            if ready && let Some(request) = pending.take() {
                 self.next_id += 1;
                 let line = qmp::command(self.next_id, request.name, &request.arguments);
                 if let Err(error) = write_line(&write, &line, request.descriptor.as_ref()).await {
                     let _caller_left = request.reply.send(Err(CommandError::Gone));
-                    return Over::Broken(error.to_string());
+                    return Disconnect::Broken(error.to_string());
                 }
                 waiting.insert(self.next_id, request.reply);
             }
         }
     }
 
-    async fn take(
+    async fn handle_line(
         &mut self,
         line: &[u8],
         waiting: &mut BTreeMap<u64, oneshot::Sender<Result<Value, CommandError>>>,
@@ -262,7 +262,7 @@ impl Served {
                 drop(waiting.remove(&id).map(|reply| reply.send(Err(CommandError::Refused(reason)))))
             }
             Line::Event(event) => {
-                // The guest's own end is followed by that of its QEMU.
+                // The guest's own shutdown event is followed by that of its QEMU.
                 if let Event::Shutdown(reason) = &event {
                     self.shutdown.get_or_insert_with(|| reason.clone());
                 }
@@ -292,7 +292,7 @@ async fn write_line(write: &OwnedWriteHalf, line: &[u8], descriptor: Option<&Own
     Ok(())
 }
 
-/// Lines from QEMU. `next` may be dropped at any point without losing anything.
+/// Lines from QEMU. `next` is cancel-safe.
 struct Lines {
     read: OwnedReadHalf,
     buffer: Vec<u8>,
@@ -307,7 +307,7 @@ impl Lines {
                 return Ok(line);
             }
             if self.buffer.len() > LINE_BYTES_MAX {
-                return Err("QEMU's monitor sent a line without end".into());
+                return Err("QEMU's monitor sent an overlong line".into());
             }
             match self.read.read_buf(&mut self.buffer).await {
                 Ok(0) => return Err("QEMU closed its monitor".into()),

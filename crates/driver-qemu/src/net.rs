@@ -1,4 +1,4 @@
-//! The driver's interface to the node's network, and its implementation without one.
+//! The driver's interface to the node's networking, and its implementations.
 
 mod node;
 mod paths;
@@ -14,7 +14,7 @@ use world::World;
 
 use crate::Networking;
 
-/// The network that is configured.
+/// Opens the configured networking.
 pub(crate) fn open(world: &World, networking: &Networking) -> Result<Box<dyn Net>, DriverError> {
     Ok(match networking {
         Networking::User => Box::new(user::UserNet::default()),
@@ -22,8 +22,8 @@ pub(crate) fn open(world: &World, networking: &Networking) -> Result<Box<dyn Net
     })
 }
 
-/// The backend of a guest's network card.
-pub(crate) enum Card {
+/// The backend of a guest's NIC.
+pub(crate) enum NicBackend {
     /// A tap, to be inherited by QEMU.
     Tap(OwnedFd),
     /// QEMU's own user-mode network, with these options.
@@ -31,41 +31,41 @@ pub(crate) enum Card {
 }
 
 /// The networks and ports on the node.
-pub(crate) struct Plugged {
+pub(crate) struct NetInventory {
     pub(crate) networks: Vec<NetworkId>,
-    /// Ports with a tap; `None`: there are no taps here.
+    /// Ports with a tap; `None`: this mode does not use taps.
     pub(crate) taps: Option<Vec<PortId>>,
 }
 
-/// The node's network, as the driver uses it. Every method may be called again at any time.
+/// The node's networking, as the driver uses it. Every method is idempotent.
 #[async_trait]
 pub(crate) trait Net: Send + Sync {
-    /// For people: what kind of network this is, and what it lacks.
+    /// A human-readable description of this networking mode and its limitations.
     fn describe(&self) -> &'static str;
 
-    /// Adds what the cell must know of the node's way to others.
+    /// Adds the facts that the cell needs about the node's connectivity to others.
     fn facts(&self, _facts: &mut BTreeMap<String, String>) {}
 
-    /// Whether guests reach the metadata service; without it they get a config drive, asked for or not.
+    /// Whether guests can reach the metadata service; without it they always get a config drive.
     fn serves_metadata(&self) -> bool;
 
-    /// Whom to tell what guests post to their metadata service.
+    /// Sets the watcher that receives the data that guests post to their metadata service.
     fn watch(&self, _watcher: &Arc<dyn Watcher>) {}
 
     async fn ensure(&self, network: &NetworkState) -> Result<(), DriverError>;
 
     async fn remove(&self, network: NetworkId) -> Result<(), DriverError>;
 
-    /// The other end of a port of a network that was ensured.
-    async fn plug(&self, nic: &Nic) -> Result<Card, DriverError>;
+    /// The backend for a port on a network that was ensured.
+    async fn plug(&self, nic: &Nic) -> Result<NicBackend, DriverError>;
 
-    /// The same for a guest that is arriving: its port comes when it is taken.
-    async fn stand_by(&self, nic: &Nic) -> Result<Card, DriverError> {
+    /// The same for an incoming guest, whose port is bound when it is activated.
+    async fn stand_by(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
         self.plug(nic).await
     }
 
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError>;
 
     /// The existing networks and ports.
-    async fn found(&self) -> Result<Plugged, DriverError>;
+    async fn inventory(&self) -> Result<NetInventory, DriverError>;
 }

@@ -1,9 +1,9 @@
-//! Volumes in pools of Ceph, which other nodes reach too.
+//! Volumes in Ceph pools, which other nodes can reach too.
 //!
-//! A guest has such a volume by the number of its attachment ([`crate::ceph`]). Another guest may have taken it while this node was away:
-//! then this one starts without it.
+//! A guest owns such a volume by its attachment epoch ([`crate::ceph`]). Another guest may have acquired it while this
+//! node was unreachable; this guest then starts without it.
 //!
-//! A guest that starts with such volumes is held by QEMU until they are known to be its own: QEMU opens them first.
+//! A guest with such volumes starts paused until their ownership is confirmed, because QEMU must open them first.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -14,18 +14,18 @@ use serde_json::{Value, json};
 
 use crate::ceph::{Ceph, image, unfinished};
 use crate::drive::Drive;
-use crate::elsewhere::{Elsewhere, Place};
 use crate::guests::Guests;
-use crate::hardware::Kept;
-use crate::layout::failed;
-use crate::plug::unsure;
+use crate::hardware::HardwareRecord;
+use crate::layout::io_error;
+use crate::plug::qmp_error;
+use crate::remote_volume::{RemoteLocation, RemoteVolume};
 use crate::running::Running;
 use crate::space::Extent;
 use crate::volume_copies::conversion;
 use crate::volume_data::bytes_of;
 
-/// How QEMU calls the state of a guest that was started held.
-pub(crate) const NOT_BEGUN: &str = "prelaunch";
+/// QEMU's status of a guest that was started paused.
+pub(crate) const PRELAUNCH: &str = "prelaunch";
 
 impl Guests {
     pub(crate) fn ceph(&self) -> Result<&Ceph, DriverError> {
@@ -35,7 +35,7 @@ impl Guests {
         })
     }
 
-    /// Makes the data of a volume in `pool` if it has none yet, and refuses one that should have some and has not.
+    /// Creates the data of a fresh volume in `pool`, and refuses a volume whose data is missing.
     pub(crate) async fn ensure_in_pool(
         &self,
         volume: &Volume,
@@ -49,14 +49,17 @@ impl Guests {
             }
             match &volume.image {
                 _ if let Some(source) = volume.copy_of => self.copy_in_pool((pool, source), volume, pool).await?,
-                None if volume.encryption.is_none_or(|how| !how.seals) => ceph.create(&image, volume.gib).await?,
+                None if volume.encryption.is_none_or(|encryption| !encryption.encrypts_source) => {
+                    ceph.create(&image, volume.gib).await?
+                }
                 Some(_) | None => self.fill(volume, &image, images).await?,
             }
         }
-        self.layout.keep_elsewhere(volume)
+        self.layout.write_remote_volume(volume)
     }
 
-    /// Writes what a volume starts from to the pool. It passes this node's disk: what reads files of tenants knows no key.
+    /// Writes a volume's source to the pool. The data is staged on this node's disk, so the process that reads tenant
+    /// files never has the Ceph key.
     async fn fill(&self, volume: &Volume, image: &str, images: &dyn ImageSource) -> Result<(), DriverError> {
         let source = volume.image.as_ref();
         if let Some(source) = source.filter(|source| Some(source.virtual_size_bytes) > bytes_of(volume.gib).ok()) {
@@ -65,15 +68,15 @@ impl Guests {
         let (ceph, fresh) = (self.ceph()?, unfinished(image));
         let here = self.layout.volume(volume.id).join("image.new");
         std::fs::create_dir_all(self.layout.volume(volume.id))
-            .map_err(|error| failed("cannot make the volume", &error))?;
+            .map_err(|error| io_error("cannot create the volume", &error))?;
         ceph.remove(&fresh).await?;
-        self.room_for_volume(source.map_or(0, |source| source.size_bytes))?;
+        self.check_space_for_volume(source.map_or(0, |source| source.size_bytes))?;
         let written = async {
             match source {
                 Some(source) => self.copy(source, images, &here).await?,
                 None => self.tools.create_empty(&here, bytes_of(volume.gib)?).await?,
             }
-            self.seal(volume, &here, source.is_none()).await?;
+            self.encrypt(volume, &here, source.is_none()).await?;
             let words = ["convert", "-q", "-f", "qcow2", "-O", "raw"].map(str::to_owned).to_vec();
             self.tools.image_tool("cannot write the volume to its pool", words, &[&here, &ceph.address(&fresh)]).await
         };
@@ -84,10 +87,10 @@ impl Guests {
         ceph.finish(image).await
     }
 
-    /// Makes sure that a volume in `pool` is there and as large as described.
+    /// Ensures that a volume in `pool` exists and has the described size.
     pub(crate) async fn check_in_pool(&self, volume: &Volume, pool: &str) -> Result<(), DriverError> {
-        self.layout.keep_elsewhere(volume)?;
-        self.layout.keep_volume_limits(volume)?;
+        self.layout.write_remote_volume(volume)?;
+        self.layout.write_volume_limits(volume)?;
         self.grow_in_pool(volume.id, pool, volume.gib).await
     }
 
@@ -99,52 +102,52 @@ impl Guests {
         }
     }
 
-    /// Removes a volume from `pool`. One that had it before and does not know that it is over is refused first.
+    /// Removes a volume from `pool`, after fencing any stale writer.
     pub(crate) async fn remove_from_pool(&self, volume: VolumeId, pool: &str) -> Result<(), DriverError> {
         let (ceph, image) = (self.ceph()?, image(pool, volume));
         if ceph.bytes(&image).await?.is_some() {
-            ceph.take(&image, u64::MAX).await?;
+            ceph.acquire(&image, u64::MAX).await?;
             ceph.remove(&image).await?;
         }
         ceph.remove(&unfinished(&image)).await?;
-        self.layout.forget_elsewhere(volume)
+        self.layout.remove_remote_volume(volume)
     }
 
-    /// Makes `to` in `pool` as a copy of a volume in this pool or another, as that is at one moment.
+    /// Creates `to` in `pool` as a point-in-time copy of a volume in this pool or another.
     pub(crate) async fn copy_in_pool(
         &self,
-        (there, from): (&str, VolumeId),
+        (source_pool, from): (&str, VolumeId),
         to: &Volume,
         pool: &str,
     ) -> Result<(), DriverError> {
-        let (ceph, from, image) = (self.ceph()?, image(there, from), image(pool, to.id));
-        let is_there = ceph.bytes(&image).await?.is_some();
-        if is_there && to.fresh {
+        let (ceph, from, image) = (self.ceph()?, image(source_pool, from), image(pool, to.id));
+        let exists = ceph.bytes(&image).await?.is_some();
+        if exists && to.fresh {
             return Ok(());
         }
         let fresh = unfinished(&image);
         ceph.remove(&fresh).await?;
-        // By the name of the copy: killed from here on, the next agent goes on with the same moment.
-        let held = ceph.hold(&from, &format!("copy-{}", to.id)).await?;
+        // Named after the copy, so that after a crash the next agent continues with the same snapshot.
+        let snapshot = ceph.create_snapshot(&from, &format!("copy-{}", to.id)).await?;
         let copied = async {
-            ceph.copy(&held, &fresh).await?;
+            ceph.copy(&snapshot, &fresh).await?;
             ceph.grow(&fresh, to.gib).await?;
-            if is_there {
-                // One that had it before and does not know that it is over is refused first, and stays so.
-                let turn = ceph.turn(&image).await?.number + 1;
-                ceph.take(&image, turn).await?;
-                ceph.take(&fresh, turn).await?;
+            if exists {
+                // Fence any stale writer first; it stays fenced on the new image.
+                let epoch = ceph.attachment_epoch(&image).await?.number + 1;
+                ceph.acquire(&image, epoch).await?;
+                ceph.acquire(&fresh, epoch).await?;
                 ceph.remove(&image).await?;
             }
             ceph.finish(&image).await
         };
         let copied = copied.await;
-        ceph.let_go(&held).await?;
+        ceph.remove_snapshot(&snapshot).await?;
         copied
     }
 
-    /// Makes `to` in `pool` as a copy of a volume on this node's disk, which no guest has.
-    pub(crate) async fn bring_to_pool(
+    /// Creates `to` in `pool` as a copy of an unattached volume on this node's disk.
+    pub(crate) async fn copy_to_pool(
         self: &Arc<Self>,
         from: VolumeId,
         to: &Volume,
@@ -156,7 +159,7 @@ impl Guests {
         }
         let fresh = unfinished(&image);
         ceph.remove(&fresh).await?;
-        // Who had borrowed it has let go.
+        // Any remote guest has already detached it.
         self.reclaim(from, u64::MAX).await?;
         self.check_file(from).await?;
         let words = ["convert", "-q", "-f", "qcow2", "-O", "raw"].map(str::to_owned).to_vec();
@@ -168,7 +171,7 @@ impl Guests {
     }
 
     /// Writes a detached volume in `pool` to the qcow2 file `into`, and compares both.
-    pub(crate) async fn bring_from_pool(&self, volume: VolumeId, pool: &str, into: &Path) -> Result<(), DriverError> {
+    pub(crate) async fn copy_from_pool(&self, volume: VolumeId, pool: &str, into: &Path) -> Result<(), DriverError> {
         let _space = self.reserve("the volume", self.extent_in_pool(volume, pool).await?.used_bytes)?;
         self.export_from_pool(volume, pool, ImageFormat::Qcow2, into).await?;
         self.tools.compare(into, &self.ceph()?.address(&image(pool, volume))).await
@@ -181,7 +184,7 @@ impl Guests {
         Ok(Extent { used_bytes: ceph.used_bytes(&image).await?.min(virtual_bytes), virtual_bytes })
     }
 
-    /// Writes a volume in `pool`, as it is at one moment, as one file to `into`.
+    /// Writes a point-in-time copy of a volume in `pool` to the file `into`.
     pub(crate) async fn export_from_pool(
         &self,
         volume: VolumeId,
@@ -192,83 +195,87 @@ impl Guests {
         let (ceph, image) = (self.ceph()?, image(pool, volume));
         let bytes = ceph.bytes(&image).await?;
         bytes.ok_or_else(|| DriverError::Refused(format!("the volume {volume} is not in the pool {pool}")))?;
-        let held = ceph.hold(&image, &format!("export-{:08x}", u32::from_le_bytes(self.world.random()))).await?;
+        let snapshot =
+            ceph.create_snapshot(&image, &format!("export-{:08x}", u32::from_le_bytes(self.world.random()))).await?;
         let words = ["convert", "-q", "-f", "raw"].iter().chain(conversion(format).unwrap_or(&["-O", "qcow2"]));
         let words = words.map(|word| (*word).to_owned()).collect();
-        let written = self.tools.image_tool("cannot export the volume", words, &[&ceph.address(&held), into]).await;
-        ceph.let_go(&held).await?;
+        let written = self.tools.image_tool("cannot export the volume", words, &[&ceph.address(&snapshot), into]).await;
+        ceph.remove_snapshot(&snapshot).await?;
         written.map(drop)
     }
 
-    /// Makes it the turn of the guest that is about to have this volume. Returns whether it is: another may have got it meanwhile.
-    pub(crate) async fn take(&self, volume: &Volume) -> Result<bool, DriverError> {
+    /// Acquires this volume for the guest that is about to attach it. Returns false if a later attachment owns it.
+    pub(crate) async fn acquire(&self, volume: &Volume) -> Result<bool, DriverError> {
         match &volume.pool {
-            Some(pool) => self.ceph()?.take(&image(pool, volume.id), volume.turn).await,
-            // Of what is lent, the node that lends it sees to that.
+            Some(pool) => self.ceph()?.acquire(&image(pool, volume.id), volume.attachment_epoch).await,
+            // For an NBD volume, the exporting node does the fencing.
             None => Ok(true),
         }
     }
 
-    /// The guest with the volumes that are still its own.
-    pub(crate) async fn with_its_volumes<'a>(
+    /// The guest's specification with only the volumes that it still owns.
+    pub(crate) async fn without_fenced_volumes<'a>(
         self: &Arc<Self>,
         spec: &'a GuestSpec,
     ) -> Result<Cow<'a, GuestSpec>, DriverError> {
         let mut spec = Cow::Borrowed(spec);
         for volume in spec.clone().volumes.iter().filter(|volume| volume.pool.is_some()) {
-            if self.take(volume).await? {
+            if self.acquire(volume).await? {
                 continue;
             }
             if volume.is_root {
-                return Err(DriverError::Refused("another server has got the volume that it boots from".to_owned()));
+                return Err(DriverError::Refused(
+                    "its boot volume has since been attached to another server".to_owned(),
+                ));
             }
-            tracing::warn!(guest = %spec.id, volume = %volume.id, "a guest starts without a volume that another has got");
+            tracing::warn!(guest = %spec.id, volume = %volume.id, "a guest starts without a volume that was attached to another guest");
             spec.to_mut().volumes.retain(|had| had.id != volume.id);
         }
         Ok(spec)
     }
 
-    /// Lets a guest begin that was started held, once its volumes are known to be its own.
-    pub(crate) async fn release(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
-        let cannot = |error| unsure("cannot let the guest begin", error);
+    /// Resumes a guest that was started paused, once ownership of its volumes is confirmed.
+    pub(crate) async fn resume_after_confirm(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
+        let cannot = |error| qmp_error("cannot start the guest's vCPUs", error);
         let _alone = running.plugging.lock().await;
-        if running.tell("query-status", Value::Null).await.map_err(cannot)?["status"] != NOT_BEGUN {
+        if running.execute("query-status", Value::Null).await.map_err(cannot)?["status"] != PRELAUNCH {
             return Ok(());
         }
         self.confirm_all(guest, running).await?;
-        running.tell("cont", Value::Null).await.map_err(cannot).map(drop)
+        running.execute("cont", Value::Null).await.map_err(cannot).map(drop)
     }
 
     /// [`Guests::confirm`] for all volumes of a guest.
     pub(crate) async fn confirm_all(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
-        let kept = Kept::read(&self.layout.guest(guest))?;
-        for volume in kept.map_or(Vec::new(), |kept| kept.volumes()) {
-            if let Some(by) = self.layout.elsewhere(volume)? {
-                self.confirm((guest, running), volume, &by).await?;
+        let recorded = HardwareRecord::read(&self.layout.guest(guest))?;
+        for volume in recorded.map_or(Vec::new(), |recorded| recorded.volumes()) {
+            if let Some(remote) = self.layout.remote_volume(volume)? {
+                self.confirm((guest, running), volume, &remote).await?;
             }
         }
         Ok(())
     }
 
-    /// Makes sure that a volume which QEMU has opened is the guest's own, before that gets at it. QEMU's address is registered first, and
-    /// it takes the lock: a later attachment fences it by either, also if this node is partitioned from the pool by then.
+    /// Confirms that the guest owns a volume that QEMU has opened, before the guest accesses it. QEMU's address is
+    /// registered first, and it takes the exclusive lock: a later attachment fences it by either, even if this node is
+    /// partitioned from the pool by then.
     pub(crate) async fn confirm(
         &self,
         (guest, running): (GuestId, &Running),
         volume: VolumeId,
-        by: &Elsewhere,
+        remote: &RemoteVolume,
     ) -> Result<(), DriverError> {
-        let Place::Pool(pool) = &by.place else { return Ok(()) };
-        // A guest that only reads takes no lock, and harms nobody.
+        let RemoteLocation::Pool(pool) = &remote.place else { return Ok(()) };
+        // A read-only guest takes no lock and needs no fencing.
         if !self.layout.is_read_only(volume) {
             self.register_client(guest, volume, pool).await?;
             let (top, bytes) = running.size(Drive(volume)).await?;
-            // Of the same size: nothing changes, and it cannot be done without the lock.
-            let locked = running.tell("block_resize", json!({"node-name": top, "size": bytes})).await;
-            locked.map_err(|error| unsure("cannot lock the volume", error))?;
+            // A resize to the same size changes nothing, but requires the lock.
+            let locked = running.execute("block_resize", json!({"node-name": top, "size": bytes})).await;
+            locked.map_err(|error| qmp_error("cannot lock the volume", error))?;
         }
-        if self.ceph()?.turn(&image(pool, volume)).await?.number != by.turn {
-            return Err(DriverError::Refused(format!("another server has got the volume {volume} meanwhile")));
+        if self.ceph()?.attachment_epoch(&image(pool, volume)).await?.number != remote.turn {
+            return Err(DriverError::Refused(format!("the volume {volume} has since been attached to another server")));
         }
         Ok(())
     }

@@ -9,17 +9,17 @@ use driver::hardware::Firmware;
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Nic, content_path};
 
 use crate::guests::Guests;
-use crate::hardware::{self, Kept};
-use crate::images::{FREE_BYTES_MIN, room_for};
+use crate::hardware::{self, HardwareRecord};
+use crate::images::{FREE_BYTES_MIN, space_needed};
 use crate::iso;
-use crate::layout::{GuestDir, GuestRecord, PortRecord, failed, write_whole};
-use crate::share::Choice;
-use crate::{argv, arrive};
+use crate::layout::{GuestDir, GuestRecord, PortRecord, io_error, write_atomic};
+use crate::share::UidLock;
+use crate::{argv, incoming};
 
-/// The users under which guests run: no account has such a number.
+/// The uids under which guests run: no account uses this range.
 pub(crate) const USERS_FIRST: u32 = 2_000_000_000;
 const USERS: u64 = 100_000_000;
-/// How long another agent of the machine may take to choose one.
+/// How long another agent on the host may take to choose one.
 const CHOICE_WAIT_MAX: Duration = Duration::from_secs(5);
 const CHOOSE_AGAIN: Duration = Duration::from_millis(5);
 
@@ -29,23 +29,23 @@ impl Guests {
         spec: &GuestSpec,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
-        let (dir, spec) = (self.layout.guest(spec.id), &*arrive::as_run(spec));
-        let cannot = |error: std::io::Error| failed("cannot prepare the guest", &error);
+        let (dir, spec) = (self.layout.guest(spec.id), &*incoming::effective_spec(spec));
+        let cannot = |error: std::io::Error| io_error("cannot prepare the guest", &error);
         std::fs::create_dir_all(dir.path()).map_err(cannot)?;
         if dir.disk().exists() && dir.record()?.is_some_and(|record| record.image != spec.image.sha256) {
-            let text = "the guest's disk was made of another image, by a rebuild that failed: rebuild it again";
+            let text = "the guest's disk is based on another image, after a rebuild that failed: rebuild it again";
             return Err(DriverError::Refused(text.into()));
         }
         self.record(&dir, spec).await?;
-        // If this is not enough, what does not fit says so.
-        self.make_room(room_for(&spec.image).saturating_add(FREE_BYTES_MIN))?;
+        // If this does not free enough, the step that runs out of space fails.
+        self.ensure_free_space(space_needed(&spec.image).saturating_add(FREE_BYTES_MIN))?;
         let wanted = hardware::wanted(spec)?;
-        if let Some(kept) = spec.arrival().map(arrive::hardware_of).transpose()?.flatten() {
-            kept.write(&dir)?;
+        if let Some(recorded) = spec.incoming_migration().map(incoming::hardware_of).transpose()?.flatten() {
+            recorded.write(&dir)?;
         }
-        // One that has a disk and no record was made by an earlier release, and gets its record at its next start.
-        if !dir.disk().exists() && Kept::read(&dir)?.is_none() {
-            Kept::fresh(&self.tools, &wanted, &self.processor).await?.write(&dir)?;
+        // A guest with a disk and no record was created by an earlier release, and gets its record at its next start.
+        if !dir.disk().exists() && HardwareRecord::read(&dir)?.is_none() {
+            HardwareRecord::fresh(&self.tools, &wanted, &self.processor).await?.write(&dir)?;
         }
         if wanted.firmware == Firmware::Uefi {
             hardware::ensure_nvram(&dir)?;
@@ -66,7 +66,7 @@ impl Guests {
         if self.wants_config_drive(spec) {
             let drive = config_drive(spec);
             if std::fs::read(dir.config()).ok().as_ref() != Some(&drive) {
-                write_whole(&dir.config(), &drive).map_err(cannot)?;
+                write_atomic(&dir.config(), &drive).map_err(cannot)?;
             }
         }
         Ok(())
@@ -77,12 +77,12 @@ impl Guests {
         spec.config_drive || !self.net.serves_metadata() || by_image()
     }
 
-    /// Writes down what taking the guest away will need, before anything of it is made.
+    /// Records everything needed to remove the guest, before any of its resources is created.
     pub(crate) async fn record(&self, dir: &GuestDir, spec: &GuestSpec) -> Result<GuestRecord, DriverError> {
         let _one_at_a_time = self.users.lock().await;
         let before = dir.record()?;
-        // A guest keeps its user. Until a new one is recorded, no other agent of the machine may choose the same.
-        let held = if self.root && before.is_none() { self.choose_alone().await? } else { None };
+        // A guest keeps its uid. Until a new uid is recorded, no other agent on the host may choose the same.
+        let lock = if self.root && before.is_none() { self.lock_uid_allocation().await? } else { None };
         let uid = match &before {
             Some(record) => record.uid,
             None => self.free_user(spec.id)?,
@@ -102,19 +102,20 @@ impl Guests {
         if before.as_ref() != Some(&record) {
             dir.write_record(&record)?;
         }
-        drop(held);
+        drop(lock);
         Ok(record)
     }
 
-    /// Holds off the other agents of the machine. One that was stopped while it chose holds us up, but not for ever.
-    async fn choose_alone(&self) -> Result<Option<File>, DriverError> {
-        let cannot = |error: std::io::Error| failed("cannot choose a user for the guest", &error);
+    /// Locks out the other agents on the host. An agent that was stopped while holding the lock delays this call until
+    /// the timeout.
+    async fn lock_uid_allocation(&self) -> Result<Option<File>, DriverError> {
+        let cannot = |error: std::io::Error| io_error("cannot choose a user for the guest", &error);
         let deadline = self.world.now() + CHOICE_WAIT_MAX;
         loop {
-            match self.share.choose_alone().map_err(cannot)? {
-                Choice::Ours(held) => return Ok(held),
-                Choice::Theirs if self.world.now() < deadline => self.world.sleep(CHOOSE_AGAIN).await,
-                Choice::Theirs => {
+            match self.share.try_lock_uid_allocation().map_err(cannot)? {
+                UidLock::Acquired(lock) => return Ok(lock),
+                UidLock::Busy if self.world.now() < deadline => self.world.sleep(CHOOSE_AGAIN).await,
+                UidLock::Busy => {
                     return Err(DriverError::Failed(
                         "another agent of this machine has been choosing a user for a guest for too long".into(),
                     ));
@@ -128,7 +129,7 @@ impl Guests {
             return Ok(rustix::process::geteuid().as_raw());
         }
         let mut taken = BTreeSet::new();
-        let cannot = |error: std::io::Error| failed("cannot list the guests", &error);
+        let cannot = |error: std::io::Error| io_error("cannot list the guests", &error);
         let others = self.share.others(&self.layout).map_err(cannot)?;
         for layout in std::iter::once(&self.layout).chain(&others) {
             for other in layout.all_guests().map_err(cannot)? {
@@ -139,7 +140,7 @@ impl Guests {
     }
 }
 
-/// A user that no guest in `taken` has; for one guest mostly the same.
+/// A uid that is not in `taken`; usually the same for one guest.
 pub(crate) fn user_for(guest: GuestId, taken: &BTreeSet<u32>) -> u32 {
     let (high, low) = guest.as_uuid().as_u64_pair();
     let start = (high ^ low) % USERS;
@@ -153,7 +154,7 @@ fn config_drive(spec: &GuestSpec) -> Vec<u8> {
     let mut files: Vec<(&str, &[u8])> = vec![
         ("openstack/latest/meta_data.json", spec.meta_data.as_bytes()),
         ("openstack/latest/network_data.json", spec.network_data.as_bytes()),
-        // An operator has nothing to add. Readers ask for both, and some warn if they are not there.
+        // There is no vendor data. Readers request both files, and some warn if they are missing.
         ("openstack/latest/vendor_data.json", b"{}"),
         ("openstack/latest/vendor_data2.json", br#"{"static": {}}"#),
     ];
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nor_have_guests_of_several_agents_on_a_machine() {
+    async fn guests_of_agents_on_one_host_get_distinct_users() {
         let dir = tempfile::tempdir().unwrap();
         let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
         let open = |node: &str| {
@@ -187,7 +188,7 @@ mod tests {
             let config = crate::Config { share, ..crate::tests_support::config(&dir.path().join(node)) };
             let net = crate::net::open(&world, &config.networking).unwrap();
             let mut guests = Guests::open(world.clone(), config, net, (0, 0, 0)).unwrap();
-            // Users are chosen as root does; nothing is given to them here.
+            // Choose uids as root does; this test chowns nothing.
             guests.root = true;
             guests
         };
@@ -199,15 +200,15 @@ mod tests {
             std::fs::create_dir_all(dir.path()).unwrap();
             users.insert(guests.record(&dir, &spec).await.unwrap().uid);
         }
-        assert_eq!(users.len(), 2, "one each, and it keeps it: {users:?}");
+        assert_eq!(users.len(), 2, "one stable uid per agent: {users:?}");
 
-        // Another that was stopped while it chose is waited for, and then it is said so.
-        let held = one.share.choose_alone().unwrap();
+        // An agent that was stopped while holding the lock is waited for, and then reported.
+        let lock = one.share.try_lock_uid_allocation().unwrap();
         let other = GuestSpec { id: GuestId::random(&world), ..spec };
-        let place = two.layout.guest(other.id);
-        std::fs::create_dir_all(place.path()).unwrap();
-        assert!(two.record(&place, &other).await.unwrap_err().to_string().contains("another agent"));
-        drop(held);
-        two.record(&place, &other).await.unwrap();
+        let guest_dir = two.layout.guest(other.id);
+        std::fs::create_dir_all(guest_dir.path()).unwrap();
+        assert!(two.record(&guest_dir, &other).await.unwrap_err().to_string().contains("another agent"));
+        drop(lock);
+        two.record(&guest_dir, &other).await.unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! The test of KVM: a small guest that runs for a fifth of a second. [`crate::accel`] says why it is needed.
+//! The KVM test: a small guest that runs for a fifth of a second. [`crate::accel`] explains why it is needed.
 //!
 //! The guest is one boot sector (`probe/guest.S`): long mode, paging, 16 MiB of memory, timer interrupts that wake it from its
 //! sleep. It has no files, and ends by itself even if the agent has ended.
@@ -13,35 +13,35 @@ use driver::{DriverError, GuestId};
 use crate::accel::Accel;
 use crate::guests::Guests;
 use crate::launch::Launch;
-use crate::layout::failed;
+use crate::layout::io_error;
 use crate::process::{self, Exit};
 
 const SECTOR: &[u8; 512] = include_bytes!("probe/guest.bin");
 /// Firmware finds no system on a smaller disk.
 const DISK_BYTES: u64 = 1 << 20;
-/// How long it may take: with KVM it takes half a second.
+/// Its timeout; with KVM it takes half a second.
 const SECONDS_MAX: &str = "10";
-/// With which code QEMU exits if the guest got to its end.
+/// QEMU's exit code if the guest ran to completion.
 const PROOF: i32 = 85;
-/// Where the guest's disk is inherited.
+/// The inherited descriptor of the guest's disk.
 const DISK_FD: i32 = 3;
 
 impl Guests {
     /// Runs the test if its result is not known.
-    pub(crate) async fn learn_kvm(&self) {
-        if !self.kvm.is_open() {
+    pub(crate) async fn probe_kvm(&self) {
+        if !self.kvm.needs_probe() {
             return;
         }
         match self.boot_sector(SECTOR, &[], Accel::Kvm, SECONDS_MAX).await {
             Ok((works, said)) => {
                 tracing::info!(works, said, "tested whether guests run with KVM");
-                self.kvm.learn(works);
+                self.kvm.record(works);
             }
             Err(error) => tracing::warn!(%error, "cannot test whether guests run with KVM: they run without it"),
         }
     }
 
-    /// Whether a guest that starts with `sector` got to its end, and what QEMU said.
+    /// Whether a guest that boots `sector` ran to completion, and QEMU's output.
     pub(crate) async fn boot_sector(
         &self,
         sector: &[u8],
@@ -49,12 +49,12 @@ impl Guests {
         accel: Accel,
         seconds_max: &str,
     ) -> Result<(bool, String), DriverError> {
-        let cannot = |error: std::io::Error| failed("cannot test KVM", &error);
+        let cannot = |error: std::io::Error| io_error("cannot test KVM", &error);
         let file = |name| rustix::fs::memfd_create(name, rustix::fs::MemfdFlags::CLOEXEC).map(File::from);
         let mut disk = file("kvm-test").map_err(|error| cannot(error.into()))?;
         let mut log = file("kvm-test-log").map_err(|error| cannot(error.into()))?;
         disk.write_all(sector).and_then(|()| disk.set_len(DISK_BYTES)).map_err(cannot)?;
-        // QEMU takes no descriptor that could do more than it asks for.
+        // QEMU rejects a descriptor with more access than it requests.
         let readable = File::open(format!("/proc/self/fd/{}", disk.as_raw_fd())).map_err(cannot)?;
         let drive = format!("if=virtio,format=raw,readonly=on,file=/dev/fdset/{DISK_FD}");
         let qemu = self.tools.qemu.to_string_lossy();
@@ -87,14 +87,14 @@ impl Guests {
 
     /// Removes the test guests of an earlier release, which were booted from tenants' images.
     pub(crate) async fn remove_old_probes(&self) -> Result<(), DriverError> {
-        for id in self.layout.all_probes().map_err(|error| failed("cannot list old tests of KVM", &error))? {
+        for id in self.layout.all_probes().map_err(|error| io_error("cannot list old tests of KVM", &error))? {
             self.remove_old_probe(id).await?;
         }
         Ok(())
     }
 
     async fn remove_old_probe(&self, id: GuestId) -> Result<(), DriverError> {
-        let cannot = |error: std::io::Error| failed("cannot remove an old test of KVM", &error);
+        let cannot = |error: std::io::Error| io_error("cannot remove an old test of KVM", &error);
         for left in process::scan().map_err(cannot)?.into_iter().filter(|one| one.guest == id) {
             if let Some((process, _)) = process::find_in(&[left], id, left.uid).map_err(cannot)? {
                 process.kill().map_err(cannot)?;
@@ -110,19 +110,19 @@ impl Guests {
 mod tests {
     use super::*;
 
-    /// Under TCG, which runs guests anywhere: whether KVM does here is what the guest itself is for.
+    /// Uses TCG, which runs guests anywhere; testing KVM on this host is the guest's own purpose.
     #[tokio::test]
-    async fn test_guest_proves_an_accelerator_that_works() {
+    async fn test_guest_proves_a_functional_accelerator() {
         let dir = tempfile::tempdir().unwrap();
         let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
         let guests = crate::tests_support::guests(&world, dir.path());
         assert_eq!(guests.boot_sector(SECTOR, &[], Accel::Tcg, "300").await, Ok((true, String::new())));
         let (works, _) = guests.boot_sector(SECTOR, &[], Accel::Tcg, "0.001").await.unwrap();
-        assert!(!works, "a guest that does not get to its end proves nothing");
+        assert!(!works, "a guest that does not run to completion proves nothing");
     }
 
     #[test]
-    fn boot_sector_is_what_its_source_says() {
+    fn boot_sector_matches_its_source() {
         let dir = tempfile::tempdir().unwrap();
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/probe/guest.S");
         let make = "gcc -c -o guest.o \"$0\" && objcopy -O binary -j .text guest.o guest.bin";

@@ -18,7 +18,7 @@ use tokio::io::unix::AsyncFd;
 
 use crate::argv;
 
-/// A process, by a descriptor that stays its own.
+/// A process, referenced by pidfd.
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
     pidfd: Arc<OwnedFd>,
@@ -48,10 +48,10 @@ impl Process {
         }
     }
 
-    /// Waits until the process has ended. It stays a zombie until [`Process::reap`] or its parent took it.
+    /// Waits until the process has ended. It stays a zombie until [`Process::reap`] or its parent reaps it.
     #[expect(
         deprecated,
-        reason = "the safe constructor; what it cannot check holds: the descriptor is owned by what it watches"
+        reason = "the safe constructor; its unchecked requirement holds: the `AsyncFd` owns the descriptor"
     )]
     pub(crate) async fn ended(&self) -> std::io::Result<()> {
         let watched = AsyncFd::with_interest(Arc::clone(&self.pidfd), Interest::READABLE)?;
@@ -59,7 +59,7 @@ impl Process {
         Ok(())
     }
 
-    /// Takes the status of an ended child.
+    /// Reaps an exited child and returns its status.
     pub(crate) fn reap(&self) -> Exit {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
         match rustix::process::waitid(WaitId::PidFd(self.pidfd.as_fd()), options) {
@@ -73,16 +73,16 @@ impl Process {
     }
 }
 
-/// Every process that carries a marker of ours, with its pid and user.
+/// A process that carries one of our markers, with its pid and uid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Marked {
+pub(crate) struct MarkedProcess {
     pub(crate) guest: GuestId,
     pub(crate) run: Run,
     pub(crate) pid: u32,
     pub(crate) uid: u32,
 }
 
-pub(crate) fn scan() -> std::io::Result<Vec<Marked>> {
+pub(crate) fn scan() -> std::io::Result<Vec<MarkedProcess>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir("/proc")? {
         let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
@@ -91,30 +91,32 @@ pub(crate) fn scan() -> std::io::Result<Vec<Marked>> {
     Ok(found)
 }
 
-fn marked(pid: u32) -> Option<Marked> {
+fn marked(pid: u32) -> Option<MarkedProcess> {
     let uid = std::fs::metadata(format!("/proc/{pid}")).ok()?.uid();
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
     let name = words.windows(2).find(|pair| pair[0] == b"-name").map(|pair| pair[1])?;
     let (guest, run) = argv::parse_marker(std::str::from_utf8(name).ok()?)?;
-    Some(Marked { guest, run, pid, uid })
+    Some(MarkedProcess { guest, run, pid, uid })
 }
 
-/// The process of `guest` that has `lock`, if one is there, held so that it stays the one that was found. `uid` is the guest's user. It is
-/// looked for among `seen` first.
+/// The process of `guest` that holds `lock`, if any, pinned by a pidfd. `uid` is the guest's user. `seen` is searched
+/// first.
 pub(crate) fn find(
-    seen: &[Marked],
+    seen: &[MarkedProcess],
     (guest, uid): (GuestId, u32),
     lock: &Path,
 ) -> std::io::Result<Option<(Process, Run)>> {
-    let among = |all: &[Marked]| {
-        let own: Vec<Marked> = all.iter().filter(|one| one.guest == guest && !lacks(one.pid, lock)).copied().collect();
+    let among = |all: &[MarkedProcess]| {
+        let own: Vec<MarkedProcess> =
+            all.iter().filter(|one| one.guest == guest && !lacks(one.pid, lock)).copied().collect();
         find_in(&own, guest, uid)
     };
     among(seen)?.map_or_else(|| among(&scan()?), |found| Ok(Some(found)))
 }
 
-/// Whether a process is known not to have `lock` open. A guest that moves between two nodes of one machine has two processes there.
+/// Whether a process is known not to have `lock` open. A guest that migrates between two nodes on one host has two
+/// processes there.
 fn lacks(pid: u32, lock: &Path) -> bool {
     let (Ok(lock), Ok(open)) = (std::fs::metadata(lock), std::fs::read_dir(format!("/proc/{pid}/fd"))) else {
         return false;
@@ -125,11 +127,11 @@ fn lacks(pid: u32, lock: &Path) -> bool {
     })
 }
 
-pub(crate) fn find_in(all: &[Marked], guest: GuestId, uid: u32) -> std::io::Result<Option<(Process, Run)>> {
+pub(crate) fn find_in(all: &[MarkedProcess], guest: GuestId, uid: u32) -> std::io::Result<Option<(Process, Run)>> {
     let agent = rustix::process::geteuid().as_raw();
     for candidate in all.iter().filter(|one| one.guest == guest && (one.uid == uid || one.uid == agent)) {
         let Ok(process) = Process::open(candidate.pid) else { continue };
-        // The number may have been given out again between reading and opening: only now it cannot any more.
+        // The pid may have been reused between reading and opening; with the pidfd open, this check is reliable.
         if marked(candidate.pid).is_some_and(|now| (now.guest, now.run) == (guest, candidate.run)) {
             return Ok(Some((process, candidate.run)));
         }

@@ -1,8 +1,8 @@
-//! QEMU's monitor protocol: what its lines mean.
+//! Parsing and formatting of QMP lines.
 //!
-//! One JSON document a line. First a greeting; after `qmp_capabilities` each command is answered by a return or an
-//! error with the command's id, and events come in between. Only what this driver uses has a type; other events pass
-//! as [`Event::Other`]. Nothing here reads or writes: [`crate::monitor`] does.
+//! One JSON document per line. First comes a greeting; after `qmp_capabilities` each command is answered by a return or
+//! an error with the command's id, with events in between. Only the messages that this driver uses have a type; other
+//! events become [`Event::Other`]. All I/O is in [`crate::monitor`].
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -18,38 +18,38 @@ pub(crate) enum Line {
     Event(Event),
 }
 
-/// Something that happened to the guest.
+/// A QMP event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// The guest ends, and QEMU after it.
     Shutdown(Shutdown),
     /// A block job (its id) has ended; the text is why it failed.
     JobEnded(String, Result<(), String>),
-    /// The guest's processors began or ceased to run: why is to be asked.
+    /// The guest's vCPUs stopped or resumed; the reason must be queried.
     Changed,
-    /// The device with this name is gone.
+    /// The device with this id was removed.
     Unplugged(String),
     /// An event that needs no reaction.
     Other(String),
 }
 
-/// On whose wish a guest ends.
+/// The cause of a guest's shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shutdown {
-    /// Its own system's.
+    /// The guest OS shut down.
     Guest,
-    /// Its system crashed.
+    /// The guest OS crashed.
     Panic,
     /// Caused on the node: the reason as QEMU names it.
     Host(String),
 }
 
-/// A line is not of this protocol.
+/// A line that is not valid QMP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BadLine(pub(crate) String);
 
 #[derive(Deserialize)]
-struct Raw {
+struct RawLine {
     #[serde(rename = "QMP")]
     greeting: Option<Value>,
     #[serde(rename = "return")]
@@ -67,7 +67,7 @@ struct RawError {
 }
 
 pub(crate) fn parse(line: &[u8]) -> Result<Line, BadLine> {
-    let raw: Raw = serde_json::from_slice(line).map_err(|error| BadLine(error.to_string()))?;
+    let raw: RawLine = serde_json::from_slice(line).map_err(|error| BadLine(error.to_string()))?;
     match (raw.greeting, raw.event, raw.returned, raw.error, raw.id) {
         (Some(_), ..) => Ok(Line::Greeting),
         (None, Some(name), ..) => Ok(Line::Event(event(name, &raw.data))),
@@ -91,13 +91,13 @@ fn event(name: String, data: &Value) -> Event {
         }
         "BLOCK_JOB_CANCELLED" => Event::JobEnded(text("device"), Err("it was cancelled".into())),
         "STOP" | "RESUME" => Event::Changed,
-        // The parts of a device go before it, without a name.
+        // The children of a device are deleted before it, without an id.
         "DEVICE_DELETED" if data["device"].is_string() => Event::Unplugged(text("device")),
         _ => Event::Other(name),
     }
 }
 
-/// A device of the command line, as `device_add` wants it.
+/// Converts a `-device` value to `device_add` arguments.
 pub(crate) fn device(option: &str) -> Value {
     let options = option.split(',').map(|option| option.split_once('=').unwrap_or(("driver", option)));
     options.map(|(name, value)| (name.to_owned(), Value::from(value))).collect::<serde_json::Map<_, _>>().into()
@@ -120,7 +120,7 @@ mod tests {
 
     /// Lines as QEMU 7.2 writes them.
     #[test]
-    fn a_recorded_session_is_understood() {
+    fn recorded_session_is_parsed() {
         let lines = [
             (
                 r#"{"QMP": {"version": {"qemu": {"micro": 22, "minor": 2, "major": 7}, "package": "Debian"}, "capabilities": ["oob"]}}"#,

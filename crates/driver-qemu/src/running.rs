@@ -5,26 +5,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use driver::{DriverError, Observed, Run, StopCause};
+use driver::{DriverError, ObservedState, Run, StopCause};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use world::World;
 
-use crate::care::NO_ROOM_STATUS;
+use crate::care::IO_ERROR_STATUS;
 use crate::console::Console;
-use crate::layout::{GuestDir, failed};
-use crate::monitor::{CommandError, Ending, Monitor};
-use crate::pools::NOT_BEGUN;
+use crate::layout::{GuestDir, io_error};
+use crate::monitor::{CommandError, Monitor, RunEnd};
+use crate::pools::PRELAUNCH;
 use crate::process::{Exit, Process};
 use crate::qmp::Shutdown;
 use crate::start;
 
-/// How long a command of the monitor may take; they answer in milliseconds on a node that is not overrun.
-pub(crate) const COMMAND: Duration = Duration::from_secs(10);
-/// How long QEMU may take to end on its own after `quit`: it writes back what it holds of the disk.
-const QUIT: Duration = Duration::from_secs(5);
-/// How long a killed process may take to end: one that waits for its disk ends when the disk answers.
-const KILL: Duration = Duration::from_secs(20);
+/// The timeout of a QMP command; commands answer in milliseconds unless the node is overloaded.
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long QEMU may take to exit after `quit`, while it flushes the disk.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a killed process may take to exit: one blocked on its disk exits when the I/O completes.
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 /// A guest that is still booting ignores the power button, so it is pressed again.
 const PRESS_AGAIN: Duration = Duration::from_secs(5);
 
@@ -33,11 +33,11 @@ const PRESS_AGAIN: Duration = Duration::from_secs(5);
 pub(crate) enum Phase {
     /// To the caller that starts it, as an error.
     Starting,
-    /// The watcher.
+    /// To the watcher.
     Up,
     /// To the caller that stops it.
     Stopping,
-    /// It is over.
+    /// It has already ended.
     Over,
 }
 
@@ -47,9 +47,9 @@ pub(crate) struct Running {
     pub(crate) monitor: Monitor,
     pub(crate) console: Console,
     pub(crate) world: World,
-    /// Its system has powered it off; its QEMU is about to end.
+    /// The guest OS has powered off; its QEMU is about to exit.
     pub(crate) powered_off: AtomicBool,
-    /// Held while volumes and network cards are plugged in or taken away.
+    /// Held while volumes and NICs are hot-plugged or unplugged.
     pub(crate) plugging: tokio::sync::Mutex<()>,
     process: Process,
     phase: parking_lot::Mutex<Phase>,
@@ -57,8 +57,8 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Takes hold of a guest's process. `ended` is called once, when the process ends, with the phase it ended in;
-    /// not if everything here is dropped before.
+    /// Adopts a guest's process. `ended` is called once when the process exits, with its phase at that time, unless
+    /// this handle was dropped before.
     pub(crate) fn attach(
         world: &World,
         dir: &GuestDir,
@@ -69,12 +69,12 @@ impl Running {
         ended: impl FnOnce(&Arc<Running>, Phase, StopCause) + Send + 'static,
     ) -> Result<Arc<Running>, DriverError> {
         let (console, log) = (start::console(dir), start::log(dir));
-        let follow = |error: std::io::Error| failed("cannot follow the guest's console", &error);
+        let follow = |error: std::io::Error| io_error("cannot follow the guest's console", &error);
         // Only runs that an earlier release started have a pipe for the console.
         let piped = console.has_pipe().then(|| console.follow(world)).transpose().map_err(follow)?;
         let log_follower = log.follow(world).map_err(follow)?;
         let (monitor, served) = Monitor::new(world, dir.join("monitor"), process.clone());
-        let (tell, over) = watch::channel(None);
+        let (end_sender, over) = watch::channel(None);
         let running = Arc::new(Running {
             run,
             monitor,
@@ -101,7 +101,7 @@ impl Running {
             };
             let before = std::mem::replace(&mut *running.phase.lock(), Phase::Over);
             ended(&running, before, cause.clone());
-            tell.send_replace(Some(cause));
+            end_sender.send_replace(Some(cause));
         });
         Ok(running)
     }
@@ -110,8 +110,8 @@ impl Running {
         *self.phase.lock() == Phase::Over
     }
 
-    /// Waits until QEMU answers: then it has taken everything that it was given.
-    pub(crate) async fn up(&self) -> Result<(), DriverError> {
+    /// Waits until QEMU answers, which means that it has accepted its whole configuration.
+    pub(crate) async fn wait_until_up(&self) -> Result<(), DriverError> {
         let answer = self.monitor.execute("query-status", Value::Null, Duration::from_secs(60)).await;
         if answer.is_ok() {
             let mut phase = self.phase.lock();
@@ -120,11 +120,11 @@ impl Running {
                 return Ok(());
             }
         }
-        if let Err(error @ (CommandError::Silent | CommandError::Refused(_))) = answer {
+        if let Err(error @ (CommandError::TimedOut | CommandError::Refused(_))) = answer {
             self.kill().await?;
             return Err(DriverError::Failed(format!("QEMU did not start: {error}")));
         }
-        let text = match self.ended(KILL).await {
+        let text = match self.ended(KILL_TIMEOUT).await {
             Some(StopCause::Died(text)) => text,
             Some(StopCause::PoweredOff) => "it ended at once".to_owned(),
             None => "it closed its monitor".to_owned(),
@@ -132,25 +132,25 @@ impl Running {
         Err(DriverError::Refused(format!("QEMU did not start: {text}")))
     }
 
-    pub(crate) async fn observe(&self) -> Observed {
+    pub(crate) async fn observe(&self) -> ObservedState {
         match self.monitor.execute("query-status", Value::Null, Duration::from_secs(3)).await {
-            // One that has powered itself off ends in a moment, one without room to write goes on by itself, and one that was
-            // started held begins soon: all are told of.
-            Ok(status) if status["status"] == "shutdown" || status["status"] == NOT_BEGUN => {
-                Observed::Running(self.run)
+            // A guest that has powered off exits in a moment, one out of disk space resumes by itself, and one started
+            // paused resumes soon. Each case is reported separately.
+            Ok(status) if status["status"] == "shutdown" || status["status"] == PRELAUNCH => {
+                ObservedState::Running(self.run)
             }
-            Ok(status) if status["status"] == NO_ROOM_STATUS && self.is_held().await != Ok(true) => {
-                Observed::Running(self.run)
+            Ok(status) if status["status"] == IO_ERROR_STATUS && self.has_pause_marker().await != Ok(true) => {
+                ObservedState::Running(self.run)
             }
-            Ok(status) if status["running"] == json!(false) => Observed::Paused(self.run),
-            // A monitor that does not answer says nothing about the guest, and its process is there.
-            Ok(_) | Err(CommandError::Silent | CommandError::Refused(_)) => Observed::Running(self.run),
-            Err(CommandError::Gone) if self.is_over() => Observed::Stopped,
-            Err(CommandError::Gone) => Observed::Running(self.run),
+            Ok(status) if status["running"] == json!(false) => ObservedState::Paused(self.run),
+            // An unresponsive monitor reveals nothing about the guest, and its process exists.
+            Ok(_) | Err(CommandError::TimedOut | CommandError::Refused(_)) => ObservedState::Running(self.run),
+            Err(CommandError::Gone) if self.is_over() => ObservedState::Stopped,
+            Err(CommandError::Gone) => ObservedState::Running(self.run),
         }
     }
 
-    /// Ends the guest: asks its system for as long as `graceful` says, then asks QEMU, then kills it.
+    /// Stops the guest: tries an ACPI shutdown for as long as `graceful` allows, then `quit`, then SIGKILL.
     pub(crate) async fn stop(&self, graceful: Option<Duration>) -> Result<(), DriverError> {
         {
             let mut phase = self.phase.lock();
@@ -161,11 +161,11 @@ impl Running {
         }
         if let Some(bound) = graceful {
             let deadline = self.world.now() + bound;
-            // A guest that is held cannot hear the button.
-            let _it_may_have_ended = self.monitor.execute("cont", Value::Null, COMMAND.min(bound)).await;
+            // A paused guest cannot handle the power button.
+            let _it_may_have_ended = self.monitor.execute("cont", Value::Null, COMMAND_TIMEOUT.min(bound)).await;
             while self.world.now() < deadline {
                 let _it_may_have_ended =
-                    self.monitor.execute("system_powerdown", Value::Null, COMMAND.min(bound)).await;
+                    self.monitor.execute("system_powerdown", Value::Null, COMMAND_TIMEOUT.min(bound)).await;
                 let left = deadline.since(self.world.now());
                 if self.ended(left.min(PRESS_AGAIN)).await.is_some() {
                     return Ok(());
@@ -173,8 +173,8 @@ impl Running {
             }
         }
         let _what_is_there_is_kept = self.console.pull(&self.monitor).await;
-        let _it_may_have_ended = self.monitor.execute("quit", Value::Null, QUIT).await;
-        if self.ended(QUIT).await.is_some() {
+        let _it_may_have_ended = self.monitor.execute("quit", Value::Null, QUIT_TIMEOUT).await;
+        if self.ended(QUIT_TIMEOUT).await.is_some() {
             return Ok(());
         }
         let killed = self.kill().await;
@@ -189,8 +189,8 @@ impl Running {
     }
 
     async fn kill(&self) -> Result<(), DriverError> {
-        self.process.kill().map_err(|error| failed("cannot kill the guest's process", &error))?;
-        match self.ended(KILL).await {
+        self.process.kill().map_err(|error| io_error("cannot kill the guest's process", &error))?;
+        match self.ended(KILL_TIMEOUT).await {
             Some(_) => Ok(()),
             None => Err(DriverError::Failed(
                 "the guest's process does not end although it was killed: it may wait for its disk".into(),
@@ -198,21 +198,21 @@ impl Running {
         }
     }
 
-    /// Waits until it is over and everyone was told.
-    pub(crate) async fn ended(&self, patience: Duration) -> Option<StopCause> {
+    /// Waits until the process has exited and that was reported.
+    pub(crate) async fn ended(&self, timeout: Duration) -> Option<StopCause> {
         let mut over = self.over.clone();
-        let told = async { over.wait_for(Option::is_some).await.ok().and_then(|cause| cause.clone()) };
-        self.world.timeout(patience, told).await.ok().flatten()
+        let reported = async { over.wait_for(Option::is_some).await.ok().and_then(|cause| cause.clone()) };
+        self.world.timeout(timeout, reported).await.ok().flatten()
     }
 
-    /// Writes a disk of the guest, the one with this node or name, to the qcow2 file `into`, which is there and large enough, as it is at
-    /// this moment.
+    /// Writes a point-in-time copy of the guest's disk with this block node or name to the qcow2 file `into`, which
+    /// must exist and be large enough.
     ///
-    /// A backup job: QEMU keeps aside what the guest overwrites while the job copies, so the guest runs on, and an
-    /// agent that dies meanwhile leaves it running too (and the job, which the next export cancels).
+    /// Uses a backup job: QEMU copies blocks before the guest overwrites them, so the guest keeps running. If the agent
+    /// dies meanwhile, guest and job keep running, and the next export cancels the job.
     pub(crate) async fn export(&self, disk: &str, into: &Path) -> Result<(), DriverError> {
         let failed_to = |error: CommandError| DriverError::Failed(format!("cannot export the guest's disk: {error}"));
-        let run = async |name, arguments| self.monitor.execute(name, arguments, COMMAND).await;
+        let run = async |name, arguments| self.monitor.execute(name, arguments, COMMAND_TIMEOUT).await;
         let jobs = run("query-block-jobs", Value::Null).await.map_err(failed_to)?;
         for job in jobs.as_array().into_iter().flatten() {
             let _it_may_end_by_itself = run("block-job-cancel", json!({"device": job["device"], "force": true})).await;
@@ -223,10 +223,13 @@ impl Running {
             .read(true)
             .write(true)
             .open(into)
-            .map_err(|error| failed("cannot open the export", &error))?;
-        let copy = file.try_clone().map_err(|error| failed("cannot open the export", &error))?;
+            .map_err(|error| io_error("cannot open the export", &error))?;
+        let copy = file.try_clone().map_err(|error| io_error("cannot open the export", &error))?;
         let mut events = self.monitor.events();
-        self.monitor.send("add-fd", json!({"fdset-id": set}), Some(copy.into()), COMMAND).await.map_err(failed_to)?;
+        self.monitor
+            .send("add-fd", json!({"fdset-id": set}), Some(copy.into()), COMMAND_TIMEOUT)
+            .await
+            .map_err(failed_to)?;
         let result = async {
             let path = format!("/dev/fdset/{set}");
             run(
@@ -235,9 +238,9 @@ impl Running {
             )
             .await?;
             run("blockdev-add", json!({"driver": "qcow2", "node-name": node, "file": file_node, "discard": "unmap", "detect-zeroes": "unmap"})).await?;
-            // In small pieces and few at a time: a write of the guest waits for those that are under way.
-            let pieces = json!({"max-workers": 4, "max-chunk": 1 << 20});
-            let job = json!({"job-id": node, "device": disk, "target": node, "sync": "full", "x-perf": pieces});
+            // Small chunks, few at a time: a guest write waits for those in flight.
+            let chunks = json!({"max-workers": 4, "max-chunk": 1 << 20});
+            let job = json!({"job-id": node, "device": disk, "target": node, "sync": "full", "x-perf": chunks});
             run("blockdev-backup", job).await?;
             loop {
                 match events.recv().await {
@@ -258,7 +261,7 @@ impl Running {
         }
         let _it_may_not_be_there = run("remove-fd", json!({"fdset-id": set})).await;
         match result {
-            Ok(()) => file.sync_all().map_err(|error| failed("cannot export the guest's disk", &error)),
+            Ok(()) => file.sync_all().map_err(|error| io_error("cannot export the guest's disk", &error)),
             Err(CommandError::Refused(text)) if text.contains("No space left on device") => {
                 Err(DriverError::Refused("cannot export the guest's disk: no space left on the node's disk".into()))
             }
@@ -267,8 +270,8 @@ impl Running {
     }
 }
 
-/// The reason of an end, for people.
-fn cause(ending: Ending, out_of_memory: bool, last_line: Option<String>) -> StopCause {
+/// The human-readable cause of an exit.
+fn cause(ending: RunEnd, out_of_memory: bool, last_line: Option<String>) -> StopCause {
     let text = match (ending.shutdown, ending.exit) {
         (Some(Shutdown::Guest), _) => return StopCause::PoweredOff,
         // An exit with code 0 and without a known reason was seen too late to learn more.
@@ -280,7 +283,7 @@ fn cause(ending: Ending, out_of_memory: bool, last_line: Option<String>) -> Stop
         }
         (None, Exit::Signal(signal)) => format!("its QEMU process was killed by signal {signal}"),
         (None, Exit::Code(code)) => format!("its QEMU process failed with exit code {code}"),
-        (None, Exit::Unknown) => "its QEMU process has ended; nobody was there to see why".to_owned(),
+        (None, Exit::Unknown) => "its QEMU process has ended; the exit status is unknown".to_owned(),
     };
     StopCause::Died(match last_line {
         Some(line) => format!("{text}: {line}"),
@@ -293,9 +296,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_is_told_as_what_it_was() {
+    fn stop_cause_describes_the_exit() {
         let check = |shutdown, exit, line: Option<&str>, wanted: Result<(), &str>| {
-            let found = cause(Ending { exit, shutdown }, false, line.map(str::to_owned));
+            let found = cause(RunEnd { exit, shutdown }, false, line.map(str::to_owned));
             assert_eq!(found, wanted.map_or_else(|text| StopCause::Died(text.into()), |()| StopCause::PoweredOff));
         };
         check(Some(Shutdown::Guest), Exit::Unknown, Some("a warning"), Ok(()));

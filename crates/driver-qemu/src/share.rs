@@ -1,7 +1,7 @@
-//! One driver's part of a machine that several agents share.
+//! One driver's share of a host with several agents.
 //!
-//! Processors, memory and disk are divided. The users of guests are not, so drivers check the records of the others before they
-//! choose one. Everything else has a name that belongs to one driver only.
+//! CPUs, memory and disk are divided. Guest uids are not, so drivers check each other's records before they choose one.
+//! Everything else has a name that is unique to one driver.
 
 use std::fs::File;
 use std::num::NonZeroU32;
@@ -11,24 +11,24 @@ use std::path::PathBuf;
 use crate::host;
 use crate::layout::Layout;
 
-/// A part has at least so many processors if the machine has: no server may have more than its node.
-const PROCESSORS_MIN: u32 = 2;
+/// The minimum number of CPUs per share, if the host has that many: no server may have more vCPUs than its node.
+const VCPUS_MIN: u32 = 2;
 
-/// This driver's part of the machine. By default all of it.
+/// This driver's share of the host. By default the whole host.
 #[derive(Clone, Debug)]
 pub struct Share {
-    /// Tells its control groups from those of the others. `None`: it is alone, or the first of them. It must stay the
-    /// same for as long as the state directory does.
+    /// Distinguishes its cgroups from those of other drivers. `None`: it is the only or the first driver. Must not
+    /// change for the lifetime of the state directory.
     pub name: Option<String>,
-    /// The directory that holds the state directories of all of them.
+    /// The parent directory of the state directories of all drivers.
     pub among: Option<PathBuf>,
-    /// It has one of so many equal parts of the machine.
+    /// The number of equal shares of the host, of which it has one.
     pub parts: NonZeroU32,
-    /// Processors to give out, where it is not an equal part.
+    /// Overrides its share of CPUs.
     pub vcpus: Option<u32>,
-    /// Memory to give out, where it is not an equal part.
+    /// Overrides its share of memory.
     pub memory_mib: Option<u64>,
-    /// Disk to give out, where it is not an equal part.
+    /// Overrides its share of disk.
     pub disk_gib: Option<u64>,
 }
 
@@ -41,17 +41,17 @@ impl Default for Share {
 impl Share {
     pub(crate) fn vcpus(&self) -> u32 {
         let cpus = host::cpus();
-        self.vcpus.unwrap_or((cpus / self.parts).max(cpus.min(PROCESSORS_MIN)))
+        self.vcpus.unwrap_or((cpus / self.parts).max(cpus.min(VCPUS_MIN)))
     }
 
     pub(crate) fn memory_mib(&self) -> u64 {
         self.memory_mib.unwrap_or(host::guest_memory_mib() / u64::from(self.parts.get()))
     }
 
-    /// A part of what is free, and of what all guests and volumes of the machine have taken of it already.
+    /// A share of the free space plus the space already used by all guests and volumes on the host.
     pub(crate) fn disk_gib(&self, own: &Layout) -> u64 {
         self.disk_gib.unwrap_or_else(|| {
-            // Without a look at the others' the parts would still fit together, but shrink as those build.
+            // If the other directories cannot be read, the shares still fit, but shrink as the others build guests.
             let others = self.others(own).unwrap_or_default();
             let all = std::iter::once(own).chain(&others);
             let disks: Vec<PathBuf> = all.flat_map(|layout| [layout.guests(), layout.volumes()]).collect();
@@ -72,25 +72,25 @@ impl Share {
         Ok(found)
     }
 
-    /// Keeps the other drivers from choosing until what is returned is dropped.
-    pub(crate) fn choose_alone(&self) -> std::io::Result<Choice> {
-        let Some(among) = &self.among else { return Ok(Choice::Ours(None)) };
-        let held = File::open(among)?;
-        match rustix::fs::flock(held.as_fd(), rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Choice::Ours(Some(held))),
-            Err(rustix::io::Errno::WOULDBLOCK) => Ok(Choice::Theirs),
+    /// Blocks uid allocation by other drivers until the result is dropped.
+    pub(crate) fn try_lock_uid_allocation(&self) -> std::io::Result<UidLock> {
+        let Some(among) = &self.among else { return Ok(UidLock::Acquired(None)) };
+        let lock = File::open(among)?;
+        match rustix::fs::flock(lock.as_fd(), rustix::fs::FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(UidLock::Acquired(Some(lock))),
+            Err(rustix::io::Errno::WOULDBLOCK) => Ok(UidLock::Busy),
             Err(error) => Err(error.into()),
         }
     }
 }
 
-/// Which driver may choose at the moment.
+/// The result of trying to lock uid allocation.
 #[derive(Debug)]
-pub(crate) enum Choice {
-    /// Ours, for as long as this is open.
-    Ours(Option<File>),
-    /// Another driver's.
-    Theirs,
+pub(crate) enum UidLock {
+    /// Acquired, for as long as this file is open.
+    Acquired(Option<File>),
+    /// Held by another driver.
+    Busy,
 }
 
 #[cfg(test)]
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_fit_together_and_stated_ones_are_taken_as_they_are() {
+    fn shares_fit_the_host_and_overrides_apply() {
         let parts = |parts| Share { parts: NonZeroU32::new(parts).unwrap(), ..Share::default() };
         let (whole, third) = (parts(1), parts(3));
         assert_eq!(whole.vcpus() as usize, std::thread::available_parallelism().unwrap().get());
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_others_are_those_beside_it() {
+    fn other_drivers_are_found_and_locked_out() {
         let dir = tempfile::tempdir().unwrap();
         let one = Layout::create(&dir.path().join("node-1")).unwrap();
         let two = Layout::create(&dir.path().join("node-2")).unwrap();
@@ -120,10 +120,10 @@ mod tests {
         let share = Share { among, ..Share::default() };
         let others = share.others(&one).unwrap();
         assert_eq!(others.iter().map(Layout::root).collect::<Vec<_>>(), [two.root()]);
-        let held = share.choose_alone().unwrap();
-        assert!(matches!(held, Choice::Ours(Some(_))));
-        assert!(matches!(share.choose_alone().unwrap(), Choice::Theirs));
-        drop(held);
-        assert!(matches!(share.choose_alone().unwrap(), Choice::Ours(Some(_))));
+        let lock = share.try_lock_uid_allocation().unwrap();
+        assert!(matches!(lock, UidLock::Acquired(Some(_))));
+        assert!(matches!(share.try_lock_uid_allocation().unwrap(), UidLock::Busy));
+        drop(lock);
+        assert!(matches!(share.try_lock_uid_allocation().unwrap(), UidLock::Acquired(Some(_))));
     }
 }

@@ -1,7 +1,7 @@
-//! What the firmware tells a guest about its machine.
+//! The SMBIOS strings that describe a guest's machine.
 //!
-//! cloud-init decides by these texts whether it runs in a cloud at all: without them it finds no data source on a server that
-//! has no config drive, and switches itself off. They are Nova's, letter for letter.
+//! cloud-init uses these strings to detect that it runs in a cloud: without them it finds no data source on a server
+//! without a config drive, and disables itself. They are identical to Nova's.
 
 use driver::GuestId;
 
@@ -30,14 +30,14 @@ mod tests {
             let fetch = "apt-get download -qq cloud-init && dpkg-deb -x cloud-init_*.deb unpacked";
             let done = Command::new("sh").args(["-c", fetch]).current_dir(fresh.path()).output().unwrap();
             let said = String::from_utf8_lossy(&done.stderr);
-            assert!(done.status.success(), "Debian's package cloud-init cannot be had (`apt-get update`?): {said}");
+            assert!(done.status.success(), "cannot download Debian's cloud-init package (`apt-get update`?): {said}");
             std::fs::create_dir_all(script.parent().unwrap()).unwrap();
             std::fs::rename(fresh.path().join("unpacked/usr/lib/cloud-init/ds-identify"), &script).unwrap();
         }
         script
     }
 
-    /// The data sources that cloud-init would look for on a machine with these texts; none: it switches itself off.
+    /// The data sources that cloud-init would try on a machine with these strings; `None`: it disables itself.
     fn data_sources(manufacturer: &str, product: &str) -> Option<String> {
         let root = tempfile::tempdir().unwrap();
         let put = |path: &str, text: &str| {
@@ -53,7 +53,7 @@ mod tests {
         for empty in ["proc/1", "etc/cloud"] {
             std::fs::create_dir_all(root.path().join(empty)).unwrap();
         }
-        // The script asks these whether it is in a container, and for labels of disks.
+        // The script uses these to detect containers and read disk labels.
         for (name, text) in [("systemd-detect-virt", "#!/bin/sh\necho qemu\n"), ("blkid", "#!/bin/sh\n")] {
             use std::os::unix::fs::PermissionsExt;
             std::fs::set_permissions(put(&format!("bin/{name}"), text), PermissionsExt::from_mode(0o755)).unwrap();
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn guest_recognizes_openstack_by_its_firmware() {
         let spec = tests_support::spec();
-        let line = crate::argv::argv(&tests_support::plan(&spec), &mut tests_support::kept());
+        let line = crate::argv::argv(&tests_support::plan(&spec), &mut tests_support::hardware_record());
         let table = line.iter().skip_while(|word| *word != "-smbios").nth(1).expect("the command line has the table");
         let field = |name: &str| table.split(',').find_map(|part| part.strip_prefix(name)).unwrap();
         assert_eq!((field("uuid="), field("serial=")), (&*spec.id.to_string(), &*spec.id.to_string()));
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(
             data_sources("QEMU", "Standard PC (i440FX + PIIX, 1996)"),
             None,
-            "the script tells clouds from others"
+            "the script distinguishes clouds from other machines"
         );
     }
 }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use crate::disk::Tools;
 use crate::guests::Guests;
 use crate::images::FREE_BYTES_MIN;
-use crate::layout::failed;
+use crate::layout::io_error;
 
 /// Space that is reserved until this is dropped.
 pub(crate) struct Reservation<'a> {
@@ -36,21 +36,21 @@ pub(crate) struct Extent {
 }
 
 #[derive(Deserialize)]
-struct Measured {
+struct Measurement {
     required: u64,
 }
 
 impl Guests {
-    /// Reserves `bytes` for `what`, or refuses.
-    pub(crate) fn reserve(&self, what: &str, bytes: u64) -> Result<Reservation<'_>, DriverError> {
+    /// Reserves `bytes` for `purpose`, or refuses.
+    pub(crate) fn reserve(&self, purpose: &str, bytes: u64) -> Result<Reservation<'_>, DriverError> {
         let others = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
         let reservation = Reservation { total: &self.reserved_bytes, bytes };
-        if self.make_room(others.saturating_add(bytes).saturating_add(FREE_BYTES_MIN))? {
+        if self.ensure_free_space(others.saturating_add(bytes).saturating_add(FREE_BYTES_MIN))? {
             return Ok(reservation);
         }
         let (mib, free) = (bytes >> 20, FREE_BYTES_MIN >> 20);
         Err(DriverError::Refused(format!(
-            "no space left on the node's disk: {what} needs {mib} MiB, and {free} MiB must stay free"
+            "no space left on the node's disk: {purpose} needs {mib} MiB, and {free} MiB must stay free"
         )))
     }
 
@@ -77,7 +77,7 @@ impl Tools {
     pub(crate) async fn extent(&self, disk: &Path) -> Result<Extent, DriverError> {
         let words = ["measure", "-U", "-f", "qcow2", "-O", "qcow2", "--output=json"].map(String::from);
         let text = self.image_tool("cannot measure the disk", words.into(), &[disk]).await?;
-        let measured: Measured =
+        let measured: Measurement =
             serde_json::from_str(&text).map_err(|error| DriverError::Failed(format!("qemu-img measure: {error}")))?;
         Ok(Extent { used_bytes: measured.required, virtual_bytes: self.virtual_bytes(disk).await? })
     }
@@ -85,7 +85,7 @@ impl Tools {
 
 /// Refuses an exported file that is too large to be uploaded.
 pub(crate) fn check_exported(file: &Path) -> Result<(), DriverError> {
-    check_size(std::fs::metadata(file).map_err(|error| failed("cannot read the exported disk", &error))?.len())
+    check_size(std::fs::metadata(file).map_err(|error| io_error("cannot read the exported disk", &error))?.len())
 }
 
 fn check_size(bytes: u64) -> Result<(), DriverError> {

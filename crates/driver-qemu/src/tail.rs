@@ -20,14 +20,14 @@ use world::World;
 
 /// Bytes of one of the two files.
 const SEGMENT_BYTES: u64 = 512 << 10;
-/// Bytes that wait in the pipe at most; the kernel's limit for users other than root.
+/// The pipe's capacity in bytes: the kernel's limit for users other than root.
 const PIPE_BYTES: usize = 1 << 20;
-/// Bytes that are moved at a time, and the rest after it. A serial port speaks byte by byte; this makes a hundred moves
-/// a second of it, and lets a guest that only talks cost little of the node.
-const BITE_BYTES: usize = 64 << 10;
-const REST: Duration = Duration::from_millis(10);
+/// Bytes copied at a time, and the delay after each copy. A serial port writes byte by byte; batching limits this to a
+/// hundred copies per second, so a noisy guest costs the node little.
+const CHUNK_BYTES: usize = 64 << 10;
+const COPY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Where one such stream passes.
+/// The pipe and log file of one stream.
 #[derive(Clone, Debug)]
 pub(crate) struct Stream {
     pipe: PathBuf,
@@ -53,14 +53,14 @@ impl Stream {
         }
     }
 
-    /// Keeps output that came another way than through the pipe.
-    pub(crate) fn keep(&self, bytes: &[u8]) {
+    /// Stores output that did not come through the pipe.
+    pub(crate) fn append(&self, bytes: &[u8]) {
         if let Err(error) = append(&self.log, bytes) {
             tracing::warn!(log = %self.log.display(), %error, "output of a guest is lost");
         }
     }
 
-    /// Makes the pipe if it is not there.
+    /// Creates the pipe if it does not exist.
     pub(crate) fn create(&self) -> std::io::Result<()> {
         match rustix::fs::mknodat(rustix::fs::CWD, &self.pipe, rustix::fs::FileType::Fifo, Mode::RUSR | Mode::WUSR, 0) {
             Ok(()) | Err(rustix::io::Errno::EXIST) => Ok(()),
@@ -78,8 +78,8 @@ impl Stream {
         Ok((hold, open(OFlags::WRONLY)?))
     }
 
-    /// Removes what was moved so far: it is about an earlier process.
-    pub(crate) fn forget(&self) -> std::io::Result<()> {
+    /// Removes the output stored so far, which belongs to an earlier process.
+    pub(crate) fn clear(&self) -> std::io::Result<()> {
         for path in [&self.log, &older(&self.log)] {
             match std::fs::remove_file(path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
@@ -89,22 +89,22 @@ impl Stream {
         Ok(())
     }
 
-    /// Starts to move what comes into the file.
+    /// Starts copying from the pipe into the file.
     pub(crate) fn follow(&self, world: &World) -> std::io::Result<Follower> {
         self.create()?;
-        // Opened for both ways, the pipe never reports its end: QEMU may come later than we do.
+        // Opened read-write, the pipe never reports EOF: QEMU may open it after we do.
         let receiver = pipe::OpenOptions::new().read_write(true).open_receiver(&self.pipe)?;
         let (finish, finished) = oneshot::channel();
         let (done, drained) = oneshot::channel();
-        let mover = Mover { stream: self.clone(), world: world.clone(), receiver };
+        let copier = Copier { stream: self.clone(), world: world.clone(), receiver };
         world.spawn("tail", async move {
-            mover.run(finished).await;
+            copier.run(finished).await;
             let _nobody_waits = done.send(());
         });
         Ok(Follower { finish, drained })
     }
 
-    /// The last `bytes` that came through.
+    /// The last `bytes` of output.
     pub(crate) fn last(&self, bytes: usize) -> std::io::Result<Vec<u8>> {
         let mut out = tail_of(&older(&self.log), bytes)?;
         out.extend(tail_of(&self.log, bytes)?);
@@ -113,41 +113,41 @@ impl Stream {
         Ok(out)
     }
 
-    /// The last line that says something, for a fault message.
+    /// The last non-empty line, for a fault message.
     pub(crate) fn last_line(&self) -> Option<String> {
         let text = String::from_utf8_lossy(&self.last(4096).ok()?).into_owned();
         text.lines().rev().map(str::trim).find(|line| !line.is_empty()).map(|line| line.chars().take(400).collect())
     }
 }
 
-/// A stream that is being moved. Dropped, it stops where it is, and the rest waits in the pipe.
+/// A stream that is being copied. On drop, copying stops and the rest stays in the pipe.
 pub(crate) struct Follower {
     finish: oneshot::Sender<()>,
     drained: oneshot::Receiver<()>,
 }
 
 impl Follower {
-    /// Moves what is left in the pipe, whose writer has ended.
+    /// Drains the pipe, whose writer has ended.
     pub(crate) async fn finish(self) {
         let _it_has_ended = self.finish.send(());
         let _it_has_ended = self.drained.await;
     }
 }
 
-struct Mover {
+struct Copier {
     stream: Stream,
     world: World,
     receiver: pipe::Receiver,
 }
 
-impl Mover {
+impl Copier {
     async fn run(self, mut finished: oneshot::Receiver<()>) {
-        let mut buffer = vec![0; BITE_BYTES];
+        let mut buffer = vec![0; CHUNK_BYTES];
         loop {
             tokio::select! {
                 biased;
                 end = &mut finished => {
-                    // Told to finish: the writer has ended, so what is there is all there is. Dropped: stop here.
+                    // On `finish` the writer has ended, so drain the pipe. On drop, stop here.
                     if end.is_ok() {
                         self.drain(&mut buffer);
                     }
@@ -159,23 +159,24 @@ impl Mover {
                     }
                 }
             }
-            if self.bite(&mut buffer) > 0 {
-                self.world.sleep(REST).await;
+            if self.copy_chunk(&mut buffer) > 0 {
+                self.world.sleep(COPY_INTERVAL).await;
             }
         }
     }
 
-    /// Moves what is there, and returns how much that was.
-    fn bite(&self, buffer: &mut [u8]) -> usize {
+    /// Copies the available output, and returns its length.
+    fn copy_chunk(&self, buffer: &mut [u8]) -> usize {
         let Ok(count) = self.receiver.try_read(buffer) else { return 0 };
-        self.stream.keep(&buffer[..count]);
+        self.stream.append(&buffer[..count]);
         count
     }
 
-    /// Moves all that is there. Asks the kernel itself: the runtime may not have noticed yet that something came.
+    /// Copies all available output. Reads from the kernel directly: the runtime may not have seen the readiness event
+    /// yet.
     fn drain(&self, buffer: &mut [u8]) {
         while let Ok(count @ 1..) = rustix::io::read(&self.receiver, &mut *buffer) {
-            self.stream.keep(&buffer[..count]);
+            self.stream.append(&buffer[..count]);
         }
     }
 }
@@ -219,13 +220,13 @@ mod tests {
         let (_hold, write) = stream.ends().unwrap();
         let mut write = File::from(write);
 
-        // The agent is away: the writer gets an error instead of being held up.
+        // The agent is down: the writer gets an error instead of blocking.
         let mut taken = 0;
         while let Ok(count) = write.write(&[b'.'; 4096]) {
             taken += count;
             assert!(taken <= PIPE_BYTES, "the pipe takes more than it may");
         }
-        // It comes back, and finds what had room.
+        // The agent returns, and finds the output that fit into the pipe.
         let follower = stream.follow(&world).unwrap();
         let mut sent = 0;
         while sent < 3 * SEGMENT_BYTES as usize {
@@ -243,7 +244,7 @@ mod tests {
         assert!(size(&stream.log) + size(&older(&stream.log)) <= 2 * SEGMENT_BYTES);
         assert_eq!(stream.last(9).unwrap(), b"the end\n\n");
         let kept = stream.last(1 << 20).unwrap().len();
-        assert!(kept >= SEGMENT_BYTES as usize - BITE_BYTES, "only {kept} bytes are kept");
+        assert!(kept >= SEGMENT_BYTES as usize - CHUNK_BYTES, "only {kept} bytes are kept");
         assert!(stream.last_line().unwrap().ends_with("the end"));
     }
 }

@@ -4,24 +4,25 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use driver::hardware::{Hardware, Words};
+use driver::hardware::{Hardware, Properties};
 use driver::{
-    Beyond, GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, NetworkState, Nic, PortId, PortState, Run, Subnet,
+    GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, NetworkState, Nic, PortId, PortState, RemoteState, Run,
+    Subnet,
 };
 
 use world::World;
 
 use crate::accel::Accel;
-use crate::argv::{Behind, Plan, fd};
+use crate::argv::{Netdev, Plan, fd};
 use crate::guests::Guests;
-use crate::hardware::{Kept, PROCESSOR};
+use crate::hardware::{DEFAULT_CPU_MODEL, HardwareRecord};
 use crate::{Acceleration, Config, Networking, Share, Tools};
 
 pub(crate) fn spec() -> GuestSpec {
     let id = |text: &str| text.parse().expect("a UUID");
     GuestSpec {
-        seat: 0,
-        stand: <_>::default(),
+        placement_epoch: 0,
+        migration_state: <_>::default(),
         rescue: None,
         is_flat: false,
         id: id("6d1f3c58-5a1c-4c9b-8f0e-0a5d1c2b3e4f"),
@@ -47,12 +48,12 @@ pub(crate) fn spec() -> GuestSpec {
         user_data: Vec::new(),
         contents: Vec::new(),
         config_drive: true,
-        hardware: Words::new(),
+        hardware: Properties::new(),
         volumes: Vec::new(),
     }
 }
 
-/// A driver without root's networks, with everything below `dir`.
+/// A driver with user-mode networking and all state below `dir`.
 pub(crate) fn config(dir: &Path) -> Config {
     Config {
         state_dir: dir.to_path_buf(),
@@ -72,9 +73,9 @@ pub(crate) fn guests(world: &World, dir: &Path) -> Guests {
     Guests::open(world.clone(), config, net, (7, 2, 0)).expect("a directory that can be written")
 }
 
-/// Runs the test `name` of this crate again, as root in namespaces of its own: those of mounts, processes, and `more`, which
-/// `prepare` sets up. Processes that it leaves running end with it. `false`: it is running in them now.
-pub(crate) fn outside(name: &str, more: &str, prepare: &str) -> bool {
+/// Reruns this crate's test `name` as root in new mount, pid and `more` namespaces, after running `prepare`. Processes
+/// that it leaves running end with it. Returns `false` inside those namespaces.
+pub(crate) fn rerun_in_namespaces(name: &str, more: &str, prepare: &str) -> bool {
     const INSIDE: &str = "MAINSTAY_TEST_INSIDE";
     if std::env::var_os(INSIDE).is_some() {
         return false;
@@ -94,19 +95,24 @@ pub(crate) fn outside(name: &str, more: &str, prepare: &str) -> bool {
     ]);
     inside.arg(std::env::current_exe().expect("a test is a program")).args(["--nocapture", "--exact", name]);
     let done = inside.env(INSIDE, "1").output().expect("`unshare` is part of the base system");
-    let said = [done.stdout, done.stderr].concat();
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&said));
+    let output = [done.stdout, done.stderr].concat();
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&output));
     true
 }
 
 /// The hardware of a guest that is about to start for the first time.
-pub(crate) fn kept() -> Kept {
-    Kept { version: 1, machine: "pc-i440fx-7.2".into(), processor: PROCESSOR.into(), slots: BTreeMap::new() }
+pub(crate) fn hardware_record() -> HardwareRecord {
+    HardwareRecord {
+        version: 1,
+        machine: "pc-i440fx-7.2".into(),
+        processor: DEFAULT_CPU_MODEL.into(),
+        slots: BTreeMap::new(),
+    }
 }
 
-/// A start of `spec` under translation, with a config drive and one tap.
+/// A start of `spec` under TCG, with a config drive and one tap.
 pub(crate) fn plan(spec: &GuestSpec) -> Plan<'_> {
-    let cards = vec![Behind::Tap(fd::TAPS)];
+    let netdevs = vec![Netdev::Tap(fd::TAPS)];
     Plan {
         rescue: None,
         awaits_memory: false,
@@ -115,7 +121,7 @@ pub(crate) fn plan(spec: &GuestSpec) -> Plan<'_> {
         run: Run(7),
         accel: Accel::Tcg,
         config_drive: true,
-        cards,
+        netdevs,
         volumes: Vec::new(),
         secrets: Vec::new(),
         key: None,
@@ -164,6 +170,6 @@ pub(crate) fn network(nic: &Nic) -> NetworkState {
             floating: Vec::new(),
         })],
         groups: BTreeMap::new(),
-        beyond: Beyond::default(),
+        remote: RemoteState::default(),
     }
 }

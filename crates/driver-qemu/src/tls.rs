@@ -1,4 +1,4 @@
-//! The encryption between two nodes, for a volume that is lent or a guest that moves: TLS, with a key that both know.
+//! TLS with a pre-shared key between two nodes, for volume exports and migrations.
 //!
 //! QEMU reads the key from a directory. It gets that as a descriptor, since it can reach no path below the agent's own directory.
 
@@ -10,14 +10,14 @@ use driver::DriverError;
 use rustix::fs::{Gid, Uid};
 use serde_json::{Value, json};
 
-use crate::layout::{failed, write_whole};
+use crate::layout::{io_error, write_atomic};
 
 const DIR: &str = "tls";
 const USER: &str = "mainstay";
 /// AES-GCM with TLS 1.2. Under TLS 1.3, GnuTLS changes an AES key after 2^24 records, about 64 GB of guest memory. That is not
 /// thread-safe, and crashes a QEMU whose other thread reads the return path. A peer that also offers TLS 1.3 negotiates this.
 const PRIORITY: &str = "NORMAL:-VERS-ALL:+VERS-TLS1.2:-CIPHER-ALL:+AES-256-GCM:+AES-128-GCM";
-/// The group ffdhe2048 of RFC 7919. QEMU would look for one of its own for a second, at each start.
+/// The group ffdhe2048 of RFC 7919. QEMU would otherwise spend a second generating its own at each start.
 const GROUP: &str = "-----BEGIN DH PARAMETERS-----
 MIIBCAKCAQEA//////////+t+FRYortKmq/cViAnPTzx2LnFg84tNpWp4TZBFGQz
 +8yTnc4kmz75fS/jY2MMddj2gbICrsRhetPfHtXV/WVhJDP1H18GbtCFY2VVPe0a
@@ -35,33 +35,33 @@ pub(crate) enum End {
     Client,
 }
 
-/// Keeps `key` in a directory in `dir`, which only `user` can read, and opens that.
-pub(crate) fn keep(dir: &Path, key: &str, user: Option<u32>) -> Result<File, DriverError> {
+/// Writes `key` to a subdirectory of `dir` that only `user` can read, and opens that directory.
+pub(crate) fn write_key(dir: &Path, key: &str, user: Option<u32>) -> Result<File, DriverError> {
     let dir = dir.join(DIR);
-    let kept = || {
+    let write = || {
         std::fs::create_dir_all(&dir)?;
         std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o700))?;
         for (name, text) in [("keys.psk", format!("{USER}:{key}\n")), ("dh-params.pem", GROUP.to_owned())] {
             let path = dir.join(name);
             if std::fs::read(&path).ok().as_deref() != Some(text.as_bytes()) {
-                write_whole(&path, text.as_bytes())?;
+                write_atomic(&path, text.as_bytes())?;
             }
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o400))?;
-            give(&path, user)?;
+            chown(&path, user)?;
         }
-        give(&dir, user)?;
+        chown(&dir, user)?;
         File::open(&dir)
     };
-    kept().map_err(|error| failed("cannot keep a key", &error))
+    write().map_err(|error| io_error("cannot store a key", &error))
 }
 
-fn give(path: &Path, user: Option<u32>) -> std::io::Result<()> {
+fn chown(path: &Path, user: Option<u32>) -> std::io::Result<()> {
     let owner = user.map(|user| (Uid::from_raw(user), Gid::from_raw(user)));
     let (user, group) = owner.unzip();
     Ok(rustix::fs::chown(path, user, group)?)
 }
 
-/// The credentials with this name for QEMU, which has that directory at this descriptor.
+/// The QEMU credentials object with this name, for the key directory at this descriptor.
 pub(crate) fn credentials(name: &str, end: End, descriptor: i64) -> Value {
     let dir = format!("/proc/self/fd/{descriptor}");
     let mut credentials = json!({"qom-type": "tls-creds-psk", "id": name, "dir": dir, "priority": PRIORITY});
@@ -75,7 +75,7 @@ pub(crate) fn credentials(name: &str, end: End, descriptor: i64) -> Value {
     credentials
 }
 
-/// The same for `qemu-img` as a client, with the key that was kept in `dir`.
+/// The same for `qemu-img` as a client, with the key stored in `dir`.
 pub(crate) fn credentials_in(name: &str, dir: &str) -> String {
     let mut credentials = credentials(name, End::Client, 0);
     credentials["dir"] = format!("{dir}/{DIR}").into();

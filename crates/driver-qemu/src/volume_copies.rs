@@ -1,8 +1,8 @@
 //! Copies of volumes: other volumes of this node, and files for images.
 //!
-//! A copy is of one moment. Where a guest writes to the volume, its QEMU makes the copy and keeps aside what is overwritten meanwhile.
-//! Else the file is copied: nothing else is done to the volume then, which the agent sees to. File systems that can share the
-//! blocks of both do.
+//! A copy is point-in-time. If a guest is writing to the volume, its QEMU makes the copy with copy-before-write.
+//! Otherwise the file is copied, and the agent ensures that nothing else touches the volume meanwhile. File systems
+//! with reflinks share the blocks.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -10,13 +10,13 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use driver::{Data, DriverError, GuestId, ImageFormat, ImageSource, Volume, VolumeId};
+use driver::{DriverError, GuestId, ImageFormat, ImageSource, Volume, VolumeId, VolumeLocation};
 
-use crate::disk::{keep, missing};
+use crate::disk::{commit_file, spawn_error};
 use crate::drive::Drive;
 use crate::guests::Guests;
-use crate::layout::failed;
-use crate::plug::Plugged;
+use crate::layout::io_error;
+use crate::plug::AttachState;
 use crate::space::check_exported;
 use crate::volume_data::{bytes_of, lost};
 
@@ -27,15 +27,15 @@ impl Guests {
     pub(crate) async fn copy_volume(
         self: &Arc<Self>,
         guest: Option<GuestId>,
-        from: &Data,
+        from: &VolumeLocation,
         to: &Volume,
     ) -> Result<(), DriverError> {
-        if let Some(source) = &to.lender {
+        if let Some(source) = &to.exporter {
             return self.receive_volume(to.id, source).await;
         }
         match (&from.pool, &to.pool) {
-            (Some(there), Some(pool)) => return self.copy_in_pool((there, from.volume), to, pool).await,
-            (None, Some(pool)) => return self.bring_to_pool(from.volume, to, pool).await,
+            (Some(source_pool), Some(pool)) => return self.copy_in_pool((source_pool, from.volume), to, pool).await,
+            (None, Some(pool)) => return self.copy_to_pool(from.volume, to, pool).await,
             (Some(_) | None, None) => {}
         }
         let path = self.layout.volume_disk(to.id);
@@ -44,24 +44,24 @@ impl Guests {
         } else if path.exists() {
             return Ok(());
         }
-        let cannot = |error: std::io::Error| failed("cannot copy the volume", &error);
+        let cannot = |error: std::io::Error| io_error("cannot copy the volume", &error);
         let (fresh, bytes) = (path.with_extension("new"), bytes_of(to.gib)?);
         std::fs::create_dir_all(self.layout.volume(to.id)).map_err(cannot)?;
         match &from.pool {
-            Some(pool) => self.bring_from_pool(from.volume, pool, &fresh).await?,
+            Some(pool) => self.copy_from_pool(from.volume, pool, &fresh).await?,
             None => self.write_volume(guest, from.volume, &fresh).await?,
         }
         if self.tools.volume_bytes(&fresh).await? < bytes {
             self.tools.grow_volume(&fresh, bytes).await?;
         }
-        keep(&fresh, &path)?;
+        commit_file(&fresh, &path)?;
         File::open(self.layout.volumes()).and_then(|dir| dir.sync_all()).map_err(cannot)
     }
 
     pub(crate) async fn export_volume(
         self: &Arc<Self>,
         guest: Option<GuestId>,
-        data: &Data,
+        data: &VolumeLocation,
         format: ImageFormat,
         into: &Path,
     ) -> Result<(), DriverError> {
@@ -79,7 +79,7 @@ impl Guests {
         check_exported(into)
     }
 
-    pub(crate) async fn export_unmade(
+    pub(crate) async fn export_unallocated(
         &self,
         volume: &Volume,
         images: &dyn ImageSource,
@@ -95,7 +95,7 @@ impl Guests {
         self.export_as(format, into, write).await
     }
 
-    /// Makes a file of this format at `into`, of the qcow2 file that `write` writes where it is told to.
+    /// Creates a file of this format at `into`, from the qcow2 file that `write` writes to the path passed to it.
     async fn export_as(
         &self,
         format: ImageFormat,
@@ -114,7 +114,7 @@ impl Guests {
         written
     }
 
-    /// Writes a volume as it is at one moment to `into`, as a qcow2 file that stands alone.
+    /// Writes a point-in-time copy of a volume to `into`, as a qcow2 file without a backing file.
     async fn write_volume(
         self: &Arc<Self>,
         guest: Option<GuestId>,
@@ -122,65 +122,65 @@ impl Guests {
         into: &Path,
     ) -> Result<(), DriverError> {
         let running = match guest {
-            Some(guest) => self.look(guest).await?,
+            Some(guest) => self.find_running(guest).await?,
             None => None,
         };
         if let Some(running) = running
-            && let Plugged::Yes(_) = running.plugged(Drive(volume)).await?
+            && let AttachState::Attached(_) = running.attach_state(Drive(volume)).await?
         {
-            self.room_for_copy(volume)?;
+            self.check_space_for_copy(volume)?;
             let (node, bytes) = running.stored(Drive(volume)).await?;
             self.tools.create_empty(into, bytes).await?;
             return running.export(&node, into).await;
         }
-        if let Some(lender) = self.lender(volume).await? {
-            self.room_for_copy(volume)?;
-            let (top, bytes) = lender.size(Drive(volume)).await?;
+        if let Some(exporter) = self.exporter(volume).await? {
+            self.check_space_for_copy(volume)?;
+            let (top, bytes) = exporter.size(Drive(volume)).await?;
             self.tools.create_empty(into, bytes).await?;
-            return lender.export(&top, into).await;
+            return exporter.export(&top, into).await;
         }
         self.copy_file(volume, into).await
     }
 
-    fn room_for_copy(&self, volume: VolumeId) -> Result<(), DriverError> {
+    fn check_space_for_copy(&self, volume: VolumeId) -> Result<(), DriverError> {
         let file = std::fs::metadata(self.layout.volume_disk(volume)).map_err(|_| lost(volume))?;
-        self.room_for_volume(file.blocks() * 512)
+        self.check_space_for_volume(file.blocks() * 512)
     }
 
-    /// Writes a volume that no guest has to `into`.
+    /// Writes an unattached volume to `into`.
     pub(crate) async fn copy_file(&self, volume: VolumeId, into: &Path) -> Result<(), DriverError> {
-        self.room_for_copy(volume)?;
+        self.check_space_for_copy(volume)?;
         let path = self.layout.volume_disk(volume);
         // Refuses a volume that is open elsewhere or damaged.
         self.tools.volume_bytes(&path).await?;
         self.tools.check_volume(&path).await?;
-        self.copy_whole(&path, into).await
+        self.copy_idle_file(&path, into).await
     }
 
-    /// Copies a file that nobody writes to.
-    pub(crate) async fn copy_whole(&self, from: &Path, into: &Path) -> Result<(), DriverError> {
+    /// Copies a file that has no writer.
+    pub(crate) async fn copy_idle_file(&self, from: &Path, into: &Path) -> Result<(), DriverError> {
         let mut command = tokio::process::Command::new(COPY);
         command.args(["--reflink=auto", "--sparse=auto", "--"]).args([from, into]);
         command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.map_err(|error| missing(Path::new(COPY), &error))?;
+        let output = command.output().await.map_err(|error| spawn_error(Path::new(COPY), &error))?;
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        if said.contains("No space left on device") {
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        if stderr.contains("No space left on device") {
             return Err(DriverError::Refused("cannot copy the disk: no space left on the node's disk".into()));
         }
-        Err(DriverError::Failed(format!("cannot copy the disk: {said}")))
+        Err(DriverError::Failed(format!("cannot copy the disk: {stderr}")))
     }
 }
 
-/// What tells `qemu-img convert` of a format; `None`: volumes are kept in it.
+/// The `qemu-img convert` options for a format; `None`: volumes are already stored in it.
 pub(crate) fn conversion(format: ImageFormat) -> Option<&'static [&'static str]> {
     match format {
         ImageFormat::Qcow2 => None,
         ImageFormat::Raw | ImageFormat::Iso => Some(&["-O", "raw"]),
         ImageFormat::Vmdk => Some(&["-O", "vmdk", "-o", "subformat=streamOptimized"]),
-        // Else the size is rounded to what old disks can have.
+        // Otherwise the size is rounded to a CHS geometry.
         ImageFormat::Vhd => Some(&["-O", "vpc", "-o", "force_size=on"]),
         ImageFormat::Vhdx => Some(&["-O", "vhdx"]),
         ImageFormat::Vdi => Some(&["-O", "vdi"]),

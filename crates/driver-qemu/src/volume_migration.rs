@@ -4,29 +4,33 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use driver::{DriverError, Lender, VolumeId};
+use driver::{DriverError, Exporter, VolumeId};
 
-use crate::disk::{Tools, keep, not_text};
-use crate::drive::LENT_AS;
+use crate::disk::{Tools, commit_file, path_not_utf8};
+use crate::drive::EXPORT_NAME;
 use crate::guests::Guests;
-use crate::layout::failed;
+use crate::layout::io_error;
 use crate::tls;
 
 const CREDENTIALS: &str = "source";
-/// The directory of an unfinished copy and its key, in that of the volume.
+/// The directory of an unfinished copy and its key, inside the volume's directory.
 const INCOMING: &str = "incoming";
 
 impl Guests {
-    /// Replaces the data of `volume` on this node by that which `source` exports.
-    pub(crate) async fn receive_volume(self: &Arc<Self>, volume: VolumeId, source: &Lender) -> Result<(), DriverError> {
-        let cannot = |error: std::io::Error| failed("cannot receive the volume", &error);
-        self.expect_silent_peers();
+    /// Replaces the data of `volume` on this node with the export of `source`.
+    pub(crate) async fn receive_volume(
+        self: &Arc<Self>,
+        volume: VolumeId,
+        source: &Exporter,
+    ) -> Result<(), DriverError> {
+        let cannot = |error: std::io::Error| io_error("cannot receive the volume", &error);
+        self.enable_fast_keepalive();
         let dir = self.layout.volume(volume).join(INCOMING);
         let copy = dir.join("copy.qcow2");
         let received = async {
-            tls::keep(&dir, &source.key, None)?;
+            tls::write_key(&dir, &source.key, None)?;
             self.copy_export(source, &dir, &copy).await?;
-            keep(&copy, &self.layout.volume_disk(volume))?;
+            commit_file(&copy, &self.layout.volume_disk(volume))?;
             File::open(self.layout.volumes()).and_then(|all| all.sync_all()).map_err(cannot)
         };
         let received = received.await;
@@ -34,11 +38,11 @@ impl Guests {
         received
     }
 
-    async fn copy_export(&self, source: &Lender, dir: &Path, copy: &Path) -> Result<(), DriverError> {
-        let (cannot, Lender { host, port, .. }) = ("cannot copy the volume from its host", source);
-        let keys = tls::credentials_in(CREDENTIALS, dir.to_str().ok_or_else(not_text)?);
+    async fn copy_export(&self, source: &Exporter, dir: &Path, copy: &Path) -> Result<(), DriverError> {
+        let (cannot, Exporter { host, port, .. }) = ("cannot copy the volume from its host", source);
+        let keys = tls::credentials_in(CREDENTIALS, dir.to_str().ok_or_else(path_not_utf8)?);
         let export = format!(
-            "driver=nbd,server.type=inet,server.host={host},server.port={port},server.keep-alive=on,export={LENT_AS},\
+            "driver=nbd,server.type=inet,server.host={host},server.port={port},server.keep-alive=on,export={EXPORT_NAME},\
              tls-creds={CREDENTIALS}"
         );
         let words = |words: &[&str]| {
@@ -49,7 +53,8 @@ impl Guests {
         let required = serde_json::from_str::<serde_json::Value>(&measured).ok().and_then(|it| it["required"].as_u64());
         let _space = self.reserve("the volume", required.unwrap_or(0))?;
         self.tools.image_tool(cannot, words(&["convert", "-q", "-O", "qcow2"]), &[copy]).await?;
-        let local = format!("driver=qcow2,file.filename={}", copy.to_str().ok_or_else(not_text)?.replace(',', ",,"));
+        let local =
+            format!("driver=qcow2,file.filename={}", copy.to_str().ok_or_else(path_not_utf8)?.replace(',', ",,"));
         self.tools.image_tool(DIFFERS, words(&["compare", "-q"]), &[Path::new(&local)]).await.map(drop)
     }
 }

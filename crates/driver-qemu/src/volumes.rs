@@ -1,26 +1,26 @@
-//! Volumes and the guests that have them.
+//! Attaching volumes to guests, and detaching them.
 //!
-//! A guest that starts has the volumes of its description. One that runs gets and loses them through QEMU's monitor
-//! ([`crate::plug`]). Its recorded hardware names those that it is to have, each with its slot: what its system has let go of
-//! without having to is plugged in again.
+//! A starting guest gets the volumes in its specification. A running guest gets and loses them through QMP
+//! ([`crate::plug`]). Its hardware record lists the volumes that it should have, each with its slot; a volume that the
+//! guest OS ejects on its own is plugged in again.
 
 use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{Data, DriverError, GuestId, GuestSpec, ImageSource, Lender, Volume, VolumeId};
+use driver::{DriverError, Exporter, GuestId, GuestSpec, ImageSource, Volume, VolumeId, VolumeLocation};
 
 use crate::drive::{Drive, Source};
-use crate::elsewhere::Place;
 use crate::guests::Guests;
-use crate::hardware::{BRIDGE, Kept};
-use crate::layout::failed;
-use crate::plug::{Opened, Plugged, Terms};
+use crate::hardware::{BRIDGE, HardwareRecord};
+use crate::layout::io_error;
+use crate::plug::{AttachOptions, AttachState, VolumeData};
+use crate::remote_volume::RemoteLocation;
 use crate::running::Running;
 use crate::tls;
 
-/// How long a guest's system may take to let go of something that has failed before it gets that again.
-pub(crate) const FAILED_DEVICE: Duration = Duration::from_secs(10);
+/// How long a guest OS may take to release a failed device before that device is attached again.
+pub(crate) const FAILED_DEVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Guests {
     pub(crate) async fn attach(
@@ -29,43 +29,46 @@ impl Guests {
         volume: &Volume,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
-        let Some(running) = self.look(spec.id).await? else {
-            return self.give(volume, images).await;
+        let Some(running) = self.find_running(spec.id).await? else {
+            return self.prepare_attach(volume, images).await;
         };
         let _alone = running.plugging.lock().await;
         let drive = Drive(volume.id);
-        let had = self.layout.elsewhere(volume.id)?;
-        if had.is_some_and(|had| had.turn < volume.turn) && matches!(running.plugged(drive).await?, Plugged::Yes(_)) {
-            // Another had it since, and this guest was not told: its disk has failed already.
-            running.cut(drive).await?;
+        let had = self.layout.remote_volume(volume.id)?;
+        if had.is_some_and(|had| had.turn < volume.attachment_epoch)
+            && matches!(running.attach_state(drive).await?, AttachState::Attached(_))
+        {
+            // Another guest had it in between, and this guest was not informed: its disk has already failed.
+            running.force_detach(drive).await?;
         }
-        match running.plugged(drive).await? {
-            Plugged::Yes(_) => return Ok(()),
-            // What its system remembers of the disk may be wrong by now, so it must not simply work again.
-            Plugged::Cut if !running.let_go(&drive.device(), FAILED_DEVICE).await? => {
+        match running.attach_state(drive).await? {
+            AttachState::Attached(_) => return Ok(()),
+            // The guest OS's cache of the disk may be stale, so the disk must not simply start working again.
+            AttachState::ForceDetached if !running.hot_unplug(&drive.device(), FAILED_DEVICE_TIMEOUT).await? => {
                 return Err(DriverError::Refused(
-                    "the server's system has not let go of the volume since that was taken away: restart the server"
-                        .into(),
+                    "the guest OS has not released the volume since it was detached: restart the server".into(),
                 ));
             }
-            Plugged::Cut | Plugged::No => {}
+            AttachState::ForceDetached | AttachState::Detached => {}
         }
-        // An agent that was killed in the middle leaves it open.
+        // An agent killed partway through leaves it open.
         running.close(drive).await?;
-        self.give(volume, images).await?;
+        self.prepare_attach(volume, images).await?;
         self.plug_in(spec.id, &running, volume.id).await
     }
 
-    /// Makes sure that a volume is there, and that only the guest that is about to have it can write to it.
-    async fn give(self: &Arc<Self>, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
-        if volume.is_here() {
-            self.reclaim(volume.id, volume.turn).await?;
+    /// Ensures that a volume exists, and that only the guest about to attach it can write to it.
+    async fn prepare_attach(self: &Arc<Self>, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
+        if volume.is_local() {
+            self.reclaim(volume.id, volume.attachment_epoch).await?;
         }
         self.ensure_data(volume, images).await?;
         self.check_data(volume).await?;
-        match self.take(volume).await? {
+        match self.acquire(volume).await? {
             true => Ok(()),
-            false => Err(DriverError::Refused(format!("another server has got the volume {} meanwhile", volume.id))),
+            false => {
+                Err(DriverError::Refused(format!("the volume {} has since been attached to another server", volume.id)))
+            }
         }
     }
 
@@ -75,71 +78,74 @@ impl Guests {
         volume: VolumeId,
         grace: Option<Duration>,
     ) -> Result<(), DriverError> {
-        let Some(running) = self.look(guest).await? else {
+        let Some(running) = self.find_running(guest).await? else {
             self.unregister_client(guest, volume).await;
-            return self.forget(guest, volume);
+            return self.forget_volume(guest, volume);
         };
         let _alone = running.plugging.lock().await;
         let drive = Drive(volume);
-        match (running.plugged(drive).await?, grace) {
-            (Plugged::No, _) => {}
-            (Plugged::Yes(_), Some(grace)) => {
-                if !running.let_go(&drive.device(), grace).await? {
+        match (running.attach_state(drive).await?, grace) {
+            (AttachState::Detached, _) => {}
+            (AttachState::Attached(_), Some(grace)) => {
+                if !running.hot_unplug(&drive.device(), grace).await? {
                     let seconds = grace.as_secs();
                     return Err(DriverError::Refused(format!(
-                        "the server's system has not let go of the volume within {seconds} seconds"
+                        "the guest OS has not released the volume within {seconds} seconds"
                     )));
                 }
             }
-            (Plugged::Yes(_), None) | (Plugged::Cut, _) => {
-                // First: it must not be plugged in again once its system lets go of the failed disk.
-                self.forget(guest, volume)?;
-                return running.cut(drive).await;
+            (AttachState::Attached(_), None) | (AttachState::ForceDetached, _) => {
+                // Do this first: the volume must not be plugged in again when the guest OS releases the failed disk.
+                self.forget_volume(guest, volume)?;
+                return running.force_detach(drive).await;
             }
         }
         running.close(drive).await?;
         self.unregister_client(guest, volume).await;
-        self.forget(guest, volume)
+        self.forget_volume(guest, volume)
     }
 
     pub(crate) async fn grow(
         self: &Arc<Self>,
         guest: Option<GuestId>,
-        data: &Data,
+        data: &VolumeLocation,
         gib: u64,
     ) -> Result<(), DriverError> {
         let running = match guest {
-            Some(guest) => self.look(guest).await?,
+            Some(guest) => self.find_running(guest).await?,
             None => None,
         };
-        let is_borrowed =
-            self.layout.elsewhere(data.volume)?.is_some_and(|by| matches!(by.place, Place::Lender { .. }));
+        let is_remote = self
+            .layout
+            .remote_volume(data.volume)?
+            .is_some_and(|remote| matches!(remote.place, RemoteLocation::Lender { .. }));
         let Some(running) = running else {
-            // Its own node has done it.
-            return if is_borrowed { Ok(()) } else { self.grow_data(data, gib).await };
+            // The exporting node has already extended it.
+            return if is_remote { Ok(()) } else { self.grow_data(data, gib).await };
         };
         let _alone = running.plugging.lock().await;
-        match running.plugged(Drive(data.volume)).await? {
-            Plugged::Yes(_) if is_borrowed => {
-                running.look_again(Drive(data.volume)).await?;
+        match running.attach_state(Drive(data.volume)).await? {
+            AttachState::Attached(_) if is_remote => {
+                running.refresh_size(Drive(data.volume)).await?;
                 running.resize(Drive(data.volume), gib << 30).await
             }
-            Plugged::No | Plugged::Cut if is_borrowed => Ok(()),
-            // QEMU would make it smaller if it was told to.
-            Plugged::Yes(bytes) if bytes >> 30 >= gib => Ok(()),
-            Plugged::Yes(_) => running.resize(Drive(data.volume), gib << 30).await,
-            Plugged::No | Plugged::Cut => self.grow_data(data, gib).await,
+            AttachState::Detached | AttachState::ForceDetached if is_remote => Ok(()),
+            // QEMU would shrink it on request.
+            AttachState::Attached(bytes) if bytes >> 30 >= gib => Ok(()),
+            AttachState::Attached(_) => running.resize(Drive(data.volume), gib << 30).await,
+            AttachState::Detached | AttachState::ForceDetached => self.grow_data(data, gib).await,
         }
     }
 
-    /// Plugs in again what the guest is to have and has not. QEMU cannot take back a request to let go of a disk: a guest whose
-    /// system did not in time does so later, at the latest when it restarts. It may also do so of its own accord.
+    /// Plugs in again any volume that the guest should have but lacks. QEMU cannot cancel an unplug request: a guest OS
+    /// that did not release a disk in time does so later, at the latest when it restarts. It may also eject a disk on
+    /// its own.
     pub(crate) async fn restore(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
-        let kept = Kept::read(&self.layout.guest(guest))?;
-        for volume in kept.map_or(Vec::new(), |kept| kept.volumes()) {
+        let recorded = HardwareRecord::read(&self.layout.guest(guest))?;
+        for volume in recorded.map_or(Vec::new(), |recorded| recorded.volumes()) {
             let drive = Drive(volume);
-            if running.plugged(drive).await? == Plugged::No {
-                tracing::warn!(%guest, %volume, "a guest has let go of a volume that it is to keep: it is plugged in again");
+            if running.attach_state(drive).await? == AttachState::Detached {
+                tracing::warn!(%guest, %volume, "a guest has ejected an attached volume: it is plugged in again");
                 running.close(drive).await?;
                 self.plug_in(guest, running, volume).await?;
             }
@@ -151,45 +157,51 @@ impl Guests {
         let dir = self.layout.guest(guest);
         let too_old = || {
             DriverError::Refused(
-                "the server was started by an earlier release and gets volumes after its next start: restart it".into(),
+                "the server was started by an earlier release and cannot hot-plug volumes until its next \
+                 start: restart it"
+                    .into(),
             )
         };
-        let before = Kept::read(&dir)?.ok_or_else(too_old)?;
+        let before = HardwareRecord::read(&dir)?.ok_or_else(too_old)?;
         if before.is_q35() && !before.slots.contains_key(BRIDGE) {
             return Err(too_old());
         }
-        let mut kept = before.clone();
-        let place = kept.place_of(volume, &running.busy_slots().await?);
-        kept.check()?;
-        let by = self.layout.elsewhere(volume)?;
-        let data = match by.as_ref().map(|by| &by.place) {
-            Some(Place::Pool(pool)) => {
+        let mut recorded = before.clone();
+        let address = recorded.volume_address(volume, &running.busy_slots().await?);
+        recorded.check()?;
+        let remote = self.layout.remote_volume(volume)?;
+        let data = match remote.as_ref().map(|remote| &remote.place) {
+            Some(RemoteLocation::Pool(pool)) => {
                 let ceph = self.ceph()?;
-                Opened::Pool { key: ceph.key().await?, source: Source::Pool(ceph.clone(), pool.clone()) }
+                VolumeData::Pool { key: ceph.key().await?, source: Source::Pool(ceph.clone(), pool.clone()) }
             }
-            Some(Place::Lender { node, host, port, key }) => {
+            Some(RemoteLocation::Lender { node, host, port, key }) => {
                 let user = dir.record()?.map(|record| record.uid).filter(|_| self.root);
-                let keys = tls::keep(&self.layout.volume(volume), key, user)?;
+                let keys = tls::write_key(&self.layout.volume(volume), key, user)?;
                 let (node, host, port, key) = (node.clone(), host.clone(), *port, key.clone());
-                Opened::Lent(Lender { node, host, port, key }, keys)
+                VolumeData::Nbd(Exporter { node, host, port, key }, keys)
             }
             None => {
                 let file = File::options().read(true).write(true).open(self.layout.volume_disk(volume));
-                Opened::File(file.map_err(|error| failed("cannot open the volume", &error))?)
+                VolumeData::File(file.map_err(|error| io_error("cannot open the volume", &error))?)
             }
         };
-        let secret = if self.layout.is_sealed(volume) { Some(self.keys.get(volume)?) } else { None };
-        // Killed after this, the next agent plugs it in, and the order comes again or is undone.
-        kept.write(&dir)?;
+        let secret = if self.layout.is_encrypted(volume) { Some(self.keys.get(volume)?) } else { None };
+        // If the agent is killed after this, the next agent plugs it in, and the command is retried or undone.
+        recorded.write(&dir)?;
         let limits = Drive(volume).limits(&self.layout.volume_limits(volume)?);
         let plugged = async {
             running
-                .open(Drive(volume), data, Terms { secret, limits, is_read_only: self.layout.is_read_only(volume) })
+                .open(
+                    Drive(volume),
+                    data,
+                    AttachOptions { secret, limits, is_read_only: self.layout.is_read_only(volume) },
+                )
                 .await?;
-            if let Some(by) = &by {
-                self.confirm((guest, running), volume, by).await?;
+            if let Some(remote) = &remote {
+                self.confirm((guest, running), volume, remote).await?;
             }
-            running.insert(Drive(volume), &place).await
+            running.insert(Drive(volume), &address).await
         };
         let plugged = plugged.await;
         if plugged.is_err() {
@@ -201,16 +213,16 @@ impl Guests {
         plugged
     }
 
-    /// The guest is not to have this volume any more.
-    fn forget(&self, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
+    /// Removes this volume from the guest's records.
+    fn forget_volume(&self, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
         let dir = self.layout.guest(guest);
-        let Some(mut kept) = Kept::read(&dir)? else { return Ok(()) };
-        if !kept.volumes().contains(&volume) {
+        let Some(mut recorded) = HardwareRecord::read(&dir)? else { return Ok(()) };
+        if !recorded.volumes().contains(&volume) {
             return Ok(());
         }
-        kept.keep_volumes(|other| other != volume);
-        kept.write(&dir)?;
+        recorded.retain_volumes(|other| other != volume);
+        recorded.write(&dir)?;
         self.keys.forget(volume);
-        self.layout.forget_elsewhere(volume)
+        self.layout.remove_remote_volume(volume)
     }
 }

@@ -1,10 +1,10 @@
-//! The port between an agent and what really runs guests on its node.
+//! The interface between an agent and the driver that runs guests on its node.
 //!
-//! An agent decides (from its write-ahead log) what must be so; a driver makes it so. Every act is an `ensure`: it may
-//! be run again at any moment, after any crash, and does only what is missing. A driver keeps no record of its own that
-//! it trusts more than what it finds: processes, disks, devices.
+//! An agent derives the desired state from its write-ahead log; a driver applies it. Every action is an idempotent
+//! `ensure`: it may be rerun at any moment, after any crash, and applies only the missing changes. A driver trusts no
+//! record of its own more than the actual processes, disks and devices.
 //!
-//! What a guest and a network are is described in [`node_spec`].
+//! Guests and networks are described in [`node_spec`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,29 +14,31 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 pub use node_spec::{
-    Arrival, Beyond, CEPH, CONTENTS_MAX, Data, Departure, Direction, DiskChange, Documents, ENCRYPTION,
-    EXPORT_BYTES_MAX, Encryption, FloatingAddress, Found, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware,
-    ImageFormat, ImageRef, Lender, Loan, Move, NetworkId, NetworkSpec, NetworkState, Nic, Observed, Place, PortId,
-    PortState, Power, Progress, Protocol, Reception, Refit, Remote, Revised, RouterBeyond, RouterState, Rule, Run,
-    Stand, Stock, Subnet, Underlay, Volume, VolumeId, Wish, across, content_path, hardware, network, port, router,
+    CEPH, CONTENTS_MAX, Direction, DiskChange, Documents, ENCRYPTION, EXPORT_BYTES_MAX, Encryption, Exporter,
+    FloatingAddress, FoundGuest, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageRef,
+    IncomingMigration, Inventory, MigrationControl, MigrationPorts, MigrationState, MigrationStep, NetworkId,
+    NetworkSpec, NetworkState, Nic, ObservedState, OutgoingMigration, PortId, PortLocation, PortState, Power, Progress,
+    Protocol, Reconfigure, Remote, RemoteRouter, RemoteState, RouterState, Rule, Run, Subnet, Underlay, Versioned,
+    Volume, VolumeExport, VolumeId, VolumeLocation, content_path, hardware, network, port, router, underlay,
 };
 
 /// Why a run ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopCause {
-    /// The guest's system powered itself off.
+    /// The guest OS powered itself off.
     PoweredOff,
     /// Its process ended in another way; the text says how.
     Died(String),
 }
 
-/// Why a driver could not do what was asked. The text names the cause for the tenant's fault message.
+/// Why a driver call failed. The text names the cause for the tenant's fault message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DriverError {
-    /// It cannot work here or in this form (bad image, no space, no such feature); nothing half done is left behind.
+    /// It cannot succeed on this node or in this form (bad image, no space, unsupported feature); no partial state is
+    /// left behind.
     #[error("{0}")]
     Refused(String),
-    /// It did not work now; the same `ensure` may be tried again. Parts of it may be there.
+    /// A transient failure; the same `ensure` may be retried. Partial state may exist.
     #[error("{0}")]
     Failed(String),
 }
@@ -44,61 +46,61 @@ pub enum DriverError {
 /// Fetches an image into the node's cache. The agent implements it over its own authenticated connection.
 #[async_trait]
 pub trait ImageSource: Send + Sync {
-    /// Writes the whole image with this hash to `into`, which is made anew. The receiver verifies the hash.
+    /// Writes the whole image with this hash to `into`, replacing any existing file. The caller verifies the hash.
     async fn fetch(&self, image: &ImageRef, into: &std::path::Path) -> Result<(), DriverError>;
 }
 
-/// What became of something that a guest has posted to be kept.
+/// The outcome of storing data that a guest has posted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Posted {
-    /// It is kept for good, now or since an earlier try.
-    Kept,
-    /// Something else is there, and stays.
-    Taken,
-    /// It cannot be kept.
+pub enum PostOutcome {
+    /// It is stored durably, by this or an earlier attempt.
+    Stored,
+    /// A different value is already stored, and is retained.
+    Conflict,
+    /// It cannot be stored.
     Refused,
-    /// It may be kept or not: the guest has to try again.
-    NotNow,
+    /// The outcome is unknown: the guest must retry.
+    Retry,
 }
 
-/// The answer to a guest that has posted something.
-pub type Posting = std::pin::Pin<Box<dyn Future<Output = Posted> + Send>>;
+/// The pending response to a guest's post.
+pub type PostFuture = std::pin::Pin<Box<dyn Future<Output = PostOutcome> + Send>>;
 
-/// Receives what happens to guests without having been asked for.
+/// Receives unsolicited events about guests.
 pub trait Watcher: Send + Sync {
     /// The run `run` of `guest` has ended by itself (power-off from inside, crash, kill).
     fn ended(&self, guest: GuestId, run: Run, cause: StopCause);
-    /// A guest stands still without having been asked to, for this reason; `None`: it goes on.
+    /// A guest has stalled without a command, for this reason; `None`: it has resumed.
     fn stalled(&self, guest: GuestId, run: Run, why: Option<String>);
-    /// What [`Driver::capacity`] says has changed.
+    /// The result of [`Driver::capacity`] has changed.
     fn changed(&self);
-    /// `guest` has posted the password of its administrator. It is answered when that is kept for good.
-    fn posted(&self, _guest: GuestId, _password: String) -> Posting {
-        Box::pin(std::future::ready(Posted::NotNow))
+    /// `guest` has posted its administrator password. The response is sent once that is stored durably.
+    fn posted(&self, _guest: GuestId, _password: String) -> PostFuture {
+        Box::pin(std::future::ready(PostOutcome::Retry))
     }
 }
 
-/// Where a person sits before a guest.
+/// The type of an interactive console.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seat {
-    /// At its screen, keyboard and mouse, which speak RFB (VNC).
+pub enum ConsoleType {
+    /// Screen, keyboard and mouse, over RFB (VNC).
     Screen,
-    /// At its serial port.
+    /// The serial port.
     Serial,
 }
 
-/// What a person and a guest say to each other. It ends when either side is dropped.
-pub struct Conversation {
+/// An interactive console session. It ends when either side is dropped.
+pub struct ConsoleSession {
     /// To the guest.
-    pub say: mpsc::Sender<Bytes>,
+    pub input: mpsc::Sender<Bytes>,
     /// From the guest.
-    pub heard: mpsc::Receiver<Bytes>,
+    pub output: mpsc::Receiver<Bytes>,
 }
 
-/// What a node can hold: facts that placement turns into inventories.
+/// A node's capacity, which placement turns into inventories.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Capacity {
-    /// Virtual processors that may be given out.
+    /// vCPUs available to guests.
     pub vcpus: u32,
     /// Memory for guests, in MiB.
     pub memory_mib: u64,
@@ -108,109 +110,111 @@ pub struct Capacity {
     pub hypervisor: String,
     /// Version of the hypervisor as Nova encodes it (major × 1,000,000 + minor × 1,000 + micro).
     pub hypervisor_version: u64,
-    /// Further facts for people: acceleration, CPU model; and `booted`, when the host started, in seconds since 1970.
+    /// Informational facts: acceleration, CPU model, and `booted`, the host's boot time in seconds since 1970.
     pub facts: BTreeMap<String, String>,
-    /// What guests get here, in the words of os-traits.
+    /// The features available to guests, as os-traits.
     pub traits: BTreeSet<String>,
-    /// Parts of the node that stand for themselves.
+    /// The node's child resource providers.
     pub parts: Vec<Part>,
 }
 
-/// A part of a node that stands for itself: a NUMA cell, a card.
+/// A part of a node that is a resource provider of its own: a NUMA cell, a PCI device.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Part {
     /// Its name, unique on the node.
     pub name: String,
-    /// What it has, by resource class.
+    /// Its resources, by resource class.
     pub resources: BTreeMap<String, u64>,
-    /// What it can do.
+    /// Its traits.
     pub traits: BTreeSet<String>,
 }
 
-/// What runs guests. All methods are `ensure`s and may be called again with the same arguments at any time; calls for
-/// one guest do not overlap, calls for different guests do.
+/// Runs guests. All methods are idempotent and may be called again with the same arguments at any time. Calls for one
+/// guest never overlap; calls for different guests do.
 #[async_trait]
 pub trait Driver: Send + Sync {
-    /// What this node can hold.
+    /// This node's capacity.
     fn capacity(&self) -> Capacity;
 
-    /// Everything of this driver that exists on the node: running guests, and what is left of others.
-    async fn find(&self) -> Result<Vec<Found>, DriverError>;
+    /// All guests of this driver on the node: running ones, and the remains of others.
+    async fn find(&self) -> Result<Vec<FoundGuest>, DriverError>;
 
-    /// Everything on the node that costs something, from what is there and not from any record of it: for audits.
-    async fn take_stock(&self) -> Result<Stock, DriverError>;
+    /// All resources in use on the node, read from the actual state and not from records. For audits.
+    async fn inventory(&self) -> Result<Inventory, DriverError>;
 
-    /// The volumes whose data is in a pool: for audits.
+    /// The volumes whose data is in a pool. For audits.
     async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError>;
 
-    /// Tells `watcher` from now on about guests that end by themselves, including those found running.
+    /// Registers `watcher` for guests that end by themselves, including those found running.
     fn watch(&self, watcher: Arc<dyn Watcher>);
 
-    /// Makes `network` as described on this node; what the description no longer has is taken away.
+    /// Applies `network` on this node, removing anything that is no longer in the description.
     async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError>;
 
     /// Removes a network's devices, services and rules from this node. No guest uses it any more.
     async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError>;
 
-    /// Makes disk, config drive and ports of a guest. Its networks have been ensured. Does not start it.
+    /// Creates a guest's disk, config drive and ports, without starting it. Its networks have been ensured.
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError>;
 
-    /// Makes sure that the guest runs, as its run number `run`. A guest that runs already under this number is left. One that
-    /// was suspended goes on from there. One that is arriving is held, and waits for its disks and its memory.
+    /// Ensures that the guest runs with run number `run`; if it already does, nothing changes. A suspended guest
+    /// resumes. An incoming guest stays paused, and waits for its disks and memory.
     async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<(), DriverError>;
 
-    /// Makes sure that the guest does not run. `graceful`: ask its system first and wait as long as given. The memory of one that
-    /// was suspended is dropped.
+    /// Ensures that the guest does not run. `graceful`: first request a shutdown from the guest OS and wait this long.
+    /// The saved memory of a suspended guest is discarded.
     async fn ensure_stopped(&self, guest: GuestId, graceful: Option<std::time::Duration>) -> Result<(), DriverError>;
 
-    /// Holds or releases the virtual processors of a running guest.
+    /// Pauses or resumes the vCPUs of a running guest.
     async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError>;
 
-    /// Removes all that exists of the guest on this node; it does not run.
+    /// Removes all resources of the stopped guest from this node.
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError>;
 
-    /// Keeps the memory of a running guest on the disk, and stops it. If that fails, the guest goes on.
+    /// Saves a running guest's memory to disk, and stops it. On failure the guest keeps running.
     async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError>;
 
-    /// Changes the disk of a guest that does not run, for what the guest is to be. The next start makes what is missing.
-    async fn ensure_remade(
+    /// Changes the disk of a stopped guest for its new specification. The next start creates any missing parts.
+    async fn ensure_reconfigured(
         &self,
         guest: &GuestSpec,
         disk: &DiskChange,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError>;
 
-    /// Drops what was kept of a guest's disk before that grew.
+    /// Deletes a guest's retained pre-resize disk.
     async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError>;
 
-    /// What the driver of another node must know of a guest's hardware to receive it.
+    /// The description of a guest's hardware that another node's driver needs to receive it.
     async fn hardware(&self, guest: GuestId) -> Result<String, DriverError>;
 
-    /// Where a guest that is arriving is received.
-    async fn reception(&self, guest: GuestId) -> Result<Reception, DriverError>;
+    /// The ports at which an incoming guest is received.
+    async fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts, DriverError>;
 
-    /// Sends a guest's disks, and its memory if it runs. When this has returned without an error, the destination has all of it, and the
-    /// guest is held here.
-    async fn ensure_sent(&self, guest: &GuestSpec, departure: &Departure) -> Result<(), DriverError>;
+    /// Sends a guest's disks, and its memory if it runs. On success the destination has all the data, and the guest is
+    /// paused here.
+    async fn ensure_sent(&self, guest: &GuestSpec, outgoing: &OutgoingMigration) -> Result<(), DriverError>;
 
-    /// How far the guest is sent that is to have `seat`. May be called beside [`Driver::ensure_sent`], which sees to the wish.
-    fn steer(&self, guest: GuestId, seat: u64, wish: Wish) -> Progress;
+    /// Returns the progress of the migration with this `placement_epoch`. May be called concurrently with
+    /// [`Driver::ensure_sent`], which acts on `control`.
+    fn control_migration(&self, guest: GuestId, placement_epoch: u64, control: MigrationControl) -> Progress;
 
-    /// Ends whatever was begun to send a guest, and lets it stand as told if it is still there.
-    async fn ensure_staying(&self, guest: GuestId, power: Power) -> Result<(), DriverError>;
+    /// Cancels any outgoing migration, and puts the guest into this power state if it still exists.
+    async fn ensure_rolled_back(&self, guest: GuestId, power: Power) -> Result<(), DriverError>;
 
-    /// Lets a guest that has arrived stand as told if it is still there. Nothing is received for it any more.
-    async fn ensure_taken(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError>;
+    /// Puts a received guest into this power state if it still exists, and stops receiving for it.
+    async fn ensure_activated(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError>;
 
-    /// Has the agent inside a running guest set the password of a user.
+    /// Sets a user's password through the guest agent of a running guest.
     async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<(), DriverError>;
 
-    /// From now on this key opens an encrypted volume here. It is never written to a disk, so it is told anew with each order.
-    fn learn_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError>;
+    /// Sets the key of an encrypted volume on this node. It is never written to disk, so it is sent again with each
+    /// command.
+    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError>;
 
-    /// Gives `guest`, whose description has it already, this volume: makes its data if it is fresh, and plugs it in if the guest
-    /// runs. What the volume is to hold and does not is refused, never guessed. A volume in a pool is taken from whoever had it before:
-    /// that guest writes nothing more, wherever it is.
+    /// Attaches a volume that is already in the specification of `guest`: creates its data if it is fresh, and
+    /// hot-plugs it if the guest runs. A volume with missing data is refused, never recreated. For a volume in a pool,
+    /// the previous writer is fenced, on any node.
     async fn ensure_attached(
         &self,
         guest: &GuestSpec,
@@ -218,9 +222,9 @@ pub trait Driver: Send + Sync {
         images: &dyn ImageSource,
     ) -> Result<(), DriverError>;
 
-    /// Takes a volume away from a guest; its data stays. `grace`: how long the guest's system may take to let go of it, which is
-    /// refused if that does not; `None`: it is not asked, and has a disk that fails from then on. When this has returned without an
-    /// error, the guest writes nothing more.
+    /// Detaches a volume from a guest, keeping its data. `grace`: how long to wait for the guest OS to release it
+    /// before refusing; `None`: force detach, which leaves the guest a failing disk. On success the guest cannot write
+    /// to it any more.
     async fn ensure_detached(
         &self,
         guest: GuestId,
@@ -228,25 +232,30 @@ pub trait Driver: Send + Sync {
         grace: Option<std::time::Duration>,
     ) -> Result<(), DriverError>;
 
-    /// Makes a volume as large as this; never smaller. A running guest that has it is told.
-    async fn ensure_size(&self, guest: Option<GuestId>, volume: &Data, gib: u64) -> Result<(), DriverError>;
+    /// Extends a volume to this size; never shrinks it. A running guest that has it attached sees the new size.
+    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<(), DriverError>;
 
-    /// Makes the data of `to` as a copy of the volume `from`, which the guest has, as that is at one moment. `to` may be larger. It may be
-    /// in another place: then it may also be the same volume, which no guest has. If `to` is not fresh, it has its old data until the copy
-    /// is whole.
-    async fn ensure_copied(&self, guest: Option<GuestId>, from: &Data, to: &Volume) -> Result<(), DriverError>;
+    /// Creates the data of `to` as a point-in-time copy of the volume `from`, which is attached to `guest`. `to` may be
+    /// larger. It may be in another location, and may then be the same, unattached volume. If `to` is not fresh, it
+    /// keeps its old data until the copy is complete.
+    async fn ensure_copied(
+        &self,
+        guest: Option<GuestId>,
+        from: &VolumeLocation,
+        to: &Volume,
+    ) -> Result<(), DriverError>;
 
-    /// Writes a volume, which the guest has, as one file of this format to `into`, as it is at one moment.
+    /// Writes a point-in-time copy of a volume attached to `guest` to `into`, as one file of this format.
     async fn export_volume(
         &self,
         guest: Option<GuestId>,
-        volume: &Data,
+        volume: &VolumeLocation,
         format: ImageFormat,
         into: &std::path::Path,
     ) -> Result<(), DriverError>;
 
-    /// The same of a volume that has no data yet, with what it starts from. Nothing else of it is made.
-    async fn export_unmade(
+    /// The same for a volume without data, using its source. The volume itself is not created.
+    async fn export_unallocated(
         &self,
         volume: &Volume,
         images: &dyn ImageSource,
@@ -254,23 +263,23 @@ pub trait Driver: Send + Sync {
         into: &std::path::Path,
     ) -> Result<(), DriverError>;
 
-    /// Lends a volume of this node's disk to a guest of another node, or does so no more. When this has returned without an error, nobody
-    /// who had it by an earlier loan writes anything more; nor does the present one, if that is over.
-    async fn ensure_lent(&self, volume: VolumeId, loan: &Loan) -> Result<(), DriverError>;
+    /// Starts or ends the NBD export of a local volume to a guest on another node. On success the clients of all
+    /// earlier exports are fenced, as is the current one if the export has ended.
+    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError>;
 
-    /// The port at which a volume can be had that is lent.
-    async fn lent_at(&self, volume: VolumeId) -> Result<u16, DriverError>;
+    /// The NBD port of an exported volume.
+    async fn export_port(&self, volume: VolumeId) -> Result<u16, DriverError>;
 
-    /// Removes a volume with its data. No guest has it.
-    async fn ensure_no_volume(&self, volume: &Data) -> Result<(), DriverError>;
+    /// Deletes an unattached volume with its data.
+    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError>;
 
-    /// Gives `guest`, whose description has it already, this network card, and plugs it in if the guest runs. Its network has been
-    /// ensured with the port.
-    async fn ensure_card(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError>;
+    /// Attaches a NIC that is already in the specification of `guest`, and hot-plugs it if the guest runs. Its network
+    /// has been ensured with the port.
+    async fn ensure_nic(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError>;
 
-    /// Takes a network card away from a guest, with all that its port has here. `grace`: how long the guest's system may take to let
-    /// go of it, which is refused if that does not; `None`: it is not waited for, and nothing reaches it by this card any more.
-    async fn ensure_no_card(
+    /// Detaches a NIC from a guest, and removes its port's resources from this node. `grace`: how long to wait for the
+    /// guest OS to release it before refusing; `None`: force detach, which stops all traffic on the NIC.
+    async fn ensure_no_nic(
         &self,
         guest: GuestId,
         nic: &Nic,
@@ -280,9 +289,9 @@ pub trait Driver: Send + Sync {
     /// The last `bytes` of the guest's console, as text.
     async fn console(&self, guest: GuestId, bytes: usize) -> Result<String, DriverError>;
 
-    /// Lets a person speak with a guest that runs.
-    async fn converse(&self, guest: GuestId, seat: Seat) -> Result<Conversation, DriverError>;
+    /// Opens an interactive console on a running guest.
+    async fn open_console(&self, guest: GuestId, console_type: ConsoleType) -> Result<ConsoleSession, DriverError>;
 
-    /// Writes the guest's disk as one qcow2 file without a backing file to `into`, consistent as of one moment.
+    /// Writes a point-in-time copy of the guest's disk to `into`, as one qcow2 file without a backing file.
     async fn export_disk(&self, guest: GuestId, into: &std::path::Path) -> Result<(), DriverError>;
 }

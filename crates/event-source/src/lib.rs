@@ -1,13 +1,13 @@
-//! Which events a transaction is, when it has happened.
+//! Derives the events of a committed transaction.
 //!
-//! Everything in the cell that becomes true does so in a transaction, so the events are read off what is committed: a pure
-//! function, [`of`], of the state before and of the transaction. The process that committed publishes ([`Herald`]); one that
-//! dies in between has lost its events, and none is ever told of what is not so.
+//! Every change in the cell is a transaction, so events are derived from commits by a pure function, [`of`], of the
+//! previous state and the transaction. The committing process publishes them ([`Publisher`]). If it dies in between,
+//! its events are lost; no event is ever published for an uncommitted change.
 //!
-//! Names are those of OpenStack's notifications: each table says its own ([`store::About::events`]), and [`types()`] lists them
-//! all. Records that have none (claims, works, counters) are no events.
+//! Names are those of OpenStack's notifications: each table declares its own ([`store::About::events`]), and
+//! [`types()`] lists them all. Records without names (claims, operations, counters) produce no events.
 //!
-//! Deliberately absent: reading anything else than records; remembering; waiting.
+//! Deliberately absent: input other than records; state; waiting.
 
 mod servers;
 #[cfg(test)]
@@ -17,21 +17,21 @@ mod types;
 use std::sync::{Arc, Weak};
 
 use bus::{Bus, Draft};
-use store::ride::Witness;
+use store::commit_hook::CommitObserver;
 use store::{Batch, Key, Op, Precondition, Reader, Revision, Txn, View};
 use world::{Wall, World};
 
 pub use types::{EventType, types};
 
-/// The events that `txn` is once it has happened to the state of `reader`; `now`: when.
+/// The events of committing `txn` on the state of `reader`, at the time `now`.
 pub fn of(reader: &Reader<'_>, txn: &Txn, now: Wall) -> Vec<Draft> {
     let mut drafts = servers::of(reader, txn, now);
     for op in &txn.ops {
         let Some(table) = records::table_of(op.key().as_bytes()) else { continue };
-        let Some((kind, [made, changed, removed])) = table.events else { continue };
+        let Some((kind, [created, changed, removed])) = table.events else { continue };
         let absent = || txn.preconditions.contains(&Precondition::Absent(op.key().clone()));
         let (word, data) = match op {
-            Op::Put(_, value) if absent() => (made, (table.data)(value)),
+            Op::Put(_, value) if absent() => (created, (table.data)(value)),
             Op::Put(_, value) => (changed, (table.data)(value)),
             Op::Delete(key) => {
                 let Some(before) = reader.entry(key).and_then(store::Entry::record) else { continue };
@@ -45,8 +45,8 @@ pub fn of(reader: &Reader<'_>, txn: &Txn, now: Wall) -> Vec<Draft> {
     drafts
 }
 
-/// The events of what any process has committed, for those who follow the store. `reader` has `batch` already, so of what was removed only
-/// servers are told: their last state is kept.
+/// The events of a commit by any process, for followers of the store. `reader` already includes `batch`, so deletions
+/// are reported only for servers, whose last state is retained.
 pub fn of_batch(reader: &Reader<'_>, batch: &Batch, now: Wall) -> Vec<Draft> {
     let mut txn = Txn::new();
     for (key, entry) in batch.events.iter().filter_map(|event| Some((&event.key, event.entry.as_ref()?))) {
@@ -64,26 +64,26 @@ fn last_of(key: &Key) -> String {
     key.to_text().rsplit('/').next().unwrap_or_default().to_owned()
 }
 
-/// Publishes what is committed through a view.
-pub struct Herald {
+/// Publishes the events of commits through a view.
+pub struct Publisher {
     world: World,
     view: Weak<View>,
     bus: Arc<dyn Bus>,
 }
 
-impl Herald {
-    /// From now on `bus` is told of everything that is committed through `view`.
+impl Publisher {
+    /// Starts publishing the events of all commits through `view` on `bus`.
     pub fn start(world: &World, view: &Arc<View>, bus: &Arc<dyn Bus>) {
-        let herald = Herald { world: world.clone(), view: Arc::downgrade(view), bus: Arc::clone(bus) };
-        view.witnessed_by(Arc::new(herald));
+        let publisher = Publisher { world: world.clone(), view: Arc::downgrade(view), bus: Arc::clone(bus) };
+        view.set_commit_observer(Arc::new(publisher));
     }
 }
 
-impl Witness for Herald {
-    fn about_to(&self, txn: &Txn) -> Option<Box<dyn FnOnce(Revision) + Send>> {
+impl CommitObserver for Publisher {
+    fn before_commit(&self, txn: &Txn) -> Option<Box<dyn FnOnce(Revision) + Send>> {
         let view = self.view.upgrade()?;
         let now = self.world.wall();
-        // What is removed is shown as it was: afterwards it cannot be read any more.
+        // Read removed records before the commit: afterwards they are gone.
         let drafts = view.peek(|reader| of(reader, txn, now));
         if drafts.is_empty() {
             return None;

@@ -1,5 +1,5 @@
-//! Servers: what was asked of them, and what came of it. Read off their actions, which are written when a request is
-//! accepted and when it has ended; a deletion ends when the server's record goes.
+//! Events of server requests and their outcomes. They are derived from action records, which are written when a request
+//! is accepted and when it ends; a deletion ends when the server's record is removed.
 
 use bus::Draft;
 use serde_json::{Map, Value, json};
@@ -11,12 +11,12 @@ use world::Wall;
 use crate::last_of;
 use crate::types::EventType;
 
-/// What the types of these events begin with.
+/// The prefix of these event types.
 const PREFIX: &str = "compute.instance";
-/// The action whose end is that the server's record goes.
+/// The action that ends with the removal of the server's record.
 const DELETE: &str = "delete";
 
-/// What can be asked of a server: Nova's name of the action, its word in notifications, and the request for people.
+/// The server actions: Nova's name, its word in notifications, and a human-readable description.
 pub(crate) const ACTIONS: [(&str, &str, &str); 24] = [
     ("create", "create", "create the server"),
     (DELETE, "delete", "delete the server"),
@@ -37,15 +37,15 @@ pub(crate) const ACTIONS: [(&str, &str, &str); 24] = [
     ("resize", "resize", "resize the server"),
     ("confirmResize", "resize_confirm", "confirm the server's resize"),
     ("revertResize", "resize_revert", "revert the server's resize"),
-    ("migrate", "migrate", "move the server while it is stopped"),
-    ("live-migration", "live_migration", "move the server while it runs"),
+    ("migrate", "migrate", "cold-migrate the server"),
+    ("live-migration", "live_migration", "live-migrate the server"),
     ("live_migration_cancel", "live_migration_abort", "abort the server's live migration"),
-    ("live_migration_force_complete", "live_migration_force_complete", "hold the server until it has moved"),
+    ("live_migration_force_complete", "live_migration_force_complete", "force the server's live migration to complete"),
     ("evacuate", "evacuate", "evacuate the server"),
 ];
 
-/// Changes that were not requested, which are recorded as actions too: the event, and what has happened.
-const UNASKED: [(&str, &str); 3] = [
+/// Unrequested changes that are also recorded as actions: the event, and its cause.
+const UNREQUESTED: [(&str, &str); 3] = [
     ("power_off.error", "the server stopped by itself"),
     ("pause.error", "the server's host had to pause it"),
     ("unpause.end", "the server continues after its host had to pause it"),
@@ -54,7 +54,7 @@ const UNASKED: [(&str, &str); 3] = [
 /// A member of the data of events, and how it is read.
 type Fact<R> = (&'static str, fn(&R) -> Value);
 
-/// What events say of a server.
+/// The server fields in events.
 const OF_SERVER: [Fact<Server>; 6] = [
     ("project_id", |it| json!(it.project.as_str())),
     ("name", |it| json!(it.name)),
@@ -64,7 +64,7 @@ const OF_SERVER: [Fact<Server>; 6] = [
     ("state", |it| json!(it.status())),
 ];
 
-/// What they say of a request.
+/// The request fields in events.
 const OF_ACTION: [Fact<Action>; 3] = [
     ("request_id", |it| json!(it.request_id)),
     ("trace", |it| json!(it.trace.to_string())),
@@ -79,25 +79,25 @@ pub(crate) fn types() -> Vec<EventType> {
     let server = OF_SERVER.map(|(name, _)| name).to_vec();
     let request = [server.clone(), OF_ACTION.map(|(name, _)| name).to_vec()].concat();
     let failure = [request.clone(), vec![FAULT]].concat();
-    let of_action = |(action, word, asked): (&str, &str, &str)| {
+    let of_action = |(action, word, description): (&str, &str, &str)| {
         let event = |phase: &str, mut when: String, data: &[&'static str]| {
             let name = format!("{word}.{phase}");
-            if let Some((_, happened)) = UNASKED.iter().find(|(unasked, _)| *unasked == name) {
+            if let Some((_, happened)) = UNREQUESTED.iter().find(|(unrequested, _)| *unrequested == name) {
                 when += &format!(" Also published if {happened}.");
             }
             EventType { name: format!("{PREFIX}.{name}"), when, data: data.to_vec() }
         };
-        let start = event("start", format!("A request to {asked} was accepted."), &request);
+        let start = event("start", format!("A request to {description} was accepted."), &request);
         if action == DELETE {
             return vec![start, event("end", "The server no longer exists for its tenant.".to_owned(), &server)];
         }
-        let end = event("end", format!("A request to {asked} has succeeded."), &request);
-        vec![start, end, event("error", format!("A request to {asked} has failed."), &failure)]
+        let end = event("end", format!("A request to {description} has succeeded."), &request);
+        vec![start, end, event("error", format!("A request to {description} has failed."), &failure)]
     };
     ACTIONS.into_iter().flat_map(of_action).collect()
 }
 
-/// Nova's word for what an action does.
+/// Nova's notification word for an action.
 fn verb(action: &str) -> &str {
     ACTIONS.iter().find(|(name, ..)| *name == action).map_or(action, |(_, word, _)| *word)
 }
@@ -118,7 +118,7 @@ fn one(reader: &Reader<'_>, txn: &Txn, op: &Op, now: Wall) -> Option<Draft> {
                 (Some(_), None) => "end",
                 (Some(_), Some(_)) => "error",
             };
-            let mut data = shown(reader, txn, &action.server);
+            let mut data = server_data(reader, txn, &action.server);
             data.extend(OF_ACTION.map(|(name, read)| (name.to_owned(), read(&action))));
             data.entry("project_id".to_owned()).or_insert_with(|| json!(action.project));
             if let Some(message) = &action.message {
@@ -137,7 +137,7 @@ fn one(reader: &Reader<'_>, txn: &Txn, op: &Op, now: Wall) -> Option<Draft> {
     }
 }
 
-/// The end of a deletion, read off what is remembered of the server.
+/// The end of a deletion, derived from the record of the deleted server.
 pub(crate) fn deleted(op: &Op, now: Wall) -> Option<Draft> {
     let Op::Put(key, value) = op else { return None };
     let DeletedServer(server) =
@@ -147,14 +147,14 @@ pub(crate) fn deleted(op: &Op, now: Wall) -> Option<Draft> {
 }
 
 /// The server as it is after `txn`.
-fn shown(reader: &Reader<'_>, txn: &Txn, id: &ServerId) -> Map<String, Value> {
+fn server_data(reader: &Reader<'_>, txn: &Txn, id: &ServerId) -> Map<String, Value> {
     let key = Server::key_of(id);
     let written = txn.ops.iter().find_map(|op| match op {
         Op::Put(put, value) if *put == key => Some(value),
         Op::Put(..) | Op::Delete(_) | Op::Add { .. } => None,
     });
-    let there = written.or_else(|| reader.entry(&key).and_then(store::Entry::record));
-    there.and_then(|bytes| Server::decode(bytes).ok()).map_or_else(Map::new, |server| described(&server))
+    let current = written.or_else(|| reader.entry(&key).and_then(store::Entry::record));
+    current.and_then(|bytes| Server::decode(bytes).ok()).map_or_else(Map::new, |server| described(&server))
 }
 
 fn described(server: &Server) -> Map<String, Value> {

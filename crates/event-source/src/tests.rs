@@ -1,8 +1,8 @@
-//! What is committed is told of, in OpenStack's words, and nothing else is.
+//! Commits produce events with OpenStack's names, and nothing else does.
 
 use bus::Draft;
 use networks::network::NewNetwork;
-use networks::{Networks, Who};
+use networks::{Networks, Requester};
 use servers::accept::ServerAction;
 use store::{Record, Txn, View};
 
@@ -13,9 +13,9 @@ fn kinds(drafts: &[Draft]) -> Vec<&str> {
     drafts.iter().map(|draft| draft.kind.as_str()).collect()
 }
 
-struct Noted(parking_lot::Mutex<Vec<Draft>>);
+struct RecordingBus(parking_lot::Mutex<Vec<Draft>>);
 
-impl bus::Bus for Noted {
+impl bus::Bus for RecordingBus {
     fn publish(&self, draft: Draft) {
         self.0.lock().push(draft);
     }
@@ -25,31 +25,31 @@ impl bus::Bus for Noted {
 }
 
 #[test]
-fn what_was_committed_is_told_and_what_was_refused_is_not() {
+fn only_committed_transactions_publish_events() {
     world_sim::run(async {
         let world = world_sim::world();
         let store = std::sync::Arc::new(store::memory::open(&world));
         let view = View::open(&world, store, networks::indexes()).await.unwrap();
-        let noted = std::sync::Arc::new(Noted(parking_lot::Mutex::default()));
-        let bus = std::sync::Arc::clone(&noted) as std::sync::Arc<dyn bus::Bus>;
-        super::Herald::start(&world, &view, &bus);
+        let recorder = std::sync::Arc::new(RecordingBus(parking_lot::Mutex::default()));
+        let bus = std::sync::Arc::clone(&recorder) as std::sync::Arc<dyn bus::Bus>;
+        super::Publisher::start(&world, &view, &bus);
         let cloud = Networks::new(&world, std::sync::Arc::clone(&view));
-        let who = Who { project: "p".parse().unwrap(), admin: false };
+        let who = Requester { project: "p".parse().unwrap(), admin: false };
         let new = NewNetwork { name: "n".into(), ..NewNetwork::default() };
-        let made = cloud.decide(&who, |plan| networks::network::create(plan, new.clone())).await.unwrap();
-        cloud.decide(&who, |plan| networks::network::delete(plan, made.id)).await.unwrap();
-        let told = std::mem::take(&mut *noted.0.lock());
-        assert_eq!(kinds(&told), ["network.create.end", "network.delete.end"]);
-        for draft in &told {
-            assert_eq!((draft.subject.as_str(), &draft.data["name"]), (made.id.to_string().as_str(), &"n".into()));
+        let network = cloud.decide(&who, |plan| networks::network::create(plan, new.clone())).await.unwrap();
+        cloud.decide(&who, |plan| networks::network::delete(plan, network.id)).await.unwrap();
+        let published = std::mem::take(&mut *recorder.0.lock());
+        assert_eq!(kinds(&published), ["network.create.end", "network.delete.end"]);
+        for draft in &published {
+            assert_eq!((draft.subject.as_str(), &draft.data["name"]), (network.id.to_string().as_str(), &"n".into()));
             assert_eq!(draft.data["project_id"], "p");
         }
-        // A transaction that does not happen is no event.
+        // A failed transaction produces no event.
         let mut txn = Txn::new();
-        txn.exists(store::Key::from("nothing")).create(made.key(), made.encode());
+        txn.exists(store::Key::from("nothing")).create(network.key(), network.encode());
         assert_eq!(view.peek(|reader| of(reader, &txn, world.wall())).len(), 1);
         view.store().commit(txn).await.unwrap_err();
-        assert!(noted.0.lock().is_empty());
+        assert!(recorder.0.lock().is_empty());
     });
 }
 

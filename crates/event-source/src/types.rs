@@ -1,4 +1,4 @@
-//! All types of events, as the manual lists them: from the tables that tell of their changes, and from the actions of servers.
+//! All event types, as the manual lists them: from the tables that declare events, and from the server actions.
 
 use store::Table;
 

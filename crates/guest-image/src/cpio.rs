@@ -1,8 +1,8 @@
-//! Writes the archive format that the kernel takes as initramfs: cpio, "newc". A header of 110 characters of
-//! hexadecimal text, the name, the content, each padded to four bytes; a last entry says that it ends. Everything
-//! belongs to root and has time 0, so the same input gives the same bytes. It does not read archives, nor knows links.
+//! Writes the kernel's initramfs format: cpio, "newc". Each entry is a 110-character hexadecimal header, the name and
+//! the content, each padded to four bytes; a trailer entry ends the archive. Everything is owned by root and has time
+//! 0, so the output is reproducible. Reading archives and links are not supported.
 
-/// An archive in the making. Directories must be added before what is in them.
+/// An archive under construction. Directories must be added before their contents.
 pub(super) struct Archive {
     bytes: Vec<u8>,
     entries: u32,
@@ -40,8 +40,8 @@ impl Archive {
         let links = if mode & DIRECTORY != 0 { 2 } else { 1 };
         let size = u32::try_from(content.len()).expect("a file of an initramfs is far below 4 GiB");
         let name_size = u32::try_from(name.len() + 1).expect("names are short");
-        // Inode, mode, owner, group, links, time, size, the device it is on, the device it is, length of the name,
-        // and a checksum that this variant leaves at 0.
+        // Inode, mode, owner, group, links, time, size, containing device, represented device, length of the name, and
+        // a checksum that this variant leaves at 0.
         let fields = [self.entries, mode, 0, 0, links, 0, size, 0, 0, device.0, device.1, name_size, 0];
         self.bytes.extend_from_slice(b"070701");
         for field in fields {
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_can_be_walked() {
+    fn written_archive_can_be_parsed() {
         let mut archive = Archive::new();
         archive.directory("dev");
         archive.character_device("dev/console", 5, 1);

@@ -1,5 +1,5 @@
-//! From files to a disk: a FAT filesystem with boot loader, kernel and initramfs; an ext4 filesystem with the root;
-//! and the partition table that joins them. All are plain files of ours and only become a disk in the end.
+//! Builds the disk: a FAT filesystem with boot loader, kernel and initramfs; an ext4 root filesystem; and the partition
+//! table. Each is a plain file until they are assembled.
 
 use std::fs::{self, File};
 use std::io::{Seek, SeekFrom, Write};
@@ -10,20 +10,20 @@ use anyhow::{Context, bail};
 
 use super::command::run;
 use super::path;
-use super::tree::{Entries, Kind};
+use super::tree::{Entries, EntryKind};
 
 const SECTOR: u64 = 512;
 const MIB: u64 = 1 << 20;
 
-/// The partitions, in sectors. They start at whole MiB, as every tool likes it.
+/// The partitions, in sectors. They are aligned to 1 MiB.
 const BOOT: Partition = Partition { kind: 0x0c, active: true, start: MIB / SECTOR, length: 32 * MIB / SECTOR };
 const ROOT: Partition =
     Partition { kind: 0x83, active: false, start: BOOT.start + BOOT.length, length: 95 * MIB / SECTOR };
 
-/// By this the initramfs knows the root partition.
+/// The label by which the initramfs finds the root partition.
 const ROOT_LABEL: &str = "tiny-root";
 
-/// The code that the BIOS loads first: it looks for the active partition and goes there.
+/// The MBR boot code, which chain-loads the active partition.
 const FIRST_STAGE: &str = "/usr/lib/SYSLINUX/mbr.bin";
 
 #[derive(Debug, Clone, Copy)]
@@ -35,8 +35,13 @@ struct Partition {
 }
 
 /// FAT with syslinux on it.
-pub(super) fn boot_filesystem(work: &Path, kernel: &Path, initrd: &Path, config: &Path) -> anyhow::Result<PathBuf> {
-    let image = work.join("boot.img");
+pub(super) fn boot_filesystem(
+    operation_dir: &Path,
+    kernel: &Path,
+    initrd: &Path,
+    config: &Path,
+) -> anyhow::Result<PathBuf> {
+    let image = operation_dir.join("boot.img");
     File::create(&image)?.set_len(BOOT.length * SECTOR)?;
     let (sectors, hidden) = (BOOT.length.to_string(), BOOT.start.to_string());
     // The boot sector must know how far from the start of the disk it will be ("hidden" sectors).
@@ -51,21 +56,21 @@ pub(super) fn boot_filesystem(work: &Path, kernel: &Path, initrd: &Path, config:
     Ok(image)
 }
 
-/// ext4 with these entries. The files are laid out in a directory and taken from there; who owns them is written
-/// afterwards, so that it makes no difference which user builds.
-pub(super) fn root_filesystem(work: &Path, entries: &Entries) -> anyhow::Result<PathBuf> {
-    let (staged, image) = (work.join("root"), work.join("root.img"));
+/// Builds ext4 with these entries from a staging directory. Owners are set afterwards, so the result does not depend on
+/// the building user.
+pub(super) fn root_filesystem(operation_dir: &Path, entries: &Entries) -> anyhow::Result<PathBuf> {
+    let (staged, image) = (operation_dir.join("root"), operation_dir.join("root.img"));
     fs::create_dir(&staged)?;
     for (at, entry) in entries {
         let to = staged.join(at);
         match &entry.kind {
-            Kind::Directory => fs::create_dir(&to),
-            Kind::Copy(from) => fs::copy(from, &to).map(|_| ()),
-            Kind::Text(text) => fs::write(&to, text),
-            Kind::Link(target) => symlink(target, &to),
+            EntryKind::Directory => fs::create_dir(&to),
+            EntryKind::Copy(from) => fs::copy(from, &to).map(|_| ()),
+            EntryKind::Text(text) => fs::write(&to, text),
+            EntryKind::Link(target) => symlink(target, &to),
         }
         .with_context(|| format!("cannot lay out {at}"))?;
-        if !matches!(entry.kind, Kind::Link(_)) {
+        if !matches!(entry.kind, EntryKind::Link(_)) {
             fs::set_permissions(&to, fs::Permissions::from_mode(entry.mode))?;
         }
     }
@@ -79,28 +84,28 @@ pub(super) fn root_filesystem(work: &Path, entries: &Entries) -> anyhow::Result<
             .chain([path(&staged)?, path(&image)?, blocks.as_str()]),
     )?;
 
-    let orders = work.join("owners");
-    fs::write(&orders, owner_orders(entries))?;
-    let said = run("debugfs", ["-w", "-f", path(&orders)?, path(&image)?])?;
-    // It ends with 0 whatever happens, and greets with one line.
-    if let Some(complaint) = said.err.lines().find(|line| !line.starts_with("debugfs ")) {
+    let commands = operation_dir.join("owners");
+    fs::write(&commands, owner_commands(entries))?;
+    let tool_output = run("debugfs", ["-w", "-f", path(&commands)?, path(&image)?])?;
+    // debugfs always exits with 0, and prints a one-line banner.
+    if let Some(complaint) = tool_output.err.lines().find(|line| !line.starts_with("debugfs ")) {
         bail!("debugfs could not set the owner of every file: {complaint}");
     }
-    run("e2fsck", ["-f", "-n", path(&image)?]).context("the root filesystem that was just made is broken")?;
+    run("e2fsck", ["-f", "-n", path(&image)?]).context("the newly created root filesystem is broken")?;
     Ok(image)
 }
 
-/// What debugfs shall do: set user and group of every entry.
-fn owner_orders(entries: &Entries) -> String {
-    let order = |(at, owner): (&String, u32)| {
+/// The debugfs commands that set the user and group of every entry.
+fn owner_commands(entries: &Entries) -> String {
+    let command = |(at, owner): (&String, u32)| {
         format!("set_inode_field \"/{at}\" uid {owner}\nset_inode_field \"/{at}\" gid {owner}\n")
     };
-    entries.iter().map(|(at, entry)| order((at, entry.owner))).collect()
+    entries.iter().map(|(at, entry)| command((at, entry.owner))).collect()
 }
 
 /// The disk: first sector, boot filesystem, root filesystem.
-pub(super) fn assemble(work: &Path, boot: &Path, root: &Path) -> anyhow::Result<PathBuf> {
-    let raw = work.join("disk.raw");
+pub(super) fn assemble(operation_dir: &Path, boot: &Path, root: &Path) -> anyhow::Result<PathBuf> {
+    let raw = operation_dir.join("disk.raw");
     let code = fs::read(FIRST_STAGE).with_context(|| format!("no {FIRST_STAGE}; is syslinux-common installed?"))?;
     let mut disk = File::create(&raw)?;
     disk.set_len((ROOT.start + ROOT.length) * SECTOR)?;
@@ -121,7 +126,7 @@ fn first_sector(code: &[u8], partitions: &[Partition]) -> [u8; SECTOR as usize] 
     for (entry, partition) in sector[446..510].chunks_exact_mut(16).zip(partitions) {
         let sectors = |n: u64| u32::try_from(n).expect("the partitions are some MiB long").to_le_bytes();
         entry[0] = if partition.active { 0x80 } else { 0 };
-        // Cylinder, head and sector cannot say where these partitions are; this value means "see the numbers below".
+        // CHS addressing cannot describe these partitions; this value means "use the LBA fields below".
         entry[1..4].copy_from_slice(&[0xfe, 0xff, 0xff]);
         entry[4] = partition.kind;
         entry[5..8].copy_from_slice(&[0xfe, 0xff, 0xff]);
@@ -140,7 +145,7 @@ mod tests {
     #[test]
     fn the_partition_table_is_what_a_bios_and_linux_read() {
         let sector = first_sector(&[0x90; 600], &[BOOT, ROOT]);
-        assert_eq!(sector[439], 0x90, "the code fills its place");
+        assert_eq!(sector[439], 0x90, "the code fills its area");
         assert_eq!(&sector[440..444], b"tiny", "and not more");
         assert_eq!(&sector[446..454], &[0x80, 0xfe, 0xff, 0xff, 0x0c, 0xfe, 0xff, 0xff]);
         assert_eq!(&sector[454..462], &[0, 8, 0, 0, 0, 0, 1, 0], "2048 sectors in, 65536 long");
@@ -153,8 +158,8 @@ mod tests {
 
     #[test]
     fn every_entry_gets_its_owner() {
-        let entry = Entry { kind: Kind::Directory, mode: 0o755, owner: 1000 };
-        let orders = owner_orders(&Entries::from([("home/tiny".to_owned(), entry)]));
-        assert_eq!(orders, "set_inode_field \"/home/tiny\" uid 1000\nset_inode_field \"/home/tiny\" gid 1000\n");
+        let entry = Entry { kind: EntryKind::Directory, mode: 0o755, owner: 1000 };
+        let commands = owner_commands(&Entries::from([("home/tiny".to_owned(), entry)]));
+        assert_eq!(commands, "set_inode_field \"/home/tiny\" uid 1000\nset_inode_field \"/home/tiny\" gid 1000\n");
     }
 }

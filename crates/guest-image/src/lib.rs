@@ -1,10 +1,10 @@
 //! Builds the guest image `tiny`: Debian's cloud kernel, busybox, dropbear and the scripts under `guest/`, as a
 //! qcow2 that boots by BIOS.
 //!
-//! Think of it as a function from three inputs (the files under `guest/`, the versions of a few Debian packages, this
-//! code) to one file; a stamp beside the file holds the inputs it was made from, and while they are the same nothing
-//! is done. Every intermediate thing lives in a directory beside the result. Nothing is mounted, nothing is installed
-//! on the host, and no privilege is needed: owners are written into the filesystem with debugfs.
+//! It is a function from three inputs (the files under `guest/`, the versions of a few Debian packages, this code) to
+//! one file. A stamp beside the file records the inputs, and nothing is rebuilt while they are unchanged. Intermediate
+//! files are in a directory beside the result. Nothing is mounted or installed on the host, and no privilege is needed:
+//! owners are written into the filesystem with debugfs.
 //!
 //! It does not fetch package lists (`apt-get update`), does not install [`PACKAGES`], and does not boot the result.
 
@@ -34,18 +34,18 @@ const GUEST: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/guest.tar"));
 /// The image may not be larger than this, in bytes.
 const LIMIT: u64 = 40 << 20;
 
-/// Makes the image at `out` (and beside it `*.sha256`, in the format of sha256sum), unless it is there already and its
-/// inputs have not changed. `progress` is told what is going on, a line at a time.
+/// Builds the image at `out`, with `*.sha256` beside it in the format of sha256sum, unless it exists and its inputs are
+/// unchanged. `progress` receives one line per step.
 ///
-/// A build that is cut off leaves the previous image as it was, and the next call builds anew.
+/// An interrupted build leaves the previous image unchanged, and the next call builds again.
 ///
 /// # Errors
-/// If a tool or a package is missing, or there is no room.
+/// If a tool or a package is missing, or the disk is full.
 pub fn build(out: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
     let parent = out.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
     let parent = parent.canonicalize()?;
-    // A second builder waits here and then finds the work done. The lock ends with this function, or with the process.
+    // A second builder waits here and then finds the image up to date. The lock is released on return or process exit.
     let lock = fs::File::create(parent.join("lock"))?;
     lock.lock().context("cannot lock the directory of the guest image")?;
 
@@ -59,22 +59,27 @@ pub fn build(out: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    let work = parent.join("work");
-    remove(&work)?;
-    fs::create_dir_all(&work)?;
-    let unpacked = unpack_all(&packages, &parent.join("debs"), &work, progress)?;
+    let operation_dir = parent.join("work");
+    remove(&operation_dir)?;
+    fs::create_dir_all(&operation_dir)?;
+    let unpacked = unpack_all(&packages, &parent.join("debs"), &operation_dir, progress)?;
 
     progress("writing initramfs and filesystems");
     let kernel = Kernel::find(&unpacked)?;
     let groups = modules::Groups::read(&guest.join("modules"), &kernel.modules)?;
-    let initrd = work.join("initrd");
+    let initrd = operation_dir.join("initrd");
     fs::write(&initrd, initramfs(&guest, &unpacked, &groups)?)?;
     run("gzip", ["-9n".as_ref(), initrd.as_os_str()])?;
 
-    let boot = disk::boot_filesystem(&work, &kernel.image, &work.join("initrd.gz"), &guest.join("boot/syslinux.cfg"))?;
+    let boot = disk::boot_filesystem(
+        &operation_dir,
+        &kernel.image,
+        &operation_dir.join("initrd.gz"),
+        &guest.join("boot/syslinux.cfg"),
+    )?;
     let entries = tree::root_filesystem(&guest, &unpacked, &packages, &groups)?;
-    let root = disk::root_filesystem(&work, &entries)?;
-    let raw = disk::assemble(&work, &boot, &root)?;
+    let root = disk::root_filesystem(&operation_dir, &entries)?;
+    let raw = disk::assemble(&operation_dir, &boot, &root)?;
 
     progress("compressing");
     let fresh = out.with_extension("qcow2.new");
@@ -84,12 +89,12 @@ pub fn build(out: &Path, progress: &mut dyn FnMut(&str)) -> anyhow::Result<()> {
         bail!("the image has {bytes} bytes, more than the {LIMIT} it may have: something large got into guest/");
     }
     stamp::publish(&fresh, out, &inputs)?;
-    fs::remove_dir_all(&work)?;
+    fs::remove_dir_all(&operation_dir)?;
     progress(&format!("{}: {:.1} MiB", out.display(), bytes as f64 / f64::from(1 << 20)));
     Ok(())
 }
 
-/// Removes a directory, if it is there.
+/// Removes a directory, if it exists.
 fn remove(dir: &Path) -> anyhow::Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir).with_context(|| format!("cannot clear {}", dir.display()))?;
@@ -97,12 +102,12 @@ fn remove(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Where each package was unpacked to.
-struct Unpacked {
+/// The directory of the unpacked packages.
+struct UnpackedPackages {
     dir: PathBuf,
 }
 
-impl Unpacked {
+impl UnpackedPackages {
     /// A file of package `name`, by its path in that package.
     fn file(&self, name: &str, inside: &str) -> PathBuf {
         self.dir.join(name).join(inside)
@@ -112,17 +117,17 @@ impl Unpacked {
 fn unpack_all(
     packages: &[Package],
     cache: &Path,
-    work: &Path,
+    operation_dir: &Path,
     progress: &mut dyn FnMut(&str),
-) -> anyhow::Result<Unpacked> {
-    let dir = work.join("packages");
+) -> anyhow::Result<UnpackedPackages> {
+    let dir = operation_dir.join("packages");
     for package in packages {
         let deb = packages::fetch(package, cache, progress)?;
         let target = dir.join(&package.role);
         fs::create_dir_all(&target)?;
         run("dpkg-deb", ["-x", path(&deb)?, path(&target)?])?;
     }
-    Ok(Unpacked { dir })
+    Ok(UnpackedPackages { dir })
 }
 
 /// The kernel's own files in its package.
@@ -132,7 +137,7 @@ struct Kernel {
 }
 
 impl Kernel {
-    fn find(unpacked: &Unpacked) -> anyhow::Result<Kernel> {
+    fn find(unpacked: &UnpackedPackages) -> anyhow::Result<Kernel> {
         let only = |inside: &str, prefix: &str| -> anyhow::Result<PathBuf> {
             let dir = unpacked.file(packages::KERNEL, inside);
             for entry in fs::read_dir(&dir).with_context(|| format!("the kernel package has no {inside}"))? {
@@ -148,7 +153,7 @@ impl Kernel {
 }
 
 /// The first root filesystem: just enough to find the real one.
-fn initramfs(guest: &Path, unpacked: &Unpacked, groups: &modules::Groups) -> anyhow::Result<Vec<u8>> {
+fn initramfs(guest: &Path, unpacked: &UnpackedPackages, groups: &modules::Groups) -> anyhow::Result<Vec<u8>> {
     let mut archive = cpio::Archive::new();
     for dir in ["bin", "dev", "lib", "lib/modules", "proc", "root", "sys"] {
         archive.directory(dir);

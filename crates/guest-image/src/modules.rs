@@ -1,7 +1,7 @@
-//! Kernel modules: which ones go in, and in which order they must be loaded. `guest/modules` names the wanted ones in
-//! groups; what they depend on stands in the modules themselves ("depends=" in their information section).
+//! Selects kernel modules and their load order. `guest/modules` lists the requested modules in groups; their
+//! dependencies are read from the modules themselves ("depends=" in their information section).
 //!
-//! A module that the kernel has built in has no file, which is fine as a dependency and an error as a wish.
+//! A built-in module has no file, which is fine for a dependency and an error for a requested module.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -45,9 +45,9 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    /// Reads the wish list and looks the modules up below `kernel`.
-    pub(super) fn read(wishes: &Path, kernel: &Path) -> anyhow::Result<Groups> {
-        let text = fs::read_to_string(wishes).with_context(|| format!("cannot read {}", wishes.display()))?;
+    /// Reads the module list and finds the modules below `kernel`.
+    pub(super) fn read(module_list: &Path, kernel: &Path) -> anyhow::Result<Groups> {
+        let text = fs::read_to_string(module_list).with_context(|| format!("cannot read {}", module_list.display()))?;
         let mut found = BTreeMap::new();
         find(kernel, &mut found)?;
         let depends = |name: &str| -> anyhow::Result<Option<Vec<String>>> {
@@ -70,13 +70,13 @@ impl Groups {
     }
 }
 
-/// `depends` gives the direct dependencies of a module, or nothing if there is no such file.
+/// `depends` returns the direct dependencies of a module, or `None` if it has no file.
 fn plan(
-    wishes: &str,
+    module_list: &str,
     depends: impl Fn(&str) -> anyhow::Result<Option<Vec<String>>>,
 ) -> anyhow::Result<BTreeMap<Group, Vec<String>>> {
     let mut order: BTreeMap<Group, Vec<String>> = Group::ALL.iter().map(|group| (*group, Vec::new())).collect();
-    for line in wishes.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    for line in module_list.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (name, wanted) = line.split_once(':').with_context(|| format!("not GROUP: MODULE...: {line}"))?;
         let group = Group::ALL.iter().find(|group| group.name() == name);
         let list = group.and_then(|group| order.get_mut(group)).with_context(|| format!("no such group: {name}"))?;
@@ -90,7 +90,7 @@ fn plan(
     Ok(order)
 }
 
-/// Depth first: what a module needs comes before it. The kernel's build refuses cycles, so this ends.
+/// Depth first, so dependencies precede their users. The kernel's build rejects cycles, so this terminates.
 fn visit(
     module: &str,
     depends: &impl Fn(&str) -> anyhow::Result<Option<Vec<String>>>,
@@ -117,7 +117,7 @@ fn dependencies(file: &[u8]) -> Vec<String> {
     text.split(',').filter(|name| !name.is_empty()).map(normal).collect()
 }
 
-/// The kernel takes '-' and '_' in module names for the same.
+/// The kernel treats '-' and '_' in module names as equal.
 fn normal(name: &str) -> String {
     name.replace('-', "_")
 }
@@ -151,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_module_needs_is_loaded_before_it() {
+    fn dependencies_are_loaded_first() {
         let order = plan("# words\nroot: virtio-pci virtio_blk\n", tiny_kernel).unwrap();
         assert_eq!(order[&Group::Root], ["virtio", "virtio_ring", "virtio_pci", "virtio_blk"]);
         assert!(order[&Group::Base].is_empty());
     }
 
     #[test]
-    fn a_wish_that_cannot_be_met_is_named() {
+    fn unknown_module_or_group_is_named() {
         assert!(plan("root: floppy", tiny_kernel).unwrap_err().to_string().contains("floppy"));
         assert!(plan("rot: virtio", tiny_kernel).unwrap_err().to_string().contains("rot"));
     }

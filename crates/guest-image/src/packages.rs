@@ -1,5 +1,5 @@
-//! The Debian packages whose files go into the image: which ones, which versions apt would take now, and their
-//! archives in a cache. Nothing is installed; apt's signed lists say what each archive must hash to.
+//! The Debian packages whose files go into the image: their names, apt's candidate versions, and a cache of their
+//! archives. Nothing is installed; apt's signed lists supply each archive's hash.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::stamp::sha256;
 /// The name under which the kernel's package is known here; its real name has the version in it.
 pub(super) const KERNEL: &str = "linux-image-cloud-amd64";
 
-/// All of them. README.md in `guest/` says what each is for.
+/// All required packages. README.md in `guest/` explains the purpose of each.
 const WANTED: &[&str] = &[
     KERNEL,
     "busybox-static",
@@ -32,7 +32,7 @@ const WANTED: &[&str] = &[
 /// One package at one version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Package {
-    /// What it is in the image; [`KERNEL`] for the kernel, else the package's name.
+    /// Its role in the image: [`KERNEL`] for the kernel, else the package's name.
     pub(super) role: String,
     pub(super) name: String,
     pub(super) version: String,
@@ -47,7 +47,7 @@ impl Package {
     }
 }
 
-/// Asks apt's lists for the versions to take.
+/// Looks up the candidate versions in apt's lists.
 pub(super) fn resolve() -> anyhow::Result<Vec<Package>> {
     let meta = show(&[KERNEL])?;
     let kernel = field(&meta, "Depends")
@@ -76,12 +76,12 @@ pub(super) fn resolve() -> anyhow::Result<Vec<Package>> {
 }
 
 fn show(names: &[&str]) -> anyhow::Result<String> {
-    let said = run("apt-cache", ["show", "--no-all-versions"].iter().chain(names))
-        .context("apt's package lists do not have what the guest image needs; run `apt-get update`")?;
-    Ok(said.out)
+    let tool_output = run("apt-cache", ["show", "--no-all-versions"].iter().chain(names))
+        .context("apt's package lists lack packages that the guest image needs; run `apt-get update`")?;
+    Ok(tool_output.out)
 }
 
-/// The value of a field that stands on one line.
+/// The value of a single-line field.
 fn field<'a>(stanza: &'a str, key: &str) -> Option<&'a str> {
     stanza.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(": "))
 }
@@ -94,14 +94,14 @@ pub(super) fn fetch(package: &Package, cache: &Path, progress: &mut dyn FnMut(&s
         return Ok(file);
     }
     progress(&format!("downloading {} {}", package.name, package.version));
-    // apt writes to a name of its own first, into a directory that only this call uses.
+    // Download into a directory that only this call uses; apt chooses the file name.
     let partial = cache.join(format!("partial-{}", package.name));
     fs::create_dir_all(&partial)?;
     run_in(&partial, "apt-get", ["download", "-qq", &format!("{}={}", package.name, package.version)])
         .with_context(|| format!("cannot download {}; if it is gone, run `apt-get update`", package.name))?;
     let fresh = partial.join(package.file_name());
     if sha256(&fresh)? != package.sha256 {
-        bail!("the downloaded {} is not what apt's list says it is", path(&fresh)?);
+        bail!("the downloaded {} does not match the checksum in apt's list", path(&fresh)?);
     }
     fs::rename(&fresh, &file)?;
     fs::remove_dir_all(&partial)?;

@@ -1,6 +1,6 @@
-//! When the image must be built again. The stamp is a text: one line for each input (a file of `guest/` with its hash,
-//! a package with its version, this code). It is written last, after image and checksum are in place under their
-//! names, so an image with its stamp is a whole one; that the image is still the one of the checksum is looked at too.
+//! Decides when the image must be rebuilt. The stamp has one line for each input (a file of `guest/` with its hash, a
+//! package with its version, this code). It is written last, after the image and its checksum have their final names,
+//! so a stamped image is complete. The image is also verified against the checksum.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +21,7 @@ const CODE: &[&str] = &[
     include_str!("tree.rs"),
 ];
 
-/// The stamp of what would be built now.
+/// The stamp of the current inputs.
 pub(super) fn of(guest: &Path, packages: &[Package]) -> anyhow::Result<String> {
     let mut lines = Vec::new();
     for file in tree::files_below(guest)? {
@@ -35,14 +35,15 @@ pub(super) fn of(guest: &Path, packages: &[Package]) -> anyhow::Result<String> {
     Ok(lines.join("\n") + "\n")
 }
 
-/// True if `out` is whole and was made from these inputs.
+/// True if `out` is complete and was built from these inputs.
 pub(super) fn is_current(out: &Path, inputs: &str) -> anyhow::Result<bool> {
     let Ok(stamp) = fs::read_to_string(out.with_extension("stamp")) else { return Ok(false) };
     let Ok(sum) = fs::read_to_string(out.with_extension("sha256")) else { return Ok(false) };
     Ok(stamp == inputs && out.exists() && sum == checksum_line(out)?)
 }
 
-/// Puts the finished image in its place. The old stamp goes first: cut off anywhere, the next build starts anew.
+/// Moves the finished image to its final name. The old stamp is removed first, so the next build restarts after any
+/// interruption.
 pub(super) fn publish(fresh: &Path, out: &Path, inputs: &str) -> anyhow::Result<()> {
     let stamp = out.with_extension("stamp");
     if stamp.exists() {

@@ -1,7 +1,7 @@
-//! What is in the root filesystem: a list of entries with owner and mode, put together from `guest/rootfs`, from the
-//! packages and from a few directories. The list is the truth; [`super::disk`] turns it into ext4.
+//! The contents of the root filesystem: a list of entries with owner and mode, assembled from `guest/rootfs`, the
+//! packages and a few directories. [`super::disk`] turns the list into ext4.
 //!
-//! Of the packages only what is needed is taken, and always their copyright files.
+//! Only the needed files of each package are included, and always its copyright file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,30 +12,30 @@ use anyhow::Context;
 
 use super::command::run;
 use super::packages::{KERNEL, Package};
-use super::{Unpacked, modules, path};
+use super::{UnpackedPackages, modules, path};
 
-/// Where a file's bytes come from, or what else it is.
+/// The type of an entry, and the source of its content.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum EntryKind {
     Directory,
     Copy(PathBuf),
     Text(String),
     Link(String),
 }
 
-/// One thing in the filesystem.
+/// One entry of the filesystem.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
-    pub(super) kind: Kind,
+    pub(super) kind: EntryKind,
     pub(super) mode: u32,
     /// User and group alike.
     pub(super) owner: u32,
 }
 
-/// All entries by their path without the leading slash; a directory sorts before what is in it.
+/// All entries by their path without the leading slash; a directory sorts before its contents.
 pub(super) type Entries = BTreeMap<String, Entry>;
 
-/// Mount points and places that the scripts write to: path, mode, owner.
+/// Mount points and directories that the scripts write to: path, mode, owner.
 const DIRECTORIES: &[(&str, u32, u32)] = &[
     ("dev", 0o755, 0),
     ("etc/dropbear", 0o700, 0),
@@ -72,22 +72,22 @@ const PROGRAMS: &[(&str, &str, &str)] = &[
 /// The root filesystem of the image.
 pub(super) fn root_filesystem(
     guest: &Path,
-    unpacked: &Unpacked,
+    unpacked: &UnpackedPackages,
     packages: &[Package],
     groups: &modules::Groups,
 ) -> anyhow::Result<Entries> {
     let mut entries = Entries::new();
     for (at, mode, owner) in DIRECTORIES {
-        add(&mut entries, at, Kind::Directory, *mode, *owner);
+        add(&mut entries, at, EntryKind::Directory, *mode, *owner);
     }
     for (package, from, to) in PROGRAMS {
         let from = unpacked.file(package, from);
         let from = from.canonicalize().with_context(|| format!("{package} has changed: no {}", from.display()))?;
-        add(&mut entries, to, Kind::Copy(from), 0o755, 0);
+        add(&mut entries, to, EntryKind::Copy(from), 0o755, 0);
     }
     let busybox = unpacked.file("busybox-static", "bin/busybox");
     // Its `su` and `ping` need root; all other applets give it up before they start.
-    add(&mut entries, "bin/busybox", Kind::Copy(busybox.clone()), 0o4755, 0);
+    add(&mut entries, "bin/busybox", EntryKind::Copy(busybox.clone()), 0o4755, 0);
 
     for file in files_below(&guest.join("rootfs"))? {
         let from = guest.join("rootfs").join(&file);
@@ -96,15 +96,15 @@ pub(super) fn root_filesystem(
             (false, "etc/shadow") => 0o600,
             (false, _) => 0o644,
         };
-        add(&mut entries, path(&file)?, Kind::Copy(from), mode, 0);
+        add(&mut entries, path(&file)?, EntryKind::Copy(from), mode, 0);
     }
 
     for group in modules::Group::LATE {
         let at = format!("lib/modules/{}.list", group.name());
-        add(&mut entries, &at, Kind::Text(groups.list(*group)), 0o644, 0);
+        add(&mut entries, &at, EntryKind::Text(groups.list(*group)), 0o644, 0);
     }
     for (name, from) in groups.files(modules::Group::LATE) {
-        add(&mut entries, &format!("lib/modules/{name}.ko"), Kind::Copy(from.to_owned()), 0o644, 0);
+        add(&mut entries, &format!("lib/modules/{name}.ko"), EntryKind::Copy(from.to_owned()), 0o644, 0);
     }
 
     let mut contents = String::new();
@@ -114,24 +114,24 @@ pub(super) fn root_filesystem(
         let at = if package.role == KERNEL { KERNEL } else { package.name.as_str() };
         // Some packages of one source share the file by a link into another package.
         if from.is_file() {
-            add(&mut entries, &format!("usr/share/doc/{at}/copyright"), Kind::Copy(from), 0o644, 0);
+            add(&mut entries, &format!("usr/share/doc/{at}/copyright"), EntryKind::Copy(from), 0o644, 0);
         }
     }
-    add(&mut entries, "usr/share/doc/packages", Kind::Text(contents), 0o644, 0);
+    add(&mut entries, "usr/share/doc/packages", EntryKind::Text(contents), 0o644, 0);
 
-    // The image is for amd64 and so is its busybox: it can say itself which programs it plays.
+    // The image and its busybox are for amd64, so busybox can be run here to list its applets.
     for applet in run(path(&busybox)?, ["--list-full"])?.out.lines() {
         if !entries.contains_key(applet) {
-            add(&mut entries, applet, Kind::Link("/bin/busybox".into()), 0o777, 0);
+            add(&mut entries, applet, EntryKind::Link("/bin/busybox".into()), 0o777, 0);
         }
     }
     Ok(entries)
 }
 
-/// Adds an entry, and the directories above it that are not there yet.
-fn add(entries: &mut Entries, at: &str, kind: Kind, mode: u32, owner: u32) {
+/// Adds an entry and its missing parent directories.
+fn add(entries: &mut Entries, at: &str, kind: EntryKind, mode: u32, owner: u32) {
     for (slash, _) in at.match_indices('/') {
-        let parent = Entry { kind: Kind::Directory, mode: 0o755, owner: 0 };
+        let parent = Entry { kind: EntryKind::Directory, mode: 0o755, owner: 0 };
         entries.entry(at[..slash].to_owned()).or_insert(parent);
     }
     entries.insert(at.to_owned(), Entry { kind, mode, owner });
@@ -168,8 +168,8 @@ mod tests {
     #[test]
     fn directory_precedes_its_content_and_keeps_its_owner() {
         let mut entries = Entries::new();
-        add(&mut entries, "home/tiny", Kind::Directory, 0o700, 1000);
-        add(&mut entries, "home/tiny/a/b", Kind::Text("x".into()), 0o644, 0);
+        add(&mut entries, "home/tiny", EntryKind::Directory, 0o700, 1000);
+        add(&mut entries, "home/tiny/a/b", EntryKind::Text("x".into()), 0o644, 0);
         let paths: Vec<&str> = entries.keys().map(String::as_str).collect();
         assert_eq!(paths, ["home", "home/tiny", "home/tiny/a", "home/tiny/a/b"]);
         assert_eq!((entries["home/tiny"].owner, entries["home/tiny"].mode), (1000, 0o700));

@@ -8,7 +8,7 @@ use world::World;
 
 use crate::ANSWER_BYTES_MAX;
 use crate::name::Name;
-use crate::record::Kept;
+use crate::record::IdempotencyRecord;
 
 /// An answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,29 +22,32 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The stored form of the answer; `None`: it is too large to be kept.
-    pub(crate) fn seal(&self, world: &World, name: &Name) -> Option<Bytes> {
+    /// The encrypted form of the answer; `None`: it is too large to be stored.
+    pub(crate) fn encrypt(&self, world: &World, name: &Name) -> Option<Bytes> {
         let header = |(name, value): &(String, Bytes)| stored::Header { name: name.clone(), value: value.clone() };
         let headers = self.headers.iter().map(header).collect();
         let plain = stored::Answer { status: u32::from(self.status), headers, body: self.body.clone() }.encode_to_vec();
         if plain.len() > ANSWER_BYTES_MAX {
             return None;
         }
-        // Drawn for each encryption: a client may use its key again after the record was removed.
+        // Random for each encryption: a client may reuse its key after the record was removed.
         let nonce: [u8; NONCE_LEN] = world.random();
-        let mut sealed = plain;
+        let mut encrypted = plain;
         let context = Aad::from(name.to_string());
-        name.seal().seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), context, &mut sealed).ok()?;
-        sealed.extend_from_slice(&nonce);
-        Some(sealed.into())
+        name.encryption_key()
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), context, &mut encrypted)
+            .ok()?;
+        encrypted.extend_from_slice(&nonce);
+        Some(encrypted.into())
     }
 
-    /// The answer that `kept` holds, if there is one and the key is the right one.
-    pub fn of(kept: &Kept, name: &Name) -> Option<Answer> {
-        let (sealed, nonce) = kept.answer.split_last_chunk::<NONCE_LEN>()?;
-        let mut sealed = sealed.to_vec();
+    /// The answer in `record`, if there is one and the key is the right one.
+    pub fn of(record: &IdempotencyRecord, name: &Name) -> Option<Answer> {
+        let (encrypted, nonce) = record.answer.split_last_chunk::<NONCE_LEN>()?;
+        let mut encrypted = encrypted.to_vec();
         let context = Aad::from(name.to_string());
-        let plain = name.seal().open_in_place(Nonce::assume_unique_for_key(*nonce), context, &mut sealed).ok()?;
+        let plain =
+            name.encryption_key().open_in_place(Nonce::assume_unique_for_key(*nonce), context, &mut encrypted).ok()?;
         let stored::Answer { status, headers, body } = stored::Answer::decode(&*plain).ok()?;
         let headers = headers.into_iter().map(|header| (header.name, header.value)).collect();
         Some(Answer { status: u16::try_from(status).ok()?, headers, body })

@@ -1,27 +1,28 @@
-//! One attempt at a request: adds the record to the transaction that makes it happen, and knows the outcome.
+//! One attempt at a request: adds the record to the deciding transaction, and tracks the outcome.
 //!
-//! The first transaction that qualifies carries the record; later ones are committed unchanged. After an unknown outcome the
-//! next one carries the record again. If that conflicts with our own record, the first has happened. If it conflicts with
-//! anything else, the first did not happen and never will (an answer to a later commit also settles those before it).
+//! The first qualifying transaction carries the record; later ones are committed unchanged. After an unknown outcome,
+//! the next one carries the record again. If that conflicts with our own record, the first was committed. If it
+//! conflicts with anything else, the first was not and never will be (a response to a later commit also settles those
+//! before it).
 //! | state | the next commit |
 //! | --- | --- |
 //! | open | carries the record |
 //! | unsure: its outcome is unknown | carries the record again, and decides |
-//! | through: it happened | is committed unchanged; if it makes more in the deciding table, the record is extended |
-//! | over: another attempt has happened, or there is no room | is refused |
+//! | committed | is committed unchanged; if it creates more in the deciding table, the record is extended |
+//! | over: another attempt was committed, or the owner is at its limit | is refused |
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use store::{CommitError, Op, Precondition, Record, Revision, Rider, Store, Txn};
+use store::{CommitError, CommitHook, Op, Precondition, Record, Revision, Store, Txn};
 use world::World;
 
-use crate::KEPT_MAX;
+use crate::OWNER_KIB_MAX;
 use crate::name::Name;
-use crate::record::Kept;
+use crate::record::IdempotencyRecord;
 
 /// The limit of bytes of created keys in a record.
-const MADE_BYTES_MAX: usize = 16 * 1024;
+const CREATED_BYTES_MAX: usize = 16 * 1024;
 
 /// The outcome of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,21 +32,21 @@ pub enum Outcome {
     /// It was sent, and its outcome is unknown. It cannot happen any more once another attempt has.
     Unsure,
     /// It has happened, with this record, written at this revision.
-    Happened(Box<Kept>, Revision),
+    Happened(Box<IdempotencyRecord>, Revision),
     /// It has happened, but the handler does not know it: its answer is wrong.
     HappenedUnnoticed,
     /// Another attempt has happened, or may have.
     Another,
-    /// The owner of the key has no room for more records.
-    NoRoom,
+    /// The owner of the key has reached its limit of records.
+    LimitReached,
 }
 
 /// One attempt.
 pub struct Attempt {
     name: String,
     counter: store::Key,
-    made_in: Option<&'static str>,
-    blank: Kept,
+    deciding_table: Option<&'static str>,
+    blank: IdempotencyRecord,
     state: Mutex<State>,
 }
 
@@ -53,32 +54,49 @@ pub struct Attempt {
 enum State {
     Open,
     Unsure(Txn),
-    Through(Box<Kept>, Revision),
+    Committed(Box<IdempotencyRecord>, Revision),
     Over(Outcome),
 }
 
 impl Attempt {
-    /// An attempt at the request with this digest. `made_in`: the deciding transaction is the one that creates a record in this
-    /// table; `None`: the first one.
-    pub fn new(world: &World, name: &Name, digest: &[u8], request_id: &str, made_in: Option<&'static str>) -> Attempt {
-        let blank = Kept {
+    /// An attempt at the request with this digest. The deciding transaction is the one that creates a record in
+    /// `deciding_table`; if `None`, the first one.
+    pub fn new(
+        world: &World,
+        name: &Name,
+        digest: &[u8],
+        request_id: &str,
+        deciding_table: Option<&'static str>,
+    ) -> Attempt {
+        let blank = IdempotencyRecord {
             name: name.to_string(),
             digest: Bytes::copy_from_slice(digest),
             at: world.wall(),
             token: world.random::<16>().to_vec().into(),
-            made: Vec::new(),
+            created: Vec::new(),
             request_id: request_id.to_owned(),
             answer: Bytes::new(),
             charge: 0,
         };
-        Attempt { name: name.to_string(), counter: name.counter(), made_in, blank, state: Mutex::new(State::Open) }
+        Attempt {
+            name: name.to_string(),
+            counter: name.counter(),
+            deciding_table,
+            blank,
+            state: Mutex::new(State::Open),
+        }
     }
 
     /// Continues a request that has partly happened: everything else that is created is added to its record.
-    pub fn resume(name: &Name, happened: Kept, revision: Revision, made_in: Option<&'static str>) -> Attempt {
-        let happened = Kept { name: name.to_string(), ..happened };
-        let state = Mutex::new(State::Through(Box::new(happened.clone()), revision));
-        Attempt { name: name.to_string(), counter: name.counter(), made_in, blank: happened, state }
+    pub fn resume(
+        name: &Name,
+        happened: IdempotencyRecord,
+        revision: Revision,
+        deciding_table: Option<&'static str>,
+    ) -> Attempt {
+        let happened = IdempotencyRecord { name: name.to_string(), ..happened };
+        let state = Mutex::new(State::Committed(Box::new(happened.clone()), revision));
+        Attempt { name: name.to_string(), counter: name.counter(), deciding_table, blank: happened, state }
     }
 
     /// The outcome so far.
@@ -86,48 +104,52 @@ impl Attempt {
         match &*self.state.lock() {
             State::Open => Outcome::Nothing,
             State::Unsure(_) => Outcome::Unsure,
-            State::Through(kept, revision) => Outcome::Happened(kept.clone(), *revision),
+            State::Committed(record, revision) => Outcome::Happened(record.clone(), *revision),
             State::Over(outcome) => outcome.clone(),
         }
     }
 
     /// The keys that `txn` creates in the deciding table; `None`: it does not decide.
-    fn made(&self, txn: &Txn) -> Option<Vec<String>> {
-        let Some(table) = self.made_in else { return Some(Vec::new()) };
+    fn created_keys(&self, txn: &Txn) -> Option<Vec<String>> {
+        let Some(table) = self.deciding_table else { return Some(Vec::new()) };
         let absent = |key: &store::Key| txn.preconditions.contains(&Precondition::Absent(key.clone()));
         let mut bytes = 0;
-        let made = txn.ops.iter().filter_map(|op| match op {
+        let created = txn.ops.iter().filter_map(|op| match op {
             Op::Put(key, _) if key.as_bytes().starts_with(table.as_bytes()) && absent(key) => Some(key.to_string()),
             Op::Put(..) | Op::Delete(_) | Op::Add { .. } => None,
         });
-        let made: Vec<String> = made
+        let created: Vec<String> = created
             .take_while(|key| {
                 bytes += key.len();
-                bytes <= MADE_BYTES_MAX
+                bytes <= CREATED_BYTES_MAX
             })
             .collect();
-        (!made.is_empty()).then_some(made)
+        (!created.is_empty()).then_some(created)
     }
 
-    /// Commits `txn` with `kept` in it.
-    async fn decide(&self, store: &dyn Store, txn: Txn, mut kept: Kept) -> Result<Revision, CommitError> {
-        let key = Kept::key_of(&self.name);
+    /// Commits `txn` together with `record`.
+    async fn decide(
+        &self,
+        store: &dyn Store,
+        txn: Txn,
+        mut record: IdempotencyRecord,
+    ) -> Result<Revision, CommitError> {
+        let key = IdempotencyRecord::key_of(&self.name);
         let before = self.state.lock().clone();
         let mut all = txn.clone();
-        kept.create(self.counter.clone(), KEPT_MAX, &mut all);
+        record.create(self.counter.clone(), OWNER_KIB_MAX, &mut all);
         match store.commit(all).await {
-            Ok(revision) => Ok(self.through(kept, revision)),
+            Ok(revision) => Ok(self.set_committed(record, revision)),
             Err(error @ CommitError::Conflict { .. }) if conflicts_on(&error, &key) => {
-                self.met(store, &before, &txn, error).await
+                self.handle_existing_record(store, &before, &txn, error).await
             }
             Err(error @ CommitError::Conflict { .. }) => match &before {
                 // The conflict may be with our own earlier commit.
-                State::Unsure(_) => self.ours(store, &before, &txn).await?.unwrap_or(Err(error)),
-                State::Open | State::Through(..) | State::Over(_) => Err(error),
+                State::Unsure(_) => self.own_outcome(store, &before, &txn).await?.unwrap_or(Err(error)),
+                State::Open | State::Committed(..) | State::Over(_) => Err(error),
             },
-            Err(CommitError::OverLimit { key: full, .. }) if full == self.counter => {
-                Err(self.over(Outcome::NoRoom, "this project has reached its limit of remembered requests with a key"))
-            }
+            Err(CommitError::OverLimit { key: full, .. }) if full == self.counter => Err(self
+                .over(Outcome::LimitReached, "this project has reached its limit of remembered requests with a key")),
             Err(error @ CommitError::Unknown { .. }) => {
                 *self.state.lock() = State::Unsure(txn);
                 Err(error)
@@ -143,24 +165,24 @@ impl Attempt {
         &self,
         store: &dyn Store,
         txn: Txn,
-        (mut kept, before): (Box<Kept>, Revision),
+        (mut record, before): (Box<IdempotencyRecord>, Revision),
         more: Vec<String>,
     ) -> Result<Revision, CommitError> {
-        let key = Kept::key_of(&self.name);
-        kept.made.extend(more.iter().cloned());
+        let key = IdempotencyRecord::key_of(&self.name);
+        record.created.extend(more.iter().cloned());
         let mut all = txn;
-        kept.replace(before, self.counter.clone(), &mut all);
+        record.replace(before, self.counter.clone(), &mut all);
         let error = match store.commit(all).await {
-            Ok(revision) => return Ok(self.through(*kept, revision)),
+            Ok(revision) => return Ok(self.set_committed(*record, revision)),
             Err(error @ CommitError::Conflict { .. }) => error,
             Err(error) => return Err(error),
         };
         // After an unknown outcome, the conflict may be with our own commit.
         let found = store.get(&key).await.map_err(|unread| CommitError::Unknown { reason: unread.reason })?;
-        let found = found.as_ref().and_then(|entry| Kept::decode_entry(entry).ok());
+        let found = found.as_ref().and_then(|entry| IdempotencyRecord::decode_entry(entry).ok());
         match found {
-            Some((there, revision)) if more.iter().all(|key| there.made.contains(key)) => {
-                Ok(self.through(there, revision))
+            Some((existing, revision)) if more.iter().all(|key| existing.created.contains(key)) => {
+                Ok(self.set_committed(existing, revision))
             }
             Some((_, revision)) if revision == before => Err(error),
             Some(_) | None => Err(self.over(Outcome::Another, "another attempt continues this request")),
@@ -168,50 +190,50 @@ impl Attempt {
     }
 
     /// Handles an existing record under the key, from this attempt or another one.
-    async fn met(
+    async fn handle_existing_record(
         &self,
         store: &dyn Store,
         before: &State,
         txn: &Txn,
         conflict: CommitError,
     ) -> Result<Revision, CommitError> {
-        if let Some(known) = self.ours(store, before, txn).await? {
+        if let Some(known) = self.own_outcome(store, before, txn).await? {
             return known;
         }
         let refusal = self.over(Outcome::Another, "another request with the same key is in progress");
         match before {
             // A caller whose earlier commit is unsettled waits for a final answer, and a conflict is one.
             State::Unsure(_) => Err(conflict),
-            State::Open | State::Through(..) | State::Over(_) => Err(refusal),
+            State::Open | State::Committed(..) | State::Over(_) => Err(refusal),
         }
     }
 
-    /// The outcome of the earlier commit, if our record is there; `None`: it did not happen, and will not.
-    async fn ours(
+    /// The outcome of the earlier commit, if our record exists; `None`: it did not happen, and will not.
+    async fn own_outcome(
         &self,
         store: &dyn Store,
         before: &State,
         txn: &Txn,
     ) -> Result<Option<Result<Revision, CommitError>>, CommitError> {
-        let found = store.get(&Kept::key_of(&self.name)).await;
+        let found = store.get(&IdempotencyRecord::key_of(&self.name)).await;
         let found = found.map_err(|unread| CommitError::Unknown { reason: unread.reason })?;
-        let found = found.as_ref().and_then(|entry| Kept::decode_entry(entry).ok());
-        let Some((kept, revision)) = found.filter(|(kept, _)| kept.token == self.blank.token) else {
+        let found = found.as_ref().and_then(|entry| IdempotencyRecord::decode_entry(entry).ok());
+        let Some((record, revision)) = found.filter(|(record, _)| record.token == self.blank.token) else {
             *self.state.lock() = State::Open;
             return Ok(None);
         };
         Ok(Some(match before {
-            State::Unsure(sent) if sent == txn => Ok(self.through(kept, revision)),
-            // A transaction that was decided anew differs from the one that has happened.
-            State::Unsure(_) | State::Open | State::Through(..) | State::Over(_) => {
+            State::Unsure(sent) if sent == txn => Ok(self.set_committed(record, revision)),
+            // A recomputed transaction differs from the one that was committed.
+            State::Unsure(_) | State::Open | State::Committed(..) | State::Over(_) => {
                 Err(self.over(Outcome::HappenedUnnoticed, "an earlier attempt at this request has already happened"))
             }
         }))
     }
 
-    fn through(&self, kept: Kept, revision: Revision) -> Revision {
-        let kept = Kept { name: self.name.clone(), ..kept };
-        *self.state.lock() = State::Through(Box::new(kept), revision);
+    fn set_committed(&self, record: IdempotencyRecord, revision: Revision) -> Revision {
+        let record = IdempotencyRecord { name: self.name.clone(), ..record };
+        *self.state.lock() = State::Committed(Box::new(record), revision);
         revision
     }
 
@@ -222,21 +244,21 @@ impl Attempt {
 }
 
 #[async_trait]
-impl Rider for Attempt {
+impl CommitHook for Attempt {
     async fn commit(&self, store: &dyn Store, txn: Txn) -> Result<Revision, CommitError> {
         let state = self.state.lock().clone();
         match state {
-            State::Through(kept, revision) => match self.made_in.and_then(|_| self.made(&txn)) {
-                Some(more) => self.grow(store, txn, (kept, revision), more).await,
+            State::Committed(record, revision) => match self.deciding_table.and_then(|_| self.created_keys(&txn)) {
+                Some(more) => self.grow(store, txn, (record, revision), more).await,
                 None => store.commit(txn).await,
             },
             State::Over(_) => {
                 Err(CommitError::NotNow { reason: "another attempt at this request has already happened".to_owned() })
             }
-            State::Open | State::Unsure(_) => match self.made(&txn) {
-                Some(made) => {
-                    let kept = Kept { made, ..self.blank.clone() };
-                    self.decide(store, txn, kept).await
+            State::Open | State::Unsure(_) => match self.created_keys(&txn) {
+                Some(created) => {
+                    let record = IdempotencyRecord { created, ..self.blank.clone() };
+                    self.decide(store, txn, record).await
                 }
                 None => store.commit(txn).await,
             },

@@ -1,16 +1,17 @@
 //! Idempotent requests: a request that its client repeats happens once, even if processes crash.
 //!
-//! The client draws a key and sends it with the request, and with each repetition. The transaction that makes the request
-//! happen also writes a record under that key, which must be absent ([`Attempt`], a rider on the transaction). So the store
-//! decides which of several attempts happens, and no other can. A second commit adds the answer to the record, before the
-//! client gets it. After a crash before the first commit, nothing has happened and the key is free. After a crash between the
-//! two, the record says that it happened and what was created, and the answer is reconstructed from that.
+//! The client chooses a random key and sends it with the request and each retry. The transaction that carries out the
+//! request also creates a record under that key ([`Attempt`], a commit hook). So the store lets exactly one of several
+//! attempts succeed. A second commit adds the answer to the record before the client gets it. After a crash before the
+//! first commit, nothing has happened and the key is free. After a crash between the two, the record lists the created
+//! resources, and the answer is reconstructed from them.
 //!
-//! - [`Name`]: where the record of a caller's key is stored, and the secrets derived from the key. [`Kept`]: the record.
-//!   [`Answer`]: the answer, encrypted, because answers contain passwords and keys, and the store is backed up.
+//! - [`Name`]: where the record of a caller's key is stored, and the secrets derived from the key.
+//!   [`IdempotencyRecord`]: the record. [`Answer`]: the answer, encrypted, because answers contain passwords and keys,
+//!   and the store is backed up.
 //! - [`Attempt`]: one attempt. [`Once`]: the records of a cell, with their limits.
 //!
-//! Deliberately absent: HTTP, and any idea of what a request does.
+//! Deliberately absent: HTTP, and any knowledge of a request's meaning.
 
 mod answer;
 mod attempt;
@@ -29,18 +30,18 @@ use world::{Wall, World};
 pub use answer::Answer;
 pub use attempt::{Attempt, Outcome};
 pub use name::{BadKey, KEY_CHARS_MAX, Name};
-pub use record::Kept;
+pub use record::IdempotencyRecord;
 
-/// How long a request is remembered at least. It is forgotten some time after that, when the room is needed.
-pub const KEPT_SPAN: Duration = Duration::from_secs(24 * 60 * 60);
-/// The limit of remembered requests of one project, in KiB; most take one. At the limit, new requests with a key are refused
-/// until the oldest have expired: forgetting them earlier would silently break a promise.
-pub const KEPT_MAX: u64 = 100_000;
-/// The largest answer that is kept. A larger one is reconstructed, because it would take the room of many others.
+/// The minimum retention of a record. It is removed some time later, when space is needed.
+pub const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+/// The limit on one project's records, in KiB; most take one. At the limit, new requests with a key are refused until
+/// the oldest records expire: removing them earlier would silently break idempotency.
+pub const OWNER_KIB_MAX: u64 = 100_000;
+/// The largest answer that is stored. A larger one is reconstructed, because it would take the space of many others.
 pub const ANSWER_BYTES_MAX: usize = 4 * 1024;
 /// Expired records that one request removes: more than it adds.
-const FORGOTTEN_AT_ONCE: usize = 4;
-/// They are drawn from this many of the oldest, so that two processes seldom draw the same.
+const REMOVED_AT_ONCE: usize = 4;
+/// They are chosen at random from this many of the oldest, so that two processes rarely choose the same.
 const OLDEST: usize = 64;
 /// Attempts at the second commit.
 const TRIES: usize = 3;
@@ -51,9 +52,11 @@ const BY_AGE: &str = "once.age";
 
 /// The indexes that a view needs to find old records.
 pub fn indexes() -> Vec<Index> {
-    vec![Index::new(BY_AGE, Kept::TABLE, |key, bytes| {
-        let (Ok(kept), Some(owner)) = (Kept::decode(bytes), name::owner_of(key)) else { return Vec::new() };
-        let age = format!("/{:020}", kept.at.as_micros());
+    vec![Index::new(BY_AGE, IdempotencyRecord::TABLE, |key, bytes| {
+        let (Ok(record), Some(owner)) = (IdempotencyRecord::decode(bytes), name::owner_of(key)) else {
+            return Vec::new();
+        };
+        let age = format!("/{:020}", record.at.as_micros());
         vec![format!("{owner}{age}"), age]
     })]
 }
@@ -72,23 +75,23 @@ impl Once {
     }
 
     /// The record of `name`, and the revision at which it was written. Linearizable.
-    pub async fn find(&self, name: &Name) -> Result<Option<(Kept, Revision)>, ReadError> {
-        let found = self.view.store().get(&Kept::key_of(name)).await?;
-        let decoded = found.as_ref().map(Kept::decode_entry).transpose();
+    pub async fn find(&self, name: &Name) -> Result<Option<(IdempotencyRecord, Revision)>, ReadError> {
+        let found = self.view.store().get(&IdempotencyRecord::key_of(name)).await?;
+        let decoded = found.as_ref().map(IdempotencyRecord::decode_entry).transpose();
         decoded.map_err(|error| ReadError { reason: error.to_string() })
     }
 
     /// Stores the answer to the request that happened at `revision`, and removes a few expired records. If that fails, only the
     /// exact wording is lost: a repetition gets an answer that is reconstructed.
-    pub async fn keep(&self, name: &Name, happened: Kept, revision: Revision, answer: &Answer) {
-        let Some(sealed) = answer.seal(&self.world, name) else { return };
-        let key = Kept::key_of(name);
-        let kept = Kept { name: name.to_string(), answer: sealed, ..happened };
+    pub async fn store_answer(&self, name: &Name, happened: IdempotencyRecord, revision: Revision, answer: &Answer) {
+        let Some(encrypted) = answer.encrypt(&self.world, name) else { return };
+        let key = IdempotencyRecord::key_of(name);
+        let record = IdempotencyRecord { name: name.to_string(), answer: encrypted, ..happened };
         let mut old = self.old("");
         old.retain(|old| old.key != key);
         for _ in 0..TRIES {
             let mut txn = Txn::new();
-            kept.clone().replace(revision, name.counter(), &mut txn);
+            record.clone().replace(revision, name.counter(), &mut txn);
             forget(&old, &mut txn);
             match self.view.store().commit(txn).await {
                 Ok(_) => return,
@@ -105,8 +108,8 @@ impl Once {
         }
     }
 
-    /// Removes expired records of the owner of `name`, who has no room left. Returns how many.
-    pub async fn make_room(&self, name: &Name) -> usize {
+    /// Removes expired records of the owner of `name`, which is at its limit. Returns how many.
+    pub async fn remove_expired(&self, name: &Name) -> usize {
         let old = self.old(&name.owner);
         let mut txn = Txn::new();
         forget(&old, &mut txn);
@@ -114,11 +117,11 @@ impl Once {
     }
 
     /// Some expired records of `owner`; if that is empty, of all owners.
-    fn old(&self, owner: &str) -> Vec<Old> {
+    fn old(&self, owner: &str) -> Vec<ExpiredRecord> {
         let now = self.world.wall();
         let mut oldest = self.view.peek(|reader| oldest(reader, owner, now));
         let mut drawn = Vec::new();
-        while !oldest.is_empty() && drawn.len() < FORGOTTEN_AT_ONCE {
+        while !oldest.is_empty() && drawn.len() < REMOVED_AT_ONCE {
             let at = self.world.random_below(oldest.len() as u64);
             drawn.push(oldest.swap_remove(usize::try_from(at).unwrap_or(0)));
         }
@@ -127,27 +130,27 @@ impl Once {
 }
 
 /// An expired record.
-struct Old {
+struct ExpiredRecord {
     key: Key,
     revision: Revision,
     charge: u64,
 }
 
-fn oldest(reader: &Reader<'_>, owner: &str, now: Wall) -> Vec<Old> {
+fn oldest(reader: &Reader<'_>, owner: &str, now: Wall) -> Vec<ExpiredRecord> {
     if reader.has_unreadable() {
         return Vec::new();
     }
     let oldest = reader.terms_under(BY_AGE, &format!("{owner}/"), (None, None)).take(OLDEST);
     let old = oldest.filter_map(|(_, key)| {
-        let (kept, revision) = Kept::decode_entry(reader.entry(key)?).ok()?;
-        (kept.at + KEPT_SPAN < now).then(|| Old { key: key.clone(), revision, charge: kept.charge })
+        let (record, revision) = IdempotencyRecord::decode_entry(reader.entry(key)?).ok()?;
+        (record.at + RETENTION < now).then(|| ExpiredRecord { key: key.clone(), revision, charge: record.charge })
     });
     old.collect()
 }
 
 /// Removes these records with `txn`, and credits their owners' accounts.
-fn forget(old: &[Old], txn: &mut Txn) {
-    for Old { key, revision, charge } in old {
+fn forget(old: &[ExpiredRecord], txn: &mut Txn) {
+    for ExpiredRecord { key, revision, charge } in old {
         txn.remove(key.clone(), *revision);
         if let Some(counter) = name::counter_of(key) {
             txn.add(counter, -charge.cast_signed(), None);
@@ -167,5 +170,5 @@ pub fn is_account(key: &Key) -> bool {
 
 store::tables! {
     /// All tables of this crate.
-    pub TABLES: record::Kept
+    pub TABLES: record::IdempotencyRecord
 }

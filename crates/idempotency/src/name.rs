@@ -1,8 +1,8 @@
 //! Where the record of a caller's key is stored, and the secrets derived from the key.
 //!
-//! The key itself is not stored: its record is under a digest, and the answer in it is encrypted with another one. So a reader
-//! of the store or of a backup can neither repeat a request nor read its answer, if the key was drawn at random. A key that can
-//! be guessed protects its answer no better than the store itself does.
+//! The key itself is not stored: its record is under one digest, and the answer is encrypted with another. So a reader
+//! of the store or of a backup can neither repeat a request nor read its answer, if the key is random. A guessable key
+//! protects its answer no better than the store itself does.
 
 use ids::uuid::{Builder, Uuid};
 use ring::{aead, hkdf, hmac};
@@ -12,7 +12,7 @@ use crate::record::TABLE;
 
 /// The longest key, in printable ASCII characters.
 pub const KEY_CHARS_MAX: usize = 255;
-/// The counters of kept records, by project.
+/// The counters of stored records, by project.
 pub(crate) const COUNTERS: &str = "once/count/";
 
 /// A key is not valid.
@@ -20,7 +20,7 @@ pub(crate) const COUNTERS: &str = "once/count/";
 #[error("it must have 1 to {KEY_CHARS_MAX} printable ASCII characters")]
 pub struct BadKey;
 
-/// A caller's key: the place of its record, and the encryption of the answer.
+/// A caller's key: the location of its record, and the encryption of the answer.
 pub struct Name {
     pub(crate) owner: String,
     digest: [u8; 32],
@@ -37,8 +37,8 @@ impl hkdf::KeyType for Bytes32 {
 }
 
 impl Name {
-    /// The name of `key` as `user` draws it for `owner`, in whose account it is counted: a project, or the user itself.
-    /// Different callers may draw the same key.
+    /// The name of the `key` that `user` chose. It is charged to `owner`: a project, or the user itself. Different
+    /// callers may choose the same key.
     pub fn new(owner: &str, user: &str, key: &[u8]) -> Result<Name, BadKey> {
         let printable = |byte: &u8| matches!(byte, b' '..=b'~');
         if key.is_empty() || key.len() > KEY_CHARS_MAX || !key.iter().all(printable) {
@@ -77,7 +77,7 @@ impl Name {
     }
 
     /// The key that encrypts its answer.
-    pub(crate) fn seal(&self) -> aead::LessSafeKey {
+    pub(crate) fn encryption_key(&self) -> aead::LessSafeKey {
         let key = aead::UnboundKey::new(&aead::CHACHA20_POLY1305, &derive(&self.secret, b"answer"));
         aead::LessSafeKey::new(key.expect("a key of this kind has 32 bytes"))
     }
@@ -89,9 +89,9 @@ impl std::fmt::Display for Name {
     }
 }
 
-fn derive(secret: &hkdf::Prk, what: &[u8]) -> [u8; 32] {
+fn derive(secret: &hkdf::Prk, label: &[u8]) -> [u8; 32] {
     let mut bytes = [0; 32];
-    let info = [what];
+    let info = [label];
     let okm = secret.expand(&info, Bytes32).expect("32 bytes can be derived");
     okm.fill(&mut bytes).expect("it was made for 32 bytes");
     bytes

@@ -1,7 +1,7 @@
 //! The record of a request that has happened.
 //!
-//! Written by the transaction that makes the request happen, completed by the one that stores its answer, and removed together
-//! with the answer of a later request after it has expired ([`crate::KEPT_SPAN`]).
+//! Written by the transaction that carries out the request, and completed by the one that stores its answer. Once
+//! expired ([`crate::RETENTION`]), it is removed by the commit that stores a later request's answer.
 
 use bytes::Bytes;
 use proto::once::state::v1 as stored;
@@ -16,17 +16,17 @@ pub(crate) const TABLE: &str = "once/kept/";
 
 /// A request that has happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
-    /// Its place: the text of its [`crate::Name`].
+pub struct IdempotencyRecord {
+    /// Its id: the text of its [`crate::Name`].
     pub name: String,
     /// A digest of the request.
     pub digest: Bytes,
-    /// When it came.
+    /// When it arrived.
     pub at: Wall,
-    /// Drawn for the attempt that made it happen.
+    /// The random token of the attempt that succeeded.
     pub token: Bytes,
     /// The keys of the records that it created.
-    pub made: Vec<String>,
+    pub created: Vec<String>,
     /// The request's id.
     pub request_id: String,
     /// The encrypted answer; empty: there is none yet, its process ended, or it was too large.
@@ -35,17 +35,17 @@ pub struct Kept {
     pub charge: u64,
 }
 
-impl Kept {
+impl IdempotencyRecord {
     /// Creates it with `txn`, and charges the `account` of its owner for its size, up to `limit`.
     pub(crate) fn create(&mut self, account: Key, limit: u64, txn: &mut Txn) {
-        let charge = self.charge_anew();
+        let charge = self.update_charge();
         txn.create(self.key(), self.encode()).add(account, charge, Some(limit));
     }
 
-    /// Replaces the version that was written at `before` with `txn`, and charges the `account` for its growth. That has no
-    /// limit: what has happened is remembered, and the next request is refused instead.
+    /// Replaces the version that was written at `before` with `txn`, and charges the `account` for its growth. No limit
+    /// applies: a committed request must be recorded, so the next request is refused instead.
     pub(crate) fn replace(&mut self, before: Revision, account: Key, txn: &mut Txn) {
-        let more = self.charge_anew();
+        let more = self.update_charge();
         txn.replace(self.key(), before, self.encode());
         if more != 0 {
             txn.add(account, more, None);
@@ -53,31 +53,40 @@ impl Kept {
     }
 
     /// Updates the charge to its present size; returns the difference.
-    fn charge_anew(&mut self) -> i64 {
+    fn update_charge(&mut self) -> i64 {
         let charge = self.encode().len().div_ceil(CHARGED_BYTES) as u64;
         let before = std::mem::replace(&mut self.charge, charge);
         charge.cast_signed() - before.cast_signed()
     }
 }
 
-impl Record for Kept {
+impl Record for IdempotencyRecord {
     const TABLE: &'static str = TABLE;
-    const ABOUT: About<Kept> = About::new("repeatable request", WrittenBy::Both);
-    type Stored = stored::Kept;
+    const ABOUT: About<IdempotencyRecord> = About::new("repeatable request", WrittenBy::Both);
+    type Stored = stored::IdempotencyRecord;
 
     fn id(&self) -> String {
         self.name.clone()
     }
 
-    fn to_stored(&self) -> stored::Kept {
-        let Kept { name: _, digest, at, token, made, request_id, answer, charge } = self.clone();
-        stored::Kept { digest, at_us: at.as_micros(), token, made, request_id, answer, charge }
+    fn to_stored(&self) -> stored::IdempotencyRecord {
+        let IdempotencyRecord { name: _, digest, at, token, created, request_id, answer, charge } = self.clone();
+        stored::IdempotencyRecord { digest, at_us: at.as_micros(), token, created, request_id, answer, charge }
     }
 
-    fn from_stored(stored: stored::Kept) -> Result<Kept, String> {
-        let stored::Kept { digest, at_us, token, made, request_id, answer, charge } = stored;
+    fn from_stored(stored: stored::IdempotencyRecord) -> Result<IdempotencyRecord, String> {
+        let stored::IdempotencyRecord { digest, at_us, token, created, request_id, answer, charge } = stored;
         let at = Wall::from_micros(at_us);
         // The name is only in the key.
-        Ok(Kept { name: String::new(), digest, at, token, made, request_id, answer, charge: charge.max(1) })
+        Ok(IdempotencyRecord {
+            name: String::new(),
+            digest,
+            at,
+            token,
+            created,
+            request_id,
+            answer,
+            charge: charge.max(1),
+        })
     }
 }

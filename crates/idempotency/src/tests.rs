@@ -1,23 +1,23 @@
-//! A request happens once, whatever its attempts meet; only the owner of the key can read the answer; old records make room.
+//! A request happens once despite failures; only the owner of the key can read the answer; expired records are removed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use store::{CommitError, Key, KeyRange, Record, Revision, Rider, Store, Txn, View};
+use store::{CommitError, CommitHook, Key, KeyRange, Record, Revision, Store, Txn, View};
 use world::{Wall, World};
 
-use crate::{Answer, Attempt, KEPT_MAX, Kept, Name, OLDEST, Once, Outcome, account_of};
+use crate::{Answer, Attempt, IdempotencyRecord, Name, OLDEST, OWNER_KIB_MAX, Once, Outcome, account_of};
 
 /// A store that can commit and lose the answer.
-struct Silent {
+struct LossyStore {
     store: store::engine::Engine,
     armed: AtomicBool,
 }
 
 #[async_trait]
-impl store::double::Double for Silent {
+impl store::double::Double for LossyStore {
     fn real(&self) -> &dyn Store {
         &self.store
     }
@@ -33,14 +33,14 @@ struct Cell {
     world: World,
     view: Arc<View>,
     once: Once,
-    silent: Arc<Silent>,
+    lossy: Arc<LossyStore>,
 }
 
 async fn cell() -> Cell {
     let world = world_sim::world();
-    let silent = Arc::new(Silent { store: store::memory::open(&world), armed: AtomicBool::new(false) });
-    let view = View::open(&world, Arc::clone(&silent) as Arc<dyn Store>, crate::indexes()).await.unwrap();
-    Cell { once: Once::new(&world, &view), world, view, silent }
+    let lossy = Arc::new(LossyStore { store: store::memory::open(&world), armed: AtomicBool::new(false) });
+    let view = View::open(&world, Arc::clone(&lossy) as Arc<dyn Store>, crate::indexes()).await.unwrap();
+    Cell { once: Once::new(&world, &view), world, view, lossy }
 }
 
 fn name(key: &str) -> Name {
@@ -48,10 +48,10 @@ fn name(key: &str) -> Name {
 }
 
 /// A record as an earlier release has written it.
-fn kept(name: String, at: Wall) -> Kept {
+fn record(name: String, at: Wall) -> IdempotencyRecord {
     let nothing = Bytes::new;
     let (digest, token, answer) = (nothing(), nothing(), nothing());
-    Kept { name, digest, at, token, made: Vec::new(), request_id: String::new(), answer, charge: 0 }
+    IdempotencyRecord { name, digest, at, token, created: Vec::new(), request_id: String::new(), answer, charge: 0 }
 }
 
 /// Creates a thing, as a handler would.
@@ -80,7 +80,7 @@ impl Cell {
 }
 
 #[test]
-fn of_two_tries_one_happens_and_the_other_knows() {
+fn only_one_of_two_attempts_commits() {
     world_sim::run(async {
         let cell = cell().await;
         let (first, second) = (cell.attempt("key"), cell.attempt("key"));
@@ -99,8 +99,8 @@ fn of_two_tries_one_happens_and_the_other_knows() {
         cell.commit(&third, thing("c")).await.unwrap();
         // Later creations are recorded as well.
         cell.commit(&first, thing("d")).await.unwrap();
-        let (kept, _) = cell.once.find(&self::name("key")).await.unwrap().unwrap();
-        assert_eq!(kept.made, ["thing/a", "thing/d"]);
+        let (record, _) = cell.once.find(&self::name("key")).await.unwrap().unwrap();
+        assert_eq!(record.created, ["thing/a", "thing/d"]);
         assert_eq!(cell.count().await, 2);
     });
 }
@@ -111,21 +111,22 @@ fn an_unknown_outcome_is_decided_by_the_next_commit() {
         let cell = cell().await;
         // If it is sent again unchanged, it is found to have happened.
         let attempt = cell.attempt("again");
-        cell.silent.armed.store(true, Ordering::Relaxed);
+        cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("a")).await, Err(CommitError::Unknown { .. })));
         assert_eq!(attempt.outcome(), Outcome::Unsure);
         cell.commit(&attempt, thing("a")).await.unwrap();
         assert!(matches!(attempt.outcome(), Outcome::Happened(..)));
-        // Decided anew it would be another thing: that is not created, and the handler's answer is not used.
+        // A recomputed transaction would create another thing: it is not committed, and the handler's answer is not
+        // used.
         let attempt = cell.attempt("anew");
-        cell.silent.armed.store(true, Ordering::Relaxed);
+        cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("b")).await, Err(CommitError::Unknown { .. })));
         assert!(cell.commit(&attempt, thing("c")).await.is_err());
         assert_eq!(attempt.outcome(), Outcome::HappenedUnnoticed);
         // A commit that did not happen is not mistaken for one that did.
         let attempt = cell.attempt("not");
         cell.commit(&cell.attempt("other"), thing("d")).await.unwrap();
-        cell.silent.armed.store(true, Ordering::Relaxed);
+        cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("d")).await, Err(CommitError::Unknown { .. })));
         assert!(matches!(cell.commit(&attempt, thing("d")).await, Err(CommitError::Conflict { .. })));
         assert_eq!(attempt.outcome(), Outcome::Nothing);
@@ -133,51 +134,51 @@ fn an_unknown_outcome_is_decided_by_the_next_commit() {
         // The same for something that is created later.
         let attempt = cell.attempt("more");
         cell.commit(&attempt, thing("e")).await.unwrap();
-        cell.silent.armed.store(true, Ordering::Relaxed);
+        cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("f")).await, Err(CommitError::Unknown { .. })));
         cell.commit(&attempt, thing("f")).await.unwrap();
-        let (kept, _) = cell.once.find(&name("more")).await.unwrap().unwrap();
-        assert_eq!(kept.made, ["thing/e", "thing/f"]);
+        let (record, _) = cell.once.find(&name("more")).await.unwrap().unwrap();
+        assert_eq!(record.created, ["thing/e", "thing/f"]);
     });
 }
 
 #[test]
-fn an_answer_is_read_with_its_key_alone() {
+fn answer_is_readable_only_with_its_key() {
     world_sim::run(async {
         let cell = cell().await;
         let attempt = cell.attempt("key");
         cell.commit(&attempt, thing("a")).await.unwrap();
-        let Outcome::Happened(kept, revision) = attempt.outcome() else { panic!("it happened") };
+        let Outcome::Happened(record, revision) = attempt.outcome() else { panic!("it happened") };
         let body = Bytes::from_static(b"{\"adminPass\": \"a-password\"}");
         let answer = Answer { status: 202, headers: vec![("location".into(), Bytes::from_static(b"x"))], body };
-        cell.once.keep(&name("key"), *kept, revision, &answer).await;
-        let (kept, _) = cell.once.find(&name("key")).await.unwrap().unwrap();
-        assert_eq!(Answer::of(&kept, &name("key")), Some(answer.clone()));
-        assert_eq!(Answer::of(&kept, &name("other")), None);
-        let stored = kept.encode();
+        cell.once.store_answer(&name("key"), *record, revision, &answer).await;
+        let (record, _) = cell.once.find(&name("key")).await.unwrap().unwrap();
+        assert_eq!(Answer::of(&record, &name("key")), Some(answer.clone()));
+        assert_eq!(Answer::of(&record, &name("other")), None);
+        let stored = record.encode();
         assert!(!stored.windows(10).any(|window| window == b"a-password"), "{stored:?}");
-        // An answer that is too large is not kept, but the request is remembered.
+        // An answer that is too large is not stored, but the request is recorded.
         let attempt = cell.attempt("large");
         cell.commit(&attempt, thing("b")).await.unwrap();
-        let Outcome::Happened(kept, revision) = attempt.outcome() else { panic!("it happened") };
+        let Outcome::Happened(record, revision) = attempt.outcome() else { panic!("it happened") };
         let large = Answer { body: vec![0; crate::ANSWER_BYTES_MAX + 1].into(), ..answer };
-        cell.once.keep(&name("large"), *kept, revision, &large).await;
-        let (kept, _) = cell.once.find(&name("large")).await.unwrap().unwrap();
-        assert!(kept.answer.is_empty());
+        cell.once.store_answer(&name("large"), *record, revision, &large).await;
+        let (record, _) = cell.once.find(&name("large")).await.unwrap().unwrap();
+        assert!(record.answer.is_empty());
     });
 }
 
 #[test]
-fn what_is_old_enough_goes_with_what_is_new_and_not_before() {
+fn new_answers_remove_only_expired_records() {
     world_sim::run(async {
         let cell = cell().await;
         let now = cell.world.wall();
         let day_ago = |seconds: u64| Wall::from_micros(now.as_micros() - (24 * 3600 - seconds) * 1_000_000);
-        let blue = |number: u64, at: Wall| kept(format!("blue/{number}"), at);
+        let blue = |number: u64, at: Wall| record(format!("blue/{number}"), at);
         let old = (0..6).map(|number| blue(number, Wall::from_micros(0)));
-        for kept in old.chain([blue(6, day_ago(60)), blue(7, now)]) {
+        for record in old.chain([blue(6, day_ago(60)), blue(7, now)]) {
             let mut txn = Txn::new();
-            txn.create(kept.key(), kept.encode()).add(account_of(&kept.key()).unwrap(), 1, None);
+            txn.create(record.key(), record.encode()).add(account_of(&record.key()).unwrap(), 1, None);
             cell.view.store().commit(txn).await.unwrap();
         }
         cell.view.read(|_| ()).await.unwrap();
@@ -186,57 +187,61 @@ fn what_is_old_enough_goes_with_what_is_new_and_not_before() {
         cell.commit(&attempt, thing("a")).await.unwrap();
         let Outcome::Happened(happened, revision) = attempt.outcome() else { panic!("it happened") };
         let answer = Answer { status: 200, headers: Vec::new(), body: Bytes::new() };
-        cell.once.keep(&name("key"), *happened, revision, &answer).await;
+        cell.once.store_answer(&name("key"), *happened, revision, &answer).await;
         cell.view.read(|_| ()).await.unwrap();
-        assert_eq!(cell.count().await, 5, "four of the old went as one came");
-        assert_eq!(cell.once.make_room(&name("key")).await, 2);
+        assert_eq!(cell.count().await, 5, "four expired records were removed as one was added");
+        assert_eq!(cell.once.remove_expired(&name("key")).await, 2);
         cell.view.read(|_| ()).await.unwrap();
-        assert_eq!(cell.once.make_room(&name("key")).await, 0, "the rest has not had its day");
+        assert_eq!(cell.once.remove_expired(&name("key")).await, 0, "the rest have not expired");
         assert_eq!(cell.count().await, 3);
     });
 }
 
 #[test]
-fn a_record_is_charged_by_its_size_and_that_is_given_back() {
+fn record_is_charged_by_size_and_refunded() {
     world_sim::run(async {
         let cell = cell().await;
         let attempt = cell.attempt("key");
         cell.commit(&attempt, thing("a")).await.unwrap();
         assert_eq!(cell.count().await, 1);
-        let Outcome::Happened(kept, revision) = attempt.outcome() else { panic!("it happened") };
+        let Outcome::Happened(record, revision) = attempt.outcome() else { panic!("it happened") };
         let answer = Answer { status: 200, headers: Vec::new(), body: vec![0; 3 * 1024].into() };
-        cell.once.keep(&name("key"), *kept, revision, &answer).await;
+        cell.once.store_answer(&name("key"), *record, revision, &answer).await;
         assert_eq!(cell.count().await, 4);
-        // An owner without room for one more record is refused, however few there are.
+        // An owner at its size limit is refused, however few records it has.
         let mut txn = Txn::new();
-        txn.create(Key::from("thing/full"), "").add(Key::from("once/count/blue"), KEPT_MAX.cast_signed() - 4, None);
+        txn.create(Key::from("thing/full"), "").add(
+            Key::from("once/count/blue"),
+            OWNER_KIB_MAX.cast_signed() - 4,
+            None,
+        );
         cell.view.store().commit(txn).await.unwrap();
         let refused = cell.attempt("one more");
         assert!(cell.commit(&refused, thing("b")).await.is_err());
-        assert_eq!(refused.outcome(), Outcome::NoRoom);
-        let (kept, revision) = cell.once.find(&name("key")).await.unwrap().unwrap();
+        assert_eq!(refused.outcome(), Outcome::LimitReached);
+        let (record, revision) = cell.once.find(&name("key")).await.unwrap().unwrap();
         let mut txn = Txn::new();
-        let old = Kept { at: Wall::from_micros(0), ..kept };
-        txn.replace(Kept::key_of(&name("key")), revision, old.encode());
+        let old = IdempotencyRecord { at: Wall::from_micros(0), ..record };
+        txn.replace(IdempotencyRecord::key_of(&name("key")), revision, old.encode());
         cell.view.store().commit(txn).await.unwrap();
         cell.view.read(|_| ()).await.unwrap();
-        assert_eq!(cell.once.make_room(&name("key")).await, 1);
-        assert_eq!(cell.count().await, KEPT_MAX - 4);
+        assert_eq!(cell.once.remove_expired(&name("key")).await, 1);
+        assert_eq!(cell.count().await, OWNER_KIB_MAX - 4);
     });
 }
 
 #[test]
-fn who_has_no_room_gets_it_from_what_is_old_of_its_own() {
+fn owner_at_limit_frees_its_own_expired_records() {
     world_sim::run(async {
         let cell = cell().await;
         let many = (0..=OLDEST as u64).map(|number| (format!("green/{number}"), number));
         for (name, at) in many.chain([("blue/1".to_owned(), 1_000_000)]) {
-            let (mut txn, mut kept) = (Txn::new(), kept(name, Wall::from_micros(at)));
-            kept.create(account_of(&kept.key()).unwrap(), KEPT_MAX, &mut txn);
+            let (mut txn, mut record) = (Txn::new(), record(name, Wall::from_micros(at)));
+            record.create(account_of(&record.key()).unwrap(), OWNER_KIB_MAX, &mut txn);
             cell.view.store().commit(txn).await.unwrap();
         }
         cell.view.read(|_| ()).await.unwrap();
-        assert_eq!(cell.once.make_room(&name("key")).await, 1, "others have older ones");
+        assert_eq!(cell.once.remove_expired(&name("key")).await, 1, "others have older ones");
     });
 }
 

@@ -1,78 +1,78 @@
-//! Which requests an application credential may make: access rules and their paths, pure.
+//! Access rules of application credentials and their path matching. Pure functions.
 //!
-//! Paths are compared as keystonemiddleware does it: `*` and `{name}` stand for one part of a path, or for a piece of it, and
-//! `**` for anything, also across slashes. Requests come here with their path in its plain form, so the slash at the end of a
-//! rule means nothing.
+//! Paths are matched as in keystonemiddleware: `*` and `{name}` match all or part of one path segment, and `**` matches
+//! anything, including slashes. Request paths arrive normalized, so a trailing slash in a rule is ignored.
 
 use crate::error::Error;
 use crate::record::AccessRule;
 
-/// Rules of one credential.
+/// Maximum rules per credential.
 pub const RULES_MAX: usize = 64;
-/// Bytes of a rule's path.
+/// Maximum length of a rule's path.
 const PATTERN_BYTES_MAX: usize = 225;
-/// Bytes of a service's type.
+/// Maximum length of a service type.
 const SERVICE_BYTES_MAX: usize = 64;
-/// Bytes of a request's path. No rule admits a longer one: to compare it costs time.
+/// Maximum length of a request path. Longer paths match no rule, which bounds the cost of matching.
 const PATH_BYTES_MAX: usize = 2048;
-/// What stands for a wildcard where a pattern is compared with another one: no text has these bytes.
-const SOME_PIECE: u8 = 0xfe;
-/// The same for one that also stands for slashes.
-const SOMETHING: u8 = 0xff;
+/// Represents a segment wildcard when a pattern is matched against another pattern. The byte never occurs in UTF-8.
+const ANY_SEGMENT: u8 = 0xfe;
+/// The same for `**`.
+const ANY_PATH: u8 = 0xff;
 const METHODS: [&str; 6] = ["DELETE", "GET", "HEAD", "PATCH", "POST", "PUT"];
 
-/// Whether one of `rules` admits this request; `path` is the one below the service.
+/// Whether one of `rules` allows this request; `path` is relative to the service root.
 pub fn permits(rules: &[AccessRule], service: &str, method: &str, path: &str) -> bool {
-    // A service has to ask about a token before it knows what its rules are.
-    let asks_about_token = service == "identity" && method == "GET" && path == "/v3/auth/tokens";
+    // A service must validate a token to learn its rules.
+    let validates_token = service == "identity" && method == "GET" && path == "/v3/auth/tokens";
     let admits = |rule: &AccessRule| {
-        rule.service == service && rule.method == method && matches(plain(&rule.path), path.as_bytes())
+        rule.service == service && rule.method == method && matches(trim_trailing_slash(&rule.path), path.as_bytes())
     };
-    asks_about_token || (path.len() <= PATH_BYTES_MAX && rules.iter().any(admits))
+    validates_token || (path.len() <= PATH_BYTES_MAX && rules.iter().any(admits))
 }
 
-/// Whether one of `rules` admits every request that `rule` admits. Where only several of them together do, it says no.
+/// Whether a single one of `rules` allows every request that `rule` allows. Combinations of rules are not considered.
 pub(crate) fn covers(rules: &[AccessRule], rule: &AccessRule) -> bool {
-    let (mut open, mut path) = (plain(&rule.path), Vec::new());
+    let (mut open, mut path) = (trim_trailing_slash(&rule.path), Vec::new());
     while let Some((part, rest)) = next_part(open) {
         match part {
             Part::Text(text) => path.extend_from_slice(text.as_bytes()),
-            Part::Piece => path.push(SOME_PIECE),
-            Part::Anything => path.push(SOMETHING),
+            Part::Segment => path.push(ANY_SEGMENT),
+            Part::Anything => path.push(ANY_PATH),
         }
         open = rest;
     }
-    let covers =
-        |by: &AccessRule| by.service == rule.service && by.method == rule.method && matches(plain(&by.path), &path);
+    let covers = |by: &AccessRule| {
+        by.service == rule.service && by.method == rule.method && matches(trim_trailing_slash(&by.path), &path)
+    };
     rules.iter().any(covers)
 }
 
-/// A pattern without the slash at its end.
-fn plain(pattern: &str) -> &str {
+/// Strips a pattern's trailing slash.
+fn trim_trailing_slash(pattern: &str) -> &str {
     pattern.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(pattern)
 }
 
 /// A part of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part<'a> {
-    /// Exactly this.
+    /// Literal text.
     Text(&'a str),
     /// One or more characters without a slash.
-    Piece,
+    Segment,
     /// Anything, or nothing.
     Anything,
 }
 
-/// Takes the first part off a pattern.
+/// Splits off the first part of a pattern.
 fn next_part(pattern: &str) -> Option<(Part<'_>, &str)> {
     if let Some(rest) = pattern.strip_prefix("**") {
         return Some((Part::Anything, rest));
     }
     if let Some(rest) = pattern.strip_prefix('*') {
-        return Some((Part::Piece, rest));
+        return Some((Part::Segment, rest));
     }
     if let Some((_, rest)) = pattern.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
-        return Some((Part::Piece, rest));
+        return Some((Part::Segment, rest));
     }
     let end = pattern
         .char_indices()
@@ -83,9 +83,9 @@ fn next_part(pattern: &str) -> Option<(Part<'_>, &str)> {
     (!text.is_empty()).then_some((Part::Text(text), rest))
 }
 
-/// Whether a path fits a pattern. The cost is bounded by the product of their lengths, whatever they are.
+/// Whether a path matches a pattern. The cost is bounded by the product of their lengths for any input.
 fn matches(mut pattern: &str, path: &[u8]) -> bool {
-    // Up to where the parts so far can have come.
+    // The path offsets at which the parts so far can end.
     let mut reached = vec![false; path.len() + 1];
     reached[0] = true;
     while let Some((part, rest)) = next_part(pattern) {
@@ -98,9 +98,9 @@ fn matches(mut pattern: &str, path: &[u8]) -> bool {
                         next[at + text.len()] = true;
                     }
                 }
-                Part::Piece => {
+                Part::Segment => {
                     next[at] = open;
-                    open = (open || reached[at]) && path.get(at).is_some_and(|byte| !matches!(*byte, b'/' | SOMETHING));
+                    open = (open || reached[at]) && path.get(at).is_some_and(|byte| !matches!(*byte, b'/' | ANY_PATH));
                 }
                 Part::Anything => {
                     open |= reached[at];
@@ -113,17 +113,17 @@ fn matches(mut pattern: &str, path: &[u8]) -> bool {
     reached[path.len()]
 }
 
-/// Refuses a rule that no request can fit.
+/// Rejects a rule that can match no request.
 pub(crate) fn check(rule: &AccessRule) -> Result<(), Error> {
     let AccessRule { service, method, path, .. } = rule;
     let wrong =
         |field: &str, why: &str| Err(Error::Invalid(format!("Invalid input for field 'access_rules/{field}': {why}")));
     let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
     if service.is_empty() || service.len() > SERVICE_BYTES_MAX || !is_plain(service) {
-        return wrong("service", "the type of a service is expected, such as compute");
+        return wrong("service", "expected a service type, such as compute");
     }
     if !METHODS.contains(&method.as_str()) {
-        return wrong("method", &format!("it is none of {}", METHODS.join(", ")));
+        return wrong("method", &format!("it must be one of {}", METHODS.join(", ")));
     }
     if !path.starts_with('/') {
         return wrong("path", "it does not begin with a slash");
@@ -132,14 +132,14 @@ pub(crate) fn check(rule: &AccessRule) -> Result<(), Error> {
         return wrong("path", &format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
     }
     if !is_plain(path) || path.contains(['?', '#']) {
-        return wrong("path", "it has characters that the path of a request cannot have");
+        return wrong("path", "it contains characters that are invalid in a request path");
     }
     let mut rest = path.as_str();
-    while let Some((part, behind)) = next_part(rest) {
+    while let Some((part, remainder)) = next_part(rest) {
         if matches!(part, Part::Text(text) if text.contains(['{', '}'])) {
-            return wrong("path", "a brace lacks its other half");
+            return wrong("path", "it has an unmatched brace");
         }
-        rest = behind;
+        rest = remainder;
     }
     Ok(())
 }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcards_stand_for_pieces_or_for_anything() {
+    fn wildcards_match_segments_or_any_path() {
         for (pattern, path, expected) in [
             ("/v2.1/servers", "/v2.1/servers", true),
             ("/v2.1/servers", "/v2.1/servers/", false),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn rule_admits_its_service_and_method_only() {
+    fn rule_allows_only_its_service_and_method() {
         let rules = [rule("compute", "GET", "/v2.1/**"), rule("image", "POST", "/v2/images/")];
         assert!(permits(&rules, "compute", "GET", "/v2.1/servers"));
         assert!(permits(&rules, "image", "POST", "/v2/images"));
@@ -194,12 +194,12 @@ mod tests {
         ] {
             assert!(!permits(&rules, service, method, path), "{service} {method} {path}");
         }
-        assert!(permits(&rules, "identity", "GET", "/v3/auth/tokens"), "tokens can always be asked about");
+        assert!(permits(&rules, "identity", "GET", "/v3/auth/tokens"), "token validation is always allowed");
         assert!(!permits(&rules, "compute", "GET", &format!("/v2.1/{}", "a".repeat(PATH_BYTES_MAX))));
     }
 
     #[test]
-    fn rule_covers_those_that_admit_no_more() {
+    fn rule_covers_narrower_rules() {
         for (wide, narrow, expected) in [
             ("/v2.1/servers", "/v2.1/servers/", true),
             ("/v2.1/servers/*", "/v2.1/servers/a", true),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn rule_that_fits_no_request_is_refused() {
+    fn unmatchable_rule_is_rejected() {
         check(&rule("compute", "GET", "/v2.1/servers/{id}/*")).unwrap();
         for (service, method, path) in [
             ("", "GET", "/"),

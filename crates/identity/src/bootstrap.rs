@@ -1,8 +1,9 @@
-//! What a cloud starts with: a domain, a project, an administrator, roles, this process's key for tokens, and the catalog.
+//! Bootstrap of a cloud: a domain, a project, an administrator, roles, this process's token signing key, and the
+//! catalog.
 //!
-//! It runs at every start of an API process and writes only what is missing; usually that is nothing. Endpoints do not say
-//! where the API is: each process fills in where it was asked. Each of its transactions is whole in itself, so it can be killed anywhere and run
-//! again, also beside others.
+//! It runs at every start of an API process and writes only missing records, usually none. Endpoint URLs contain no
+//! host: each process fills in the address of the request. Each transaction is self-contained, so bootstrap can be
+//! killed at any point and rerun, also concurrently.
 
 use store::{Reader, Record, Txn};
 use world::Wall;
@@ -15,11 +16,11 @@ use crate::record::{
     Actor, Domain, Endpoint, Extra, Grant, Implication, Interface, NameClaim, NameOf, PUBLIC_ENDPOINT, Project, Region,
     Role, Service, Target, User, UserOptions,
 };
-use crate::service::{Decided, Identity};
+use crate::service::{Decision, Identity};
 
 /// The region of a cell.
 pub const REGION: &str = "RegionOne";
-/// The roles, and what follows from them.
+/// The default roles, each with the role that it implies.
 const ROLES: [(&str, Option<&str>); 5] = [
     ("admin", Some("manager")),
     ("manager", Some("member")),
@@ -34,13 +35,13 @@ const SERVICES: [(&str, &str, &str); 7] = [
     ("image", "glance", "/image"),
     ("network", "neutron", "/network"),
     ("placement", "placement", "/placement"),
-    // One API under two types: older clients know the second alone.
+    // One API under two types: older clients know only the second.
     ("block-storage", "cinder", "/volume/v3"),
     ("volumev3", "cinderv3", "/volume/v3"),
 ];
 const INTERFACES: [Interface; 3] = [Interface::Public, Interface::Internal, Interface::Admin];
 
-/// What the cloud is called and where it is.
+/// Parameters of the bootstrap.
 #[derive(Clone)]
 pub struct BootstrapParams {
     /// The password of the user `admin`, if that user does not exist yet.
@@ -50,9 +51,9 @@ pub struct BootstrapParams {
 }
 
 impl Identity {
-    /// Makes what is missing.
+    /// Creates the missing records.
     pub async fn bootstrap(&self, params: &BootstrapParams) -> Result<(), Error> {
-        let hash = if self.ask(|reader| Ok(NameOf::User.find(reader, "default", "admin")?.is_none())).await? {
+        let hash = if self.query(|reader| Ok(NameOf::User.find(reader, "default", "admin")?.is_none())).await? {
             self.hash(Some(&params.admin_password)).await?
         } else {
             None
@@ -60,27 +61,27 @@ impl Identity {
         let now = self.world.wall();
         let fresh = || ids::random_uuid(&self.world).simple().to_string();
         self.change(|reader| {
-            let mut missing = Missing { reader, txn: Txn::new(), fresh: &fresh };
-            missing.people(hash.as_deref(), now)?;
-            Decided::rights("the cloud was set up", missing.txn, ())
+            let mut missing = BootstrapTxn { reader, txn: Txn::new(), fresh: &fresh };
+            missing.accounts(hash.as_deref(), now)?;
+            Decision::rights("the cloud was set up", missing.txn, ())
         })
         .await?;
-        keys::take_seeds_out(&self.changes, &self.world).await?;
+        keys::strip_seeds(&self.changes, &self.world).await?;
         self.prepare_to_sign().await?;
         self.publish(params).await
     }
 
-    /// Makes the catalog.
+    /// Creates the catalog.
     async fn publish(&self, params: &BootstrapParams) -> Result<(), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            let region = Region::called(&params.region);
+            let region = Region::with_id(&params.region);
             if reader.entry(&region.key()).is_none() {
                 txn.create(region.key(), region.encode());
             }
             for (kind, name, _) in SERVICES {
                 let service = Service {
-                    id: derived(&[kind]),
+                    id: derived_id(&[kind]),
                     kind: kind.to_owned(),
                     name: name.to_owned(),
                     description: String::new(),
@@ -96,10 +97,11 @@ impl Identity {
                     txn.create(endpoint.key(), endpoint.encode());
                 }
             }
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await?;
-        // An earlier release wrote where it was reached. Ids tell the endpoints made here from those that people made.
+        // An earlier release stored absolute URLs. The derived ids distinguish bootstrap endpoints from user-created
+        // ones.
         for endpoint in endpoints(params) {
             if self.get::<Endpoint>("endpoint", &endpoint.id).await?.url != endpoint.url {
                 let patch = EndpointPatch { url: Some(endpoint.url), ..EndpointPatch::default() };
@@ -110,13 +112,13 @@ impl Identity {
     }
 }
 
-/// The id of this cloud's own service of a type.
+/// The id of the built-in service of a type.
 pub(crate) fn service_id(kind: &str) -> String {
-    derived(&[kind])
+    derived_id(&[kind])
 }
 
-/// The same id for the same thing at every start.
-fn derived(parts: &[&str]) -> String {
+/// A deterministic id, stable across restarts.
+fn derived_id(parts: &[&str]) -> String {
     let text = format!("mainstay/{}", parts.join("/"));
     hex::encode(&ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref()[..16])
 }
@@ -124,8 +126,8 @@ fn derived(parts: &[&str]) -> String {
 fn endpoints(params: &BootstrapParams) -> Vec<Endpoint> {
     let all = SERVICES.iter().flat_map(|service| INTERFACES.iter().map(move |interface| (service, *interface)));
     let endpoint = |((kind, _, path), interface): (&(&str, &str, &str), Interface)| Endpoint {
-        id: derived(&[kind, &params.region, interface.as_str()]),
-        service: derived(&[kind]),
+        id: derived_id(&[kind, &params.region, interface.as_str()]),
+        service: derived_id(&[kind]),
         region: Some(params.region.clone()),
         interface,
         url: format!("{PUBLIC_ENDPOINT}{path}"),
@@ -135,17 +137,17 @@ fn endpoints(params: &BootstrapParams) -> Vec<Endpoint> {
     all.map(endpoint).collect()
 }
 
-/// Collects in one transaction what is not there yet.
-struct Missing<'a, F> {
+/// Collects the missing records in one transaction.
+struct BootstrapTxn<'a, F> {
     reader: &'a Reader<'a>,
     txn: Txn,
     fresh: &'a F,
 }
 
-impl<F: Fn() -> String> Missing<'_, F> {
-    fn people(&mut self, admin_hash: Option<&str>, now: Wall) -> Result<(), Error> {
+impl<F: Fn() -> String> BootstrapTxn<'_, F> {
+    fn accounts(&mut self, admin_hash: Option<&str>, now: Wall) -> Result<(), Error> {
         let domain: DomainId = parse("default")?;
-        let made = Domain {
+        let record = Domain {
             id: domain.clone(),
             name: "Default".to_owned(),
             description: "The default domain".to_owned(),
@@ -155,9 +157,9 @@ impl<F: Fn() -> String> Missing<'_, F> {
             extra: Extra::default(),
             immutable: None,
         };
-        if self.reader.entry(&made.key()).is_none() {
+        if self.reader.entry(&record.key()).is_none() {
             self.name(NameOf::Domain, "", "Default", "default");
-            self.txn.create(made.key(), made.encode());
+            self.txn.create(record.key(), record.encode());
         }
         let project = self.project(&domain)?;
         let user = self.admin(&domain, &project, admin_hash, now)?;
@@ -226,7 +228,7 @@ impl<F: Fn() -> String> Missing<'_, F> {
         Ok(user.id)
     }
 
-    /// Makes the roles and what follows from them; the id of `admin`.
+    /// Creates the roles and their implications. Returns the id of `admin`.
     fn roles(&mut self) -> Result<RoleId, Error> {
         let mut ids = Vec::new();
         let mut new = Vec::new();
@@ -252,7 +254,7 @@ impl<F: Fn() -> String> Missing<'_, F> {
         }
         for (prior, (name, follows)) in ids.iter().zip(ROLES) {
             let Some(position) = ROLES.iter().position(|(name, _)| Some(*name) == follows) else { continue };
-            // What an administrator undid later stays undone, also when a release brings another role.
+            // An implication that an administrator deleted is not recreated, even when a release adds another role.
             if !new.contains(&name) && !new.contains(&ROLES[position].0) {
                 continue;
             }

@@ -1,7 +1,7 @@
-//! Verified tokens, kept for a while: bounded, and forgotten as soon as a right may have changed.
+//! A bounded cache of verified tokens, invalidated as soon as rights may have changed.
 //!
-//! Two generations: new entries go into the young one; when that is full it becomes the old one, and what nobody used
-//! since is gone. So it never holds more than twice its size, and never has to be swept.
+//! It has two generations. New entries go into the young one; when that is full it replaces the old one, which evicts
+//! the entries unused since. So the cache never exceeds two generations and needs no sweep.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 /// Entries of one generation. At about 1 KiB each, the cache holds at most 16 MiB.
 const GENERATION_ENTRIES_MAX: usize = 8192;
 
-/// The SHA-256 of a token: the token itself is not kept.
+/// The SHA-256 of a token; the token itself is not stored.
 pub(crate) type Digest = [u8; 32];
 
 pub(crate) struct Cache<T> {
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_bounded_and_keeps_what_is_used() {
+    fn cache_is_bounded_and_retains_used_entries() {
         let cache = Cache::new();
         cache.put([0xff; 32], Arc::new(u64::MAX));
         for number in 0..100_000u64 {

@@ -1,18 +1,18 @@
-//! What names and other texts may be.
+//! Validation of names and other text fields.
 
 use crate::error::Error;
 use crate::password::PASSWORD_BYTES_MAX;
 
-/// Characters of a domain's, project's or group's name.
+/// Maximum characters in a domain, project or group name.
 pub(crate) const NAME_CHARS_MAX: usize = 64;
-/// Characters of a user's, role's, service's or credential's name.
+/// Maximum characters in a user, role, service or credential name.
 pub(crate) const LONG_NAME_CHARS_MAX: usize = 255;
-/// Bytes of a description or another text for people.
+/// Maximum bytes of a description or other free text.
 pub(crate) const TEXT_BYTES_MAX: usize = 16 * 1024;
-/// Tags of one thing.
+/// Maximum tags per resource.
 pub(crate) const TAGS_MAX: usize = 80;
 
-/// A name of at most `chars_max` characters.
+/// Validates a name of at most `chars_max` characters.
 pub(crate) fn name(name: &str, chars_max: usize) -> Result<(), Error> {
     let problem = if name.trim().is_empty() {
         "is too short"
@@ -27,7 +27,7 @@ pub(crate) fn name(name: &str, chars_max: usize) -> Result<(), Error> {
     Err(Error::Invalid(format!("Invalid input for field 'name': {shown:?} {problem}")))
 }
 
-/// A text for people.
+/// Validates a free-text field.
 pub(crate) fn text(field: &str, text: &str) -> Result<(), Error> {
     if text.len() <= TEXT_BYTES_MAX {
         Ok(())
@@ -36,7 +36,7 @@ pub(crate) fn text(field: &str, text: &str) -> Result<(), Error> {
     }
 }
 
-/// A password.
+/// Validates a password.
 pub(crate) fn password(password: &str) -> Result<(), Error> {
     if password.is_empty() {
         return Err(Error::Invalid("Invalid input for field 'password': it is empty".to_owned()));
@@ -47,24 +47,26 @@ pub(crate) fn password(password: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Tags.
+/// Validates tags.
 pub(crate) fn tags(tags: &[String]) -> Result<(), Error> {
     if tags.len() > TAGS_MAX {
-        return Err(Error::Invalid(format!("a thing has at most {TAGS_MAX} tags")));
+        return Err(Error::Invalid(format!("a resource has at most {TAGS_MAX} tags")));
     }
     let is_long = |tag: &String| tag.chars().count() > LONG_NAME_CHARS_MAX;
     let bad = |tag: &String| tag.is_empty() || is_long(tag) || tag.contains([',', '/']);
     match tags.iter().find(|tag| bad(tag)) {
-        Some(tag) => Err(Error::Invalid(format!("{tag:?} is no tag: 1 to 255 characters without ',' and '/'"))),
+        Some(tag) => {
+            Err(Error::Invalid(format!("{tag:?} is not a valid tag: use 1 to 255 characters without ',' and '/'")))
+        }
         None => Ok(()),
     }
 }
 
-/// Refuses to change or remove what somebody has protected from that.
+/// Rejects an update or deletion of an immutable resource.
 pub(crate) fn mutable(immutable: Option<bool>, kind: &str, id: &str) -> Result<(), Error> {
     if immutable == Some(true) {
         let text = format!(
-            "The {kind} {id} is immutable. Set its option \"immutable\" to false first, and nothing else with it."
+            "The {kind} {id} is immutable. Set its option \"immutable\" to false first, in a separate request."
         );
         return Err(Error::Refused(text));
     }

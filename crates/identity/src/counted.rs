@@ -1,4 +1,4 @@
-//! Which limits are kept in the ledger of whoever counts the resource, and how identity calls them there.
+//! Limits that are stored in a service's quota ledger, and their names and ids in identity.
 
 use std::collections::BTreeMap;
 
@@ -8,43 +8,47 @@ use crate::bootstrap::{REGION, service_id};
 use crate::ledger::{Changes, Ledger};
 use crate::name::ProjectId;
 use crate::record::limit::sha256;
-use crate::record::{Holder, Limit, Limited, Project};
+use crate::record::{Limit, LimitOwner, LimitScope, Project};
 
 /// A resource that a ledger counts.
 #[derive(Clone, Copy)]
-pub(crate) struct Counted {
+pub(crate) struct LedgerResource {
     pub(crate) ledger: &'static dyn Ledger,
     pub(crate) resource: &'static str,
 }
 
 /// All resources that `ledgers` count.
-pub(crate) fn all(ledgers: &'static [&'static dyn Ledger]) -> impl Iterator<Item = Counted> {
-    ledgers.iter().flat_map(|ledger| ledger.resources().iter().map(|resource| Counted { ledger: *ledger, resource }))
+pub(crate) fn all(ledgers: &'static [&'static dyn Ledger]) -> impl Iterator<Item = LedgerResource> {
+    ledgers
+        .iter()
+        .flat_map(|ledger| ledger.resources().iter().map(|resource| LedgerResource { ledger: *ledger, resource }))
 }
 
-impl Counted {
-    /// What a limit is for, if a ledger counts it: a resource of this cloud's own service, in its own region or anywhere.
-    pub(crate) fn find(ledgers: &'static [&'static dyn Ledger], of: &Limited) -> Option<Counted> {
-        let is_here = of.region.as_deref().is_none_or(|region| region == REGION);
-        let is_it =
-            |counted: &Counted| counted.resource == of.resource && service_id(counted.ledger.service()) == of.service;
-        if is_here { all(ledgers).find(is_it) } else { None }
+impl LedgerResource {
+    /// The ledger resource that a limit applies to, if any: a resource of a built-in service, in this region or in all
+    /// regions.
+    pub(crate) fn find(ledgers: &'static [&'static dyn Ledger], of: &LimitScope) -> Option<LedgerResource> {
+        let in_region = of.region.as_deref().is_none_or(|region| region == REGION);
+        let is_match = |counted: &LedgerResource| {
+            counted.resource == of.resource && service_id(counted.ledger.service()) == of.service
+        };
+        if in_region { all(ledgers).find(is_match) } else { None }
     }
 
-    /// What it is called as something that is limited.
-    pub(crate) fn limited(&self) -> Limited {
+    /// The service, region and resource name that identify it in the limits API.
+    pub(crate) fn limited(&self) -> LimitScope {
         let (service, region) = (service_id(self.ledger.service()), Some(REGION.to_owned()));
-        Limited { service, region, resource: self.resource.to_owned() }
+        LimitScope { service, region, resource: self.resource.to_owned() }
     }
 
-    /// The id under which its default is shown as a registered limit while no record says another one.
+    /// The registered limit id under which its default is shown, unless a record has another id.
     pub(crate) fn default_id(&self) -> String {
         let text = format!("mainstay/registered-limit/{}/{}", self.ledger.service(), self.resource);
         hex::encode(&sha256(&text)[..16])
     }
 
-    /// The id of its limit for a project. No index is needed to find the limit by it: it is the project's id, mixed with a
-    /// digest of the resource, and can be taken apart again.
+    /// The id of its limit for a project: the project id XORed with a digest of the resource. This is reversible, so
+    /// lookups need no index.
     pub(crate) fn id(&self, project: &ProjectId) -> Option<String> {
         Some(hex::encode(self.mixed_with(unhex(project.as_str())?)))
     }
@@ -55,7 +59,7 @@ impl Counted {
         id
     }
 
-    /// The limit that a project has of its own, if `limits` of the ledger say so.
+    /// Builds a project's limit from the amount that the ledger's `limits` returned.
     pub(crate) fn limit(
         &self,
         reader: &Reader<'_>,
@@ -66,18 +70,18 @@ impl Counted {
         let found = reader.get::<Limit>(&id)?.map(|(limit, _)| Limit { limit: Some(amount), ..limit });
         Ok(Some(found.unwrap_or_else(|| Limit {
             id,
-            holder: Holder::Project(project.clone()),
+            owner: LimitOwner::Project(project.clone()),
             of: self.limited(),
             limit: Some(amount),
             description: String::new(),
         })))
     }
 
-    /// Its limit for the project that `id` speaks of, if that project has one of its own.
+    /// Its limit for the project encoded in `id`, if that project has an override.
     pub(crate) fn find_limit(&self, reader: &Reader<'_>, id: &str) -> Result<Option<Limit>, DecodeError> {
         let Some(mixed) = unhex(id) else { return Ok(None) };
         let Ok(project) = hex::encode(self.mixed_with(mixed)).parse::<ProjectId>() else { return Ok(None) };
-        // Ledgers may have limits of users as well.
+        // Ledgers may also contain per-user limits.
         if reader.entry(&Project::key_of(&project)).is_none() {
             return Ok(None);
         }
@@ -93,23 +97,23 @@ fn unhex(id: &str) -> Option<[u8; 16]> {
     hex::decode_to_slice(id, &mut bytes).ok().map(|()| bytes)
 }
 
-/// The type of a ledger's service, and whose limits change there: those of a project, or of all that have none.
-type Account = (&'static str, Option<ProjectId>);
+/// A ledger's service type, and the project whose limits change; `None`: the defaults.
+type LedgerKey = (&'static str, Option<ProjectId>);
 
-/// Changes of ledgers that go into one transaction.
+/// Ledger changes collected for one transaction.
 #[derive(Default)]
-pub(crate) struct Bookings(BTreeMap<Account, (Option<&'static dyn Ledger>, Changes)>);
+pub(crate) struct LedgerBatch(BTreeMap<LedgerKey, (Option<&'static dyn Ledger>, Changes)>);
 
-impl Bookings {
-    /// Notes a new limit for a project, or for all that have none; `None`: there is none any more.
-    pub(crate) fn note(&mut self, counted: Counted, project: Option<&ProjectId>, limit: Option<i64>) {
+impl LedgerBatch {
+    /// Records a new limit for a project, or a new default. A `limit` of `None` removes it.
+    pub(crate) fn add(&mut self, counted: LedgerResource, project: Option<&ProjectId>, limit: Option<i64>) {
         let (ledger, changes) = self.0.entry((counted.ledger.service(), project.cloned())).or_default();
         *ledger = Some(counted.ledger);
         changes.insert(counted.resource, limit);
     }
 
-    /// Adds them to `txn`.
-    pub(crate) fn enter(&self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError> {
+    /// Adds the changes to `txn`.
+    pub(crate) fn apply(&self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError> {
         for ((_, project), (ledger, changes)) in &self.0 {
             if let Some(ledger) = ledger {
                 ledger.change(reader, project.as_ref(), changes, txn)?;

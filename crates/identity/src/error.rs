@@ -1,46 +1,46 @@
-//! Why identity does not do what it was asked.
+//! Errors of identity operations.
 
-/// A question could not be answered, or a change was not made.
+/// A query or a change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The thing does not exist.
+    /// The resource does not exist.
     #[error("Could not find {kind}: {id}.")]
     NotFound {
-        /// What kind of thing.
+        /// The resource kind.
         kind: &'static str,
-        /// What it was called.
+        /// The requested id or name.
         id: String,
     },
     /// The name is taken.
     #[error("Conflict occurred attempting to store {kind} - Duplicate entry found with name {name}.")]
     Duplicate {
-        /// What kind of thing.
+        /// The resource kind.
         kind: &'static str,
         /// The name.
         name: String,
     },
-    /// What was asked for makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// It makes sense, and is not done.
+    /// The request is valid, but not allowed.
     #[error("{0}")]
     Refused(String),
-    /// Too much is going on; nothing happened.
+    /// The password queue is full; nothing was changed.
     #[error("too many passwords are being checked at the moment, try again soon")]
     Busy,
     /// This process has no key to sign tokens with.
     #[error("this process cannot sign tokens: {0}")]
-    Unsigned(String),
-    /// The secrets that users keep here cannot be encrypted or decrypted.
+    Signing(String),
+    /// Stored user credentials cannot be encrypted or decrypted.
     #[error("credentials cannot be used now: {0}")]
-    Sealed(String),
-    /// The store does not answer.
+    Encryption(String),
+    /// The store is unavailable.
     #[error(transparent)]
     Read(#[from] store::ReadError),
-    /// Nothing speaks against it, and it was not done, or may not have been.
+    /// The change is valid, but the commit failed or its outcome is unknown.
     #[error(transparent)]
-    Undecided(#[from] store::Undecided),
-    /// The store holds something that this release cannot read.
+    Undecided(#[from] store::DecideError),
+    /// The store contains a record that this release cannot decode.
     #[error(transparent)]
     Damaged(#[from] store::DecodeError),
 }

@@ -1,6 +1,7 @@
-//! Reading many records without holding up others: in slices, between which the view moves on.
+//! Reads many records in slices, releasing the view in between so that it does not block others.
 //!
-//! A record that was there all the time is found once. One that comes or goes meanwhile may be found or not.
+//! A record that exists throughout is returned once. One that is created or deleted concurrently may or may not be
+//! returned.
 
 use store::{DecodeError, Entry, Key, KeyRange, Reader, Record};
 
@@ -10,14 +11,14 @@ use crate::name::ProjectId;
 use crate::record::{Project, Target};
 use crate::service::Identity;
 
-/// Records that are read at once.
+/// Records read per slice.
 const SLICE: usize = 1000;
 
-/// Where records are read.
+/// A set of records to read.
 pub(crate) enum Source {
-    /// In a range of keys.
+    /// A key range.
     Range(KeyRange),
-    /// Under a term of an index.
+    /// An index term.
     Term(&'static str, String),
 }
 
@@ -39,27 +40,27 @@ impl Source {
     }
 }
 
-/// How far the reading has come: the source, and the last key that was read of it.
+/// The read position: the current source, and the last key read from it.
 #[derive(Clone, Default)]
-struct Place {
+struct Cursor {
     source: usize,
     after: Option<Key>,
 }
 
 impl Identity {
-    /// All records of these sources, one source after the other.
+    /// All records of these sources, in source order.
     pub(crate) async fn gather<R: Record>(&self, sources: &[Source]) -> Result<Vec<R>, Error> {
-        let (mut all, mut place) = (Vec::new(), Place::default());
-        while place.source < sources.len() {
-            let (found, next) = self.ask(|reader| Ok(slice(reader, sources, place.clone())?)).await?;
+        let (mut all, mut cursor) = (Vec::new(), Cursor::default());
+        while cursor.source < sources.len() {
+            let (found, next) = self.query(|reader| Ok(slice(reader, sources, cursor.clone())?)).await?;
             all.extend(found);
-            place = next;
+            cursor = next;
         }
         Ok(all)
     }
 
-    /// The projects that inherit what is given at `target`.
-    pub(crate) async fn heirs(&self, target: &Target) -> Result<Vec<Project>, Error> {
+    /// The projects that inherit roles assigned on `target`.
+    pub(crate) async fn inheriting_projects(&self, target: &Target) -> Result<Vec<Project>, Error> {
         match target {
             Target::ProjectsOf(domain) => {
                 self.gather(&[Source::Term(PROJECTS, Term::Domain(domain.as_str()).text())]).await
@@ -84,20 +85,24 @@ impl Identity {
     }
 }
 
-/// The next records, and where to go on. To look at a source that has none costs as much as a record.
-fn slice<R: Record>(reader: &Reader<'_>, sources: &[Source], mut place: Place) -> Result<(Vec<R>, Place), DecodeError> {
-    let (mut found, mut room) = (Vec::new(), SLICE);
-    while let Some(source) = sources.get(place.source).filter(|_| room > 0) {
-        let mut entries = source.entries(reader, place.after.as_ref());
-        while room > 0 {
-            room -= 1;
+/// Returns the next records and the cursor to resume from. An empty source costs as much as one record.
+fn slice<R: Record>(
+    reader: &Reader<'_>,
+    sources: &[Source],
+    mut cursor: Cursor,
+) -> Result<(Vec<R>, Cursor), DecodeError> {
+    let (mut found, mut budget) = (Vec::new(), SLICE);
+    while let Some(source) = sources.get(cursor.source).filter(|_| budget > 0) {
+        let mut entries = source.entries(reader, cursor.after.as_ref());
+        while budget > 0 {
+            budget -= 1;
             let Some((key, entry)) = entries.next() else {
-                place = Place { source: place.source + 1, after: None };
+                cursor = Cursor { source: cursor.source + 1, after: None };
                 break;
             };
             found.push(R::decode_entry(entry)?.0);
-            place.after = Some(key.clone());
+            cursor.after = Some(key.clone());
         }
     }
-    Ok((found, place))
+    Ok((found, cursor))
 }

@@ -1,4 +1,4 @@
-//! By what, other than their keys, identity's records are found.
+//! Secondary indexes of identity's records.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +20,9 @@ pub const PROJECTS: &str = "identity.project";
 pub const USERS: &str = "identity.user";
 /// Groups by name and domain.
 pub const GROUPS: &str = "identity.group";
-/// Roles by the domain that they are private to. Those that every domain has are in the domain "".
+/// Roles by owning domain. Global roles are under the domain "".
 pub const ROLES: &str = "identity.role";
-/// Grants by where they are: the term is [`crate::record::Target`]'s part of the key.
+/// Grants by target: the term is [`crate::record::Target`]'s part of the key.
 pub(crate) const GRANTS_BY_TARGET: &str = "grant.target";
 /// Grants by role.
 pub(crate) const GRANTS_BY_ROLE: &str = "grant.role";
@@ -32,40 +32,40 @@ pub(crate) const MEMBERS_BY_GROUP: &str = "membership.group";
 pub(crate) const CREDENTIALS_BY_USER: &str = "application-credential.user";
 /// Application credentials by project.
 pub(crate) const CREDENTIALS_BY_PROJECT: &str = "application-credential.project";
-/// Application credentials by those that they were made with, at first or later hand.
-pub(crate) const CREDENTIALS_BY_MAKER: &str = "application-credential.made-with";
-/// What is in the catalogs of single projects, by what it is: an endpoint or an endpoint group.
-pub(crate) const PROJECTS_BY_CHOICE: &str = "project-endpoint.choice";
+/// Application credentials by their direct or indirect parent credentials.
+pub(crate) const CREDENTIALS_BY_ANCESTOR: &str = "application-credential.made-with";
+/// Project-endpoint associations by endpoint or endpoint group.
+pub(crate) const PROJECTS_BY_ENDPOINT: &str = "project-endpoint.choice";
 /// Limits by the project or domain that they are for.
-pub(crate) const LIMITS_BY_HOLDER: &str = "limit.holder";
+pub(crate) const LIMITS_BY_OWNER: &str = "limit.holder";
 /// Users' other credentials by user.
 pub const SECRETS_BY_USER: &str = "credential.user";
 /// Users' other credentials by project.
 pub(crate) const SECRETS_BY_PROJECT: &str = "credential.project";
-/// Users' other credentials by the application credential that they were made with.
-pub(crate) const SECRETS_BY_MAKER: &str = "credential.made-with";
+/// Users' other credentials by parent application credential.
+pub(crate) const SECRETS_BY_PARENT: &str = "credential.made-with";
 
-/// Trusts by those who belong to them: see [`TrustTerm`].
+/// Trusts by user, project, ancestor and expiry: see [`TrustTerm`].
 pub(crate) const TRUSTS: &str = "trust.of";
 
-/// Under what trusts are found.
+/// The index terms of trusts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TrustTerm<'a> {
-    /// Who lends.
+    /// The delegating user.
     Trustor(&'a UserId),
-    /// Who borrows.
+    /// The user that receives the roles.
     Trustee(&'a UserId),
-    /// Anybody without whom it lends nothing.
+    /// Any user that the trust depends on.
     User(&'a UserId),
     /// The project.
     Project(&'a ProjectId),
-    /// A trust from which it was made, at first or second hand.
+    /// A trust from which it was redelegated, directly or indirectly.
     From(&'a str),
-    /// When it ends.
+    /// The expiry time.
     End(Wall),
 }
 
-/// What the term of an end begins with.
+/// The prefix of expiry terms.
 pub(crate) const TRUST_ENDS: &str = "end:";
 
 impl TrustTerm<'_> {
@@ -91,7 +91,7 @@ fn terms_of(trust: &Trust) -> Vec<String> {
     own.into_iter().chain(users).chain(from).chain(expires.map(TrustTerm::End)).map(|term| term.text()).collect()
 }
 
-/// Under what projects, users, groups and roles are found.
+/// The index terms of projects, users, groups and roles.
 ///
 /// There is no term for a name within a domain: [`NameOf::find`](crate::record::NameOf::find) needs no index.
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +100,7 @@ pub enum Term<'a> {
     Name(&'a str),
     /// The id of the domain.
     Domain(&'a str),
-    /// The id of what a project stands directly below: another project, or its domain.
+    /// The id of a project's parent: another project, or its domain.
     Parent(&'a str),
 }
 
@@ -115,7 +115,7 @@ impl Term<'_> {
     }
 }
 
-/// What a view has to be opened with so that identity can work on it.
+/// The indexes that identity requires of a view.
 pub fn indexes() -> Vec<Index> {
     vec![
         Index::new(DOMAINS, Domain::TABLE, |_, bytes| terms(bytes, |it: &Domain| vec![it.name.to_lowercase()])),
@@ -145,13 +145,13 @@ pub fn indexes() -> Vec<Index> {
         Index::new(CREDENTIALS_BY_PROJECT, ApplicationCredential::TABLE, |_, bytes| {
             terms(bytes, |it: &ApplicationCredential| vec![it.project.to_string()])
         }),
-        Index::new(CREDENTIALS_BY_MAKER, ApplicationCredential::TABLE, |_, bytes| {
-            terms(bytes, |it: &ApplicationCredential| it.makers.clone())
+        Index::new(CREDENTIALS_BY_ANCESTOR, ApplicationCredential::TABLE, |_, bytes| {
+            terms(bytes, |it: &ApplicationCredential| it.ancestors.clone())
         }),
         Index::new(TRUSTS, Trust::TABLE, |_, bytes| terms(bytes, terms_of)),
-        Index::new(LIMITS_BY_HOLDER, Limit::TABLE, |_, bytes| terms(bytes, |it: &Limit| vec![it.holder.part()])),
-        Index::new(PROJECTS_BY_CHOICE, ProjectEndpoint::TABLE, |_, bytes| {
-            terms(bytes, |it: &ProjectEndpoint| vec![it.choice.part()])
+        Index::new(LIMITS_BY_OWNER, Limit::TABLE, |_, bytes| terms(bytes, |it: &Limit| vec![it.owner.part()])),
+        Index::new(PROJECTS_BY_ENDPOINT, ProjectEndpoint::TABLE, |_, bytes| {
+            terms(bytes, |it: &ProjectEndpoint| vec![it.selector.part()])
         }),
         Index::new(SECRETS_BY_USER, UserCredential::TABLE, |_, bytes| {
             terms(bytes, |it: &UserCredential| vec![it.user.to_string()])
@@ -159,8 +159,8 @@ pub fn indexes() -> Vec<Index> {
         Index::new(SECRETS_BY_PROJECT, UserCredential::TABLE, |_, bytes| {
             terms(bytes, |it: &UserCredential| it.project.iter().map(ToString::to_string).collect())
         }),
-        Index::new(SECRETS_BY_MAKER, UserCredential::TABLE, |_, bytes| {
-            terms(bytes, |it: &UserCredential| it.made_with.iter().cloned().collect())
+        Index::new(SECRETS_BY_PARENT, UserCredential::TABLE, |_, bytes| {
+            terms(bytes, |it: &UserCredential| it.parent.iter().cloned().collect())
         }),
     ]
 }

@@ -1,8 +1,7 @@
-//! The port to whoever counts what projects have.
+//! The interface to services that track project quotas themselves.
 //!
-//! Compute and networks count their resources themselves, and keep what a project may have of them: their record is the only
-//! place for such a limit. Identity shows it as a limit of the service, and changes it there. Limits that nobody here counts
-//! are identity's own.
+//! Compute and networking count their own resources and store the quotas: their record is the only copy of such a
+//! limit. Identity exposes it as a unified limit and updates it there. All other limits are stored by identity.
 
 use std::collections::BTreeMap;
 
@@ -10,31 +9,31 @@ use store::{DecodeError, Key, Reader, Txn};
 
 use crate::name::ProjectId;
 
-/// Limits by resource; negative: any amount. Resources have the names of unified limits.
+/// Limits by resource; negative: unlimited. Resources have the names of unified limits.
 pub type Amounts = BTreeMap<&'static str, i64>;
 
-/// New limits by resource; `None`: none of its own any more.
+/// New limits by resource; `None` removes the override.
 pub type Changes = BTreeMap<&'static str, Option<i64>>;
 
-/// Somebody who counts what projects have of a service, and keeps how much that may be.
+/// A service that counts projects' resource usage and stores their quotas.
 pub trait Ledger: Send + Sync {
     /// The type of the service.
     fn service(&self) -> &'static str;
 
-    /// What it counts.
+    /// The resources that it counts.
     fn resources(&self) -> &'static [&'static str];
 
-    /// How much a project may have in a new cloud.
+    /// The default limit in a new cloud.
     fn first_default(&self, resource: &'static str) -> i64;
 
-    /// How much a project may have that has no limit of its own.
+    /// The current default limit, for projects without an override.
     fn default(&self, reader: &Reader<'_>, resource: &'static str) -> Result<i64, DecodeError>;
 
-    /// The limits that a project has of its own.
+    /// A project's overrides.
     fn limits(&self, reader: &Reader<'_>, project: &ProjectId) -> Result<Amounts, DecodeError>;
 
-    /// Adds to `txn` that limits of a project change, or those of all that have none of their own. It is called once for each
-    /// of them in a transaction.
+    /// Adds to `txn` a change of a project's limits, or of the defaults. Called at most once per project, and once for
+    /// the defaults, in a transaction.
     fn change(
         &self,
         reader: &Reader<'_>,
@@ -43,9 +42,9 @@ pub trait Ledger: Send + Sync {
         txn: &mut Txn,
     ) -> Result<(), DecodeError>;
 
-    /// The projects that have limits of their own.
+    /// The projects that have overrides.
     fn projects(&self, reader: &Reader<'_>) -> Result<Vec<ProjectId>, DecodeError>;
 
-    /// The record of a project's limits, which goes with the project.
+    /// The key of a project's limits, which is deleted with the project.
     fn key(&self, project: &ProjectId) -> Key;
 }

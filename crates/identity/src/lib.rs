@@ -1,41 +1,41 @@
-//! Who may do what: domains, projects, users, groups, roles and their assignments, and the tokens that speak of them.
+//! Identity: domains, projects, users, groups, roles, role assignments and tokens.
 //!
-//! Think of a handful of small records in the store, and of signed tokens that any process verifies from its own view of
-//! those records, without asking anyone. A token says who, where and until when; rights are always read from the
-//! records, so there are no revocation lists to distribute: what a user loses, its tokens lose.
+//! The state is a set of small records in the store. Tokens are signed, and any process verifies them against its own
+//! view of those records, without a remote call. A token carries user, scope and expiry; rights are always read from
+//! the records, so no revocation lists are distributed: tokens lose any right that their user loses.
 //!
-//! - [`Identity`]: the handle; [`ops`]: what can be asked of it; [`bootstrap`]: what a cloud starts with.
-//! - [`record`]: what is stored. [`index`]: by what it is found. [`rights`]: what follows from it, pure.
-//! - [`beyond`]: what reaches beyond a domain, pure. [`concern`]: whose business a change is, pure.
+//! - [`Identity`]: the handle; [`ops`]: its operations; [`bootstrap`]: a cloud's initial records.
+//! - [`record`]: stored records. [`index`]: their indexes. [`rights`]: effective roles, pure.
+//! - [`privilege`]: escalation checks for domain managers, pure. [`relevance`]: which users a change affects, pure.
 //! - [`access`]: which requests an application credential may make, pure.
-//! - [`ledger`]: the port to those who count what projects have. [`kept`]: limits of what images count, which are kept here.
-//! - [`login`]: getting a token, with all that a user may have to prove for it.
+//! - [`ledger`]: the interface to services that track quotas. [`image_limits`]: image quotas, which identity stores.
+//! - [`login`]: authentication and token issuance.
 //! - [`verify`]: from a token to a [`Caller`], all that the rest of the product sees.
-//! - [`signing`]: the key that this process signs with. [`keys`]: the public halves of all, and their rotation.
-//! - [`token`]: tokens as bytes, pure. [`password`]: argon2id on threads of its own.
-//! - [`vault`]: encrypts the credentials that users keep here. [`signature`]: requests that were signed with them, pure.
+//! - [`signing`]: this process's signing key. [`keys`]: all public keys, and their rotation.
+//! - [`token`]: token encoding, pure. [`password`]: argon2id on dedicated threads.
+//! - [`vault`]: encrypts stored user credentials. [`signature`]: verifies requests signed with them, pure.
 //!
 //! Deliberately absent: HTTP, JSON, and policy: callers ask [`Caller`] for roles and scope, and decide.
 
 pub mod access;
-pub mod beyond;
 pub mod bootstrap;
 mod cache;
 pub mod caller;
 mod check;
-pub mod concern;
 mod counted;
 mod error;
 mod gather;
+pub mod image_limits;
 pub mod index;
-pub mod kept;
 pub mod keys;
 pub mod ledger;
 pub mod login;
 pub mod name;
 pub mod ops;
 pub mod password;
+pub mod privilege;
 pub mod record;
+pub mod relevance;
 mod remove;
 pub mod rights;
 mod service;
@@ -57,10 +57,10 @@ pub use index::indexes;
 pub use ledger::Ledger;
 pub use name::{BadName, DomainId, GroupId, ProjectId, RoleId, UserId};
 pub use password::Passwords;
-pub use service::{HangingOnUser, Identity, TOKEN_SPAN_MAX};
+pub use service::{Identity, TOKEN_SPAN_MAX, UserCleanup};
 pub use signing::{Signer, SigningKey};
 pub use vault::Vault;
-pub use verify::Verified;
+pub use verify::VerifiedToken;
 
 store::tables! {
     /// All tables of this crate.

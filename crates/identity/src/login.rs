@@ -1,8 +1,8 @@
-//! Getting a token, and giving it back.
+//! Token issuance and revocation.
 //!
-//! A login brings proofs of who somebody is ([`proofs`], [`signed`]). If they are all that the user's rules ask for
-//! ([`rules`]), a token is issued for where the user wants to go ([`issue`]). Otherwise there is a receipt for what was proven.
-//! It is a proof in the next try.
+//! A login presents proofs of identity ([`proofs`], [`signed`]). If they satisfy the user's MFA rules ([`rules`]), a
+//! token is issued for the requested scope ([`issue`]). Otherwise an auth receipt is returned, which serves as a proof
+//! in the next attempt.
 
 mod find;
 mod issue;
@@ -21,15 +21,15 @@ use crate::error::Error;
 use crate::name::UserId;
 use crate::password::Busy;
 use crate::record::{ApplicationCredential, RevokedToken, UserCredential};
-use crate::service::{Decided, Identity};
-use crate::token::{Method, Place};
-use crate::verify::Verified;
+use crate::service::{Decision, Identity};
+use crate::token::{Method, TokenScope};
+use crate::verify::VerifiedToken;
 
 pub use operator::TICKET_SPAN;
 pub use rules::Receipt;
-pub use signed::Signed;
+pub use signed::SignedPayload;
 
-/// A domain as a login names it.
+/// A domain reference in a login request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DomainRef {
     /// By id.
@@ -38,81 +38,81 @@ pub enum DomainRef {
     Name(String),
 }
 
-/// A user, project or application credential as a login names it.
+/// A user, project or application credential reference in a login request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ref<Within> {
     /// By id.
     Id(String),
-    /// By name, which is unique within something.
+    /// By name, with the scope in which the name is unique.
     Name(String, Within),
 }
 
-/// How the user proves who it is.
+/// A proof of identity.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Proof {
     /// With a password.
     Password(Ref<DomainRef>, String),
-    /// With a passcode of a device.
+    /// With a TOTP passcode.
     Passcode(Ref<DomainRef>, String),
     /// With another token.
     Token(String),
     /// With an application credential.
     ApplicationCredential(Ref<Ref<DomainRef>>, String),
-    /// With the receipt for what was proven before.
+    /// With the auth receipt of an earlier, partial login.
     Receipt(String),
 }
 
-/// For what the token shall be good.
+/// The requested token scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wish {
-    /// The user's default project if it has one and a role there, else nothing.
+pub enum ScopeRequest {
+    /// The user's default project if it has one and a role there, else unscoped.
     Default,
-    /// Nothing in particular.
+    /// No scope.
     Unscoped,
     /// A project.
     Project(Ref<DomainRef>),
     /// A domain.
     Domain(DomainRef),
-    /// The cloud itself.
+    /// The system.
     System,
-    /// What a trust lends.
+    /// The project and roles that a trust delegates.
     Trust(String),
 }
 
-/// No token is issued.
+/// A login failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    /// The proof is not accepted, or the user has no role where it wants to go. Nobody is told which.
+    /// The proof is rejected, or the user has no role in the requested scope. The client is not told which.
     #[error("the login is refused: {0}")]
     Refused(&'static str),
-    /// The password is right, and has to be changed first.
+    /// The password is correct, but expired.
     #[error("The password is expired and needs to be changed for user: {0}.")]
     PasswordExpired(UserId),
-    /// The user has to prove more.
+    /// The user's MFA rules require more methods.
     #[error("the user has to log in with more methods")]
-    Unfinished(Box<Receipt>),
+    Incomplete(Box<Receipt>),
     /// No EC2 credential has the access key.
     #[error("EC2 access key not found.")]
     NoAccessKey,
-    /// What this kind of token may not be used for.
+    /// This kind of token may not be used for the request.
     #[error("{0}")]
     Forbidden(&'static str),
     /// Too many logins at once.
     #[error(transparent)]
     Busy(#[from] Busy),
-    /// This process has no key that may sign, and could not make one.
+    /// This process has no valid signing key and could not create one.
     #[error(transparent)]
     NoKey(Error),
-    /// The use of a trust cannot be counted now.
+    /// The use of the trust could not be recorded.
     #[error(transparent)]
-    Uncounted(Error),
-    /// What has to be kept or decrypted for this login cannot be now.
+    TrustUse(Error),
+    /// A write or decryption that this login needs is temporarily unavailable.
     #[error(transparent)]
-    NotNow(Error),
-    /// The records cannot be read now.
+    Unavailable(Error),
+    /// The store is unavailable.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// A record cannot be understood.
+    /// A record cannot be decoded.
     #[error(transparent)]
     Damaged(#[from] DecodeError),
 }
@@ -127,15 +127,15 @@ impl From<Error> for LoginError {
             | Error::Duplicate { .. }
             | Error::Invalid(_)
             | Error::Refused(_)
-            | Error::Unsigned(_)
-            | Error::Sealed(_)
-            | Error::Undecided(_) => LoginError::NotNow(error),
+            | Error::Signing(_)
+            | Error::Encryption(_)
+            | Error::Undecided(_) => LoginError::Unavailable(error),
         }
     }
 }
 
-/// Who proved what, before it is known where it wants to go.
-struct Proven {
+/// The result of authentication, before the scope is resolved.
+struct Authentication {
     user: UserId,
     methods: Vec<Method>,
     expires: Wall,
@@ -143,58 +143,62 @@ struct Proven {
     credential: Option<ApplicationCredential>,
     /// The EC2 credential that signed.
     signed_with: Option<UserCredential>,
-    /// The devices whose passcodes were used, by their credentials. Each proves nothing if its secret is valid from later on.
+    /// The TOTP credentials used, by id. Each is void if its secret became valid after the given time.
     devices: Vec<(String, Wall)>,
-    default_place: Option<Place>,
-    /// It proves nothing for a user whose tokens are valid from later on: the password was changed meanwhile. `None`: whatever
-    /// becomes of the password.
+    default_scope: Option<TokenScope>,
+    /// The authentication is void if the user's `tokens_valid_from` is later, as after a password change. `None`: it
+    /// does not depend on the password.
     since: Option<Wall>,
 }
 
 impl Identity {
-    /// Issues a token to whoever brings `proofs`, which must all speak of one user.
-    pub async fn login(&self, proofs: &[Proof], wish: &Wish) -> Result<(String, Arc<Verified>), LoginError> {
-        // A receipt says what was proven, and not that whoever brings it is the one who did.
+    /// Issues a token for `proofs`, which must all identify the same user.
+    pub async fn login(
+        &self,
+        proofs: &[Proof],
+        requested: &ScopeRequest,
+    ) -> Result<(String, Arc<VerifiedToken>), LoginError> {
+        // A receipt records earlier proofs, but does not authenticate its bearer.
         if proofs.iter().all(|proof| matches!(proof, Proof::Receipt(_))) {
-            return Err(LoginError::Refused("it brings no proof"));
+            return Err(LoginError::Refused("it presents no credentials"));
         }
-        let mut proven: Option<Proven> = None;
+        let mut proven: Option<Authentication> = None;
         for proof in proofs {
             let next = match proof {
                 Proof::Password(user, password) => self.by_password(user, password).await?,
                 Proof::Passcode(user, passcode) => self.by_passcode(user, passcode).await?,
-                Proof::Token(token) => self.by_token(token, wish).await?,
+                Proof::Token(token) => self.by_token(token, requested).await?,
                 Proof::ApplicationCredential(credential, secret) => self.by_credential(credential, secret).await?,
                 Proof::Receipt(receipt) => self.by_receipt(receipt).await?,
             };
             proven = Some(match proven {
                 None => next,
-                Some(first) => first.and(next)?,
+                Some(first) => first.merge(next)?,
             });
         }
-        let proven = proven.ok_or(LoginError::Refused("it brings no proof"))?;
-        self.issue(proven, wish).await
+        let proven = proven.ok_or(LoginError::Refused("it presents no credentials"))?;
+        self.issue(proven, requested).await
     }
 
-    /// Makes a token void before its end.
-    pub async fn revoke(&self, verified: &Verified) -> Result<(), Error> {
+    /// Revokes a token before it expires.
+    pub async fn revoke(&self, verified: &VerifiedToken) -> Result<(), Error> {
         let revoked = RevokedToken { audit_id: verified.claims.audit_id(), expires: verified.claims.expires };
         self.change(|reader| {
             if reader.entry(&revoked.key()).is_some() {
-                return Decided::nothing(());
+                return Decision::nothing(());
             }
             let mut txn = store::Txn::new();
             txn.create(revoked.key(), revoked.encode());
-            Decided::rights("a token was revoked", txn, ())
+            Decision::rights("a token was revoked", txn, ())
         })
         .await
     }
 }
 
-impl Proven {
-    /// What a user has proven with its own `method`.
-    fn itself(user: UserId, method: Method, (expires, since): (Wall, Wall)) -> Proven {
-        Proven {
+impl Authentication {
+    /// An authentication of the user by a single `method`.
+    fn with_method(user: UserId, method: Method, (expires, since): (Wall, Wall)) -> Authentication {
+        Authentication {
             user,
             methods: vec![method],
             expires,
@@ -202,14 +206,14 @@ impl Proven {
             credential: None,
             signed_with: None,
             devices: Vec::new(),
-            default_place: None,
+            default_scope: None,
             since: Some(since),
         }
     }
 
-    fn and(self, other: Proven) -> Result<Proven, LoginError> {
+    fn merge(self, other: Authentication) -> Result<Authentication, LoginError> {
         if self.user != other.user || self.credential.is_some() || other.credential.is_some() {
-            return Err(LoginError::Refused("its proofs are of different users"));
+            return Err(LoginError::Refused("its credentials belong to different users"));
         }
         let mut methods = [self.methods, other.methods].concat();
         methods.sort();
@@ -218,7 +222,7 @@ impl Proven {
         let mut devices = [self.devices, other.devices].concat();
         devices.sort();
         devices.dedup_by(|next, first| next.0 == first.0);
-        Ok(Proven { methods, expires, chain, devices, since: self.since.min(other.since), ..other })
+        Ok(Authentication { methods, expires, chain, devices, since: self.since.min(other.since), ..other })
     }
 }
 
@@ -228,11 +232,11 @@ mod tests {
     use crate::tests::{cloud, named};
 
     #[tokio::test]
-    async fn an_old_password_is_worth_nothing_once_it_is_changed() {
+    async fn password_change_voids_pending_login() {
         let identity = cloud().await.identity;
         let proven = identity.by_password(&named("admin"), "Secret-0").await.unwrap_or_else(|error| panic!("{error}"));
         assert!(identity.change_password(proven.user.as_str(), "Secret-0", "Secret-2").await.unwrap());
-        let outcome = identity.issue(proven, &Wish::Unscoped).await.map(drop);
+        let outcome = identity.issue(proven, &ScopeRequest::Unscoped).await.map(drop);
         assert!(matches!(outcome, Err(LoginError::Refused(_))), "{outcome:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Ids of identity's things: short texts, one type for each kind.
+//! Ids of identity resources: short strings, one type per kind.
 //!
 //! Most are 32 hexadecimal digits; some are words, such as the domain `default`. They become parts of keys in the
 //! store, so they hold no `/` and are short.
@@ -7,10 +7,10 @@ use std::fmt;
 
 use world::World;
 
-/// The most bytes that an id has.
+/// The maximum length of an id.
 pub const ID_BYTES_MAX: usize = 64;
 
-/// A text cannot be an id.
+/// A string is not a valid id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an id: 1 to 64 letters, digits, '-', '_' or '.' are expected")]
 pub struct BadName(pub String);
@@ -65,7 +65,7 @@ name_id! {
     DomainId
 }
 name_id! {
-    /// A project: what owns servers, networks and images.
+    /// A project: the owner of servers, networks and images.
     ProjectId
 }
 name_id! {

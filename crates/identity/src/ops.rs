@@ -1,7 +1,7 @@
-//! What can be asked of identity's records, one file for each kind.
+//! Operations on identity's records, one file per kind.
 //!
-//! Each operation decides on the newest state and commits what it decided on that state's revisions; it validates what
-//! it stores, and knows nothing of who asks: callers have been authorized before.
+//! Each operation decides on the newest state and commits conditionally on that state's revisions. It validates its
+//! input, but does no authorization: callers do that first.
 
 pub mod access_rules;
 pub mod assignments;
@@ -13,11 +13,11 @@ pub mod domains;
 pub mod filters;
 pub mod grants;
 pub mod groups;
+pub mod hierarchy;
 pub mod limits;
-pub mod own_limits;
 pub(crate) mod passwords;
+pub mod project_limits;
 pub mod projects;
-pub mod relatives;
 pub mod roles;
 pub mod tags;
 pub mod trusts;
@@ -28,25 +28,25 @@ use store::{Reader, Record, Revision, Txn};
 
 use crate::error::Error;
 use crate::record::{Epoch, NameClaim, NameOf};
-use crate::remove::Doomed;
+use crate::remove::CascadeDelete;
 
-/// Takes a name that nobody has.
+/// Claims an unused name.
 fn claim(
     reader: &Reader<'_>,
     txn: &mut Txn,
-    (kind, what): (NameOf, &'static str),
+    (kind, label): (NameOf, &'static str),
     (scope, name): (&str, &str),
     id: &str,
 ) -> Result<(), Error> {
     let key = kind.key(scope, name);
     if reader.entry(&key).is_some() {
-        return Err(Error::duplicate(what, name));
+        return Err(Error::duplicate(label, name));
     }
     txn.create(key, NameClaim { name: name.to_owned(), id: id.to_owned() }.encode());
     Ok(())
 }
 
-/// Gives up one name for another.
+/// Releases the old name and claims the new one.
 fn rename(
     reader: &Reader<'_>,
     txn: &mut Txn,
@@ -62,21 +62,21 @@ fn rename(
     Ok(())
 }
 
-/// The record, which must not be going away, since something will hang on it.
-fn lively<R: Doomed>(reader: &Reader<'_>, id: &impl std::fmt::Display) -> Result<(R, Revision), Error> {
+/// Returns the record unless it is being deleted, since another record will depend on it.
+fn require_live<R: CascadeDelete>(reader: &Reader<'_>, id: &impl std::fmt::Display) -> Result<(R, Revision), Error> {
     let found = reader.get::<R>(id)?.filter(|(record, _)| !record.deleting());
     found.ok_or_else(|| Error::not_found(R::KIND, id))
 }
 
-/// Requires in `txn` that the record is still as it was, so that it cannot start to go away unnoticed.
-fn hang_on<R: Doomed>(reader: &Reader<'_>, txn: &mut Txn, id: &impl std::fmt::Display) -> Result<R, Error> {
-    let (record, revision) = lively::<R>(reader, id)?;
+/// Requires in `txn` that the record is unchanged, so that a concurrent deletion causes a conflict.
+fn depend_on<R: CascadeDelete>(reader: &Reader<'_>, txn: &mut Txn, id: &impl std::fmt::Display) -> Result<R, Error> {
+    let (record, revision) = require_live::<R>(reader, id)?;
     txn.unchanged(record.key(), revision);
     Ok(record)
 }
 
-/// Notes in `txn` that it makes something that keeps a service, a region or a project from being removed. A removal that was
-/// decided before, and did not see it, is decided again.
+/// Notes in `txn` that it creates a reference that blocks deletion of a service, region or project. A concurrent
+/// deletion that missed the reference conflicts and is retried.
 pub(crate) fn link(txn: &mut Txn) {
     let key = Epoch::key_of_links();
     if txn.ops.iter().all(|op| *op.key() != key) {
@@ -84,7 +84,7 @@ pub(crate) fn link(txn: &mut Txn) {
     }
 }
 
-/// Requires in `txn`, which removes something, that nothing has begun to keep it since this state.
+/// Requires in the deleting `txn` that no blocking reference was created since this state.
 pub(crate) fn require_no_link(reader: &Reader<'_>, txn: &mut Txn) {
     let key = Epoch::key_of_links();
     match reader.entry(&key) {

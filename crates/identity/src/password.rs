@@ -1,8 +1,8 @@
-//! Passwords: argon2id on threads of its own, behind a bounded queue.
+//! Password hashing: argon2id on dedicated threads, behind a bounded queue.
 //!
-//! A hash costs 19 MiB and tens of milliseconds by intention. It never runs where requests are served: a few threads do
-//! it one after the other, each in memory that it keeps, and who comes when the queue is full is told so at once.
-//! A login of a user who does not exist costs the same as a wrong password.
+//! A hash deliberately costs 19 MiB and tens of milliseconds, so it never runs on request threads. A few workers hash
+//! sequentially, each reusing its memory, and a full queue rejects new jobs immediately. A login of an unknown user
+//! costs the same as a wrong password.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use world::World;
 
-/// Hashes that may wait. At 30 ms each and two threads, the last one waits a second.
+/// Maximum queued hashes. At 30 ms each on two threads, the last one waits a second.
 pub const QUEUE_JOBS_MAX: usize = 64;
 /// The longest password.
 pub const PASSWORD_BYTES_MAX: usize = 4096;
@@ -22,10 +22,10 @@ pub const MEMORY_KIB: u32 = 19 * 1024;
 /// Passes over that memory.
 pub const PASSES: u32 = 2;
 const OUTPUT_BYTES: usize = 32;
-/// For users who do not exist.
-const NOBODYS_SALT: [u8; 16] = *b"mainstay-nobody!";
+/// The salt for unknown users.
+const DUMMY_SALT: [u8; 16] = *b"mainstay-nobody!";
 
-/// The queue is full, or the threads are gone: nothing was checked.
+/// The queue is full, or the threads have exited; nothing was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many passwords are waiting to be checked")]
 pub struct Busy;
@@ -53,19 +53,19 @@ impl Passwords {
         let jobs = Arc::new(Mutex::new(jobs));
         for number in 0..threads.max(1) {
             let jobs = Arc::clone(&jobs);
-            std::thread::Builder::new().name(format!("passwords-{number}")).spawn(move || work(&jobs))?;
+            std::thread::Builder::new().name(format!("passwords-{number}")).spawn(move || run_worker(&jobs))?;
         }
         Ok(Passwords { queue })
     }
 
-    /// The PHC string to keep for `password`.
+    /// Hashes `password` into a PHC string for storage.
     pub async fn hash(&self, world: &World, password: &str) -> Result<String, Busy> {
         let (done, result) = oneshot::channel();
         self.submit(password, Task::Hash { salt: world.random(), done })?;
         result.await.map_err(|_| Busy)
     }
 
-    /// Whether `password` belongs to `hash`. Without a hash the answer is no, and takes as long.
+    /// Whether `password` matches `hash`. Without a hash the result is `false`, after the same delay.
     pub async fn verify(&self, password: &str, hash: Option<String>) -> Result<bool, Busy> {
         let (done, result) = oneshot::channel();
         self.submit(password, Task::Verify { hash, done })?;
@@ -80,13 +80,13 @@ impl Passwords {
     }
 }
 
-fn work(jobs: &Mutex<Receiver<Job>>) {
+fn run_worker(jobs: &Mutex<Receiver<Job>>) {
     let mut memory = Vec::new();
     loop {
         // Only one thread waits at the queue; the others wait at the lock.
         let Ok(job) = jobs.lock().recv() else { return };
         match job.task {
-            // Whoever asked may be gone by now; then the work is not worth its time.
+            // Skip jobs whose requester has gone away.
             Task::Hash { done, .. } if done.is_closed() => {}
             Task::Verify { done, .. } if done.is_closed() => {}
             Task::Hash { salt, done } => {
@@ -139,7 +139,7 @@ fn verify(password: &str, stored: Option<&str>, memory: &mut Vec<Block>) -> bool
             .and_then(|out| Output::new(&out).ok())
             .is_some_and(|out| out == expected),
         None => {
-            let _as_long_as_a_wrong_one = derive(password, &NOBODYS_SALT, params(), memory);
+            let _as_long_as_a_wrong_one = derive(password, &DUMMY_SALT, params(), memory);
             false
         }
     }
@@ -150,18 +150,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_opens_its_own_hash_only() {
+    fn password_matches_only_its_own_hash() {
         let mut memory = Vec::new();
-        let kept = hash("Secret-1", &[7; 16], &mut memory).unwrap();
-        assert!(kept.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{kept}");
-        assert!(verify("Secret-1", Some(&kept), &mut memory));
-        assert!(!verify("Secret-2", Some(&kept), &mut memory));
+        let stored = hash("Secret-1", &[7; 16], &mut memory).unwrap();
+        assert!(stored.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{stored}");
+        assert!(verify("Secret-1", Some(&stored), &mut memory));
+        assert!(!verify("Secret-2", Some(&stored), &mut memory));
         assert!(!verify("Secret-1", None, &mut memory));
         assert!(!verify("Secret-1", Some("$argon2id$nonsense"), &mut memory));
     }
 
     #[test]
-    fn a_full_queue_says_so_at_once() {
+    fn full_queue_rejects_immediately() {
         let (queue, jobs) = sync_channel(1);
         let passwords = Passwords { queue };
         let task = || Task::Verify { hash: None, done: oneshot::channel().0 };

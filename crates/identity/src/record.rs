@@ -1,9 +1,10 @@
-//! What identity keeps: small records, each with a table of its own, and the keys that make names unique.
+//! Identity's stored records, each with its own table, and the keys that make names unique.
 //!
 //! The stored form is protobuf; the only conversions between it and these types are in this module's files.
 
 pub mod access;
 pub mod access_rule;
+pub mod account;
 pub mod catalog;
 pub mod config;
 pub mod consumer;
@@ -14,22 +15,21 @@ pub mod limit;
 mod long;
 pub mod options;
 pub mod pass;
-pub mod people;
 pub mod secret;
 pub mod trust;
 
 pub use access::{Actor, Grant, Implication, Membership, Role, Target};
 pub use access_rule::{AccessRule, AccessRules};
+pub use account::{Domain, Group, Project, User};
 pub use catalog::{Endpoint, Interface, PUBLIC_ENDPOINT, Region, Service};
 pub use config::DomainConfig;
 pub use consumer::Consumer;
 pub use credential::{FailedLogins, UserCredential};
 pub use extra::Extra;
-pub use filter::{Choice, EndpointFilter, EndpointGroup, ProjectEndpoint};
-pub use limit::{Holder, Limit, Limited, RegisteredLimit};
+pub use filter::{EndpointFilter, EndpointGroup, EndpointSelector, ProjectEndpoint};
+pub use limit::{Limit, LimitOwner, LimitScope, RegisteredLimit};
 pub use options::UserOptions;
 pub use pass::OperatorPass;
-pub use people::{Domain, Group, Project, User};
 pub use secret::{ApplicationCredential, RevokedToken, TokenKey, TokenKeySet};
 pub use trust::{Trust, TrustLink};
 
@@ -48,23 +48,23 @@ pub enum NameOf {
     User,
     /// Within a domain.
     Group,
-    /// Within a domain, or among the roles that are everybody's.
+    /// Within a domain, or among the global roles.
     Role,
-    /// For a user.
+    /// Per user.
     ApplicationCredential,
-    /// Within a service and a region: what it limits.
+    /// The resource name, within a service and a region.
     RegisteredLimit,
 }
 
-/// The id of the domain that every cloud begins with.
-pub(crate) const FIRST_DOMAIN: &str = "default";
+/// The id of the default domain.
+pub(crate) const DEFAULT_DOMAIN: &str = "default";
 
-/// Bytes of a name that stands in its key as it is.
+/// Maximum length of a name that appears verbatim in its key.
 const NAME_KEY_BYTES_MAX: usize = 384;
 
-/// How Keystone tells of changes to a `kind`.
-const fn told<R: 'static>(kind: &'static str, data: &'static [Fact<R>]) -> Events<R> {
-    Events { kind, words: ["created", "updated", "deleted"], data }
+/// Keystone-style notifications for changes to a `kind`.
+const fn keystone_events<R: 'static>(kind: &'static str, data: &'static [Fact<R>]) -> Events<R> {
+    Events { kind, suffixes: ["created", "updated", "deleted"], data }
 }
 
 /// The keys that make names unique.
@@ -95,19 +95,19 @@ impl NameOf {
         }
     }
 
-    /// The key that holds whose name `name` is in `scope`.
+    /// The key that maps `name` in `scope` to its owner.
     pub fn key(self, scope: &str, name: &str) -> Key {
         Key::from(format!("{}{scope}/{}", self.table(), long::part(name, NAME_KEY_BYTES_MAX)))
     }
 
-    /// The id of what has the name `name` in `scope`.
+    /// The id of the resource named `name` in `scope`.
     pub fn find(self, reader: &Reader<'_>, scope: &str, name: &str) -> Result<Option<String>, DecodeError> {
         let Some(entry) = reader.entry(&self.key(scope, name)) else { return Ok(None) };
         Ok(Some(NameClaim::decode_entry(entry)?.0.id))
     }
 
-    /// The id of the domain with the name `name`, else of the one that has it in another letter case: clients have learned from
-    /// Keystone, whose database compares so, to write `default`.
+    /// The id of the domain named `name`, falling back to a case-insensitive match: Keystone's database ignores case,
+    /// so clients write `default`.
     pub fn domain(reader: &Reader<'_>, name: &str) -> Result<Option<String>, DecodeError> {
         if let Some(id) = NameOf::Domain.find(reader, "", name)? {
             return Ok(Some(id));
@@ -115,18 +115,19 @@ impl NameOf {
         let lower = name.to_lowercase();
         let alike = reader.by::<Domain>(DOMAINS, &lower);
         let alike = alike.map(|found| Ok(found?.0.id.to_string())).collect::<Result<Vec<_>, DecodeError>>()?;
-        // An earlier release let several be made. Of these only the first domain is meant.
-        let is_meant = |id: &String| alike.len() == 1 || id == FIRST_DOMAIN;
+        // An earlier release allowed names that differ only in case. If several match, only the default domain is
+        // accepted.
+        let is_meant = |id: &String| alike.len() == 1 || id == DEFAULT_DOMAIN;
         Ok(alike.iter().find(|id| is_meant(id)).cloned())
     }
 }
 
-/// The value behind a name's key.
+/// The value stored under a name's key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NameClaim {
-    /// The name, for people who read the store.
+    /// The name, for humans reading the store.
     pub name: String,
-    /// Whose it is.
+    /// The id of the named resource.
     pub id: String,
 }
 
@@ -147,26 +148,25 @@ impl Record for NameClaim {
     }
 }
 
-/// The record that is rewritten whenever a right may have been taken away.
+/// The record that is rewritten whenever a right may have been revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Epoch {
-    /// Why.
+    /// The reason for the last rewrite.
     pub reason: String,
 }
 
 impl Epoch {
-    /// Its one key.
-    pub fn key_of_all() -> Key {
+    /// The key of the rights epoch.
+    pub fn key_of_rights() -> Key {
         Epoch::key_of(&"rights")
     }
 
-    /// The key of another one, which is rewritten whenever something begins to keep a service, a region or a project from being
-    /// removed.
+    /// The key of the epoch that is rewritten whenever a new reference blocks deletion of a service, region or project.
     pub(crate) fn key_of_links() -> Key {
         Epoch::key_of(&"links")
     }
 
-    /// The key of another one, which is rewritten whenever a domain gets a name.
+    /// The key of the epoch that is rewritten whenever a domain is named or renamed.
     pub(crate) fn key_of_domains() -> Key {
         Epoch::key_of(&"domains")
     }
@@ -188,12 +188,12 @@ impl Record for Epoch {
     }
 }
 
-/// An id out of a stored text.
+/// Parses a stored id.
 fn id<T: std::str::FromStr<Err = crate::BadName>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error: crate::BadName| error.to_string())
 }
 
-/// An id that may be missing, which is stored as an empty text.
+/// Parses an optional id; absence is stored as an empty string.
 fn optional<T: std::str::FromStr<Err = crate::BadName>>(text: &str) -> Result<Option<T>, String> {
     if text.is_empty() { Ok(None) } else { id(text).map(Some) }
 }

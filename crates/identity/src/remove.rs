@@ -1,8 +1,8 @@
-//! Removing something together with what hangs on it, in steps that survive a crash.
+//! Cascading deletion of a record and its dependents, in crash-safe steps.
 //!
-//! First the record is marked: from then on it works no more, and nothing new can be hung on it, because whoever hangs
-//! something on it requires the record as it was. Then what hangs on it goes in bounded transactions, the record and its
-//! name last. Whoever finds it half removed just removes it again.
+//! First the record is marked as deleting. It then has no effect, and gains no new dependents, because creating one
+//! requires the record to be unchanged. Then the dependents are deleted in bounded transactions, and the record and its
+//! name last. An interrupted deletion is resumed by deleting again.
 
 use std::collections::BTreeSet;
 
@@ -11,57 +11,57 @@ use store::{Key, Reader, Record, Txn};
 use crate::error::Error;
 use crate::ops::require_no_link;
 use crate::record::{Domain, Group, Project, Role, Trust, User};
-use crate::service::{CHANGE_OPERATIONS_MAX, Decided, Identity, require};
+use crate::service::{CHANGE_OPERATIONS_MAX, Decision, Identity, require};
 
-/// Things of one step: with its precondition, the record and its name they fit a transaction.
+/// Maximum dependents per step, leaving space in the transaction for the precondition, the record and its name.
 pub(crate) const STEP_KEYS_MAX: usize = CHANGE_OPERATIONS_MAX - 8;
 
-/// A record that is removed in steps.
-pub(crate) trait Doomed: Record {
+/// A record that is deleted in steps.
+pub(crate) trait CascadeDelete: Record {
     const KIND: &'static str;
-    /// Whether something can keep it from being removed.
-    const IS_KEPT: bool = false;
+    /// Whether references can block its deletion.
+    const CHECKS_LINKS: bool = false;
     fn deleting(&self) -> bool;
-    fn doom(&mut self);
+    fn mark_deleting(&mut self);
 }
 
 macro_rules! doomed {
     ($type:ty, $kind:literal $(, $member:ident = $value:literal)?) => {
-        impl Doomed for $type {
+        impl CascadeDelete for $type {
             const KIND: &'static str = $kind;
             $(const $member: bool = $value;)?
             fn deleting(&self) -> bool {
                 self.deleting
             }
-            fn doom(&mut self) {
+            fn mark_deleting(&mut self) {
                 self.deleting = true;
             }
         }
     };
 }
 doomed!(Domain, "domain");
-doomed!(Project, "project", IS_KEPT = true);
+doomed!(Project, "project", CHECKS_LINKS = true);
 doomed!(User, "user");
 doomed!(Group, "group");
 doomed!(Role, "role");
 doomed!(Trust, "trust");
 
 impl Identity {
-    /// Removes the record `id`. `check` may refuse before anything happens; `hanging` lists the keys that hang on it;
-    /// `names` those that go with it.
-    pub(crate) async fn remove<R: Doomed>(
+    /// Deletes the record `id`. `check` may reject before any change; `dependents` lists the keys that depend on it;
+    /// `names` lists those deleted together with it.
+    pub(crate) async fn remove<R: CascadeDelete>(
         &self,
         id: &str,
         check: impl Fn(&Reader<'_>, &R) -> Result<(), Error>,
-        hanging: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
+        dependents: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
         names: impl Fn(&R) -> Vec<Key>,
     ) -> Result<(), Error> {
-        self.doom(id, check).await?;
-        self.finish(id, hanging, names).await
+        self.begin_deletion(id, check).await?;
+        self.finish_deletion(id, dependents, names).await
     }
 
-    /// The first step: marks the record.
-    pub(crate) async fn doom<R: Doomed>(
+    /// The first step: marks the record as deleting.
+    pub(crate) async fn begin_deletion<R: CascadeDelete>(
         &self,
         id: &str,
         check: impl Fn(&Reader<'_>, &R) -> Result<(), Error>,
@@ -69,42 +69,42 @@ impl Identity {
         self.change(|reader| {
             let (mut record, revision) = require::<R>(reader, R::KIND, &id)?;
             if record.deleting() {
-                return Decided::nothing(());
+                return Decision::nothing(());
             }
             check(reader, &record)?;
-            record.doom();
+            record.mark_deleting();
             let mut txn = Txn::new();
-            if R::IS_KEPT {
+            if R::CHECKS_LINKS {
                 require_no_link(reader, &mut txn);
             }
             txn.replace(record.key(), revision, record.encode());
-            Decided::rights("something is being removed", txn, ())
+            Decision::rights("something is being removed", txn, ())
         })
         .await
     }
 
-    /// All further steps.
-    pub(crate) async fn finish<R: Doomed>(
+    /// The remaining steps.
+    pub(crate) async fn finish_deletion<R: CascadeDelete>(
         &self,
         id: &str,
-        hanging: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
+        dependents: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
         names: impl Fn(&R) -> Vec<Key>,
     ) -> Result<(), Error> {
-        while !self.change(|reader| remove_step(reader, id, &hanging, &names)).await? {}
+        while !self.change(|reader| remove_step(reader, id, &dependents, &names)).await? {}
         Ok(())
     }
 }
 
-/// One transaction of a removal; whether it was the last one.
-fn remove_step<R: Doomed>(
+/// Runs one transaction of a deletion and returns whether it was the last.
+fn remove_step<R: CascadeDelete>(
     reader: &Reader<'_>,
     id: &str,
-    hanging: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
+    dependents: impl Fn(&Reader<'_>, &R) -> Result<Vec<Key>, Error>,
     names: impl Fn(&R) -> Vec<Key>,
-) -> Result<Decided<bool>, Error> {
-    let Some((record, revision)) = reader.get::<R>(&id)? else { return Decided::nothing(true) };
+) -> Result<Decision<bool>, Error> {
+    let Some((record, revision)) = reader.get::<R>(&id)? else { return Decision::nothing(true) };
     let mut txn = Txn::new();
-    let mut keys: Vec<Key> = hanging(reader, &record)?.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
+    let mut keys: Vec<Key> = dependents(reader, &record)?.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
     let last = keys.len() <= STEP_KEYS_MAX;
     keys.truncate(STEP_KEYS_MAX);
     if last {
@@ -116,5 +116,5 @@ fn remove_step<R: Doomed>(
     for key in keys {
         txn.delete(key);
     }
-    Decided::rights("something is being removed", txn, last)
+    Decision::rights("something is being removed", txn, last)
 }

@@ -1,4 +1,4 @@
-//! What a user may do somewhere: pure reading of grants, groups, implied roles, and roles that projects inherit from above.
+//! A user's effective roles: pure reads of grants, groups, implied roles and inherited roles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub fn groups_of(reader: &Reader<'_>, user: &UserId) -> Result<Vec<GroupId>, Dec
     memberships.map(|found| found.map(|(membership, _)| membership.group)).collect()
 }
 
-/// All grants that `user` has anywhere, itself or through a group.
+/// All grants of `user` on any target, direct or through a group.
 pub fn grants_of(reader: &Reader<'_>, user: &UserId) -> Result<Vec<Grant>, DecodeError> {
     let mut grants = Vec::new();
     for actor in actors_of(reader, user)? {
@@ -32,13 +32,14 @@ pub(crate) fn actors_of(reader: &Reader<'_>, user: &UserId) -> Result<Vec<Actor>
     Ok(std::iter::once(Actor::User(user.clone())).chain(groups).collect())
 }
 
-/// Where a role may have been given that holds at `target`: there, and for a project in all that stands above it.
+/// The grant targets that apply at `target`: itself and, for a project, the inheritable targets of its ancestors and
+/// domain.
 pub fn sources_of(reader: &Reader<'_>, target: &Target) -> Result<Vec<Target>, DecodeError> {
     let mut sources = vec![target.clone()];
     let Target::Project(id) = target else { return Ok(sources) };
     let mut project = reader.get::<Project>(id)?.map(|(project, _)| project);
     sources.extend(project.iter().map(|project| Target::ProjectsOf(project.domain.clone())));
-    // Parents are older than their children, so this ends.
+    // Parents are older than their children, so this terminates.
     while let Some(above) = project.and_then(|project| project.parent) {
         project = reader.get::<Project>(&above)?.map(|(project, _)| project);
         sources.push(Target::ProjectsBelow(above));
@@ -46,9 +47,8 @@ pub fn sources_of(reader: &Reader<'_>, target: &Target) -> Result<Vec<Target>, D
     Ok(sources)
 }
 
-/// All roles that `user` has at `target`, also those that are private to a domain: granted directly, through groups, inherited
-/// from above, and what follows from those.
-pub fn held_at(reader: &Reader<'_>, user: &UserId, target: &Target) -> Result<Roles, DecodeError> {
+/// All roles of `user` at `target`, including domain-specific ones: direct, through groups, inherited, and implied.
+pub fn all_roles_at(reader: &Reader<'_>, user: &UserId, target: &Target) -> Result<Roles, DecodeError> {
     let (actors, sources) = (actors_of(reader, user)?, sources_of(reader, target)?);
     let mut granted = BTreeSet::new();
     for (actor, source) in actors.iter().flat_map(|actor| sources.iter().map(move |source| (actor, source))) {
@@ -58,7 +58,7 @@ pub fn held_at(reader: &Reader<'_>, user: &UserId, target: &Target) -> Result<Ro
     }
     let mut roles = Roles::new();
     for id in closure(reader, granted)? {
-        // A role that is going away gives no rights any more.
+        // A role that is being deleted confers no rights.
         if let Some((role, _)) = reader.get::<Role>(&id)?
             && !role.deleting
         {
@@ -68,14 +68,15 @@ pub fn held_at(reader: &Reader<'_>, user: &UserId, target: &Target) -> Result<Ro
     Ok(roles)
 }
 
-/// The roles of `user` at `target` that give rights. Of one that is private to a domain only what follows from it does.
+/// The roles of `user` at `target` that confer rights. A domain-specific role counts only through the roles that it
+/// implies.
 pub fn roles_at(reader: &Reader<'_>, user: &UserId, target: &Target) -> Result<Roles, DecodeError> {
-    let mut roles = held_at(reader, user, target)?;
+    let mut roles = all_roles_at(reader, user, target)?;
     roles.retain(|_, role| role.domain.is_none());
     Ok(roles)
 }
 
-/// `roles` and all that follows from them.
+/// `roles` and all roles that they imply.
 pub fn closure(reader: &Reader<'_>, roles: BTreeSet<RoleId>) -> Result<BTreeSet<RoleId>, DecodeError> {
     let mut open: Vec<RoleId> = roles.iter().cloned().collect();
     let mut all = roles;

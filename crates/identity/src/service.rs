@@ -1,30 +1,30 @@
-//! The handle on identity that a process has: the view, the store behind it, the password threads, the cache of tokens.
+//! A process's handle on identity: the view, the store behind it, the password threads and the token cache.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Settings, keys};
 use parking_lot::Mutex;
-use store::{Key, KeyRange, Reader, Record, Rider, Rides, Txn, View, Writer};
+use store::{CommitHook, Hookable, Key, KeyRange, Reader, Record, Txn, View, Writer};
 use world::{Mono, World};
 
 use crate::cache::Cache;
 use crate::error::Error;
 use crate::index::{TRUST_ENDS, TRUSTS, TrustTerm};
 use crate::ledger::Ledger;
-use crate::login::lockout::Guesses;
+use crate::login::lockout::PasscodeLimiter;
 use crate::name::UserId;
 use crate::password::Passwords;
 use crate::record::{Epoch, RevokedToken};
 use crate::signing::Signer;
 use crate::vault::Vault;
-use crate::verify::{Verified, long_before};
+use crate::verify::{VerifiedToken, expired_cutoff};
 
-/// The longest that a token can be good, however it is configured: for so long the key that signed it is kept.
+/// The maximum token lifetime under any configuration. Retired signing keys are retained this long.
 pub const TOKEN_SPAN_MAX: Duration = Duration::from_secs(3600 * keys::TOKEN_HOURS_MAX);
-/// Records of ended tokens and trusts that a commit takes away on its way.
+/// Maximum records of expired tokens and trusts that each commit also deletes.
 const SWEPT_PER_COMMIT: usize = 8;
-/// The operations that a change of ours may have, so that the sweep and the epoch still fit.
+/// Maximum operations per change, leaving space for the sweep and the epoch.
 pub(crate) const CHANGE_OPERATIONS_MAX: usize = 80;
 
 /// Identity. Share it in an [`Arc`].
@@ -33,78 +33,78 @@ pub struct Identity {
     pub(crate) world: World,
     pub(crate) view: Arc<View>,
     pub(crate) passwords: Passwords,
-    pub(crate) cache: Arc<Cache<Verified>>,
-    /// When the view was last compared with the store to judge a token.
+    pub(crate) cache: Arc<Cache<VerifiedToken>>,
+    /// When the view was last synchronized with the store to verify a token.
     pub(crate) compared: Arc<Mutex<Option<Mono>>>,
     pub(crate) epoch: Key,
     pub(crate) settings: Arc<Settings>,
-    pub(crate) changes: Changes,
+    pub(crate) changes: Committer,
     pub(crate) signer: Arc<Signer>,
     pub(crate) vault: Vault,
-    pub(crate) guesses: Arc<Guesses>,
-    pub(crate) hanging_on_users: &'static [HangingOnUser],
+    pub(crate) passcode_limiter: Arc<PasscodeLimiter>,
+    pub(crate) user_cleanups: &'static [UserCleanup],
     pub(crate) ledgers: &'static [&'static dyn Ledger],
 }
 
-/// Removes some of what somebody else keeps for a user, in a transaction of at most so many operations; `None`: nothing is
-/// left. Whoever keeps it knows what it is counted by.
-pub type HangingOnUser = fn(&Reader<'_>, &UserId, usize) -> Option<Txn>;
+/// Builds a transaction, of at most the given number of operations, that deletes some of another service's records for
+/// a user; `None`: nothing is left. That service knows which counters to adjust.
+pub type UserCleanup = fn(&Reader<'_>, &UserId, usize) -> Option<Txn>;
 
-/// Decides on the newest state and commits: all that a change needs, without what serves logins.
+/// Decides on the newest state and commits. It has everything that a change needs, without the login state.
 #[derive(Clone)]
-pub(crate) struct Changes {
+pub(crate) struct Committer {
     world: World,
     view: Writer,
     epoch: Key,
-    /// Whether records of tokens that have ended are removed with a change.
+    /// Whether each change also deletes records of expired tokens.
     sweeps: bool,
 }
 
-/// A change that was decided on one state: what to commit, and what to tell the caller once it is.
-pub(crate) struct Decided<T> {
+/// A change decided on one state: the transaction to commit, and the value to return afterwards.
+pub(crate) struct Decision<T> {
     pub(crate) txn: Txn,
     pub(crate) outcome: T,
-    /// A right may be lost, or a name may change: what was concluded before has to be concluded again.
+    /// Set if rights or names may change, which invalidates cached verifications.
     pub(crate) reason: Option<&'static str>,
 }
 
-impl<T> Decided<T> {
-    /// Commits `txn`; nobody's rights or names change.
-    pub(crate) fn plain(txn: Txn, outcome: T) -> Result<Decided<T>, Error> {
-        Ok(Decided { txn, outcome, reason: None })
+impl<T> Decision<T> {
+    /// Commits `txn`, which changes no rights or names.
+    pub(crate) fn plain(txn: Txn, outcome: T) -> Result<Decision<T>, Error> {
+        Ok(Decision { txn, outcome, reason: None })
     }
 
     /// Commits `txn`, which changes rights or names.
-    pub(crate) fn rights(reason: &'static str, txn: Txn, outcome: T) -> Result<Decided<T>, Error> {
-        Ok(Decided { txn, outcome, reason: Some(reason) })
+    pub(crate) fn rights(reason: &'static str, txn: Txn, outcome: T) -> Result<Decision<T>, Error> {
+        Ok(Decision { txn, outcome, reason: Some(reason) })
     }
 
     /// Nothing is to be done.
-    pub(crate) fn nothing(outcome: T) -> Result<Decided<T>, Error> {
-        Ok(Decided { txn: Txn::new(), outcome, reason: None })
+    pub(crate) fn nothing(outcome: T) -> Result<Decision<T>, Error> {
+        Ok(Decision { txn: Txn::new(), outcome, reason: None })
     }
 }
 
 impl Identity {
-    /// Identity over `view`, which must have been opened with [`crate::indexes`] among its own. Its keys are gone with it.
+    /// Creates identity over `view`, whose indexes must include [`crate::indexes`]. Its keys are in memory only.
     pub fn new(world: &World, view: Arc<View>, passwords: Passwords) -> Arc<Identity> {
         let (signer, vault) = (Signer::in_memory(world), Vault::in_memory(world));
         Identity::with(world, view, passwords, (signer, vault), &[], &Settings::defaults())
     }
 
-    /// The same with the keys of a signer and a vault, where others keep things for users, which go with the user, and with
-    /// what is configured for tokens and passwords.
+    /// Like [`Identity::new`], with a given signer and vault, cleanup hooks for deleted users, and token and password
+    /// settings.
     pub fn with(
         world: &World,
         view: Arc<View>,
         passwords: Passwords,
         (signer, vault): (Signer, Vault),
-        hanging_on_users: &'static [HangingOnUser],
+        user_cleanups: &'static [UserCleanup],
         settings: &Arc<Settings>,
     ) -> Arc<Identity> {
-        let (changes, epoch) = (Changes::new(world, &view), Epoch::key_of_all());
+        let (changes, epoch) = (Committer::new(world, &view), Epoch::key_of_rights());
         let (world, cache, settings) = (world.clone(), Arc::new(Cache::new()), Arc::clone(settings));
-        let (signer, compared, guesses, ledgers) = (Arc::new(signer), Arc::default(), Arc::default(), &[]);
+        let (signer, compared, passcode_limiter, ledgers) = (Arc::new(signer), Arc::default(), Arc::default(), &[]);
         Arc::new(Identity {
             world,
             view,
@@ -116,19 +116,19 @@ impl Identity {
             changes,
             signer,
             vault,
-            guesses,
-            hanging_on_users,
+            passcode_limiter,
+            user_cleanups,
             ledgers,
         })
     }
 
-    /// The same where others count what projects have, and keep the limits of that.
+    /// Returns a copy that uses these quota ledgers.
     #[must_use]
     pub fn with_ledgers(&self, ledgers: &'static [&'static dyn Ledger]) -> Arc<Identity> {
         Arc::new(Identity { ledgers, ..self.clone() })
     }
 
-    /// How long a token is good that is issued now, unless it is got with one that ends sooner.
+    /// The lifetime of a new token, unless it is derived from one that expires sooner.
     pub(crate) fn token_span(&self) -> Duration {
         self.settings.get(&keys::TOKEN_SPAN)
     }
@@ -138,64 +138,65 @@ impl Identity {
         &self.world
     }
 
-    /// Asks the newest state.
-    pub async fn ask<T>(&self, question: impl Fn(&Reader<'_>) -> Result<T, Error>) -> Result<T, Error> {
-        self.view.read(question).await?
+    /// Runs a query on the newest state.
+    pub async fn query<T>(&self, query: impl Fn(&Reader<'_>) -> Result<T, Error>) -> Result<T, Error> {
+        self.view.read(query).await?
     }
 
     /// The record with this id.
     pub async fn get<R: Record>(&self, kind: &'static str, id: &str) -> Result<R, Error> {
-        self.ask(|reader| Ok(require::<R>(reader, kind, &id)?.0)).await
+        self.query(|reader| Ok(require::<R>(reader, kind, &id)?.0)).await
     }
 
     /// All records of a kind, in the order of their ids.
     pub async fn all<R: Record>(&self) -> Result<Vec<R>, Error> {
-        self.ask(|reader| Ok(reader.all::<R>().map(|found| Ok(found?.0)).collect::<Result<_, store::DecodeError>>()?))
-            .await
+        self.query(|reader| {
+            Ok(reader.all::<R>().map(|found| Ok(found?.0)).collect::<Result<_, store::DecodeError>>()?)
+        })
+        .await
     }
 
-    /// As [`Changes::change`].
+    /// As [`Committer::change`].
     pub(crate) async fn change<T>(
         &self,
-        decide: impl Fn(&Reader<'_>) -> Result<Decided<T>, Error>,
+        decide: impl Fn(&Reader<'_>) -> Result<Decision<T>, Error>,
     ) -> Result<T, Error> {
         self.changes.change(decide).await
     }
 }
 
-impl Rides for Identity {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> Identity {
-        let changes = Changes { view: self.changes.view.riding(rider), ..self.changes.clone() };
+impl Hookable for Identity {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Identity {
+        let changes = Committer { view: self.changes.view.with_commit_hook(commit_hook), ..self.changes.clone() };
         Identity { changes, ..self.clone() }
     }
 }
 
-impl Changes {
-    pub(crate) fn new(world: &World, view: &Arc<View>) -> Changes {
-        Changes { world: world.clone(), view: Writer::new(view), epoch: Epoch::key_of_all(), sweeps: true }
+impl Committer {
+    pub(crate) fn new(world: &World, view: &Arc<View>) -> Committer {
+        Committer { world: world.clone(), view: Writer::new(view), epoch: Epoch::key_of_rights(), sweeps: true }
     }
 
-    /// For processes that may not be API processes: where the store tells them apart, only those write what tokens were
-    /// revoked.
-    pub(crate) fn elsewhere(world: &World, view: &Arc<View>) -> Changes {
-        Changes { sweeps: false, ..Changes::new(world, view) }
+    /// For processes that may not be API processes. It does not sweep, because a store with per-role permissions lets
+    /// only API processes write revoked tokens.
+    pub(crate) fn without_sweep(world: &World, view: &Arc<View>) -> Committer {
+        Committer { sweeps: false, ..Committer::new(world, view) }
     }
 
-    /// Decides on the newest state and commits; decides again if something else was faster. When this returns, this
-    /// process's view shows the change.
+    /// Decides on the newest state and commits, retrying on conflict. On return, this process's view shows the change.
     pub(crate) async fn change<T>(
         &self,
-        decide: impl Fn(&Reader<'_>) -> Result<Decided<T>, Error>,
+        decide: impl Fn(&Reader<'_>) -> Result<Decision<T>, Error>,
     ) -> Result<T, Error> {
-        let ended = if self.sweeps { self.ended() } else { Vec::new() };
+        let expired = if self.sweeps { self.expired_keys() } else { Vec::new() };
         let decided = self.view.decide(|reader, txn| {
-            let Decided { txn: planned, outcome, reason } = decide(reader)?;
+            let Decision { txn: planned, outcome, reason } = decide(reader)?;
             *txn = planned;
             if !txn.ops.is_empty() {
                 if let Some(reason) = reason {
                     txn.put(self.epoch.clone(), Epoch { reason: reason.to_owned() }.encode());
                 }
-                for key in &ended {
+                for key in &expired {
                     if txn.ops.iter().all(|op| op.key() != key) {
                         txn.delete(key.clone());
                     }
@@ -205,16 +206,16 @@ impl Changes {
         });
         let decided = decided.await?;
         if let Some(revision) = decided.revision {
-            // If the view is late, the change is made all the same.
+            // The change is committed even if the view lags.
             let _late = self.view.reach(revision).await;
         }
         Ok(decided.value)
     }
 
-    /// Some records of tokens and trusts that have ended by themselves, and about which no service may ask any more: they are
-    /// removed with the next change.
-    fn ended(&self) -> Vec<Key> {
-        let then = long_before(self.world.wall());
+    /// Some records of tokens and trusts that expired so long ago that no service may validate them any more. They are
+    /// deleted with the next change.
+    fn expired_keys(&self) -> Vec<Key> {
+        let then = expired_cutoff(self.world.wall());
         let end = RevokedToken::key_of(&format_args!("{:010}", then.as_secs()));
         let tokens = KeyRange { start: RevokedToken::all().start, end: Some(end) };
         self.view.peek(|reader| {
@@ -225,7 +226,7 @@ impl Changes {
     }
 }
 
-/// The record with this id, or the error that it is not there.
+/// The record with this id, or a not-found error.
 pub(crate) fn require<R: Record>(
     reader: &Reader<'_>,
     kind: &'static str,

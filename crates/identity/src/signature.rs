@@ -1,9 +1,9 @@
-//! Signed requests to APIs of EC2 and S3: whether a secret has signed them. Pure.
+//! Verification of EC2 and S3 request signatures. Pure.
 //!
-//! A service that speaks one of these protocols passes on what its client has sent. EC2's requests are put together again from
-//! their parts, in signature version 0, 1, 2 or 4; for S3 the service sends the text that was signed.
+//! A service that implements one of these protocols forwards its client's request. EC2 requests are canonicalized from
+//! their parts, for signature version 0, 1, 2 or 4; for S3 the service sends the string to sign.
 //!
-//! Signatures are compared by the HMAC that they are, in constant time.
+//! Signatures are verified as HMACs, in constant time.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY as SHA1, HMAC_SHA256 as SHA256};
 
-/// What version 4 calls itself.
+/// The algorithm name of signature version 4.
 const V4: &str = "AWS4-HMAC-SHA256";
-/// What ends the scope of a signature of version 4.
+/// The terminator of a version 4 credential scope.
 const V4_END: &str = "aws4_request";
-/// Services whose signed texts are taken for S3.
+/// Services whose signatures are accepted as S3 signatures.
 const S3_SERVICES: [&str; 3] = ["s3", "iam", "sts"];
 /// With and without padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -24,7 +24,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// A request to an API of EC2, in parts.
+/// The parts of an EC2 API request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SignedRequest {
     /// The signature.
@@ -35,7 +35,7 @@ pub struct SignedRequest {
     pub host: String,
     /// The path.
     pub path: String,
-    /// The parameters, but for the signature.
+    /// The parameters, except the signature.
     pub params: BTreeMap<String, String>,
     /// The headers, with their names in lower case.
     pub headers: BTreeMap<String, String>,
@@ -43,7 +43,7 @@ pub struct SignedRequest {
     pub body_hash: String,
 }
 
-/// A text that was signed for S3.
+/// An S3 string to sign, with its signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedText {
     /// The signature.
@@ -53,7 +53,7 @@ pub struct SignedText {
 }
 
 impl SignedRequest {
-    /// Whether `secret` has signed it. The error says why nobody can have.
+    /// Whether it was signed with `secret`. An error means that the request is malformed.
     pub fn is_signed_with(&self, secret: &str) -> Result<bool, &'static str> {
         match self.params.get("SignatureVersion").map(String::as_str) {
             Some("0") => {
@@ -80,19 +80,19 @@ impl SignedRequest {
         }
     }
 
-    /// When it was signed, as the client says it in what is signed; `None`: it does not.
+    /// The signing time in the signed data, if any.
     pub fn time(&self) -> Option<&str> {
         if self.is_4() { self.date() } else { self.params.get("Timestamp").map(String::as_str) }
     }
 
-    /// What version 2 signs for `host`.
+    /// The version 2 string to sign for `host`.
     fn text_2(&self, host: &str) -> String {
         let mut params = self.params.clone();
         params.insert("SignatureMethod".to_owned(), "HmacSHA256".to_owned());
         format!("{}\n{host}\n{}\n{}", self.verb, self.path, query(&params))
     }
 
-    /// The header of version 4, if it has one.
+    /// The version 4 `Authorization` header, if any.
     fn authorization(&self) -> Option<&str> {
         self.headers.get("authorization").map(String::as_str).filter(|text| text.starts_with(V4))
     }
@@ -118,13 +118,14 @@ impl SignedRequest {
     }
 
     fn is_signed_4(&self, secret: &str) -> Result<bool, &'static str> {
-        let (credential, signed) = self.part("Credential").zip(self.part("SignedHeaders")).ok_or("it lacks a part")?;
+        let (credential, signed) =
+            self.part("Credential").zip(self.part("SignedHeaders")).ok_or("it lacks Credential or SignedHeaders")?;
         let (_, scope) = credential.split_once('/').ok_or("its credential has no scope")?;
         let [day, region, service, V4_END] = scope.split('/').collect::<Vec<_>>()[..] else {
             return Err("the scope of its credential is wrong");
         };
         let date = self.date().filter(|date| date.starts_with(day)).ok_or("its date is not that of its credential")?;
-        // What is posted stands in the body, whose hash is signed.
+        // POST parameters are in the body, whose hash is signed.
         let query = match self.verb.to_uppercase().as_str() {
             "POST" => String::new(),
             _ => query(&self.params),
@@ -140,19 +141,19 @@ impl SignedRequest {
 }
 
 impl SignedText {
-    /// The text in base64, in either alphabet.
+    /// Decodes base64, in the standard or URL-safe alphabet.
     pub fn decode(text: &str) -> Option<Vec<u8>> {
         BASE64.decode(text.trim().replace('-', "+").replace('_', "/")).ok()
     }
 
-    /// Whether `secret` has signed it. The error says why nobody can have.
+    /// Whether it was signed with `secret`. An error means that the input is malformed.
     pub fn is_signed_with(&self, secret: &str) -> Result<bool, &'static str> {
         if !self.text.starts_with(b"AWS4") {
             return Ok(is_base64_of(SHA1, secret, &self.text, &self.signature));
         }
-        let text = std::str::from_utf8(&self.text).map_err(|_| "what was signed is no text")?;
+        let text = std::str::from_utf8(&self.text).map_err(|_| "the string to sign is not UTF-8")?;
         let [V4, _, scope, _] = text.split('\n').collect::<Vec<_>>()[..] else {
-            return Err("what was signed is none of version 4");
+            return Err("the string to sign is not in version 4 format");
         };
         let [day, region, service, V4_END] = scope.split('/').collect::<Vec<_>>()[..] else {
             return Err("the scope of the signature is wrong");
@@ -164,7 +165,7 @@ impl SignedText {
     }
 }
 
-/// The key of version 4 for a day, a region and a service.
+/// The version 4 signing key for a day, a region and a service.
 fn key_4(secret: &str, scope: [&str; 3]) -> hmac::Key {
     let first = hmac::Key::new(SHA256, format!("AWS4{secret}").as_bytes());
     let parts = scope.into_iter().chain([V4_END]);
@@ -180,7 +181,7 @@ fn is_hex_of(key: &hmac::Key, message: &[u8], signature: &str) -> bool {
     hex::decode(signature.trim()).is_ok_and(|tag| hmac::verify(key, message, &tag).is_ok())
 }
 
-/// The parameters in order and escaped. A signature among them cannot have signed itself.
+/// The sorted, escaped parameters, excluding the signature itself.
 fn query(params: &BTreeMap<String, String>) -> String {
     let signed = params.iter().filter(|(name, _)| *name != "X-Amz-Signature");
     signed.map(|(name, value)| format!("{}={}", escaped(name), escaped(value))).collect::<Vec<_>>().join("&")
@@ -202,7 +203,7 @@ mod tests {
     use super::*;
 
     const SECRET: &str = "89cdf9e94e2643cab35b8b8ac5a51f83";
-    /// AWS's documentation of IAM signs with one of these, that of S3 with the other.
+    /// Example secrets from the AWS documentation of IAM and of S3.
     const AWS_SECRET: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
     const S3_SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 
@@ -279,7 +280,7 @@ mod tests {
         assert_eq!(changed(|it| it.path.push('x')), Ok(false));
         assert!(changed(|it| drop(it.headers.insert("x-amz-date".into(), "20120909T233600Z".into()))).is_err());
         assert!(changed(|it| drop(it.headers.insert("authorization".into(), V4.into()))).is_err());
-        // A later moment that is not signed does not make an old request young.
+        // A later, unsigned timestamp does not refresh an old request.
         let mut late = request_4();
         late.params.insert("Timestamp".into(), "2030-01-01T00:00:00Z".into());
         assert_eq!(late.time(), Some("20110909T233600Z"));
@@ -309,7 +310,7 @@ mod tests {
 
     #[test]
     fn texts_signed_for_s3_are_checked() {
-        // Both are examples of S3's documentation.
+        // Both examples are from the S3 documentation.
         let old = SignedText {
             signature: "bWq2s1WEIj+Ydj0vQ697zp+IXMU=".into(),
             text: b"GET\n\n\nTue, 27 Mar 2007 19:36:42 +0000\n/johnsmith/photos/puppy.jpg".to_vec(),

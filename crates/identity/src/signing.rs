@@ -1,15 +1,15 @@
-//! The key that this process signs tokens with: its own, kept where it is, and replaced when a rotation asks for it.
+//! This process's token signing key: stored locally, and replaced after a rotation.
 //!
-//! Think of a seed that is sealed on the disk of its process and is nowhere else, and of its public half in the store
-//! ([`crate::keys`]). A login signs only if the state that it reads shows the key as published and not retired; otherwise the
-//! process sees to another one first.
+//! The seed is stored only on the process's disk, encrypted; the public key is in the store ([`crate::keys`]). A login
+//! signs only if the state that it reads shows the key as published and not retired; otherwise the process first
+//! creates a new one.
 //!
-//! A new key is kept first, then published, then used. A process that dies before it is published leaves a seed that nobody
-//! knows. That one is replaced and never published later: the state cannot tell it from a key whose tokens were made void. One
-//! that dies after it finds its key again. Two processes that share what keeps their key, which none should, each sign with what
-//! they published; the next start finds the key that was kept last.
+//! A new key is saved first, then published, then used. A crash before publication leaves an unpublished seed. That
+//! seed is replaced and never published later, because the state cannot distinguish it from a key whose tokens were
+//! voided. After a crash following publication the key is loaded again. If two processes wrongly share a key store,
+//! each signs with the key that it published, and the next start loads the last one saved.
 //!
-//! Deliberately absent: how a key is kept. [`Keeper`] does that.
+//! Key persistence is left to [`KeyStore`].
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::service::Identity;
 /// A key that signs tokens.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SigningKey {
-    /// Part of each token that it signs.
+    /// The key id, included in each token that it signs.
     pub id: [u8; 4],
     /// The seed of the Ed25519 key pair. Secret.
     pub seed: [u8; 32],
@@ -37,14 +37,14 @@ impl std::fmt::Debug for SigningKey {
 }
 
 impl SigningKey {
-    /// The key of `seed`; its id follows from it.
+    /// The key for `seed`, with an id derived from it.
     pub fn new(seed: [u8; 32]) -> SigningKey {
         let key = SigningKey { id: [0; 4], seed };
         let hash = ring::digest::digest(&ring::digest::SHA256, &key.public());
         SigningKey { id: hash.as_ref()[..4].try_into().expect("SHA-256 has 32 bytes"), seed }
     }
 
-    /// The public half.
+    /// The public key.
     pub fn public(&self) -> [u8; 32] {
         self.pair().public_key().as_ref().try_into().expect("a public key of Ed25519 has 32 bytes")
     }
@@ -58,79 +58,80 @@ impl SigningKey {
     }
 }
 
-/// Keeps the key of one process beyond its life.
-pub trait Keeper: Send + Sync {
-    /// What was kept last; `None`: nothing yet. The error is for people.
-    fn kept(&self) -> Result<Option<SigningKey>, String>;
+/// Persists one process's signing key across restarts.
+pub trait KeyStore: Send + Sync {
+    /// Loads the last saved key, if any. The error is a human-readable message.
+    fn load(&self) -> Result<Option<SigningKey>, String>;
 
-    /// Keeps `key` in place of what was kept before. When this returns it is kept whatever happens; until then either is.
-    fn keep(&self, key: &SigningKey) -> Result<(), String>;
+    /// Atomically replaces the saved key. It is durable on return; before that, either the old or the new key is
+    /// stored.
+    fn save(&self, key: &SigningKey) -> Result<(), String>;
 }
 
-/// Keeps a key for as long as the process runs.
+/// Stores a key for the lifetime of the process.
 #[derive(Default)]
-pub struct InMemory(Mutex<Option<SigningKey>>);
+pub struct MemoryKeyStore(Mutex<Option<SigningKey>>);
 
-impl Keeper for InMemory {
-    fn kept(&self) -> Result<Option<SigningKey>, String> {
+impl KeyStore for MemoryKeyStore {
+    fn load(&self) -> Result<Option<SigningKey>, String> {
         Ok(self.0.lock().clone())
     }
 
-    fn keep(&self, key: &SigningKey) -> Result<(), String> {
+    fn save(&self, key: &SigningKey) -> Result<(), String> {
         *self.0.lock() = Some(key.clone());
         Ok(())
     }
 }
 
-/// Who signs here, and with what.
+/// This process's signing identity and key.
 pub struct Signer {
     /// The process, as role/name.
     owner: String,
-    keeper: Arc<dyn Keeper>,
+    key_store: Arc<dyn KeyStore>,
     current: Mutex<Option<SigningKey>>,
-    /// Of many logins that need a new key one makes it.
-    making: tokio::sync::Mutex<()>,
+    /// Ensures that only one of many concurrent logins creates a new key.
+    creating: tokio::sync::Mutex<()>,
 }
 
 impl Signer {
-    /// The process `owner`, as role/name, which must be one of its kind, with the key that `keeper` has.
-    pub fn new(owner: String, keeper: Arc<dyn Keeper>) -> Signer {
-        Signer { owner, keeper, current: Mutex::new(None), making: tokio::sync::Mutex::new(()) }
+    /// A signer for the process `owner`, a unique role/name, with the key in `key_store`.
+    pub fn new(owner: String, key_store: Arc<dyn KeyStore>) -> Signer {
+        Signer { owner, key_store, current: Mutex::new(None), creating: tokio::sync::Mutex::new(()) }
     }
 
-    /// One that keeps nothing, for tests and simulations.
+    /// A signer without persistence, for tests and simulations.
     pub fn in_memory(world: &World) -> Signer {
-        Signer::new(format!("memory/{}", hex::encode(world.random::<8>())), Arc::new(InMemory::default()))
+        Signer::new(format!("memory/{}", hex::encode(world.random::<8>())), Arc::new(MemoryKeyStore::default()))
     }
 
-    /// The key that was good the last time that somebody looked.
+    /// The key that was valid when last checked.
     pub(crate) fn current(&self) -> Option<SigningKey> {
         self.current.lock().clone()
     }
 }
 
 impl Identity {
-    /// Sees to it that this process has a key that may sign: the one that it has, the one that it has kept, or a new one.
+    /// Ensures that this process has a valid signing key: the current one, the saved one, or a new one.
     ///
     /// # Errors
     ///
-    /// If the key cannot be kept or published. Asking again is harmless.
+    /// If the key cannot be saved or published. Retrying is safe.
     pub(crate) async fn prepare_to_sign(&self) -> Result<(), Error> {
         let signer = &self.signer;
-        let _one_at_a_time = signer.making.lock().await;
-        if let Some(held) = signer.current()
-            && self.ask(|reader| Ok(keys::signs(reader, &held)?)).await?
+        let _one_at_a_time = signer.creating.lock().await;
+        if let Some(current) = signer.current()
+            && self.query(|reader| Ok(keys::signs(reader, &current)?)).await?
         {
             return Ok(());
         }
-        if let Some(kept) = signer.keeper.kept().map_err(Error::Unsigned)?
-            && self.ask(|reader| Ok(keys::signs(reader, &kept)?)).await?
+        if let Some(saved) = signer.key_store.load().map_err(Error::Signing)?
+            && self.query(|reader| Ok(keys::signs(reader, &saved)?)).await?
         {
-            *signer.current.lock() = Some(kept);
+            *signer.current.lock() = Some(saved);
             return Ok(());
         }
         let fresh = SigningKey::new(self.world.random());
-        signer.keeper.keep(&fresh).map_err(Error::Unsigned)?;
+        signer.key_store.save(&fresh).map_err(Error::Signing)?;
         keys::publish(&self.changes, &self.world, &fresh, &signer.owner).await?;
         *signer.current.lock() = Some(fresh);
         Ok(())

@@ -1,30 +1,30 @@
-//! Identity as a whole over a store in memory: logins, rights that come and go, removals, and bootstrap.
+//! End-to-end identity tests over a memory store: logins, changing rights, deletion and bootstrap.
 
 mod access_rules;
 mod assignments;
-mod beyond;
+mod child_credentials;
 mod credentials;
+mod domain_managers;
 mod exchange;
 mod inheritance;
 mod keys;
-mod late;
+mod lagging_watch;
 mod links;
 mod logins;
-mod makers;
 mod trusts;
 
 use std::sync::Arc;
 
-use config::{Document, Held, Scope, Settings, Slot};
+use config::{Document, Scope, Settings, Slot, StoredValue};
 use store::{Record, View};
 use world::World;
 
-use crate::login::{DomainRef, LoginError, Proof, Ref, Wish};
+use crate::login::{DomainRef, LoginError, Proof, Ref, ScopeRequest};
 use crate::ops::credentials::NewCredential;
-use crate::ops::own_limits::Whose;
+use crate::ops::project_limits::LimitFilter;
 use crate::ops::users::{NewUser, UserPatch};
 use crate::record::{
-    Actor, Domain, Extra, Grant, Group, Holder, Limit, Limited, Membership, Project, Role, Target, User,
+    Actor, Domain, Extra, Grant, Group, Limit, LimitOwner, LimitScope, Membership, Project, Role, Target, User,
 };
 use crate::{AuthError, BootstrapParams, Error, GroupId, Identity, Passwords, ProjectId, Signer, Vault};
 
@@ -55,7 +55,7 @@ async fn configured(world: &World, values: &[(&str, &str)]) -> Cloud {
     let settings = Settings::defaults();
     let value = |(key, text): &(&str, &str)| {
         let slot = Slot { key: (*key).to_owned(), scope: Scope::Cell };
-        (slot, Held { schema: 1, text: (*text).to_owned() })
+        (slot, StoredValue { schema: 1, text: (*text).to_owned() })
     };
     settings.take(Document { revision: 1, values: values.iter().map(value).collect(), ..Document::default() });
     let keys = (Signer::in_memory(world), Vault::in_memory(world));
@@ -110,14 +110,14 @@ impl Cloud {
         group
     }
 
-    /// Gives a role, and tells what was given.
-    async fn give(&self, actor: Actor, role: &str, target: Target) -> Grant {
+    /// Assigns a role and returns the grant.
+    async fn assign(&self, actor: Actor, role: &str, target: Target) -> Grant {
         let grant = Grant { actor, target, role: self.role(role).await.id };
         self.identity.grant(&grant).await.unwrap();
         grant
     }
 
-    /// Writes records past all rules, as many as there are.
+    /// Writes any number of records, bypassing validation.
     async fn write(&self, records: impl IntoIterator<Item = (store::Key, bytes::Bytes)>) {
         let mut txn = store::Txn::new();
         let (mut records, mut revision) = (records.into_iter().peekable(), store::Revision::ZERO);
@@ -149,29 +149,29 @@ impl Cloud {
             role: self.role(role).await.id,
         };
         self.identity.grant(&grant).await.unwrap();
-        let token = self.login("anna", "Secret-1", Wish::Project(named("blue"))).await.unwrap();
+        let token = self.login("anna", "Secret-1", ScopeRequest::Project(named("blue"))).await.unwrap();
         (user, project, grant, token)
     }
 
-    async fn login(&self, user: &str, password: &str, wish: Wish) -> Result<String, LoginError> {
+    async fn login(&self, user: &str, password: &str, requested: ScopeRequest) -> Result<String, LoginError> {
         let proof = Proof::Password(named(user), password.to_owned());
-        self.identity.login(&[proof], &wish).await.map(|(token, _)| token)
+        self.identity.login(&[proof], &requested).await.map(|(token, _)| token)
     }
 
     async fn roles(&self, token: &str) -> Result<String, AuthError> {
         self.identity.authenticate(token).await.map(|caller| caller.roles.join(" "))
     }
 
-    async fn refused(&self, token: &str, why: &str) {
+    async fn assert_rejected(&self, token: &str, why: &str) {
         let outcome = self.identity.authenticate(token).await;
         assert!(matches!(outcome, Err(AuthError::Invalid(_))), "{why}: {outcome:?}");
     }
 }
 
 #[tokio::test]
-async fn bootstrap_makes_a_cloud_once_wherever_it_is_reached() {
+async fn bootstrap_is_idempotent_and_address_independent() {
     let cloud = cloud().await;
-    let token = cloud.login("admin", "Secret-0", Wish::Default).await.unwrap();
+    let token = cloud.login("admin", "Secret-0", ScopeRequest::Default).await.unwrap();
     assert_eq!(cloud.roles(&token).await.unwrap(), "admin manager member reader");
     let before = cloud.identity.view.revision();
     cloud.identity.bootstrap(&params()).await.unwrap();
@@ -190,60 +190,60 @@ async fn a_login_needs_the_password_and_a_role() {
     cloud.user("anna").await;
     cloud.project("blue").await;
     let refused = |outcome: Result<String, LoginError>| assert!(matches!(outcome, Err(LoginError::Refused(_))));
-    refused(cloud.login("anna", "wrong", Wish::Unscoped).await);
-    refused(cloud.login("nobody", "Secret-1", Wish::Unscoped).await);
-    refused(cloud.login("anna", "Secret-1", Wish::Project(named("blue"))).await);
-    refused(cloud.login("anna", "Secret-1", Wish::Project(named("green"))).await);
-    let token = cloud.login("anna", "Secret-1", Wish::Default).await.unwrap();
+    refused(cloud.login("anna", "wrong", ScopeRequest::Unscoped).await);
+    refused(cloud.login("nobody", "Secret-1", ScopeRequest::Unscoped).await);
+    refused(cloud.login("anna", "Secret-1", ScopeRequest::Project(named("blue"))).await);
+    refused(cloud.login("anna", "Secret-1", ScopeRequest::Project(named("green"))).await);
+    let token = cloud.login("anna", "Secret-1", ScopeRequest::Default).await.unwrap();
     assert_eq!(cloud.roles(&token).await.unwrap(), "");
 }
 
 #[tokio::test]
-async fn what_a_user_loses_its_tokens_lose() {
+async fn tokens_lose_the_rights_that_their_user_loses() {
     let cloud = cloud().await;
     let (user, project, grant, token) = cloud.member("member").await;
     assert_eq!(cloud.roles(&token).await.unwrap(), "member reader");
-    cloud.identity.withdraw(&grant).await.unwrap();
-    cloud.refused(&token, "the role was taken away").await;
+    cloud.identity.revoke_grant(&grant).await.unwrap();
+    cloud.assert_rejected(&token, "the role was revoked").await;
     cloud.identity.grant(&grant).await.unwrap();
     assert_eq!(cloud.roles(&token).await.unwrap(), "member reader");
 
     let disable = |enabled| crate::ops::projects::ProjectPatch { enabled: Some(enabled), ..Default::default() };
     cloud.identity.update_project(project.id.as_str(), &disable(false)).await.unwrap();
-    cloud.refused(&token, "the project was disabled").await;
+    cloud.assert_rejected(&token, "the project was disabled").await;
     cloud.identity.update_project(project.id.as_str(), &disable(true)).await.unwrap();
 
     let verified = cloud.identity.inspect(&token).await.unwrap();
     cloud.identity.revoke(&verified).await.unwrap();
-    cloud.refused(&token, "the token was given back").await;
+    cloud.assert_rejected(&token, "the token was revoked").await;
 
-    let token = cloud.login("anna", "Secret-1", Wish::Project(named("blue"))).await.unwrap();
+    let token = cloud.login("anna", "Secret-1", ScopeRequest::Project(named("blue"))).await.unwrap();
     let patch = UserPatch { password: Some("Secret-2".to_owned()), ..UserPatch::default() };
     cloud.identity.update_user(user.id.as_str(), &patch).await.unwrap();
-    cloud.refused(&token, "the password was changed").await;
-    let token = cloud.login("anna", "Secret-2", Wish::Project(named("blue"))).await.unwrap();
+    cloud.assert_rejected(&token, "the password was changed").await;
+    let token = cloud.login("anna", "Secret-2", ScopeRequest::Project(named("blue"))).await.unwrap();
     cloud.identity.delete_user(user.id.as_str()).await.unwrap();
-    cloud.refused(&token, "the user was removed").await;
+    cloud.assert_rejected(&token, "the user was removed").await;
 }
 
-/// By the clock of the host where it was changed, which is ahead.
+/// A revocation succeeds although the reply to its commit is lost.
 #[tokio::test]
-async fn role_is_taken_away_although_the_answer_is_lost() {
+async fn revocation_succeeds_despite_lost_reply() {
     let cloud = cloud().await;
     let (_, _, grant, _) = cloud.member("reader").await;
     // Meanwhile another administrator changes rights, too.
     let epoch = crate::record::Epoch { reason: "something else".into() };
     let mut other = store::Txn::new();
-    other.create("other".into(), "").put(crate::record::Epoch::key_of_all(), epoch.encode());
+    other.create("other".into(), "").put(crate::record::Epoch::key_of_rights(), epoch.encode());
     let losing = store::double::LostAnswer::new(Arc::clone(cloud.identity.view.store()), true, vec![other]);
     let view = View::open(&os_world(), Arc::new(losing), crate::indexes()).await.unwrap();
     let identity = Identity::new(&os_world(), view, Passwords::start(1).unwrap());
-    identity.withdraw(&grant).await.unwrap();
-    assert!(matches!(identity.withdraw(&grant).await, Err(Error::NotFound { .. })));
+    identity.revoke_grant(&grant).await.unwrap();
+    assert!(matches!(identity.revoke_grant(&grant).await, Err(Error::NotFound { .. })));
 }
 
 #[tokio::test]
-async fn a_password_that_was_just_changed_elsewhere_lets_in() {
+async fn login_tolerates_clock_skew_after_password_change() {
     let cloud = cloud().await;
     let user = cloud.user("anna").await;
     let ahead = cloud.identity.world().wall() + std::time::Duration::from_secs(5);
@@ -252,16 +252,16 @@ async fn a_password_that_was_just_changed_elsewhere_lets_in() {
     let mut txn = store::Txn::new();
     txn.replace(user.key(), revision, User { tokens_valid_from: ahead, ..user }.encode());
     cloud.identity.view.store().commit(txn).await.unwrap();
-    let token = cloud.login("anna", "Secret-1", Wish::Unscoped).await.unwrap();
+    let token = cloud.login("anna", "Secret-1", ScopeRequest::Unscoped).await.unwrap();
     assert_eq!(cloud.roles(&token).await.unwrap(), "");
 }
 
 #[tokio::test]
-async fn a_token_gets_tokens_for_elsewhere_that_end_no_later() {
+async fn rescoped_token_keeps_its_expiry() {
     let cloud = cloud().await;
     let (_, project, _, token) = cloud.member("reader").await;
-    let wish = Wish::Project(Ref::Id(project.id.to_string()));
-    let (next, verified) = cloud.identity.login(&[Proof::Token(token.clone())], &wish).await.unwrap();
+    let requested = ScopeRequest::Project(Ref::Id(project.id.to_string()));
+    let (next, verified) = cloud.identity.login(&[Proof::Token(token.clone())], &requested).await.unwrap();
     let first = cloud.identity.authenticate(&token).await.unwrap();
     assert_eq!(verified.caller.expires, first.expires);
     assert_eq!(verified.caller.audit_ids[1], first.audit_ids[0]);
@@ -276,20 +276,20 @@ async fn new_process_verifies_tokens_and_lost_rights() {
     let over = |view| Cloud { identity: Identity::new(&world, view, Passwords::start(1).unwrap()) };
     let one = over(View::open(&world, Arc::clone(&store), crate::indexes()).await.unwrap());
     one.identity.bootstrap(&params()).await.unwrap();
-    let token = one.login("admin", "Secret-0", Wish::Unscoped).await.unwrap();
-    // Each asks before its view can be loaded: that needs a turn.
+    let token = one.login("admin", "Secret-0", ScopeRequest::Unscoped).await.unwrap();
+    // Each queries before its view is loaded, which needs the task to yield first.
     let fresh = || over(View::opening(&world, Arc::clone(&store), crate::indexes()));
     let two = fresh();
     assert!(!two.identity.view.is_complete());
     let caller = two.identity.authenticate(&token).await.unwrap();
     assert!(two.identity.catalog(&caller).await.unwrap().1.is_none());
     one.identity.revoke(&one.identity.inspect(&token).await.unwrap()).await.unwrap();
-    two.refused(&token, "it was revoked").await;
-    fresh().refused(&token, "it was revoked").await;
+    two.assert_rejected(&token, "it was revoked").await;
+    fresh().assert_rejected(&token, "it was revoked").await;
 }
 
 #[tokio::test]
-async fn groups_give_roles_and_go_with_all_that_hangs_on_them() {
+async fn group_deletion_removes_grants_and_memberships() {
     let cloud = cloud().await;
     let (user, project) = (cloud.user("anna").await, cloud.project("blue").await);
     let group = cloud.group("staff", &[&user]).await;
@@ -297,7 +297,7 @@ async fn groups_give_roles_and_go_with_all_that_hangs_on_them() {
     let target = Target::Project(project.id.clone());
     let grant = Grant { actor: Actor::Group(group.id.clone()), target, role };
     cloud.identity.grant(&grant).await.unwrap();
-    let token = cloud.login("anna", "Secret-1", Wish::Project(named("blue"))).await.unwrap();
+    let token = cloud.login("anna", "Secret-1", ScopeRequest::Project(named("blue"))).await.unwrap();
     // More members than one transaction can remove.
     for number in 0..90 {
         let user = Membership { user: format!("u{number}").parse().unwrap(), group: group.id.clone() };
@@ -306,18 +306,18 @@ async fn groups_give_roles_and_go_with_all_that_hangs_on_them() {
         cloud.identity.view.store().commit(txn).await.unwrap();
     }
     cloud.identity.delete_group(group.id.as_str()).await.unwrap();
-    cloud.refused(&token, "the group was removed").await;
+    cloud.assert_rejected(&token, "the group was removed").await;
     assert_eq!(cloud.identity.all::<Membership>().await.unwrap(), []);
     assert!(cloud.identity.all::<Grant>().await.unwrap().iter().all(|it| it.actor != grant.actor));
     assert!(cloud.identity.create_group(group).await.is_ok(), "its name is free again");
 }
 
 #[tokio::test]
-async fn a_removal_that_was_cut_off_is_finished_by_the_next_one() {
+async fn interrupted_deletion_is_finished_by_a_retry() {
     let cloud = cloud().await;
     let (_, project, _, token) = cloud.member("member").await;
-    cloud.identity.doom::<Project>(project.id.as_str(), |_, _| Ok(())).await.unwrap();
-    cloud.refused(&token, "the project is half removed").await;
+    cloud.identity.begin_deletion::<Project>(project.id.as_str(), |_, _| Ok(())).await.unwrap();
+    cloud.assert_rejected(&token, "the project is half removed").await;
     let again = cloud.identity.create_project(Project { id: "other".parse().unwrap(), ..project.clone() }).await;
     assert!(matches!(again, Err(Error::Duplicate { .. })), "the name is still taken");
     cloud.identity.delete_project(project.id.as_str()).await.unwrap();
@@ -329,7 +329,7 @@ async fn a_removal_that_was_cut_off_is_finished_by_the_next_one() {
 }
 
 #[tokio::test]
-async fn project_is_removed_only_after_those_below_it() {
+async fn project_with_children_cannot_be_deleted() {
     let cloud = cloud().await;
     let above = cloud.project("blue").await;
     let below =
@@ -342,7 +342,7 @@ async fn project_is_removed_only_after_those_below_it() {
 }
 
 #[tokio::test]
-async fn an_application_credential_acts_for_its_user_within_its_roles() {
+async fn application_credential_is_limited_to_its_roles() {
     let cloud = cloud().await;
     let (user, project, grant, _) = cloud.member("admin").await;
     let new = NewCredential {
@@ -355,25 +355,25 @@ async fn an_application_credential_acts_for_its_user_within_its_roles() {
         expires: None,
         unrestricted: false,
         access_rules: Vec::new(),
-        within: ["admin", "member", "reader"].map(str::to_owned).into(),
-        made_with: None,
+        caller_roles: ["admin", "member", "reader"].map(str::to_owned).into(),
+        parent: None,
     };
     let (credential, secret) = cloud.identity.create_credential(new.clone()).await.unwrap();
     assert!(matches!(cloud.identity.create_credential(new).await, Err(Error::Duplicate { .. })));
     let proof = Proof::ApplicationCredential(Ref::Id(credential.id.clone()), secret);
-    let (token, _) = cloud.identity.login(std::slice::from_ref(&proof), &Wish::Default).await.unwrap();
+    let (token, _) = cloud.identity.login(std::slice::from_ref(&proof), &ScopeRequest::Default).await.unwrap();
     assert_eq!(cloud.roles(&token).await.unwrap(), "member reader");
-    let elsewhere = cloud.identity.login(&[Proof::Token(token.clone())], &Wish::Unscoped).await;
+    let elsewhere = cloud.identity.login(&[Proof::Token(token.clone())], &ScopeRequest::Unscoped).await;
     assert!(matches!(elsewhere, Err(LoginError::Forbidden(_))));
-    cloud.identity.withdraw(&grant).await.unwrap();
-    cloud.refused(&token, "the user has no role any more").await;
+    cloud.identity.revoke_grant(&grant).await.unwrap();
+    cloud.assert_rejected(&token, "the user has no role any more").await;
     cloud.identity.grant(&grant).await.unwrap();
     cloud.identity.delete_credential(user.id.as_str(), &credential.id).await.unwrap();
-    cloud.refused(&token, "the credential was removed").await;
+    cloud.assert_rejected(&token, "the credential was removed").await;
 }
 
 #[tokio::test]
-async fn a_domain_goes_with_everything_in_it_once_it_is_disabled() {
+async fn disabled_domain_is_deleted_with_its_contents() {
     let cloud = cloud().await;
     let domain = Domain {
         id: "d1".parse().unwrap(),
@@ -392,12 +392,12 @@ async fn a_domain_goes_with_everything_in_it_once_it_is_disabled() {
     let patch = crate::ops::domains::DomainPatch { enabled: Some(false), ..Default::default() };
     cloud.identity.update_domain("d1", &patch).await.unwrap();
     cloud.identity.delete_domain("d1").await.unwrap();
-    let gone = cloud.identity.get::<User>("user", user.id.as_str()).await;
-    assert!(matches!(gone, Err(Error::NotFound { .. })), "{gone:?}");
+    let result = cloud.identity.get::<User>("user", user.id.as_str()).await;
+    assert!(matches!(result, Err(Error::NotFound { .. })), "{result:?}");
 }
 
 #[tokio::test]
-async fn domain_with_something_immutable_stays_whole() {
+async fn immutable_content_blocks_domain_deletion() {
     let cloud = cloud().await;
     let domain = Domain {
         id: "d1".parse().unwrap(),
@@ -440,28 +440,28 @@ async fn domain_with_something_immutable_stays_whole() {
     cloud.identity.delete_domain("d1").await.unwrap();
 }
 
-/// More projects than are read at once.
+/// More projects than one slice holds.
 #[tokio::test]
 async fn limits_of_many_projects_are_all_listed() {
     let cloud = cloud().await;
     let first = cloud.project("blue").await;
     let below = |number: usize| {
         let id: ProjectId = format!("p{number}").parse().unwrap();
-        let of = Limited { service: "s".to_owned(), region: None, resource: "things".to_owned() };
-        let holder = Holder::Project(id.clone());
-        let limit = Limit { id: id.to_string(), holder, of, limit: Some(1), description: String::new() };
+        let of = LimitScope { service: "s".to_owned(), region: None, resource: "things".to_owned() };
+        let holder = LimitOwner::Project(id.clone());
+        let limit = Limit { id: id.to_string(), owner: holder, of, limit: Some(1), description: String::new() };
         let project = Project { name: id.to_string(), id, ..first.clone() };
         [(project.key(), project.encode()), (limit.key(), limit.encode())]
     };
     cloud.write((0..1100).flat_map(below)).await;
-    for whose in [Whose::All, Whose::Within(first.domain.clone())] {
-        let limits = cloud.identity.limits(&whose).await.unwrap();
-        assert!(limits.len() == 1100 && limits.is_sorted_by(|one, next| one.id < next.id), "{whose:?}");
+    for filter in [LimitFilter::All, LimitFilter::Within(first.domain.clone())] {
+        let limits = cloud.identity.limits(&filter).await.unwrap();
+        assert!(limits.len() == 1100 && limits.is_sorted_by(|one, next| one.id < next.id), "{filter:?}");
     }
 }
 
 #[tokio::test]
-async fn ended_revocations_leave_with_later_commits() {
+async fn expired_revocations_are_swept_by_later_commits() {
     let cloud = cloud().await;
     let ended = crate::record::RevokedToken { audit_id: "x".to_owned(), expires: world::Wall::from_micros(5_000_000) };
     let mut txn = store::Txn::new();

@@ -1,8 +1,8 @@
-//! Tokens as bytes: who, where and when, signed with Ed25519.
+//! Token encoding: user, scope and lifetime, signed with Ed25519.
 //!
-//! A token is the unpadded URL-safe base64 of: a version byte, the four bytes of the key's id, a protobuf message, and
-//! the signature of all that. It says what it is good for and nothing about rights: those are read from the records
-//! whenever it is verified, so what a user loses, its tokens lose.
+//! A token is the unpadded URL-safe base64 of a version byte, the four-byte key id, a protobuf message, and a signature
+//! over these. It carries a scope but no rights: those are read from the records at each verification, so tokens lose
+//! any right that their user loses.
 //!
 //! Pure: keys, time and randomness come in as parameters.
 
@@ -17,19 +17,19 @@ use world::Wall;
 use crate::name::{DomainId, ProjectId, UserId};
 use crate::signing::SigningKey;
 
-/// Signed in front of every token, so that a signature over something else can never pass for one.
+/// A domain separation prefix, so that a signature over other data cannot pass for a token.
 const TOKEN: &[u8] = b"mainstay token\0";
 /// The same for receipts.
 const RECEIPT: &[u8] = b"mainstay receipt\0";
 const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 5;
 const SIGNATURE_BYTES: usize = 64;
-/// The fewest bytes of a token's text.
+/// The minimum length of an encoded token.
 const TOKEN_BYTES_MIN: usize = 120;
-/// The most bytes of a token's text.
+/// The maximum length of an encoded token.
 pub const TOKEN_BYTES_MAX: usize = 2048;
 
-/// How a user proved who it is.
+/// An authentication method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Method {
     /// With a password.
@@ -38,14 +38,14 @@ pub enum Method {
     Token,
     /// With an application credential.
     ApplicationCredential,
-    /// With a passcode of a device.
+    /// With a TOTP passcode.
     Totp,
-    /// With a request that was signed with an EC2 credential. It is no way to log in.
+    /// With a request signed with an EC2 credential. Not available as a login method.
     Ec2Credential,
 }
 
 impl Method {
-    /// The word for it.
+    /// The name in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Method::Password => "password",
@@ -57,35 +57,35 @@ impl Method {
     }
 }
 
-/// Where a token is good.
+/// The scope of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
-    /// Nowhere in particular.
-    Nowhere,
-    /// In a project.
+pub enum TokenScope {
+    /// No scope.
+    Unscoped,
+    /// A project.
     Project(ProjectId),
-    /// In a domain.
+    /// A domain.
     Domain(DomainId),
-    /// For what belongs to nobody: the cloud itself.
+    /// The system.
     System,
 }
 
-/// What a token says.
+/// The claims of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
-    /// Who.
+    /// The user.
     pub user: UserId,
-    /// Where.
-    pub place: Place,
+    /// The scope.
+    pub scope: TokenScope,
     /// When it was issued.
     pub issued: Wall,
-    /// When it ends.
+    /// When it expires.
     pub expires: Wall,
-    /// Its own name in audits.
+    /// Its audit id.
     pub audit: [u8; 16],
-    /// The name of the first token of its chain, if that is another one.
+    /// The audit id of the first token of its chain, unless it is the first itself.
     pub chain: Option<[u8; 16]>,
-    /// How the user proved who it is.
+    /// The authentication methods.
     pub methods: Vec<Method>,
     /// The application credential that was used.
     pub credential: Option<String>,
@@ -93,7 +93,7 @@ pub struct Claims {
     pub trust: Option<String>,
     /// The EC2 credential that was used.
     pub ec2_credential: Option<String>,
-    /// The devices whose passcodes were used, by their credentials.
+    /// The ids of the TOTP credentials that were used.
     pub devices: Vec<String>,
 }
 
@@ -115,7 +115,7 @@ pub fn sign(claims: &Claims, key: &SigningKey) -> String {
     sign_as(TOKEN, claims, key)
 }
 
-/// Signs a receipt: the methods in `claims` are some of those that their user needs for a token.
+/// Signs an auth receipt: the methods in `claims` are a subset of those that the user needs for a token.
 pub(crate) fn sign_receipt(claims: &Claims, key: &SigningKey) -> String {
     sign_as(RECEIPT, claims, key)
 }
@@ -129,13 +129,14 @@ fn sign_as(context: &[u8], claims: &Claims, key: &SigningKey) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Whether `text` begins as tokens of this cell do, whoever signed it: nothing else is worth a question to the store.
+/// Whether `text` has the length and version of a token, regardless of signature. Anything else is not worth a store
+/// read.
 pub fn is_plausible(text: &str) -> bool {
     let begins = || URL_SAFE_NO_PAD.decode(text.get(..4)?).ok()?.first().copied();
     (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&text.len()) && begins() == Some(VERSION)
 }
 
-/// What `text` says, if it was signed with a key of which `find` knows the public half by its id, and has not ended by `now`.
+/// The claims in `text`, if it is unexpired at `now` and signed with a key that `find` returns by id.
 pub fn verify(text: &str, now: Wall, find: impl FnOnce([u8; 4]) -> Option<[u8; 32]>) -> Result<Claims, &'static str> {
     verify_as(TOKEN, text, now, find)
 }
@@ -160,7 +161,7 @@ fn verify_as(
     }
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| "it is not base64")?;
     if bytes.len() < HEAD_BYTES + SIGNATURE_BYTES || bytes[0] != VERSION {
-        return Err("it is none of ours");
+        return Err("it is not a token of this cloud");
     }
     let (signed, signature) = bytes.split_at(bytes.len() - SIGNATURE_BYTES);
     let id = [signed[1], signed[2], signed[3], signed[4]];
@@ -179,10 +180,10 @@ fn to_message(claims: &Claims) -> stored::Token {
         Method::Totp => stored::Method::Totp,
         Method::Ec2Credential => stored::Method::Ec2Credential,
     });
-    let (project_id, domain_id) = match &claims.place {
-        Place::Nowhere | Place::System => (String::new(), String::new()),
-        Place::Project(project) => (project.to_string(), String::new()),
-        Place::Domain(domain) => (String::new(), domain.to_string()),
+    let (project_id, domain_id) = match &claims.scope {
+        TokenScope::Unscoped | TokenScope::System => (String::new(), String::new()),
+        TokenScope::Project(project) => (project.to_string(), String::new()),
+        TokenScope::Domain(domain) => (String::new(), domain.to_string()),
     };
     stored::Token {
         user_id: claims.user.to_string(),
@@ -194,7 +195,7 @@ fn to_message(claims: &Claims) -> stored::Token {
         chain_id: claims.chain.map_or_else(Bytes::new, |chain| Bytes::copy_from_slice(&chain)),
         methods: methods.map(i32::from).collect(),
         application_credential_id: claims.credential.clone().unwrap_or_default(),
-        system: claims.place == Place::System,
+        system: claims.scope == TokenScope::System,
         trust_id: claims.trust.clone().unwrap_or_default(),
         ec2_credential_id: claims.ec2_credential.clone().unwrap_or_default(),
         device_ids: claims.devices.clone(),
@@ -202,11 +203,11 @@ fn to_message(claims: &Claims) -> stored::Token {
 }
 
 fn from_message(message: stored::Token) -> Option<Claims> {
-    let place = match (message.project_id.as_str(), message.domain_id.as_str(), message.system) {
-        ("", "", false) => Place::Nowhere,
-        ("", "", true) => Place::System,
-        (project, "", false) => Place::Project(project.parse().ok()?),
-        ("", domain, false) => Place::Domain(domain.parse().ok()?),
+    let scope = match (message.project_id.as_str(), message.domain_id.as_str(), message.system) {
+        ("", "", false) => TokenScope::Unscoped,
+        ("", "", true) => TokenScope::System,
+        (project, "", false) => TokenScope::Project(project.parse().ok()?),
+        ("", domain, false) => TokenScope::Domain(domain.parse().ok()?),
         (_, _, _) => return None,
     };
     let methods = message.methods().map(|method| match method {
@@ -221,7 +222,7 @@ fn from_message(message: stored::Token) -> Option<Claims> {
     let chain = message.chain_id.as_ref();
     Some(Claims {
         user: message.user_id.parse().ok()?,
-        place,
+        scope,
         issued: Wall::from_micros(message.issued_micros),
         expires: Wall::from_micros(message.expires_micros),
         audit: message.audit_id.as_ref().try_into().ok()?,
@@ -245,7 +246,7 @@ mod tests {
     fn claims() -> Claims {
         Claims {
             user: "u1".parse().unwrap(),
-            place: Place::Project("p1".parse().unwrap()),
+            scope: TokenScope::Project("p1".parse().unwrap()),
             issued: Wall::from_micros(5),
             expires: Wall::from_micros(100),
             audit: [3; 16],
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_what_was_signed_until_it_ends() {
+    fn token_round_trips_until_expiry() {
         let token = sign(&claims(), &key(1));
         assert_eq!(verify(&token, Wall::from_micros(99), find), Ok(claims()));
         assert_eq!(verify(&token, Wall::from_micros(100), find), Err("it has expired"));
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_else_is_a_token() {
+    fn forged_and_malformed_tokens_are_rejected() {
         let now = Wall::from_micros(50);
         assert_eq!(verify(&sign(&claims(), &key(3)), now, find), Err("its key is unknown"));
         let forged = SigningKey { seed: [9; 32], ..key(1) };
@@ -293,8 +294,8 @@ mod tests {
         for position in 0..good.len() {
             let mut bytes = good.clone().into_bytes();
             bytes[position] = if bytes[position] == b'A' { b'B' } else { b'A' };
-            let bent = String::from_utf8(bytes).unwrap();
-            assert!(verify(&bent, now, find).is_err(), "flipped at {position}");
+            let tampered = String::from_utf8(bytes).unwrap();
+            assert!(verify(&tampered, now, find).is_err(), "flipped at {position}");
         }
     }
 }

@@ -1,51 +1,51 @@
-//! Passcodes that follow from a secret and the time (RFC 6238): six digits, a new one every 30 seconds. Pure.
+//! TOTP (RFC 6238): six-digit passcodes with a 30-second time step. Pure.
 
 use ring::hmac;
 use world::Wall;
 
-/// How long a passcode is the present one.
+/// The length of a time step.
 const STEP_SECS: u64 = 30;
 /// Codes are below this.
 const CODES: u32 = 1_000_000;
-/// Passcodes before the present one that are taken, for clocks that are behind and people who type slowly.
+/// The number of past steps that are accepted, for lagging clocks and slow typing.
 const EARLIER_STEPS: u64 = 1;
 
-/// The step of time that `now` is in.
+/// The time step that contains `now`.
 pub(crate) fn step(now: Wall) -> u64 {
     now.as_secs() / STEP_SECS
 }
 
-/// The secret that devices show in base32: in any letter case, also in groups.
+/// Decodes a base32 secret, ignoring case and group separators.
 pub(crate) fn secret(text: &str) -> Option<Vec<u8>> {
-    let (mut bytes, mut held, mut bits) = (Vec::new(), 0_u32, 0_u32);
+    let (mut bytes, mut buffer, mut bits) = (Vec::new(), 0_u32, 0_u32);
     for letter in text.trim().trim_end_matches('=').bytes().filter(|byte| !matches!(byte, b' ' | b'-')) {
         let value = match letter.to_ascii_uppercase() {
             upper @ b'A'..=b'Z' => upper - b'A',
             digit @ b'2'..=b'7' => digit - b'2' + 26,
             _ => return None,
         };
-        held = (held << 5 | u32::from(value)) & 0xfff;
+        buffer = (buffer << 5 | u32::from(value)) & 0xfff;
         bits += 5;
         if bits >= 8 {
             bits -= 8;
-            bytes.push((held >> bits & 0xff) as u8);
+            bytes.push((buffer >> bits & 0xff) as u8);
         }
     }
     (!bytes.is_empty()).then_some(bytes)
 }
 
-/// The code that people have typed.
-pub(crate) fn typed(passcode: &str) -> Option<u32> {
+/// Parses a passcode as a user types it.
+pub(crate) fn parse_code(passcode: &str) -> Option<u32> {
     let digits: String = passcode.chars().filter(|letter| !letter.is_whitespace()).collect();
     let plain = digits.len() == 6 && digits.bytes().all(|byte| byte.is_ascii_digit());
     if plain { digits.parse().ok() } else { None }
 }
 
-/// The step of which `code` is the passcode, if it is taken now. Each is good once: those up to `used` are not.
+/// The step that `code` matches, if it is acceptable at `now`. Codes are single-use: steps up to `used` are rejected.
 pub(crate) fn accepted(secret: &[u8], code: u32, now: Wall, used: u64) -> Option<u64> {
     let present = step(now);
     let steps = present.saturating_sub(EARLIER_STEPS).max(used + 1)..=present;
-    // All are compared, whichever fits.
+    // Compare all steps, without returning early.
     steps.fold(None, |found, step| if code_at(secret, step) == code { Some(step) } else { found })
 }
 
@@ -67,9 +67,9 @@ mod tests {
         Wall::from_micros(secs * 1_000_000)
     }
 
-    /// The values of RFC 6238, of which these are the last six digits.
+    /// The last six digits of the test vectors in RFC 6238.
     #[test]
-    fn passcodes_are_those_of_the_standard() {
+    fn passcodes_match_rfc_6238() {
         let secret = secret("GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ").unwrap();
         assert_eq!(secret, b"12345678901234567890");
         for (secs, code) in [(59, 287_082), (1_111_111_109, 81_804), (2_000_000_000, 279_037)] {
@@ -78,12 +78,12 @@ mod tests {
     }
 
     #[test]
-    fn a_passcode_is_good_for_two_steps_and_once() {
+    fn passcode_is_valid_for_two_steps_and_once() {
         let secret = b"12345678901234567890";
         let (code, step) = (81_804, 1_111_111_109 / 30);
         assert_eq!(accepted(secret, code, at((step + 1) * 30), 0), Some(step));
         assert_eq!(accepted(secret, code, at((step + 2) * 30), 0), None, "it is too old");
-        assert_eq!(accepted(secret, code, at((step - 1) * 30), 0), None, "it is of the future");
+        assert_eq!(accepted(secret, code, at((step - 1) * 30), 0), None, "it is from the future");
         assert_eq!(accepted(secret, code, at(step * 30), step), None, "it was used");
         assert_eq!(accepted(secret, code, at(step * 30), step - 1), Some(step));
     }
@@ -93,7 +93,7 @@ mod tests {
         assert_eq!(secret("gezd gnbv-gy3t qojq====\n"), Some(b"1234567890".to_vec()));
         assert_eq!((secret("GEZD1"), secret(""), secret("A")), (None, None, None));
         assert_eq!(
-            (typed(" 081 804\n"), typed("81804"), typed("+81804"), typed("0818044")),
+            (parse_code(" 081 804\n"), parse_code("81804"), parse_code("+81804"), parse_code("0818044")),
             (Some(81_804), None, None, None)
         );
     }

@@ -1,6 +1,6 @@
-//! What users' credentials say, and keys of volumes, encrypted: the store and its backups have nothing that opens them.
+//! Encryption of user credentials and volume keys. Neither the store nor its backups contain the decryption key.
 //!
-//! All processes that need them open them with the same key, which each finds where it is ([`Vault::new`]) when it first needs it.
+//! All processes use the same key, which each loads locally ([`Vault::new`]) on first use.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,61 +9,65 @@ use world::World;
 
 use crate::error::Error;
 
-/// What keys of volumes are encrypted as: copies of a volume have the same one.
+/// The encryption context of all volume keys, since copies of a volume share a key.
 const VOLUME: &str = "volume key";
 
-/// Finds the key. The error is for people.
+/// Loads the key. The error is a human-readable message.
 pub type FindKey = dyn Fn() -> Result<UnlockKey, String> + Send + Sync;
 
 /// Encrypts and decrypts. Cloning shares the key.
 #[derive(Clone)]
 pub struct Vault {
     find: Arc<FindKey>,
-    found: Arc<OnceLock<UnlockKey>>,
+    cached: Arc<OnceLock<UnlockKey>>,
 }
 
 impl Vault {
-    /// With the key that `find` finds.
+    /// A vault with the key that `find` loads.
     pub fn new(find: impl Fn() -> Result<UnlockKey, String> + Send + Sync + 'static) -> Vault {
-        Vault { find: Arc::new(find), found: Arc::default() }
+        Vault { find: Arc::new(find), cached: Arc::default() }
     }
 
-    /// With a key that is gone with the process, for tests and simulations.
+    /// A vault with an ephemeral key, for tests and simulations.
     pub fn in_memory(world: &World) -> Vault {
-        let key = UnlockKey::make(world);
+        let key = UnlockKey::generate(world);
         Vault::new(move || Ok(key.clone()))
     }
 
     /// Encrypts the secret of the credential `id`.
-    pub(crate) fn seal(&self, world: &World, id: &str, secret: &str) -> Result<String, Error> {
-        Ok(self.key()?.seal(world, &name(id), secret))
+    pub(crate) fn encrypt(&self, world: &World, id: &str, secret: &str) -> Result<String, Error> {
+        Ok(self.key()?.encrypt(world, &name(id), secret))
     }
 
     /// Decrypts it.
-    pub(crate) fn open(&self, id: &str, sealed: &str) -> Result<String, Error> {
-        self.key()?.open(&name(id), sealed).map_err(|error| Error::Sealed(format!("the credential {id}: {error}")))
+    pub(crate) fn decrypt(&self, id: &str, encrypted: &str) -> Result<String, Error> {
+        self.key()?
+            .decrypt(&name(id), encrypted)
+            .map_err(|error| Error::Encryption(format!("the credential {id}: {error}")))
     }
 
     /// Encrypts the key of a volume.
-    pub fn seal_volume_key(&self, world: &World, key: &str) -> Result<String, Error> {
-        Ok(self.key()?.seal(world, VOLUME, key))
+    pub fn encrypt_volume_key(&self, world: &World, key: &str) -> Result<String, Error> {
+        Ok(self.key()?.encrypt(world, VOLUME, key))
     }
 
     /// Decrypts it.
-    pub fn open_volume_key(&self, sealed: &str) -> Result<String, Error> {
-        self.key()?.open(VOLUME, sealed).map_err(|error| Error::Sealed(format!("the key of a volume: {error}")))
+    pub fn decrypt_volume_key(&self, encrypted: &str) -> Result<String, Error> {
+        self.key()?
+            .decrypt(VOLUME, encrypted)
+            .map_err(|error| Error::Encryption(format!("the key of a volume: {error}")))
     }
 
     fn key(&self) -> Result<&UnlockKey, Error> {
-        if let Some(key) = self.found.get() {
+        if let Some(key) = self.cached.get() {
             return Ok(key);
         }
-        let key = (self.find)().map_err(Error::Sealed)?;
-        Ok(self.found.get_or_init(|| key))
+        let key = (self.find)().map_err(Error::Encryption)?;
+        Ok(self.cached.get_or_init(|| key))
     }
 }
 
-/// A secret opens only under the name that it was encrypted as.
+/// The encryption context of a credential: a secret decrypts only under the same context.
 fn name(id: &str) -> String {
     format!("credential {id}")
 }

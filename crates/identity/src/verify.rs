@@ -1,9 +1,9 @@
-//! From a token to its owner and rights, without asking anyone.
+//! Local token verification: from a token to its user and rights.
 //!
-//! The signature says who and where; whether that user is still enabled, in which project, with which roles, is read from
-//! the view. The conclusion is kept until the identity epoch moves, which every commit does that may take a right away:
-//! so a kept token costs a hash and two look-ups, and a lost right is lost as soon as the view has seen it. Where news come
-//! late, the store is asked for them.
+//! The signed claims give user and scope; the user's status, project and roles are read from the view. The result is
+//! cached until the identity epoch changes, which every commit that may revoke a right causes. So a cached token costs
+//! a hash and two lookups, and a revocation applies as soon as the view sees it. If the watch lags, the view is
+//! synchronized with the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,43 +11,43 @@ use std::time::Duration;
 use store::{DecodeError, Reader, Record, Revision};
 use world::Wall;
 
-use crate::beyond::{ADMIN, MANAGER, administers_cloud};
 use crate::cache::digest;
 use crate::caller::{AuthError, Caller, ProjectScope};
 use crate::keys;
 use crate::name::{DomainId, RoleId, UserId};
+use crate::privilege::{ADMIN, MANAGER, administers_cloud};
 use crate::record::credential::{EC2, TOTP};
 use crate::record::{
     ApplicationCredential, Domain, Project, RevokedToken, Target, TokenKey, Trust, User, UserCredential,
 };
 use crate::rights::{self, Roles};
 use crate::service::Identity;
-use crate::token::{self, Claims, Place};
-use crate::trust::{self, Lent};
+use crate::token::{self, Claims, TokenScope};
+use crate::trust::{self, Delegation};
 
-/// For how long tokens are judged by the view as it is, before the store is asked whether that is the newest state.
-const COMPARED_SPAN: Duration = Duration::from_millis(500);
+/// How long tokens are verified against the view before it is checked against the store's newest state.
+const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long services may ask about a token after its end.
-pub const ENDED_SPAN: Duration = Duration::from_secs(48 * 3600);
+/// How long after its expiry services may still validate a token.
+pub const ALLOW_EXPIRED_SPAN: Duration = Duration::from_secs(48 * 3600);
 
-/// What had ended by then is not asked about any more.
-pub(crate) fn long_before(now: Wall) -> Wall {
-    let micros = u64::try_from(ENDED_SPAN.as_micros()).unwrap_or(u64::MAX);
+/// The cutoff before which expired tokens can no longer be validated.
+pub(crate) fn expired_cutoff(now: Wall) -> Wall {
+    let micros = u64::try_from(ALLOW_EXPIRED_SPAN.as_micros()).unwrap_or(u64::MAX);
     Wall::from_micros(now.as_micros().saturating_sub(micros))
 }
 
-/// Bytes of an application credential's texts up to which its tokens are kept.
-const KEPT_BYTES_MAX: usize = 1024;
+/// Tokens are cached only if their application credential's texts are at most this large.
+const CACHED_BYTES_MAX: usize = 1024;
 
-/// A token that was found to be good, with everything that is said about it.
+/// A valid token with all its details.
 #[derive(Clone, Debug)]
-pub struct Verified {
+pub struct VerifiedToken {
     /// The owner as the rest of the product sees it.
     pub caller: Arc<Caller>,
     /// The roles with their ids.
     pub roles: Vec<(RoleId, String)>,
-    /// What the token itself says.
+    /// The token's claims.
     pub claims: Claims,
     /// The application credential that was used, if one was.
     pub credential: Option<ApplicationCredential>,
@@ -58,73 +58,73 @@ pub struct Verified {
     epoch: Option<Revision>,
 }
 
-impl Verified {
-    /// Whether it may be kept: users decide how much belongs to a credential.
+impl VerifiedToken {
+    /// Whether it may be cached: users control the size of a credential.
     fn is_small(&self) -> bool {
         let bytes = |it: &ApplicationCredential| {
             let rules = it.access_rules.iter().map(|rule| rule.service.len() + rule.path.len());
             it.description.len() + rules.sum::<usize>()
         };
-        self.credential.as_ref().is_none_or(|credential| bytes(credential) <= KEPT_BYTES_MAX)
+        self.credential.as_ref().is_none_or(|credential| bytes(credential) <= CACHED_BYTES_MAX)
     }
 }
 
-/// Why a state does not support a token's claims.
-pub(crate) enum Unsupported {
-    /// Whoever asks for such a token learns no reason.
+/// The reason why a token's claims do not hold in a state.
+pub(crate) enum ClaimsError {
+    /// The reason is hidden from the client.
     Refused(&'static str),
-    /// Whoever asks for such a token is told this.
+    /// The reason is shown to the client.
     Forbidden(&'static str),
     Damaged(DecodeError),
 }
 
-impl Unsupported {
-    /// The same refusal, with what may be told.
-    pub(crate) fn forbidden(self, why: &'static str) -> Unsupported {
+impl ClaimsError {
+    /// Converts a rejection to one with a reason that may be shown.
+    pub(crate) fn forbidden(self, why: &'static str) -> ClaimsError {
         match self {
-            Unsupported::Refused(_) | Unsupported::Forbidden(_) => Unsupported::Forbidden(why),
-            damaged @ Unsupported::Damaged(_) => damaged,
+            ClaimsError::Refused(_) | ClaimsError::Forbidden(_) => ClaimsError::Forbidden(why),
+            damaged @ ClaimsError::Damaged(_) => damaged,
         }
     }
 }
 
-impl From<DecodeError> for Unsupported {
-    fn from(error: DecodeError) -> Unsupported {
-        Unsupported::Damaged(error)
+impl From<DecodeError> for ClaimsError {
+    fn from(error: DecodeError) -> ClaimsError {
+        ClaimsError::Damaged(error)
     }
 }
 
 impl Identity {
-    /// Who owns `token`. Reads the view as it is; asks the store only before refusing what it would have accepted.
+    /// The owner of `token`. Reads the local view, and consults the store only before rejecting a plausible token.
     pub async fn authenticate(&self, token: &str) -> Result<Arc<Caller>, AuthError> {
         Ok(Arc::clone(&self.inspect(token).await?.caller))
     }
 
-    /// All that is to say about `token`.
-    pub async fn inspect(&self, token: &str) -> Result<Arc<Verified>, AuthError> {
+    /// All details of `token`.
+    pub async fn inspect(&self, token: &str) -> Result<Arc<VerifiedToken>, AuthError> {
         let digest = digest(token);
         let now = self.world.wall();
-        // Before the view is loaded its own state says nothing: the epoch that it would compare with may be missing.
+        // An incomplete view cannot be trusted: the epoch record may still be missing.
         let loaded = self.view.is_complete();
         if loaded && token::is_plausible(token) {
-            self.keep_up().await;
+            self.sync_view().await;
         }
-        if let Some(kept) = self.cache.get(&digest).filter(|_| loaded) {
+        if let Some(cached) = self.cache.get(&digest).filter(|_| loaded) {
             let epoch = self.view.peek(|reader| self.epoch_in(reader));
-            if kept.epoch == epoch && now < kept.caller.expires {
-                return Ok(kept);
+            if cached.epoch == epoch && now < cached.caller.expires {
+                return Ok(cached);
             }
         }
-        let refused = Err(Unsupported::Refused("it is not known yet"));
-        let seen = if loaded { self.view.peek(|reader| self.verify(reader, token, now)) } else { refused };
-        let verified = match seen {
+        let refused = Err(ClaimsError::Refused("it is not known yet"));
+        let local = if loaded { self.view.peek(|reader| self.verify(reader, token, now)) } else { refused };
+        let verified = match local {
             Ok(verified) => verified,
-            // The token may be newer than what this process has seen.
-            Err(Unsupported::Refused(_) | Unsupported::Forbidden(_)) if token::is_plausible(token) => {
+            // The token may be newer than this process's view.
+            Err(ClaimsError::Refused(_) | ClaimsError::Forbidden(_)) if token::is_plausible(token) => {
                 let read = self.view.read(|reader| self.verify(reader, token, now)).await;
-                read.map_err(|error| AuthError::NotNow(error.to_string()))?.map_err(auth_error)?
+                read.map_err(|error| AuthError::Unavailable(error.to_string()))?.map_err(auth_error)?
             }
-            Err(unsupported) => return Err(auth_error(unsupported)),
+            Err(error) => return Err(auth_error(error)),
         };
         let verified = Arc::new(verified);
         if verified.is_small() {
@@ -133,45 +133,50 @@ impl Identity {
         Ok(verified)
     }
 
-    /// Learns what was taken back elsewhere, also if the process stood still or its watch is slow. Without the store, tokens
-    /// are judged by what is known.
-    async fn keep_up(&self) {
+    /// Catches up with revocations made elsewhere, even if the process was stalled or its watch is slow. If the store
+    /// is unavailable, tokens are verified against the cached view.
+    async fn sync_view(&self) {
         let now = self.world.now();
-        let is_due = self.compared.lock().is_none_or(|compared| compared + COMPARED_SPAN <= now);
+        let is_due = self.compared.lock().is_none_or(|compared| compared + SYNC_INTERVAL <= now);
         if is_due {
             let ((), stale) = self.view.read_or_peek(|_| ()).await;
-            // While the store is silent, not every request waits for it.
+            // While the store is unresponsive, avoid making every request wait for it.
             let compared = if stale.is_some() { self.world.now() } else { now };
             *self.compared.lock() = Some(compared);
         }
     }
 
-    /// As [`Identity::inspect`], also about a token that has ended within [`ENDED_SPAN`]: for services that finish what was
-    /// begun with it. What its user lost since, it has lost.
-    pub async fn inspect_ended(&self, token: &str) -> Result<Arc<Verified>, AuthError> {
+    /// As [`Identity::inspect`], but also accepts a token that expired within [`ALLOW_EXPIRED_SPAN`], for services that
+    /// finish a request begun with it. Rights that its user has lost since are still lost.
+    pub async fn inspect_expired(&self, token: &str) -> Result<Arc<VerifiedToken>, AuthError> {
         if !token::is_plausible(token) {
-            return Err(AuthError::Invalid("it is none of ours"));
+            return Err(AuthError::Invalid("it is not a token of this cloud"));
         }
-        // By an earlier clock nothing has ended that belongs to the token: neither itself nor a credential or a trust.
-        let then = long_before(self.world.wall());
+        // Verify at an earlier time, at which neither the token nor its credential or trust had expired.
+        let then = expired_cutoff(self.world.wall());
         let verified = self.view.read(|reader| self.verify(reader, token, then)).await;
-        verified.map_err(|error| AuthError::NotNow(error.to_string()))?.map(Arc::new).map_err(auth_error)
+        verified.map_err(|error| AuthError::Unavailable(error.to_string()))?.map(Arc::new).map_err(auth_error)
     }
 
-    fn verify(&self, reader: &Reader<'_>, token: &str, now: Wall) -> Result<Verified, Unsupported> {
+    fn verify(&self, reader: &Reader<'_>, token: &str, now: Wall) -> Result<VerifiedToken, ClaimsError> {
         let claims = signed_claims(reader, now, |find| token::verify(token, now, find))?;
         if reader.entry(&RevokedToken::key_for(&claims.audit_id(), claims.expires)).is_some() {
-            return Err(Unsupported::Refused("it was revoked"));
+            return Err(ClaimsError::Refused("it was revoked"));
         }
-        self.support(reader, claims, now)
+        self.resolve_claims(reader, claims, now)
     }
 
     fn epoch_in(&self, reader: &Reader<'_>) -> Option<Revision> {
         reader.entry(&self.epoch).map(|entry| entry.modified)
     }
 
-    /// What the state says to `claims`: names and roles, or why they do not hold (any more).
-    pub(crate) fn support(&self, reader: &Reader<'_>, claims: Claims, now: Wall) -> Result<Verified, Unsupported> {
+    /// Resolves `claims` against the state: names and roles, or the reason why they do not hold.
+    pub(crate) fn resolve_claims(
+        &self,
+        reader: &Reader<'_>,
+        claims: Claims,
+        now: Wall,
+    ) -> Result<VerifiedToken, ClaimsError> {
         let (user, user_domain) = usable_user(reader, &claims.user, claims.issued)?;
         let credential = match &claims.credential {
             Some(id) => Some(live_credential(reader, id, &claims, now)?),
@@ -183,11 +188,11 @@ impl Identity {
         for id in &claims.devices {
             check_device(reader, id, &claims)?;
         }
-        let (project, domain) = scope(reader, &claims.place)?;
+        let (project, domain) = scope(reader, &claims.scope)?;
         let (user, user_domain, trust, mut roles) = match &claims.trust {
             None => (user, user_domain, None, own_roles(reader, &claims)?),
             Some(id) => {
-                let Lent { trust, user, domain, roles } = trust::lent(reader, id, &claims, now)?;
+                let Delegation { trust, user, domain, roles } = trust::delegation(reader, id, &claims, now)?;
                 (user, domain, Some(trust), roles)
             }
         };
@@ -195,8 +200,8 @@ impl Identity {
             let allowed = rights::closure(reader, credential.roles.iter().cloned().collect())?;
             roles.retain(|id, _| allowed.contains(id));
         }
-        if roles.is_empty() && claims.place != Place::Nowhere {
-            return Err(Unsupported::Refused("its user has no role there"));
+        if roles.is_empty() && claims.scope != TokenScope::Unscoped {
+            return Err(ClaimsError::Refused("its user has no role in its scope"));
         }
         let roles: Vec<_> = roles.into_values().map(|role| (role.id, role.name)).collect();
         let mut names: Vec<_> = roles.iter().map(|(_, name)| name.clone()).collect();
@@ -224,22 +229,22 @@ impl Identity {
             trust: claims.trust.clone(),
         };
         let (caller, password_expires, epoch) = (Arc::new(caller), user.password_expires, self.epoch_in(reader));
-        Ok(Verified { caller, roles, claims, credential, trust, password_expires, epoch })
+        Ok(VerifiedToken { caller, roles, claims, credential, trust, password_expires, epoch })
     }
 }
 
-/// Finds the public half of a key by its id.
+/// Looks up a public key by its id.
 type FindKey<'a> = &'a mut dyn FnMut([u8; 4]) -> Option<[u8; 32]>;
 
-/// What `verify` reads out of a signed text, with the keys that may have signed it.
+/// Runs `verify` with a lookup of the unexpired public keys.
 pub(crate) fn signed_claims(
     reader: &Reader<'_>,
     now: Wall,
     verify: impl FnOnce(FindKey<'_>) -> Result<Claims, &'static str>,
-) -> Result<Claims, Unsupported> {
+) -> Result<Claims, ClaimsError> {
     let mut damaged = None;
     let claims = verify(&mut |id| match reader.get::<TokenKey>(&hex::encode(id)) {
-        Ok(found) => found.filter(|(key, _)| !keys::ended(key, now)).map(|(key, _)| key.public),
+        Ok(found) => found.filter(|(key, _)| !keys::is_expired(key, now)).map(|(key, _)| key.public),
         Err(error) => {
             damaged = Some(error);
             None
@@ -247,57 +252,57 @@ pub(crate) fn signed_claims(
     });
     match damaged {
         Some(error) => Err(error.into()),
-        None => claims.map_err(Unsupported::Refused),
+        None => claims.map_err(ClaimsError::Refused),
     }
 }
 
-/// A user who may act now with a token of this moment, and its domain.
+/// The user and its domain, if a token issued at `issued` is still valid for that user.
 pub(crate) fn usable_user(
     reader: &Reader<'_>,
     id: &UserId,
     issued: Wall,
-) -> Result<(User, (DomainId, String)), Unsupported> {
+) -> Result<(User, (DomainId, String)), ClaimsError> {
     let user = reader.get::<User>(id)?.map(|(user, _)| user);
     let user = user.filter(|user| user.enabled && !user.deleting);
-    let user = user.ok_or(Unsupported::Refused("its user is gone or disabled"))?;
+    let user = user.ok_or(ClaimsError::Refused("its user is deleted or disabled"))?;
     if issued < user.tokens_valid_from {
-        return Err(Unsupported::Refused("its user's password was changed since"));
+        return Err(ClaimsError::Refused("its user's password was changed since"));
     }
     let domain = enabled_domain(reader, &user.domain)?;
     Ok((user, domain))
 }
 
-type Scoped = (Option<ProjectScope>, Option<(DomainId, String)>);
+type ResolvedScope = (Option<ProjectScope>, Option<(DomainId, String)>);
 
-fn scope(reader: &Reader<'_>, place: &Place) -> Result<Scoped, Unsupported> {
-    match place {
-        Place::Nowhere | Place::System => Ok((None, None)),
-        Place::Domain(id) => Ok((None, Some(enabled_domain(reader, id)?))),
-        Place::Project(id) => {
+fn scope(reader: &Reader<'_>, token_scope: &TokenScope) -> Result<ResolvedScope, ClaimsError> {
+    match token_scope {
+        TokenScope::Unscoped | TokenScope::System => Ok((None, None)),
+        TokenScope::Domain(id) => Ok((None, Some(enabled_domain(reader, id)?))),
+        TokenScope::Project(id) => {
             let project = reader.get::<Project>(id)?.map(|(project, _)| project);
             let project = project.filter(|project| project.enabled && !project.deleting);
-            let project = project.ok_or(Unsupported::Refused("its project is gone or disabled"))?;
+            let project = project.ok_or(ClaimsError::Refused("its project is deleted or disabled"))?;
             let domain = enabled_domain(reader, &project.domain)?;
             Ok((Some(ProjectScope { id: project.id, name: project.name, domain }), None))
         }
     }
 }
 
-/// The roles that the user itself has where the token is for.
+/// The user's own roles in the token's scope.
 fn own_roles(reader: &Reader<'_>, claims: &Claims) -> Result<Roles, DecodeError> {
-    let target = match &claims.place {
-        Place::Nowhere => return Ok(Roles::new()),
-        Place::System => Target::System,
-        Place::Domain(id) => Target::Domain(id.clone()),
-        Place::Project(id) => Target::Project(id.clone()),
+    let target = match &claims.scope {
+        TokenScope::Unscoped => return Ok(Roles::new()),
+        TokenScope::System => Target::System,
+        TokenScope::Domain(id) => Target::Domain(id.clone()),
+        TokenScope::Project(id) => Target::Project(id.clone()),
     };
     rights::roles_at(reader, &claims.user, &target)
 }
 
-fn enabled_domain(reader: &Reader<'_>, id: &DomainId) -> Result<(DomainId, String), Unsupported> {
+fn enabled_domain(reader: &Reader<'_>, id: &DomainId) -> Result<(DomainId, String), ClaimsError> {
     let domain = reader.get::<Domain>(id)?.map(|(domain, _)| domain);
     let domain = domain.filter(|domain| domain.enabled && !domain.deleting);
-    let domain = domain.ok_or(Unsupported::Refused("a domain that it needs is gone or disabled"))?;
+    let domain = domain.ok_or(ClaimsError::Refused("a domain that it needs is deleted or disabled"))?;
     Ok((domain.id, domain.name))
 }
 
@@ -306,43 +311,43 @@ fn live_credential(
     id: &str,
     claims: &Claims,
     now: Wall,
-) -> Result<ApplicationCredential, Unsupported> {
+) -> Result<ApplicationCredential, ClaimsError> {
     let credential = reader.get::<ApplicationCredential>(&id)?.map(|(credential, _)| credential);
     let credential = credential.filter(|credential| {
         credential.user == claims.user
             && credential.expires.is_none_or(|expires| now < expires)
-            && claims.place == Place::Project(credential.project.clone())
+            && claims.scope == TokenScope::Project(credential.project.clone())
     });
-    // It goes with those that it was made with, also if their removal was cut off.
-    let is_there = |id: &String| reader.entry(&ApplicationCredential::key_of(id)).is_some();
-    let credential = credential.filter(|credential| credential.makers.iter().all(is_there));
-    credential.ok_or(Unsupported::Refused("its application credential is gone or has ended"))
+    // A credential is invalid without its ancestors, even if their deletion was interrupted.
+    let exists = |id: &String| reader.entry(&ApplicationCredential::key_of(id)).is_some();
+    let credential = credential.filter(|credential| credential.ancestors.iter().all(exists));
+    credential.ok_or(ClaimsError::Refused("its application credential was deleted or has expired"))
 }
 
-/// Whether the EC2 credential that a token was got with is still what it was.
-fn check_ec2_credential(reader: &Reader<'_>, id: &str, claims: &Claims) -> Result<(), Unsupported> {
+/// Checks that the token's EC2 credential is unchanged.
+fn check_ec2_credential(reader: &Reader<'_>, id: &str, claims: &Claims) -> Result<(), ClaimsError> {
     let credential = reader.get::<UserCredential>(&id)?.map(|(credential, _)| credential);
-    let holds = credential.is_some_and(|credential| {
+    let is_valid = credential.is_some_and(|credential| {
         credential.is(EC2)
             && credential.user == claims.user
-            && credential.made_with == claims.credential
+            && credential.parent == claims.credential
             && credential.valid_from <= claims.issued
-            && credential.project.map(Place::Project).as_ref() == Some(&claims.place)
+            && credential.project.map(TokenScope::Project).as_ref() == Some(&claims.scope)
     });
-    if holds { Ok(()) } else { Err(Unsupported::Refused("its EC2 credential was changed or removed")) }
+    if is_valid { Ok(()) } else { Err(ClaimsError::Refused("its EC2 credential was changed or removed")) }
 }
 
-/// Whether the device with whose passcode a token was got is still what it was.
-fn check_device(reader: &Reader<'_>, id: &str, claims: &Claims) -> Result<(), Unsupported> {
+/// Checks that the token's TOTP credential is unchanged.
+fn check_device(reader: &Reader<'_>, id: &str, claims: &Claims) -> Result<(), ClaimsError> {
     let device = reader.get::<UserCredential>(&id)?.map(|(device, _)| device);
-    let holds = device
+    let is_valid = device
         .is_some_and(|device| device.is(TOTP) && device.user == claims.user && device.valid_from <= claims.issued);
-    if holds { Ok(()) } else { Err(Unsupported::Refused("its device for passcodes was changed or removed")) }
+    if is_valid { Ok(()) } else { Err(ClaimsError::Refused("its TOTP credential was changed or removed")) }
 }
 
-fn auth_error(unsupported: Unsupported) -> AuthError {
-    match unsupported {
-        Unsupported::Refused(why) | Unsupported::Forbidden(why) => AuthError::Invalid(why),
-        Unsupported::Damaged(error) => AuthError::NotNow(error.to_string()),
+fn auth_error(error: ClaimsError) -> AuthError {
+    match error {
+        ClaimsError::Refused(why) | ClaimsError::Forbidden(why) => AuthError::Invalid(why),
+        ClaimsError::Damaged(error) => AuthError::Unavailable(error.to_string()),
     }
 }

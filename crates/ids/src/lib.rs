@@ -16,7 +16,7 @@ pub use uuid;
 #[doc(hidden)]
 pub use world;
 
-/// A text that should be an id is none.
+/// A text is not a valid id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadId(pub String);
 

@@ -1,10 +1,10 @@
 //! Storage of image data: one directory, one file for each SHA-256.
 //!
-//! `incoming/` holds uploads in progress, `blobs/` complete and durable files; a file moves from one to the other in one step.
-//! Everything goes through `object_store` with syncing on, so that the move is on disk when it returns.
+//! `incoming/` holds uploads in progress, `blobs/` complete and durable files; a file is renamed atomically from one to
+//! the other. All access uses `object_store` with fsync enabled, so the rename is durable when it returns.
 //!
-//! The directory belongs to one image service ([`Place`]). Files that it finds in `incoming/` when it starts are from its own
-//! earlier run, and are removed. This module does not know which blobs are needed.
+//! The directory belongs to one image service ([`ImageDirectory`]). Files found in `incoming/` at startup are from its
+//! own earlier run, and are removed. This module does not know which blobs are needed.
 
 use std::fs::File;
 use std::io;
@@ -21,14 +21,14 @@ use object_store::{GetOptions, GetRange, GetResultPayload, MultipartUpload, Obje
 use tokio::sync::Semaphore;
 use unpack::UnpackError;
 
+use crate::directory::{BLOBS, INCOMING, ImageDirectory};
 use crate::image::Sha256;
 use crate::ingest::IngestError;
-use crate::place::{INCOMING, Place, WHOLE};
 
 /// The directory of blobs whose checksum is wrong.
 pub const DAMAGED: &str = "damaged";
 
-/// Bytes that are gathered before they are written; with the write that is under way, the memory of one upload.
+/// Bytes buffered before a write; together with the write in progress, the memory use of one upload.
 const PART_BYTES: usize = 1 << 20;
 
 /// Blobs that are unpacked at the same time; others wait. Each may need [`unpack::MEMORY_BYTES_MAX`].
@@ -46,15 +46,15 @@ pub enum BlobError {
         /// Its name.
         hash: Sha256,
     },
-    /// Others hold it, and none of them sends it now.
+    /// Other services hold it, and none of them can send it at present.
     #[error("blob {hash} cannot be read from any image service that holds it: {reason}")]
-    Away {
+    Unreachable {
         /// Its name.
         hash: Sha256,
-        /// The reason of each of them.
+        /// The error from each of them.
         reason: String,
     },
-    /// The range lies outside.
+    /// The range is outside the blob.
     #[error("the blob has {size_bytes} bytes; the requested range is outside")]
     Range {
         /// The blob's size.
@@ -87,7 +87,7 @@ pub struct Blob {
     pub size_bytes: u64,
     /// The range to read.
     pub range: Range<u64>,
-    /// The bytes of the range. It goes on to the end even if the blob is removed meanwhile.
+    /// The bytes of the range. The stream completes even if the blob is removed meanwhile.
     pub bytes: BoxStream<'static, Result<Bytes, BlobError>>,
 }
 
@@ -96,87 +96,87 @@ pub struct Blob {
 pub struct Blobs {
     files: Arc<dyn ObjectStore>,
     disks: Vec<String>,
-    place: Option<Place>,
+    directory: Option<ImageDirectory>,
     unpacking: Semaphore,
 }
 
 impl Blobs {
-    /// The directory `place`.
+    /// Opens `directory`.
     ///
-    /// Blocks on the disk: for the start of a process.
+    /// Does blocking I/O: for process startup.
     ///
     /// # Errors
     /// If the directory cannot be used.
-    pub fn open(place: Place) -> io::Result<Blobs> {
-        let files = LocalFileSystem::new_with_prefix(&place.dir).map_err(io::Error::other)?.with_fsync(true);
+    pub fn open(directory: ImageDirectory) -> io::Result<Blobs> {
+        let files = LocalFileSystem::new_with_prefix(&directory.dir).map_err(io::Error::other)?.with_fsync(true);
         let unpacking = Semaphore::new(UNPACKED_AT_ONCE);
-        Ok(Blobs { files: Arc::new(files), disks: place.disks.clone(), place: Some(place), unpacking })
+        Ok(Blobs { files: Arc::new(files), disks: directory.disks.clone(), directory: Some(directory), unpacking })
     }
 
-    /// The same in `files`, which must keep what a directory keeps: what was written is durable when the call returns, and
-    /// a rename happens in one step or not at all. `disks`: the id of the directory, and of those that were moved into it.
+    /// The same over `files`, which must give a directory's guarantees: writes are durable on return, and renames are
+    /// atomic. `disks`: the id of the directory, and of those that were merged into it.
     pub async fn over(files: Arc<dyn ObjectStore>, disks: Vec<String>) -> Result<Blobs, BlobError> {
-        let left: Vec<_> = files.list(Some(&object_store::path::Path::from(INCOMING))).try_collect().await?;
-        for meta in left {
+        let leftovers: Vec<_> = files.list(Some(&object_store::path::Path::from(INCOMING))).try_collect().await?;
+        for meta in leftovers {
             files.delete(&meta.location).await?;
         }
-        Ok(Blobs { files, disks, place: None, unpacking: Semaphore::new(UNPACKED_AT_ONCE) })
+        Ok(Blobs { files, disks, directory: None, unpacking: Semaphore::new(UNPACKED_AT_ONCE) })
     }
 
     pub(crate) fn disks(&self) -> &[String] {
         &self.disks
     }
 
-    /// The size of a blob that is there.
+    /// The size of a blob, if it exists.
     pub async fn size(&self, hash: Sha256) -> Result<Option<u64>, BlobError> {
-        match self.files.head(&whole(hash)).await {
+        match self.files.head(&blob_path(hash)).await {
             Ok(meta) => Ok(Some(meta.size)),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(BlobError::from(error)),
         }
     }
 
-    /// Begins to receive a blob under a name that no one else uses.
+    /// Starts receiving a blob under a unique name.
     pub async fn receive(&self, token: &str) -> Result<Receiver, BlobError> {
         let path = incoming(token);
         let upload = self.files.put_multipart(&path).await.map_err(BlobError::from)?;
-        Ok(Receiver { upload, path, gathered: BytesMut::new(), total_bytes: 0 })
+        Ok(Receiver { upload, path, buffer: BytesMut::new(), total_bytes: 0 })
     }
 
-    /// Bytes of what was received: for the check. `range` lies inside it.
-    pub async fn read_received(&self, received: &Received, range: Range<u64>) -> Result<Bytes, BlobError> {
+    /// Reads received data for the format check. `range` must be inside it.
+    pub async fn read_received(&self, received: &ReceivedBlob, range: Range<u64>) -> Result<Bytes, BlobError> {
         self.files.get_range(&received.path, range).await.map_err(BlobError::from)
     }
 
-    /// Unpacks what was received: for the check. At most `max_bytes` come out.
-    pub async fn unpack(&self, received: &Received, max_bytes: u64) -> Result<Unpacked, IngestError> {
+    /// Unpacks received data for the format check, to at most `max_bytes`.
+    pub async fn unpack(&self, received: &ReceivedBlob, max_bytes: u64) -> Result<UnpackedBlob, IngestError> {
         // Only closing the semaphore could end the wait, and it is never closed.
         let _turn = self.unpacking.acquire().await.ok();
         let found = self.files.get(&received.path).await.map_err(BlobError::from)?;
-        let (GetResultPayload::File(from, _), Some(place)) = (found.payload, &self.place) else {
+        let (GetResultPayload::File(from, _), Some(directory)) = (found.payload, &self.directory) else {
             return Err(BlobError::from(failure("packed images need a directory")).into());
         };
-        let dir = place.dir.join(INCOMING);
+        let dir = directory.dir.join(INCOMING);
         let unpack = move || {
-            // Without a name, so that nothing is left of it however this process ends.
+            // An unnamed file, so that nothing is left behind however this process ends.
             let into = tempfile::tempfile_in(dir).map_err(UnpackError::Io)?;
             let size_bytes = unpack::unpack(&from, &into, max_bytes, u64::MAX)?;
-            Ok(Unpacked { file: Arc::new(into), size_bytes })
+            Ok(UnpackedBlob { file: Arc::new(into), size_bytes })
         };
-        match beside(unpack).await.map_err(|error| BlobError::from(failure(error)))? {
+        match run_blocking(unpack).await.map_err(|error| BlobError::from(failure(error)))? {
             Ok(unpacked) => Ok(unpacked),
             Err(UnpackError::Io(error)) => Err(BlobError::from(failure(error)).into()),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Gives what was received its name. It is durable when this returns. A blob of that name is replaced by its equal.
-    pub async fn publish(&self, received: &Received, hash: Sha256) -> Result<(), BlobError> {
-        self.files.rename(&received.path, &whole(hash)).await.map_err(BlobError::from)
+    /// Renames received data to its hash, durably. An existing blob of that name is replaced by identical content.
+    pub async fn publish(&self, received: &ReceivedBlob, hash: Sha256) -> Result<(), BlobError> {
+        self.files.rename(&received.path, &blob_path(hash)).await.map_err(BlobError::from)
     }
 
-    /// Throws away what was received.
-    pub async fn discard(&self, received: &Received) {
+    /// Discards received data.
+    pub async fn discard(&self, received: &ReceivedBlob) {
         if let Err(error) = self.files.delete(&received.path).await {
             tracing::warn!(
                 error = %error, path = %received.path,
@@ -185,9 +185,9 @@ impl Blobs {
         }
     }
 
-    /// Removes a blob. Readers that have it open read on.
+    /// Removes a blob. Readers that have it open are unaffected.
     pub async fn remove(&self, hash: Sha256) -> Result<(), BlobError> {
-        match self.files.delete(&whole(hash)).await {
+        match self.files.delete(&blob_path(hash)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(BlobError::Failed(error)),
         }
@@ -195,7 +195,7 @@ impl Blobs {
 
     /// Moves a damaged blob to a directory that is never read. An operator may still recover parts of it.
     pub async fn quarantine(&self, hash: Sha256) -> Result<(), BlobError> {
-        match self.files.rename(&whole(hash), &object_store::path::Path::from(format!("{DAMAGED}/{hash}"))).await {
+        match self.files.rename(&blob_path(hash), &object_store::path::Path::from(format!("{DAMAGED}/{hash}"))).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(BlobError::Failed(error)),
         }
@@ -203,7 +203,7 @@ impl Blobs {
 
     /// All blobs and their sizes. Files with other names are ignored.
     pub async fn list(&self) -> Result<Vec<(Sha256, u64)>, BlobError> {
-        let found = self.files.list(Some(&object_store::path::Path::from(WHOLE)));
+        let found = self.files.list(Some(&object_store::path::Path::from(BLOBS)));
         found
             .try_filter_map(async |meta| {
                 let hash = meta.location.filename().and_then(|name| name.parse().ok());
@@ -214,15 +214,15 @@ impl Blobs {
             .map_err(BlobError::from)
     }
 
-    /// Opens a blob: all of it, or a range (cut at its end).
+    /// Opens a blob: all of it, or a range (clamped to its end).
     pub async fn read(&self, hash: Sha256, range: Option<Range<u64>>) -> Result<Blob, BlobError> {
         let options = GetOptions { range: range.clone().map(GetRange::Bounded), ..GetOptions::default() };
-        let found = match self.files.get_opts(&whole(hash), options).await {
+        let found = match self.files.get_opts(&blob_path(hash), options).await {
             Ok(found) => found,
             Err(object_store::Error::NotFound { .. }) => return Err(BlobError::Missing { hash }),
             Err(error) => {
-                // The one other reason that a caller can do something about is a range behind the end.
-                return Err(match (range, self.files.head(&whole(hash)).await) {
+                // The only other cause that a caller can act on is a range past the end.
+                return Err(match (range, self.files.head(&blob_path(hash)).await) {
                     (Some(range), Ok(meta)) if range.start >= meta.size || range.is_empty() => {
                         BlobError::Range { size_bytes: meta.size }
                     }
@@ -243,23 +243,23 @@ pub(crate) fn failure(source: impl Into<Box<dyn std::error::Error + Send + Sync>
     object_store::Error::Generic { store: "image directory", source: source.into() }
 }
 
-/// The content of a packed blob, for as long as this is held.
+/// The unpacked content of a blob, available until this is dropped.
 #[derive(Debug)]
-pub struct Unpacked {
+pub struct UnpackedBlob {
     file: Arc<File>,
     /// Its size.
     pub size_bytes: u64,
 }
 
-impl Unpacked {
-    /// Bytes of it. `range` lies inside.
+impl UnpackedBlob {
+    /// Reads `range`, which must be inside it.
     pub async fn read(&self, range: Range<u64>) -> Result<Bytes, BlobError> {
         let read = read_at(Arc::clone(&self.file), range.start, range.end - range.start).await;
         read.map_err(|error| BlobError::from(failure(error)))
     }
 }
 
-/// The range of an open file. `object_store` would do the same in pieces of 8 KiB, at a quarter of the speed.
+/// Streams a range of an open file. `object_store` would do the same in chunks of 8 KiB, at a quarter of the speed.
 fn read_file(file: File, path: PathBuf, range: Range<u64>) -> BoxStream<'static, Result<Bytes, BlobError>> {
     let failed = move |source: io::Error| {
         BlobError::Failed(object_store::Error::Generic {
@@ -267,33 +267,33 @@ fn read_file(file: File, path: PathBuf, range: Range<u64>) -> BoxStream<'static,
             source: format!("{}: {source}", path.display()).into(),
         })
     };
-    let pieces = futures_util::stream::try_unfold((Arc::new(file), range), async |(file, mut range)| {
+    let chunks = futures_util::stream::try_unfold((Arc::new(file), range), async |(file, mut range)| {
         if range.is_empty() {
             return Ok(None);
         }
         let (at, bytes) = (range.start, (range.end - range.start).min(READ_BYTES));
         range.start += bytes;
-        let piece = read_at(Arc::clone(&file), at, bytes).await?;
-        Ok(Some((piece, (file, range))))
+        let chunk = read_at(Arc::clone(&file), at, bytes).await?;
+        Ok(Some((chunk, (file, range))))
     });
-    pieces.map_err(failed).boxed()
+    chunks.map_err(failed).boxed()
 }
 
 async fn read_at(file: Arc<File>, at: u64, bytes: u64) -> io::Result<Bytes> {
-    beside(move || {
-        // At most 2 MiB, as checks and readers ask for.
-        let mut piece = vec![0; bytes as usize];
-        file.read_exact_at(&mut piece, at)?;
-        Ok(Bytes::from(piece))
+    run_blocking(move || {
+        // At most 2 MiB: the largest read of checks and readers.
+        let mut chunk = vec![0; bytes as usize];
+        file.read_exact_at(&mut chunk, at)?;
+        Ok(Bytes::from(chunk))
     })
     .await?
 }
 
-/// Does what blocks: beside the runtime's tasks where there is a runtime; in place in a simulation, which has none.
-pub(crate) async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+/// Runs a blocking task: on the runtime's blocking pool, or inline in a simulation, which has no runtime.
+pub(crate) async fn run_blocking<T: Send + 'static>(task: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     match tokio::runtime::Handle::try_current() {
-        Ok(runtime) => runtime.spawn_blocking(work).await.map_err(io::Error::other),
-        Err(_) => Ok(work()),
+        Ok(runtime) => runtime.spawn_blocking(task).await.map_err(io::Error::other),
+        Err(_) => Ok(task()),
     }
 }
 
@@ -301,34 +301,34 @@ fn incoming(token: &str) -> object_store::path::Path {
     object_store::path::Path::from(format!("{INCOMING}/{token}"))
 }
 
-fn whole(hash: Sha256) -> object_store::path::Path {
-    object_store::path::Path::from(format!("{WHOLE}/{hash}"))
+fn blob_path(hash: Sha256) -> object_store::path::Path {
+    object_store::path::Path::from(format!("{BLOBS}/{hash}"))
 }
 
-/// A blob that is being received. Dropping it throws it away.
+/// A blob that is being received. Dropping it discards the data.
 pub struct Receiver {
     upload: Box<dyn MultipartUpload>,
     path: object_store::path::Path,
-    gathered: BytesMut,
+    buffer: BytesMut,
     total_bytes: u64,
 }
 
 /// A blob that was received and is durable, but has no name yet.
 #[derive(Debug)]
-pub struct Received {
+pub struct ReceivedBlob {
     path: object_store::path::Path,
     /// Its size.
     pub size_bytes: u64,
 }
 
 impl Receiver {
-    /// Takes the next bytes; returns when there is room for more.
+    /// Appends bytes; returns when more can be accepted.
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), BlobError> {
         while !bytes.is_empty() {
-            let (now, later) = bytes.split_at(bytes.len().min(PART_BYTES - self.gathered.len()));
-            self.gathered.extend_from_slice(now);
+            let (now, later) = bytes.split_at(bytes.len().min(PART_BYTES - self.buffer.len()));
+            self.buffer.extend_from_slice(now);
             bytes = later;
-            if self.gathered.len() == PART_BYTES {
+            if self.buffer.len() == PART_BYTES {
                 self.flush().await?;
             }
         }
@@ -336,14 +336,14 @@ impl Receiver {
     }
 
     /// No more bytes follow. Returns when all are durable.
-    pub async fn finish(mut self) -> Result<Received, BlobError> {
+    pub async fn finish(mut self) -> Result<ReceivedBlob, BlobError> {
         self.flush().await?;
         self.upload.complete().await.map_err(BlobError::from)?;
-        Ok(Received { path: self.path, size_bytes: self.total_bytes })
+        Ok(ReceivedBlob { path: self.path, size_bytes: self.total_bytes })
     }
 
     async fn flush(&mut self) -> Result<(), BlobError> {
-        let part = std::mem::replace(&mut self.gathered, BytesMut::with_capacity(PART_BYTES)).freeze();
+        let part = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(PART_BYTES)).freeze();
         self.total_bytes += part.len() as u64;
         self.upload.put_part(PutPayload::from_bytes(part)).await.map_err(BlobError::from)
     }

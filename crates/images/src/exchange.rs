@@ -1,4 +1,4 @@
-//! Calls between image services: the gRPC implementation of [`Others`], both sides.
+//! Calls between image services: the gRPC implementation of [`PeerServices`], client and server.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,14 +20,14 @@ use telemetry::{Cx, Ring};
 use tonic::{Request, Response, Status};
 
 use crate::blobs::BlobError;
-use crate::hold::HoldError;
 use crate::image::{BadHash, Sha256};
 use crate::layout::BlobRef;
-use crate::others::{Others, Refusal, Wanted, unknown};
+use crate::peers::{PeerError, PeerServices, ReplicaRequest, unknown};
+use crate::replica::HoldError;
 use crate::service::Images;
 use crate::verify::{self, Health};
 
-/// A transfer that takes longer is given up: whatever was wrong, it is tried anew.
+/// A transfer that takes longer is aborted and retried.
 const TRANSFER_MAX: Duration = Duration::from_secs(4 * 3600);
 
 struct Service {
@@ -45,20 +45,20 @@ impl CopiesService for Service {
 
     async fn hold(&self, request: Request<wire::HoldRequest>) -> Result<Response<wire::HoldResponse>, Status> {
         let wire::HoldRequest { sha256, size_bytes, from } = request.into_inner();
-        let wanted = Wanted { hash: hash(&sha256)?, size_bytes, from };
-        self.images.hold(&wanted).await.map_err(|error| Status::from(not_held(error)))?;
+        let replica = ReplicaRequest { hash: hash(&sha256)?, size_bytes, from };
+        self.images.hold(&replica).await.map_err(|error| Status::from(hold_error(error)))?;
         Ok(Response::new(wire::HoldResponse {}))
     }
 
     async fn read(&self, request: Request<wire::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let wire::ReadRequest { sha256, start, end } = request.into_inner();
         let blob = self.images.open_own(hash(&sha256)?, start..end).await;
-        let blob = blob.map_err(|error| Status::from(unread(error)))?;
-        let pieces = blob.bytes.map(|piece| match piece {
+        let blob = blob.map_err(|error| Status::from(read_error(error)))?;
+        let chunks = blob.bytes.map(|chunk| match chunk {
             Ok(data) => Ok(wire::ReadResponse { data }),
-            Err(error) => Err(Status::from(unread(error))),
+            Err(error) => Err(Status::from(read_error(error))),
         });
-        Ok(Response::new(Box::pin(pieces)))
+        Ok(Response::new(Box::pin(chunks)))
     }
 }
 
@@ -66,71 +66,71 @@ pub(crate) fn hash(text: &str) -> Result<Sha256, Status> {
     text.parse().map_err(|error: BadHash| Status::from(rpc::Error::no(error)))
 }
 
-fn unread(error: BlobError) -> rpc::Error {
+fn read_error(error: BlobError) -> rpc::Error {
     match error {
         BlobError::Missing { .. } | BlobError::Range { .. } => rpc::Error::no(error),
-        BlobError::Away { .. } | BlobError::Full | BlobError::Failed(_) => rpc::Error::not_now(error),
+        BlobError::Unreachable { .. } | BlobError::Full | BlobError::Failed(_) => rpc::Error::not_now(error),
     }
 }
 
-/// The caller asks another service, or asks again: repeating it is harmless.
-fn not_held(error: HoldError) -> rpc::Error {
+/// The caller retries here or at another service: the call is idempotent.
+fn hold_error(error: HoldError) -> rpc::Error {
     match error {
-        HoldError::Blob(error) => unread(error),
+        HoldError::Blob(error) => read_error(error),
         HoldError::Record(_)
         | HoldError::Read(_)
         | HoldError::Bucket { .. }
         | HoldError::Corrupt { .. }
         | HoldError::Unconfirmed { .. }
         | HoldError::InUse
-        | HoldError::Overtaken => rpc::Error::not_now(error),
+        | HoldError::Superseded => rpc::Error::not_now(error),
     }
 }
 
-/// The others over RPC, found in a directory.
-pub struct Peered {
+/// The peer services over RPC, discovered through a directory.
+pub struct RpcPeers {
     own: Identity,
     ring: Arc<Ring>,
     peers: Arc<dyn Peers>,
     directory: Arc<Directory>,
 }
 
-impl Peered {
-    /// Those of `directory` that play the API, without `own`.
-    pub fn new(own: Identity, ring: &Arc<Ring>, peers: &Arc<dyn Peers>, directory: &Arc<Directory>) -> Arc<Peered> {
+impl RpcPeers {
+    /// The processes in `directory` with the API role, except `own`.
+    pub fn new(own: Identity, ring: &Arc<Ring>, peers: &Arc<dyn Peers>, directory: &Arc<Directory>) -> Arc<RpcPeers> {
         let (ring, peers, directory) = (Arc::clone(ring), Arc::clone(peers), Arc::clone(directory));
-        Arc::new(Peered { own, ring, peers, directory })
+        Arc::new(RpcPeers { own, ring, peers, directory })
     }
 
     fn listed(&self) -> impl Iterator<Item = Arc<Listing>> {
-        let there = self.directory.of(Role::Api).into_iter();
-        there.filter(|listing| listing.takes_calls() && listing.who != self.own)
+        let reachable = self.directory.of(Role::Api).into_iter();
+        reachable.filter(|listing| listing.takes_calls() && listing.identity != self.own)
     }
 
-    fn client(&self, who: &str) -> Result<CopiesServiceClient<Channel>, Refusal> {
-        self.channel(who, TRANSFER_MAX).map(CopiesServiceClient::new)
+    fn client(&self, peer: &str) -> Result<CopiesServiceClient<Channel>, PeerError> {
+        self.channel(peer, TRANSFER_MAX).map(CopiesServiceClient::new)
     }
 
-    fn channel(&self, who: &str, time: Duration) -> Result<Channel, Refusal> {
-        let listing = self.listed().find(|listing| listing.who.to_string() == who);
-        let target = listing.and_then(|listing| listing.target()).ok_or_else(|| unknown(who))?;
+    fn channel(&self, peer: &str, time: Duration) -> Result<Channel, PeerError> {
+        let listing = self.listed().find(|listing| listing.identity.to_string() == peer);
+        let target = listing.and_then(|listing| listing.target()).ok_or_else(|| unknown(peer))?;
         let cx = Cx::root(&self.ring, None, self.ring.world().now() + time);
         Ok(self.peers.channel(&target, &cx))
     }
 }
 
-/// Those of `directory` that are image services and take calls, with their machines.
-pub fn there(directory: &Directory) -> BTreeMap<String, String> {
+/// The image services in `directory` that accept calls, with their machines.
+pub fn reachable(directory: &Directory) -> BTreeMap<String, String> {
     let listed = directory.of(Role::Api).into_iter().filter(|listing| listing.takes_calls());
-    listed.map(|listing| (listing.who.to_string(), listing.machine.clone())).collect()
+    listed.map(|listing| (listing.identity.to_string(), listing.machine.clone())).collect()
 }
 
 #[async_trait]
-impl Others for Peered {
-    fn there(&self) -> BTreeMap<String, String> {
-        let mut there = there(&self.directory);
-        there.remove(&self.own.to_string());
-        there
+impl PeerServices for RpcPeers {
+    fn reachable(&self) -> BTreeMap<String, String> {
+        let mut reachable = reachable(&self.directory);
+        reachable.remove(&self.own.to_string());
+        reachable
     }
 
     fn changes(&self) -> u64 {
@@ -141,37 +141,37 @@ impl Others for Peered {
         self.directory.changed(seen).await;
     }
 
-    async fn hold(&self, who: &str, wanted: &Wanted) -> Result<(), Refusal> {
+    async fn hold(&self, peer: &str, replica: &ReplicaRequest) -> Result<(), PeerError> {
         let request = wire::HoldRequest {
-            sha256: wanted.hash.to_string(),
-            size_bytes: wanted.size_bytes,
-            from: wanted.from.clone(),
+            sha256: replica.hash.to_string(),
+            size_bytes: replica.size_bytes,
+            from: replica.from.clone(),
         };
-        self.client(who)?.hold(request).await.map_err(|status| refused(who, status)).map(drop)
+        self.client(peer)?.hold(request).await.map_err(|status| refused(peer, status)).map(drop)
     }
 
-    async fn verify(&self, who: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, Refusal> {
-        let channel = self.channel(who, verify::time_for(blob, bytes_per_second))?;
-        verify::rpc::verify_replica(channel, blob, bytes_per_second).await.map_err(|status| refused(who, status))
+    async fn verify(&self, peer: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, PeerError> {
+        let channel = self.channel(peer, verify::time_for(blob, bytes_per_second))?;
+        verify::rpc::verify_replica(channel, blob, bytes_per_second).await.map_err(|status| refused(peer, status))
     }
 
     async fn read(
         &self,
-        who: &str,
+        peer: &str,
         hash: Sha256,
         range: Range<u64>,
-    ) -> Result<BoxStream<'static, Result<Bytes, Refusal>>, Refusal> {
+    ) -> Result<BoxStream<'static, Result<Bytes, PeerError>>, PeerError> {
         let request = wire::ReadRequest { sha256: hash.to_string(), start: range.start, end: range.end };
-        let stream = self.client(who)?.read(request).await.map_err(|status| refused(who, status))?;
-        let who = who.to_owned();
-        let pieces = stream.into_inner().map(move |piece| match piece {
-            Ok(piece) => Ok(piece.data),
-            Err(status) => Err(refused(&who, status)),
+        let stream = self.client(peer)?.read(request).await.map_err(|status| refused(peer, status))?;
+        let peer = peer.to_owned();
+        let chunks = stream.into_inner().map(move |chunk| match chunk {
+            Ok(chunk) => Ok(chunk.data),
+            Err(status) => Err(refused(&peer, status)),
         });
-        Ok(pieces.boxed())
+        Ok(chunks.boxed())
     }
 }
 
-fn refused(who: &str, status: Status) -> Refusal {
-    Refusal { who: who.to_owned(), reason: rpc::Error::from(status).reason }
+fn refused(peer: &str, status: Status) -> PeerError {
+    PeerError { who: peer.to_owned(), reason: rpc::Error::from(status).reason }
 }

@@ -1,16 +1,17 @@
-//! Checks that image data is what its format says. Done once, after an upload and before the image can be used.
+//! Validates image data against its declared format. Runs once, after an upload and before the image can be used.
 //!
-//! Hypervisors that guess a format can be made to read files of their host: by a "raw" disk that begins like qcow2, or a qcow2
-//! that names a backing file. So an image has a stated format, and data that contradicts it is refused with a reason that its
-//! owner can act on. A qcow2 is also walked: all of its tables must lie inside the file and must not overlap.
+//! Hypervisors that guess a format can be made to read files of their host: by a "raw" disk that begins like qcow2, or
+//! a qcow2 that names a backing file. So an image has a declared format, and data that contradicts it is rejected with
+//! a reason that its owner can act on. A qcow2 is also walked: all of its tables must lie inside the file and must not
+//! overlap.
 //!
-//! [`Check`] reads nothing itself: it says which bytes it needs next and receives them. So it is pure, and it needs little
-//! memory however large the image is. Its reads are bounded by the size of the file.
+//! [`Check`] does no I/O: it returns the byte range that it needs next and is fed those bytes. So it is pure, and needs
+//! little memory however large the image is. Its reads are bounded by the size of the file.
 //!
-//! Formats that can keep a part of their disk elsewhere (a backing file, extents, a parent) must not do so.
+//! Formats that can store part of their disk elsewhere (a backing file, extents, a parent) must not do so.
 //!
-//! Not done here: judging the contents of the disk, repairing, converting. Reference counts are not recounted, because images
-//! are never written.
+//! Not done here: inspecting the contents of the disk, repairing, converting. Reference counts are not recomputed,
+//! because images are never written.
 
 mod iso;
 mod qcow2;
@@ -30,46 +31,46 @@ use std::ops::Range;
 use self::walk::Walk;
 use crate::image::DiskFormat;
 
-/// The greatest disk that an image may have: what an ext4 or XFS of a node can still hold in one file, with room.
+/// The maximum virtual size of an image: it fits, with a margin, in one file on a node's ext4 or XFS.
 pub const VIRTUAL_BYTES_MAX: u64 = 64 << 40;
 
-/// Why bytes are not taken as an image.
+/// Why image data is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// A raw image that another program would take for something else.
+    /// A raw image that another program would detect as a different format.
     #[error(
-        "the image is said to be raw, but its bytes are {found}: upload it under its real disk format, or convert it with \
-         \"qemu-img convert -O raw\""
+        "the image is said to be raw, but its bytes are {found}: upload it with its real disk format, or \
+         convert it with \"qemu-img convert -O raw\""
     )]
     NotRaw {
-        /// What it looks like.
+        /// The detected format.
         found: &'static str,
     },
     /// Another format, or none.
-    #[error("the image is said to be {format}, but does not begin with {} {format} header{}", article(format), looks(*found))]
-    Not {
-        /// What it is said to be.
+    #[error("the image is said to be {format}, but does not begin with {} {format} header{}", article(format), detected_suffix(*found))]
+    WrongFormat {
+        /// The declared format.
         format: &'static str,
-        /// What it looks like.
+        /// The detected format.
         found: Option<&'static str>,
     },
     /// No bytes.
     #[error("the file is empty")]
     Empty,
-    /// A part that stands at the end is not there.
+    /// The footer is missing.
     #[error("the {format} has no valid end: it is cut off, or something was added to it")]
-    NoEnd {
+    NoFooter {
         /// The format.
         format: &'static str,
     },
     /// Its data is elsewhere, wholly or in part.
     #[error("the {format} does not stand alone: {what}; {cure}")]
-    Elsewhere {
+    NotSelfContained {
         /// The format.
         format: &'static str,
-        /// What is elsewhere.
+        /// The data that is stored elsewhere.
         what: &'static str,
-        /// How to get a file that stands alone.
+        /// How to get a self-contained file.
         cure: &'static str,
     },
     /// Its last writer has left changes in a log.
@@ -77,29 +78,29 @@ pub enum Refusal {
     Unfinished {
         /// The format.
         format: &'static str,
-        /// What to do.
+        /// The fix.
         cure: &'static str,
     },
-    /// Not read here.
+    /// An unsupported variant of the format.
     #[error("this {format} cannot be used: {what}")]
     Unsupported {
         /// The format.
         format: &'static str,
-        /// Why.
+        /// The reason.
         what: &'static str,
     },
-    /// It contradicts itself.
+    /// The file is inconsistent.
     #[error("the {format} is damaged: {what}")]
     Damaged {
         /// The format.
         format: &'static str,
-        /// What is wrong.
+        /// The problem.
         what: &'static str,
     },
     /// A version that this release cannot read.
     #[error("the qcow2 has version {version}; only 2 and 3 are known")]
     Version {
-        /// What the header says.
+        /// The version in the header.
         version: u32,
     },
     /// Part of its data is elsewhere.
@@ -111,13 +112,13 @@ pub enum Refusal {
     /// The cell does not have its key.
     #[error("the qcow2 is encrypted; convert it to a plain one")]
     Encrypted,
-    /// Its last writer did not finish, or found damage.
+    /// It is marked dirty or corrupt.
     #[error("the qcow2 is marked {mark}; repair it with \"qemu-img check -r all\"")]
     Marked {
         /// The mark.
         mark: &'static str,
     },
-    /// Features that a reader has to know.
+    /// Unknown incompatible features.
     #[error("the qcow2 needs features that are not known here (bits {bits:#x})")]
     UnknownFeature {
         /// The unknown bits.
@@ -129,52 +130,52 @@ pub enum Refusal {
         /// Their number.
         count: u32,
     },
-    /// A header field that cannot be.
+    /// An invalid header field.
     #[error("the qcow2 header is damaged: {what}")]
     Header {
-        /// What is wrong.
+        /// The problem.
         what: &'static str,
     },
-    /// The disk is larger than anything here could hold.
+    /// The virtual size is too large.
     #[error("the disk in the image has {virtual_bytes} bytes, at most {VIRTUAL_BYTES_MAX} are possible")]
     DiskTooLarge {
-        /// What the header says.
+        /// The virtual size in the header.
         virtual_bytes: u64,
     },
-    /// Something lies behind the end of the file.
+    /// A structure extends past the end of the file.
     #[error("the image is cut off: its {what} reaches to byte {end}, the file has {file_bytes}")]
     Truncated {
-        /// What lies outside.
+        /// The structure.
         what: &'static str,
         /// Where it ends.
         end: u64,
         /// The file's size.
         file_bytes: u64,
     },
-    /// A table entry that cannot be.
+    /// An invalid table entry.
     #[error("the qcow2 is corrupt: an entry of its {table} is {entry:#x}: {what}")]
     Entry {
         /// The table.
         table: &'static str,
         /// The entry.
         entry: u64,
-        /// What is wrong.
+        /// The problem.
         what: &'static str,
     },
-    /// Two things in one place.
+    /// Two structures overlap.
     #[error("the qcow2 is corrupt: its {what} lies at byte {offset}, where something else lies already")]
     Overlap {
         /// The second of them.
         what: &'static str,
-        /// The place.
+        /// The offset of the overlap.
         offset: u64,
     },
 }
 
 impl Refusal {
-    /// The refusal of a file that begins with `head` and not as `format` does.
-    fn not(format: &'static str, head: &[u8]) -> Refusal {
-        Refusal::Not { format, found: raw::found(head) }
+    /// The error for a file that begins with `head` instead of a `format` header.
+    fn wrong_format(format: &'static str, head: &[u8]) -> Refusal {
+        Refusal::WrongFormat { format, found: raw::found(head) }
     }
 }
 
@@ -182,7 +183,7 @@ fn article(format: &str) -> &'static str {
     if format.starts_with('I') { "an" } else { "a" }
 }
 
-fn looks(found: Option<&str>) -> String {
+fn detected_suffix(found: Option<&str>) -> String {
     found.map(|found| format!(": its bytes are {found}")).unwrap_or_default()
 }
 
@@ -196,20 +197,20 @@ pub struct Facts {
 /// The next step of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// These bytes of the file. Never empty, never beyond the file's end, at most 2 MiB.
+    /// Read these bytes of the file. Never empty, never past the file's end, at most 2 MiB.
     Read(Range<u64>),
-    /// Nothing more: the image is what it is said to be.
+    /// Done: the image matches its declared format.
     Accepted(Facts),
 }
 
-/// A running check. Ask [`Check::wants`], then [`Check::feed`] what it wants, until it accepts or refuses.
+/// A check in progress. Call [`Check::wants`], then [`Check::feed`] the requested bytes, until it accepts or rejects.
 #[derive(Debug)]
 pub struct Check {
-    kind: Kind,
+    kind: FormatCheck,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum FormatCheck {
     Empty,
     Raw(raw::Check),
     Qcow2(Box<qcow2::Check>),
@@ -217,38 +218,38 @@ enum Kind {
 }
 
 impl Check {
-    /// The check of a file of this size that is said to be `format`.
+    /// Starts the check of a file of this size that is declared as `format`.
     pub fn new(format: DiskFormat, file_bytes: u64) -> Check {
         let kind = match format {
-            _ if file_bytes == 0 => Kind::Empty,
-            DiskFormat::Raw => Kind::Raw(raw::Check::new(file_bytes)),
-            DiskFormat::Qcow2 => Kind::Qcow2(Box::new(qcow2::Check::new(file_bytes))),
-            DiskFormat::Vmdk => Kind::Walk(Walk::new("VMDK", file_bytes, vmdk::check)),
-            DiskFormat::Vhd => Kind::Walk(Walk::new("VHD", file_bytes, vhd::check)),
-            DiskFormat::Vhdx => Kind::Walk(Walk::new("VHDX", file_bytes, vhdx::check)),
-            DiskFormat::Vdi => Kind::Walk(Walk::new("VDI", file_bytes, vdi::check)),
-            DiskFormat::Iso => Kind::Walk(Walk::new("ISO", file_bytes, iso::check)),
+            _ if file_bytes == 0 => FormatCheck::Empty,
+            DiskFormat::Raw => FormatCheck::Raw(raw::Check::new(file_bytes)),
+            DiskFormat::Qcow2 => FormatCheck::Qcow2(Box::new(qcow2::Check::new(file_bytes))),
+            DiskFormat::Vmdk => FormatCheck::Walk(Walk::new("VMDK", file_bytes, vmdk::check)),
+            DiskFormat::Vhd => FormatCheck::Walk(Walk::new("VHD", file_bytes, vhd::check)),
+            DiskFormat::Vhdx => FormatCheck::Walk(Walk::new("VHDX", file_bytes, vhdx::check)),
+            DiskFormat::Vdi => FormatCheck::Walk(Walk::new("VDI", file_bytes, vdi::check)),
+            DiskFormat::Iso => FormatCheck::Walk(Walk::new("ISO", file_bytes, iso::check)),
         };
         Check { kind }
     }
 
-    /// The next step. Asking twice gives the same answer.
+    /// The next step. Idempotent.
     pub fn wants(&mut self) -> Result<Step, Refusal> {
         match &mut self.kind {
-            Kind::Empty => Err(Refusal::Empty),
-            Kind::Raw(check) => check.wants(),
-            Kind::Qcow2(check) => check.wants(),
-            Kind::Walk(walk) => walk.wants(),
+            FormatCheck::Empty => Err(Refusal::Empty),
+            FormatCheck::Raw(check) => check.wants(),
+            FormatCheck::Qcow2(check) => check.wants(),
+            FormatCheck::Walk(walk) => walk.wants(),
         }
     }
 
-    /// Takes the bytes of the range that [`Check::wants`] asked for.
+    /// Supplies the bytes of the range that [`Check::wants`] returned.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
         match &mut self.kind {
-            Kind::Empty => Ok(()),
-            Kind::Raw(check) => check.feed(bytes),
-            Kind::Qcow2(check) => check.feed(bytes),
-            Kind::Walk(walk) => {
+            FormatCheck::Empty => Ok(()),
+            FormatCheck::Raw(check) => check.feed(bytes),
+            FormatCheck::Qcow2(check) => check.feed(bytes),
+            FormatCheck::Walk(walk) => {
                 walk.feed(bytes);
                 Ok(())
             }

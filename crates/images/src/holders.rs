@@ -1,14 +1,14 @@
-//! Which image services hold which blob, as the store knows it.
+//! The store's records of which image services hold which blob.
 //!
-//! Each image service has a directory of its own and records its content itself: a [`Held`] is written in a commit after the
-//! blob is durable there, and removed in a commit before the blob is. So for readers a record is a hint (disks are lost without
-//! a commit), and for repair it is what counts. A service that starts compares its directory with its own records. No service
-//! writes the records of another, with one exception: the service that has the very directory that they describe.
+//! Each image service has its own directory and records its contents itself: a [`Replica`] is committed after the blob
+//! is durable there, and removed before the blob is. So for readers a record is a hint (disks are lost without a
+//! commit), and for repair it is authoritative. A starting service compares its directory with its own records. No
+//! service writes another's records, unless it has the very directory that they describe.
 //!
-//! Buckets hold blobs too, and write no records: image services do that for them, with an [`Object`] for each copy.
+//! Buckets hold blobs too, but write no records: image services write an [`Object`] for each copy.
 //!
-//! Of two processes of one name only the newest may write: every commit about the blobs of a name has its [`Holder`], unchanged
-//! since the writer's start, as a precondition.
+//! Of two processes with the same name only the newest may write: every commit about a name's blobs has its [`Holder`],
+//! unchanged since the writer's start, as a precondition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,52 +17,53 @@ use world::Wall;
 
 use crate::image::{Image, ImageId, Sha256, Status, Upload};
 
-/// An image service: a process that keeps blobs. Written at its start; removed by who has its directory under another name.
+/// An image service: a process that stores blobs. Written at its start; removed by a service that has its directory
+/// under another name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// Role and name of the process.
     pub name: String,
-    /// Drawn at each of its starts.
+    /// A random id, generated at each start.
     pub run: String,
-    /// Which directory it has, drawn when that was made.
+    /// The id of its directory, generated when that was created.
     pub disk: String,
 }
 
-/// An image service holds a blob.
+/// The record that an image service holds a blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct Replica {
     /// The blob.
     pub hash: Sha256,
     /// The service, by role and name.
     pub holder: String,
 }
 
-impl Held {
-    /// The keys of all who hold `hash`.
+impl Replica {
+    /// The keys of all replicas of `hash`.
     pub fn of(hash: Sha256) -> KeyRange {
-        KeyRange::prefix(format!("{}{hash}/", Held::TABLE).as_bytes())
+        KeyRange::prefix(format!("{}{hash}/", Replica::TABLE).as_bytes())
     }
 }
 
-/// How far an object in a bucket is.
+/// The state of an object in a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectState {
     /// It is being written, or was when its writer ended.
-    Arriving,
-    /// It is a copy of the blob.
-    Whole,
-    /// Nobody may rely on it any more. It may become a copy again.
+    Uploading,
+    /// It is a complete copy of the blob.
+    Complete,
+    /// It must not be relied on. It may become a complete copy again.
     Closed,
     /// It is being removed, or has been.
-    Leaving,
+    Deleting,
 }
 
-/// An object in a bucket that may be there: on record from before it is written until after it is removed.
+/// An object that may exist in a bucket: recorded before it is written, and until after it is removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
     /// The blob.
     pub hash: Sha256,
-    /// Its own name, which no other object ever has: so what is removed is never a newer copy.
+    /// A name that is never reused, so a removal never hits a newer copy.
     pub name: String,
     /// The address of the bucket.
     pub bucket: String,
@@ -70,77 +71,77 @@ pub struct Object {
     pub holder: String,
     /// The run of that service.
     pub run: String,
-    /// How far it is.
+    /// Its state.
     pub state: ObjectState,
 }
 
 impl Object {
     /// The copy of a blob in a bucket.
-    pub(crate) fn whole(reader: &Reader<'_>, hash: Sha256, bucket: &str) -> Option<(Object, Revision)> {
+    pub(crate) fn find_complete(reader: &Reader<'_>, hash: Sha256, bucket: &str) -> Option<(Object, Revision)> {
         let all = reader.range(KeyRange::prefix(format!("{}{hash}/", Object::TABLE).as_bytes()));
         let mut all = all.filter_map(|(_, entry)| Object::decode_entry(entry).ok());
-        all.find(|(object, _)| object.bucket == bucket && object.state == ObjectState::Whole)
+        all.find(|(object, _)| object.bucket == bucket && object.state == ObjectState::Complete)
     }
 
     /// The buckets with a copy of a blob.
     pub(crate) fn buckets(reader: &Reader<'_>, hash: Sha256) -> Vec<String> {
         let all = reader.range(KeyRange::prefix(format!("{}{hash}/", Object::TABLE).as_bytes()));
         let all = all.filter_map(|(_, entry)| Object::decode_entry(entry).ok());
-        all.filter(|(object, _)| object.state == ObjectState::Whole).map(|(object, _)| object.bucket).collect()
+        all.filter(|(object, _)| object.state == ObjectState::Complete).map(|(object, _)| object.bucket).collect()
     }
 }
 
-/// Everything that the store says of blobs, at one revision. A record that cannot be read is logged and left out, and
-/// counts as one that names its blob.
+/// A snapshot of all blob records at one revision. An unreadable record is logged and skipped, and is assumed to
+/// reference its blob.
 #[derive(Debug, Default)]
-pub(crate) struct Shelves {
-    /// Blobs that images name, with their sizes.
-    pub(crate) named: BTreeMap<Sha256, u64>,
-    /// The services that hold each blob, and the buckets.
-    pub(crate) held: BTreeMap<Sha256, BTreeSet<String>>,
-    /// The objects in buckets, those among them that are no copies.
+pub(crate) struct ReplicaIndex {
+    /// The blobs that images reference, with their sizes.
+    pub(crate) referenced: BTreeMap<Sha256, u64>,
+    /// The services and buckets that hold each blob.
+    pub(crate) replicas: BTreeMap<Sha256, BTreeSet<String>>,
+    /// All objects in buckets, including incomplete ones.
     pub(crate) objects: Vec<Object>,
     /// The image services.
     pub(crate) holders: BTreeMap<String, Holder>,
-    /// Uploads that are running, as far as their images say.
+    /// Uploads in progress, according to their images.
     pub(crate) uploads: Vec<(ImageId, Upload)>,
-    /// Images with data that waits to be imported, and since when.
+    /// Images with staged data, and when it was staged.
     pub(crate) staged: Vec<(ImageId, Wall)>,
-    /// Whether every record of the cell could be read: if not, it is not known which blobs are unnamed.
+    /// Whether every record of the cell could be read; if not, unreferenced blobs cannot be identified.
     pub(crate) complete: bool,
 }
 
-impl Shelves {
-    pub(crate) fn read(reader: &Reader<'_>) -> Shelves {
+impl ReplicaIndex {
+    pub(crate) fn read(reader: &Reader<'_>) -> ReplicaIndex {
         reader.skip_unreadable();
-        let mut shelves = Shelves { complete: !reader.has_unreadable(), ..Shelves::default() };
+        let mut index = ReplicaIndex { complete: !reader.has_unreadable(), ..ReplicaIndex::default() };
         for found in reader.all::<Image>() {
             let Some(image) = readable(found) else {
-                shelves.complete = false;
+                index.complete = false;
                 continue;
             };
-            shelves.named.extend(image.blobs().iter().map(|blob| (blob.hash, blob.size_bytes)));
+            index.referenced.extend(image.blobs().iter().map(|blob| (blob.hash, blob.size_bytes)));
             match image.status {
                 Status::Queued | Status::Active(_) | Status::Deactivated(_) => {}
-                Status::Saving(upload) => shelves.uploads.push((image.id, upload)),
-                Status::Staged(staged) => shelves.staged.push((image.id, staged.since)),
+                Status::Saving(upload) => index.uploads.push((image.id, upload)),
+                Status::StagedData(staged) => index.staged.push((image.id, staged.since)),
             }
         }
-        for held in reader.all::<Held>().filter_map(readable) {
-            shelves.held.entry(held.hash).or_default().insert(held.holder);
+        for replica in reader.all::<Replica>().filter_map(readable) {
+            index.replicas.entry(replica.hash).or_default().insert(replica.holder);
         }
-        shelves.objects = reader.all::<Object>().filter_map(readable).collect();
-        for object in shelves.objects.iter().filter(|object| object.state == ObjectState::Whole) {
-            shelves.held.entry(object.hash).or_default().insert(object.bucket.clone());
+        index.objects = reader.all::<Object>().filter_map(readable).collect();
+        for object in index.objects.iter().filter(|object| object.state == ObjectState::Complete) {
+            index.replicas.entry(object.hash).or_default().insert(object.bucket.clone());
         }
-        shelves.holders =
+        index.holders =
             reader.all::<Holder>().filter_map(readable).map(|holder| (holder.name.clone(), holder)).collect();
-        shelves
+        index
     }
 
     /// The blobs that `name` holds.
     pub(crate) fn held_by<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Sha256> + 'a {
-        self.held.iter().filter(move |(_, holders)| holders.contains(name)).map(|(hash, _)| *hash)
+        self.replicas.iter().filter(move |(_, holders)| holders.contains(name)).map(|(hash, _)| *hash)
     }
 }
 
@@ -154,9 +155,9 @@ fn readable<R: Record>(found: Result<(R, store::Revision), store::DecodeError>) 
     }
 }
 
-/// How far the records are that [`Shelves`] is made of: equal as long as none of them has changed.
-pub(crate) fn extent(reader: &Reader<'_>) -> [(usize, u64); 4] {
-    [Image::all(), Held::all(), Holder::all(), Object::all()].map(|range| {
+/// A fingerprint of the records behind [`ReplicaIndex`]: equal as long as none of them has changed.
+pub(crate) fn fingerprint(reader: &Reader<'_>) -> [(usize, u64); 4] {
+    [Image::all(), Replica::all(), Holder::all(), Object::all()].map(|range| {
         reader.range(range).fold((0, 0), |(count, newest), (_, entry)| (count + 1, newest.max(entry.modified.as_u64())))
     })
 }

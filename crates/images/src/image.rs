@@ -1,4 +1,4 @@
-//! An image, as everything but the store and the wire sees it.
+//! The in-memory model of an image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +14,7 @@ ids::uuid_id! {
     pub struct ImageId;
 }
 
-/// The id of a project, as identity names it. This crate compares it and nothing else.
+/// A project id from the identity service. This crate only compares it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Project(String);
 
@@ -41,7 +41,7 @@ impl fmt::Display for Project {
 pub struct Sha256(pub [u8; 32]);
 
 impl Sha256 {
-    /// The hash of everything that was given to `digest`, which must be one for SHA-256.
+    /// Finishes `digest`, which must be a SHA-256 context.
     pub(crate) fn of(digest: ring::digest::Context) -> Sha256 {
         Sha256(digest.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes"))
     }
@@ -59,7 +59,7 @@ impl fmt::Debug for Sha256 {
     }
 }
 
-/// A text that should be a SHA-256 is none.
+/// A string is not a valid SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a SHA-256 is written as 64 hexadecimal digits")]
 pub struct BadHash;
@@ -78,7 +78,7 @@ impl FromStr for Sha256 {
 pub struct Image {
     /// Its id.
     pub id: ImageId,
-    /// For people; need not be unique.
+    /// A display name; need not be unique.
     pub name: Option<String>,
     /// The project that owns it.
     pub owner: Project,
@@ -100,7 +100,7 @@ pub struct Image {
     pub properties: BTreeMap<String, String>,
     /// Whether deletion is refused.
     pub protected: bool,
-    /// Whether lists leave it out unless asked.
+    /// Whether lists omit it by default.
     pub hidden: bool,
     /// When it was created.
     pub created: Wall,
@@ -108,9 +108,9 @@ pub struct Image {
     pub updated: Wall,
     /// Projects that it is shared with.
     pub members: BTreeMap<Project, Member>,
-    /// Imports into it, the oldest first. Only the last one can be running.
+    /// Its imports, oldest first. Only the last can be running.
     pub imports: Vec<Import>,
-    /// In which blobs its data is kept.
+    /// The blobs that store its data.
     pub layout: Layout,
 }
 
@@ -118,15 +118,15 @@ impl Image {
     /// Its bytes, if it has any: active or deactivated.
     pub fn content(&self) -> Option<&Content> {
         match &self.status {
-            Status::Queued | Status::Saving(_) | Status::Staged(_) => None,
+            Status::Queued | Status::Saving(_) | Status::StagedData(_) => None,
             Status::Active(content) | Status::Deactivated(content) => Some(content),
         }
     }
 
-    /// The bytes that are kept for it: its own, or those that wait to be imported.
-    pub fn kept(&self) -> Option<&Content> {
+    /// Its stored data: active, deactivated or staged.
+    pub fn stored_content(&self) -> Option<&Content> {
         match &self.status {
-            Status::Staged(staged) => Some(&staged.content),
+            Status::StagedData(staged) => Some(&staged.content),
             Status::Queued | Status::Saving(_) | Status::Active(_) | Status::Deactivated(_) => self.content(),
         }
     }
@@ -140,7 +140,7 @@ pub enum Status {
     /// An upload is running, or an import.
     Saving(Upload),
     /// Its data was uploaded, and waits to be imported.
-    Staged(Staged),
+    StagedData(StagedData),
     /// Its blob is durable; servers may use it.
     Active(Content),
     /// As active, but withheld from all but administrators.
@@ -157,7 +157,7 @@ impl Status {
                 Purpose::Staging => "uploading",
                 Purpose::Import => "importing",
             },
-            Status::Staged(_) => "uploading",
+            Status::StagedData(_) => "uploading",
             Status::Active(_) => "active",
             Status::Deactivated(_) => "deactivated",
         }
@@ -167,44 +167,44 @@ impl Status {
 /// A running upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upload {
-    /// Drawn for this upload: only its holder may finish it.
+    /// A random token for this upload: only its holder may finish it.
     pub token: String,
-    /// The image service that receives it, by role and name; empty: written by a release that had only one.
+    /// The image service that receives it, by role and name; empty if written by a release with a single service.
     pub holder: String,
     /// The run of that service: an upload of an earlier run is dead.
     pub run: String,
-    /// What becomes of the data.
+    /// The purpose of the data.
     pub purpose: Purpose,
 }
 
-/// What becomes of the data of an upload.
+/// The purpose of an upload's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// The image is active with it.
+    /// It activates the image.
     Data,
-    /// It waits to be imported.
+    /// It is staged for an import.
     Staging,
-    /// The image service fetches it itself, for the last import of the image.
+    /// The image service downloads it, for the image's latest import.
     Import,
 }
 
 /// Data that was uploaded and checked, and waits to be imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Staged {
+pub struct StagedData {
     /// The data.
     pub content: Content,
-    /// Since when it waits.
+    /// When it was staged.
     pub since: Wall,
 }
 
 /// The bytes of an image, as measured while they were received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
-    /// Their number.
+    /// The size in bytes.
     pub size_bytes: u64,
     /// The size of the disk that a guest sees.
     pub virtual_bytes: u64,
-    /// Whether the disk is packed in them: compressed, or in an archive.
+    /// Whether the disk is compressed or in an archive.
     pub packed: bool,
     /// The name of the blob.
     pub sha256: Sha256,
@@ -217,15 +217,15 @@ pub struct Content {
 /// A project that an image is shared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its own answer.
+    /// Its membership status.
     pub status: MemberStatus,
     /// When it was added.
     pub created: Wall,
-    /// When its answer changed last.
+    /// When its status last changed.
     pub updated: Wall,
 }
 
-/// An enum whose values have names on the wire: the names once, both directions from them.
+/// Defines an enum with wire names, and the conversions in both directions.
 macro_rules! named {
     ($(#[$doc:meta])* pub enum $type:ident { $($(#[$variant_doc:meta])* $variant:ident = $name:literal),+ $(,)? }) => {
         $(#[$doc])*
@@ -256,7 +256,7 @@ named! {
         Private = "private",
         /// The owner and the members.
         Shared = "shared",
-        /// Everyone who asks for it.
+        /// Everyone, on request.
         Community = "community",
         /// Everyone, in every list.
         Public = "public",
@@ -296,7 +296,7 @@ named! {
 }
 
 named! {
-    /// A project's answer to the offer of an image.
+    /// A project's response to a shared image.
     pub enum MemberStatus {
         /// No answer yet.
         Pending = "pending",

@@ -1,7 +1,7 @@
-//! Imports: how an image gets data that was staged before, or that the image service fetches from the web.
+//! Imports: an image's data comes from earlier staging, or is downloaded by the image service.
 //!
-//! An import is a part of its image's record. So one commit accepts it and takes the image, one commit ends both, and it goes with its
-//! image. Clients see it as a task. Pure; [`mod@crate::fetch`] does the work.
+//! An import is part of its image's record. So one commit accepts it and claims the image, one commit ends both, and it
+//! is deleted with its image. Clients see it as a task. Pure; [`mod@crate::fetch`] does the I/O.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use world::Wall;
 
 use crate::image::{Image, Project, Status, Upload};
 
-/// Imports that an image remembers.
-const REMEMBERED: usize = 5;
-/// Processes that begin an import one after the other, until it counts as what ends them.
+/// The number of imports retained per image.
+const HISTORY_MAX: usize = 5;
+/// The number of processes that may start an import before it is presumed to crash them.
 const ATTEMPTS_MAX: u32 = 5;
-/// Characters of the reason why an import failed.
+/// The maximum length of a failure reason.
 const REASON_CHARS_MAX: usize = 1000;
 /// How long an import is shown after its end.
-const SHOWN: Duration = Duration::from_secs(48 * 3600);
+const VISIBLE_FOR: Duration = Duration::from_secs(48 * 3600);
 
 ids::uuid_id! {
     /// An import, as a task.
@@ -30,17 +30,17 @@ pub struct Import {
     pub id: TaskId,
     /// Where the data comes from.
     pub source: Source,
-    /// Who asked for it.
+    /// The requester.
     pub by: Requester,
-    /// Whether it made its image too, as older clients ask for it.
-    pub made_image: bool,
-    /// How many processes have begun it, one after the other.
+    /// Whether it also created its image, as older clients request.
+    pub created_image: bool,
+    /// How many processes have started it.
     pub attempts: u32,
     /// When it was accepted.
     pub created: Wall,
-    /// When it ended, or was begun by another process.
+    /// When it ended, or was restarted by another process.
     pub updated: Wall,
-    /// How far it is.
+    /// Its state.
     pub outcome: Outcome,
 }
 
@@ -49,12 +49,12 @@ pub struct Import {
 pub enum Source {
     /// It was staged.
     Staged,
-    /// This address. What is behind its question mark may be a secret: it is forgotten when the import ends, and shown to nobody.
+    /// A URL. Its query string may be a secret: it is never shown, and is erased when the import ends.
     Web(String),
 }
 
 impl Source {
-    /// The address, as far as it is shown.
+    /// The URL without its query string.
     pub fn address(&self) -> Option<&str> {
         match self {
             Source::Staged => None,
@@ -63,12 +63,12 @@ impl Source {
     }
 }
 
-/// An address up to its question mark.
+/// A URL without its query string.
 pub(crate) fn without_query(url: &str) -> &str {
     url.split('?').next().unwrap_or(url)
 }
 
-/// Who asked for an import.
+/// The requester of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requester {
     /// The project of the request.
@@ -79,10 +79,10 @@ pub struct Requester {
     pub request: String,
 }
 
-/// How far an import is.
+/// The state of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A process is at it, or will be.
+    /// It is in progress or queued.
     Running,
     /// The image has the data.
     Succeeded,
@@ -91,9 +91,9 @@ pub enum Outcome {
 }
 
 impl Import {
-    /// When it is shown no longer; it has to have ended.
+    /// When it stops being shown; `None` while it is running.
     pub fn expires(&self) -> Option<Wall> {
-        let end = || Wall::from_micros(self.updated.as_micros() + SHOWN.as_micros() as u64);
+        let end = || Wall::from_micros(self.updated.as_micros() + VISIBLE_FOR.as_micros() as u64);
         (self.outcome != Outcome::Running).then(end)
     }
 
@@ -102,9 +102,9 @@ impl Import {
         self.expires().is_none_or(|end| end > now)
     }
 
-    /// The last moment at which one could end that is shown no longer.
-    pub(crate) fn forgotten(now: Wall) -> Wall {
-        Wall::from_micros(now.as_micros().saturating_sub(SHOWN.as_micros() as u64))
+    /// The latest end time of an import that is no longer shown.
+    pub(crate) fn expiry_cutoff(now: Wall) -> Wall {
+        Wall::from_micros(now.as_micros().saturating_sub(VISIBLE_FOR.as_micros() as u64))
     }
 }
 
@@ -117,13 +117,13 @@ impl Image {
     /// The image with one more import.
     pub(crate) fn with_import(mut self, import: Import) -> Image {
         self.imports.retain(|earlier| earlier.is_shown(import.created));
-        let surplus = (self.imports.len() + 1).saturating_sub(REMEMBERED);
+        let surplus = (self.imports.len() + 1).saturating_sub(HISTORY_MAX);
         self.imports.drain(..surplus);
         self.imports.push(import);
         self
     }
 
-    /// The image after the end of an upload to it; an import that was running ends with that.
+    /// The image after its upload has ended; a running import ends with it.
     pub(crate) fn ended(&self, status: Status, outcome: Outcome, now: Wall) -> Image {
         let mut image = Image { status, updated: now, ..self.clone() };
         if let Some(import) = image.imports.last_mut().filter(|import| import.outcome == Outcome::Running) {
@@ -136,7 +136,7 @@ impl Image {
         image
     }
 
-    /// The image after the end of the process that received its data: its import is begun anew as `upload`, or it is queued again.
+    /// The image after the receiving process has ended: its import restarts as `upload`, or it is queued again.
     pub(crate) fn resumed(&self, upload: &Upload, now: Wall) -> Image {
         match self.importing() {
             Some(import) if import.attempts < ATTEMPTS_MAX => {

@@ -5,21 +5,21 @@
 //!      ▲                  │ refused, broken off, too large, idle
 //!      └──────────────────┘
 //! ```
-//! The claim is a compare-and-swap, so of two uploads one wins. Only the holder of the token can finish; if the image was
-//! deleted meanwhile, its blob is removed too. The upload runs in a task of its own: if the client disconnects, its stream
-//! breaks, and the task undoes everything.
+//! The claim is a compare-and-swap, so of two uploads one wins. Only the holder of the token can finish; if the image
+//! was deleted meanwhile, its blob is removed too. The upload runs in its own task: if the client disconnects, its
+//! stream breaks, and the task undoes everything.
 //!
-//! Data that is staged for an import takes the same way, and ends as `staged`; data of an import from the web begins in
-//! [`crate::fetch`].
+//! Data staged for an import follows the same path, and ends as `staged`; a web import begins in [`crate::fetch`].
 //!
-//! Packed data (compressed, or in an OVA archive) is unpacked for the check, and kept as it was sent. Packed data is recognized
-//! even if the client did not declare it, because no disk begins like that.
+//! Packed data (compressed, or in an OVA archive) is unpacked for the check, and stored as it was sent. Packed data is
+//! recognized even if the client did not declare it, because no disk begins like that.
 //!
-//! Other services hold copies before the image is active, if they make them in time. If not, it becomes active with fewer: the
-//! data is durable here, sending it again would not help the client, and the missing copies are made later.
+//! Other services replicate the blob before the image becomes active, if they finish in time. If not, it becomes active
+//! with fewer replicas: the data is durable here, sending it again would not help the client, and the missing replicas
+//! are created later.
 //!
-//! After a crash at any point, `saving` becomes `queued` at the next start under this name, or when other services see that
-//! there is none. Each service removes its blobs that no image names.
+//! After a crash at any point, `saving` becomes `queued` at the next start under this name, or when other services see
+//! that there is none. Each service removes its unreferenced blobs.
 
 mod measured;
 
@@ -35,38 +35,39 @@ use store::{Reader, Record, Txn};
 use unpack::{Packing, UnpackError};
 use world::Wall;
 
-use self::measured::Measured;
-use crate::blobs::{BlobError, Received};
+use self::measured::UploadDigests;
+use crate::blobs::{BlobError, ReceivedBlob};
+use crate::chunks::Hasher;
 use crate::format::{Check, Facts, Refusal, Step};
-use crate::hold::Kept;
-use crate::image::{ContainerFormat, Content, DiskFormat, Image, ImageId, Purpose, Sha256, Staged, Status, Upload};
+use crate::image::{ContainerFormat, Content, DiskFormat, Image, ImageId, Purpose, Sha256, StagedData, Status, Upload};
 use crate::import::{Outcome, failed};
-use crate::keeper::Live;
 use crate::layout::{BlobRef, Layout};
-use crate::others::Wanted;
-use crate::pieces::Hasher;
+use crate::peers::ReplicaRequest;
+use crate::reconciler::ActiveUpload;
+use crate::replica::BlobPin;
 use crate::rules::{ChangeError, Viewer};
 use crate::service::{ImageError, Images};
-use crate::share::Arrival;
+use crate::share::IngestedData;
 use crate::{needed, quota};
 
-/// Between two attempts to put an image back to `queued`: at first, and when the store has been away for a while.
+/// The initial and maximum backoff between attempts to reset an image to `queued`.
 const RELEASE_PAUSE: Duration = Duration::from_secs(1);
 const RELEASE_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// How long a refused client waits for that: mostly it finds the image queued, and it is not kept while the store is away.
+/// How long a rejected client waits for that reset: it usually finds the image queued, but is not blocked while the
+/// store is unreachable.
 const RELEASE_WAIT: Duration = Duration::from_secs(1);
-/// Between two looks whether an image still awaits its upload.
-const LOOK_PAUSE: Duration = Duration::from_secs(30);
-/// How long an upload waits for its copies: so long, and a second for each so many bytes.
+/// The interval between checks that an image still awaits its upload.
+const CLAIM_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How long an upload waits for its replicas: a base time, plus a second per this many bytes.
 const COPY_WAIT: Duration = Duration::from_secs(10);
 const COPY_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// How long an upload of so many bytes waits for its copies.
+/// How long an upload of this size waits for its replicas.
 pub(crate) fn copy_wait(size_bytes: u64) -> Duration {
     COPY_WAIT + Duration::from_secs(size_bytes / COPY_BYTES_PER_SECOND)
 }
 
-/// Why an upload gave the image no bytes.
+/// Why an upload failed.
 #[derive(Debug, thiserror::Error)]
 pub enum IngestError {
     /// The image cannot be found, changed, or reached now.
@@ -78,16 +79,16 @@ pub enum IngestError {
         /// Its status.
         status: &'static str,
     },
-    /// Its format must be said first.
+    /// Its format must be set first.
     #[error("the image has no {what} yet: set it before uploading data")]
     FormatMissing {
         /// The missing attribute.
         what: &'static str,
     },
-    /// More uploads than this process takes at once.
+    /// Too many concurrent uploads in this process.
     #[error("{max} uploads are in progress already: try again soon")]
     Busy {
-        /// How many it takes.
+        /// The limit.
         max: usize,
     },
     /// More bytes than allowed.
@@ -96,7 +97,7 @@ pub enum IngestError {
         /// The limit.
         max_bytes: u64,
     },
-    /// Other bytes than announced.
+    /// The size differs from the announced one.
     #[error("{expected} bytes were announced, but {received} were received")]
     Length {
         /// The announced size.
@@ -104,37 +105,37 @@ pub enum IngestError {
         /// The received size.
         received: u64,
     },
-    /// The sender broke off.
+    /// The sender aborted.
     #[error("the upload broke off: {reason}")]
     Broken {
-        /// What the stream said.
+        /// The stream's error.
         reason: String,
     },
-    /// Nothing came for too long.
+    /// No data arrived for too long.
     #[error("no data arrived for {} seconds", after.as_secs())]
     Idle {
         /// How long.
         after: Duration,
     },
-    /// It came too slowly.
+    /// The data arrived too slowly.
     #[error("the data did not arrive within {} minutes", within.as_secs() / 60)]
     Slow {
-        /// The time that an upload has.
+        /// The time limit of an upload.
         within: Duration,
     },
-    /// The bytes are not what they are said to be.
+    /// The data does not match its declared format.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// They cannot be unpacked.
+    /// The data cannot be unpacked.
     #[error(transparent)]
     Packed(#[from] UnpackError),
-    /// They are no archive.
+    /// The data is not an archive.
     #[error("the container format is ova, but the data is not a tar archive")]
     NotArchive,
-    /// Nowhere to put them.
+    /// The data cannot be stored.
     #[error(transparent)]
     Blob(#[from] BlobError),
-    /// The image was deleted, or the upload was taken for dead.
+    /// The image was deleted, or the upload was presumed dead.
     #[error("the image was deleted during the upload")]
     Gone,
 }
@@ -142,39 +143,49 @@ pub enum IngestError {
 /// The bytes of an upload.
 pub type Body = BoxStream<'static, Result<Bytes, String>>;
 
-/// An image that awaits the data of one upload.
-pub(crate) struct Claim {
+/// An upload's claim on an image.
+pub(crate) struct UploadClaim {
     pub(crate) id: ImageId,
     token: String,
     purpose: Purpose,
     format: DiskFormat,
     container: ContainerFormat,
-    /// How its data may be kept.
+    /// The layout that its data may use.
     pub(crate) layout: Layout,
-    /// Whether it is kept for others: later data may share blobs with it.
-    is_kept: bool,
-    /// The blobs that it brought, from when they may be in place.
-    brought: OnceLock<Vec<Sha256>>,
-    _live: Live,
+    /// Whether the image is retained for other resources: later data may share blobs with it.
+    is_retained: bool,
+    /// The blobs that the upload added, set before they are published.
+    new_blobs: OnceLock<Vec<Sha256>>,
+    _live: ActiveUpload,
 }
 
-impl Claim {
-    /// What an image awaits, if it does.
-    pub(crate) fn of(image: &Image, live: Live) -> Option<Claim> {
+impl UploadClaim {
+    /// The claim on an image, if it is saving.
+    pub(crate) fn of(image: &Image, live: ActiveUpload) -> Option<UploadClaim> {
         let Status::Saving(upload) = &image.status else { return None };
         let (token, purpose) = (upload.token.clone(), upload.purpose);
         // The formats cannot change while the image is saving.
         let (format, container) = (image.disk_format?, image.container_format?);
-        let (layout, is_kept, brought) = (image.layout.clone(), needed::is_kept(image), OnceLock::new());
-        Some(Claim { id: image.id, token, purpose, format, container, layout, is_kept, brought, _live: live })
+        let (layout, is_retained, new_blobs) = (image.layout.clone(), needed::is_retained(image), OnceLock::new());
+        Some(UploadClaim {
+            id: image.id,
+            token,
+            purpose,
+            format,
+            container,
+            layout,
+            is_retained,
+            new_blobs,
+            _live: live,
+        })
     }
 }
 
-/// A queued image, taken for one upload.
-pub(crate) fn taken(image: &Image, upload: &Upload, now: Wall) -> Result<Image, IngestError> {
+/// Claims a queued image for one upload.
+pub(crate) fn claim_for_upload(image: &Image, upload: &Upload, now: Wall) -> Result<Image, IngestError> {
     match image.status {
         Status::Queued => {}
-        Status::Saving(_) | Status::Staged(_) | Status::Active(_) | Status::Deactivated(_) => {
+        Status::Saving(_) | Status::StagedData(_) | Status::Active(_) | Status::Deactivated(_) => {
             return Err(IngestError::NotQueued { status: image.status.name() });
         }
     }
@@ -188,9 +199,9 @@ pub(crate) fn taken(image: &Image, upload: &Upload, now: Wall) -> Result<Image, 
 }
 
 impl Images {
-    /// Gives a queued image its bytes. `announced`: how many there should be, if the sender said so.
+    /// Uploads the data of a queued image. `announced`: its size, if the sender declared one.
     ///
-    /// Returns when the image is active and durable. If the caller goes away, the upload ends by itself.
+    /// Returns when the image is active and durable. If the caller disconnects, the upload ends by itself.
     pub async fn ingest<E: std::fmt::Display>(
         self: &Arc<Self>,
         viewer: &Viewer,
@@ -198,10 +209,10 @@ impl Images {
         announced: Option<u64>,
         body: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
     ) -> Result<Image, IngestError> {
-        self.take_in(viewer, id, Purpose::Data, announced, body).await
+        self.accept_upload(viewer, id, Purpose::Data, announced, body).await
     }
 
-    /// The same with data that waits to be imported. It is checked already, so that its sender learns what is wrong with it.
+    /// The same for staging. The data is checked at once, so that its sender gets any error.
     pub async fn stage<E: std::fmt::Display>(
         self: &Arc<Self>,
         viewer: &Viewer,
@@ -209,10 +220,10 @@ impl Images {
         announced: Option<u64>,
         body: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
     ) -> Result<Image, IngestError> {
-        self.take_in(viewer, id, Purpose::Staging, announced, body).await
+        self.accept_upload(viewer, id, Purpose::Staging, announced, body).await
     }
 
-    async fn take_in<E: std::fmt::Display>(
+    async fn accept_upload<E: std::fmt::Display>(
         self: &Arc<Self>,
         viewer: &Viewer,
         id: ImageId,
@@ -221,7 +232,7 @@ impl Images {
         body: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
     ) -> Result<Image, IngestError> {
         let max = self.limits.uploads_max;
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| IngestError::Busy { max })?;
+        let permit = Arc::clone(&self.upload_permits).try_acquire_owned().map_err(|_| IngestError::Busy { max })?;
         self.check_size(announced)?;
         let claim = self.claim(viewer, id, (purpose, announced), |image| image).await?;
         let body: Body = body.map(|item| item.map_err(|error| error.to_string())).boxed();
@@ -237,7 +248,7 @@ impl Images {
                 }
             });
             let released = images.world.timeout(RELEASE_WAIT, release.as_mut()).await.is_ok();
-            drop(place);
+            drop(permit);
             // The caller may have gone; the outcome is in the record.
             let _gone = reply.send(result);
             if !released {
@@ -253,36 +264,36 @@ impl Images {
         if announced.is_some_and(|bytes| bytes > max_bytes) { Err(IngestError::TooLarge { max_bytes }) } else { Ok(()) }
     }
 
-    /// Takes a queued image for one upload of so many bytes, if that is known, with what `also` changes in it.
+    /// Claims a queued image for one upload, of the announced size if known, and applies `also` to it.
     pub(crate) async fn claim(
         &self,
         viewer: &Viewer,
         id: ImageId,
         (purpose, announced): (Purpose, Option<u64>),
         also: impl Fn(Image) -> Image,
-    ) -> Result<Claim, IngestError> {
+    ) -> Result<UploadClaim, IngestError> {
         let ((upload, live), now) = (self.new_upload(purpose), self.world.wall());
         let take = |image: &Image| {
             viewer.may_change(image).map_err(ImageError::Change)?;
-            Ok(also(taken(image, &upload, now)?))
+            Ok(also(claim_for_upload(image, &upload, now)?))
         };
         let within_limits = |reader: &Reader<'_>, txn: &mut Txn, image: &Image| match viewer.is_limited() {
-            true => Ok(quota::take_data(reader, txn, &image.owner, purpose, announced)?),
+            true => Ok(quota::charge_data(reader, txn, &image.owner, purpose, announced)?),
             false => Ok(()),
         };
         let claimed = self.rewrite_with::<IngestError>(viewer, id, take, within_limits);
-        Claim::of(&claimed.await?, live).ok_or(IngestError::FormatMissing { what: "disk_format" })
+        UploadClaim::of(&claimed.await?, live).ok_or(IngestError::FormatMissing { what: "disk_format" })
     }
 
     pub(crate) async fn upload(
         self: &Arc<Self>,
-        claim: &Claim,
+        claim: &UploadClaim,
         announced: Option<u64>,
         body: Body,
     ) -> Result<Image, IngestError> {
         let within = self.limits.upload_span_max;
         let receiving = async {
-            match select(pin!(self.receive(claim, body)), pin!(self.lost(claim))).await {
+            match select(pin!(self.receive(claim, body)), pin!(self.claim_lost(claim))).await {
                 Either::Left((received, _)) => received,
                 Either::Right(((), _)) => Err(IngestError::Gone),
             }
@@ -297,12 +308,12 @@ impl Images {
         };
         match checked {
             Ok((facts, packed)) => {
-                let pieces = measured.pieces.take().map(Hasher::finish);
+                let chunks = measured.chunks.take().map(Hasher::finish);
                 let content = measured.content(&received, facts, packed);
                 let blob = BlobRef { hash: content.sha256, size_bytes: content.size_bytes };
-                let arrival = match pieces {
+                let arrival = match chunks {
                     Some(hashes) => self.share(claim.layout.base.as_ref(), received, blob, hashes).await,
-                    None => Arrival::whole(received, blob),
+                    None => IngestedData::whole(received, blob),
                 };
                 self.publish(claim, arrival, content).await
             }
@@ -313,11 +324,10 @@ impl Images {
         }
     }
 
-    /// Returns when the image is no longer there for this upload. Only looks now and then: what arrives in vain takes a place and harms
-    /// nothing else.
-    async fn lost(&self, claim: &Claim) {
+    /// Returns when this upload has lost its claim. Polling is enough: a futile upload only occupies a permit.
+    async fn claim_lost(&self, claim: &UploadClaim) {
         loop {
-            self.world.sleep(LOOK_PAUSE).await;
+            self.world.sleep(CLAIM_CHECK_INTERVAL).await;
             let found = self.view.read(|reader| reader.get::<Image>(&claim.id)).await;
             if let Ok(Ok(found)) = found
                 && found.is_none_or(|(image, _)| !holds(&image, claim))
@@ -327,9 +337,9 @@ impl Images {
         }
     }
 
-    async fn receive(&self, claim: &Claim, mut body: Body) -> Result<(Received, Measured), IngestError> {
+    async fn receive(&self, claim: &UploadClaim, mut body: Body) -> Result<(ReceivedBlob, UploadDigests), IngestError> {
         let mut receiver = self.blobs.receive(&claim.token).await?;
-        let mut measured = Measured::new(claim.is_kept.then(Hasher::default));
+        let mut measured = UploadDigests::new(claim.is_retained.then(Hasher::default));
         let idle = self.limits.upload_idle_max;
         loop {
             let next = self.world.timeout(idle, body.next()).await;
@@ -345,8 +355,8 @@ impl Images {
         }
     }
 
-    /// Whether the bytes are what they are said to be, and whether they are packed.
-    async fn check(&self, claim: &Claim, received: &Received) -> Result<(Facts, bool), IngestError> {
+    /// Checks the data against its declared format, and returns whether it is packed.
+    async fn check(&self, claim: &UploadClaim, received: &ReceivedBlob) -> Result<(Facts, bool), IngestError> {
         let head = 0..received.size_bytes.min(unpack::HEAD_BYTES as u64);
         let packing = match head.is_empty() {
             true => None,
@@ -377,29 +387,29 @@ impl Images {
 
     async fn publish(
         self: &Arc<Self>,
-        claim: &Claim,
-        arrival: Arrival,
+        claim: &UploadClaim,
+        arrival: IngestedData,
         content: Content,
     ) -> Result<Image, IngestError> {
         let hash = content.sha256;
-        claim.brought.get_or_init(|| arrival.blobs().map(|blob| blob.hash).collect());
-        let kept: Vec<Kept> = {
-            // A blob cannot be removed between its arrival and the commit that names it.
-            let _shelf = self.shelf.lock().await;
+        claim.new_blobs.get_or_init(|| arrival.blobs().map(|blob| blob.hash).collect());
+        let pins: Vec<BlobPin> = {
+            // A blob must not be removed between its publication and the commit that references it.
+            let _shelf = self.blob_lock.lock().await;
             for (number, (received, blob)) in arrival.fresh.iter().enumerate() {
                 if let Err(error) = self.blobs.publish(received, blob.hash).await {
-                    // Those that have their names go when the image is queued again.
+                    // Blobs already published are removed when the image is queued again.
                     self.discard_all(&arrival.fresh[number..]).await;
                     return Err(error.into());
                 }
             }
-            arrival.blobs().map(|blob| self.keep(blob.hash)).collect()
+            arrival.blobs().map(|blob| self.pin(blob.hash)).collect()
         };
         for blob in arrival.blobs() {
-            self.copy(blob.hash, blob.size_bytes).await;
+            self.replicate(blob.hash, blob.size_bytes).await;
         }
         let finished = self.finish(claim, &content, &arrival).await;
-        drop(kept);
+        drop(pins);
         match finished {
             Ok(image) => {
                 let (status, fresh) = (image.status.name(), arrival.blobs().map(|blob| blob.size_bytes).sum::<u64>());
@@ -414,8 +424,13 @@ impl Images {
         }
     }
 
-    /// Makes the image active, and says in the same commit that this service holds the blobs that it brought.
-    async fn finish(&self, claim: &Claim, content: &Content, arrival: &Arrival) -> Result<Image, IngestError> {
+    /// Activates the image, and records this service's replicas of the new blobs in the same commit.
+    async fn finish(
+        &self,
+        claim: &UploadClaim,
+        content: &Content,
+        arrival: &IngestedData,
+    ) -> Result<Image, IngestError> {
         let now = self.world.wall();
         let active = |image: &Image| {
             if !holds(image, claim) {
@@ -424,68 +439,69 @@ impl Images {
             let content = content.clone();
             let status = match claim.purpose {
                 Purpose::Data | Purpose::Import => Status::Active(content),
-                Purpose::Staging => Status::Staged(Staged { content, since: now }),
+                Purpose::Staging => Status::StagedData(StagedData { content, since: now }),
             };
-            // From here on it names only what its own data is in.
+            // From here on it references only the blobs of its own data.
             let (table, parts) = (arrival.table, arrival.parts.clone());
             let layout = Layout { is_incremental: image.layout.is_incremental, base: None, table, parts };
             Ok(Image { layout, ..image.ended(status, Outcome::Succeeded, now) })
         };
-        let on_record = |_: &Reader<'_>, txn: &mut Txn, _: &Image| {
+        let record_replicas = |_: &Reader<'_>, txn: &mut Txn, _: &Image| {
             self.as_holder(txn);
             for blob in arrival.blobs() {
-                let held = self.held(blob.hash);
+                let held = self.replica(blob.hash);
                 txn.put(held.key(), held.encode());
             }
             Ok(())
         };
-        self.rewrite_with(&Viewer::CLOUD, claim.id, active, on_record).await
+        self.rewrite_with(&Viewer::CLOUD, claim.id, active, record_replicas).await
     }
 
-    /// Lets others hold the blob, as many as there should be and can be in time.
-    async fn copy(self: &Arc<Self>, hash: Sha256, size_bytes: u64) {
-        let company = self.present();
-        let mut holders = self.holders_on_record(hash);
-        holders.insert(self.among.name.clone());
-        let places = company.there.len() + usize::from(company.bucket.is_some());
-        let needed = company.copies.min(places).saturating_sub(1);
+    /// Replicates the blob to as many peers as configured, within a timeout.
+    async fn replicate(self: &Arc<Self>, hash: Sha256, size_bytes: u64) {
+        let membership = self.current_membership();
+        let mut holders = self.recorded_holders(hash);
+        holders.insert(self.context.name.clone());
+        let targets = membership.reachable.len() + usize::from(membership.bucket.is_some());
+        let needed = membership.copies.min(targets).saturating_sub(1);
         if needed == 0 {
             return;
         }
-        // Those on record are asked too: they have only to say so.
-        let have = holders.iter().filter(|who| **who != self.among.name && company.there.contains_key(*who));
-        let have = company.bucket.iter().chain(have).cloned();
+        // Recorded holders are called too: they only have to confirm.
+        let have =
+            holders.iter().filter(|peer| **peer != self.context.name && membership.reachable.contains_key(*peer));
+        let have = membership.bucket.iter().chain(have).cloned();
         let order: Vec<String> =
-            have.chain(company.candidates(hash, &holders).into_iter().map(str::to_owned)).collect();
-        let wanted = Wanted { hash, size_bytes, from: vec![self.among.name.clone()] };
-        let mut made = 0;
-        let asking = async {
-            let asked: Vec<_> = order.iter().map(|who| self.ask(who, &wanted)).collect();
-            let mut asked = futures_util::stream::iter(asked).buffer_unordered(needed);
-            while made < needed
-                && let Some(answer) = asked.next().await
+            have.chain(membership.candidates(hash, &holders).into_iter().map(str::to_owned)).collect();
+        let request = ReplicaRequest { hash, size_bytes, from: vec![self.context.name.clone()] };
+        let mut created = 0;
+        let replicating = async {
+            let calls: Vec<_> = order.iter().map(|peer| self.request_replica(peer, &request)).collect();
+            let mut calls = futures_util::stream::iter(calls).buffer_unordered(needed);
+            while created < needed
+                && let Some(answer) = calls.next().await
             {
                 match answer {
-                    Ok(()) => made += 1,
+                    Ok(()) => created += 1,
                     Err(refusal) => tracing::warn!(
                         blob = %hash, refusal = %refusal,
-                        "cannot make a copy of a blob yet"
+                        "cannot replicate a blob yet"
                     ),
                 }
             }
         };
-        let in_time = self.world.timeout(copy_wait(size_bytes), asking).await.is_ok();
-        if made < needed {
+        let in_time = self.world.timeout(copy_wait(size_bytes), replicating).await.is_ok();
+        if created < needed {
             tracing::warn!(
-                blob = %hash, made, needed, in_time,
+                blob = %hash, created, needed, in_time,
                 "an image becomes active with fewer copies than configured; the missing ones are made later"
             );
         }
     }
 
-    /// Puts the image back to `queued`, if this upload still holds it, and removes the blob that it brought. An import ends with
-    /// `reason`. Tries until the store answers.
-    pub(crate) async fn release(&self, claim: &Claim, reason: &str) {
+    /// Resets the image to `queued`, if this upload still holds it, and removes the blobs that it added. An import
+    /// fails with `reason`. Retries until the store responds.
+    pub(crate) async fn release(&self, claim: &UploadClaim, reason: &str) {
         let now = self.world.wall();
         let mut pause = RELEASE_PAUSE;
         loop {
@@ -503,20 +519,20 @@ impl Images {
             self.world.sleep(pause).await;
             pause = (pause * 2).min(RELEASE_PAUSE_MAX);
         }
-        // A commit whose outcome is unknown cannot arrive any more once the image is queued again.
-        if let Some(brought) = claim.brought.get() {
-            let _shelf = self.shelf.lock().await;
-            for hash in brought {
+        // A commit with an unknown outcome can no longer succeed once the image is queued again.
+        if let Some(new_blobs) = claim.new_blobs.get() {
+            let _shelf = self.blob_lock.lock().await;
+            for hash in new_blobs {
                 self.remove_if_unnamed(*hash).await;
             }
         }
     }
 }
 
-fn holds(image: &Image, claim: &Claim) -> bool {
+fn holds(image: &Image, claim: &UploadClaim) -> bool {
     match &image.status {
         Status::Saving(upload) => upload.token == claim.token,
-        Status::Queued | Status::Staged(_) | Status::Active(_) | Status::Deactivated(_) => false,
+        Status::Queued | Status::StagedData(_) | Status::Active(_) | Status::Deactivated(_) => false,
     }
 }
 

@@ -1,7 +1,7 @@
-//! Images in the orders in which lists show them: by age and by name.
+//! Sorted image lists: by age and by name.
 //!
-//! One index keeps both orders for every [`Part`] of which a list can be made. Parts are merged in order, so a page costs the
-//! decoding of what is on it, however many images there are.
+//! One index stores both orders for every [`Part`] that a list can include. Parts are merged in order, so a page costs
+//! only the decoding of its own images, however many there are.
 
 use bytes::Bytes;
 use store::{Key, Reader, Record, merged};
@@ -12,14 +12,14 @@ pub(crate) const IN_ORDER: &str = "image in order";
 const BY_AGE: &str = "@";
 const BY_NAME: &str = "=";
 
-/// Images that a list shows all of, or none.
+/// A set of images that a list includes entirely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     /// All with this visibility.
     All(Visibility),
     /// Those of a project with this visibility.
     Owned(Project, Visibility),
-    /// Those that are shared with a project which has given this answer.
+    /// Those shared with a project that has this member status.
     Offered(Project, MemberStatus),
 }
 
@@ -33,32 +33,32 @@ impl Part {
         parts
     }
 
-    /// What the terms of its images begin with.
+    /// The prefix of its images' index terms.
     fn head(&self, hidden: bool) -> String {
         let hidden = if hidden { "hidden " } else { "" };
         match self {
             Part::All(visibility) => format!("{hidden}all {} ", visibility.name()),
             Part::Owned(project, visibility) => {
-                format!("{hidden}own {} {}", visibility.name(), closed(project.as_str()))
+                format!("{hidden}own {} {}", visibility.name(), terminated(project.as_str()))
             }
-            Part::Offered(project, answer) => format!("{hidden}for {} {}", answer.name(), closed(project.as_str())),
+            Part::Offered(project, status) => format!("{hidden}for {} {}", status.name(), terminated(project.as_str())),
         }
     }
 }
 
-/// An order that the index keeps. Images with the same name come by age, and those of the same moment by id.
+/// A sort order that the index supports. Ties are broken by age, then by id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Order {
+pub struct SortOrder {
     /// By name, those without one first; otherwise by age, the oldest first.
     pub by_name: bool,
-    /// All of it the other way round.
+    /// Whether the order is reversed.
     pub descending: bool,
 }
 
-/// What a list of images shows.
+/// The definition of an image list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageList {
-    /// Where its images are. One that is in several parts is shown once.
+    /// The parts to include. An image in several parts is shown once.
     pub parts: Vec<Part>,
     /// Whether it shows the hidden images, or all others.
     pub hidden: bool,
@@ -75,24 +75,29 @@ impl ImageList {
             && self.parts.iter().any(|part| parts.contains(part))
     }
 
-    /// Its images in an order; with `after`, which the list has to show, only those behind that one. Each is decoded when it is
-    /// reached.
-    pub fn in_order(&self, reader: &Reader<'_>, order: Order, after: Option<&Image>) -> impl Iterator<Item = Image> {
-        let after = after.map(|image| (self.place(image, order), image.key()));
+    /// Its images in sorted order; with `after`, which must be in the list, only those after it. Images are decoded
+    /// lazily.
+    pub fn in_order(
+        &self,
+        reader: &Reader<'_>,
+        order: SortOrder,
+        after: Option<&Image>,
+    ) -> impl Iterator<Item = Image> {
+        let after = after.map(|image| (self.position(image, order), image.key()));
         let run = |part: &Part| run(reader, &self.prefix(part, order), after.clone(), order.descending);
-        let places = merged(self.parts.iter().map(run).collect(), order.descending);
+        let positions = merged(self.parts.iter().map(run).collect(), order.descending);
         // A record that cannot be decoded is in no index.
-        places.filter_map(move |((_, key), ())| Image::decode_entry(reader.entry(key)?).ok()).map(|(image, _)| image)
+        positions.filter_map(move |((_, key), ())| Image::decode_entry(reader.entry(key)?).ok()).map(|(image, _)| image)
     }
 
-    /// The keys of its images, those of one part after those of another. None is decoded.
+    /// The keys of its images, part by part, without decoding.
     pub(crate) fn keys<'r>(&self, reader: &'r Reader<'_>) -> impl Iterator<Item = &'r Key> {
-        let prefixes: Vec<String> = self.parts.iter().map(|part| self.prefix(part, Order::default())).collect();
+        let prefixes: Vec<String> = self.parts.iter().map(|part| self.prefix(part, SortOrder::default())).collect();
         prefixes.into_iter().flat_map(move |prefix| run(reader, &prefix, None, false).map(|((_, key), ())| key))
     }
 
-    /// What the terms of a part's images begin with in this order. Their [places](ImageList::place) follow.
-    fn prefix(&self, part: &Part, order: Order) -> String {
+    /// The prefix of a part's index terms in this order. The [positions](ImageList::position) follow it.
+    fn prefix(&self, part: &Part, order: SortOrder) -> String {
         let head = part.head(self.hidden);
         match &self.name {
             Some(name) => head + BY_NAME + &name_term(Some(name)),
@@ -101,8 +106,8 @@ impl ImageList {
         }
     }
 
-    /// Where an image stands in the order: places sort as their images do.
-    fn place(&self, image: &Image, order: Order) -> String {
+    /// An image's sort position: positions sort as their images do.
+    fn position(&self, image: &Image, order: SortOrder) -> String {
         let age = age_term(image);
         if order.by_name && self.name.is_none() { name_term(image.name.as_deref()) + &age } else { age }
     }
@@ -113,7 +118,7 @@ pub(crate) fn terms(_: &Key, bytes: &Bytes) -> Vec<String> {
     let Ok(image) = Image::decode(bytes) else { return Vec::new() };
     let (age, name) = (age_term(&image), name_term(image.name.as_deref()));
     let heads = Part::with(&image).into_iter().map(|part| part.head(image.hidden));
-    // They stay in memory, so each is made as long as it has to be.
+    // Terms stay in memory, so each is allocated with its exact length.
     let terms =
         |head: String| [[head.as_str(), BY_AGE, &age].concat(), [head.as_str(), BY_NAME, name.as_str(), &age].concat()];
     heads.flat_map(terms).collect()
@@ -124,36 +129,37 @@ fn age_term(image: &Image) -> String {
 }
 
 fn name_term(name: Option<&str>) -> String {
-    name.map_or_else(|| "-".to_owned(), |name| format!("={}", closed(name)))
+    name.map_or_else(|| "-".to_owned(), |name| format!("={}", terminated(name)))
 }
 
-/// A text with an end that sorts before all that could follow in a longer one. No such text begins another.
-pub(crate) fn closed(text: &str) -> String {
+/// Escapes and terminates a string, so that it sorts before all its extensions and is never a prefix of another.
+pub(crate) fn terminated(text: &str) -> String {
     text.replace('\0', "\0\u{1}") + "\0\0"
 }
 
-/// The place of an image, and its key.
-type Place<'r> = (&'r str, &'r Key);
+/// An image's sort position, and its key.
+type IndexPosition<'r> = (&'r str, &'r Key);
 
-/// The places that the index has under a prefix, from behind `after` on.
+/// The index positions under a prefix, starting after `after`.
 fn run<'r, 'a>(
     reader: &'r Reader<'a>,
     prefix: &str,
     after: Option<(String, Key)>,
     descending: bool,
-) -> impl DoubleEndedIterator<Item = (Place<'r>, ())> + use<'r, 'a> {
-    // Images of the same moment can have the same term. So the range includes that of `after`, and some before it.
+) -> impl DoubleEndedIterator<Item = (IndexPosition<'r>, ())> + use<'r, 'a> {
+    // Images created at the same time can have the same term. So the range includes that of `after`, and some before
+    // it.
     let (from, to) = match &after {
         None => (None, None),
-        Some((place, _)) if descending => (None, Some(format!("{prefix}{place}\0"))),
-        Some((place, _)) => (Some(format!("{prefix}{}", &place[..place.len() - 1])), None),
+        Some((position, _)) if descending => (None, Some(format!("{prefix}{position}\0"))),
+        Some((position, _)) => (Some(format!("{prefix}{}", &position[..position.len() - 1])), None),
     };
     let terms = reader.terms_under(IN_ORDER, prefix, (from.as_deref(), to.as_deref()));
     let length = prefix.len();
-    let places = terms.map(move |(term, key)| ((&term[length..], key), ()));
-    places.filter(move |(place, ())| {
-        let after = after.as_ref().map(|(place, key)| (place.as_str(), key));
-        after.is_none_or(|after| if descending { *place < after } else { *place > after })
+    let positions = terms.map(move |(term, key)| ((&term[length..], key), ()));
+    positions.filter(move |(position, ())| {
+        let after = after.as_ref().map(|(position, key)| (position.as_str(), key));
+        after.is_none_or(|after| if descending { *position < after } else { *position > after })
     })
 }
 

@@ -1,8 +1,9 @@
 //! Metadata definitions: a catalogue of the properties that images, flavors and other resources can have, for programs that let people
 //! choose among them. Nothing in the cloud depends on it.
 //!
-//! A namespace is one record with all its parts. Administrators write; a project sees what is public and what it owns. What a part says
-//! is a JSON object, which this crate stores and does not read. [`built_in`]: those that every cell has.
+//! A namespace is one record with all its parts. Administrators write; a project sees public namespaces and its own. A
+//! part's definition is a JSON object, which this crate stores without parsing. [`built_in`]: the namespaces that every
+//! cell has.
 
 pub mod built_in;
 
@@ -16,7 +17,7 @@ use crate::image::Project;
 use crate::rules::Viewer;
 use crate::service::{ImageError, Images};
 
-/// Characters in the name of a namespace, and in its name for people.
+/// The maximum length of a namespace's name and display name.
 pub const NAME_CHARS_MAX: usize = 80;
 
 /// A namespace of metadata definitions.
@@ -24,15 +25,15 @@ pub const NAME_CHARS_MAX: usize = 80;
 pub struct Namespace {
     /// Its name.
     pub name: String,
-    /// Its name for people.
+    /// Its display name.
     pub display_name: Option<String>,
-    /// What it is for.
+    /// Its description.
     pub description: Option<String>,
     /// The project that owns it.
     pub owner: Project,
     /// Whether every project sees it.
     pub public: bool,
-    /// Whether nothing of it can be deleted.
+    /// Whether it and its parts are protected from deletion.
     pub protected: bool,
     /// When it was created.
     pub created: Wall,
@@ -42,7 +43,7 @@ pub struct Namespace {
     pub parts: BTreeMap<(PartKind, String), Part>,
 }
 
-/// What a part of a namespace is.
+/// The kind of a namespace part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PartKind {
     /// The definition of a single property.
@@ -56,7 +57,7 @@ pub enum PartKind {
 }
 
 impl PartKind {
-    /// What one is called, for people.
+    /// A human-readable name.
     pub fn name(self) -> &'static str {
         match self {
             PartKind::Property => "property",
@@ -70,7 +71,7 @@ impl PartKind {
 /// A named part of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// What it says, as a JSON object.
+    /// Its definition, as a JSON object.
     pub definition: String,
     /// When it was created.
     pub created: Wall,
@@ -78,16 +79,16 @@ pub struct Part {
     pub updated: Wall,
 }
 
-/// Why something was not done with metadata definitions.
+/// An error of a metadata definition request.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadefError {
     /// Only administrators write.
     #[error("only administrators may change metadata definitions")]
     Forbidden,
-    /// There is none, as far as the viewer can tell.
+    /// It does not exist, or is not visible to the viewer.
     #[error("there is no {what} {name}")]
     Missing {
-        /// What was looked for.
+        /// The kind of item.
         what: &'static str,
         /// Its name.
         name: String,
@@ -95,7 +96,7 @@ pub enum MetadefError {
     /// The name is taken.
     #[error("there is a {what} {name} already")]
     Exists {
-        /// What it names.
+        /// The kind of item.
         what: &'static str,
         /// The name.
         name: String,
@@ -106,19 +107,20 @@ pub enum MetadefError {
         /// Its name.
         name: String,
     },
-    /// It is no record.
-    #[error("the namespace {name} says what this cloud does: it cannot be changed or deleted")]
+    /// It is built in, and has no record.
+    #[error("the namespace {name} is built in: it cannot be changed or deleted")]
     BuiltIn {
         /// Its name.
         name: String,
     },
-    /// It says too much.
+    /// It is too large.
     #[error(
-        "the namespace would have {bytes} bytes with all its parts, and {} are possible: make another one for some of them",
+        "the namespace would have {bytes} bytes with all its parts, and {} are possible: create another \
+         namespace for some of them",
         LIMITS.value_bytes
     )]
     TooLarge {
-        /// How much.
+        /// Its size.
         bytes: usize,
     },
     /// The store.
@@ -126,8 +128,8 @@ pub enum MetadefError {
     Store(#[from] ImageError),
 }
 
-impl From<store::Undecided> for MetadefError {
-    fn from(undecided: store::Undecided) -> MetadefError {
+impl From<store::DecideError> for MetadefError {
+    fn from(undecided: store::DecideError) -> MetadefError {
         MetadefError::Store(undecided.into())
     }
 }
@@ -147,7 +149,7 @@ impl Namespace {
         self.parts.get(&(kind, name.to_owned())).ok_or_else(missing)
     }
 
-    /// Adds a part under a name that none has.
+    /// Adds a part with a new name.
     pub fn add(&mut self, kind: PartKind, name: &str, definition: &str, now: Wall) -> Result<(), MetadefError> {
         if self.part(kind, name).is_ok() {
             return Err(MetadefError::Exists { what: kind.name(), name: name.to_owned() });
@@ -157,7 +159,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// Replaces what a part says, and perhaps its name.
+    /// Replaces a part's definition, and optionally its name.
     pub fn replace(
         &mut self,
         kind: PartKind,
@@ -178,27 +180,27 @@ impl Namespace {
     /// Removes a part.
     pub fn remove(&mut self, kind: PartKind, name: &str) -> Result<(), MetadefError> {
         self.part(kind, name)?;
-        self.may_lose()?;
+        self.require_unprotected()?;
         self.parts.remove(&(kind, name.to_owned()));
         Ok(())
     }
 
     /// Removes all parts of a kind.
     pub fn clear(&mut self, kind: PartKind) -> Result<(), MetadefError> {
-        self.may_lose()?;
+        self.require_unprotected()?;
         self.parts.retain(|(other, _), _| *other != kind);
         Ok(())
     }
 
-    fn may_lose(&self) -> Result<(), MetadefError> {
+    fn require_unprotected(&self) -> Result<(), MetadefError> {
         if self.protected { Err(MetadefError::Protected { name: self.name.clone() }) } else { Ok(()) }
     }
 
-    fn is_seen_by(&self, viewer: &Viewer) -> bool {
+    fn is_visible_to(&self, viewer: &Viewer) -> bool {
         self.public || viewer.admin || viewer.project.as_ref() == Some(&self.owner)
     }
 
-    /// It is one record, and the store takes none that is larger.
+    /// A namespace is one record, so the store's value limit applies.
     fn check_size(&self) -> Result<(), MetadefError> {
         let bytes = self.encode().len();
         if bytes > LIMITS.value_bytes { Err(MetadefError::TooLarge { bytes }) } else { Ok(()) }
@@ -206,7 +208,7 @@ impl Namespace {
 }
 
 impl Images {
-    /// All namespaces that a viewer sees. Only administrators make some, so there are few.
+    /// All namespaces visible to a viewer. Only administrators create them, so there are few.
     pub async fn namespaces(&self, viewer: &Viewer) -> Result<Vec<Namespace>, MetadefError> {
         let all = self.view.read(|reader| reader.all::<Namespace>().collect::<Result<Vec<_>, _>>()).await;
         let all = all.map_err(ImageError::from)?.map_err(ImageError::from)?;
@@ -214,7 +216,7 @@ impl Images {
         let is_free = |name: &str| all.iter().all(|namespace| namespace.name != name);
         let built_in: Vec<_> = built_in::all().iter().filter(|namespace| is_free(&namespace.name)).cloned().collect();
         all.extend(built_in);
-        all.retain(|namespace| namespace.is_seen_by(viewer));
+        all.retain(|namespace| namespace.is_visible_to(viewer));
         Ok(all)
     }
 
@@ -242,7 +244,7 @@ impl Images {
         Ok(())
     }
 
-    /// Changes a namespace or its parts. `change` may be asked more than once.
+    /// Changes a namespace or its parts. `change` may be called more than once.
     pub async fn change_namespace(
         &self,
         viewer: &Viewer,
@@ -274,7 +276,7 @@ impl Images {
         let deleted = self.view.decide(|reader, txn| {
             let found = reader.get::<Namespace>(&name).map_err(ImageError::from)?;
             let (namespace, revision) = changeable(found, viewer, name)?;
-            namespace.may_lose()?;
+            namespace.require_unprotected()?;
             txn.remove(namespace.key(), revision);
             Ok::<_, MetadefError>(())
         });
@@ -287,12 +289,12 @@ fn may_write(viewer: &Viewer) -> Result<(), MetadefError> {
     if viewer.admin { Ok(()) } else { Err(MetadefError::Forbidden) }
 }
 
-/// Whether there is one with the name of a namespace that is to be made.
+/// Whether the name of a new namespace is already in use.
 fn is_taken(reader: &Reader<'_>, namespace: &Namespace) -> bool {
     reader.entry(&namespace.key()).is_some() || built_in::find(&namespace.name).is_some()
 }
 
-/// A namespace that a viewer is to change.
+/// Checks that a viewer may change a namespace.
 fn changeable(
     found: Option<(Namespace, Revision)>,
     viewer: &Viewer,
@@ -309,7 +311,7 @@ fn changeable(
 
 /// A namespace that a viewer does not see does not exist for them.
 fn visible<T>(found: Option<(Namespace, T)>, viewer: &Viewer, name: &str) -> Result<(Namespace, T), MetadefError> {
-    let found = found.filter(|(namespace, _)| namespace.is_seen_by(viewer));
+    let found = found.filter(|(namespace, _)| namespace.is_visible_to(viewer));
     found.ok_or_else(|| MetadefError::Missing { what: NAMESPACE, name: name.to_owned() })
 }
 
@@ -365,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn many_small_parts_are_refused_if_the_store_cannot_take_them() {
+    fn oversized_namespace_is_rejected() {
         let (mut namespace, now) = (namespace(), Wall::from_micros(1_767_225_600_000_000));
         for number in 0..12_000 {
             namespace.add(PartKind::Tag, &format!("{number}"), "{}", now).unwrap();

@@ -1,9 +1,11 @@
-//! Images that others still have to read, as a volume whose data is made only when a server has it: they are not deleted.
+//! Images that cannot be deleted because other resources still have to read them, such as a volume that is filled only
+//! when it is first attached.
 //!
-//! Some images are there for such others only ([`kept`]), as the data of a backup. Nobody deletes these: they go when none needs them.
+//! Some images exist only for such resources ([`new_retained`]), such as the data of a backup. They are deleted
+//! automatically once nothing needs them.
 //!
-//! This crate knows nobody who does. Their records say it in an index of the name [`NEEDED`], and the commit that makes one says
-//! it with [`need`], so that a deletion at the same moment sees it or comes first.
+//! This crate does not know those resources. Their records appear in the index [`NEEDED`], and the commit that creates
+//! one calls [`need`], so that a concurrent deletion either sees it or commits first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,18 +20,19 @@ use crate::list::{ImageList, Part};
 use crate::rules::{ChangeError, Viewer};
 use crate::service::{ImageError, Images};
 
-/// The index from an image's id to the records that need its data. It is made by those who have the records.
+/// The index from an image's id to the records that need its data. The crates that own those records define it.
 pub const NEEDED: &str = "image needed by";
 
-/// Who owns images that are kept for others. It is no project's id: no limits hold for it, and only administrators see them.
-const NOBODY: &str = "kept for others";
+/// The owner of retained images. It is not a project id: no quota applies, and only administrators see them.
+const RETAINED_OWNER: &str = "kept for others";
 
-/// What each commit that needs an image writes. It goes with the image.
+/// The key that every commit which needs an image writes. It is deleted with the image.
 fn mark(image: ImageId) -> Key {
     Key::from(format!("image-needed/{image}"))
 }
 
-/// Adds to `txn`, which makes a record that needs the data of `image`, that the image is there. Such commits do not conflict.
+/// Adds a precondition that `image` is unchanged to `txn`, which creates a record that needs its data. Such commits do
+/// not conflict with each other.
 pub fn need(image: &Image, revision: Revision, txn: &mut Txn) {
     let mark = mark(image.id);
     txn.unchanged(image.key(), revision);
@@ -38,12 +41,13 @@ pub fn need(image: &Image, revision: Revision, txn: &mut Txn) {
     }
 }
 
-/// An image that awaits data which others need. The commit that makes it makes the record of one who does, too.
-pub fn kept(id: ImageId, format: DiskFormat, now: Wall) -> Image {
+/// A queued image for data that other resources need. The commit that creates it must also create such a resource's
+/// record.
+pub fn new_retained(id: ImageId, format: DiskFormat, now: Wall) -> Image {
     Image {
         id,
         name: None,
-        owner: Project::new(NOBODY),
+        owner: Project::new(RETAINED_OWNER),
         status: Status::Queued,
         visibility: Visibility::Private,
         disk_format: Some(format),
@@ -62,24 +66,26 @@ pub fn kept(id: ImageId, format: DiskFormat, now: Wall) -> Image {
     }
 }
 
-/// An image that its owner has no more. Its data stays for as long as others need it.
-pub fn given_up(image: Image, now: Wall) -> Image {
-    let (owner, visibility) = (Project::new(NOBODY), Visibility::Private);
+/// An image that its owner has deleted. Its data is retained as long as other resources need it.
+pub fn disowned(image: Image, now: Wall) -> Image {
+    let (owner, visibility) = (Project::new(RETAINED_OWNER), Visibility::Private);
     Image { owner, visibility, hidden: true, members: BTreeMap::new(), updated: now, ..image }
 }
 
-/// Whether an image is kept for others.
-pub fn is_kept(image: &Image) -> bool {
-    image.owner.as_str() == NOBODY
+/// Whether an image is retained for other resources.
+pub fn is_retained(image: &Image) -> bool {
+    image.owner.as_str() == RETAINED_OWNER
 }
 
 impl Images {
-    /// Deletes the images that were kept for others and that nobody needs any more.
+    /// Deletes the retained images that are no longer needed.
     pub(crate) async fn drop_unneeded(self: &Arc<Self>) -> Result<(), ImageError> {
         for id in self.read(unneeded).await? {
             match self.delete(&Viewer::CLOUD, id).await {
                 // Another process does the same.
-                Ok(()) | Err(ImageError::NotFound) => tracing::info!(image = %id, "nobody needs it any more: deleted"),
+                Ok(()) | Err(ImageError::NotFound) => {
+                    tracing::info!(image = %id, "deleted a retained image that is no longer needed")
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -87,18 +93,18 @@ impl Images {
     }
 }
 
-/// The images that were kept for others and that nobody needs any more.
+/// The retained images that are no longer needed.
 pub(crate) fn unneeded(reader: &Reader<'_>) -> Vec<ImageId> {
     if reader.has_unreadable() {
         return Vec::new();
     }
-    let of_nobody = Part::Owned(Project::new(NOBODY), Visibility::Private);
-    let kept = ImageList { parts: vec![of_nobody], hidden: true, name: None };
-    let ids = kept.keys(reader).filter_map(|key| key.to_text().strip_prefix(Image::TABLE)?.parse().ok());
+    let retained = Part::Owned(Project::new(RETAINED_OWNER), Visibility::Private);
+    let list = ImageList { parts: vec![retained], hidden: true, name: None };
+    let ids = list.keys(reader).filter_map(|key| key.to_text().strip_prefix(Image::TABLE)?.parse().ok());
     ids.filter(|id: &ImageId| reader.keys_by(NEEDED, &id.to_string()).next().is_none()).collect()
 }
 
-/// Adds to `txn`, which deletes `image`, that nobody needs it; refuses if somebody does.
+/// Adds to `txn`, which deletes `image`, a precondition that nothing needs it; fails if something does.
 pub(crate) fn release(reader: &Reader<'_>, image: &Image, txn: &mut Txn) -> Result<(), ChangeError> {
     if reader.keys_by(NEEDED, &image.id.to_string()).next().is_some() {
         let needed = "delete the volumes and backups that need it, or attach the volumes to servers first";
@@ -123,7 +129,7 @@ mod tests {
     use crate::{Images, Limits};
 
     #[test]
-    fn who_needs_an_image_and_who_deletes_it_exclude_each_other() {
+    fn need_and_delete_conflict_with_each_other() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();

@@ -1,31 +1,32 @@
-//! How an image service starts: it takes its name, and makes its records match its directory.
+//! Startup of an image service: it registers its name, and makes its records match its directory.
 //!
-//! Nothing of this process is in progress yet. A blob that no image names was never acknowledged, or its image is deleted: it
-//! is removed. A record without a blob is removed (after the loss of the disk, all are), and a blob without a record gets one.
-//! Uploads to an earlier run of this name are dead, and its imports are begun anew; those of other services are not judged here.
+//! This process has nothing in progress yet. An unreferenced blob was never acknowledged, or its image is deleted: it
+//! is removed. A record without a blob is removed (after the loss of the disk, all are), and a blob without a record
+//! gets one. Uploads to an earlier run of this name are dead, and its imports are restarted; those of other services
+//! are not examined here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use store::{Key, ReadError, Record, Revision, Txn, Undecided, View, Writer};
+use store::{DecideError, Key, ReadError, Record, Revision, Txn, View, Writer};
 use tokio::sync::Semaphore;
 use world::World;
 
 use crate::blobs::{BlobError, Blobs};
 use crate::buckets::WithBuckets;
-use crate::holders::{Held, Holder, Shelves};
+use crate::directory::ImageDirectory;
+use crate::holders::{Holder, Replica, ReplicaIndex};
 use crate::image::Sha256;
-use crate::keeper;
-use crate::others::Among;
-use crate::place::Place;
+use crate::peers::ServiceContext;
+use crate::reconciler;
 use crate::service::{ImageError, Images, Limits};
 
 /// Records that are written or removed in one commit.
 const BATCH: usize = 40;
-/// Between two tries to see to what an earlier run has left.
-const SETTLE_AGAIN: Duration = Duration::from_secs(1);
+/// The delay between attempts to recover from an earlier run.
+const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Why the image service could not start.
 #[derive(Debug, thiserror::Error)]
@@ -39,103 +40,104 @@ pub enum OpenError {
     /// The store does not answer.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// Its records cannot be written, or an upload of an earlier run cannot be put back.
+    /// Its records cannot be written, or an upload of an earlier run cannot be reset.
     #[error(transparent)]
     Image(#[from] ImageError),
     /// Its records cannot be written now.
     #[error(transparent)]
-    Undecided(#[from] Undecided),
+    Undecided(#[from] DecideError),
     /// Another process of its name has started since.
     #[error("another image service with the name {name} has started: give each process a --name of its own")]
-    Overtaken {
+    Superseded {
         /// The name.
         name: String,
     },
 }
 
-/// Sees to what an earlier run has left as soon as the view is loaded, and keeps the copies from then on.
-async fn settle_and_keep(images: Weak<Images>) {
+/// Recovers from an earlier run as soon as the view is loaded, then runs the reconciler.
+async fn recover_and_reconcile(images: Weak<Images>) {
     let Some((world, view)) = images.upgrade().map(|images| (images.world.clone(), Arc::clone(&images.view))) else {
         return;
     };
     view.complete().await;
     loop {
         let Some(service) = images.upgrade() else { return };
-        match service.settle().await {
+        match service.recover().await {
             Ok(()) => break,
             Err(error) => tracing::warn!(%error, "cannot clean up the images of an earlier run yet; retrying"),
         }
         drop(service);
-        world.sleep(SETTLE_AGAIN).await;
+        world.sleep(RECOVERY_RETRY_DELAY).await;
     }
-    keeper::run(images).await;
+    reconciler::run(images).await;
 }
 
 impl Images {
     /// The only image service of its cell, with blobs in the directory `root`.
     pub async fn open(world: &World, view: Arc<View>, root: &Path, limits: Limits) -> Result<Arc<Images>, OpenError> {
-        let blobs = Blobs::open(Place::of(world, root)?)?;
-        Images::open_over(world, view, blobs, limits, Among::nobody()).await
+        let blobs = Blobs::open(ImageDirectory::of(world, root)?)?;
+        Images::open_over(world, view, blobs, limits, ServiceContext::standalone()).await
     }
 
-    /// An image service with its own blobs, `among` others.
+    /// An image service with its own blobs, and the peers in `context`.
     ///
-    /// Settles what an earlier run left, and from then on sees to it that there are enough copies, until it is dropped.
+    /// Recovers from an earlier run, then maintains the replicas until it is dropped.
     pub async fn open_over(
         world: &World,
         view: Arc<View>,
         blobs: Blobs,
         limits: Limits,
-        mut among: Among,
+        mut context: ServiceContext,
     ) -> Result<Arc<Images>, OpenError> {
-        if let Some(buckets) = among.buckets.clone() {
-            among.others = Arc::new(WithBuckets { others: among.others, buckets, view: Arc::clone(&view) });
+        if let Some(buckets) = context.buckets.clone() {
+            context.peers = Arc::new(WithBuckets { peers: context.peers, buckets, view: Arc::clone(&view) });
         }
         let run = ids::random_uuid(world).simple().to_string();
         let disk = blobs.disks().first().cloned().unwrap_or_default();
-        let standing = take_name(&view, &Holder { name: among.name.clone(), run: run.clone(), disk }).await?;
+        let registration =
+            register_holder(&view, &Holder { name: context.name.clone(), run: run.clone(), disk }).await?;
         let images = Arc::new(Images {
             world: world.clone(),
             view: Writer::new(&view),
             blobs: Arc::new(blobs),
             limits,
             run,
-            among,
-            standing,
-            places: Arc::new(Semaphore::new(limits.uploads_max)),
-            shelf: Arc::default(),
-            keeping: Arc::default(),
-            turns: Arc::default(),
+            context,
+            registration,
+            upload_permits: Arc::new(Semaphore::new(limits.uploads_max)),
+            blob_lock: Arc::default(),
+            state: Arc::default(),
+            imports: Arc::default(),
         });
         if images.view.is_complete() {
-            images.settle().await?;
-            world.spawn("copies of images", keeper::run(Arc::downgrade(&images)));
+            images.recover().await?;
+            world.spawn("copies of images", reconciler::run(Arc::downgrade(&images)));
         } else {
             // The remains of an earlier run are cleaned up once the view is complete; the blobs can be read meanwhile.
-            world.spawn("copies of images", settle_and_keep(Arc::downgrade(&images)));
+            world.spawn("copies of images", recover_and_reconcile(Arc::downgrade(&images)));
         }
         Ok(images)
     }
 
-    async fn settle(self: &Arc<Self>) -> Result<(), OpenError> {
-        for (id, upload) in &self.view.read(Shelves::read).await?.uploads {
-            // A release that did not name the receiver had only one, and this is its successor.
-            if upload.run != self.run && (upload.holder == self.among.name || upload.holder.is_empty()) {
+    async fn recover(self: &Arc<Self>) -> Result<(), OpenError> {
+        for (id, upload) in &self.view.read(ReplicaIndex::read).await?.uploads {
+            // A release that did not record the receiver had a single service, and this is its successor.
+            if upload.run != self.run && (upload.holder == self.context.name || upload.holder.is_empty()) {
                 self.take_over(*id, &upload.token).await?;
             }
         }
-        // Uploads go on meanwhile, as those of the imports that were just begun anew. None gives a blob its name as long as the
-        // shelf is locked; one that has done so before keeps the blob, until a commit names it that is seen here.
-        let _shelf = self.shelf.lock().await;
-        let kept: BTreeSet<Sha256> = self.keeping.kept.lock().keys().copied().collect();
-        let shelves = self.view.read(Shelves::read).await?;
-        let holds = self.sort_out(&shelves, &kept).await?;
+        // Uploads continue meanwhile, such as those of the imports just restarted. None publishes a blob while the blob
+        // lock is held; one that did so earlier pins the blob until a commit that is visible here references it.
+        let _shelf = self.blob_lock.lock().await;
+        let pinned: BTreeSet<Sha256> = self.state.pins.lock().keys().copied().collect();
+        let index = self.view.read(ReplicaIndex::read).await?;
+        let holds = self.prune_blobs(&index, &pinned).await?;
         loop {
             let settled = self.view.decide(|reader, txn| {
-                if self.is_overtaken(reader) {
-                    return Err(OpenError::Overtaken { name: self.among.name.clone() });
+                if self.is_superseded(reader) {
+                    return Err(OpenError::Superseded { name: self.context.name.clone() });
                 }
-                if let Some(batch) = Changes::find(reader, self, &holds).first_batch(self) {
+                if let Some(batch) = RecordDiff::find(reader, self, &holds).first_batch(self) {
                     *txn = batch;
                 }
                 Ok(())
@@ -146,25 +148,30 @@ impl Images {
         }
     }
 
-    /// Removes blobs that no image names and no upload has brought; those that are as their images say. The caller holds the
-    /// shelf.
-    async fn sort_out(&self, shelves: &Shelves, kept: &BTreeSet<Sha256>) -> Result<BTreeMap<Sha256, u64>, OpenError> {
+    /// Removes blobs that are neither referenced nor pinned, and returns the valid ones that remain. The caller holds
+    /// the blob lock.
+    async fn prune_blobs(
+        &self,
+        index: &ReplicaIndex,
+        pinned: &BTreeSet<Sha256>,
+    ) -> Result<BTreeMap<Sha256, u64>, OpenError> {
         let mut holds = BTreeMap::new();
         for (hash, bytes) in self.blobs.list().await? {
-            match shelves.named.get(&hash) {
+            match index.referenced.get(&hash) {
                 Some(expected) if *expected == bytes => drop(holds.insert(hash, bytes)),
                 Some(expected) => {
                     tracing::error!(blob = %hash, bytes, expected, "a blob has the wrong size and is ignored");
                 }
-                None if shelves.complete && !kept.contains(&hash) => {
-                    tracing::info!(blob = %hash, "removing a blob that no image names");
+                None if index.complete && !pinned.contains(&hash) => {
+                    tracing::info!(blob = %hash, "removing an unreferenced blob");
                     self.blobs.remove(hash).await?;
                 }
                 None => drop(holds.insert(hash, bytes)),
             }
         }
-        for hash in shelves.named.keys().filter(|hash| !holds.contains_key(*hash)) {
-            let elsewhere = shelves.held.get(hash).is_some_and(|held| held.iter().any(|who| *who != self.among.name));
+        for hash in index.referenced.keys().filter(|hash| !holds.contains_key(*hash)) {
+            let elsewhere =
+                index.replicas.get(hash).is_some_and(|held| held.iter().any(|peer| *peer != self.context.name));
             if !elsewhere {
                 tracing::error!(blob = %hash, "the blob of an image is missing everywhere: upload the image again");
             }
@@ -172,24 +179,24 @@ impl Images {
         Ok(holds)
     }
 
-    /// Whether another process has this one's name now.
-    pub(crate) fn is_overtaken(&self, reader: &store::Reader<'_>) -> bool {
-        let entry = reader.entry(&Holder::key_of(&self.among.name));
-        entry.is_none_or(|entry| entry.modified != self.standing)
+    /// Whether another process has taken over this one's name.
+    pub(crate) fn is_superseded(&self, reader: &store::Reader<'_>) -> bool {
+        let entry = reader.entry(&Holder::key_of(&self.context.name));
+        entry.is_none_or(|entry| entry.modified != self.registration)
     }
 
-    /// Adds to a transaction about what this service holds that it still has its name.
+    /// Adds to a transaction about this service's replicas a precondition that it still owns its name.
     pub(crate) fn as_holder(&self, txn: &mut Txn) {
-        txn.unchanged(Holder::key_of(&self.among.name), self.standing);
+        txn.unchanged(Holder::key_of(&self.context.name), self.registration);
     }
 
-    pub(crate) fn held(&self, hash: Sha256) -> Held {
-        Held { hash, holder: self.among.name.clone() }
+    pub(crate) fn replica(&self, hash: Sha256) -> Replica {
+        Replica { hash, holder: self.context.name.clone() }
     }
 }
 
-/// Writes the record of a service that starts; its revision.
-async fn take_name(view: &View, holder: &Holder) -> Result<Revision, OpenError> {
+/// Writes the record of a starting service, and returns its revision.
+async fn register_holder(view: &View, holder: &Holder) -> Result<Revision, OpenError> {
     let taken = view.decide(|reader, txn| {
         match reader.entry(&holder.key()) {
             Some(entry) => txn.replace(holder.key(), entry.modified, holder.encode()),
@@ -200,33 +207,33 @@ async fn take_name(view: &View, holder: &Holder) -> Result<Revision, OpenError> 
     Ok(taken.await?.revision.expect("a record is always written"))
 }
 
-/// In what the records differ from the directory.
-struct Changes {
-    create: Vec<Held>,
+/// The differences between the records and the directory.
+struct RecordDiff {
+    create: Vec<Replica>,
     remove: Vec<(Key, Revision)>,
 }
 
-impl Changes {
-    fn find(reader: &store::Reader<'_>, images: &Images, holds: &BTreeMap<Sha256, u64>) -> Changes {
-        let shelves = Shelves::read(reader);
-        let own = &images.among.name;
-        let recorded = |hash: &Sha256| shelves.held.get(hash).is_some_and(|holders| holders.contains(own));
-        let create = holds.keys().filter(|hash| !recorded(hash)).map(|hash| images.held(*hash)).collect();
-        let mut changes = Changes { create, remove: Vec::new() };
-        let gone = shelves.held_by(own).filter(|hash| !holds.contains_key(hash)).map(|hash| images.held(hash).key());
+impl RecordDiff {
+    fn find(reader: &store::Reader<'_>, images: &Images, holds: &BTreeMap<Sha256, u64>) -> RecordDiff {
+        let index = ReplicaIndex::read(reader);
+        let own = &images.context.name;
+        let recorded = |hash: &Sha256| index.replicas.get(hash).is_some_and(|holders| holders.contains(own));
+        let create = holds.keys().filter(|hash| !recorded(hash)).map(|hash| images.replica(*hash)).collect();
+        let mut changes = RecordDiff { create, remove: Vec::new() };
+        let gone = index.held_by(own).filter(|hash| !holds.contains_key(hash)).map(|hash| images.replica(hash).key());
         changes.remove_all(reader, gone);
         // The service that had this directory under another name holds nothing any more.
         let disks = images.blobs.disks();
-        for other in shelves.holders.values().filter(|other| other.name != *own && disks.contains(&other.disk)) {
-            let held = shelves.held_by(&other.name).map(|hash| Held { hash, holder: other.name.clone() }.key());
+        for other in index.holders.values().filter(|other| other.name != *own && disks.contains(&other.disk)) {
+            let held = index.held_by(&other.name).map(|hash| Replica { hash, holder: other.name.clone() }.key());
             changes.remove_all(reader, held.chain([other.key()]));
         }
         changes
     }
 
     fn remove_all(&mut self, reader: &store::Reader<'_>, keys: impl Iterator<Item = Key>) {
-        let there = keys.filter_map(|key| reader.entry(&key).map(|entry| (key.clone(), entry.modified)));
-        self.remove.extend(there);
+        let existing = keys.filter_map(|key| reader.entry(&key).map(|entry| (key.clone(), entry.modified)));
+        self.remove.extend(existing);
     }
 
     /// The first changes, as one transaction.

@@ -1,9 +1,9 @@
-//! What a project may have of images: limits under Glance's names, which identity keeps.
+//! Image quotas: per-project limits under Glance's names, stored by the identity service.
 //!
-//! They stand against what is asked for next, and take nothing away. How much data an upload brings is often unknown until it
-//! has ended: then it counts as nothing, so one upload may pass the limit, and the next one is refused.
+//! They apply to new requests only, and never remove anything. An upload's size is often unknown until it ends: it then
+//! counts as zero, so one upload may exceed the limit, and the next is rejected.
 
-use identity::{ProjectId, kept};
+use identity::{ProjectId, image_limits};
 use store::{Reader, Txn};
 
 use crate::image::{Image, Project, Purpose, Status};
@@ -12,16 +12,16 @@ use crate::usage::Usage;
 
 const MIB: u64 = 1024 * 1024;
 
-/// What is limited.
+/// A limited resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource {
     /// Images.
     Images,
-    /// Images that are getting data, or whose data waits to be imported.
+    /// Images that are receiving data, or have staged data.
     Uploading,
     /// MiB of their data.
     Data,
-    /// MiB that wait to be imported.
+    /// MiB of staged data.
     Staged,
 }
 
@@ -32,14 +32,14 @@ impl Resource {
     /// Its name as a limit.
     pub const fn name(self) -> &'static str {
         match self {
-            Resource::Images => kept::COUNT_TOTAL,
-            Resource::Uploading => kept::COUNT_UPLOADING,
-            Resource::Data => kept::SIZE_TOTAL,
-            Resource::Staged => kept::STAGE_TOTAL,
+            Resource::Images => image_limits::COUNT_TOTAL,
+            Resource::Uploading => image_limits::COUNT_UPLOADING,
+            Resource::Data => image_limits::SIZE_TOTAL,
+            Resource::Staged => image_limits::STAGE_TOTAL,
         }
     }
 
-    /// How much of it there is.
+    /// The current usage.
     pub const fn used(self, usage: &Usage) -> u64 {
         match self {
             Resource::Images => usage.images,
@@ -50,36 +50,39 @@ impl Resource {
     }
 }
 
-/// What `project` may have of `resource`; `None`: any amount.
+/// The limit of `resource` for `project`; `None`: unlimited.
 pub fn limit(reader: &Reader<'_>, project: &Project, resource: Resource) -> Result<Option<u64>, ImageError> {
-    Ok(in_force(reader, project, resource)?.and_then(|found| found.most))
+    Ok(effective_limit(reader, project, resource)?.and_then(|found| found.max))
 }
 
-fn in_force(reader: &Reader<'_>, project: &Project, resource: Resource) -> Result<Option<kept::InForce>, ImageError> {
-    // What is no id of a project has no limits.
+fn effective_limit(
+    reader: &Reader<'_>,
+    project: &Project,
+    resource: Resource,
+) -> Result<Option<image_limits::EffectiveLimit>, ImageError> {
+    // An owner that is not a project id has no limits.
     let Ok(project) = project.as_str().parse::<ProjectId>() else { return Ok(None) };
-    Ok(Some(kept::of_images(reader, &project, resource.name())?))
+    Ok(Some(image_limits::effective_limit(reader, &project, resource.name())?))
 }
 
-/// Adds to `txn`, which makes `image`, that its owner may have one more.
-pub(crate) fn take_image(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result<(), ImageError> {
-    take(reader, txn, &image.owner, Resource::Images, 1)?;
+/// Adds the quota check for one more image to `txn`, which creates `image`.
+pub(crate) fn charge_image(reader: &Reader<'_>, txn: &mut Txn, image: &Image) -> Result<(), ImageError> {
+    charge(reader, txn, &image.owner, Resource::Images, 1)?;
     match &image.status {
-        Status::Saving(upload) => take_data(reader, txn, &image.owner, upload.purpose, None),
-        Status::Queued | Status::Staged(_) | Status::Active(_) | Status::Deactivated(_) => Ok(()),
+        Status::Saving(upload) => charge_data(reader, txn, &image.owner, upload.purpose, None),
+        Status::Queued | Status::StagedData(_) | Status::Active(_) | Status::Deactivated(_) => Ok(()),
     }
 }
 
-/// Adds to `txn`, which begins to give data to an image of `owner`, that there may be more. `announced`: its bytes, if they are
-/// known.
-pub(crate) fn take_data(
+/// Adds the data quota check to `txn`, which starts an upload to an image of `owner`. `announced`: its size, if known.
+pub(crate) fn charge_data(
     reader: &Reader<'_>,
     txn: &mut Txn,
     owner: &Project,
     purpose: Purpose,
     announced: Option<u64>,
 ) -> Result<(), ImageError> {
-    take(reader, txn, owner, Resource::Uploading, 1)?;
+    charge(reader, txn, owner, Resource::Uploading, 1)?;
     let resource = match purpose {
         Purpose::Data | Purpose::Import => Resource::Data,
         Purpose::Staging => Resource::Staged,
@@ -87,19 +90,25 @@ pub(crate) fn take_data(
     check(reader, owner, resource, announced.unwrap_or_default() / MIB).map(drop)
 }
 
-/// Refuses what will bring data to an image of `owner`, if there is too much already.
-pub fn has_room(reader: &Reader<'_>, owner: &Project) -> Result<(), ImageError> {
+/// Fails if `owner` is already over its data quota.
+pub fn check_data_quota(reader: &Reader<'_>, owner: &Project) -> Result<(), ImageError> {
     check(reader, owner, Resource::Data, 0).map(drop)
 }
 
-/// Refuses to make staged data that of an image, if there is too much already.
+/// Fails if importing staged data would exceed the data quota.
 pub(crate) fn check_import(reader: &Reader<'_>, owner: &Project, bytes: u64) -> Result<(), ImageError> {
     check(reader, owner, Resource::Data, bytes / MIB).map(drop)
 }
 
-fn take(reader: &Reader<'_>, txn: &mut Txn, owner: &Project, resource: Resource, more: u64) -> Result<(), ImageError> {
-    if let Some(found) = check(reader, owner, resource, more)?.filter(|found| found.most.is_some()) {
-        found.take_turn(txn);
+fn charge(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    owner: &Project,
+    resource: Resource,
+    more: u64,
+) -> Result<(), ImageError> {
+    if let Some(found) = check(reader, owner, resource, more)?.filter(|found| found.max.is_some()) {
+        found.serialize_usage(txn);
     }
     Ok(())
 }
@@ -109,11 +118,11 @@ fn check(
     owner: &Project,
     resource: Resource,
     more: u64,
-) -> Result<Option<kept::InForce>, ImageError> {
-    let found = in_force(reader, owner, resource)?;
-    if let Some(limit) = found.as_ref().and_then(|found| found.most) {
+) -> Result<Option<image_limits::EffectiveLimit>, ImageError> {
+    let found = effective_limit(reader, owner, resource)?;
+    if let Some(limit) = found.as_ref().and_then(|found| found.max) {
         let used = resource.used(&Usage::of(reader, owner));
-        // Less than a MiB is too much where nothing is allowed.
+        // A limit of zero also rejects less than a MiB.
         if limit == 0 || used.saturating_add(more) > limit {
             return Err(ImageError::OverLimit { resource: resource.name(), limit, used, more });
         }

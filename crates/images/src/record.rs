@@ -12,7 +12,7 @@ use store::{About, Events, Record, WrittenBy};
 use world::Wall;
 
 pub(crate) use self::layout::{blob_from, blob_to};
-use crate::holders::{Held, Holder, Object, ObjectState};
+use crate::holders::{Holder, Object, ObjectState, Replica};
 use crate::image::{
     ContainerFormat, Content, DiskFormat, Image, Member, MemberStatus, Project, Purpose, Sha256, Status, Upload,
     Visibility,
@@ -20,9 +20,9 @@ use crate::image::{
 
 impl Record for Image {
     const TABLE: &'static str = "image/";
-    const ABOUT: About<Image> = About::new("image", WrittenBy::Both).told(Events {
+    const ABOUT: About<Image> = About::new("image", WrittenBy::Both).with_events(Events {
         kind: "image",
-        words: ["create", "update", "delete"],
+        suffixes: ["create", "update", "delete"],
         data: &[("project_id", |it| Some(it.owner.to_string())), ("name", |it| it.name.clone())],
     });
     const VERSION: u8 = 3;
@@ -35,7 +35,7 @@ impl Record for Image {
     fn to_stored(&self) -> stored::Image {
         let (status, content, upload) = status_to(&self.status);
         let staged = match &self.status {
-            Status::Staged(staged) => Some(import::staged_to(staged)),
+            Status::StagedData(staged) => Some(import::staged_to(staged)),
             Status::Queued | Status::Saving(_) | Status::Active(_) | Status::Deactivated(_) => None,
         };
         stored::Image {
@@ -71,7 +71,7 @@ impl Record for Image {
         let (visibility, disk_format) = (image.visibility(), image.disk_format());
         let (container_format, status) = (image.container_format(), image.status());
         let status = match (image.staged, status_from(status, image.content, image.upload)?) {
-            (Some(staged), Status::Queued) => Status::Staged(import::staged_from(staged)?),
+            (Some(staged), Status::Queued) => Status::StagedData(import::staged_from(staged)?),
             (Some(_) | None, status) => status,
         };
         Ok(Image {
@@ -96,17 +96,19 @@ impl Record for Image {
         })
     }
 
-    /// The first release forgets staged data and a running import when it writes the image anew. Imports that have ended are
-    /// worth less than an image that it cannot read: it would drop the content, which no image that it knows refers to.
+    /// The first release drops staged data and a running import when it rewrites the image. Finished imports do not
+    /// raise the version, because an image that it cannot read is worse: it would remove the content, which no image
+    /// known to it references.
     ///
-    /// Releases before version 3 know of no blobs but the one with all of the data. They would remove those that data in pieces is in,
-    /// and those that it is being compared with. Data that has not begun to arrive they would keep whole, which does no harm.
+    /// Releases before version 3 know only the blob with the whole data. They would remove the blobs of chunked data,
+    /// and those that it is being compared with. Data that has not begun to arrive they would store in one blob, which
+    /// is harmless.
     fn version(&self) -> u8 {
         if !self.layout.parts.is_empty() || (self.layout.base.is_some() && matches!(self.status, Status::Saving(_))) {
             return 3;
         }
         let is_under_way = match &self.status {
-            Status::Staged(_) => true,
+            Status::StagedData(_) => true,
             Status::Saving(upload) => upload.purpose != Purpose::Data,
             Status::Queued | Status::Active(_) | Status::Deactivated(_) => false,
         };
@@ -132,21 +134,21 @@ impl Record for Holder {
     }
 }
 
-impl Record for Held {
+impl Record for Replica {
     const TABLE: &'static str = "blob/";
-    const ABOUT: About<Held> = About::new("image content", WrittenBy::Both);
-    type Stored = stored::Held;
+    const ABOUT: About<Replica> = About::new("image content", WrittenBy::Both);
+    type Stored = stored::Replica;
 
     fn id(&self) -> String {
         format!("{}/{}", self.hash, self.holder)
     }
 
-    fn to_stored(&self) -> stored::Held {
-        stored::Held { sha256: Bytes::copy_from_slice(&self.hash.0), holder: self.holder.clone() }
+    fn to_stored(&self) -> stored::Replica {
+        stored::Replica { sha256: Bytes::copy_from_slice(&self.hash.0), holder: self.holder.clone() }
     }
 
-    fn from_stored(held: stored::Held) -> Result<Held, String> {
-        Ok(Held { hash: Sha256(hash(&held.sha256)?), holder: held.holder })
+    fn from_stored(replica: stored::Replica) -> Result<Replica, String> {
+        Ok(Replica { hash: Sha256(hash(&replica.sha256)?), holder: replica.holder })
     }
 }
 
@@ -161,10 +163,10 @@ impl Record for Object {
 
     fn to_stored(&self) -> stored::BlobObject {
         let state = match self.state {
-            ObjectState::Arriving => stored::ObjectState::Arriving,
-            ObjectState::Whole => stored::ObjectState::Whole,
+            ObjectState::Uploading => stored::ObjectState::Uploading,
+            ObjectState::Complete => stored::ObjectState::Complete,
             ObjectState::Closed => stored::ObjectState::Closed,
-            ObjectState::Leaving => stored::ObjectState::Leaving,
+            ObjectState::Deleting => stored::ObjectState::Deleting,
         };
         stored::BlobObject {
             sha256: Bytes::copy_from_slice(&self.hash.0),
@@ -178,10 +180,10 @@ impl Record for Object {
 
     fn from_stored(object: stored::BlobObject) -> Result<Object, String> {
         let state = match object.state() {
-            stored::ObjectState::Arriving => ObjectState::Arriving,
-            stored::ObjectState::Whole => ObjectState::Whole,
+            stored::ObjectState::Uploading => ObjectState::Uploading,
+            stored::ObjectState::Complete => ObjectState::Complete,
             stored::ObjectState::Closed => ObjectState::Closed,
-            stored::ObjectState::Leaving => ObjectState::Leaving,
+            stored::ObjectState::Deleting => ObjectState::Deleting,
             stored::ObjectState::Unspecified => return Err("an object in a bucket has no state".into()),
         };
         let hash = Sha256(hash(&object.sha256)?);
@@ -192,8 +194,8 @@ impl Record for Object {
 
 fn status_to(status: &Status) -> (stored::Status, Option<stored::Content>, Option<stored::Upload>) {
     match status {
-        // A release without imports takes an image with staged data for an empty one.
-        Status::Queued | Status::Staged(_) => (stored::Status::Queued, None, None),
+        // A release without imports sees an image with staged data as empty.
+        Status::Queued | Status::StagedData(_) => (stored::Status::Queued, None, None),
         Status::Saving(upload) => {
             let upload = stored::Upload {
                 token: upload.token.clone(),
@@ -222,7 +224,7 @@ fn status_from(
         (stored::Status::Active, Some(content), None) => Ok(Status::Active(content_from(content)?)),
         (stored::Status::Deactivated, Some(content), None) => Ok(Status::Deactivated(content_from(content)?)),
         (status, content, upload) => Err(format!(
-            "status {} does not go with content {} and upload {}",
+            "status {} is inconsistent with content {} and upload {}",
             status.as_str_name(),
             content.is_some(),
             upload.is_some()
@@ -344,17 +346,17 @@ fn container_format_from(format: stored::ContainerFormat) -> Option<ContainerFor
     }
 }
 
-/// The terms of the index over blobs: the hashes of those that a stored image names.
+/// The terms of the blob index: the hashes of the blobs that a stored image references.
 pub(crate) fn blob_terms(bytes: &Bytes) -> Vec<String> {
     let blobs = Image::decode(bytes).map(|image| image.blobs()).unwrap_or_default();
     let hashes: BTreeSet<Sha256> = blobs.into_iter().map(|blob| blob.hash).collect();
     hashes.iter().map(Sha256::to_string).collect()
 }
 
-/// The terms of the index over data in pieces: the hash of all of it.
-pub(crate) fn in_pieces_terms(bytes: &Bytes) -> Vec<String> {
+/// The terms of the index of chunked data: the hash of the whole data.
+pub(crate) fn in_chunks_terms(bytes: &Bytes) -> Vec<String> {
     let image = Image::decode(bytes).ok().filter(|image| !image.layout.parts.is_empty());
-    image.as_ref().and_then(Image::kept).map(|content| content.sha256.to_string()).into_iter().collect()
+    image.as_ref().and_then(Image::stored_content).map(|content| content.sha256.to_string()).into_iter().collect()
 }
 
 #[cfg(test)]
@@ -382,7 +384,7 @@ mod tests {
             ..stored::Import::default()
         };
         let (queued, saving) = (stored(stored::Status::Queued), stored(stored::Status::Saving));
-        let staged = stored::Staged { content: Some(content.clone()), since_us: 1 };
+        let staged = stored::StagedData { content: Some(content.clone()), since_us: 1 };
         let (ended, running) = (import(stored::ImportStatus::Succeeded), import(stored::ImportStatus::Running));
         for (image, version) in [
             (stored::Image { imports: vec![ended.clone()], ..queued.clone() }, 1),
@@ -421,13 +423,13 @@ mod tests {
             image.layout = Some(layout);
             image
         };
-        let base = stored::Earlier { content: Some(blob(2)), table: Some(blob(3)), parts: vec![blob(4)] };
+        let base = stored::BaseData { content: Some(blob(2)), table: Some(blob(3)), parts: vec![blob(4)] };
         let base = stored::Layout { is_incremental: true, base: Some(base), ..stored::Layout::default() };
         let whole = stored::Layout { table: Some(blob(5)), ..stored::Layout::default() };
-        let in_pieces = stored::Layout { parts: vec![blob(6), blob(7)], ..whole.clone() };
+        let in_chunks = stored::Layout { parts: vec![blob(6), blob(7)], ..whole.clone() };
         stored_as(stored(stored::Status::Queued, base.clone()), 1);
         stored_as(stored(stored::Status::Saving, base), 3);
         stored_as(stored(stored::Status::Active, whole), 1);
-        stored_as(stored(stored::Status::Active, in_pieces), 3);
+        stored_as(stored(stored::Status::Active, in_chunks), 3);
     }
 }

@@ -1,6 +1,6 @@
-//! Reads a blob from another service that holds it, and continues with the next one if that fails or falls silent.
+//! Reads a blob from another service that holds it, and fails over to the next on an error or timeout.
 //!
-//! A blob is found by its hash, so all holders have the same bytes: the next one is asked for the rest.
+//! Blobs are content-addressed, so all holders have the same bytes: the next one continues at the same offset.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,38 +14,38 @@ use world::World;
 
 use crate::blobs::BlobError;
 use crate::image::Sha256;
-use crate::others::{Others, Refusal};
+use crate::peers::{PeerError, PeerServices};
 
-/// A holder that sends nothing for this long is given up.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// How often each holder is asked: one that restarts is back when its turn comes again.
+/// A holder that sends nothing for this long is abandoned.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often each holder is tried: one that is restarting may be back by the next round.
 const ROUNDS: usize = 2;
 
 struct Relay {
     world: World,
-    others: Arc<dyn Others>,
+    peers: Arc<dyn PeerServices>,
     hash: Sha256,
-    /// What is still missing.
+    /// The remaining range.
     range: Range<u64>,
     sources: VecDeque<String>,
-    stream: Option<BoxStream<'static, Result<Bytes, Refusal>>>,
-    refusals: Vec<String>,
+    stream: Option<BoxStream<'static, Result<Bytes, PeerError>>>,
+    errors: Vec<String>,
 }
 
-/// The bytes of `range`, which lies inside the blob, from `sources` in turn.
+/// Streams `range`, which lies inside the blob, from `sources` in order.
 pub(crate) fn relay(
     world: &World,
-    others: &Arc<dyn Others>,
+    peers: &Arc<dyn PeerServices>,
     hash: Sha256,
     range: Range<u64>,
     sources: &[String],
 ) -> BoxStream<'static, Result<Bytes, BlobError>> {
-    let (world, others) = (world.clone(), Arc::clone(others));
+    let (world, peers) = (world.clone(), Arc::clone(peers));
     let sources = (0..ROUNDS).flat_map(|_| sources.iter().cloned()).collect();
-    let relay = Relay { world, others, hash, range, sources, stream: None, refusals: Vec::new() };
+    let relay = Relay { world, peers, hash, range, sources, stream: None, errors: Vec::new() };
     futures_util::stream::try_unfold(relay, |mut relay| async move {
-        let piece = relay.next().await?;
-        Ok(piece.map(|piece| (piece, relay)))
+        let chunk = relay.next().await?;
+        Ok(chunk.map(|chunk| (chunk, relay)))
     })
     .boxed()
 }
@@ -58,38 +58,38 @@ impl Relay {
                 continue;
             };
             let left = self.range.end - self.range.start;
-            match self.world.timeout(SILENCE_MAX, stream.next()).await {
-                Ok(Some(Ok(piece))) if piece.len() as u64 <= left => {
-                    self.range.start += piece.len() as u64;
-                    return Ok(Some(piece));
+            match self.world.timeout(IDLE_TIMEOUT, stream.next()).await {
+                Ok(Some(Ok(chunk))) if chunk.len() as u64 <= left => {
+                    self.range.start += chunk.len() as u64;
+                    return Ok(Some(chunk));
                 }
-                Ok(Some(Ok(_))) => self.give_up("it sent more than was requested"),
-                Ok(Some(Err(refusal))) => self.give_up(&refusal.to_string()),
-                Ok(None) => self.give_up("it sent too little"),
-                Err(_) => self.give_up("it fell silent"),
+                Ok(Some(Ok(_))) => self.fail_over("it sent more than was requested"),
+                Ok(Some(Err(refusal))) => self.fail_over(&refusal.to_string()),
+                Ok(None) => self.fail_over("it sent too little"),
+                Err(_) => self.fail_over("it timed out"),
             }
         }
         Ok(None)
     }
 
-    fn give_up(&mut self, reason: &str) {
+    fn fail_over(&mut self, reason: &str) {
         tracing::info!(
             blob = %self.hash, at = self.range.start, reason,
             "an image service failed to send a blob; trying the next one"
         );
-        self.refusals.push(reason.to_owned());
+        self.errors.push(reason.to_owned());
         self.stream = None;
     }
 
     async fn open(&mut self) -> Result<(), BlobError> {
-        let Some(who) = self.sources.pop_front() else {
-            let reason = std::mem::take(&mut self.refusals).join("; ");
-            return Err(BlobError::Away { hash: self.hash, reason });
+        let Some(peer) = self.sources.pop_front() else {
+            let reason = std::mem::take(&mut self.errors).join("; ");
+            return Err(BlobError::Unreachable { hash: self.hash, reason });
         };
-        match self.world.timeout(SILENCE_MAX, self.others.read(&who, self.hash, self.range.clone())).await {
+        match self.world.timeout(IDLE_TIMEOUT, self.peers.read(&peer, self.hash, self.range.clone())).await {
             Ok(Ok(stream)) => self.stream = Some(stream),
-            Ok(Err(refusal)) => self.give_up(&refusal.to_string()),
-            Err(_) => self.give_up(&format!("{who} does not answer")),
+            Ok(Err(refusal)) => self.fail_over(&refusal.to_string()),
+            Err(_) => self.fail_over(&format!("{peer} does not answer")),
         }
         Ok(())
     }

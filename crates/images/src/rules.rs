@@ -1,7 +1,7 @@
-//! Who may see an image, who may change it, and how. Pure: turns a record and a wish into a new record or a reason.
+//! Access control and validation for images. Pure: turns a record and a requested change into a new record or an error.
 //!
-//! An image that a user may not see does not exist for them. Readers read; members of the owning project change; some wishes
-//! (public, another owner) are for administrators.
+//! An image that a user may not see does not exist for them. Readers read; members of the owning project change; some
+//! changes (public visibility, another owner) need an administrator.
 
 use world::Wall;
 
@@ -20,22 +20,22 @@ pub const MEMBERS_MAX: usize = 128;
 /// Bytes of all texts of one image together: a view holds every record in memory.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 
-/// The user who looks at images.
+/// The user on whose behalf images are accessed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Viewer {
     /// The project that the request is for.
     pub project: Option<Project>,
     /// Sees and changes everything.
     pub admin: bool,
-    /// May change what belongs to its project; without it, only look.
+    /// May change its project's images; otherwise read-only.
     pub writes: bool,
 }
 
 impl Viewer {
-    /// The cloud itself: for workflows that have checked their user already.
+    /// The cloud itself: for workflows that have already authorized their user.
     pub const CLOUD: Viewer = Viewer { project: None, admin: true, writes: true };
 
-    /// Whether limits of projects hold for what it does. They do not for images that the cloud provides itself.
+    /// Whether project quotas apply. They do not apply to images that the cloud provides itself.
     pub fn is_limited(&self) -> bool {
         *self != Viewer::CLOUD
     }
@@ -45,7 +45,7 @@ impl Viewer {
         self.project.as_ref() == Some(&image.owner)
     }
 
-    /// The answer of the viewer's project to the offer of this image, if it is shared with it.
+    /// The member status of the viewer's project, if the image is shared with it.
     pub fn membership(&self, image: &Image) -> Option<MemberStatus> {
         let member = self.project.as_ref().and_then(|project| image.members.get(project));
         member.filter(|_| image.visibility == Visibility::Shared).map(|member| member.status)
@@ -69,13 +69,13 @@ impl Viewer {
     /// Whether the viewer may have its bytes.
     pub fn may_download(&self, image: &Image) -> bool {
         match image.status {
-            Status::Queued | Status::Saving(_) | Status::Staged(_) | Status::Active(_) => true,
+            Status::Queued | Status::Saving(_) | Status::StagedData(_) | Status::Active(_) => true,
             Status::Deactivated(_) => self.admin,
         }
     }
 }
 
-/// One wish about an image.
+/// One requested change to an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Its name.
@@ -98,79 +98,79 @@ pub enum Change {
     Owner(Project),
     /// All tags.
     Tags(Vec<String>),
-    /// One tag more.
+    /// Adds a tag.
     AddTag(String),
-    /// One tag less.
+    /// Removes a tag.
     RemoveTag(String),
-    /// A custom property.
+    /// Sets a custom property.
     SetProperty(String, String),
-    /// No longer a custom property.
+    /// Removes a custom property.
     RemoveProperty(String),
-    /// Withheld, or given out again.
+    /// Deactivates or reactivates the image.
     Deactivated(bool),
-    /// Shared with one project more.
+    /// Adds a member project.
     AddMember(Project),
-    /// Shared with one project less.
+    /// Removes a member project.
     RemoveMember(Project),
-    /// A member's own answer.
-    Answer(Project, MemberStatus),
+    /// Sets a member's own status.
+    MemberStatus(Project, MemberStatus),
 }
 
 /// Why a change is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// It is not theirs, or they may only read.
+    /// The viewer does not own the image, or is read-only.
     #[error("you may not change this image")]
     Forbidden,
     /// For administrators.
     #[error("only an administrator may {what}")]
     AdminOnly {
-        /// What.
+        /// The action.
         what: &'static str,
     },
-    /// It has its bytes already.
+    /// The image already has data.
     #[error("{what} cannot be changed once the image has data")]
     HasData {
-        /// What.
+        /// The attribute.
         what: &'static str,
     },
-    /// It is not in a state for that.
+    /// The image's status does not allow the change.
     #[error("the image is {status}; {needed}")]
     Status {
-        /// What it is.
+        /// The current status.
         status: &'static str,
-        /// What it should be.
+        /// The requirement.
         needed: &'static str,
     },
-    /// Beyond a limit.
+    /// A limit is exceeded.
     #[error("{what}: at most {max} are possible")]
     TooMany {
-        /// What.
+        /// The limited item.
         what: &'static str,
-        /// How many.
+        /// The limit.
         max: usize,
     },
-    /// A value that cannot be.
+    /// An invalid value.
     #[error("{what}")]
     Invalid {
-        /// What is wrong.
+        /// The problem.
         what: &'static str,
     },
-    /// There is none.
+    /// The item does not exist.
     #[error("the image has no {what} {name:?}")]
     Missing {
-        /// What.
+        /// The kind of item.
         what: &'static str,
-        /// Which.
+        /// Its name.
         name: String,
     },
-    /// There is one already.
+    /// The member already exists.
     #[error("the image is shared with {project} already")]
     MemberTwice {
         /// The project.
         project: Project,
     },
-    /// Sharing is for shared images.
+    /// Only shared images have members.
     #[error("only an image whose visibility is \"shared\" has members; this one is {visibility}")]
     NotShared {
         /// Its visibility.
@@ -190,8 +190,8 @@ pub fn apply(image: &Image, viewer: &Viewer, changes: Vec<Change>, now: Wall) ->
 }
 
 fn change_one(image: &mut Image, viewer: &Viewer, change: Change, now: Wall) -> Result<(), ChangeError> {
-    if let Change::Answer(project, status) = change {
-        return answer(image, viewer, project, status, now);
+    if let Change::MemberStatus(project, status) = change {
+        return set_member_status(image, viewer, project, status, now);
     }
     viewer.may_change(image)?;
     match change {
@@ -216,7 +216,7 @@ fn change_one(image: &mut Image, viewer: &Viewer, change: Change, now: Wall) -> 
         Change::Hidden(hidden) => image.hidden = hidden,
         Change::Owner(owner) => {
             if owner != image.owner && !viewer.admin {
-                return Err(ChangeError::AdminOnly { what: "give an image to another project" });
+                return Err(ChangeError::AdminOnly { what: "transfer an image to another project" });
             }
             image.owner = owner;
         }
@@ -237,14 +237,14 @@ fn change_one(image: &mut Image, viewer: &Viewer, change: Change, now: Wall) -> 
                 return Err(ChangeError::Missing { what: "property", name });
             }
         }
-        Change::Deactivated(deactivated) => image.status = withheld(&image.status, deactivated)?,
+        Change::Deactivated(deactivated) => image.status = with_deactivated(&image.status, deactivated)?,
         Change::AddMember(project) => add_member(image, project, now)?,
         Change::RemoveMember(project) => {
             if image.members.remove(&project).is_none() {
                 return Err(ChangeError::Missing { what: "member", name: project.to_string() });
             }
         }
-        Change::Answer(..) => {}
+        Change::MemberStatus(..) => {}
     }
     Ok(())
 }
@@ -252,20 +252,20 @@ fn change_one(image: &mut Image, viewer: &Viewer, change: Change, now: Wall) -> 
 fn still_queued(image: &Image, same: bool, what: &'static str) -> Result<(), ChangeError> {
     match image.status {
         Status::Queued => Ok(()),
-        Status::Saving(_) | Status::Staged(_) | Status::Active(_) | Status::Deactivated(_) if same => Ok(()),
-        Status::Saving(_) | Status::Staged(_) | Status::Active(_) | Status::Deactivated(_) => {
+        Status::Saving(_) | Status::StagedData(_) | Status::Active(_) | Status::Deactivated(_) if same => Ok(()),
+        Status::Saving(_) | Status::StagedData(_) | Status::Active(_) | Status::Deactivated(_) => {
             Err(ChangeError::HasData { what })
         }
     }
 }
 
-fn withheld(status: &Status, deactivated: bool) -> Result<Status, ChangeError> {
+fn with_deactivated(status: &Status, deactivated: bool) -> Result<Status, ChangeError> {
     match status {
         Status::Active(content) | Status::Deactivated(content) if deactivated => {
             Ok(Status::Deactivated(content.clone()))
         }
         Status::Active(content) | Status::Deactivated(content) => Ok(Status::Active(content.clone())),
-        Status::Queued | Status::Saving(_) | Status::Staged(_) => {
+        Status::Queued | Status::Saving(_) | Status::StagedData(_) => {
             Err(ChangeError::Status { status: status.name(), needed: "it must have data for that" })
         }
     }
@@ -283,7 +283,7 @@ fn add_member(image: &mut Image, project: Project, now: Wall) -> Result<(), Chan
 }
 
 /// Only the member itself accepts or rejects; the owner has made its offer.
-fn answer(
+fn set_member_status(
     image: &mut Image,
     viewer: &Viewer,
     project: Project,

@@ -1,8 +1,8 @@
 //! [`Images`]: the operations on images.
 //!
-//! Reads are answered by the process's view, and changes decided on it.
+//! Reads are served from the process's view, and changes are planned on it.
 //!
-//! Every image service answers for every image. Each has its own directory of blobs, and reads missing ones from the others.
+//! Every image service serves every image. Each has its own blob directory, and reads missing blobs from its peers.
 
 #[cfg(test)]
 mod tests;
@@ -12,30 +12,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use store::{DecodeError, Index, Key, ReadError, Reader, Record, Revision, Rider, Rides, Txn, Undecided, Writer};
+use store::{
+    CommitHook, DecideError, DecodeError, Hookable, Index, Key, ReadError, Reader, Record, Revision, Txn, Writer,
+};
 use tokio::sync::{Mutex, Semaphore};
 use world::World;
 
 use crate::blobs::Blobs;
-use crate::fetch::Turns;
+use crate::fetch::ImportQueue;
 use crate::image::{Image, ImageId, Project, Status, Visibility};
-use crate::keeper::Keeping;
 use crate::layout::Layout;
-use crate::others::Among;
+use crate::peers::ServiceContext;
+use crate::reconciler::ReconcilerState;
 use crate::rules::{self, Change, ChangeError, Viewer};
 use crate::usage::{self, Usages};
 use crate::{list, needed, quota, record, tasks};
 
-/// The index from a blob's hash to the images that name it.
+/// The index from a blob's hash to the images that reference it.
 pub(crate) const BY_BLOB: &str = "image-by-blob";
-/// The index from the hash of data that is kept in pieces to its images.
-pub(crate) const IN_PIECES: &str = "image in pieces";
+/// The index from the hash of chunked data to its images.
+pub(crate) const IN_CHUNKS: &str = "image in pieces";
 
 /// The indexes that a view needs for this crate.
 pub fn indexes() -> Vec<Index> {
     vec![
         Index::new(BY_BLOB, Image::TABLE, |_, bytes| record::blob_terms(bytes)),
-        Index::new(IN_PIECES, Image::TABLE, |_, bytes| record::in_pieces_terms(bytes)),
+        Index::new(IN_CHUNKS, Image::TABLE, |_, bytes| record::in_chunks_terms(bytes)),
         Index::new(list::IN_ORDER, Image::TABLE, list::terms),
         Index::new(tasks::BY_TASK, Image::TABLE, tasks::terms),
         Index::derived(usage::BY_PROJECT, Image::TABLE, || Box::new(Usages::default())),
@@ -47,11 +49,11 @@ pub fn indexes() -> Vec<Index> {
 pub struct Limits {
     /// Bytes of one image.
     pub upload_bytes_max: u64,
-    /// Uploads at the same time; each needs about 2 MiB of memory.
+    /// The maximum number of concurrent uploads; each needs about 2 MiB of memory.
     pub uploads_max: usize,
     /// How long an upload may pause.
     pub upload_idle_max: Duration,
-    /// How long an upload may take: who sends a byte now and then keeps others from uploading.
+    /// The time limit of an upload, so that a trickling client cannot block others.
     pub upload_span_max: Duration,
 }
 
@@ -66,7 +68,7 @@ impl Default for Limits {
     }
 }
 
-/// Why an operation on an image did not happen.
+/// Why an operation on an image failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
     /// There is no such image, as far as the viewer can tell.
@@ -78,41 +80,41 @@ pub enum ImageError {
     /// It must be unprotected first.
     #[error("the image is protected: clear that before deleting it")]
     Protected,
-    /// Its project has as much as it may have.
-    #[error("the project may have {limit} of {resource}: it has {used}, and {more} more are asked for")]
+    /// The project is over its quota.
+    #[error("the project may have {limit} of {resource}: it has {used}, and {more} more are requested")]
     OverLimit {
         /// The limit's name.
         resource: &'static str,
-        /// How much there may be.
+        /// The limit.
         limit: u64,
-        /// How much there is.
+        /// The current usage.
         used: u64,
-        /// How much is to come, as far as that is known.
+        /// The requested amount, as far as it is known.
         more: u64,
     },
     /// The rules refuse it.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// The record cannot be understood.
+    /// The record cannot be decoded.
     #[error(transparent)]
     Damaged(#[from] DecodeError),
-    /// The store does not answer now, or the outcome is unknown.
+    /// The store is unavailable, or the outcome is unknown.
     #[error("{reason}")]
     Unavailable {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-impl From<Undecided> for ImageError {
-    fn from(undecided: Undecided) -> ImageError {
+impl From<DecideError> for ImageError {
+    fn from(undecided: DecideError) -> ImageError {
         let reason = match undecided {
-            Undecided::Unreadable(error) => return error.into(),
-            Undecided::Contended(_) => "the image kept changing",
-            Undecided::Refused(_) => store::UNWRITABLE,
-            Undecided::Unknown(_) => store::UNDECIDED,
+            DecideError::Unreadable(error) => return error.into(),
+            DecideError::Contended(_) => "the image kept changing",
+            DecideError::Refused(_) => store::UNWRITABLE,
+            DecideError::Unknown(_) => store::UNDECIDED,
         };
-        tracing::warn!(error = %undecided, "a change to an image was not made");
+        tracing::warn!(error = %undecided, "a change to an image failed");
         ImageError::Unavailable { reason: reason.into() }
     }
 }
@@ -124,12 +126,12 @@ impl From<ReadError> for ImageError {
     }
 }
 
-/// Why an update did not happen.
+/// Why an update failed.
 #[derive(Debug, thiserror::Error)]
 pub enum UpdateError<E> {
-    /// The caller refuses the change after seeing the image.
-    #[error("the wish does not fit the image")]
-    Wish(E),
+    /// The caller rejected the change after seeing the image.
+    #[error("the requested change does not apply to the image")]
+    Rejected(E),
     /// The image.
     #[error(transparent)]
     Image(#[from] ImageError),
@@ -142,17 +144,18 @@ pub struct Images {
     pub(crate) view: Writer,
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) limits: Limits,
-    /// Names this run of the process in the uploads that it receives.
+    /// Identifies this run of the process in the uploads that it receives.
     pub(crate) run: String,
-    pub(crate) places: Arc<Semaphore>,
-    /// This service, and the others.
-    pub(crate) among: Among,
-    /// The revision at which this process took its name.
-    pub(crate) standing: Revision,
-    /// Held while a blob gets its name and is put on record, and from the last look for who names it to its removal.
-    pub(crate) shelf: Arc<Mutex<()>>,
-    pub(crate) keeping: Arc<Keeping>,
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) upload_permits: Arc<Semaphore>,
+    /// This service's identity and peers.
+    pub(crate) context: ServiceContext,
+    /// The revision at which this process registered its name.
+    pub(crate) registration: Revision,
+    /// The blob lock: held while a blob is published and recorded, and from the last check for references until its
+    /// removal.
+    pub(crate) blob_lock: Arc<Mutex<()>>,
+    pub(crate) state: Arc<ReconcilerState>,
+    pub(crate) imports: Arc<ImportQueue>,
 }
 
 impl Images {
@@ -161,7 +164,7 @@ impl Images {
         self.view.read(read).await
     }
 
-    /// The images for which `keep` says so, by id: looks at every image. A record that cannot be read is logged and left out.
+    /// The images that `keep` accepts, by id; scans every image. An unreadable record is logged and skipped.
     pub async fn list(&self, keep: impl Fn(&Image) -> bool) -> Result<Vec<Image>, ReadError> {
         self.view
             .read(|reader| {
@@ -197,7 +200,7 @@ impl Images {
         Ok(image)
     }
 
-    /// A queued image that nobody knows yet.
+    /// Builds a queued image without storing it.
     pub(crate) fn new_image(
         &self,
         viewer: &Viewer,
@@ -230,7 +233,7 @@ impl Images {
         Ok(rules::apply(&empty, viewer, changes, now)?)
     }
 
-    /// Puts a new image on record, within the limits of its project.
+    /// Stores a new image, within its project's quota.
     pub(crate) async fn insert(&self, viewer: &Viewer, image: &Image) -> Result<(), ImageError> {
         let created = self.view.decide(|reader, txn| {
             if reader.entry(&image.key()).is_some() || reader.entry(&tombstone(image.id)).is_some() {
@@ -238,7 +241,7 @@ impl Images {
             }
             txn.absent(tombstone(image.id));
             if viewer.is_limited() {
-                quota::take_image(reader, txn, image)?;
+                quota::charge_image(reader, txn, image)?;
             }
             txn.create(image.key(), image.encode());
             Ok(())
@@ -247,28 +250,29 @@ impl Images {
         Ok(())
     }
 
-    /// Changes an image as `wish` says when it sees the image; it may be asked more than once.
+    /// Applies the changes that `make_changes` returns for the current image; it may be called more than once.
     pub async fn update<E>(
         &self,
         viewer: &Viewer,
         id: ImageId,
-        wish: impl Fn(&Image) -> Result<Vec<Change>, E> + Send,
+        make_changes: impl Fn(&Image) -> Result<Vec<Change>, E> + Send,
     ) -> Result<Image, UpdateError<E>> {
         let now = self.world.wall();
         self.rewrite(viewer, id, |image| {
-            let changes = wish(image).map_err(UpdateError::Wish)?;
+            let changes = make_changes(image).map_err(UpdateError::Rejected)?;
             rules::apply(image, viewer, changes, now).map_err(|error| UpdateError::Image(error.into()))
         })
         .await
     }
 
-    /// Deletes an image; its blobs follow that no other image names. An upload that is running comes to nothing.
-    /// Its id cannot be used again.
+    /// Deletes an image, and then its blobs that no other image references. A running upload fails. Its id cannot be
+    /// reused.
     pub async fn delete(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
         self.remove(viewer, id, true).await
     }
 
-    /// Deletes an image that was created for a request which was then refused. A repetition of that request uses the same id.
+    /// Deletes an image that was created for a request that was then rejected. A retry of that request uses the same
+    /// id.
     pub async fn withdraw(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
         self.remove(viewer, id, false).await
     }
@@ -282,8 +286,8 @@ impl Images {
             }
             needed::release(reader, &image, txn)?;
             txn.remove(image.key(), revision);
-            // No tenant has seen the id of the data of a backup as that of an image.
-            if retires_id && (image.name.is_some() || !needed::is_kept(&image)) {
+            // No tenant has seen the id of a backup's data as an image id.
+            if retires_id && (image.name.is_some() || !needed::is_retained(&image)) {
                 txn.put(tombstone(id), Bytes::from_static(b"1"));
             }
             Ok(image)
@@ -292,7 +296,7 @@ impl Images {
         Ok(())
     }
 
-    /// Removes the blobs of a deleted image that no other one names. The caller does not wait for that.
+    /// Removes, in the background, the blobs of a deleted image that no other image references.
     fn drop_blobs_of(self: &Arc<Self>, image: &Image) {
         let blobs = image.blobs();
         if blobs.is_empty() {
@@ -300,14 +304,14 @@ impl Images {
         }
         let images = Arc::clone(self);
         self.world.spawn("image blob removal", async move {
-            let _shelf = images.shelf.lock().await;
+            let _shelf = images.blob_lock.lock().await;
             for blob in blobs {
                 images.remove_if_unnamed(blob.hash).await;
             }
         });
     }
 
-    /// Replaces an image by what `decide` makes of it.
+    /// Replaces an image with the result of `decide`.
     pub(crate) async fn rewrite<E: From<ImageError>>(
         &self,
         viewer: &Viewer,
@@ -317,7 +321,7 @@ impl Images {
         self.rewrite_with(viewer, id, decide, |_, _, _| Ok(())).await
     }
 
-    /// The same, with what `also` adds to the transaction for the new image, or refuses.
+    /// The same; `also` may add to the transaction or reject the new image.
     pub(crate) async fn rewrite_with<E: From<ImageError>>(
         &self,
         viewer: &Viewer,
@@ -326,28 +330,28 @@ impl Images {
         also: impl Fn(&Reader<'_>, &mut Txn, &Image) -> Result<(), E>,
     ) -> Result<Image, E> {
         let rewritten = self.view.decide(|reader, txn| {
-            let (image, revision) = visible(reader, viewer, id).map_err(|error| Refused(error.into()))?;
-            let next = decide(&image).map_err(Refused)?;
+            let (image, revision) = visible(reader, viewer, id).map_err(|error| CallerError(error.into()))?;
+            let next = decide(&image).map_err(CallerError)?;
             txn.replace(image.key(), revision, next.encode());
-            also(reader, txn, &next).map_err(Refused)?;
-            Ok::<_, Refused<E>>(next)
+            also(reader, txn, &next).map_err(CallerError)?;
+            Ok::<_, CallerError<E>>(next)
         });
-        Ok(rewritten.await.map_err(|Refused(error)| error)?.value)
+        Ok(rewritten.await.map_err(|CallerError(error)| error)?.value)
     }
 }
 
-impl Rides for Images {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> Images {
-        Images { view: self.view.riding(rider), ..self.clone() }
+impl Hookable for Images {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Images {
+        Images { view: self.view.with_commit_hook(commit_hook), ..self.clone() }
     }
 }
 
-/// An error of the caller that decides on an image.
-struct Refused<E>(E);
+/// Wraps an error from the caller's closure.
+struct CallerError<E>(E);
 
-impl<E: From<ImageError>> From<Undecided> for Refused<E> {
-    fn from(undecided: Undecided) -> Refused<E> {
-        Refused(ImageError::from(undecided).into())
+impl<E: From<ImageError>> From<DecideError> for CallerError<E> {
+    fn from(undecided: DecideError) -> CallerError<E> {
+        CallerError(ImageError::from(undecided).into())
     }
 }
 

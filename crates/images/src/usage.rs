@@ -1,4 +1,4 @@
-//! How much each project has of images, kept beside the records so that it is known without a look at them.
+//! Image usage per project, maintained as a derived index so that reading it needs no scan.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,16 @@ use crate::image::{Image, Project, Status};
 
 pub(crate) const BY_PROJECT: &str = "image usage by project";
 
-/// What a project has of images, or what one image adds to that.
+/// A project's image usage, or one image's contribution to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Images, with and without data.
     pub images: u64,
-    /// Those of them that are getting data, or whose data waits to be imported.
+    /// Those of them that are receiving data, or have staged data.
     pub uploading: u64,
     /// Bytes of their data.
     pub bytes: u64,
-    /// Bytes that wait to be imported.
+    /// Bytes of staged data.
     pub staged_bytes: u64,
 }
 
@@ -32,7 +32,7 @@ impl Usage {
         match &image.status {
             Status::Queued => one,
             Status::Saving(_) => Usage { uploading: 1, ..one },
-            Status::Staged(staged) => Usage { uploading: 1, staged_bytes: staged.content.size_bytes, ..one },
+            Status::StagedData(staged) => Usage { uploading: 1, staged_bytes: staged.content.size_bytes, ..one },
             Status::Active(content) | Status::Deactivated(content) => Usage { bytes: content.size_bytes, ..one },
         }
     }
@@ -47,7 +47,7 @@ impl Usage {
     }
 }
 
-/// The usage of all projects, and what each image adds to it.
+/// The usage of all projects, and each image's contribution.
 #[derive(Default)]
 pub(crate) struct Usages {
     of_image: BTreeMap<Key, (Project, Usage)>,
@@ -55,7 +55,7 @@ pub(crate) struct Usages {
 }
 
 impl Derived for Usages {
-    fn place(&mut self, key: &Key, entry: Option<&Entry>) {
+    fn set_entry(&mut self, key: &Key, entry: Option<&Entry>) {
         if let Some((project, before)) = self.of_image.remove(key) {
             let left = self.of_project.remove(&project).unwrap_or_default().with(before, u64::saturating_sub);
             if left != Usage::default() {

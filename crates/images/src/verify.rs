@@ -15,20 +15,20 @@ use futures_util::{StreamExt, TryStreamExt};
 use store::{Reader, Record};
 
 use crate::blobs::BlobError;
-use crate::copies::is_bucket;
-use crate::hold::{HoldError, holders_of, unconfirmed};
 use crate::holders::Object;
 use crate::image::{Image, Sha256};
 use crate::layout::BlobRef;
-use crate::others::Wanted;
+use crate::peers::ReplicaRequest;
 use crate::relay::relay;
+use crate::replica::{HoldError, holders_of, unconfirmed};
+use crate::replication::is_bucket;
 use crate::service::{BY_BLOB, Images};
 
 /// No limit on the read rate.
 pub const UNLIMITED: u64 = 0;
 /// The slowest disk or network that a verification waits for.
 const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
-/// The time for a verification beside that for its bytes.
+/// The fixed part of a verification's timeout.
 const OVERHEAD: Duration = Duration::from_secs(60);
 
 /// The state of a replica after its verification.
@@ -56,7 +56,7 @@ pub(crate) fn time_for(blob: BlobRef, bytes_per_second: u64) -> Duration {
     OVERHEAD + Duration::from_secs(paced.saturating_add(2 * (blob.size_bytes / BYTES_PER_SECOND_MIN)))
 }
 
-/// Whether a blob of `image` has no replica on record.
+/// Whether a blob of `image` has no recorded replica.
 pub fn is_lost(reader: &Reader<'_>, image: &Image) -> bool {
     image.blobs().iter().any(|blob| holders_of(reader, blob.hash).is_empty())
 }
@@ -89,8 +89,12 @@ impl Images {
     }
 
     /// Fails unless `holder` has a replica with the right checksum.
-    pub(crate) async fn confirm_intact(self: &Arc<Self>, holder: &str, wanted: &Wanted) -> Result<(), HoldError> {
-        let blob = BlobRef { hash: wanted.hash, size_bytes: wanted.size_bytes };
+    pub(crate) async fn confirm_intact(
+        self: &Arc<Self>,
+        holder: &str,
+        request: &ReplicaRequest,
+    ) -> Result<(), HoldError> {
+        let blob = BlobRef { hash: request.hash, size_bytes: request.size_bytes };
         match self.verify_at(holder, blob, UNLIMITED).await {
             Ok(Health::Intact | Health::Repaired) => Ok(()),
             Ok(Health::Damaged) => Err(unconfirmed(holder, "its replica is damaged")),
@@ -99,13 +103,13 @@ impl Images {
     }
 
     async fn verify_at(self: &Arc<Self>, holder: &str, blob: BlobRef, rate: u64) -> Result<Health, String> {
-        if holder == self.among.name {
+        if holder == self.context.name {
             return self.verify_replica(blob, rate).await.map_err(|error| error.to_string());
         }
         if !is_bucket(holder) {
-            return self.among.others.verify(holder, blob, rate).await.map_err(|refusal| refusal.reason);
+            return self.context.peers.verify(holder, blob, rate).await.map_err(|refusal| refusal.reason);
         }
-        let bytes = relay(&self.world, &self.among.others, blob.hash, 0..blob.size_bytes, &[holder.to_owned()]);
+        let bytes = relay(&self.world, &self.context.peers, blob.hash, 0..blob.size_bytes, &[holder.to_owned()]);
         match self.checksum(bytes, rate).await {
             Ok(found) => Ok(if found == blob.hash { Health::Intact } else { Health::Damaged }),
             Err(error) => Err(error.to_string()),
@@ -114,7 +118,7 @@ impl Images {
 
     /// Verifies this service's replica of a blob, and replaces it if it is bad.
     pub async fn verify_replica(self: &Arc<Self>, blob: BlobRef, bytes_per_second: u64) -> Result<Health, HoldError> {
-        let _kept = self.keep(blob.hash);
+        let _kept = self.pin(blob.hash);
         let read = async { self.checksum(self.blobs.read(blob.hash, None).await?.bytes, bytes_per_second).await };
         let unreadable = match read.await {
             Ok(found) if found == blob.hash => return Ok(Health::Intact),
@@ -122,17 +126,18 @@ impl Images {
             Err(error) => Some(error),
         };
         tracing::error!(blob = %blob.hash, "a replica of a blob is damaged or missing");
-        let pulled = self.pull(&Wanted { hash: blob.hash, size_bytes: blob.size_bytes, from: Vec::new() }).await;
-        let _shelf = self.shelf.lock().await;
+        let pulled =
+            self.pull(&ReplicaRequest { hash: blob.hash, size_bytes: blob.size_bytes, from: Vec::new() }).await;
+        let _shelf = self.blob_lock.lock().await;
         match (pulled, unreadable) {
             (Ok(received), _) => {
                 if let Err(error) = self.blobs.publish(&received, blob.hash).await {
                     self.blobs.discard(&received).await;
                     return Err(error.into());
                 }
-                self.put_on_record(blob.hash).await.map(|()| Health::Repaired)
+                self.record_replica(blob.hash).await.map(|()| Health::Repaired)
             }
-            // A read error may pass, and proves nothing about the content.
+            // A read error may be transient, and proves nothing about the content.
             (Err(_), Some(error)) => Err(error.into()),
             (Err(_), None) => self.quarantine(blob.hash).await.map(|()| Health::Damaged),
         }
@@ -141,13 +146,13 @@ impl Images {
     /// Removes the records of this service's replicas whose files are missing or have the wrong size. The reconciler then
     /// restores them from other replicas.
     pub async fn check_files(&self) -> Result<(), HoldError> {
-        let shelves = self.view.read(crate::holders::Shelves::read).await?;
+        let index = self.view.read(crate::holders::ReplicaIndex::read).await?;
         let files: BTreeMap<Sha256, u64> = self.blobs.list().await?.into_iter().collect();
-        for hash in shelves.held_by(&self.among.name) {
-            let Some(size_bytes) = shelves.named.get(&hash).filter(|size| files.get(&hash) != Some(size)) else {
+        for hash in index.held_by(&self.context.name) {
+            let Some(size_bytes) = index.referenced.get(&hash).filter(|size| files.get(&hash) != Some(size)) else {
                 continue;
             };
-            let _shelf = self.shelf.lock().await;
+            let _shelf = self.blob_lock.lock().await;
             if self.blobs.size(hash).await? != Some(*size_bytes) {
                 self.quarantine(hash).await?;
             }
@@ -155,18 +160,19 @@ impl Images {
         Ok(())
     }
 
-    /// The file goes first: after a crash in between, the next start removes the record. The caller holds the shelf.
+    /// Moves the file first: after a crash in between, the next start removes the record. The caller holds the blob
+    /// lock.
     async fn quarantine(&self, hash: Sha256) -> Result<(), HoldError> {
         self.blobs.quarantine(hash).await?;
         self.remove_record(hash, &[]).await
     }
 
     async fn replace_object(self: &Arc<Self>, bucket: &str, blob: BlobRef) -> Result<Health, HoldError> {
-        if let Some((object, _)) = self.view.read(|reader| Object::whole(reader, blob.hash, bucket)).await? {
-            self.take_out(&object).await?;
+        if let Some((object, _)) = self.view.read(|reader| Object::find_complete(reader, blob.hash, bucket)).await? {
+            self.delete_object(&object).await?;
         }
-        let wanted = Wanted { hash: blob.hash, size_bytes: blob.size_bytes, from: Vec::new() };
-        self.ask(bucket, &wanted).await.map_err(|refusal| unconfirmed(bucket, &refusal.reason))?;
+        let request = ReplicaRequest { hash: blob.hash, size_bytes: blob.size_bytes, from: Vec::new() };
+        self.request_replica(bucket, &request).await.map_err(|refusal| unconfirmed(bucket, &refusal.reason))?;
         Ok(Health::Repaired)
     }
 

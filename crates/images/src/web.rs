@@ -1,8 +1,8 @@
-//! The web, as the image service sees it: an address is checked and opened, and its data arrives as that of an upload does.
+//! Web downloads for the image service: a URL is checked and opened, and its data is handled like an upload.
 //!
-//! Users say what to fetch, and the cloud's own machines fetch it. So only what is public is opened, and what the operator allows
-//! ([`address`]). [`client`] does it: it resolves a name once, checks what it got, and connects to that. [`authorities`]: whom it
-//! trusts for https.
+//! Users choose the URL, and the cloud's own machines fetch it. To prevent SSRF, only public addresses and those that
+//! the operator allows are opened ([`address`]). [`client`] resolves a name once, checks the result, and connects to
+//! that. [`authorities`]: the CAs trusted for https.
 
 pub mod address;
 pub(crate) mod authorities;
@@ -16,68 +16,68 @@ use async_trait::async_trait;
 
 use crate::ingest::Body;
 
-/// Opens addresses of the web.
+/// Opens URLs.
 #[async_trait]
 pub trait Web: Send + Sync {
-    /// Refuses what would never be opened, as far as the address itself says so. Asks nobody.
+    /// Rejects a URL that would never be opened, judging by the URL alone. Makes no network calls.
     fn check(&self, url: &str) -> Result<(), WebError>;
 
-    /// Opens an address; returns when its data begins.
+    /// Opens a URL; returns when its data begins.
     async fn open(&self, url: &str) -> Result<Download, WebError>;
 }
 
 /// Data that arrives from the web.
 pub struct Download {
-    /// How many bytes there are, if the other side says so.
+    /// The size, if the server declares it.
     pub size_bytes: Option<u64>,
     /// The bytes.
     pub body: Body,
 }
 
-/// Why an address was not opened.
+/// Why a URL was not opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WebError {
-    /// It cannot be read.
-    #[error("{url:?} is no address of the web: {reason}")]
+    /// The URL cannot be parsed.
+    #[error("{url:?} is not a valid URL: {reason}")]
     Malformed {
-        /// What was said.
+        /// The URL.
         url: String,
-        /// What is wrong.
+        /// The problem.
         reason: String,
     },
     /// Neither http nor https.
     #[error("images are fetched by http and https only, not by {scheme}")]
     Scheme {
-        /// What was said.
+        /// The scheme.
         scheme: String,
     },
-    /// It would be stored, and shown in lists of tasks.
+    /// The URL has credentials, which would be stored and shown in task lists.
     #[error("the address has a user name or a password in it: such addresses are not fetched")]
     Credentials,
-    /// Not from this address.
-    #[error("{address} is not public, but {kind}: such addresses are for the operator to allow with image.import_from")]
-    Closed {
+    /// The address is not allowed.
+    #[error("{address} is not public, but {kind}: the operator must allow such addresses with image.import_from")]
+    NotPublic {
         /// The address.
         address: IpAddr,
-        /// What kind of address that is.
+        /// The kind of address.
         kind: &'static str,
     },
-    /// Not on this port.
+    /// The port is not allowed.
     #[error(
-        "port {port} of {host} is not fetched from: public addresses are asked on ports 80 and 443, and others are for the \
-         operator to allow with image.import_from"
+        "port {port} of {host} is not allowed: public addresses are fetched on ports 80 and 443, and the \
+         operator must allow others with image.import_from"
     )]
     Port {
-        /// What was said.
+        /// The host.
         host: String,
         /// The port.
         port: u16,
     },
-    /// The name leads nowhere, or nowhere from where images are fetched. Users are not told which: that is how one finds out
-    /// what names there are inside.
+    /// The name does not resolve, or resolves to no allowed address. Users cannot tell which, so that they cannot probe
+    /// for internal names.
     #[error(
-        "the name {host} leads to no address from which images are fetched: that has to be public, or allowed by the operator \
-         with image.import_from"
+        "the name {host} resolves to no address from which images are fetched: it must be public, or allowed \
+         by the operator with image.import_from"
     )]
     Unresolved {
         /// The name.
@@ -88,26 +88,26 @@ pub enum WebError {
     Unreachable {
         /// The name.
         host: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// It does not speak as it should.
-    #[error("{host} gave no answer that can be used: {reason}")]
-    Garbled {
+    /// The response is not valid HTTP.
+    #[error("{host} sent an invalid response: {reason}")]
+    InvalidResponse {
         /// The name.
         host: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// No answer in time.
+    /// The request timed out.
     #[error("{host} did not answer within {seconds} seconds")]
-    Silent {
+    Timeout {
         /// The name.
         host: String,
-        /// The time it had.
+        /// The timeout.
         seconds: u64,
     },
-    /// It has something else to say.
+    /// An unexpected HTTP status.
     #[error("{host} answered with status {status} instead of the image")]
     Status {
         /// The name.
@@ -115,10 +115,10 @@ pub enum WebError {
         /// The status.
         status: u16,
     },
-    /// It leads on and on.
-    #[error("the address leads from one to the next more than {max} times")]
+    /// Too many redirects.
+    #[error("the address redirects more than {max} times")]
     Redirects {
-        /// How often that may be.
+        /// The limit.
         max: usize,
     },
 }

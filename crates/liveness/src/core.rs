@@ -1,13 +1,14 @@
-//! The decisions of one liveness instance: a pure machine that turns inputs into effects and news.
+//! The failure detector of one liveness instance: a pure state machine that turns inputs into effects and news.
 //!
-//! One instance holds each session: the one to which the process keeps its stream. The other instances repeat what the holder
-//! says of a session; only when the holder is gone does each judge for itself. Four cases are distinguished that other systems
+//! Each session is held by one instance: the one that has the process's stream. The other instances repeat the holder's
+//! statements, and judge for themselves only when the holder is gone. Four cases are distinguished that other systems
 //! treat as one:
 //!
-//! - **The stream broke**: the kernel at the other end closed it. The process is *suspected* at once, and its host is asked: if
-//!   it answers that no process listens there, the process is *dead*.
-//! - **The host is silent**: its kernel acknowledges nothing. Kernels do that without their processes, so a starved or stopped
-//!   process is never mistaken for this. Several observers try to connect; if none can, the process is *unreachable*.
+//! - **The stream broke**: the peer's kernel closed it. The process is *suspected* at once, and its host is probed: if
+//!   that refuses the connection, the process is *dead*.
+//! - **The host is silent**: its kernel acknowledges nothing. Kernels send acknowledgements without their processes, so
+//!   a starved or stopped process is never mistaken for this. Several observers try to connect; if none can, the
+//!   process is *unreachable*.
 //! - **The process does not answer**, though its host does: it hangs. It is *suspected*, and much later *unreachable*.
 //! - **This instance itself was paused**: answers that seem late may be in its own buffers. It then judges no process.
 //!
@@ -31,19 +32,19 @@ use names::{Listing, Observer, Status, Version};
 use pki::Role;
 use world::{Mono, Wall};
 
-pub use exchange::{Said, Statement};
+pub use exchange::{Statement, StatementBatch};
 use log::Log;
-pub use log::{News, Wanted};
+pub use log::{News, WatchFilter};
 use record::{Phase, Record};
-pub use sessions::{Admitted, Attend, Refusal, Told};
+pub use sessions::{Admission, Refusal, Report, SessionRequest};
 
 /// The identity of a process, from its certificate.
-pub type Who = Arc<(Role, String)>;
+pub type ProcessKey = Arc<(Role, String)>;
 
 /// A process and its listing, if it is still listed.
-pub type Known<'a> = (Who, Option<&'a Arc<Listing>>);
+pub type ChangedProcess<'a> = (ProcessKey, Option<&'a Arc<Listing>>);
 
-/// Needed to resume a session: a digest of the secret that its process drew.
+/// The digest of a process's random secret, which is needed to resume its session.
 pub type Lock = [u8; 32];
 
 /// Both clocks at one moment.
@@ -51,13 +52,13 @@ pub type Lock = [u8; 32];
 pub struct Now {
     /// For decisions.
     pub mono: Mono,
-    /// For people.
+    /// For display.
     pub wall: Wall,
 }
 
-/// The result of an attempt to connect.
+/// The result of a connection probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tried {
+pub enum ProbeResult {
     /// A process listens there.
     Connected,
     /// The host answers that no process listens there.
@@ -66,19 +67,20 @@ pub enum Tried {
     Silent,
 }
 
-/// What the shell has to do.
+/// An action for the shell to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Find out how long ago the host of this session was last heard, and report it to [`Core::heard`].
-    Look(Who, u64),
+    Look(ProcessKey, u64),
     /// Send something over its stream, so that its host has something to acknowledge.
-    Nudge(Who),
-    /// Ask it this question.
-    Ask(Who, u64),
-    /// In this round, try to connect to this endpoint, let others try too, and report the results to [`Core::tried`].
-    Try(Who, String, u64),
-    /// Close the stream of this turn: it has ended, or was superseded.
-    Close(Who, u64),
+    Nudge(ProcessKey),
+    /// Send the process the question with this number.
+    Ask(ProcessKey, u64),
+    /// In this round, probe this endpoint, ask other observers to probe it too, and report the results to
+    /// [`Core::handle_probe`].
+    Try(ProcessKey, String, u64),
+    /// Close the stream of this attempt: it has ended, or was superseded.
+    Close(ProcessKey, u64),
 }
 
 /// The time limits of an instance.
@@ -99,7 +101,7 @@ pub struct Settings {
     /// How long a process that is dead or has left stays listed.
     pub remember: Duration,
     /// If an instance's own clock task was late by this much, the instance itself was paused.
-    pub held: Duration,
+    pub pause_threshold: Duration,
 }
 
 impl Default for Settings {
@@ -112,7 +114,7 @@ impl Default for Settings {
             answer_within: Duration::from_secs(5),
             silent_for: Duration::from_secs(30),
             remember: Duration::from_secs(24 * 3600),
-            held: Duration::from_millis(250),
+            pause_threshold: Duration::from_millis(250),
         }
     }
 }
@@ -121,28 +123,28 @@ impl Default for Settings {
 pub struct Core {
     own: Observer,
     settings: Settings,
-    records: BTreeMap<Who, Record>,
-    due: BTreeSet<(Mono, Who)>,
+    records: BTreeMap<ProcessKey, Record>,
+    due: BTreeSet<(Mono, ProcessKey)>,
     log: Log,
     effects: Vec<Effect>,
     /// The other instances, and whether this one receives their news.
     others: BTreeMap<Observer, bool>,
-    /// The last number of a round of attempts, or of a question.
+    /// The last number used for a probe round or a question.
     numbers: u64,
-    /// Sessions that this instance holds, in no order, so that one can be drawn at random; how many of them are doubted, and
-    /// how many were given up after that.
-    seats: Vec<Who>,
+    /// The sessions that this instance holds, unordered, for random selection; how many of them are doubted, and how
+    /// many were then given up.
+    held_sessions: Vec<ProcessKey>,
     doubted: usize,
-    cut: usize,
-    /// Streams that were closed, by their turns, and whose ends are still to be reported.
-    closing: BTreeMap<(Who, u64), u32>,
+    given_up: usize,
+    /// Closed streams, by attempt number, whose ends have not been reported yet.
+    closing: BTreeMap<(ProcessKey, u64), u32>,
 }
 
 /// Timers are rounded up to this, so that a thousand sessions do not wake the instance a thousand times a second.
 const SLOT_NANOS: u64 = 50_000_000;
 
 impl Core {
-    /// The instance `own`. News are numbered under `instance`, which it draws at its start.
+    /// The instance `own`. News are numbered under `instance`, a random id chosen at its start.
     pub fn new(own: Observer, instance: u64, settings: Settings) -> Core {
         Core {
             own,
@@ -153,9 +155,9 @@ impl Core {
             effects: Vec::new(),
             others: BTreeMap::new(),
             numbers: 0,
-            seats: Vec::new(),
+            held_sessions: Vec::new(),
             doubted: 0,
-            cut: 0,
+            given_up: 0,
             closing: BTreeMap::new(),
         }
     }
@@ -192,16 +194,16 @@ impl Core {
 
     /// The number of sessions that it holds.
     pub fn held(&self) -> usize {
-        self.seats.len()
+        self.held_sessions.len()
     }
 
-    /// The session at the place `drawn` below [`Core::held`], if its process may be asked to try to reach another.
-    pub fn observer(&self, drawn: usize) -> Option<&Who> {
-        let who = self.seats.get(drawn)?;
-        let good = self.records.get(who).is_some_and(|record| {
-            record.phase == Phase::Standing && record.listing.status == Status::Alive && record.asked.is_none()
+    /// The session at index `drawn`, below [`Core::held`], if its process may be asked to probe another.
+    pub fn observer(&self, drawn: usize) -> Option<&ProcessKey> {
+        let process = self.held_sessions.get(drawn)?;
+        let good = self.records.get(process).is_some_and(|record| {
+            record.phase == Phase::Established && record.listing.status == Status::Alive && record.asked.is_none()
         });
-        good.then_some(who)
+        good.then_some(process)
     }
 
     /// All known processes.
@@ -211,31 +213,31 @@ impl Core {
 
     /// All processes with a certificate for `role`, without looking at the others.
     pub fn of(&self, role: Role) -> impl Iterator<Item = &Arc<Listing>> {
-        let first: Who = Arc::new((role, String::new()));
-        self.records.range(first..).take_while(move |(who, _)| who.0 == role).map(|(_, record)| &record.listing)
+        let first: ProcessKey = Arc::new((role, String::new()));
+        self.records.range(first..).take_while(move |(process, _)| process.0 == role).map(|(_, record)| &record.listing)
     }
 
-    /// Every process that may be an instance: those with a certificate for just that, and those that play everything.
+    /// Every process that may be an instance: those with a liveness certificate, and control processes with that role.
     pub fn instances(&self) -> impl Iterator<Item = &Arc<Listing>> {
         let may = self.of(Role::Control).chain(self.of(Role::Liveness));
         may.filter(|listing| listing.roles.contains(&Role::Liveness))
     }
 
-    /// What is known of `who`.
-    pub fn get(&self, who: &Who) -> Option<&Arc<Listing>> {
-        self.records.get(who).map(|record| &record.listing)
+    /// The listing of `process`.
+    pub fn get(&self, process: &ProcessKey) -> Option<&Arc<Listing>> {
+        self.records.get(process).map(|record| &record.listing)
     }
 
-    /// What is new since `seen`, about processes that play one of `wanted`.
-    pub fn news(&self, seen: Version, wanted: &Wanted) -> News {
+    /// The changes since `seen` of processes that match `wanted`.
+    pub fn news(&self, seen: Version, wanted: &WatchFilter) -> News {
         self.log.news(&self.records, seen, wanted)
     }
 
-    /// All processes that changed after number `after`; without a listing if they are not listed any more. `None` if that is
-    /// too long ago to tell.
-    pub fn changed_after(&self, after: u64) -> Option<Vec<Known<'_>>> {
+    /// All processes that changed after number `after`, without a listing if they are no longer listed. `None` if the
+    /// log does not reach back that far.
+    pub fn changed_after(&self, after: u64) -> Option<Vec<ChangedProcess<'_>>> {
         let missed = self.log.missed(Version { number: after, ..self.version() })?;
-        Some(missed.into_iter().map(|who| (Arc::clone(who), self.get(who))).collect())
+        Some(missed.into_iter().map(|process| (Arc::clone(process), self.get(process))).collect())
     }
 
     fn number(&mut self) -> u64 {
@@ -243,22 +245,22 @@ impl Core {
         self.numbers
     }
 
-    /// The next look at `who` is `after` from now.
-    fn wake(&mut self, now: Now, who: &Who, after: Duration) {
-        let Some(record) = self.records.get_mut(who) else { return };
+    /// Schedules the next check of `process` for `after` from now.
+    fn wake(&mut self, now: Now, process: &ProcessKey, after: Duration) {
+        let Some(record) = self.records.get_mut(process) else { return };
         if let Some(earlier) = record.due.take() {
-            self.due.remove(&(earlier, Arc::clone(who)));
+            self.due.remove(&(earlier, Arc::clone(process)));
         }
         let nanos = (now.mono + after).as_nanos().div_ceil(SLOT_NANOS).saturating_mul(SLOT_NANOS);
         let when = Mono::from_nanos(nanos);
         record.due = Some(when);
-        self.due.insert((when, Arc::clone(who)));
+        self.due.insert((when, Arc::clone(process)));
     }
 
-    fn sleep(&mut self, who: &Who) {
-        let Some(record) = self.records.get_mut(who) else { return };
+    fn sleep(&mut self, process: &ProcessKey) {
+        let Some(record) = self.records.get_mut(process) else { return };
         if let Some(earlier) = record.due.take() {
-            self.due.remove(&(earlier, Arc::clone(who)));
+            self.due.remove(&(earlier, Arc::clone(process)));
         }
     }
 }

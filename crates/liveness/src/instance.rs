@@ -1,12 +1,12 @@
 //! A liveness instance: the shell around [`Core`].
 //!
-//! It holds the streams, reports to the core what happens to them, and does what the core asks for. It stores nothing: an
-//! instance that starts knows no process, and learns of them from its peers and from the processes that come back.
+//! It holds the streams, reports their events to the core, and performs the core's effects. It stores nothing: a
+//! starting instance knows no process, and learns of them from its peers and from reconnecting processes.
 
 mod others;
+mod probes;
 mod service;
 mod stream;
-mod tries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use telemetry::Ring;
 use tokio::sync::{Notify, Semaphore};
 use world::{Mono, World};
 
-use crate::core::{Core, Effect, Now, Settings, Wanted, Who};
+use crate::core::{Core, Effect, Now, ProcessKey, Settings, WatchFilter};
+pub(crate) use probes::reach;
 use stream::Stream;
-pub(crate) use tries::reach;
 
-/// Attempts to reach processes that run at the same time.
-const TRIES_MAX: usize = 256;
+/// The limit on concurrent probes.
+const PROBES_MAX: usize = 256;
 /// Sessions per second that are resumed after their instance has failed: their handshakes take only a part of a core.
 const RESUMED_PER_SECOND: u64 = 1000;
 
@@ -48,7 +48,7 @@ pub struct Options {
     pub settings: Settings,
     /// How to call others.
     pub peers: Arc<dyn Peers>,
-    /// How to try to reach hosts.
+    /// The prober for connection probes.
     pub prober: Arc<dyn Prober>,
     /// The spans of the process.
     pub ring: Arc<Ring>,
@@ -67,50 +67,50 @@ pub struct Instance {
     clock: Notify,
     /// Notified when there may be an instance that this one does not follow yet.
     follow: Notify,
-    tries: Arc<Semaphore>,
+    probes: Arc<Semaphore>,
 }
 
 struct Inside {
     core: Core,
-    streams: BTreeMap<Who, Arc<Stream>>,
+    streams: BTreeMap<ProcessKey, Arc<Stream>>,
     watchers: Watchers,
     config: ConfigDocument,
-    /// Questions that processes were asked in order to reach others.
-    asked: BTreeMap<u64, (Who, u64)>,
+    /// Pending probe requests that were sent to processes.
+    asked: BTreeMap<u64, (ProcessKey, u64)>,
     questions: u64,
     /// The connections over which other instances call.
     incoming: BTreeMap<Observer, Link>,
-    /// The addresses at which the other instances that follow this one answer, by the number of their stream.
+    /// The addresses of the other instances that follow this one, by the number of their stream.
     callers: BTreeMap<u64, Target>,
 }
 
-/// Tasks that want to be woken, by what they want to hear about.
+/// Tasks to wake, indexed by the changes that they watch.
 #[derive(Default)]
 struct Watchers {
     next: u64,
     all: BTreeMap<u64, Arc<Notify>>,
     by_role: BTreeMap<Role, BTreeMap<u64, Arc<Notify>>>,
-    by_name: BTreeMap<Who, BTreeMap<u64, Arc<Notify>>>,
+    by_name: BTreeMap<ProcessKey, BTreeMap<u64, Arc<Notify>>>,
 }
 
 impl Watchers {
     /// Wakes for changes that match `wanted`. The returned number removes it again.
-    fn add(&mut self, wanted: &Wanted, wake: &Arc<Notify>) -> u64 {
+    fn add(&mut self, wanted: &WatchFilter, wake: &Arc<Notify>) -> u64 {
         self.next += 1;
         let put = |watchers: &mut BTreeMap<u64, Arc<Notify>>| watchers.insert(self.next, Arc::clone(wake));
         match wanted {
-            Wanted::All => drop(put(&mut self.all)),
-            Wanted::Roles(roles) => {
+            WatchFilter::All => drop(put(&mut self.all)),
+            WatchFilter::Roles(roles) => {
                 roles.iter().for_each(|role| drop(put(self.by_role.entry(*role).or_default())));
             }
         }
         self.next
     }
 
-    /// The same, and for any change of `who`.
-    fn add_for(&mut self, who: &Who, wanted: &Wanted, wake: &Arc<Notify>) -> u64 {
+    /// Like `add`, and also wakes for any change of `process`.
+    fn add_for(&mut self, process: &ProcessKey, wanted: &WatchFilter, wake: &Arc<Notify>) -> u64 {
         let number = self.add(wanted, wake);
-        self.by_name.entry(Arc::clone(who)).or_default().insert(number, Arc::clone(wake));
+        self.by_name.entry(Arc::clone(process)).or_default().insert(number, Arc::clone(wake));
         number
     }
 
@@ -119,20 +119,20 @@ impl Watchers {
         self.by_role.values_mut().for_each(|of| drop(of.remove(&number)));
     }
 
-    fn remove_for(&mut self, who: &Who, number: u64) {
+    fn remove_for(&mut self, process: &ProcessKey, number: u64) {
         self.remove(number);
-        if let Some(of) = self.by_name.get_mut(who) {
+        if let Some(of) = self.by_name.get_mut(process) {
             of.remove(&number);
             if of.is_empty() {
-                self.by_name.remove(who);
+                self.by_name.remove(process);
             }
         }
     }
 
-    fn wake(&self, who: &Who, listing: Option<&Arc<Listing>>) {
+    fn wake(&self, process: &ProcessKey, listing: Option<&Arc<Listing>>) {
         let roles = listing.iter().flat_map(|listing| listing.roles.iter().copied());
-        let by_role = roles.chain([who.0]).filter_map(|role| self.by_role.get(&role));
-        let woken = by_role.chain(self.by_name.get(who)).chain([&self.all]);
+        let by_role = roles.chain([process.0]).filter_map(|role| self.by_role.get(&role));
+        let woken = by_role.chain(self.by_name.get(process)).chain([&self.all]);
         woken.flat_map(BTreeMap::values).for_each(|wake| wake.notify_one());
     }
 
@@ -166,7 +166,7 @@ impl Instance {
             inside: Mutex::new(inside),
             clock: Notify::new(),
             follow: Notify::new(),
-            tries: Arc::new(Semaphore::new(TRIES_MAX)),
+            probes: Arc::new(Semaphore::new(PROBES_MAX)),
         });
         world.spawn("liveness clock", Arc::clone(&instance).run_clock());
         world.spawn("liveness peers", Arc::clone(&instance).follow_others());
@@ -211,17 +211,17 @@ impl Instance {
         Now { mono: self.world.now(), wall: self.world.wall() }
     }
 
-    /// Lets the core act, wakes the tasks that are concerned, and carries out the effects.
-    fn with<T>(self: &Arc<Self>, act: impl FnOnce(&mut Core, Now) -> T) -> T {
-        let (result, mut effects) = self.inside(act);
+    /// Runs `action` on the core, wakes the affected tasks, and performs the effects.
+    fn with<T>(self: &Arc<Self>, action: impl FnOnce(&mut Core, Now) -> T) -> T {
+        let (result, mut effects) = self.inside(action);
         while !effects.is_empty() {
             let mut looks = Vec::new();
             for effect in effects {
                 self.perform(effect, &mut looks);
             }
             let heard = |core: &mut Core, now: Now| {
-                for (who, turn, ago) in looks {
-                    core.heard(now, &who, turn, ago);
+                for (process, attempt, ago) in looks {
+                    core.heard(now, &process, attempt, ago);
                 }
             };
             ((), effects) = self.inside(heard);
@@ -229,14 +229,14 @@ impl Instance {
         result
     }
 
-    fn inside<T>(&self, act: impl FnOnce(&mut Core, Now) -> T) -> (T, Vec<Effect>) {
+    fn inside<T>(&self, action: impl FnOnce(&mut Core, Now) -> T) -> (T, Vec<Effect>) {
         let now = self.now();
         let mut inside = self.inside.lock();
         let (before, due) = (inside.core.version().number, inside.core.next());
-        let result = act(&mut inside.core, now);
+        let result = action(&mut inside.core, now);
         let Inside { core, watchers, .. } = &mut *inside;
         match core.changed_after(before) {
-            Some(changed) => changed.iter().for_each(|(who, listing)| watchers.wake(who, *listing)),
+            Some(changed) => changed.iter().for_each(|(process, listing)| watchers.wake(process, *listing)),
             None => watchers.wake_all(),
         }
         let changed = core.version().number != before;
@@ -252,26 +252,26 @@ impl Instance {
         (result, effects)
     }
 
-    fn perform(self: &Arc<Self>, effect: Effect, looks: &mut Vec<(Who, u64, Option<Duration>)>) {
-        let stream = |who: &Who| self.inside.lock().streams.get(who).cloned();
+    fn perform(self: &Arc<Self>, effect: Effect, looks: &mut Vec<(ProcessKey, u64, Option<Duration>)>) {
+        let stream = |process: &ProcessKey| self.inside.lock().streams.get(process).cloned();
         match effect {
-            Effect::Look(who, turn) => {
-                let link = stream(&who).and_then(|stream| stream.link.clone());
-                looks.push((who, turn, link.and_then(|link| link.heard())));
+            Effect::Look(process, attempt) => {
+                let link = stream(&process).and_then(|stream| stream.link.clone());
+                looks.push((process, attempt, link.and_then(|link| link.heard())));
             }
-            Effect::Nudge(who) => {
-                if let Some(stream) = stream(&who) {
+            Effect::Nudge(process) => {
+                if let Some(stream) = stream(&process) {
                     stream.nudge();
                 }
             }
-            Effect::Ask(who, number) => {
-                if let Some(stream) = stream(&who) {
+            Effect::Ask(process, number) => {
+                if let Some(stream) = stream(&process) {
                     stream.ask(number, String::new());
                 }
             }
-            Effect::Try(who, endpoint, round) => self.try_to_reach(who, endpoint, round),
-            Effect::Close(who, turn) => {
-                if let Some(stream) = stream(&who).filter(|stream| stream.turn == turn) {
+            Effect::Try(process, endpoint, round) => self.try_to_reach(process, endpoint, round),
+            Effect::Close(process, attempt) => {
+                if let Some(stream) = stream(&process).filter(|stream| stream.attempt == attempt) {
                     stream.close();
                 }
             }
@@ -300,7 +300,7 @@ impl Instance {
         self.world.now().since(self.started)
     }
 
-    /// How long the processes that lose this instance may take to come back.
+    /// The time over which processes reconnect after losing this instance.
     fn spread(&self) -> Duration {
         let held = u64::try_from(self.held()).unwrap_or(u64::MAX);
         Duration::from_millis(held.saturating_mul(1000) / RESUMED_PER_SECOND)

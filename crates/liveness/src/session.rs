@@ -9,40 +9,40 @@ use names::{Directory, Listing, Version};
 use parking_lot::Mutex;
 use pki::Role;
 use proto::liveness::v1 as wire;
-use proto::liveness::v1::attend_response::Said;
+use proto::liveness::v1::attend_response::Payload;
 use proto::liveness::v1::liveness_service_client::LivenessServiceClient;
 use rpc::{Peers, Prober, Target, Verdict};
 use telemetry::{Cx, Ring};
 use tokio::sync::Notify;
 use world::{Mono, World};
 
-use crate::core::{News, Wanted};
+use crate::core::{News, WatchFilter};
 use crate::instance::{ConfigDocument, reach};
 use crate::wire as convert;
 
-/// How long the head of an answer may take.
+/// Timeout for the response headers.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
-/// The pause between two rounds through all instances, first and at most.
+/// The initial and the maximum backoff between two rounds through all instances.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The least time over which sessions are resumed, however few share an instance.
+/// The minimum time over which sessions are resumed, however few share an instance.
 const SPREAD_LEAST: Duration = Duration::from_millis(20);
-/// The time limit of an attempt that an instance asks for.
+/// Timeout for a probe that an instance requests.
 const TRY_WAIT_MAX: Duration = Duration::from_millis(400);
 
-/// What a process offers, and what it wants.
-pub struct Offer {
-    /// What it says about itself.
+/// The parameters of a process's session.
+pub struct SessionOptions {
+    /// The listing that it advertises.
     pub listing: Listing,
-    /// Which processes it wants to hear about; liveness instances are always included.
-    pub watch: Wanted,
+    /// The processes that it watches; liveness instances are always included.
+    pub watch: WatchFilter,
     /// The instance within this process, if there is one.
     pub local: Option<Target>,
     /// Addresses of instances: at the start nothing else is known.
     pub bootstrap: Vec<Target>,
     /// How to call others.
     pub peers: Arc<dyn Peers>,
-    /// How to try to reach hosts, when an instance asks for it.
+    /// The prober for probes that an instance requests.
     pub prober: Arc<dyn Prober>,
     /// The spans of the process.
     pub ring: Arc<Ring>,
@@ -60,8 +60,8 @@ impl std::fmt::Display for NoInstance {
         if self.0.is_empty() {
             return f.write_str(": no address is known; set one as bootstrap address");
         }
-        for (index, (address, said)) in self.0.iter().enumerate() {
-            write!(f, "{} {address}: {said}", if index == 0 { ";" } else { "," })?;
+        for (index, (address, error)) in self.0.iter().enumerate() {
+            write!(f, "{} {address}: {error}", if index == 0 { ";" } else { "," })?;
         }
         Ok(())
     }
@@ -70,11 +70,11 @@ impl std::fmt::Display for NoInstance {
 /// The session of a process. It is kept until the process ends or leaves.
 pub struct Session {
     world: World,
-    offer: Offer,
+    options: SessionOptions,
     directory: Arc<Directory>,
     inside: Mutex<Inside>,
     /// Notified when there is something to report.
-    tell: Notify,
+    report: Notify,
     /// Notified when a state has changed that callers wait for.
     changed: Notify,
     /// Notified when the process leaves, or wants to receive everything again.
@@ -83,14 +83,14 @@ pub struct Session {
 
 struct Inside {
     secret: [u8; 16],
-    /// The number that it was given.
+    /// Its assigned session number.
     session: u64,
-    turn: u64,
+    attempt: u64,
     listing: Listing,
     /// The newest change of facts, and the newest one that was reported.
     change: u64,
-    told: u64,
-    answers: Vec<(u64, wire::Tried)>,
+    reported: u64,
+    answers: Vec<(u64, wire::ProbeResult)>,
     /// The instance that holds it.
     with: Option<Target>,
     /// The time over which sessions are resumed after a break.
@@ -103,7 +103,7 @@ struct Inside {
     published: bool,
     named: bool,
     leaving: bool,
-    said: BTreeMap<String, String>,
+    errors: BTreeMap<String, String>,
 }
 
 /// How an attempt ended.
@@ -111,21 +111,21 @@ enum End {
     /// No session was established.
     Never(String),
     /// The session was established, and broke.
-    Stood(String),
+    Broken(String),
     /// The session can never be resumed.
     Over,
 }
 
 impl Session {
     /// Starts the session.
-    pub fn start(world: &World, offer: Offer) -> Arc<Session> {
+    pub fn start(world: &World, options: SessionOptions) -> Arc<Session> {
         let inside = Inside {
             secret: world.random(),
             session: 0,
-            turn: 0,
-            listing: offer.listing.clone(),
+            attempt: 0,
+            listing: options.listing.clone(),
             change: 0,
-            told: 0,
+            reported: 0,
             answers: Vec::new(),
             with: None,
             spread: SPREAD_LEAST,
@@ -135,19 +135,19 @@ impl Session {
             published: false,
             named: false,
             leaving: false,
-            said: BTreeMap::new(),
+            errors: BTreeMap::new(),
         };
         let session = Arc::new(Session {
             world: world.clone(),
-            offer,
+            options,
             directory: Directory::new(),
             inside: Mutex::new(inside),
-            tell: Notify::new(),
+            report: Notify::new(),
             changed: Notify::new(),
             interrupted: Notify::new(),
         });
-        world.spawn("liveness session", Arc::clone(&session).attend());
-        world.spawn("liveness tell", Arc::clone(&session).telling());
+        world.spawn("liveness session", Arc::clone(&session).run());
+        world.spawn("liveness tell", Arc::clone(&session).send_reports());
         session
     }
 
@@ -157,7 +157,7 @@ impl Session {
     }
 
     /// The number of the session, and the instance that holds it; `None` while there is none.
-    pub fn stands(&self) -> Option<(u64, Target)> {
+    pub fn established(&self) -> Option<(u64, Target)> {
         let inside = self.inside.lock();
         inside.with.clone().map(|with| (inside.session, with))
     }
@@ -178,11 +178,11 @@ impl Session {
             }
         };
         let named = self.world.timeout(within, named).await;
-        named.map_err(|_| NoInstance(self.inside.lock().said.clone()))
+        named.map_err(|_| NoInstance(self.inside.lock().errors.clone()))
     }
 
     /// Completes when the session is established.
-    pub async fn standing(&self) {
+    pub async fn wait_established(&self) {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -193,8 +193,8 @@ impl Session {
         }
     }
 
-    /// Changes what this process says about itself. Without a difference, nothing is sent.
-    pub fn tell(&self, change: impl FnOnce(&mut Listing)) {
+    /// Changes this process's advertised listing. Nothing is sent if it is unchanged.
+    pub fn report(&self, change: impl FnOnce(&mut Listing)) {
         let mut inside = self.inside.lock();
         let mut listing = inside.listing.clone();
         change(&mut listing);
@@ -202,18 +202,18 @@ impl Session {
             inside.listing = listing;
             inside.change += 1;
             drop(inside);
-            self.tell.notify_one();
+            self.report.notify_one();
         }
     }
 
-    /// Completes when everything that was to be sent has been.
-    pub async fn told(&self) {
+    /// Completes when all changes of the listing have been reported.
+    pub async fn wait_reported(&self) {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
             let all = {
                 let inside = self.inside.lock();
-                inside.told >= inside.change
+                inside.reported >= inside.change
             };
             if all {
                 return;
@@ -222,7 +222,7 @@ impl Session {
         }
     }
 
-    /// Announces that this process is about to end; from then on it has no session. Waits for no longer than `within`.
+    /// Announces that this process is about to exit, and ends its session. Waits no longer than `within`.
     pub async fn leave(&self, within: Duration) {
         let (with, secret) = {
             let mut inside = self.inside.lock();
@@ -230,8 +230,8 @@ impl Session {
             (inside.with.clone(), inside.secret)
         };
         if let Some(with) = with {
-            let cx = Cx::root(&self.offer.ring, None, self.world.now() + within);
-            let mut client = LivenessServiceClient::new(self.offer.peers.channel(&with, &cx));
+            let cx = Cx::root(&self.options.ring, None, self.world.now() + within);
+            let mut client = LivenessServiceClient::new(self.options.peers.channel(&with, &cx));
             // If that fails, liveness sees the end of the process.
             let _said_or_not = client.leave(wire::LeaveRequest { secret: secret.to_vec().into() }).await;
         }
@@ -249,28 +249,28 @@ impl Session {
         inside.publish = Some(config);
         inside.published = false;
         drop(inside);
-        self.tell.notify_one();
+        self.report.notify_one();
     }
 
     /// Instances in the order in which they are tried: the one within this process, the known ones, and then the bootstrap
     /// addresses. Those are tried even if an instance is known there, because another may answer there by now.
     fn instances(&self) -> Vec<Target> {
-        let (own, local) = (&self.offer.listing.who, &self.offer.local);
+        let (own, local) = (&self.options.listing.identity, &self.options.local);
         let mut known: Vec<Target> = {
             let listed = self.directory.of(Role::Liveness);
-            let others = listed.iter().filter(|listing| local.is_none() || listing.who != *own);
+            let others = listed.iter().filter(|listing| local.is_none() || listing.identity != *own);
             let good = others.filter(|listing| !listing.status.is_final());
             good.filter_map(|listing| listing.target()).collect()
         };
-        let turns = u64::try_from(known.len()).ok().filter(|many| *many > 1);
-        let by = turns.map_or(0, |many| usize::try_from(self.world.random_below(many)).unwrap_or(0));
+        let count = u64::try_from(known.len()).ok().filter(|many| *many > 1);
+        let by = count.map_or(0, |many| usize::try_from(self.world.random_below(many)).unwrap_or(0));
         known.rotate_left(by);
-        let mut bootstrap = self.offer.bootstrap.clone();
+        let mut bootstrap = self.options.bootstrap.clone();
         bootstrap.retain(|target| !known.contains(target));
         local.iter().cloned().chain(known).chain(bootstrap).collect()
     }
 
-    async fn attend(self: Arc<Self>) {
+    async fn run(self: Arc<Self>) {
         let mut pause = PAUSE_FIRST;
         let mut last: Option<String> = None;
         let mut warned = BTreeMap::new();
@@ -278,24 +278,24 @@ impl Session {
             let mut targets = self.instances();
             // The instance that was just lost comes last.
             targets.sort_by_key(|target| last.as_ref() == Some(&target.endpoint) && !target.endpoint.is_empty());
-            let mut stood = false;
+            let mut was_established = false;
             for target in targets {
                 if self.inside.lock().leaving {
                     return;
                 }
-                let end = self.attend_once(&target).await;
+                let end = self.connect_once(&target).await;
                 self.lose();
                 let said = match end {
                     End::Never(said) => said,
-                    End::Stood(said) => {
+                    End::Broken(said) => {
                         tracing::info!(instance = %target, said, "lost the connection of the session; resuming it");
                         last = Some(target.endpoint.clone());
-                        stood = true;
+                        was_established = true;
                         break;
                     }
                     End::Over => {
-                        self.begin_anew();
-                        stood = true;
+                        self.begin_new_session();
+                        was_established = true;
                         break;
                     }
                 };
@@ -303,16 +303,16 @@ impl Session {
                     instance = %target, endpoint = target.endpoint, said,
                     "no session with this liveness instance"
                 );
-                self.inside.lock().said.insert(target.endpoint, said);
+                self.inside.lock().errors.insert(target.endpoint, said);
             }
             if self.inside.lock().leaving {
                 return;
             }
-            pause = if stood { PAUSE_FIRST } else { (pause * 2).min(PAUSE_MAX) };
-            // All processes that shared the last instance come back at the same time, wherever they find the next.
+            pause = if was_established { PAUSE_FIRST } else { (pause * 2).min(PAUSE_MAX) };
+            // All processes that shared the last instance reconnect at the same time, to any other instance.
             let spread = self.inside.lock().spread;
-            let most = if stood { spread } else { pause.max(spread) };
-            if !stood {
+            let most = if was_established { spread } else { pause.max(spread) };
+            if !was_established {
                 self.warn(&mut warned);
             }
             let micros = u64::try_from(most.as_micros()).unwrap_or(u64::MAX).max(1);
@@ -332,76 +332,76 @@ impl Session {
 
     /// Logs once for each reason why there is no session, for the operator.
     fn warn(&self, warned: &mut BTreeMap<String, String>) {
-        let said = self.inside.lock().said.clone();
-        if !said.is_empty() && said != *warned {
-            tracing::warn!(error = %NoInstance(said.clone()), "this process has no liveness session; retrying");
-            *warned = said;
+        let errors = self.inside.lock().errors.clone();
+        if !errors.is_empty() && errors != *warned {
+            tracing::warn!(error = %NoInstance(errors.clone()), "this process has no liveness session; retrying");
+            *warned = errors;
         }
     }
 
-    fn begin_anew(&self) {
-        tracing::warn!("the cell took this process for dead; it begins a new session");
+    fn begin_new_session(&self) {
+        tracing::warn!("the cell declared this process dead; beginning a new session");
         let mut inside = self.inside.lock();
         inside.secret = self.world.random();
         inside.session = 0;
-        inside.turn = 0;
+        inside.attempt = 0;
     }
 
     /// Keeps the session until the stream ends, or the process leaves.
-    async fn attend_once(self: &Arc<Self>, target: &Target) -> End {
+    async fn connect_once(self: &Arc<Self>, target: &Target) -> End {
         let request = {
             let mut inside = self.inside.lock();
-            inside.turn += 1;
-            inside.change = inside.change.max(inside.turn << 32);
+            inside.attempt += 1;
+            inside.change = inside.change.max(inside.attempt << 32);
             wire::AttendRequest {
                 secret: inside.secret.to_vec().into(),
                 session: inside.session,
-                turn: inside.turn,
+                attempt: inside.attempt,
                 facts: Some(convert::facts(&inside.listing)),
-                watch: convert::watch(&self.offer.watch),
+                watch: convert::watch(&self.options.watch),
                 seen: Some(convert::version(self.directory.version())),
                 config: inside.config,
             }
         };
-        let carried = request.turn << 32;
-        let cx = Cx::root(&self.offer.ring, None, self.world.now() + ANSWER_WAIT_MAX);
-        let mut client = LivenessServiceClient::new(self.offer.peers.channel(target, &cx));
+        let carried = request.attempt << 32;
+        let cx = Cx::root(&self.options.ring, None, self.world.now() + ANSWER_WAIT_MAX);
+        let mut client = LivenessServiceClient::new(self.options.peers.channel(target, &cx));
         let mut stream = match client.attend(request).await {
             Ok(answer) => answer.into_inner(),
             Err(status) => return End::Never(rpc::Error::from(status).reason),
         };
-        let mut gathered = convert::Gathered::default();
-        let mut stood = false;
-        let why = |stood, said: String| if stood { End::Stood(said) } else { End::Never(said) };
+        let mut gathered = convert::NewsBuffer::default();
+        let mut was_established = false;
+        let why = |was_established, said: String| if was_established { End::Broken(said) } else { End::Never(said) };
         loop {
             let interrupted = std::pin::pin!(self.interrupted.notified());
             let message = std::pin::pin!(stream.message());
             let said = match select(message, interrupted).await {
-                Either::Left((Ok(Some(message)), _)) => message.said,
-                Either::Left((Ok(None), _)) => return why(stood, "the instance ended the session".into()),
-                Either::Left((Err(status), _)) => return why(stood, rpc::Error::from(status).reason),
-                Either::Right(((), _)) => return why(stood, "this process leaves, or asks again".into()),
+                Either::Left((Ok(Some(message)), _)) => message.payload,
+                Either::Left((Ok(None), _)) => return why(was_established, "the instance ended the session".into()),
+                Either::Left((Err(status), _)) => return why(was_established, rpc::Error::from(status).reason),
+                Either::Right(((), _)) => return why(was_established, "this process leaves, or asks again".into()),
             };
             match said {
-                Some(Said::Welcome(welcome)) => {
-                    stood = true;
+                Some(Payload::Welcome(welcome)) => {
+                    was_established = true;
                     self.welcome(target, &welcome, carried);
                 }
-                Some(Said::Names(names)) => {
-                    if let Some(news) = gathered.add(&self.offer.listing.who.cell, names)
+                Some(Payload::Names(names)) => {
+                    if let Some(news) = gathered.add(&self.options.listing.identity.cell, names)
                         && !self.take(news)
                     {
-                        return why(stood, "the updates came out of order".into());
+                        return why(was_established, "the updates came out of order".into());
                     }
                 }
-                Some(Said::Config(config)) => self.configure(config),
-                Some(Said::Question(question)) => self.answer(question),
-                Some(Said::Waiting(wire::Waiting { reason })) => {
+                Some(Payload::Config(config)) => self.configure(config),
+                Some(Payload::Question(question)) => self.answer(question),
+                Some(Payload::Waiting(wire::SessionPending { reason })) => {
                     tracing::warn!(instance = %target, reason, "this process has no liveness session yet");
                 }
-                Some(Said::Ended(wire::Ended { over: true, .. })) => return End::Over,
-                Some(Said::Ended(wire::Ended { reason, .. })) => return why(stood, reason),
-                Some(Said::Nudge(_)) | None => {}
+                Some(Payload::Ended(wire::SessionEnded { over: true, .. })) => return End::Over,
+                Some(Payload::Ended(wire::SessionEnded { reason, .. })) => return why(was_established, reason),
+                Some(Payload::Nudge(_)) | None => {}
             }
         }
     }
@@ -415,15 +415,15 @@ impl Session {
         inside.spread = Duration::from_micros(welcome.spread_us).max(SPREAD_LEAST);
         inside.with = Some(target.clone());
         inside.published = false;
-        inside.told = inside.told.max(carried);
-        inside.said.clear();
+        inside.reported = inside.reported.max(carried);
+        inside.errors.clear();
         drop(inside);
         tracing::info!(instance = welcome.instance, session = welcome.session, "liveness session established");
         self.changed.notify_waiters();
-        self.tell.notify_one();
+        self.report.notify_one();
     }
 
-    /// Applies the news. Returns whether they continue what is known.
+    /// Applies the news. Returns whether they continue the directory's version.
     fn take(&self, news: News) -> bool {
         let News { whole, after, version, changes } = news;
         if whole {
@@ -450,32 +450,32 @@ impl Session {
     fn configure(&self, config: wire::Config) {
         let wire::Config { revision, document } = config;
         self.inside.lock().config = revision;
-        (self.offer.configured)(ConfigDocument { revision, document });
+        (self.options.configured)(ConfigDocument { revision, document });
     }
 
     fn answer(self: &Arc<Self>, question: wire::Question) {
         let wire::Question { number, endpoint } = question;
         if endpoint.is_empty() {
-            self.inside.lock().answers.push((number, wire::Tried::Unspecified));
-            self.tell.notify_one();
+            self.inside.lock().answers.push((number, wire::ProbeResult::Unspecified));
+            self.report.notify_one();
             return;
         }
         let own = Arc::clone(self);
         self.world.spawn("liveness answer", async move {
-            let tried = reach(&own.world, &own.offer.prober, &endpoint, TRY_WAIT_MAX).await;
+            let tried = reach(&own.world, &own.options.prober, &endpoint, TRY_WAIT_MAX).await;
             own.inside.lock().answers.push((number, convert::tried(tried)));
-            own.tell.notify_one();
+            own.report.notify_one();
         });
     }
 
-    /// Sends everything that is to be reported, one after the other.
-    async fn telling(self: Arc<Self>) {
+    /// Sends all pending reports, one after the other.
+    async fn send_reports(self: Arc<Self>) {
         let mut pause = PAUSE_FIRST;
         loop {
             // Independent of each other: a process that does not answer a question counts as hanging.
-            let (told, published) = (self.tell_next().await, self.publish_next().await);
-            let more = self.tell.notified();
-            match (told, published) {
+            let (reported, published) = (self.send_next_report().await, self.publish_next().await);
+            let more = self.report.notified();
+            match (reported, published) {
                 (None, None) => more.await,
                 (Some(false), _) | (_, Some(false)) => {
                     // Anything new may succeed at once, above all after another instance has admitted this process.
@@ -487,17 +487,17 @@ impl Session {
         }
     }
 
-    /// Sends one thing, if there is one; returns whether that succeeded.
-    async fn tell_next(&self) -> Option<bool> {
-        let (with, request) = self.next_to_tell()?;
+    /// Sends one pending report, if there is one; returns whether that succeeded.
+    async fn send_next_report(&self) -> Option<bool> {
+        let (with, request) = self.next_report()?;
         let change = request.facts.as_ref().map(|_| request.change);
-        let cx = Cx::root(&self.offer.ring, None, self.world.now() + ANSWER_WAIT_MAX);
-        let mut client = LivenessServiceClient::new(self.offer.peers.channel(&with, &cx));
+        let cx = Cx::root(&self.options.ring, None, self.world.now() + ANSWER_WAIT_MAX);
+        let mut client = LivenessServiceClient::new(self.options.peers.channel(&with, &cx));
         // If that fails, the facts are sent when the session is resumed; an answer is worthless then.
         let done = client.tell(request).await.is_ok();
         if done {
             let mut inside = self.inside.lock();
-            inside.told = inside.told.max(change.unwrap_or(0));
+            inside.reported = inside.reported.max(change.unwrap_or(0));
             drop(inside);
             self.changed.notify_waiters();
         }
@@ -511,10 +511,10 @@ impl Session {
             let due = inside.publish.clone().filter(|_| !inside.published);
             (inside.with.clone()?, due?)
         };
-        let cx = Cx::root(&self.offer.ring, None, self.world.now() + ANSWER_WAIT_MAX);
-        let mut client = LivenessServiceClient::new(self.offer.peers.channel(&with, &cx));
-        let told = wire::Config { revision: config.revision, document: config.document.clone() };
-        let answer = client.publish(wire::PublishRequest { config: Some(told) }).await.map_err(rpc::Error::from);
+        let cx = Cx::root(&self.options.ring, None, self.world.now() + ANSWER_WAIT_MAX);
+        let mut client = LivenessServiceClient::new(self.options.peers.channel(&with, &cx));
+        let message = wire::Config { revision: config.revision, document: config.document.clone() };
+        let answer = client.publish(wire::PublishRequest { config: Some(message) }).await.map_err(rpc::Error::from);
         let done = match answer {
             // It would give the same answer again.
             Err(error) if error.verdict == Verdict::No => {
@@ -533,7 +533,7 @@ impl Session {
         Some(done)
     }
 
-    fn next_to_tell(&self) -> Option<(Target, wire::TellRequest)> {
+    fn next_report(&self) -> Option<(Target, wire::TellRequest)> {
         let mut inside = self.inside.lock();
         let with = inside.with.clone()?;
         let mut request = wire::TellRequest { secret: inside.secret.to_vec().into(), ..Default::default() };
@@ -542,7 +542,7 @@ impl Session {
             request.answers = Some(number);
             request.set_tried(tried);
         }
-        if inside.change > inside.told {
+        if inside.change > inside.reported {
             request.facts = Some(convert::facts(&inside.listing));
             request.change = inside.change;
         }

@@ -15,8 +15,8 @@ use tonic::service::Routes;
 use world::os::OsHost;
 use world::{Mono, World};
 
-use crate::core::{Settings, Wanted};
-use crate::{ConfigDocument, Instance, Offer, Options, Session};
+use crate::core::{Settings, WatchFilter};
+use crate::{ConfigDocument, Instance, Options, Session, SessionOptions};
 
 const SOON: Duration = Duration::from_secs(10);
 
@@ -25,13 +25,13 @@ struct Lab {
     authority: Authority,
 }
 
-/// A process: a runtime of its own, which is dropped to kill it.
-struct Life<T> {
+/// A simulated process: a runtime of its own, which is dropped to kill it.
+struct TestProcess<T> {
     thing: T,
     runtime: Option<tokio::runtime::Runtime>,
 }
 
-impl<T> Drop for Life<T> {
+impl<T> Drop for TestProcess<T> {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -39,13 +39,15 @@ impl<T> Drop for Life<T> {
     }
 }
 
-fn life<T: Send + 'static, F: Future<Output = T> + Send + 'static>(begin: impl FnOnce(World) -> F) -> Life<T> {
+fn spawn_process<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    begin: impl FnOnce(World) -> F,
+) -> TestProcess<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let world = OsHost::world(runtime.handle().clone(), std::path::Path::new("/nonexistent"));
     let (begun, thing) = std::sync::mpsc::channel();
     let beginning = begin(world.clone());
     world.spawn("begin", async move { begun.send(beginning.await).unwrap() });
-    Life { thing: thing.recv().unwrap(), runtime: Some(runtime) }
+    TestProcess { thing: thing.recv().unwrap(), runtime: Some(runtime) }
 }
 
 impl Lab {
@@ -55,22 +57,22 @@ impl Lab {
         Lab { world, authority }
     }
 
-    fn who(role: Role, name: &str) -> Identity {
+    fn identity(role: Role, name: &str) -> Identity {
         Identity { cell: "c.mainstay".into(), role, name: name.into() }
     }
 
-    fn credentials(&self, who: &Identity) -> Credentials {
-        let issued = self.authority.issue(&self.world, who).unwrap();
+    fn credentials(&self, identity: &Identity) -> Credentials {
+        let issued = self.authority.issue(&self.world, identity).unwrap();
         Credentials::new(&issued, &self.authority.certificate_pem).unwrap()
     }
 
     /// An instance that follows those at `others`, and its address.
-    fn instance(&self, name: &str, at: &str, others: &[Target]) -> Life<(Arc<Instance>, Target)> {
-        let who = Lab::who(Role::Liveness, name);
-        let credentials = self.credentials(&who);
+    fn instance(&self, name: &str, at: &str, others: &[Target]) -> TestProcess<(Arc<Instance>, Target)> {
+        let identity = Lab::identity(Role::Liveness, name);
+        let credentials = self.credentials(&identity);
         let (name, at, others) = (name.to_owned(), at.to_owned(), others.to_vec());
-        life(|world| async move {
-            let ring = Ring::new(&world, who.to_string());
+        spawn_process(|world| async move {
+            let ring = Ring::new(&world, identity.to_string());
             let at = at.parse().unwrap();
             // The previous owner of this address may not have released it yet.
             let free = async {
@@ -83,10 +85,10 @@ impl Lab {
             };
             let listener = world.timeout(SOON, free).await.expect("the address is free");
             let target = Target { role: Role::Liveness, name, endpoint: listener.address().to_string() };
-            let peers = TlsPeers::new(&world, who.clone(), &credentials).unwrap();
+            let peers = TlsPeers::new(&world, identity.clone(), &credentials).unwrap();
             let prober = Arc::new(TcpProber::new(&world));
             let options = Options {
-                own: who,
+                own: identity,
                 settings: Settings::default(),
                 peers,
                 prober,
@@ -102,70 +104,70 @@ impl Lab {
     }
 
     /// A process of an agent: it listens, and has a session.
-    fn agent(&self, name: &str, bootstrap: &[Target]) -> Life<Process> {
-        self.process(Lab::who(Role::Agent, name), &[Role::Agent], bootstrap)
+    fn agent(&self, name: &str, bootstrap: &[Target]) -> TestProcess<Process> {
+        self.process(Lab::identity(Role::Agent, name), &[Role::Agent], bootstrap)
     }
 
-    fn process(&self, who: Identity, roles: &[Role], bootstrap: &[Target]) -> Life<Process> {
-        self.process_at(None, who, roles, bootstrap)
+    fn process(&self, identity: Identity, roles: &[Role], bootstrap: &[Target]) -> TestProcess<Process> {
+        self.process_at(None, identity, roles, bootstrap)
     }
 
     /// A process that claims to answer at `endpoint`.
     fn process_at(
         &self,
         endpoint: Option<String>,
-        who: Identity,
+        identity: Identity,
         roles: &[Role],
         bootstrap: &[Target],
-    ) -> Life<Process> {
-        let credentials = self.credentials(&who);
+    ) -> TestProcess<Process> {
+        let credentials = self.credentials(&identity);
         let (roles, bootstrap) = (roles.iter().copied().collect::<BTreeSet<_>>(), bootstrap.to_vec());
-        life(|world| async move {
-            let ring = Ring::new(&world, who.to_string());
+        spawn_process(|world| async move {
+            let ring = Ring::new(&world, identity.to_string());
             let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let endpoint = endpoint.unwrap_or(socket.local_addr().unwrap().to_string());
             let listing = Listing {
                 zone: "z".into(),
-                machine: format!("machine of {}", who.name),
+                machine: format!("machine of {}", identity.name),
                 release: "1".into(),
-                ..Listing::new(who.clone(), roles, endpoint)
+                ..Listing::new(identity.clone(), roles, endpoint)
             };
             let configured = Arc::new(Mutex::new(0));
-            let told = Arc::clone(&configured);
-            let peers: Arc<dyn Peers> = TlsPeers::new(&world, who, &credentials).unwrap();
-            let offer = Offer {
+            let revision = Arc::clone(&configured);
+            let peers: Arc<dyn Peers> = TlsPeers::new(&world, identity, &credentials).unwrap();
+            let offer = SessionOptions {
                 listing,
-                watch: Wanted::All,
+                watch: WatchFilter::All,
                 local: None,
                 bootstrap,
                 peers,
                 prober: Arc::new(TcpProber::new(&world)),
                 ring,
-                configured: Box::new(move |config| *told.lock() = config.revision),
+                configured: Box::new(move |config| *revision.lock() = config.revision),
             };
             Process { session: Session::start(&world, offer), _socket: socket, configured }
         })
     }
 
-    async fn until(&self, what: &str, holds: impl Fn() -> bool + Send + Sync) {
+    async fn until(&self, condition: &str, holds: impl Fn() -> bool + Send + Sync) {
         let world = self.world.clone();
         let held = async {
             while !holds() {
                 world.sleep(Duration::from_millis(5)).await;
             }
         };
-        assert!(self.world.timeout(SOON, held).await.is_ok(), "in vain: {what}");
+        assert!(self.world.timeout(SOON, held).await.is_ok(), "timed out waiting until {condition}");
     }
 
     /// Waits until `process`, which gets no session, reports all of `why`.
-    async fn hears_why(&self, process: &Life<Process>, why: &[&str]) {
+    async fn expect_session_errors(&self, process: &TestProcess<Process>, why: &[&str]) {
         let begun = self.world.now();
         loop {
-            let said = process.thing.session.ready(Duration::from_millis(500)).await.unwrap_err().to_string();
-            if why.iter().all(|part| said.contains(part)) {
+            let message = process.thing.session.ready(Duration::from_millis(500)).await.unwrap_err().to_string();
+            if why.iter().all(|part| message.contains(part)) {
                 return;
             }
-            assert!(self.world.now() < begun + SOON, "{said}");
+            assert!(self.world.now() < begun + SOON, "{message}");
         }
     }
 }
@@ -183,7 +185,7 @@ fn status(directory: &Directory, role: Role, name: &str) -> Option<Status> {
 /// The status of the agent `name` according to an instance.
 fn seen(instance: &Instance, name: &str) -> Option<Status> {
     let all = instance.all();
-    all.iter().find(|listing| listing.who.name == name).map(|listing| listing.status.clone())
+    all.iter().find(|listing| listing.identity.name == name).map(|listing| listing.status.clone())
 }
 
 async fn wait(within: Duration) {
@@ -197,14 +199,15 @@ async fn session_survives_its_instance_unnoticed() {
     let one = lab.instance("one", "127.0.0.1:0", &[]);
     let two = lab.instance("two", "127.0.0.1:0", std::slice::from_ref(&one.thing.1));
     let address = one.thing.1.clone();
-    // `one` learns of `two` only from the sessions; here nobody tells it, so it is told at the start.
+    // `one` would learn of `two` only from its session, and `two` has none here; so `two` is given `one`'s address at
+    // the start.
     let nameless = Target { name: "one".into(), ..address.clone() };
     let agent = lab.agent("n1", &[nameless, two.thing.1.clone()]);
     let session = Arc::clone(&agent.thing.session);
     session.ready(SOON).await.unwrap();
-    session.standing().await;
+    session.wait_established().await;
     lab.until("both know the agent", || seen(&two.thing.0, "n1").is_some()).await;
-    let (number, with) = session.stands().unwrap();
+    let (number, with) = session.established().unwrap();
     assert_eq!(number, 1);
     assert_eq!(with.endpoint, address.endpoint);
 
@@ -223,27 +226,27 @@ async fn session_survives_its_instance_unnoticed() {
     });
     drop(one);
     lab.until("it is resumed at the other", || {
-        session.stands().is_some_and(|(_, with)| with.endpoint != address.endpoint)
+        session.established().is_some_and(|(_, with)| with.endpoint != address.endpoint)
     })
     .await;
-    assert_eq!(session.stands().unwrap().0, 1, "it is the same session");
+    assert_eq!(session.established().unwrap().0, 1, "it is the same session");
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     watching.join().unwrap();
     assert_eq!(*seen_gone.lock(), Vec::new());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_end_is_seen_at_once_and_a_leave_is_no_death() {
+async fn exit_is_detected_and_leave_is_not_death() {
     let lab = Lab::new();
     let one = lab.instance("one", "127.0.0.1:0", &[]);
     let at = [one.thing.1.clone()];
-    let observer = lab.process(Lab::who(Role::Control, "main"), &Role::PARTS, &at);
+    let observer = lab.process(Lab::identity(Role::Control, "main"), &Role::PARTS, &at);
     let (dying, leaving) = (lab.agent("n1", &at), lab.agent("n2", &at));
     let directory = Arc::clone(observer.thing.session.directory());
     let of = |name: &str| status(&directory, Role::Agent, name);
     lab.until("both are there", || of("n1").is_some() && of("n2").is_some()).await;
-    // Others may hear of a session before its own process does, and that can leave only then.
-    leaving.thing.session.standing().await;
+    // Others may see a session before its own process does, which can leave only after that.
+    leaving.thing.session.wait_established().await;
     leaving.thing.session.leave(SOON).await;
     lab.until("it has left", || matches!(of("n2"), Some(Status::Left { .. }))).await;
     drop(dying);
@@ -251,10 +254,10 @@ async fn an_end_is_seen_at_once_and_a_leave_is_no_death() {
     drop(leaving);
     wait(Duration::from_millis(100)).await;
     assert!(matches!(of("n2"), Some(Status::Left { .. })));
-    // The next of the name is another session.
+    // The next process with that name gets a new session.
     let next = lab.agent("n1", &at);
-    next.thing.session.standing().await;
-    assert_eq!(next.thing.session.stands().unwrap().0, 2);
+    next.thing.session.wait_established().await;
+    assert_eq!(next.thing.session.established().unwrap().0, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -263,92 +266,92 @@ async fn a_name_in_use_is_not_given_to_another_until_it_is_free() {
     let one = lab.instance("one", "127.0.0.1:0", &[]);
     let at = [one.thing.1.clone()];
     let first = lab.agent("n1", &at);
-    first.thing.session.standing().await;
+    first.thing.session.wait_established().await;
     let claimant = lab.agent("n1", &at);
     claimant.thing.session.ready(SOON).await.unwrap();
     wait(Duration::from_millis(300)).await;
-    assert_eq!(claimant.thing.session.stands(), None, "it hears of others, and has no session");
-    assert!(first.thing.session.stands().is_some());
+    assert_eq!(claimant.thing.session.established(), None, "it hears of others, and has no session");
+    assert!(first.thing.session.established().is_some());
     drop(first);
-    claimant.thing.session.standing().await;
+    claimant.thing.session.wait_established().await;
     // No process can play a role that its certificate does not cover.
-    let liar = lab.process(Lab::who(Role::Agent, "n9"), &[Role::Store], &at);
-    lab.hears_why(&liar, &[&at[0].endpoint, "may not play store"]).await;
+    let impostor = lab.process(Lab::identity(Role::Agent, "n9"), &[Role::Store], &at);
+    lab.expect_session_errors(&impostor, &[&at[0].endpoint, "may not play store"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn facts_and_configuration_reach_everybody_through_any_instance() {
+async fn facts_and_config_propagate_across_instances() {
     let lab = Lab::new();
     let one = lab.instance("one", "127.0.0.1:0", &[]);
     let two = lab.instance("two", "127.0.0.1:0", std::slice::from_ref(&one.thing.1));
     let agents =
         [lab.agent("n1", std::slice::from_ref(&one.thing.1)), lab.agent("n2", std::slice::from_ref(&two.thing.1))];
     for agent in &agents {
-        agent.thing.session.standing().await;
+        agent.thing.session.wait_established().await;
     }
     one.thing.0.publish(ConfigDocument { revision: 7, document: Default::default() });
     one.thing.0.publish(ConfigDocument { revision: 6, document: Default::default() });
     lab.until("both have it", || agents.iter().all(|agent| *agent.thing.configured.lock() == 7)).await;
-    agents[0].thing.session.tell(|listing| listing.config = 7);
-    agents[0].thing.session.told().await;
-    let observer = lab.process(Lab::who(Role::Control, "main"), &Role::PARTS, std::slice::from_ref(&two.thing.1));
+    agents[0].thing.session.report(|listing| listing.config = 7);
+    agents[0].thing.session.wait_reported().await;
+    let observer = lab.process(Lab::identity(Role::Control, "main"), &Role::PARTS, std::slice::from_ref(&two.thing.1));
     let directory = observer.thing.session.directory();
     lab.until("others know", || directory.get(Role::Agent, "n1").is_some_and(|known| known.config == 7)).await;
-    let told = agents[1].thing.session.directory();
-    assert_eq!(told.get(Role::Agent, "n1"), None, "a node hears of no other node");
+    let directory_of_n2 = agents[1].thing.session.directory();
+    assert_eq!(directory_of_n2.get(Role::Agent, "n1"), None, "a node hears of no other node");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_knows_no_good_address_says_what_each_said() {
+async fn session_error_names_each_failed_address() {
     let lab = Lab::new();
     let one = lab.instance("one", "127.0.0.1:0", &[]);
     let wrong = Target { role: Role::Liveness, name: "one".into(), endpoint: "127.0.0.1:1".into() };
     let lost = lab.agent("n1", std::slice::from_ref(&wrong));
-    lab.hears_why(&lost, &["127.0.0.1:1: ", "refused"]).await;
+    lab.expect_session_errors(&lost, &["127.0.0.1:1: ", "refused"]).await;
     let found = lab.agent("n2", &[wrong, one.thing.1.clone()]);
     found.thing.session.ready(SOON).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_answers_at_a_known_address_under_another_name_is_found() {
+async fn new_instance_at_a_known_address_is_found() {
     let lab = Lab::new();
     let one = lab.instance("one", "127.0.0.1:0", &[]);
     let address = one.thing.1.endpoint.clone();
-    let whoever = [Target { role: Role::Liveness, name: String::new(), endpoint: address.clone() }];
+    let any_name = [Target { role: Role::Liveness, name: String::new(), endpoint: address.clone() }];
     let itself = lab.process_at(
         Some(address.clone()),
-        Lab::who(Role::Liveness, "one"),
+        Lab::identity(Role::Liveness, "one"),
         &[Role::Liveness],
         std::slice::from_ref(&one.thing.1),
     );
-    let agent = lab.agent("n1", &whoever);
+    let agent = lab.agent("n1", &any_name);
     agent.thing.session.ready(SOON).await.unwrap();
-    agent.thing.session.standing().await;
+    agent.thing.session.wait_established().await;
     let known = Arc::clone(agent.thing.session.directory());
     lab.until("it knows the instance by name", || !known.of(Role::Liveness).is_empty()).await;
     drop((one, itself));
-    lab.until("that is lost", || agent.thing.session.stands().is_none()).await;
+    lab.until("that is lost", || agent.thing.session.established().is_none()).await;
     let two = lab.instance("two", &address, &[]);
     lab.until("the other is found", || seen(&two.thing.0, "n1") == Some(Status::Alive)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_knows_from_when_on_nobody_is_missing_from_it() {
+async fn directory_knows_when_it_is_complete() {
     let lab = Lab::new();
     let one = lab.instance("one", "127.0.0.1:0", &[]);
-    let early = lab.process(Lab::who(Role::Control, "early"), &Role::PARTS, std::slice::from_ref(&one.thing.1));
-    let complete_from = |process: &Life<Process>| process.thing.session.directory().complete_from();
-    lab.until("it is told", || complete_from(&early).is_some()).await;
+    let early = lab.process(Lab::identity(Role::Control, "early"), &Role::PARTS, std::slice::from_ref(&one.thing.1));
+    let complete_from = |process: &TestProcess<Process>| process.thing.session.directory().complete_from();
+    lab.until("the completion time is known", || complete_from(&early).is_some()).await;
     // Clocks of processes begin at their start. The instance is as young as this one.
     let grace = Settings::default().grace;
     let after_start = |from: Mono| from.as_nanos() - 1_000_000_000;
     let young = complete_from(&early).map(after_start).unwrap();
     assert!(u128::from(young) > (grace / 2).as_nanos(), "{young} ns after its start");
     wait(grace / 2).await;
-    let late = lab.process(Lab::who(Role::Control, "late"), &Role::PARTS, std::slice::from_ref(&one.thing.1));
-    lab.until("it is told", || complete_from(&late).is_some()).await;
+    let late = lab.process(Lab::identity(Role::Control, "late"), &Role::PARTS, std::slice::from_ref(&one.thing.1));
+    lab.until("the completion time is known", || complete_from(&late).is_some()).await;
     let old = complete_from(&late).map(after_start).unwrap();
     assert!(u128::from(old) < (grace * 3 / 4).as_nanos(), "{old} ns after its start");
     drop(one);
-    lab.until("nobody tells it anything", || complete_from(&early).is_none()).await;
+    lab.until("it gets no more updates", || complete_from(&early).is_none()).await;
 }

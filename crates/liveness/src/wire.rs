@@ -1,43 +1,44 @@
-//! Conversion of listings and everything else that is sent: the one place that knows both forms.
+//! Converts listings and all other messages to and from their wire form.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use names::{Cause, Change, Dying, Listing, Speaks, Status, Version};
+use names::{Cause, Change, DeathEvidence, FormatRange, Listing, Status, Version};
 use pki::{Identity, Role};
 use proto::liveness::v1 as wire;
 use world::Wall;
 
-use crate::core::{News, Said, Statement, Tried, Wanted};
+use crate::core::{News, ProbeResult, Statement, StatementBatch, WatchFilter};
 
 /// Listings in one message.
 const LISTINGS_MAX: usize = 1000;
 /// The longest description that a process may give of itself, in bytes of text; a longer one is refused.
 const FACTS_BYTES_MAX: usize = 4096;
-/// The watch word for all processes.
+/// The watch pattern for all processes.
 pub(crate) const ALL: &str = "*";
 
 pub(crate) fn version(version: Version) -> wire::Version {
     wire::Version { instance: version.instance, number: version.number }
 }
 
-pub(crate) fn version_of(told: Option<&wire::Version>) -> Version {
-    told.map_or_else(Version::default, |told| Version { instance: told.instance, number: told.number })
+pub(crate) fn version_of(message: Option<&wire::Version>) -> Version {
+    message.map_or_else(Version::default, |message| Version { instance: message.instance, number: message.number })
 }
 
-/// The processes that are wanted; roles that this release does not know match none.
-pub(crate) fn wanted_of(watch: &[String]) -> Wanted {
+/// Parses a watch filter; roles that this release does not know match nothing.
+pub(crate) fn wanted_of(watch: &[String]) -> WatchFilter {
     if watch.iter().any(|word| word == ALL) {
-        return Wanted::All;
+        return WatchFilter::All;
     }
-    Wanted::Roles(watch.iter().filter_map(|role| role.parse().ok()).collect())
+    WatchFilter::Roles(watch.iter().filter_map(|role| role.parse().ok()).collect())
 }
 
-/// The watch words of a process. Liveness instances are always included: it may have to go to another one.
-pub(crate) fn watch(wanted: &Wanted) -> Vec<String> {
+/// The watch patterns of a process. Liveness instances are always included, because it may have to switch to another
+/// one.
+pub(crate) fn watch(wanted: &WatchFilter) -> Vec<String> {
     match wanted {
-        Wanted::All => vec![ALL.to_owned()],
-        Wanted::Roles(roles) => {
+        WatchFilter::All => vec![ALL.to_owned()],
+        WatchFilter::Roles(roles) => {
             let roles = roles.iter().chain([&Role::Liveness]).collect::<BTreeSet<_>>();
             roles.into_iter().map(Role::to_string).collect()
         }
@@ -59,78 +60,78 @@ pub(crate) fn facts(listing: &Listing) -> wire::Facts {
     }
 }
 
-/// The listing of `who` from its own description. Roles that this release does not know are left out.
-pub(crate) fn listing_of(who: Identity, told: wire::Facts) -> Result<Listing, String> {
-    let endpoints = told.endpoints.iter().map(|(kind, endpoint)| kind.len() + endpoint.len());
-    let text = endpoints.chain([told.zone.len(), told.machine.len(), told.release.len()]).sum::<usize>();
-    if text + told.roles.iter().map(String::len).sum::<usize>() > FACTS_BYTES_MAX {
-        return Err(format!("the description that {who} gives of itself is longer than {FACTS_BYTES_MAX} bytes"));
+/// The listing of `identity` from its advertised facts. Roles that this release does not know are omitted.
+pub(crate) fn listing_of(identity: Identity, message: wire::Facts) -> Result<Listing, String> {
+    let endpoints = message.endpoints.iter().map(|(kind, endpoint)| kind.len() + endpoint.len());
+    let text = endpoints.chain([message.zone.len(), message.machine.len(), message.release.len()]).sum::<usize>();
+    if text + message.roles.iter().map(String::len).sum::<usize>() > FACTS_BYTES_MAX {
+        return Err(format!("the description that {identity} gives of itself is longer than {FACTS_BYTES_MAX} bytes"));
     }
     Ok(Listing {
-        who,
+        identity,
         session: 0,
-        roles: told.roles.iter().filter_map(|role| role.parse().ok()).collect(),
-        endpoints: told.endpoints,
-        zone: told.zone,
-        machine: told.machine,
-        release: told.release,
-        speaks: Speaks { least: told.speaks_least, most: told.speaks_most },
-        load: told.load,
-        serving: told.serving,
-        config: told.config,
+        roles: message.roles.iter().filter_map(|role| role.parse().ok()).collect(),
+        endpoints: message.endpoints,
+        zone: message.zone,
+        machine: message.machine,
+        release: message.release,
+        speaks: FormatRange { least: message.speaks_least, most: message.speaks_most },
+        load: message.load,
+        serving: message.serving,
+        config: message.config,
         status: Status::Alive,
     })
 }
 
 fn status(status: &Status) -> wire::Status {
-    let mut told = wire::Status { since_us: status.since().map_or(0, Wall::as_micros), ..wire::Status::default() };
+    let mut message = wire::Status { since_us: status.since().map_or(0, Wall::as_micros), ..wire::Status::default() };
     match status {
-        Status::Alive => told.set_kind(wire::Kind::Alive),
+        Status::Alive => message.set_kind(wire::StatusKind::Alive),
         Status::Suspected { cause, .. } => {
-            told.set_kind(wire::Kind::Suspected);
-            told.set_cause(match cause {
+            message.set_kind(wire::StatusKind::Suspected);
+            message.set_cause(match cause {
                 Cause::Broken => wire::Cause::Broken,
-                Cause::CutOff => wire::Cause::CutOff,
+                Cause::Partitioned => wire::Cause::Partitioned,
                 Cause::Silent => wire::Cause::Silent,
             });
         }
         Status::Unreachable { by, .. } => {
-            told.set_kind(wire::Kind::Unreachable);
-            told.by = by.iter().cloned().collect();
+            message.set_kind(wire::StatusKind::Unreachable);
+            message.by = by.iter().cloned().collect();
         }
         Status::Dead { seen, by, .. } => {
-            told.set_kind(wire::Kind::Dead);
-            told.set_seen(match seen {
-                Dying::Refused => wire::Dying::Refused,
-                Dying::Replaced => wire::Dying::Replaced,
+            message.set_kind(wire::StatusKind::Dead);
+            message.set_seen(match seen {
+                DeathEvidence::Refused => wire::DeathEvidence::Refused,
+                DeathEvidence::Replaced => wire::DeathEvidence::Replaced,
             });
-            told.by = vec![by.clone()];
+            message.by = vec![by.clone()];
         }
-        Status::Left { .. } => told.set_kind(wire::Kind::Left),
+        Status::Left { .. } => message.set_kind(wire::StatusKind::Left),
     }
-    told
+    message
 }
 
-/// A status that this release does not know counts as a suspicion: that stops new things, and permits nothing that cannot be
-/// undone.
-fn status_of(told: &wire::Status) -> Status {
-    let since = Wall::from_micros(told.since_us);
-    match told.kind() {
-        wire::Kind::Alive => Status::Alive,
-        wire::Kind::Unreachable => Status::Unreachable { since, by: told.by.iter().cloned().collect() },
-        wire::Kind::Dead => Status::Dead {
+/// A status that this release does not know counts as suspected: that stops new calls and placements, and permits
+/// nothing irreversible.
+fn status_of(message: &wire::Status) -> Status {
+    let since = Wall::from_micros(message.since_us);
+    match message.kind() {
+        wire::StatusKind::Alive => Status::Alive,
+        wire::StatusKind::Unreachable => Status::Unreachable { since, by: message.by.iter().cloned().collect() },
+        wire::StatusKind::Dead => Status::Dead {
             since,
-            seen: match told.seen() {
-                wire::Dying::Replaced => Dying::Replaced,
-                wire::Dying::Refused | wire::Dying::Unspecified => Dying::Refused,
+            seen: match message.seen() {
+                wire::DeathEvidence::Replaced => DeathEvidence::Replaced,
+                wire::DeathEvidence::Refused | wire::DeathEvidence::Unspecified => DeathEvidence::Refused,
             },
-            by: told.by.first().cloned().unwrap_or_default(),
+            by: message.by.first().cloned().unwrap_or_default(),
         },
-        wire::Kind::Left => Status::Left { since },
-        wire::Kind::Suspected | wire::Kind::Unspecified => Status::Suspected {
+        wire::StatusKind::Left => Status::Left { since },
+        wire::StatusKind::Suspected | wire::StatusKind::Unspecified => Status::Suspected {
             since,
-            cause: match told.cause() {
-                wire::Cause::CutOff => Cause::CutOff,
+            cause: match message.cause() {
+                wire::Cause::Partitioned => Cause::Partitioned,
                 wire::Cause::Silent => Cause::Silent,
                 wire::Cause::Broken | wire::Cause::Unspecified => Cause::Broken,
             },
@@ -141,7 +142,7 @@ fn status_of(told: &wire::Status) -> Status {
 /// A listing, as it is sent to others.
 pub fn to_wire(listing: &Listing) -> wire::Listing {
     wire::Listing {
-        who: Some(wire::Name { role: listing.who.role.to_string(), name: listing.who.name.clone() }),
+        who: Some(wire::Name { role: listing.identity.role.to_string(), name: listing.identity.name.clone() }),
         session: listing.session,
         facts: Some(facts(listing)),
         status: Some(status(&listing.status)),
@@ -149,12 +150,12 @@ pub fn to_wire(listing: &Listing) -> wire::Listing {
 }
 
 /// A received listing; `None` if its process has a role that this release does not know.
-pub fn from_wire(cell: &str, told: wire::Listing) -> Option<Listing> {
-    let name = told.who?;
-    let who = Identity { cell: cell.to_owned(), role: name.role.parse().ok()?, name: name.name };
-    let status = status_of(&told.status.unwrap_or_default());
-    let listing = listing_of(who, told.facts.unwrap_or_default()).ok()?;
-    Some(Listing { session: told.session, status, ..listing })
+pub fn from_wire(cell: &str, message: wire::Listing) -> Option<Listing> {
+    let name = message.who?;
+    let identity = Identity { cell: cell.to_owned(), role: name.role.parse().ok()?, name: name.name };
+    let status = status_of(&message.status.unwrap_or_default());
+    let listing = listing_of(identity, message.facts.unwrap_or_default()).ok()?;
+    Some(Listing { session: message.session, status, ..listing })
 }
 
 /// News in messages of bounded size.
@@ -185,9 +186,9 @@ pub(crate) fn names(news: News) -> Vec<wire::Names> {
 
 /// News that arrive in several messages.
 #[derive(Default)]
-pub(crate) struct Gathered(Vec<Change>);
+pub(crate) struct NewsBuffer(Vec<Change>);
 
-impl Gathered {
+impl NewsBuffer {
     /// The complete news, when `names` is their last part.
     pub(crate) fn add(&mut self, cell: &str, names: wire::Names) -> Option<News> {
         let put = names.listings.into_iter().filter_map(|listing| from_wire(cell, listing));
@@ -205,22 +206,22 @@ impl Gathered {
 }
 
 /// Statements in messages of bounded size.
-pub(crate) fn said(instance: &str, said: &Said) -> Vec<wire::ExchangeResponse> {
+pub(crate) fn exchange_messages(instance: &str, batch: &StatementBatch) -> Vec<wire::ExchangeResponse> {
     let statement = |statement: &Statement| wire::Statement {
         listing: Some(to_wire(&statement.listing)),
         lock: statement.lock.to_vec().into(),
-        turn: statement.turn,
+        attempt: statement.attempt,
         change: statement.change,
     };
     let message = |statements: Vec<wire::Statement>, more| wire::ExchangeResponse {
-        whole: said.whole,
-        version: Some(version(said.version)),
+        whole: batch.whole,
+        version: Some(version(batch.version)),
         statements,
         config: None,
         instance: instance.to_owned(),
         more,
     };
-    let chunks = said.statements.chunks(LISTINGS_MAX);
+    let chunks = batch.statements.chunks(LISTINGS_MAX);
     let last = chunks.len().saturating_sub(1);
     let messages =
         chunks.enumerate().map(|(index, chunk)| message(chunk.iter().map(statement).collect(), index < last));
@@ -228,27 +229,27 @@ pub(crate) fn said(instance: &str, said: &Said) -> Vec<wire::ExchangeResponse> {
     if messages.is_empty() { vec![message(Vec::new(), false)] } else { messages }
 }
 
-pub(crate) fn statement_of(cell: &str, told: wire::Statement) -> Option<Statement> {
-    let lock = told.lock.as_ref().try_into().ok()?;
-    let listing = Arc::new(from_wire(cell, told.listing?)?);
-    Some(Statement { listing, lock, turn: told.turn, change: told.change })
+pub(crate) fn statement_of(cell: &str, message: wire::Statement) -> Option<Statement> {
+    let lock = message.lock.as_ref().try_into().ok()?;
+    let listing = Arc::new(from_wire(cell, message.listing?)?);
+    Some(Statement { listing, lock, attempt: message.attempt, change: message.change })
 }
 
-pub(crate) fn tried(tried: Option<Tried>) -> wire::Tried {
+pub(crate) fn tried(tried: Option<ProbeResult>) -> wire::ProbeResult {
     match tried {
-        None => wire::Tried::Unspecified,
-        Some(Tried::Connected) => wire::Tried::Connected,
-        Some(Tried::Refused) => wire::Tried::Refused,
-        Some(Tried::Silent) => wire::Tried::Silent,
+        None => wire::ProbeResult::Unspecified,
+        Some(ProbeResult::Connected) => wire::ProbeResult::Connected,
+        Some(ProbeResult::Refused) => wire::ProbeResult::Refused,
+        Some(ProbeResult::Silent) => wire::ProbeResult::Silent,
     }
 }
 
-pub(crate) fn tried_of(told: wire::Tried) -> Option<Tried> {
-    match told {
-        wire::Tried::Unspecified => None,
-        wire::Tried::Connected => Some(Tried::Connected),
-        wire::Tried::Refused => Some(Tried::Refused),
-        wire::Tried::Silent => Some(Tried::Silent),
+pub(crate) fn tried_of(message: wire::ProbeResult) -> Option<ProbeResult> {
+    match message {
+        wire::ProbeResult::Unspecified => None,
+        wire::ProbeResult::Connected => Some(ProbeResult::Connected),
+        wire::ProbeResult::Refused => Some(ProbeResult::Refused),
+        wire::ProbeResult::Silent => Some(ProbeResult::Silent),
     }
 }
 
@@ -260,14 +261,14 @@ mod tests {
 
     fn listing(status: Status) -> Listing {
         Listing {
-            who: Identity { cell: "c".into(), role: Role::Agent, name: "n1".into() },
+            identity: Identity { cell: "c".into(), role: Role::Agent, name: "n1".into() },
             session: 3,
             roles: BTreeSet::from([Role::Agent]),
             endpoints: BTreeMap::from([(Listing::RPC.to_owned(), "10.0.0.1:7".to_owned())]),
             zone: "nova".into(),
             machine: "m".into(),
             release: "1".into(),
-            speaks: Speaks::NOW,
+            speaks: FormatRange::NOW,
             load: 250,
             serving: true,
             config: 9,
@@ -276,13 +277,13 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_survives_the_wire_whatever_its_status() {
+    fn listing_round_trips_with_every_status() {
         let since = Wall::from_micros(5);
         let all = [
             Status::Alive,
-            Status::Suspected { since, cause: Cause::CutOff },
+            Status::Suspected { since, cause: Cause::Partitioned },
             Status::Unreachable { since, by: BTreeSet::from(["liveness/a".into(), "agent/n2".into()]) },
-            Status::Dead { since, seen: Dying::Replaced, by: "liveness/a".into() },
+            Status::Dead { since, seen: DeathEvidence::Replaced, by: "liveness/a".into() },
             Status::Left { since },
         ];
         for status in all {
@@ -294,14 +295,14 @@ mod tests {
     }
 
     #[test]
-    fn many_changes_come_in_parts_and_are_one() {
+    fn large_update_is_split_and_reassembled() {
         let one = Arc::new(listing(Status::Alive));
         let changes = vec![Change::Put(one); LISTINGS_MAX * 2 + 1];
         let news = News { whole: true, after: 0, version: Version { instance: 7, number: 8 }, changes };
         let messages = names(news.clone());
         assert_eq!(messages.len(), 3);
-        let mut gathered = Gathered::default();
-        let told: Vec<Option<News>> = messages.into_iter().map(|message| gathered.add("c", message)).collect();
-        assert_eq!(told, vec![None, None, Some(news)]);
+        let mut buffer = NewsBuffer::default();
+        let received: Vec<Option<News>> = messages.into_iter().map(|message| buffer.add("c", message)).collect();
+        assert_eq!(received, vec![None, None, Some(news)]);
     }
 }

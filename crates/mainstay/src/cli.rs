@@ -1,6 +1,6 @@
-//! The command line: one module a command, and what they share.
+//! The command line: one module per command, plus shared helpers.
 //!
-//! Arrows point down here as well: commands use [`client`], [`args`] and [`table`], which do not know them.
+//! Dependencies are one-way: commands use [`client`], [`args`] and [`table`], which do not depend on them.
 
 mod agent;
 mod args;
@@ -37,13 +37,13 @@ use clap::Parser;
 use args::{Args, Command, SchedCommand};
 use question::{PlacementsQuestion, Question};
 
-/// Does what the command line says. `false`: it was done, and what it looked at is not as it should be.
+/// Runs the command. `false`: it ran, but found a problem.
 pub fn run() -> anyhow::Result<bool> {
     let args = Args::parse();
     if let Some(file) = args.unlock_key {
         crate::home::unlock::set_file(file);
     }
-    let ended = match args.command {
+    let result = match args.command {
         Command::Init(init) => init::run(&init),
         Command::Join(join) => join::run(&join),
         Command::Token(token) => ask::run(&token.ask, token.question.into()),
@@ -52,28 +52,28 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Serve(serve) => serve::run(&serve),
         Command::Agent(agent) => agent::run(&agent),
         Command::Down(down) => down::run(&down),
-        Command::Status(asked) => ask::run(&asked, Question::Status),
-        Command::Console(asked) => console::run(&asked),
-        Command::Work(work) => ask::run(&work.ask, work.question.into()),
+        Command::Status(options) => ask::run(&options, Question::Status),
+        Command::Console(options) => console::run(&options),
+        Command::Work(operation) => ask::run(&operation.ask, operation.question.into()),
         Command::Node(node) => match node.command {
             args::NodesCommand::Question(question) => ask::run(&node.ask, question.into()),
-            args::NodesCommand::Maintenance(asked) => return maintenance::run(&node.ask, asked),
+            args::NodesCommand::Maintenance(options) => return maintenance::run(&node.ask, options),
         },
         Command::Upgrade(args) => upgrade::run(&args),
-        Command::Reservation(held) => ask::run(&held.ask, held.question.into()),
+        Command::Reservation(reservation) => ask::run(&reservation.ask, reservation.question.into()),
         Command::Audit(audit) => return ask::audit(&audit),
         Command::Why(why) => ask::run(&why.ask, Question::Placements(PlacementsQuestion::Why(why.server))),
-        Command::WhyNot(asked) => {
-            let question = PlacementsQuestion::WhyNot { server: asked.server, node: asked.node };
-            ask::run(&asked.ask, Question::Placements(question))
+        Command::WhyNot(options) => {
+            let question = PlacementsQuestion::WhyNot { server: options.server, node: options.node };
+            ask::run(&options.ask, Question::Placements(question))
         }
-        Command::Explain(asked) => ask::run(&asked.ask.clone(), asked.into()),
-        Command::WhatIf(asked) => ask::run(&asked.ask.clone(), asked.into()),
+        Command::Explain(options) => ask::run(&options.ask.clone(), options.into()),
+        Command::WhatIf(options) => ask::run(&options.ask.clone(), options.into()),
         Command::Sched(sched) => match sched.question {
             SchedCommand::Policy => ask::run(&sched.ask, Question::Placements(PlacementsQuestion::Policies)),
             SchedCommand::Shadow => ask::run(&sched.ask, Question::Placements(PlacementsQuestion::Shadow)),
             SchedCommand::Record { file } => sched_replay::record(&sched.ask, &file),
-            SchedCommand::Replay(asked) => sched_replay::replay(&asked),
+            SchedCommand::Replay(options) => sched_replay::replay(&options),
         },
         Command::Keys(keys) => ask::run(&keys.ask, keys.question.into()),
         Command::Config(config) => ask::run(&config.ask, config.question.into()),
@@ -89,5 +89,5 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Reference { to } => reference::write(&to),
         Command::Trace(trace) => ask::run(&trace.ask, Question::Trace(trace.subject)),
     };
-    ended.map(|()| true)
+    result.map(|()| true)
 }

@@ -1,4 +1,4 @@
-//! The cell's home: every file of a cell, in one directory.
+//! The cell's home: all files of a cell, in one directory.
 //!
 //! ```text
 //! cell.json            name, listen address, driver, nodes: written once, when the cell is made
@@ -14,9 +14,9 @@
 //! run/                 what is running now: rebuilt at every start
 //! ```
 //!
-//! The directory of a cell that is being made is complete when `cell.json` is there: it is written last, and whatever a
-//! crash left before that is made again. A home that has joined (`mainstay join`) has of all this cell.json, bootstrap.json and
-//! its own part of pki/, and on a control host the authority's key as well.
+//! A new cell's directory is complete once `cell.json` exists: it is written last, and anything from before a crash is
+//! recreated. A joined home (`mainstay join`) has only cell.json, bootstrap.json and its own part of pki/, plus the CA
+//! key on a control host.
 
 mod cell;
 mod credentials_key;
@@ -34,21 +34,21 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use pki::{Authority, Identity, Issued, Role};
+use pki::{Authority, Identity, IssuedCertificate, Role};
 use serde::{Deserialize, Serialize};
 use store::Generation;
 use world::World;
 
 pub use cell::{Cell, DriverKind};
 pub use etcd_user::EtcdUser;
-pub use joined::{Given, Joined, Keys, Quorum, key_for};
+pub use joined::{JoinGrant, JoinedIdentity, Keys, QuorumCertificates, key_for};
 pub use stored_at::StoredAt;
 
-/// The home of a cell that is installed: what the units of the package run.
+/// The home of an installed cell, which the package's systemd units use.
 pub const INSTALLED: &str = "/var/lib/mainstay";
-/// The directory in a person's own that holds a cell which `mainstay up` has started.
-pub const OF_USER: &str = ".mainstay";
-/// Where the public API listens unless told otherwise.
+/// The directory in a user's home that holds a cell started by `mainstay up`.
+pub const USER_DIR: &str = ".mainstay";
+/// The default listen address of the public API.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:8774";
 /// The region's name.
 pub use identity::bootstrap::REGION;
@@ -57,13 +57,13 @@ pub use identity::bootstrap::REGION;
 #[derive(Clone, Debug)]
 pub struct Home {
     dir: PathBuf,
-    /// What was decided when it was made.
+    /// The settings chosen at creation.
     pub cell: Cell,
 }
 
-/// What the first start may decide.
+/// Options for creating a home.
 #[derive(Debug, Default)]
-pub struct Wish {
+pub struct HomeOptions {
     pub name: Option<String>,
     pub listen: Option<SocketAddr>,
     pub driver: Option<DriverKind>,
@@ -73,18 +73,18 @@ pub struct Wish {
 }
 
 impl Home {
-    /// The home in `dir`, which has been made before.
+    /// Opens the existing home in `dir`.
     pub fn open(dir: &Path) -> anyhow::Result<Home> {
         let none = |error: std::io::Error| {
-            let place = dir.display();
+            let path = dir.display();
             if error.kind() == std::io::ErrorKind::PermissionDenied {
                 return anyhow!(
-                    "you may not read the cell in {place}: only its owner may, so run this as the user that runs the cell"
+                    "you may not read the cell in {path}: only its owner may, so run this as the user that runs the cell"
                 );
             }
             anyhow!(
-                "there is no cell in {place} ({error}); give its home with --home, found a cell there with mainstay init, or \
-                 bring this host into one with mainstay join"
+                "there is no cell in {path} ({error}); specify its home with --home, create a cell there with \
+                 mainstay init, or add this host to one with mainstay join"
             )
         };
         let dir = fs::canonicalize(dir).map_err(none)?;
@@ -94,61 +94,64 @@ impl Home {
         Ok(Home { dir, cell })
     }
 
-    /// The home in `dir`, made if it is not there. What was decided before stays, but for the listen address, the number
-    /// of nodes and what becomes of guests after a boot, which may change from start to start.
-    pub fn open_or_create(world: &World, dir: &Path, wish: &Wish) -> anyhow::Result<Home> {
+    /// Opens the home in `dir`, or creates it. Existing settings are fixed, except for the listen address, the number
+    /// of nodes and whether guests resume after a boot, which may change at each start.
+    pub fn open_or_create(world: &World, dir: &Path, options: &HomeOptions) -> anyhow::Result<Home> {
         if dir.join("cell.json").exists() {
             let mut home = Home::open(dir)?;
-            if let Some(driver) = wish.driver.filter(|driver| *driver != home.cell.driver) {
-                bail!("this cell was made with the driver {:?}; {driver:?} needs a home of its own", home.cell.driver);
-            }
-            if let Some(store) = wish.store.as_ref().filter(|store| **store != home.cell.store) {
+            if let Some(driver) = options.driver.filter(|driver| *driver != home.cell.driver) {
                 bail!(
-                    "the store of this cell is {}, not {store}: `mainstay store copy` moves a cell to another place",
+                    "this cell was created with the driver {:?}; {driver:?} needs a home of its own",
+                    home.cell.driver
+                );
+            }
+            if let Some(store) = options.store.as_ref().filter(|store| **store != home.cell.store) {
+                bail!(
+                    "the store of this cell is {}, not {store}: `mainstay store copy` moves a cell to another store",
                     home.cell.store
                 );
             }
             let before = home.cell.clone();
-            home.cell.listen = wish.listen.unwrap_or(home.cell.listen);
-            home.cell.nodes = wish.nodes.unwrap_or(home.cell.nodes);
+            home.cell.listen = options.listen.unwrap_or(home.cell.listen);
+            home.cell.nodes = options.nodes.unwrap_or(home.cell.nodes);
             home.cell.resume_guests_after_boot =
-                wish.resume_guests_after_boot.unwrap_or(home.cell.resume_guests_after_boot);
+                options.resume_guests_after_boot.unwrap_or(home.cell.resume_guests_after_boot);
             if before != home.cell {
                 home.save()?;
             }
             return Ok(home);
         }
         make_dir(dir)?;
-        let dir = fs::canonicalize(dir).context("the home cannot be found after it was made")?;
+        let dir = fs::canonicalize(dir).context("the home cannot be found after it was created")?;
         let tag = hex::encode(world.random::<2>());
-        let listen = wish.listen.map_or_else(|| DEFAULT_LISTEN.parse(), Ok).context("the default address")?;
+        let listen = options.listen.map_or_else(|| DEFAULT_LISTEN.parse(), Ok).context("the default address")?;
         let cell = Cell {
-            name: wish.name.clone().unwrap_or_else(|| format!("{tag}.mainstay.internal")),
+            name: options.name.clone().unwrap_or_else(|| format!("{tag}.mainstay.internal")),
             tag,
             listen,
-            driver: wish.driver.unwrap_or(DriverKind::Qemu),
-            nodes: wish.nodes.unwrap_or(1),
-            store: wish.store.clone().unwrap_or_default(),
-            resume_guests_after_boot: wish.resume_guests_after_boot.unwrap_or(false),
+            driver: options.driver.unwrap_or(DriverKind::Qemu),
+            nodes: options.nodes.unwrap_or(1),
+            store: options.store.clone().unwrap_or_default(),
+            resume_guests_after_boot: options.resume_guests_after_boot.unwrap_or(false),
             joined: None,
         };
         let home = Home { dir, cell };
-        home.make(world)?;
+        home.initialize(world)?;
         home.save()?;
         Ok(home)
     }
 
-    fn make(&self, world: &World) -> anyhow::Result<()> {
+    fn initialize(&self, world: &World) -> anyhow::Result<()> {
         make_dir(&self.dir.join("pki"))?;
         self.prepare()?;
-        // One that a crash has left is of another authority.
+        // A certificate left by a crash was issued by another CA.
         let of_operator = self.path("pki/operator-admin.crt");
         if of_operator.exists() {
             fs::remove_file(&of_operator).with_context(|| format!("cannot remove {}", of_operator.display()))?;
         }
         let authority = Authority::create(world, &self.cell.name)?;
         write_private(&self.dir.join("pki/authority.crt"), authority.certificate_pem.as_bytes())?;
-        self.write_sealed(world, unlock::AUTHORITY, &authority.key_pem)?;
+        self.write_encrypted(world, unlock::AUTHORITY, &authority.key_pem)?;
         write_private(&self.dir.join("admin-password"), hex::encode(world.random::<12>()).as_bytes())?;
         self.credentials(world, Role::Operator, "admin")?;
         Ok(())
@@ -158,8 +161,8 @@ impl Home {
         write_private(&self.dir.join("cell.json"), serde_json::to_string_pretty(&self.cell)?.as_bytes())
     }
 
-    /// From now on the cell's store is there.
-    pub fn move_store(&mut self, store: StoredAt) -> anyhow::Result<()> {
+    /// Records the new location of the cell's store.
+    pub fn set_store_location(&mut self, store: StoredAt) -> anyhow::Result<()> {
         self.cell.store = store;
         self.save()
     }
@@ -175,12 +178,12 @@ impl Home {
         Ok(fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?.trim().to_owned())
     }
 
-    /// The highest generation of the cell that was noted here; the first one where there is no note.
+    /// The highest generation of the cell recorded in this home, or the first if none is recorded.
     pub fn generation(&self) -> anyhow::Result<Generation> {
         Ok(self.noted_generation()?.unwrap_or(Generation::FIRST))
     }
 
-    /// The same; `None`: nothing of the cell has been seen here yet.
+    /// The highest generation recorded in this home, or `None` if none is recorded yet.
     pub fn noted_generation(&self) -> anyhow::Result<Option<Generation>> {
         let file = self.dir.join("generation");
         let text = match fs::read_to_string(&file) {
@@ -189,10 +192,10 @@ impl Home {
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
         };
         let noted = text.trim().parse().ok().and_then(Generation::new);
-        noted.map(Some).with_context(|| format!("{} does not say a generation", file.display()))
+        noted.map(Some).with_context(|| format!("{} does not contain a valid generation", file.display()))
     }
 
-    /// Notes that the cell is of `generation`. What is noted never goes back: not even when a backup is restored twice.
+    /// Records the cell's generation. The recorded value never decreases, even when a backup is restored twice.
     pub fn note_generation(&self, generation: Generation) -> anyhow::Result<()> {
         if self.noted_generation()?.is_none_or(|noted| generation > noted) {
             write_private(&self.dir.join("generation"), generation.to_string().as_bytes())?;
@@ -200,24 +203,25 @@ impl Home {
         Ok(())
     }
 
-    /// Refuses where no process would open the cell's store: a home that has joined leaves it to others.
+    /// Fails for a joined home, where no process would open an embedded store.
     pub fn may_hold_store(&self) -> anyhow::Result<()> {
         let Some(joined) = &self.cell.joined else { return Ok(()) };
-        let place = self.dir.display();
+        let path = self.dir.display();
         bail!(
-            "{place} has joined the cell as {joined}, and cannot hold its store. Make a backup, and restore that into a home of \
-             its own: mainstay restore --home DIR --keys-from {place} --from FILE"
+            "{path} has joined the cell as {joined}, and cannot hold its store. Make a backup, and restore that into a home of \
+             its own: mainstay restore --home DIR --keys-from {path} --from FILE"
         );
     }
 
-    /// The home in `dir`, made with the keys of this one if there is none: the same cell, without a store. What a crash
-    /// leaves of it is made again; `cell.json` comes last. It has not joined, whatever this one has: it may hold the store.
-    pub fn open_or_make_beside(&self, dir: &Path) -> anyhow::Result<Home> {
+    /// Opens the home in `dir`, or creates it with this home's keys: the same cell, without a store. `cell.json` is
+    /// written last, so a crash is repaired by repeating the call. The new home never counts as joined, so it may hold
+    /// the store.
+    pub fn open_or_create_with_same_keys(&self, dir: &Path) -> anyhow::Result<Home> {
         if dir.join("cell.json").exists() {
             return Home::open(dir);
         }
         make_dir(dir)?;
-        let dir = fs::canonicalize(dir).context("the home cannot be found after it was made")?;
+        let dir = fs::canonicalize(dir).context("the home cannot be found after it was created")?;
         let home = Home { dir, cell: Cell { store: StoredAt::Embedded, joined: None, ..self.cell.clone() } };
         make_dir(&home.path("pki"))?;
         home.prepare()?;
@@ -233,9 +237,9 @@ impl Home {
         Ok(home)
     }
 
-    /// The authority, where its key is.
+    /// The cell's CA, if this home has its key.
     pub fn authority(&self) -> anyhow::Result<Authority> {
-        let (certificate, key) = (self.read_pki("authority.crt")?, self.read_sealed(unlock::AUTHORITY)?);
+        let (certificate, key) = (self.read_pki("authority.crt")?, self.read_encrypted(unlock::AUTHORITY)?);
         Ok(Authority::load(&self.cell.name, &certificate, &key)?)
     }
 
@@ -249,103 +253,107 @@ impl Home {
         Identity { cell: self.cell.name.clone(), role, name: name.to_owned() }
     }
 
-    /// Key and certificate of a process, issued at its first start and again when they have been due for `grace`.
-    pub fn issued(&self, world: &World, role: Role, name: &str, grace: Duration) -> anyhow::Result<Issued> {
-        // The authority's key is read only when something is issued: a process that has its certificate never sees it.
+    /// The key and certificate of a process, issued at its first start and again once renewal is overdue by `grace`.
+    pub fn issued(&self, world: &World, role: Role, name: &str, grace: Duration) -> anyhow::Result<IssuedCertificate> {
+        // The CA key is read only to issue a certificate: a process that already has one never sees it.
         let identity = self.identity(role, name);
         let issue = || match self.is_member(role, name) {
             true => self.certify_member(world, role, name),
             false => Ok(self.issuer(role, name)?.issue(world, &identity)?),
         };
-        self.keep(world, &format!("{role}-{name}"), grace, |there| there.names(&identity), issue)
+        self.load_or_issue(world, &format!("{role}-{name}"), grace, |existing| existing.names(&identity), issue)
     }
 
-    /// What a process shows and verifies with.
+    /// The TLS credentials of a process: its certificate and the CA to verify peers with.
     pub fn credentials(&self, world: &World, role: Role, name: &str) -> anyhow::Result<rpc::tls::Credentials> {
         let own = self.issued(world, role, name, Duration::ZERO)?;
         Ok(rpc::tls::Credentials::new(&own, &self.read_pki("authority.crt")?)?)
     }
 
-    /// The authority that members and users of the quorum are known by; made with the first question where the cell's own
-    /// is held.
+    /// The CA for etcd members and users. It is created on first use, in the home that holds the cell's CA key.
     pub fn quorum_authority(&self, world: &World) -> anyhow::Result<Authority> {
         let name = quorum_name(&self.cell.name);
         if !self.path("pki/quorum.crt").exists() {
             if !self.holds_authority() || self.cell.joined.is_some() {
                 bail!(
-                    "this home makes no certificates of the quorum: only that of a control host of a cell on etcd does"
+                    "this home cannot issue etcd certificates: only the home of a control host of a cell on \
+                     etcd can"
                 );
             }
             let quorum = Authority::create(world, &name)?;
-            // The certificate is written last: until it is there, everything is made again.
-            self.write_sealed(world, unlock::QUORUM, &quorum.key_pem)?;
+            // The certificate is written last: until it exists, the CA is recreated.
+            self.write_encrypted(world, unlock::QUORUM, &quorum.key_pem)?;
             write_private(&self.path("pki/quorum.crt"), quorum.certificate_pem.as_bytes())?;
         }
-        let (certificate, key) = (self.read_pki("quorum.crt")?, self.read_sealed(unlock::QUORUM)?);
+        let (certificate, key) = (self.read_pki("quorum.crt")?, self.read_encrypted(unlock::QUORUM)?);
         Ok(Authority::load(&name, &certificate, &key)?)
     }
 
-    /// The certificate of that authority.
+    /// The certificate of the etcd CA.
     pub fn quorum_certificate(&self) -> anyhow::Result<String> {
         self.read_pki("quorum.crt")
     }
 
     /// Key and certificate of an etcd user.
-    pub fn quorum_client(&self, world: &World, user: EtcdUser) -> anyhow::Result<Issued> {
+    pub fn quorum_client(&self, world: &World, user: EtcdUser) -> anyhow::Result<IssuedCertificate> {
         let name = format!("quorum-{user}");
-        if let Some(given) = self.given_quorum_client(user)? {
-            return Ok(given);
+        if let Some(provided) = self.received_quorum_client(user)? {
+            return Ok(provided);
         }
         let issue = || Ok(self.quorum_authority(world)?.issue_named(world, &user.to_string(), &[])?);
-        self.keep(world, &name, Duration::ZERO, |_| Ok(true), issue)
+        self.load_or_issue(world, &name, Duration::ZERO, |_| Ok(true), issue)
     }
 
-    /// Key and certificate of the public API under `hosts`, issued anew when these change or when it is due.
-    pub fn public_certificate(&self, world: &World, hosts: &[String]) -> anyhow::Result<Issued> {
+    /// The key and certificate of the public API for `hosts`, reissued when these change or renewal is due.
+    pub fn public_certificate(&self, world: &World, hosts: &[String]) -> anyhow::Result<IssuedCertificate> {
         let name = format!("api-{}", hex::encode(hosts.join(",").as_bytes()));
-        // As long as a file's name may be; the certificate itself says whether it is the right one.
+        // Truncate to fit a file name; the certificate itself shows whether it covers the hosts.
         let name: String = name.chars().take(100).collect();
         let issue = || Ok(self.authority()?.issue_public(world, hosts)?);
-        self.keep(world, &name, Duration::ZERO, |there| there.names_hosts(hosts), issue)
+        self.load_or_issue(world, &name, Duration::ZERO, |existing| existing.names_hosts(hosts), issue)
     }
 
-    /// Key and certificate under which those are received who have no certificate yet: a name that only the authority gives,
-    /// and with the authority's certificate, which they know by its hash.
-    pub fn join_certificate(&self, world: &World) -> anyhow::Result<Issued> {
+    /// The key and certificate of the join endpoint, for hosts that have no certificate yet. It has a name that only
+    /// the CA issues, and includes the CA certificate, which clients pin by its hash.
+    pub fn join_certificate(&self, world: &World) -> anyhow::Result<IssuedCertificate> {
         let hosts = [self.join_name()];
         let issue = || Ok(self.authority()?.issue_public(world, &hosts)?);
-        let mut issued = self.keep(world, "join", Duration::ZERO, |_| Ok(true), issue)?;
+        let mut issued = self.load_or_issue(world, "join", Duration::ZERO, |_| Ok(true), issue)?;
         issued.certificate_pem.push_str(&self.read_pki("authority.crt")?);
         Ok(issued)
     }
 
-    /// The name under which those are received who have no certificate yet.
+    /// The TLS server name of the join endpoint.
     pub fn join_name(&self) -> String {
         join_name(&self.cell.name)
     }
 
-    fn keep(
+    fn load_or_issue(
         &self,
         world: &World,
         name: &str,
         grace: Duration,
-        complete: impl FnOnce(&Issued) -> Result<bool, pki::PkiError>,
-        issue: impl FnOnce() -> anyhow::Result<Issued>,
-    ) -> anyhow::Result<Issued> {
+        complete: impl FnOnce(&IssuedCertificate) -> Result<bool, pki::PkiError>,
+        issue: impl FnOnce() -> anyhow::Result<IssuedCertificate>,
+    ) -> anyhow::Result<IssuedCertificate> {
         let file = |extension: &str| self.dir.join("pki").join(format!("{name}.{extension}"));
         if let (Ok(certificate_pem), Ok(key_pem)) = (fs::read_to_string(file("crt")), fs::read_to_string(file("key"))) {
-            let there = Issued { certificate_pem, key_pem };
-            // One of an earlier release may lack something. Who leaves renewing to others leaves that to them as well.
-            let whole = !grace.is_zero() || (there.names_its_authority() && complete(&there).unwrap_or(false));
+            let existing = IssuedCertificate { certificate_pem, key_pem };
+            // A certificate from an earlier release may be incomplete. A process that leaves renewal to others also
+            // leaves this to them.
+            let is_complete =
+                !grace.is_zero() || (existing.names_its_authority() && complete(&existing).unwrap_or(false));
             let now = world.wall();
-            match there.validity() {
-                // One that begins later was issued by a clock that was ahead: nobody takes it.
-                Ok(validity) if whole && validity.start <= now && now < validity.renew + grace => return Ok(there),
-                // Who cannot issue goes on with what is good yet, or will be.
-                Ok(validity) if now < validity.end && self.authority().is_err() => return Ok(there),
+            match existing.validity() {
+                // A certificate that is not valid yet was issued with a clock that was ahead; peers would reject it.
+                Ok(validity) if is_complete && validity.start <= now && now < validity.renew + grace => {
+                    return Ok(existing);
+                }
+                // Without the CA key, keep using a certificate that has not expired.
+                Ok(validity) if now < validity.end && self.authority().is_err() => return Ok(existing),
                 Ok(_) => {}
-                // A kill between the two files below leaves a key and a certificate of two.
-                Err(error) => tracing::info!(name, %error, "a certificate is issued again"),
+                // A crash between the two writes below leaves a mismatched key and certificate.
+                Err(error) => tracing::info!(name, %error, "reissuing a certificate"),
             }
         }
         let issued = issue()?;
@@ -380,28 +388,28 @@ impl Home {
     }
 }
 
-/// The home that is meant: the one that is named, or of those that a package and `mainstay up` make the first that is here.
+/// Selects the home: the named one, or else the first that exists of the package's and that of `mainstay up`.
 pub fn which(named: Option<&Path>) -> anyhow::Result<PathBuf> {
-    let of_user = std::env::var_os("HOME").map(|dir| Path::new(&dir).join(OF_USER));
+    let of_user = std::env::var_os("HOME").map(|dir| Path::new(&dir).join(USER_DIR));
     let usual = || [PathBuf::from(INSTALLED)].into_iter().chain(of_user).find(|dir| dir.exists());
-    named.map(Path::to_owned).or_else(usual).context("which cell? give --home DIR or set MAINSTAY_HOME")
+    named.map(Path::to_owned).or_else(usual).context("which cell? pass --home DIR or set MAINSTAY_HOME")
 }
 
-/// The name of the authority of a cell's quorum.
+/// The name of a cell's etcd CA.
 fn quorum_name(cell: &str) -> String {
     format!("quorum of {cell}")
 }
 
-/// The name under which a cell receives those who have no certificate yet.
+/// The TLS server name of a cell's join endpoint.
 pub fn join_name(cell: &str) -> String {
     format!("join.{cell}")
 }
 
-/// What a process needs to find the cell, beside its certificate.
+/// The data that a process needs to find the cell, besides its certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bootstrap {
-    /// Addresses of liveness instances, as address:port. One good one is enough.
+    /// Addresses of liveness instances, as address:port. One reachable address is enough.
     #[serde(default)]
     pub liveness: Vec<String>,
     /// The format level of the cell, in homes without a store or an agent's log that would record it. Older releases refuse a
@@ -411,7 +419,7 @@ pub struct Bootstrap {
 }
 
 impl Home {
-    /// The bootstrap file, `bootstrap.json`; nothing where there is none.
+    /// Reads `bootstrap.json`; empty if the file does not exist.
     pub fn bootstrap(&self) -> anyhow::Result<Bootstrap> {
         let file = self.dir.join("bootstrap.json");
         let text = match fs::read_to_string(&file) {
@@ -425,14 +433,15 @@ impl Home {
             bail!("the cell has format {format}, which this release does not support: install a newer release");
         }
         for address in &bootstrap.liveness {
-            let _address: SocketAddr =
-                address.parse().with_context(|| format!("{address:?} in {} is no address:port", file.display()))?;
+            let _address: SocketAddr = address
+                .parse()
+                .with_context(|| format!("{address:?} in {} is not of the form address:port", file.display()))?;
         }
         Ok(bootstrap)
     }
 
-    /// Notes where liveness instances are now, where there is a bootstrap file or some are `elsewhere`: who starts again finds
-    /// them where they went, and so do operators whose own host has nobody to ask.
+    /// Records the current addresses of the liveness instances, if a bootstrap file exists or some instances are
+    /// `elsewhere`. Restarted processes use them, and so do operators on a host without a local instance.
     pub fn note_instances(&self, addresses: &[String], elsewhere: bool) -> anyhow::Result<()> {
         let file = self.dir.join("bootstrap.json");
         let known = self.bootstrap()?;
@@ -453,28 +462,28 @@ impl Home {
         write_private(&self.dir.join("bootstrap.json"), serde_json::to_string_pretty(&raised)?.as_bytes())
     }
 
-    /// Notes where a control process answers, for the operator's commands.
+    /// Records the endpoint of a control process, for operator commands.
     pub fn note_process(&self, process: &rpc::Target) -> anyhow::Result<()> {
-        let note = Note { endpoint: process.endpoint.clone(), pid: std::process::id() };
+        let note = ProcessFile { endpoint: process.endpoint.clone(), pid: std::process::id() };
         let file = self.dir.join("run").join(format!("{}-{}.json", process.role, process.name));
         write_private(&file, serde_json::to_string(&note)?.as_bytes())
     }
 
-    /// Notes what the public API answers, for people and tests: lines of `METHOD PATH DIALECT`.
+    /// Records the public API's routes, for operators and tests: lines of `METHOD PATH DIALECT`.
     pub fn note_routes(&self, routes: &[api::Route]) -> anyhow::Result<()> {
         let lines = routes.iter().map(|route| format!("{} {} {:?}\n", route.method, route.path, route.dialect));
         let file = self.dir.join("run/routes");
         fs::write(&file, lines.collect::<String>()).with_context(|| format!("cannot write {}", file.display()))
     }
 
-    /// Notes the process id of an agent process, for people and tests.
+    /// Records the pid of an agent process, for operators and tests.
     pub fn note_agent(&self, first_node: &str, pid: u32) -> anyhow::Result<()> {
-        let note = Note { endpoint: String::new(), pid };
+        let note = ProcessFile { endpoint: String::new(), pid };
         let file = self.dir.join("run").join(format!("agent-{first_node}.json"));
         write_private(&file, serde_json::to_string(&note)?.as_bytes())
     }
 
-    /// The control processes that run.
+    /// The running control processes.
     pub fn processes(&self) -> anyhow::Result<Vec<rpc::Target>> {
         let mut found = Vec::new();
         let run = self.dir.join("run");
@@ -484,8 +493,8 @@ impl Home {
             let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
             let Some((role, name)) = stem.split_once('-') else { continue };
             let Ok(role) = role.parse::<Role>() else { continue };
-            let Ok(note) = serde_json::from_slice::<Note>(&fs::read(&path)?) else { continue };
-            // What was killed could not take its note away.
+            let Ok(note) = serde_json::from_slice::<ProcessFile>(&fs::read(&path)?) else { continue };
+            // A killed process leaves its file behind.
             if role != Role::Agent && Path::new("/proc").join(note.pid.to_string()).exists() {
                 found.push(rpc::Target { role, name: name.to_owned(), endpoint: note.endpoint });
             }
@@ -495,14 +504,14 @@ impl Home {
     }
 }
 
-/// What is noted of a running process.
+/// The file in `run/` that describes a running process.
 #[derive(Serialize, Deserialize)]
-struct Note {
+struct ProcessFile {
     endpoint: String,
     pid: u32,
 }
 
-/// Makes a directory that only its owner may enter. Those above it, where they are missing, are open to all.
+/// Creates a directory that only its owner may enter. Missing parents are created with default permissions.
 pub fn make_dir(dir: &Path) -> anyhow::Result<()> {
     let make = || -> std::io::Result<()> {
         if dir.exists() {
@@ -510,9 +519,9 @@ pub fn make_dir(dir: &Path) -> anyhow::Result<()> {
         }
         dir.parent().map_or(Ok(()), fs::create_dir_all)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        belong_to_parent(dir)
+        chown_to_parent_owner(dir)
     };
-    make().with_context(|| format!("cannot make the directory {}", dir.display()))
+    make().with_context(|| format!("cannot create the directory {}", dir.display()))
 }
 
 /// Replaces a file atomically; only its owner may read it.
@@ -520,11 +529,11 @@ pub fn write_private(file: &Path, content: &[u8]) -> anyhow::Result<()> {
     let fresh = file.with_extension("new");
     let write = || -> std::io::Result<()> {
         let mut out = fs::OpenOptions::new();
-        // Root writes here, too, and the directory's owner could have put a link to any file in the way.
+        // Root also writes here, and the directory's owner could have planted a symlink to any file.
         out.write(true).create(true).truncate(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
         let mut out = out.open(&fresh)?;
         out.write_all(content)?;
-        belong_to_parent(&fresh)?;
+        chown_to_parent_owner(&fresh)?;
         out.sync_all()?;
         fs::rename(&fresh, file)?;
         file.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
@@ -532,12 +541,13 @@ pub fn write_private(file: &Path, content: &[u8]) -> anyhow::Result<()> {
     write().with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// What root makes in a directory of another user is that user's: the cell's processes read what an operator's commands write.
-fn belong_to_parent(made: &Path) -> std::io::Result<()> {
-    let Some(parent) = made.parent().filter(|parent| !parent.as_os_str().is_empty()) else { return Ok(()) };
+/// Assigns a file that root created in another user's directory to that user, because the cell's processes read the
+/// files that operator commands write.
+fn chown_to_parent_owner(path: &Path) -> std::io::Result<()> {
+    let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) else { return Ok(()) };
     let owner = fs::metadata(parent)?;
     match rustix::process::geteuid().is_root() && owner.uid() != 0 {
-        true => lchown(made, Some(owner.uid()), Some(owner.gid())),
+        true => lchown(path, Some(owner.uid()), Some(owner.gid())),
         false => Ok(()),
     }
 }
@@ -552,10 +562,10 @@ mod tests {
 
     use super::*;
 
-    /// The machine's world with a wall clock that a test moves.
-    struct Moved(World, AtomicU64);
+    /// The real world, with a wall clock that the test can shift by days.
+    struct ShiftedClock(World, AtomicU64);
 
-    impl world::Host for Moved {
+    impl world::Host for ShiftedClock {
         fn spawn(&self, name: &'static str, task: world::BoxFuture<'static, ()>) {
             self.0.spawn(name, task);
         }
@@ -577,41 +587,42 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_crash_has_left_of_a_cell_is_made_again() {
+    async fn incomplete_home_is_recreated_after_a_crash() {
         let dir = tempfile::tempdir().unwrap();
         let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
-        let wish = Wish { name: Some("one.cloud.example".into()), ..Wish::default() };
-        let make = || Home::open_or_create(&world, &dir.path().join("home"), &wish).unwrap();
+        let options = HomeOptions { name: Some("one.cloud.example".into()), ..HomeOptions::default() };
+        let make = || Home::open_or_create(&world, &dir.path().join("home"), &options).unwrap();
         let operator = |home: Home| home.read_pki("operator-admin.crt").unwrap();
         let first = make();
         fs::remove_file(first.path("cell.json")).unwrap();
-        assert_ne!(operator(first), operator(make()), "the authority is another one");
+        assert_ne!(operator(first), operator(make()), "the CA was recreated");
     }
 
     #[tokio::test]
     async fn sdk_uses_private_addresses_without_floating_ips() {
         let dir = tempfile::tempdir().unwrap();
         let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
-        let home = Home::open_or_create(&world, &dir.path().join("home"), &Wish::default()).unwrap();
+        let home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
         let clouds = |has_floating_ips| {
             home.write_client_files("https://cloud:8774", has_floating_ips).unwrap();
             fs::read_to_string(home.path("clouds.yaml")).unwrap()
         };
         let (without, with) = (clouds(false), clouds(true));
-        let place = without.lines().position(|line| line == "    private: true");
-        assert!(place > without.lines().position(|line| line == "  mainstay:"), "{without}");
+        let position = without.lines().position(|line| line == "    private: true");
+        assert!(position > without.lines().position(|line| line == "  mainstay:"), "{without}");
         assert_eq!(with, without.replace("    private: true\n", ""));
     }
 
     #[tokio::test]
     async fn certificates_renew_early_and_only_owners_read_keys() {
         let dir = tempfile::tempdir().unwrap();
-        let moved = Arc::new(Moved(OsHost::world(tokio::runtime::Handle::current(), dir.path()), AtomicU64::new(0)));
-        let world = World::new(Arc::clone(&moved) as Arc<dyn world::Host>);
-        let home = Home::open_or_create(&world, &dir.path().join("home"), &Wish::default()).unwrap();
+        let clock =
+            Arc::new(ShiftedClock(OsHost::world(tokio::runtime::Handle::current(), dir.path()), AtomicU64::new(0)));
+        let world = World::new(Arc::clone(&clock) as Arc<dyn world::Host>);
+        let home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
         let agent = |grace| home.issued(&world, Role::Agent, "node-1", grace).unwrap().certificate_pem;
         let day = Duration::from_secs(86_400);
-        let days = |days| moved.1.store(days, Ordering::Relaxed);
+        let days = |days| clock.1.store(days, Ordering::Relaxed);
 
         days(5);
         let early = agent(Duration::ZERO);
@@ -619,19 +630,19 @@ mod tests {
         let first = agent(Duration::ZERO);
         assert_ne!(first, early, "the clock was ahead");
         days(58);
-        assert_eq!(agent(Duration::ZERO), first, "it is good for another month");
+        assert_eq!(agent(Duration::ZERO), first, "it is valid for another month");
         days(61);
-        assert_eq!(agent(day * 2), first, "who leaves it to others waits");
+        assert_eq!(agent(day * 2), first, "a process with a grace period waits");
         let second = agent(Duration::ZERO);
         assert_ne!(second, first);
-        assert_eq!(agent(day * 2), second, "and finds what they have issued");
+        assert_eq!(agent(day * 2), second, "and then finds the renewed certificate");
 
-        // A kill between the two files of a renewal.
+        // A crash between the two writes of a renewal.
         let other = home.issued(&world, Role::Agent, "node-2", Duration::ZERO).unwrap();
         write_private(&home.path("pki/agent-node-1.key"), other.key_pem.as_bytes()).unwrap();
         assert_ne!(agent(Duration::ZERO), second);
 
-        // One that lacks a name, as of an earlier release: who leaves it to others goes on with it.
+        // A certificate that lacks a name, as from an earlier release: a process with a grace period keeps using it.
         let old = home.authority().unwrap().issue_public(&world, &["node-3".into()]).unwrap();
         write_private(&home.path("pki/agent-node-3.key"), old.key_pem.as_bytes()).unwrap();
         write_private(&home.path("pki/agent-node-3.crt"), old.certificate_pem.as_bytes()).unwrap();
@@ -639,7 +650,7 @@ mod tests {
         assert_eq!(third(day), old.certificate_pem);
         assert_ne!(third(Duration::ZERO), old.certificate_pem);
 
-        // Without the authority's key a certificate is used to its end, and not beyond.
+        // Without the CA key, a certificate is used until it expires, and no longer.
         fs::remove_file(home.path("pki/authority.key")).unwrap();
         days(61 + 80);
         let last = agent(Duration::ZERO);

@@ -1,6 +1,6 @@
 //! `mainstay`: a cloud in one binary.
 //!
-//! Three jobs, one directory each. Arrows point down: a module uses those of its own floor and of those below it.
+//! Three layers, one directory each. A module depends only on its own layer and those below it.
 //!
 //! ```text
 //! cli       commands: arguments, questions to a running cell, tables
@@ -8,7 +8,7 @@
 //! home      the files of a cell: layout, keys, certificates
 //! ```
 
-#![expect(unreachable_pub, reason = "a binary has no outside: `pub` says what a module offers to its siblings")]
+#![expect(unreachable_pub, reason = "a binary has no external API: `pub` marks a module's interface to its siblings")]
 
 mod allocator;
 mod cli;
@@ -17,7 +17,7 @@ mod process;
 
 use std::process::ExitCode;
 
-/// Success if all was well; what went wrong is said.
+/// Runs the command and prints its error, if any.
 fn main() -> ExitCode {
     raise_file_limit();
     match cli::run() {
@@ -30,15 +30,15 @@ fn main() -> ExitCode {
     }
 }
 
-/// As many open files as this process may have: the usual first bound is for programs that use `select`.
+/// Raises the open file limit to the hard limit: the usual soft limit exists for programs that use `select`.
 fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    // If it fails, there is room for fewer connections; what counts on it asks how many.
+    // On failure fewer connections are possible; code that depends on the limit reads it.
     let _fewer = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
 }
 
-/// An error with all that led to it, each said once.
+/// Formats an error with its causes, omitting repeats.
 fn chain(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {

@@ -1,7 +1,7 @@
-//! What a running process consists of: control roles, or the agents of nodes.
+//! The parts of a running process: control roles, or the agents of nodes.
 //!
-//! Arrows point down here as well: [`control`] and [`agents`] put together what they run, the others know only those that
-//! they need, and options and logs know nobody.
+//! Dependencies point downwards here too: [`control`] and [`agents`] assemble the parts that they run, other modules
+//! use only those that they need, and options and logs depend on none.
 
 pub mod agents;
 pub mod control;

@@ -1,11 +1,11 @@
-//! The rules for joining, renewing certificates, and removing members. Pure; each looks at one state and returns what to
-//! commit.
+//! The rules for joining, renewing certificates, and removing members. Pure; each reads one state and returns the
+//! transaction to commit.
 
 use pki::{KeyHash, Role};
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
 
-use crate::record::{JoinToken, Member, Removed, RemovedHead, TOKEN_KEPT, TokenHash, Use};
+use crate::record::{JoinToken, Member, RemovedHead, RemovedMember, TOKEN_RETENTION, TokenHash, Use};
 
 /// Expired records that a commit removes along the way.
 const SWEPT_PER_COMMIT: usize = 16;
@@ -14,7 +14,7 @@ const COPIES_NAMED_MAX: usize = 20;
 /// The longest DNS label.
 const LABEL_BYTES_MAX: usize = 63;
 
-/// Why a request is refused. The texts are for the person who asked, and say what to do.
+/// Why a request is refused. The messages are for the requester, and suggest a fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// No such token.
@@ -39,17 +39,17 @@ pub enum Refusal {
     /// It is for another role.
     #[error("the join token is for the role {good_for}, and not for {wanted}")]
     WrongRole {
-        /// What it is for.
+        /// The token's role.
         good_for: Role,
-        /// What was asked for.
+        /// The requested role.
         wanted: Role,
     },
     /// It is for another name.
     #[error("the join token is for the name {good_for:?}, and not for {wanted:?}")]
     WrongName {
-        /// What it is for.
+        /// The token's name.
         good_for: String,
-        /// What was asked for.
+        /// The requested name.
         wanted: String,
     },
     /// The name is not valid.
@@ -79,13 +79,13 @@ pub enum Refusal {
     /// No token has an id that begins like this, or several have.
     #[error("{found} join tokens have an id that begins with {id:?}; `mainstay token list` shows them")]
     WhichToken {
-        /// What was asked for.
+        /// The given prefix.
         id: String,
-        /// How many there are.
+        /// The number of matches.
         found: usize,
     },
     /// The node has servers.
-    #[error("{node} has servers: {}; delete them or move them first, or remove it anyway with --force", .servers.join(", "))]
+    #[error("{node} has servers: {}; delete them or migrate them first, or remove it anyway with --force", .servers.join(", "))]
     HasServers {
         /// The node.
         node: String,
@@ -97,12 +97,12 @@ pub enum Refusal {
     HasOnlyCopies(String),
 }
 
-/// What the removal of a member would lose.
+/// The resources that removing a member would lose.
 #[derive(Clone, Debug, Default)]
 pub struct Holdings {
     /// The ids of its servers.
     pub servers: Vec<String>,
-    /// The volumes, snapshots, images and backups of which it has the only copy, for people.
+    /// Descriptions of the volumes, snapshots, images and backups of which it has the only copy.
     pub only_copies: Vec<String>,
 }
 
@@ -120,22 +120,22 @@ fn only_copies(removal: &Removal, copies: &[String]) -> Refusal {
     ))
 }
 
-/// What to commit, unless it is empty, and the result to return.
-pub(crate) struct Decided<T> {
+/// The transaction to commit, unless it is empty, and the result to return.
+pub(crate) struct Decision<T> {
     pub(crate) txn: Txn,
     pub(crate) outcome: T,
 }
 
 /// A decision, a refusal, or a record that cannot be read.
-pub(crate) type Looked<T> = Result<Result<Decided<T>, Refusal>, DecodeError>;
+pub(crate) type DecisionResult<T> = Result<Result<Decision<T>, Refusal>, DecodeError>;
 
-fn nothing<T>(outcome: T) -> Looked<T> {
-    Ok(Ok(Decided { txn: Txn::new(), outcome }))
+fn nothing<T>(outcome: T) -> DecisionResult<T> {
+    Ok(Ok(Decision { txn: Txn::new(), outcome }))
 }
 
 /// Whether a process can join as `role` under `name`.
 pub fn check(role: Role, name: &str) -> Result<(), Refusal> {
-    // Operators have no process, and the store belongs to the home that made the cell.
+    // Operators have no process, and the store belongs to the home that created the cell.
     if matches!(role, Role::Operator | Role::Store) {
         return Err(Refusal::BadRole(role));
     }
@@ -159,23 +159,23 @@ pub struct Join {
 }
 
 /// Decides on `join`; `present`: whether a process with that role and name is running now.
-pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, now: Wall) -> Looked<Member> {
+pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, now: Wall) -> DecisionResult<Member> {
     let Some((token, revision)) = reader.get::<JoinToken>(&join.token)? else {
         return Ok(Err(Refusal::UnknownToken));
     };
-    let there = reader.get::<Member>(&Member::id_of(join.role, &join.name))?;
+    let existing = reader.get::<Member>(&Member::id_of(join.role, &join.name))?;
     if let Err(refusal) = admissible(&token, join, now) {
         return Ok(Err(refusal));
     }
-    if reader.entry(&Removed::key_of(&join.key)).is_some() {
+    if reader.entry(&RemovedMember::key_of(&join.key)).is_some() {
         return Ok(Err(Refusal::KeyRemoved));
     }
     let taken = || Refusal::NameTaken(Member::id_of(join.role, &join.name));
-    match &there {
+    match &existing {
         Some((member, _)) if member.key != join.key => return Ok(Err(taken())),
         // A repeated request gets the same answer.
         Some((member, _)) if token.used.is_some() => return nothing(member.clone()),
-        // The member that used it was removed. This may be forgotten by now, or a clock may have been ahead.
+        // The member that used it was removed. The removal record may have expired, or a clock may have been ahead.
         None if token.used.is_some() => return Ok(Err(Refusal::KeyRemoved)),
         None if present => return Ok(Err(taken())),
         Some(_) | None => {}
@@ -184,12 +184,12 @@ pub(crate) fn join(reader: &Reader<'_>, join: &Join, present: bool, now: Wall) -
     let member = Member { role, name: name.clone(), key, joined: now, token: token.hash };
     let mut txn = Txn::new();
     txn.replace(token.key(), revision, JoinToken { used: Some(Use { name, key }), ..token }.encode());
-    txn.absent(Removed::key_of(&key));
-    match there {
+    txn.absent(RemovedMember::key_of(&key));
+    match existing {
         Some((_, revision)) => txn.replace(member.key(), revision, member.encode()),
         None => txn.create(member.key(), member.encode()),
     };
-    Ok(Ok(Decided { txn, outcome: member }))
+    Ok(Ok(Decision { txn, outcome: member }))
 }
 
 /// Whether `token` permits `join`.
@@ -234,7 +234,7 @@ pub(crate) fn renew(
 }
 
 /// Stores `token`, and removes some tokens that expired long ago.
-pub(crate) fn create(reader: &Reader<'_>, token: &JoinToken, now: Wall) -> Looked<()> {
+pub(crate) fn create(reader: &Reader<'_>, token: &JoinToken, now: Wall) -> DecisionResult<()> {
     if let Err(refusal) = check(token.role, token.name.as_deref().unwrap_or("any")) {
         return Ok(Err(refusal));
     }
@@ -244,15 +244,15 @@ pub(crate) fn create(reader: &Reader<'_>, token: &JoinToken, now: Wall) -> Looke
     let mut txn = Txn::new();
     txn.create(token.key(), token.encode());
     for (old, revision) in reader.all::<JoinToken>().filter_map(Result::ok) {
-        if old.expires + TOKEN_KEPT < now && txn.ops.len() <= SWEPT_PER_COMMIT {
+        if old.expires + TOKEN_RETENTION < now && txn.ops.len() <= SWEPT_PER_COMMIT {
             txn.remove(old.key(), revision);
         }
     }
-    Ok(Ok(Decided { txn, outcome: () }))
+    Ok(Ok(Decision { txn, outcome: () }))
 }
 
 /// Removes the token whose hash begins with `id`.
-pub(crate) fn revoke(reader: &Reader<'_>, id: &str) -> Looked<TokenHash> {
+pub(crate) fn revoke(reader: &Reader<'_>, id: &str) -> DecisionResult<TokenHash> {
     let begins = |token: &JoinToken| !id.is_empty() && token.hash.to_string().starts_with(id);
     let found: Vec<(JoinToken, Revision)> =
         reader.all::<JoinToken>().filter_map(Result::ok).filter(|(token, _)| begins(token)).collect();
@@ -261,7 +261,7 @@ pub(crate) fn revoke(reader: &Reader<'_>, id: &str) -> Looked<TokenHash> {
     };
     let mut txn = Txn::new();
     txn.remove(token.key(), *revision);
-    Ok(Ok(Decided { txn, outcome: token.hash }))
+    Ok(Ok(Decision { txn, outcome: token.hash }))
 }
 
 /// A request to remove a member.
@@ -278,12 +278,12 @@ pub struct Removal {
 }
 
 /// Decides on `removal`.
-pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, holdings: Holdings, now: Wall) -> Looked<KeyHash> {
+pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, holdings: Holdings, now: Wall) -> DecisionResult<KeyHash> {
     let id = Member::id_of(removal.role, &removal.name);
     let Some((member, revision)) = reader.get::<Member>(&id)? else {
         // A repeated request gets the newest removal of that name as its answer.
-        let of_it = |one: &Removed| one.role == removal.role && one.name == removal.name;
-        let before = reader.all::<Removed>().filter_map(Result::ok).map(|(one, _)| one).filter(of_it);
+        let of_it = |one: &RemovedMember| one.role == removal.role && one.name == removal.name;
+        let before = reader.all::<RemovedMember>().filter_map(Result::ok).map(|(one, _)| one).filter(of_it);
         return match before.max_by_key(|one| one.removed) {
             Some(before) => nothing(before.key),
             None => Ok(Err(Refusal::NoMember(id))),
@@ -297,13 +297,18 @@ pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, holdings: Holdings,
     }
     let mut txn = Txn::new();
     txn.remove(member.key(), revision);
-    for (old, revision) in reader.all::<Removed>().filter_map(Result::ok) {
+    for (old, revision) in reader.all::<RemovedMember>().filter_map(Result::ok) {
         if old.over() < now && txn.ops.len() <= SWEPT_PER_COMMIT {
             txn.remove(old.key(), revision);
         }
     }
-    let removed =
-        Removed { key: member.key, role: member.role, name: member.name, removed: now, removed_by: removal.by.clone() };
+    let removed = RemovedMember {
+        key: member.key,
+        role: member.role,
+        name: member.name,
+        removed: now,
+        removed_by: removal.by.clone(),
+    };
     txn.create(removed.key(), removed.encode());
     let head = reader.get::<RemovedHead>(&RemovedHead::ID)?;
     let next = RemovedHead { removals: head.as_ref().map_or(0, |(head, _)| head.removals) + 1 };
@@ -311,5 +316,5 @@ pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, holdings: Holdings,
         Some((head, revision)) => txn.replace(head.key(), revision, next.encode()),
         None => txn.create(next.key(), next.encode()),
     };
-    Ok(Ok(Decided { txn, outcome: member.key }))
+    Ok(Ok(Decision { txn, outcome: member.key }))
 }

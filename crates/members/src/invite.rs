@@ -1,8 +1,8 @@
-//! A join token as people pass it on: one line that says for which cell it is valid, and how to recognize that cell.
+//! The text form of a join token: one line that names its cell, and pins that cell's CA.
 //!
-//! `ms1.` + base64url(SHA-256 of the authority's certificate, secret) + `.` + role + `.` + the cell's name. With the hash a
-//! joining process can verify the cell before it sends anything; then it sends the secret. The role is information for the
-//! person who has the token: the cell's own record decides what it permits.
+//! `ms1.` + base64url(SHA-256 of the CA certificate, secret) + `.` + role + `.` + the cell's name. With the hash, a
+//! joining process verifies the cell before it sends the secret. The role is informational: the cell's own record
+//! decides the token's permissions.
 
 use std::fmt;
 use std::str::FromStr;
@@ -31,7 +31,7 @@ pub struct Invite {
 
 /// A text is not a join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is no join token: one begins with {HEAD}, and is one line as `mainstay token create` has printed it")]
+#[error("this is no join token: a token begins with {HEAD}, and is one line as printed by `mainstay token create`")]
 pub struct NoInvite;
 
 impl Invite {

@@ -10,7 +10,7 @@ use store::{Reader, Record, Revision};
 use world::Wall;
 
 /// How long a token is listed after it has expired; until then the same key may ask again with it.
-pub(crate) const TOKEN_KEPT: Duration = Duration::from_secs(86_400);
+pub(crate) const TOKEN_RETENTION: Duration = Duration::from_secs(86_400);
 /// How much longer than its certificates are valid a removed key is refused, because clocks differ.
 pub(crate) const REFUSED_LONGER: Duration = Duration::from_secs(86_400);
 
@@ -49,16 +49,16 @@ impl fmt::Debug for TokenHash {
 pub struct JoinToken {
     /// Its secret's hash.
     pub hash: TokenHash,
-    /// The role that it makes a process of.
+    /// The role that the token grants.
     pub role: Role,
     /// The only name that it is valid for; `None`: any.
     pub name: Option<String>,
     /// When it expires.
     pub expires: Wall,
     /// The operator that created it: role/name.
-    pub made_by: String,
-    /// When.
-    pub made: Wall,
+    pub created_by: String,
+    /// When it was created.
+    pub created: Wall,
     /// Its use, if it was used.
     pub used: Option<Use>,
 }
@@ -66,7 +66,7 @@ pub struct JoinToken {
 /// The one use of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Use {
-    /// The name that was joined under.
+    /// The name of the member that joined.
     pub name: String,
     /// The key that has joined.
     pub key: KeyHash,
@@ -94,9 +94,9 @@ impl Member {
     }
 }
 
-/// A key that is refused. Removed by a later removal, when every certificate for it has expired.
+/// A revoked key. Deleted by a later removal, once every certificate for it has expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Removed {
+pub struct RemovedMember {
     /// The key.
     pub key: KeyHash,
     /// The role that it had.
@@ -105,18 +105,19 @@ pub struct Removed {
     pub name: String,
     /// When it was removed.
     pub removed: Wall,
-    /// Who removed it: role/name.
+    /// The remover, as role/name.
     pub removed_by: String,
 }
 
-impl Removed {
-    /// When no certificate on the key can be good any more.
+impl RemovedMember {
+    /// When the last certificate for the key has expired.
     pub(crate) fn over(&self) -> Wall {
         self.removed + LEAF_VALID + REFUSED_LONGER
     }
 }
 
-/// How often something was removed. Every removal rewrites it, and nothing else does: so its revision is the list's.
+/// The number of removals. Every removal rewrites it, and nothing else does, so its revision is that of the revocation
+/// list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RemovedHead {
     pub(crate) removals: u64,
@@ -127,10 +128,10 @@ impl RemovedHead {
     pub(crate) const ID: &'static str = "cell";
 }
 
-/// The keys that are refused. A record that this release cannot read names its key all the same.
+/// The revoked keys. A record that this release cannot decode still names its key.
 pub fn refused(reader: &Reader<'_>) -> BTreeSet<KeyHash> {
-    let named = |key: &store::Key| key.to_text().strip_prefix(Removed::TABLE).and_then(|hash| hash.parse().ok());
-    reader.range(Removed::all()).filter_map(|(key, _)| named(key)).collect()
+    let named = |key: &store::Key| key.to_text().strip_prefix(RemovedMember::TABLE).and_then(|hash| hash.parse().ok());
+    reader.range(RemovedMember::all()).filter_map(|(key, _)| named(key)).collect()
 }
 
 /// The revision of the newest removal; zero: there was none.

@@ -1,4 +1,4 @@
-//! The tables. The one place that knows both forms.
+//! The tables, and the conversion to and from their stored form.
 
 use bytes::Bytes;
 use pki::{KeyHash, Role};
@@ -6,7 +6,7 @@ use proto::members::state::v1 as stored;
 use store::{About, Record, WrittenBy};
 use world::Wall;
 
-use crate::record::{JoinToken, Member, Removed, RemovedHead, TokenHash, Use};
+use crate::record::{JoinToken, Member, RemovedHead, RemovedMember, TokenHash, Use};
 
 fn bytes32(bytes: &Bytes) -> Result<[u8; 32], String> {
     bytes.as_ref().try_into().map_err(|_| "a hash is not 32 bytes".to_owned())
@@ -32,8 +32,8 @@ impl Record for JoinToken {
             role: self.role.to_string(),
             name: self.name.clone().unwrap_or_default(),
             expires_us: self.expires.as_micros(),
-            made_by: self.made_by.clone(),
-            made_us: self.made.as_micros(),
+            created_by: self.created_by.clone(),
+            created_us: self.created.as_micros(),
             used,
         }
     }
@@ -45,8 +45,8 @@ impl Record for JoinToken {
             role: stored.role.parse()?,
             name: Some(stored.name).filter(|name| !name.is_empty()),
             expires: Wall::from_micros(stored.expires_us),
-            made_by: stored.made_by,
-            made: Wall::from_micros(stored.made_us),
+            created_by: stored.created_by,
+            created: Wall::from_micros(stored.created_us),
             used: stored.used.map(used).transpose()?,
         })
     }
@@ -82,17 +82,17 @@ impl Record for Member {
     }
 }
 
-impl Record for Removed {
+impl Record for RemovedMember {
     const TABLE: &'static str = "removed/";
-    const ABOUT: About<Removed> = About::new("removed member", WrittenBy::Cell);
-    type Stored = stored::Removed;
+    const ABOUT: About<RemovedMember> = About::new("removed member", WrittenBy::Cell);
+    type Stored = stored::RemovedMember;
 
     fn id(&self) -> String {
         self.key.to_string()
     }
 
-    fn to_stored(&self) -> stored::Removed {
-        stored::Removed {
+    fn to_stored(&self) -> stored::RemovedMember {
+        stored::RemovedMember {
             key_hash: hash(self.key.0),
             role: self.role.to_string(),
             name: self.name.clone(),
@@ -101,8 +101,8 @@ impl Record for Removed {
         }
     }
 
-    fn from_stored(stored: stored::Removed) -> Result<Removed, String> {
-        Ok(Removed {
+    fn from_stored(stored: stored::RemovedMember) -> Result<RemovedMember, String> {
+        Ok(RemovedMember {
             key: KeyHash(bytes32(&stored.key_hash)?),
             role: stored.role.parse::<Role>()?,
             name: stored.name,
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_is_read_again() {
+    fn records_round_trip() {
         let (key, at) = (KeyHash([7; 32]), Wall::from_micros(9));
         let used = Some(Use { name: "n1".into(), key });
         let (hash, name) = (TokenHash::of(b"secret"), Some("n1".to_owned()));
@@ -148,12 +148,18 @@ mod tests {
             role: Role::Agent,
             name,
             expires: at,
-            made_by: "operator/admin".into(),
-            made: at,
+            created_by: "operator/admin".into(),
+            created: at,
             used,
         });
         same(Member { role: Role::Control, name: "c".into(), key, joined: at, token: hash });
-        same(Removed { key, role: Role::Agent, name: "n1".into(), removed: at, removed_by: "operator/admin".into() });
+        same(RemovedMember {
+            key,
+            role: Role::Agent,
+            name: "n1".into(),
+            removed: at,
+            removed_by: "operator/admin".into(),
+        });
         same(RemovedHead { removals: 3 });
     }
 }

@@ -1,4 +1,4 @@
-//! The rules over a real engine: once, by whom, as what, until when, and what a removal leaves.
+//! Tests of the rules over a real engine: single use, role, name, expiry, and removal.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,12 +8,12 @@ use pki::{KeyHash, Role};
 use store::View;
 use world::World;
 
-use crate::{Desk, Error, Invite, Join, Refusal, Removal, TokenHash, refused, refused_revision};
+use crate::{Error, Invite, Join, MemberRegistry, Refusal, Removal, TokenHash, refused, refused_revision};
 
-/// The machine's world with a wall clock that a test moves.
-struct Moved(World, AtomicU64);
+/// A world with a wall clock that the test can shift.
+struct ShiftedClock(World, AtomicU64);
 
-impl world::Host for Moved {
+impl world::Host for ShiftedClock {
     fn spawn(&self, name: &'static str, task: world::BoxFuture<'static, ()>) {
         self.0.spawn(name, task);
     }
@@ -35,36 +35,37 @@ impl world::Host for Moved {
 }
 
 struct Cell {
-    moved: Arc<Moved>,
+    clock: Arc<ShiftedClock>,
     view: Arc<View>,
-    desk: Desk,
+    registry: MemberRegistry,
 }
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 async fn cell() -> Cell {
     let own = world_sim::world();
-    let moved = Arc::new(Moved(own, AtomicU64::new(0)));
-    let world = World::new(Arc::clone(&moved) as Arc<dyn world::Host>);
+    let clock = Arc::new(ShiftedClock(own, AtomicU64::new(0)));
+    let world = World::new(Arc::clone(&clock) as Arc<dyn world::Host>);
     let view = View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
-    Cell { moved, desk: Desk::new(&world, &view), view }
+    Cell { clock, registry: MemberRegistry::new(&world, &view), view }
 }
 
 impl Cell {
     async fn token(&self, role: Role, name: Option<&str>) -> TokenHash {
-        let made = self.desk.create_token(("c", [1; 32]), (role, name.map(str::to_owned)), HOUR, "operator/admin");
-        made.await.unwrap().0.hash()
+        let created =
+            self.registry.create_token(("c", [1; 32]), (role, name.map(str::to_owned)), HOUR, "operator/admin");
+        created.await.unwrap().0.hash()
     }
 
     async fn join(&self, token: TokenHash, role: Role, name: &str, key: u8) -> Result<(), Refusal> {
         let join = Join { token, role, name: name.to_owned(), key: KeyHash([key; 32]) };
-        self.desk.join(&join, false).await.map(drop).map_err(why)
+        self.registry.join(&join, false).await.map(drop).map_err(why)
     }
 
     async fn remove(&self, name: &str, servers: &[&str], force: bool) -> Result<KeyHash, Refusal> {
         let removal = Removal { role: Role::Agent, name: name.to_owned(), by: "operator/admin".to_owned(), force };
         let servers: Vec<String> = servers.iter().map(|id| (*id).to_owned()).collect();
-        self.desk
+        self.registry
             .remove(&removal, |_| crate::Holdings { servers: servers.clone(), only_copies: Vec::new() })
             .await
             .map_err(why)
@@ -79,7 +80,7 @@ fn why(error: Error) -> Refusal {
 }
 
 #[test]
-fn an_invite_is_one_line_that_says_whom_to_believe() {
+fn invite_round_trips_as_one_line() {
     let invite =
         Invite { authority: [1; 32], secret: [2; 32], role: Role::Agent, cell: "a.mainstay.internal".to_owned() };
     let text = invite.to_string();
@@ -91,7 +92,7 @@ fn an_invite_is_one_line_that_says_whom_to_believe() {
 }
 
 #[test]
-fn a_token_is_good_once_and_the_same_key_gets_the_same_answer() {
+fn token_is_single_use_and_idempotent_per_key() {
     world_sim::run(async {
         let cell = cell().await;
         let token = cell.token(Role::Agent, None).await;
@@ -109,18 +110,18 @@ fn a_token_is_good_once_and_the_same_key_gets_the_same_answer() {
         let other = Refusal::WrongName { good_for: "n1".into(), wanted: "n2".into() };
         assert_eq!(cell.join(token, Role::Agent, "n2", 1).await, Err(other));
 
-        // A name that another key has, or that somebody answers to, is not had with another token either.
+        // A name that belongs to another key or to a running process is refused with another token too.
         let second = cell.token(Role::Agent, None).await;
         assert_eq!(cell.join(second, Role::Agent, "n1", 2).await, Err(Refusal::NameTaken("agent/n1".into())));
         let join = Join { token: second, role: Role::Agent, name: "n3".into(), key: KeyHash([3; 32]) };
         let taken = Refusal::NameTaken("agent/n3".into());
-        assert_eq!(cell.desk.join(&join, true).await.map_err(why), Err(taken));
+        assert_eq!(cell.registry.join(&join, true).await.map_err(why), Err(taken));
         assert_eq!(cell.join(second, Role::Agent, "n3", 3).await, Ok(()));
     });
 }
 
 #[test]
-fn a_token_ends_by_itself_by_its_name_or_by_hand() {
+fn token_is_limited_by_expiry_name_and_revocation() {
     world_sim::run(async {
         let cell = cell().await;
         let named = cell.token(Role::Agent, Some("n1")).await;
@@ -128,31 +129,35 @@ fn a_token_ends_by_itself_by_its_name_or_by_hand() {
         assert_eq!(cell.join(named, Role::Agent, "n2", 1).await, Err(wrong));
         let gone = cell.token(Role::Agent, None).await;
         let nothing = Refusal::WhichToken { id: String::new(), found: 0 };
-        assert_eq!(cell.desk.revoke_token("").await.map_err(why), Err(nothing));
-        assert_eq!(cell.desk.revoke_token(&gone.id()).await, Ok(gone));
+        assert_eq!(cell.registry.revoke_token("").await.map_err(why), Err(nothing));
+        assert_eq!(cell.registry.revoke_token(&gone.id()).await, Ok(gone));
         assert_eq!(cell.join(gone, Role::Agent, "n2", 1).await, Err(Refusal::UnknownToken));
 
         let used = cell.token(Role::Agent, None).await;
         assert_eq!(cell.join(used, Role::Agent, "n2", 2).await, Ok(()));
-        cell.moved.1.store(3601, Ordering::Relaxed);
+        cell.clock.1.store(3601, Ordering::Relaxed);
         assert!(matches!(cell.join(named, Role::Agent, "n1", 1).await, Err(Refusal::Expired { ago_secs: 0..=9 })));
-        assert_eq!(cell.join(used, Role::Agent, "n2", 2).await, Ok(()), "who has joined is told so again");
-        // Two days later the next token takes them away.
-        cell.moved.1.store(2 * 86_400, Ordering::Relaxed);
+        assert_eq!(
+            cell.join(used, Role::Agent, "n2", 2).await,
+            Ok(()),
+            "a member that has joined gets the same answer again"
+        );
+        // Two days later, creating a token removes the expired ones.
+        cell.clock.1.store(2 * 86_400, Ordering::Relaxed);
         let last = cell.token(Role::Agent, None).await;
-        let left: Vec<TokenHash> = cell.desk.tokens().await.unwrap().into_iter().map(|token| token.hash).collect();
+        let left: Vec<TokenHash> = cell.registry.tokens().await.unwrap().into_iter().map(|token| token.hash).collect();
         assert_eq!(left, [last]);
     });
 }
 
 #[test]
-fn a_removed_key_never_comes_back_and_its_name_may() {
+fn removed_key_is_refused_but_its_name_is_free() {
     world_sim::run(async {
         let cell = cell().await;
         let token = cell.token(Role::Agent, None).await;
         assert_eq!(cell.remove("n1", &[], false).await, Err(Refusal::NoMember("agent/n1".into())));
         cell.join(token, Role::Agent, "n1", 1).await.unwrap();
-        let renew = async |key: u8| cell.desk.renew(Role::Agent, "n1", KeyHash([key; 32])).await.map_err(why);
+        let renew = async |key: u8| cell.registry.renew(Role::Agent, "n1", KeyHash([key; 32])).await.map_err(why);
         assert_eq!((renew(1).await, renew(2).await), (Ok(()), Err(Refusal::OtherKey("agent/n1".into()))));
         assert_eq!(cell.view.peek(refused_revision).as_u64(), 0);
 
@@ -170,10 +175,10 @@ fn a_removed_key_never_comes_back_and_its_name_may() {
         assert_eq!(cell.join(fresh, Role::Agent, "n1", 1).await, Err(Refusal::KeyRemoved));
         assert_eq!(cell.join(fresh, Role::Agent, "n1", 2).await, Ok(()));
 
-        // When every certificate on it has ended, the next removal forgets the key.
-        cell.moved.1.store(92 * 86_400, Ordering::Relaxed);
+        // Once every certificate for it has expired, the next removal deletes the key's record.
+        cell.clock.1.store(92 * 86_400, Ordering::Relaxed);
         assert_eq!(cell.remove("n1", &[], false).await, Ok(KeyHash([2; 32])));
         assert_eq!(cell.view.peek(refused), [KeyHash([2; 32])].into());
-        assert_eq!(cell.join(token, Role::Agent, "n1", 1).await, Err(Refusal::KeyRemoved), "a token is good once");
+        assert_eq!(cell.join(token, Role::Agent, "n1", 1).await, Err(Refusal::KeyRemoved), "a token is valid once");
     });
 }

@@ -1,4 +1,4 @@
-//! What this process knows about the others, from updates in order.
+//! This process's view of the other processes, built from ordered updates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::listing::Listing;
 /// The version of a directory. Numbers are ordered only within one liveness instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Version {
-    /// The instance, drawn at its start; 0: none yet.
+    /// The random id that the instance chose at its start; 0: none yet.
     pub instance: u64,
     /// The number of its last change.
     pub number: u64,
@@ -28,9 +28,9 @@ pub enum Change {
     Forget(Role, String),
 }
 
-/// A change that does not continue the present state: everything must be asked for again.
+/// A change that does not continue the current version: the full state must be requested again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a change of instance {:x} after number {after} was told to somebody at {have:?}", told.instance)]
+#[error("a change of instance {:x} after number {after} was applied to a directory at {have:?}", told.instance)]
 pub struct OutOfOrder {
     /// The version of the change.
     pub told: Version,
@@ -54,8 +54,8 @@ type Key = (Role, String);
 struct Inside {
     version: Version,
     listings: BTreeMap<Key, Arc<Listing>>,
-    /// The same by the roles that they play, so that a search for one of a few need not pass ten thousand agents.
-    players: BTreeMap<Role, BTreeMap<Key, Arc<Listing>>>,
+    /// The same, indexed by role, so that a lookup need not scan ten thousand agents.
+    by_role: BTreeMap<Role, BTreeMap<Key, Arc<Listing>>>,
     /// The time from which on no process is missing from the listings.
     complete_from: Option<Mono>,
     /// The number of changes so far, for callers that wait.
@@ -64,10 +64,10 @@ struct Inside {
 
 impl Inside {
     fn put(&mut self, listing: Arc<Listing>) {
-        let key = (listing.who.role, listing.who.name.clone());
+        let key = (listing.identity.role, listing.identity.name.clone());
         self.forget(&key);
         for role in &listing.roles {
-            self.players.entry(*role).or_default().insert(key.clone(), Arc::clone(&listing));
+            self.by_role.entry(*role).or_default().insert(key.clone(), Arc::clone(&listing));
         }
         self.listings.insert(key, listing);
     }
@@ -75,8 +75,8 @@ impl Inside {
     fn forget(&mut self, key: &Key) {
         let Some(before) = self.listings.remove(key) else { return };
         for role in &before.roles {
-            if let Some(players) = self.players.get_mut(role) {
-                players.remove(key);
+            if let Some(by_role) = self.by_role.get_mut(role) {
+                by_role.remove(key);
             }
         }
     }
@@ -98,7 +98,7 @@ impl Directory {
         let mut inside = self.inside.lock();
         inside.version = version;
         inside.listings.clear();
-        inside.players.clear();
+        inside.by_role.clear();
         listings.into_iter().for_each(|one| inside.put(one));
         inside.changes += 1;
         drop(inside);
@@ -112,13 +112,13 @@ impl Directory {
     pub fn apply(
         &self,
         after: u64,
-        told: Version,
+        version: Version,
         changes: impl IntoIterator<Item = Change>,
     ) -> Result<(), OutOfOrder> {
         let mut inside = self.inside.lock();
         let have = inside.version;
-        if have.instance != told.instance || have.number != after || told.number < after {
-            return Err(OutOfOrder { told, after, have });
+        if have.instance != version.instance || have.number != after || version.number < after {
+            return Err(OutOfOrder { told: version, after, have });
         }
         for change in changes {
             match change {
@@ -126,7 +126,7 @@ impl Directory {
                 Change::Forget(role, name) => inside.forget(&(role, name)),
             }
         }
-        inside.version = told;
+        inside.version = version;
         inside.changes += 1;
         drop(inside);
         self.changed.notify_waiters();
@@ -162,9 +162,9 @@ impl Directory {
         self.inside.lock().listings.get(&(role, name.to_owned())).cloned()
     }
 
-    /// Every process that plays `role`, whatever its status.
+    /// Every process with `role`, regardless of its status.
     pub fn of(&self, role: Role) -> Vec<Arc<Listing>> {
-        self.inside.lock().players.get(&role).map(|players| players.values().cloned().collect()).unwrap_or_default()
+        self.inside.lock().by_role.get(&role).map(|by_role| by_role.values().cloned().collect()).unwrap_or_default()
     }
 
     /// How many changes there have been.
@@ -172,15 +172,15 @@ impl Directory {
         self.inside.lock().changes
     }
 
-    /// The names of the processes of `role` that may be given new things: those that accept calls, or all that are listed if
-    /// there are none.
+    /// The names of the processes of `role` that may become owners of new things: those that accept calls, or all
+    /// listed ones if none does.
     pub fn owners(&self, role: Role) -> Vec<String> {
         let listed = self.of(role);
         let names = |which: &dyn Fn(&Listing) -> bool| -> Vec<String> {
-            listed.iter().filter(|listing| which(listing)).map(|listing| listing.who.name.clone()).collect()
+            listed.iter().filter(|listing| which(listing)).map(|listing| listing.identity.name.clone()).collect()
         };
-        let there = names(&Listing::takes_calls);
-        if there.is_empty() { names(&|_| true) } else { there }
+        let serving = names(&Listing::takes_calls);
+        if serving.is_empty() { names(&|_| true) } else { serving }
     }
 
     /// Waits until there have been more than `seen` changes, and returns how many there were.
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_follow_is_not_applied() {
+    fn out_of_order_change_is_not_applied() {
         let directory = Directory::new();
         let at = |instance, number| Version { instance, number };
         directory.replace(at(7, 10), [listing(Role::Control, "main", &[Role::Api, Role::Scheduler])]);

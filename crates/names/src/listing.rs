@@ -8,14 +8,14 @@ use release::Format;
 use rpc::Target;
 use world::Wall;
 
-/// What is known of one process. Its role and name are those of its certificate.
+/// The directory entry of one process. Its role and name are those of its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
     /// Its identity.
-    pub who: Identity,
-    /// Tells processes of one name apart: each number is one above the last that was known.
+    pub identity: Identity,
+    /// Distinguishes processes with one name: each number is one above the last known one.
     pub session: u64,
-    /// The roles that it plays: its own, or the parts of a role that includes them all.
+    /// Its roles: its own, or the parts of a role that includes them all.
     pub roles: BTreeSet<Role>,
     /// Its addresses, by kind: [`Listing::RPC`] and others that it offers.
     pub endpoints: BTreeMap<String, String>,
@@ -26,7 +26,7 @@ pub struct Listing {
     /// The release that it runs.
     pub release: String,
     /// The format levels that it accepts of its peers.
-    pub speaks: Speaks,
+    pub speaks: FormatRange,
     /// How much of its capacity is in use, in thousandths; coarse, so that it changes seldom.
     pub load: u32,
     /// Whether it accepts new calls: not while it starts, and not when it is about to leave.
@@ -39,40 +39,40 @@ pub struct Listing {
 
 /// A range of format levels, both ends included. Release 0.1.0 states 1 for both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Speaks {
+pub struct FormatRange {
     /// The oldest.
     pub least: u32,
     /// The newest.
     pub most: u32,
 }
 
-impl Speaks {
+impl FormatRange {
     /// The range of this release until an upgrade is finished.
-    pub const NOW: Speaks = Speaks { least: 1, most: Format::CURRENT.number() };
+    pub const NOW: FormatRange = FormatRange { least: 1, most: Format::CURRENT.number() };
 
     /// The range of this release in a cell of level `format`.
-    pub fn in_cell(format: Format) -> Speaks {
-        Speaks { least: format.to_field().max(Speaks::NOW.least), ..Speaks::NOW }
+    pub fn in_cell(format: Format) -> FormatRange {
+        FormatRange { least: format.to_field().max(FormatRange::NOW.least), ..FormatRange::NOW }
     }
 
-    /// Whether both understand some version.
-    pub fn meets(self, other: Speaks) -> bool {
+    /// Whether the ranges overlap.
+    pub fn meets(self, other: FormatRange) -> bool {
         self.least <= other.most && other.least <= self.most
     }
 }
 
 impl Listing {
-    /// A process of this release at `endpoint`, that plays `roles`, is alive and takes calls.
-    pub fn new(who: Identity, roles: impl IntoIterator<Item = Role>, endpoint: impl Into<String>) -> Listing {
+    /// A live process of this release at `endpoint` that has `roles` and accepts calls.
+    pub fn new(identity: Identity, roles: impl IntoIterator<Item = Role>, endpoint: impl Into<String>) -> Listing {
         Listing {
-            who,
+            identity,
             session: 0,
             roles: roles.into_iter().collect(),
             endpoints: BTreeMap::from([(Listing::RPC.to_owned(), endpoint.into())]),
             zone: String::new(),
             machine: String::new(),
             release: String::new(),
-            speaks: Speaks::NOW,
+            speaks: FormatRange::NOW,
             load: 0,
             serving: true,
             config: 0,
@@ -87,10 +87,10 @@ impl Listing {
     /// The kind of endpoint of Prometheus metrics.
     pub const METRICS: &str = "metrics";
 
-    /// The target for calls to it as a player of `role`.
+    /// The target for calls to this process.
     pub fn target(&self) -> Option<Target> {
         let endpoint = self.endpoints.get(Listing::RPC)?;
-        Some(Target { role: self.who.role, name: self.who.name.clone(), endpoint: endpoint.clone() })
+        Some(Target { role: self.identity.role, name: self.identity.name.clone(), endpoint: endpoint.clone() })
     }
 
     /// Whether it may be sent a new call.
@@ -104,8 +104,8 @@ pub type Observer = String;
 
 /// Whether a process is alive, and how that is known.
 ///
-/// None of these says anything about the VMs on an agent's machine: VMs keep running when their agent dies, so a dead agent is
-/// no reason to start them elsewhere. Times are those of the observer's wall clock, for people.
+/// No status implies anything about the VMs on an agent's machine: VMs keep running when their agent dies, so a dead
+/// agent is no reason to start them elsewhere. Times are from the observer's wall clock, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
     /// Its session exists, or was just lost together with a liveness instance and may be resumed.
@@ -128,9 +128,9 @@ pub enum Status {
     Dead {
         /// Since when.
         since: Wall,
-        /// How its end was seen, and by whom.
-        seen: Dying,
-        /// By whom.
+        /// How its death was observed.
+        seen: DeathEvidence,
+        /// The observer.
         by: Observer,
     },
     /// It announced that it was leaving, or was removed from the cell. Final for this session.
@@ -146,21 +146,21 @@ pub enum Cause {
     /// The connection of its session broke.
     Broken,
     /// Its liveness instance hears nothing from its host, but other processes can reach it.
-    CutOff,
+    Partitioned,
     /// Its host answers and it does not: it hangs, or is stopped.
     Silent,
 }
 
 /// How the end of a process was observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Dying {
+pub enum DeathEvidence {
     /// Its host answered that no process listens at its address any more.
     Refused,
     /// Another process with its name and certificate has begun a session while it was not alive.
     Replaced,
 }
 
-/// Something that not every status permits.
+/// An action that only some statuses permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// Send it a call.
@@ -185,7 +185,7 @@ impl Status {
         matches!(self, Status::Dead { .. } | Status::Left { .. })
     }
 
-    /// Its name, for people and programs.
+    /// Its name in text and JSON output.
     pub fn name(&self) -> &'static str {
         match self {
             Status::Alive => "alive",
@@ -207,22 +207,24 @@ impl Status {
         }
     }
 
-    /// The evidence for the status, for people; empty if none is needed.
+    /// The human-readable evidence for the status; empty if none is needed.
     pub fn evidence(&self) -> String {
         match self {
             Status::Alive => String::new(),
             Status::Suspected { cause, .. } => match cause {
                 Cause::Broken => "its connection broke".into(),
-                Cause::CutOff => "its liveness instance does not hear from it, but others can reach it".into(),
+                Cause::Partitioned => "its liveness instance does not hear from it, but others can reach it".into(),
                 Cause::Silent => "its host answers, the process does not".into(),
             },
             Status::Unreachable { by, .. } => {
                 format!("not reached by {}", by.iter().map(String::as_str).collect::<Vec<_>>().join(", "))
             }
-            Status::Dead { seen: Dying::Refused, by, .. } => {
-                format!("its host told {by} that nobody listens at its address")
+            Status::Dead { seen: DeathEvidence::Refused, by, .. } => {
+                format!("its host reported to {by} that nothing listens at its address")
             }
-            Status::Dead { seen: Dying::Replaced, by, .. } => format!("{by} admitted another process with its name"),
+            Status::Dead { seen: DeathEvidence::Replaced, by, .. } => {
+                format!("{by} admitted another process with its name")
+            }
             Status::Left { .. } => "it said that it was leaving, or was removed".into(),
         }
     }
@@ -239,13 +241,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_permits_what_it_can_answer_for() {
+    fn each_status_permits_only_safe_actions() {
         let since = Wall::from_micros(1);
         let all = [
             (Status::Alive, true, false),
             (Status::Suspected { since, cause: Cause::Broken }, false, false),
             (Status::Unreachable { since, by: BTreeSet::from(["liveness/one".into()]) }, false, true),
-            (Status::Dead { since, seen: Dying::Refused, by: "liveness/one".into() }, false, true),
+            (Status::Dead { since, seen: DeathEvidence::Refused, by: "liveness/one".into() }, false, true),
             (Status::Left { since }, false, true),
         ];
         for (status, place, take_over) in all {

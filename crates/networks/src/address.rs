@@ -1,4 +1,4 @@
-//! Arithmetic of addresses: pools, choice, overlap, derivation. Pure.
+//! Address arithmetic: pools, allocation, overlap and derivation. Pure.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -6,12 +6,13 @@ use ipnet::IpNet;
 
 use crate::name::Mac;
 
-/// Draws before the pools are walked in order. While a pool is less than half full, one draw in a million needs more.
+/// Random draws before scanning the pools in order. While a pool is less than half full, one allocation in a million
+/// needs more.
 const DRAWS: usize = 20;
-/// Addresses that are looked at when walking. Larger than any pool that can be full: a cell has fewer ports.
+/// Maximum addresses to scan. Larger than any pool that can fill up, since a cell has fewer ports.
 const WALK_MAX: u128 = 1 << 20;
 
-/// A range of addresses of one family, both ends included, `first` not behind `last`.
+/// An inclusive range of addresses of one family, with `first` <= `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pool {
     first: IpAddr,
@@ -56,16 +57,16 @@ impl std::fmt::Display for Pool {
     }
 }
 
-/// Reads a range, written with its length. Leading zeros are refused: some programs take a number with them for octal.
+/// Parses a CIDR. Leading zeros are rejected, because some programs read them as octal.
 pub fn parse_range(text: &str) -> Option<IpNet> {
     let (address, length) = text.split_once('/')?;
     let is_plain = length == "0" || !length.starts_with(['0', '+']);
-    // Addresses are read strictly by themselves.
+    // The address parser is already strict.
     IpNet::new(address.parse().ok()?, length.parse().ok()?).ok().filter(|_| is_plain)
 }
 
-/// Chooses an address of `pools` for which `free` says yes: drawn at random, so that creates that run side by side
-/// rarely meet; when draws keep failing, the next free one behind a random start. `None`: all are taken.
+/// Chooses an address of `pools` that satisfies `free`. It is drawn at random, so that concurrent creates rarely
+/// collide. If draws keep failing, returns the next free address after a random start. `None` if all are taken.
 pub fn choose(
     pools: &[Pool],
     mut below: impl FnMut(u64) -> u64,
@@ -96,8 +97,8 @@ fn nth(pools: &[Pool], mut index: u128) -> Option<IpAddr> {
     None
 }
 
-/// The first and the last address that a host can have. IPv4 gives up network and broadcast address; in IPv6 the first address means
-/// "any router". Ranges that would be left without hosts give up none.
+/// The first and last usable host address. IPv4 excludes the network and broadcast addresses; IPv6 excludes the first
+/// address (subnet-router anycast). Nothing is excluded if that would leave no hosts.
 fn hosts(cidr: &IpNet) -> (u128, u128) {
     let (first, last) = (number(cidr.network()), number(cidr.broadcast()));
     match (cidr, last - first) {
@@ -107,7 +108,7 @@ fn hosts(cidr: &IpNet) -> (u128, u128) {
     }
 }
 
-/// The pools of a range when none are given: all addresses of hosts but `reserved`.
+/// The default pools of a CIDR: all host addresses except `reserved`.
 pub fn default_pools(cidr: &IpNet, reserved: &[IpAddr]) -> Vec<Pool> {
     let v4 = cidr.addr().is_ipv4();
     let (mut first, last) = hosts(cidr);
@@ -127,8 +128,8 @@ pub fn default_pools(cidr: &IpNet, reserved: &[IpAddr]) -> Vec<Pool> {
     pools
 }
 
-/// The gateway of a range when none is given: the address behind its first. As in Neutron, that of a range of one address lies
-/// outside of it; `None`: there is no address behind it.
+/// The default gateway of a CIDR: its network address plus one. As in Neutron, for a single-address CIDR this lies
+/// outside it. `None` on overflow.
 pub fn default_gateway(cidr: &IpNet) -> Option<IpAddr> {
     let last = if cidr.addr().is_ipv4() { u128::from(u32::MAX) } else { u128::MAX };
     let gateway = number(cidr.network()).checked_add(1).filter(|gateway| *gateway <= last)?;
@@ -146,7 +147,7 @@ pub fn overlap(one: &IpNet, other: &IpNet) -> bool {
     one.contains(&other.network()) || other.contains(&one.network())
 }
 
-/// The address that a host with hardware address `mac` gives itself in a range of 64 bits (EUI-64).
+/// The SLAAC address (EUI-64) of a host with MAC address `mac` in a /64.
 pub fn derived(cidr: &IpNet, mac: Mac) -> Option<IpAddr> {
     let IpNet::V6(net) = cidr else { return None };
     if net.prefix_len() != 64 {
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn default_pools_leave_out_what_is_reserved() {
+    fn default_pools_exclude_reserved_addresses() {
         check_pools("10.0.0.0/24", &["10.0.0.1"], "10.0.0.2-10.0.0.254");
         check_pools("10.0.0.0/24", &["10.0.0.9"], "10.0.0.1-10.0.0.8 10.0.0.10-10.0.0.254");
         check_pools("10.0.0.0/24", &["10.0.0.254", "10.0.0.1"], "10.0.0.2-10.0.0.253");
@@ -241,18 +242,18 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_in_a_large_range_asks_about_few_addresses() {
+    fn choice_in_large_range_probes_few_addresses() {
         let pools = default_pools(&net("fd00::/64"), &[]);
-        let mut asked = 0;
+        let mut probes = 0;
         let found = choose(
             &pools,
             |limit| limit / 3,
             |_| {
-                asked += 1;
+                probes += 1;
                 true
             },
         );
-        assert!(found.is_some() && asked == 1);
+        assert!(found.is_some() && probes == 1);
     }
 
     #[test]

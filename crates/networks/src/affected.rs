@@ -1,22 +1,22 @@
-//! Which nodes' descriptions a commit may have changed: so that only these are made and pushed again.
+//! Determines which nodes' descriptions a commit may have changed, so that only those are rebuilt and pushed.
 //!
-//! A commit shows what a record is now, not what it was, so a [`Tracker`] remembers of each port where it is, whose
-//! groups it is in and from which addresses it sends. It is fed every commit in order and is otherwise pure; whoever
-//! runs it opens it on a view's state and then follows the store from that state's revision.
+//! A commit contains a record's new value but not its old one, so a [`Tracker`] remembers each port's location,
+//! security groups and source addresses. It is fed every commit in order and is otherwise pure. The caller opens it on
+//! a view's state and then watches the store from that revision.
 //!
-//! A port that has just been bound is not named to its node, since the order that builds its guest describes it, but to the
-//! others that reach it. What a change of a
-//! group's members does to others is told apart from the rest: in a large group each new port changes what all others
-//! let in, and a newcomer may be let in a moment later. So pushes for that may be gathered.
+//! A newly bound port is not reported for its own node, since the command that creates its guest describes it, but only
+//! for other nodes that can reach it. Group membership changes are reported separately: in a large group each new port
+//! changes the ingress rules of all others, and a new member can tolerate a short delay, so those pushes may be
+//! batched.
 
-mod leading;
+mod associations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ids::uuid::Uuid;
 use ipnet::IpNet;
-use node_spec::Place;
+use node_spec::PortLocation;
 use store::{Batch, Event, Key, Reader, Record};
 
 use crate::domain;
@@ -27,48 +27,48 @@ use crate::name::{FloatingIpId, GroupId, NetworkId, PortId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::port::{Holder, Port};
 use crate::router::Router;
-use crate::seats::Seats;
+use crate::router_nodes::RouterNodes;
 use crate::segment::Segment;
 use crate::subnet::Subnet;
 
-use leading::Leading;
+use associations::Associations;
 
 /// A node's name.
 pub type NodeName = Arc<str>;
 
-/// What one node may have to be told anew.
+/// The state that may have to be resent to one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Parts {
-    /// Networks, but for their ports.
+pub struct NodeChanges {
+    /// Networks, excluding their ports.
     pub networks: BTreeSet<NetworkId>,
-    /// Ports of guests there.
+    /// Ports of the node's guests.
     pub ports: BTreeSet<PortId>,
     /// Groups whose members it must know.
     pub groups: BTreeSet<GroupId>,
-    /// Groups that it may forget.
-    pub unnamed: BTreeSet<GroupId>,
+    /// Groups that its rules no longer reference.
+    pub unreferenced: BTreeSet<GroupId>,
     /// Routers that join its networks.
     pub routers: BTreeSet<RouterId>,
     /// Ports that are, or were, on other nodes, each with its network.
-    pub places: BTreeSet<(NetworkId, PortId)>,
-    /// Networks of which it must know every port on other nodes.
-    pub elsewhere: BTreeSet<NetworkId>,
-    /// Whether it must know where nodes take each other's frames.
+    pub locations: BTreeSet<(NetworkId, PortId)>,
+    /// Networks for which it needs all remote ports.
+    pub remote_networks: BTreeSet<NetworkId>,
+    /// Whether it needs the VXLAN endpoints of the nodes.
     pub underlay: bool,
 }
 
-impl Parts {
-    /// Adds what is so later.
-    pub fn merge(&mut self, later: Parts) {
+impl NodeChanges {
+    /// Merges in a later change.
+    pub fn merge(&mut self, later: NodeChanges) {
         self.networks.extend(later.networks);
         self.ports.extend(later.ports);
-        self.groups.retain(|group| !later.unnamed.contains(group));
-        self.unnamed.retain(|group| !later.groups.contains(group));
+        self.groups.retain(|group| !later.unreferenced.contains(group));
+        self.unreferenced.retain(|group| !later.groups.contains(group));
         self.groups.extend(later.groups);
-        self.unnamed.extend(later.unnamed);
+        self.unreferenced.extend(later.unreferenced);
         self.routers.extend(later.routers);
-        self.places.extend(later.places);
-        self.elsewhere.extend(later.elsewhere);
+        self.locations.extend(later.locations);
+        self.remote_networks.extend(later.remote_networks);
         self.underlay |= later.underlay;
     }
 }
@@ -76,12 +76,12 @@ impl Parts {
 /// Descriptions that may have changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Affected {
-    /// Push soon.
-    pub nodes: BTreeMap<NodeName, Parts>,
-    /// Groups that have other members: to be pushed to all nodes where rules name them, and may be gathered.
+    /// To be pushed promptly.
+    pub nodes: BTreeMap<NodeName, NodeChanges>,
+    /// Groups whose membership changed. Pushed to all nodes whose rules reference them; may be batched.
     pub members: BTreeSet<GroupId>,
-    /// Routers that other nodes may have now. Nothing is pushed for that: it is to be written down.
-    pub seats: BTreeSet<RouterId>,
+    /// Routers whose set of nodes may have changed. This is stored, not pushed.
+    pub router_nodes: BTreeSet<RouterId>,
 }
 
 impl Affected {
@@ -90,59 +90,59 @@ impl Affected {
         self.nodes.is_empty() && self.members.is_empty()
     }
 
-    /// Adds what is so later.
+    /// Merges in a later change.
     pub fn merge(&mut self, later: Affected) {
         for (node, parts) in later.nodes {
             self.nodes.entry(node).or_default().merge(parts);
         }
         self.members.extend(later.members);
-        self.seats.extend(later.seats);
+        self.router_nodes.extend(later.router_nodes);
     }
 
-    fn on(&mut self, node: &NodeName) -> &mut Parts {
+    fn on(&mut self, node: &NodeName) -> &mut NodeChanges {
         self.nodes.entry(Arc::clone(node)).or_default()
     }
 }
 
-/// What is remembered of a port.
+/// The tracked state of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Seen {
+struct TrackedPort {
     network: NetworkId,
     node: Option<NodeName>,
     router: Option<RouterId>,
-    /// The router that leads outside by it.
-    outside: Option<RouterId>,
+    /// The router whose gateway port it is.
+    gateway_of: Option<RouterId>,
     groups: Vec<GroupId>,
-    /// From where it may send: what its groups are to others.
-    reach: Vec<IpNet>,
-    /// What other nodes must know of it.
-    place: Option<Arc<Place>>,
+    /// Its allowed source addresses, which it contributes to its groups' member sets.
+    source_ranges: Vec<IpNet>,
+    /// Its location, for other nodes.
+    location: Option<Arc<PortLocation>>,
 }
 
-/// Remembers who is where.
+/// Tracks the locations and group memberships of ports.
 #[derive(Debug, Default)]
 pub struct Tracker {
-    ports: BTreeMap<PortId, Seen>,
+    ports: BTreeMap<PortId, TrackedPort>,
     /// The ports of each node's guests.
     on_node: BTreeMap<NodeName, BTreeSet<PortId>>,
     on_network: BTreeMap<NetworkId, BTreeSet<PortId>>,
     /// How many ports of a network are on a node.
-    places: BTreeMap<NetworkId, BTreeMap<NodeName, usize>>,
+    locations: BTreeMap<NetworkId, BTreeMap<NodeName, usize>>,
     /// The ports in a group.
     members: BTreeMap<GroupId, BTreeSet<PortId>>,
-    /// How many ports on a node are in groups whose rules name a group.
-    naming: BTreeMap<GroupId, BTreeMap<NodeName, usize>>,
-    /// The groups that a group's rules name.
+    /// Per group and node, the number of ports whose rules reference the group.
+    referencing: BTreeMap<GroupId, BTreeMap<NodeName, usize>>,
+    /// The groups that a group's rules reference.
     remotes: BTreeMap<GroupId, BTreeSet<GroupId>>,
     subnets: BTreeMap<SubnetId, NetworkId>,
-    legs: BTreeMap<RouterId, BTreeMap<NetworkId, usize>>,
+    interfaces: BTreeMap<RouterId, BTreeMap<NetworkId, usize>>,
     routers: BTreeMap<NetworkId, BTreeMap<RouterId, usize>>,
-    /// Where floating IPs lead.
-    floating: Leading,
+    /// Floating IP associations.
+    floating: Associations,
 }
 
 impl Tracker {
-    /// Knows everything of this state.
+    /// Builds a tracker from this state.
     pub fn open(reader: &Reader<'_>) -> Result<Tracker, NetError> {
         let mut tracker = Tracker::default();
         let mut ignored = Affected::default();
@@ -156,7 +156,7 @@ impl Tracker {
         }
         for found in reader.all::<Port>() {
             let (port, _) = found?;
-            tracker.note_port(port.id, Some(seen(&port)), &mut ignored);
+            tracker.note_port(port.id, Some(tracked(&port)), &mut ignored);
         }
         for found in reader.all::<FloatingIp>() {
             let (ip, _) = found?;
@@ -165,71 +165,71 @@ impl Tracker {
         Ok(tracker)
     }
 
-    /// Everything that a node must know: what has to be pushed when it comes back.
-    pub fn all_on(&self, node: &str) -> Parts {
-        let mut parts = Parts::default();
+    /// A node's complete state, to be pushed when it reconnects.
+    pub fn all_on(&self, node: &str) -> NodeChanges {
+        let mut parts = NodeChanges::default();
         for id in self.on_node.get(node).into_iter().flatten() {
-            let Some(seen) = self.ports.get(id) else { continue };
-            parts.networks.insert(seen.network);
+            let Some(tracked) = self.ports.get(id) else { continue };
+            parts.networks.insert(tracked.network);
             parts.ports.insert(*id);
-            parts.groups.extend(seen.groups.iter().filter_map(|group| self.remotes.get(group)).flatten().copied());
+            parts.groups.extend(tracked.groups.iter().filter_map(|group| self.remotes.get(group)).flatten().copied());
         }
         for network in parts.networks.clone() {
-            self.all_beyond(network, &mut parts);
+            self.add_remote_state(network, &mut parts);
         }
         parts
     }
 
-    /// What lies beyond a node that has `network`: routers, and where the ports are that it reaches.
-    fn all_beyond(&self, network: NetworkId, parts: &mut Parts) {
-        parts.elsewhere.insert(network);
+    /// The remote state needed by a node that has `network`: routers, and the locations of reachable ports.
+    fn add_remote_state(&self, network: NetworkId, parts: &mut NodeChanges) {
+        parts.remote_networks.insert(network);
         for router in self.routers.get(&network).into_iter().flat_map(BTreeMap::keys) {
             parts.routers.insert(*router);
-            parts.elsewhere.extend(self.joined_by(*router));
+            parts.remote_networks.extend(self.joined_by(*router));
         }
     }
 
     /// The networks that a router joins.
     pub fn joined_by(&self, router: RouterId) -> impl Iterator<Item = NetworkId> {
-        self.legs.get(&router).into_iter().flat_map(BTreeMap::keys).copied()
+        self.interfaces.get(&router).into_iter().flat_map(BTreeMap::keys).copied()
     }
 
     /// The networks that a router joins, each with the nodes that have it.
     pub fn nodes_of(&self, router: RouterId) -> BTreeMap<NetworkId, BTreeSet<&str>> {
-        let places = self.joined_by(router).filter_map(|network| Some((network, self.places.get(&network)?)));
-        places.map(|(network, nodes)| (network, nodes.keys().map(|node| &**node).collect())).collect()
+        let locations = self.joined_by(router).filter_map(|network| Some((network, self.locations.get(&network)?)));
+        locations.map(|(network, nodes)| (network, nodes.keys().map(|node| &**node).collect())).collect()
     }
 
     /// All routers with an interface.
     pub fn routers(&self) -> BTreeSet<RouterId> {
-        self.legs.iter().filter(|(_, networks)| !networks.is_empty()).map(|(router, _)| *router).collect()
+        self.interfaces.iter().filter(|(_, networks)| !networks.is_empty()).map(|(router, _)| *router).collect()
     }
 
-    /// Where a port is, if a guest on a node has it.
-    pub fn place(&self, port: PortId) -> Option<&Arc<Place>> {
-        self.ports.get(&port)?.place.as_ref()
+    /// A port's location, if it is bound to a node.
+    pub fn location(&self, port: PortId) -> Option<&Arc<PortLocation>> {
+        self.ports.get(&port)?.location.as_ref()
     }
 
-    /// Where all ports of a network are.
-    pub fn places(&self, network: NetworkId) -> impl Iterator<Item = &Arc<Place>> {
-        self.on_network.get(&network).into_iter().flatten().filter_map(|port| self.place(*port))
+    /// The locations of all ports of a network.
+    pub fn locations(&self, network: NetworkId) -> impl Iterator<Item = &Arc<PortLocation>> {
+        self.on_network.get(&network).into_iter().flatten().filter_map(|port| self.location(*port))
     }
 
-    /// The nodes on which rules name `group`.
-    pub fn nodes_naming(&self, group: GroupId) -> impl Iterator<Item = &NodeName> {
-        self.naming.get(&group).into_iter().flat_map(BTreeMap::keys)
+    /// The nodes whose rules reference `group`.
+    pub fn nodes_referencing(&self, group: GroupId) -> impl Iterator<Item = &NodeName> {
+        self.referencing.get(&group).into_iter().flat_map(BTreeMap::keys)
     }
 
-    /// The addresses from which the members of `group` may send, sorted and each once.
+    /// The allowed source addresses of the members of `group`, sorted and deduplicated.
     pub fn members(&self, group: GroupId) -> Vec<IpNet> {
         let ports = self.members.get(&group).into_iter().flatten().filter_map(|id| self.ports.get(id));
-        let mut members: Vec<IpNet> = ports.flat_map(|seen| seen.reach.iter().copied()).collect();
+        let mut members: Vec<IpNet> = ports.flat_map(|tracked| tracked.source_ranges.iter().copied()).collect();
         members.sort_unstable();
         members.dedup();
         members
     }
 
-    /// Feeds one commit. A record that cannot be decoded counts as unchanged here; making the description says why.
+    /// Applies one commit. An undecodable record counts as unchanged here; building the description reports the error.
     pub fn apply(&mut self, batch: &Batch) -> Affected {
         let mut affected = Affected::default();
         for event in &batch.events {
@@ -243,7 +243,7 @@ impl Tracker {
         if let Some(id) = id_of::<Port, PortId>(&event.key) {
             match bytes.map(|bytes| Port::decode(bytes)) {
                 None => self.port(id, None, out),
-                Some(Ok(port)) => self.port(id, Some(seen(&port)), out),
+                Some(Ok(port)) => self.port(id, Some(tracked(&port)), out),
                 Some(Err(_)) => {}
             }
         } else if let Some(id) = id_of::<SecurityGroup, GroupId>(&event.key) {
@@ -268,10 +268,10 @@ impl Tracker {
                 self.network(network, out);
             }
             self.router(id, out);
-        } else if let Some(id) = id_of::<Seats, RouterId>(&event.key) {
+        } else if let Some(id) = id_of::<RouterNodes, RouterId>(&event.key) {
             self.router(id, out);
-            // A coordinator of an earlier release drops what it does not know.
-            out.seats.insert(id);
+            // A coordinator of an earlier release drops fields that it does not know.
+            out.router_nodes.insert(id);
         } else if let Some(id) = id_of::<FloatingIp, FloatingIpId>(&event.key) {
             match bytes.map(|bytes| FloatingIp::decode(bytes)) {
                 None => self.floating(id, None, out),
@@ -279,13 +279,13 @@ impl Tracker {
                 Some(Err(_)) => {}
             }
         } else if let Some(owner) = id_of::<Segment, Uuid>(&event.key) {
-            // It may come later than what it is for, which is either of these.
+            // A segment may be created after its owner, which is a network or a router.
             self.network(NetworkId::from_uuid(owner), out);
             self.router(RouterId::from_uuid(owner), out);
         }
     }
 
-    /// A router's nodes are told of floating IPs that lead to no node, or to one that does not lead outside itself.
+    /// A router's nodes receive the floating IPs whose port is unbound or on a node without an uplink.
     fn floating(&mut self, id: FloatingIpId, now: Option<(PortId, RouterId)>, out: &mut Affected) {
         let before = self.floating.note(id, now);
         if before != now {
@@ -295,86 +295,96 @@ impl Tracker {
 
     fn router(&self, router: RouterId, out: &mut Affected) {
         for network in self.joined_by(router) {
-            for node in self.places.get(&network).into_iter().flat_map(BTreeMap::keys) {
+            for node in self.locations.get(&network).into_iter().flat_map(BTreeMap::keys) {
                 out.on(node).routers.insert(router);
             }
         }
     }
 
     fn network(&self, network: NetworkId, out: &mut Affected) {
-        for node in self.places.get(&network).into_iter().flat_map(BTreeMap::keys) {
+        for node in self.locations.get(&network).into_iter().flat_map(BTreeMap::keys) {
             out.on(node).networks.insert(network);
         }
     }
 
-    /// What guests are told of addresses, and whether anything passes, hangs on the network too.
+    /// Port descriptions also depend on the network: their address options, and whether traffic passes at all.
     fn network_and_ports(&self, network: NetworkId, out: &mut Affected) {
         self.network(network, out);
-        for node in self.places.get(&network).into_iter().flat_map(BTreeMap::keys) {
+        for node in self.locations.get(&network).into_iter().flat_map(BTreeMap::keys) {
             let there = self.on_node.get(node).into_iter().flatten();
-            let on_it = there.filter(|id| self.ports.get(id).is_some_and(|seen| seen.network == network));
+            let on_it = there.filter(|id| self.ports.get(id).is_some_and(|tracked| tracked.network == network));
             out.on(node).ports.extend(on_it);
         }
     }
 
-    fn port(&mut self, id: PortId, now: Option<Seen>, out: &mut Affected) {
+    fn port(&mut self, id: PortId, now: Option<TrackedPort>, out: &mut Affected) {
         let before = self.ports.get(&id).cloned();
-        for router in before.iter().chain(&now).filter_map(|seen| seen.outside) {
+        for router in before.iter().chain(&now).filter_map(|tracked| tracked.gateway_of) {
             self.router(router, out);
-            out.seats.insert(router);
+            out.router_nodes.insert(router);
         }
-        // First, because a leg that goes is still seen by the nodes that are there now.
-        for seen in before.iter().chain(&now).filter(|seen| seen.router.is_some()) {
-            self.network(seen.network, out);
+        // First, so that a removed router interface is reported to the nodes that currently have it.
+        for tracked in before.iter().chain(&now).filter(|tracked| tracked.router.is_some()) {
+            self.network(tracked.network, out);
         }
-        if let (Some(Seen { node: Some(was), .. }), Some(Seen { node: Some(is), .. })) = (&before, &now)
+        if let (Some(TrackedPort { node: Some(was), .. }), Some(TrackedPort { node: Some(is), .. })) = (&before, &now)
             && was == is
         {
             out.on(is).ports.insert(id);
         }
-        let of_groups = |seen: &Option<Seen>| seen.as_ref().map(|seen| (seen.groups.clone(), seen.reach.clone()));
+        let of_groups = |tracked: &Option<TrackedPort>| {
+            tracked.as_ref().map(|tracked| (tracked.groups.clone(), tracked.source_ranges.clone()))
+        };
         if of_groups(&before) != of_groups(&now) {
-            out.members.extend(before.iter().chain(&now).flat_map(|seen| seen.groups.iter().copied()));
+            out.members.extend(before.iter().chain(&now).flat_map(|tracked| tracked.groups.iter().copied()));
         }
         let after = now.clone();
         self.note_port(id, now, out);
-        self.port_elsewhere(id, before.as_ref(), after.as_ref(), out);
+        self.port_remote_effects(id, before.as_ref(), after.as_ref(), out);
     }
 
-    /// What the change of a port is to other nodes, and what its own has to know of them.
-    fn port_elsewhere(&self, id: PortId, before: Option<&Seen>, after: Option<&Seen>, out: &mut Affected) {
-        let place = |seen: Option<&Seen>| seen.and_then(|seen| seen.place.clone());
-        let (was, is) = (place(before), place(after));
+    /// The effect of a port change on other nodes, and the remote state that its own node needs.
+    fn port_remote_effects(
+        &self,
+        id: PortId,
+        before: Option<&TrackedPort>,
+        after: Option<&TrackedPort>,
+        out: &mut Affected,
+    ) {
+        let location = |tracked: Option<&TrackedPort>| tracked.and_then(|tracked| tracked.location.clone());
+        let (was, is) = (location(before), location(after));
         if was != is {
-            // Its own node hears of it only if it has come there from another.
+            // Its own node is notified only if the port migrated there from another.
             let own = is.as_ref().map(|is| &is.node).filter(|node| was.as_ref().is_none_or(|was| was.node == **node));
-            for network in before.iter().chain(&after).map(|seen| seen.network).collect::<BTreeSet<_>>() {
+            for network in before.iter().chain(&after).map(|tracked| tracked.network).collect::<BTreeSet<_>>() {
                 for node in self.nodes_reaching(network).filter(|node| own != Some(*node)) {
-                    out.on(node).places.insert((network, id));
+                    out.on(node).locations.insert((network, id));
                 }
             }
         }
-        if let Some(Seen { network, node: Some(node), .. }) = after
+        if let Some(TrackedPort { network, node: Some(node), .. }) = after
             && before.is_none_or(|before| before.network != *network || before.node.as_ref() != Some(node))
-            && self.places.get(network).and_then(|nodes| nodes.get(node)) == Some(&1)
+            && self.locations.get(network).and_then(|nodes| nodes.get(node)) == Some(&1)
         {
-            self.all_beyond(*network, out.on(node));
+            self.add_remote_state(*network, out.on(node));
         }
-        let at = |seen: Option<&Seen>| seen.and_then(|seen| Some((seen.network, seen.node.clone()?)));
+        let at =
+            |tracked: Option<&TrackedPort>| tracked.and_then(|tracked| Some((tracked.network, tracked.node.clone()?)));
         if at(before) != at(after) {
             self.floating.routers_to(id).for_each(|router| self.router(router, out));
-            let networks = before.iter().chain(&after).map(|seen| seen.network);
-            out.seats.extend(networks.filter_map(|network| self.routers.get(&network)).flat_map(BTreeMap::keys));
+            let networks = before.iter().chain(&after).map(|tracked| tracked.network);
+            out.router_nodes.extend(networks.filter_map(|network| self.routers.get(&network)).flat_map(BTreeMap::keys));
         }
-        let leg = |seen: Option<&Seen>| seen.and_then(|seen| Some((seen.router?, seen.network)));
-        if leg(before) != leg(after) {
-            for (router, network) in leg(before).into_iter().chain(leg(after)) {
-                out.seats.insert(router);
+        let interface =
+            |tracked: Option<&TrackedPort>| tracked.and_then(|tracked| Some((tracked.router?, tracked.network)));
+        if interface(before) != interface(after) {
+            for (router, network) in interface(before).into_iter().chain(interface(after)) {
+                out.router_nodes.insert(router);
                 for joined in self.joined_by(router).chain([network]).collect::<BTreeSet<_>>() {
-                    for node in self.places.get(&joined).into_iter().flat_map(BTreeMap::keys) {
+                    for node in self.locations.get(&joined).into_iter().flat_map(BTreeMap::keys) {
                         let parts = out.on(node);
                         parts.routers.insert(router);
-                        parts.elsewhere.extend(self.joined_by(router));
+                        parts.remote_networks.extend(self.joined_by(router));
                     }
                 }
             }
@@ -385,12 +395,12 @@ impl Tracker {
     fn nodes_reaching(&self, network: NetworkId) -> impl Iterator<Item = &NodeName> {
         let routers = self.routers.get(&network).into_iter().flat_map(BTreeMap::keys);
         let joined: BTreeSet<NetworkId> = routers.flat_map(|router| self.joined_by(*router)).chain([network]).collect();
-        let nodes = joined.into_iter().filter_map(|network| self.places.get(&network)).flat_map(BTreeMap::keys);
+        let nodes = joined.into_iter().filter_map(|network| self.locations.get(&network)).flat_map(BTreeMap::keys);
         nodes.collect::<BTreeSet<_>>().into_iter()
     }
 
-    fn note_port(&mut self, id: PortId, now: Option<Seen>, out: &mut Affected) {
-        // The new one first: what it names as before is not forgotten in between.
+    fn note_port(&mut self, id: PortId, now: Option<TrackedPort>, out: &mut Affected) {
+        // Count the new state first, so that groups referenced by both are not dropped in between.
         let before = self.ports.remove(&id);
         if let Some(now) = &now {
             self.count(now, true, out);
@@ -422,18 +432,18 @@ impl Tracker {
         }
     }
 
-    fn count(&mut self, seen: &Seen, more: bool, out: &mut Affected) {
-        if let Some(node) = &seen.node {
-            count(self.places.entry(seen.network).or_default(), node, 1, more);
-            for group in &seen.groups {
+    fn count(&mut self, tracked: &TrackedPort, more: bool, out: &mut Affected) {
+        if let Some(node) = &tracked.node {
+            count(self.locations.entry(tracked.network).or_default(), node, 1, more);
+            for group in &tracked.groups {
                 for remote in self.remotes.get(group).into_iter().flatten() {
-                    name(&mut self.naming, *remote, node, 1, more, out);
+                    count_reference(&mut self.referencing, *remote, node, 1, more, out);
                 }
             }
         }
-        if let Some(router) = seen.router {
-            count(self.legs.entry(router).or_default(), &seen.network, 1, more);
-            count(self.routers.entry(seen.network).or_default(), &router, 1, more);
+        if let Some(router) = tracked.router {
+            count(self.interfaces.entry(router).or_default(), &tracked.network, 1, more);
+            count(self.routers.entry(tracked.network).or_default(), &router, 1, more);
         }
     }
 
@@ -449,17 +459,17 @@ impl Tracker {
             .collect();
         let mut there: BTreeMap<NodeName, usize> = BTreeMap::new();
         for port in self.members.get(&id).into_iter().flatten() {
-            if let Some(node) = self.ports.get(port).and_then(|seen| seen.node.as_ref()) {
+            if let Some(node) = self.ports.get(port).and_then(|tracked| tracked.node.as_ref()) {
                 out.on(node).ports.insert(*port);
                 count(&mut there, node, 1, true);
             }
         }
         for (node, ports) in &there {
             for remote in after.difference(&before) {
-                name(&mut self.naming, *remote, node, *ports, true, out);
+                count_reference(&mut self.referencing, *remote, node, *ports, true, out);
             }
             for remote in before.difference(&after) {
-                name(&mut self.naming, *remote, node, *ports, false, out);
+                count_reference(&mut self.referencing, *remote, node, *ports, false, out);
             }
         }
         if !after.is_empty() {
@@ -468,26 +478,26 @@ impl Tracker {
     }
 }
 
-/// Counts that rules of ports on `node` name `group`.
-fn name(
-    naming: &mut BTreeMap<GroupId, BTreeMap<NodeName, usize>>,
+/// Counts references to `group` by rules of ports on `node`.
+fn count_reference(
+    referencing: &mut BTreeMap<GroupId, BTreeMap<NodeName, usize>>,
     group: GroupId,
     node: &NodeName,
     ports: usize,
     more: bool,
     out: &mut Affected,
 ) {
-    let nodes = naming.entry(group).or_default();
+    let nodes = referencing.entry(group).or_default();
     let was = nodes.contains_key(node);
     count(nodes, node, ports, more);
-    let mut change = Parts::default();
+    let mut change = NodeChanges::default();
     match (was, nodes.contains_key(node)) {
         (false, true) => drop(change.groups.insert(group)),
-        (true, false) => drop(change.unnamed.insert(group)),
+        (true, false) => drop(change.unreferenced.insert(group)),
         (true, true) | (false, false) => return,
     }
     if nodes.is_empty() {
-        naming.remove(&group);
+        referencing.remove(&group);
     }
     out.on(node).merge(change);
 }
@@ -512,28 +522,28 @@ fn remove<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &
     }
 }
 
-fn seen(port: &Port) -> Seen {
+fn tracked(port: &Port) -> TrackedPort {
     let own = port.fixed_ips.iter().map(|fixed| IpNet::from(fixed.address));
-    Seen {
+    TrackedPort {
         network: port.network,
         node: port.node().map(Arc::from),
         router: match port.holder {
             Holder::Router(router) => Some(router),
             Holder::Free { .. } | Holder::Server { .. } | Holder::Gateway(_) | Holder::Floating(_) => None,
         },
-        outside: match port.holder {
+        gateway_of: match port.holder {
             Holder::Gateway(router) => Some(router),
             Holder::Free { .. } | Holder::Server { .. } | Holder::Router(_) | Holder::Floating(_) => None,
         },
         groups: port.groups.clone(),
-        reach: own.chain(port.allowed_pairs.iter().map(|pair| pair.address.trunc())).collect(),
-        place: port.node().map(|node| {
-            Arc::new(Place {
+        source_ranges: own.chain(port.allowed_pairs.iter().map(|pair| pair.address.trunc())).collect(),
+        location: port.node().map(|node| {
+            Arc::new(PortLocation {
                 port: port.id,
                 node: node.into(),
                 mac: *port.mac.as_bytes(),
                 addresses: port.fixed_ips.iter().map(|fixed| fixed.address).collect(),
-                host_name: port.told_host_name(),
+                host_name: port.effective_host_name(),
                 domain: domain::plain(&port.dhcp.domain).unwrap_or_default(),
                 project: port.standard.project.to_string(),
             })

@@ -1,4 +1,4 @@
-//! The network that every project of a new cell may use, and that the machine itself reaches.
+//! The default network of a new cell: shared with all projects and reachable from the host.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -11,7 +11,7 @@ use crate::error::NetError;
 use crate::keys;
 use crate::name::{NetworkId, ProjectId, SubnetId};
 use crate::network::Network;
-use crate::plan::{Plan, Who};
+use crate::plan::{Plan, Requester};
 use crate::quota::{self, Resource};
 use crate::segment;
 use crate::standard::Standard;
@@ -20,47 +20,48 @@ use crate::subnet::{Ipv6Mode, Subnet};
 /// Its name.
 pub const SHARED_NETWORK: &str = "private";
 
-/// Private blocks (RFC 1918), the largest first: the next is looked at when the machine reaches all of one elsewhere.
+/// Private blocks (RFC 1918), largest first. The next is tried when the host already routes all of one.
 const BLOCKS: [(Ipv4Addr, u8); 3] =
     [(Ipv4Addr::new(10, 0, 0, 0), 8), (Ipv4Addr::new(172, 16, 0, 0), 12), (Ipv4Addr::new(192, 168, 0, 0), 16)];
-/// Size of the IPv4 range: 16,000 addresses, and a thousand ranges to choose from, so that cells on one machine hardly
-/// meet even if one of them is not running, and thus not to be seen, while the other is made.
+/// Size of the IPv4 subnet: 16,000 addresses, and a thousand candidate ranges. Cells on one machine then rarely
+/// collide, even if one is stopped and thus invisible while the other is created.
 const PREFIX: u8 = 18;
-/// Addresses at each end of the range that guests do not get: for the host, and for whoever needs one by hand.
-const KEPT: u32 = 16;
-/// Draws of an IPv6 range before it is given up. Of 2^40 prefixes hardly one is taken.
+/// Addresses at each end of the subnet that are not allocated to guests: for the host and for manual use.
+const RESERVED: u32 = 16;
+/// Maximum draws of an IPv6 prefix. Hardly any of the 2^40 prefixes are taken.
 const DRAWS: usize = 8;
 
 impl Networks {
-    /// Whether the shared network has been made, be it there still or not.
+    /// Whether the shared network was ever created, even if it was deleted since.
     pub async fn has_shared_network(&self) -> Result<bool, NetError> {
         self.read(|reader| Ok(reader.entry(&keys::shared_network(SHARED_NETWORK)).is_some())).await
     }
 
-    /// Makes the shared network with its subnets, owned by `project`, unless that has been done before: in one commit,
-    /// so a cell has all of it or nothing. Its ranges are drawn from what is free beside `elsewhere`, the ranges that
-    /// the machine reaches by other ways; they are recorded in the subnets and never drawn again.
+    /// Creates the shared network and its subnets, owned by `project`, in one commit, unless that was done before. Its
+    /// ranges are drawn to avoid `elsewhere`, the ranges that the host already routes. They are stored in the subnets
+    /// and never redrawn.
     pub async fn bootstrap(&self, project: &ProjectId, elsewhere: &[IpNet]) -> Result<(), NetError> {
-        let who = Who { project: project.clone(), admin: true };
-        let mtu = self.usual_mtu();
-        self.decide(&who, |plan| shared_network(plan, elsewhere, mtu)).await
+        let requester = Requester { project: project.clone(), admin: true };
+        let mtu = self.default_mtu();
+        self.decide(&requester, |plan| shared_network(plan, elsewhere, mtu)).await
     }
 }
 
 fn shared_network(plan: &mut Plan<'_>, elsewhere: &[IpNet], mtu: u16) -> Result<(), NetError> {
-    let made = keys::shared_network(SHARED_NETWORK);
-    if plan.reader.entry(&made).is_some() {
+    let marker = keys::shared_network(SHARED_NETWORK);
+    if plan.reader.entry(&marker).is_some() {
         return Ok(());
     }
-    let no_range = || NetError::NoAddress("this machine reaches every private range by ways of its own".into());
+    let no_range =
+        || NetError::NoAddress("no private range is free: this host already has routes to all of them".into());
     let free = free_ranges(PREFIX, elsewhere);
-    // One more than there are ranges if there are none, because something must be drawn.
+    // The bound is at least 1, even if no range is free.
     let draw = plan.world.random_below(free.len().max(1) as u64);
     let range = *usize::try_from(draw).ok().and_then(|at| free.get(at)).ok_or_else(no_range)?;
     let (first, last) = (u32::from(range.network()), u32::from(range.broadcast()));
-    let pool = (Ipv4Addr::from(first + KEPT), Ipv4Addr::from(last - KEPT));
+    let pool = (Ipv4Addr::from(first + RESERVED), Ipv4Addr::from(last - RESERVED));
     let now = plan.now();
-    let standard = |name: &str| Standard::new(name.to_owned(), String::new(), plan.who.project.clone(), now);
+    let standard = |name: &str| Standard::new(name.to_owned(), String::new(), plan.requester.project.clone(), now);
     let network = Network {
         id: NetworkId::random(plan.world),
         standard: standard(SHARED_NETWORK),
@@ -102,16 +103,16 @@ fn shared_network(plan: &mut Plan<'_>, elsewhere: &[IpNet], mtu: u16) -> Result<
         address_mode: Some(Ipv6Mode::Slaac),
         ..v4.clone()
     };
-    plan.txn.create(made, bytes::Bytes::copy_from_slice(network.id.as_uuid().as_bytes()));
-    segment::give(plan, *network.id.as_uuid())?;
+    plan.txn.create(marker, bytes::Bytes::copy_from_slice(network.id.as_uuid().as_bytes()));
+    segment::allocate(plan, *network.id.as_uuid())?;
     plan.txn.create(network.key(), network.encode());
     plan.txn.create(v4.key(), v4.encode());
     plan.txn.create(v6.key(), v6.encode());
-    quota::claim(plan.reader, &mut plan.txn, &plan.who.project, Resource::Network, 1)?;
-    quota::claim(plan.reader, &mut plan.txn, &plan.who.project, Resource::Subnet, 2)
+    quota::claim(plan.reader, &mut plan.txn, &plan.requester.project, Resource::Network, 1)?;
+    quota::claim(plan.reader, &mut plan.txn, &plan.requester.project, Resource::Subnet, 2)
 }
 
-/// The ranges of this size in the first private block that has any which share no address with `elsewhere`.
+/// The ranges of this size that do not overlap `elsewhere`, from the first private block that has any.
 pub fn free_ranges(prefix: u8, elsewhere: &[IpNet]) -> Vec<Ipv4Net> {
     let free = |range: &Ipv4Net| !elsewhere.iter().any(|other| address::overlap(&IpNet::V4(*range), other));
     BLOCKS
@@ -122,7 +123,7 @@ pub fn free_ranges(prefix: u8, elsewhere: &[IpNet]) -> Vec<Ipv4Net> {
         .unwrap_or_default()
 }
 
-/// A range of the cell's own as RFC 4193 has it: the prefix fd00::/8, 40 random bits, and subnet 0.
+/// A unique local prefix (RFC 4193): fd00::/8, 40 random bits, and subnet 0.
 fn unique_local(plan: &Plan<'_>, elsewhere: &[IpNet]) -> Option<IpNet> {
     let draw = || {
         let [a, b, c, d, e]: [u8; 5] = plan.world.random();
@@ -141,16 +142,16 @@ mod tests {
     }
 
     #[test]
-    fn what_the_machine_reaches_elsewhere_is_left_alone() {
+    fn ranges_routed_by_host_are_avoided() {
         let all = free_ranges(PREFIX, &[]);
         assert_eq!((all.len(), all[0].to_string()), (1024, "10.0.0.0/18".to_owned()));
-        // An address of the machine, a network beside it, another cell's range, and routes that are no matter here.
+        // A host address, an adjacent network, another cell's range, and irrelevant routes.
         let some = free_ranges(PREFIX, &nets("10.0.3.4/32 10.1.0.0/16 10.77.64.0/18 192.0.2.0/24 fd00::/64"));
         assert_eq!(some.len(), 1024 - 1 - 4 - 1);
         assert!(some.iter().all(|range| !range.contains(&Ipv4Addr::new(10, 77, 100, 1))));
         let next = free_ranges(PREFIX, &nets("10.0.0.0/8 172.16.0.0/13"));
         assert_eq!((next.len(), next[0].to_string()), (32, "172.24.0.0/18".to_owned()));
         assert_eq!(free_ranges(PREFIX, &nets("10.0.0.0/9 10.128.0.0/9 172.16.0.0/12 192.168.0.0/16")), []);
-        assert_eq!(free_ranges(PREFIX, &nets("0.0.0.0/1 128.0.0.0/1")), [], "some send everything through a tunnel so");
+        assert_eq!(free_ranges(PREFIX, &nets("0.0.0.0/1 128.0.0.0/1")), [], "some VPNs route everything this way");
     }
 }

@@ -1,39 +1,39 @@
-//! The shell: lets a pure function decide on the newest state, and has that carried out.
+//! The I/O shell: runs a pure planning function on the latest state and commits the result.
 
 use std::sync::Arc;
 
-use store::{Reader, Rider, Rides, View, Writer};
+use store::{CommitHook, Hookable, Reader, View, Writer};
 use world::World;
 
 use crate::error::NetError;
 use crate::network::MTU_DEFAULT;
 use crate::picks::Picks;
-use crate::plan::{Plan, Who};
+use crate::plan::{Plan, Requester};
 
-/// Networks and what hangs on them. One per process; share it.
+/// The service for networks and related resources. One per process; clone to share.
 #[derive(Clone)]
 pub struct Networks {
     world: World,
     view: Writer,
     picks: Picks,
-    usual_mtu: Arc<dyn Fn() -> u16 + Send + Sync>,
+    default_mtu: Arc<dyn Fn() -> u16 + Send + Sync>,
 }
 
 impl Networks {
-    /// Over this view, which has the indexes of [`crate::indexes`].
+    /// Creates it on this view, which must have the indexes of [`crate::indexes`].
     pub fn new(world: &World, view: Arc<View>) -> Networks {
-        let usual_mtu = Arc::new(|| MTU_DEFAULT);
-        Networks { world: world.clone(), view: Writer::new(&view), picks: Picks::default(), usual_mtu }
+        let default_mtu = Arc::new(|| MTU_DEFAULT);
+        Networks { world: world.clone(), view: Writer::new(&view), picks: Picks::default(), default_mtu }
     }
 
-    /// The same, where new networks of tenants have this MTU unless another is asked for.
+    /// Sets the default MTU of new tenant networks.
     pub fn with_mtu(self, usual: impl Fn() -> u16 + Send + Sync + 'static) -> Networks {
-        Networks { usual_mtu: Arc::new(usual), ..self }
+        Networks { default_mtu: Arc::new(usual), ..self }
     }
 
-    /// The MTU of new networks of tenants, unless another is asked for.
-    pub fn usual_mtu(&self) -> u16 {
-        (self.usual_mtu)()
+    /// The default MTU of new tenant networks.
+    pub fn default_mtu(&self) -> u16 {
+        (self.default_mtu)()
     }
 
     /// The view that is read.
@@ -41,7 +41,7 @@ impl Networks {
         &self.view
     }
 
-    /// The picks of this process; plans for other commits use the same.
+    /// This process's pending allocations, shared with plans for other commits.
     pub fn picks(&self) -> &Picks {
         &self.picks
     }
@@ -51,17 +51,17 @@ impl Networks {
         self.view.read(read).await?
     }
 
-    /// Lets `decide` plan on the newest state and commits the plan. `decide` may run several times; only its last plan
-    /// is committed. Killed before the commit nothing has happened, killed after it all has.
+    /// Runs `decide` on the latest state and commits its plan atomically. `decide` may run several times; only its last
+    /// plan is committed.
     pub async fn decide<T>(
         &self,
-        who: &Who,
+        requester: &Requester,
         decide: impl Fn(&mut Plan<'_>) -> Result<T, NetError>,
     ) -> Result<T, NetError> {
         let decided = self.view.decide(|reader, txn| {
-            let mut plan = Plan::new(reader, &self.world, &self.picks, who);
+            let mut plan = Plan::new(reader, &self.world, &self.picks, requester);
             let value = decide(&mut plan)?;
-            // What was picked stays taken in this process until the commit is through.
+            // Picked values stay reserved in this process until the commit completes.
             let (planned, picked) = plan.finish();
             *txn = planned;
             Ok::<_, NetError>((value, picked))
@@ -70,8 +70,8 @@ impl Networks {
     }
 }
 
-impl Rides for Networks {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> Networks {
-        Networks { view: self.view.riding(rider), ..self.clone() }
+impl Hookable for Networks {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Networks {
+        Networks { view: self.view.with_commit_hook(commit_hook), ..self.clone() }
     }
 }

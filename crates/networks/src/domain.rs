@@ -1,6 +1,6 @@
-//! Names of ports in DNS: a host name, and the domain that it lies in. Guests of a network find each other by them.
+//! DNS names of ports: a host name and its domain. Guests on a network resolve each other by them.
 //!
-//! Not here: who answers. That is each node, from what it is told of its networks and ports.
+//! Out of scope: serving DNS. Each node does that from its network and port descriptions.
 
 use std::net::IpAddr;
 
@@ -8,25 +8,25 @@ use crate::error::NetError;
 use crate::network::Network;
 use crate::port::Port;
 
-/// The domain of ports where neither they nor their network name one, as in Neutron.
+/// The domain of ports if neither they nor their network set one, as in Neutron.
 pub const DEFAULT: &str = "openstacklocal";
 
-/// Characters of a whole name (RFC 1035).
+/// Maximum length of a full name (RFC 1035).
 const NAME_MAX: usize = 253;
 
-/// What one address of a port is called.
+/// The DNS name of one address of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     /// The address.
     pub address: IpAddr,
     /// The host name.
     pub host_name: String,
-    /// The same with its domain and a dot at its end.
+    /// The FQDN, with a trailing dot.
     pub full_name: String,
 }
 
-/// The names of a port on `network`, in the order in which its addresses are shown. Each address of one that has no name has
-/// its own.
+/// The names of a port on `network`, in the display order of its addresses. A port without a name gets a generated one
+/// per address.
 pub fn assignments(port: &Port, network: &Network) -> Vec<Assignment> {
     let domain = plain(&port.dhcp.domain).unwrap_or_else(|| of_network(network));
     let assign = |address: IpAddr| {
@@ -37,39 +37,39 @@ pub fn assignments(port: &Port, network: &Network) -> Vec<Assignment> {
     port.shown_ips().iter().map(|fixed| assign(fixed.address)).collect()
 }
 
-/// The domain of a network's ports, as nodes want it.
+/// The domain of a network's ports, in the form that nodes expect.
 pub(crate) fn of_network(network: &Network) -> String {
     plain(&network.dns_domain).unwrap_or_else(|| DEFAULT.to_owned())
 }
 
-/// A domain without a dot at its end, in lower case; `None`: there is none.
+/// A domain in lower case without a trailing dot. `None` if it is empty.
 pub(crate) fn plain(domain: &str) -> Option<String> {
     let domain = domain.strip_suffix('.').unwrap_or(domain).to_ascii_lowercase();
     (!domain.is_empty()).then_some(domain)
 }
 
-/// The host name of a port without a name that has this address first.
+/// The generated host name of an unnamed port with this first address.
 pub(crate) fn of_address(address: IpAddr) -> String {
     format!("host-{}", address.to_string().replace(['.', ':'], "-"))
 }
 
-/// Refuses what is no domain. It may end with a dot, as Neutron wants it.
+/// Validates a domain. It may end with a dot, as Neutron requires.
 pub(crate) fn check(domain: &str) -> Result<(), NetError> {
     if domain.is_empty() || is_name(domain.strip_suffix('.').unwrap_or(domain)) {
         return Ok(());
     }
-    Err(NetError::Invalid("Invalid input for dns_domain. Reason: it is no domain name.".into()))
+    Err(NetError::Invalid("Invalid input for dns_domain. Reason: not a valid domain name.".into()))
 }
 
-/// Refuses what is no host name.
+/// Validates a host name.
 pub(crate) fn check_host_name(name: &str) -> Result<(), NetError> {
     if name.is_empty() || is_name(name) {
         return Ok(());
     }
-    Err(NetError::Invalid("Invalid input for dns_name. Reason: it is no host name.".into()))
+    Err(NetError::Invalid("Invalid input for dns_name. Reason: not a valid host name.".into()))
 }
 
-/// Letters, digits and hyphens with dots between them, as DNS wants hosts to be called.
+/// Whether this is a valid DNS host name: dot-separated labels of letters, digits and hyphens.
 fn is_name(name: &str) -> bool {
     let label = |label: &str| {
         (1..=63).contains(&label.len())

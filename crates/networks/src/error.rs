@@ -1,17 +1,17 @@
-//! Why something about networks cannot be done.
+//! Errors of networking operations.
 
 use std::net::IpAddr;
 
-use store::{CommitError, DecodeError, ReadError, Undecided};
+use store::{CommitError, DecideError, DecodeError, ReadError};
 
 use crate::name::NetworkId;
 use crate::pool::PoolError;
 use crate::quota::Resource;
 use crate::router::RoutingError;
 
-/// What kind of thing.
+/// The type of a networking resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum NetResourceKind {
     /// A network.
     Network,
     /// A subnet.
@@ -34,85 +34,85 @@ pub enum Kind {
     Zone,
     /// The agent of a node.
     Agent,
-    /// A policy that shares something.
+    /// An RBAC policy.
     Policy,
-    /// Who provides a network service.
+    /// A service provider.
     ServiceProvider,
 }
 
-impl std::fmt::Display for Kind {
+impl std::fmt::Display for NetResourceKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Kind::Network => "network",
-            Kind::Subnet => "subnet",
-            Kind::Port => "port",
-            Kind::SecurityGroup => "security group",
-            Kind::SecurityRule => "security group rule",
-            Kind::Router => "router",
-            Kind::FloatingIp => "floating IP",
-            Kind::SubnetPool => "subnet pool",
-            Kind::AddressScope => "address scope",
-            Kind::Zone => "availability zone",
-            Kind::Agent => "agent",
-            Kind::Policy => "RBAC policy",
-            Kind::ServiceProvider => "service provider",
+            NetResourceKind::Network => "network",
+            NetResourceKind::Subnet => "subnet",
+            NetResourceKind::Port => "port",
+            NetResourceKind::SecurityGroup => "security group",
+            NetResourceKind::SecurityRule => "security group rule",
+            NetResourceKind::Router => "router",
+            NetResourceKind::FloatingIp => "floating IP",
+            NetResourceKind::SubnetPool => "subnet pool",
+            NetResourceKind::AddressScope => "address scope",
+            NetResourceKind::Zone => "availability zone",
+            NetResourceKind::Agent => "agent",
+            NetResourceKind::Policy => "RBAC policy",
+            NetResourceKind::ServiceProvider => "service provider",
         })
     }
 }
 
-/// Why not. The texts are for tenants.
+/// A networking error. The messages are for tenants.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NetError {
-    /// There is none, or none that the caller may see.
+    /// The resource does not exist, or the caller may not see it.
     #[error("the {kind} {id} could not be found")]
     NotFound {
-        /// What was looked for.
-        kind: Kind,
+        /// The resource type.
+        kind: NetResourceKind,
         /// Its id.
         id: String,
     },
-    /// What was asked for makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
     /// The caller may not do this.
     #[error("{0}")]
     Forbidden(String),
-    /// Not built yet.
+    /// Not implemented.
     #[error("{0} is not supported by this cloud")]
     Unsupported(String),
-    /// It has been changed since the caller saw it.
+    /// The resource has changed since the caller read it.
     #[error("Constrained to {expected}, but current revision is {current}")]
     Changed {
-        /// The revision that the caller has seen.
+        /// The revision that the caller expects.
         expected: u64,
-        /// The revision that it has.
+        /// The current revision.
         current: u64,
     },
-    /// It is in use.
+    /// The resource is in use.
     #[error("the {kind} {id} is in use: {by}")]
     InUse {
-        /// What it is.
-        kind: Kind,
+        /// The resource type.
+        kind: NetResourceKind,
         /// Its id.
         id: String,
-        /// Who uses it.
+        /// A description of its user.
         by: String,
     },
-    /// Somebody has this address.
+    /// The IP address is already allocated.
     #[error("the address {0} is in use")]
     AddressInUse(IpAddr),
-    /// Somebody has this hardware address on the network.
-    #[error("the hardware address {0} is in use on this network")]
+    /// The MAC address is already in use on the network.
+    #[error("the MAC address {0} is in use on this network")]
     MacInUse(String),
     /// No address is left.
     #[error("no more addresses are free: {0}")]
     NoAddress(String),
-    /// Every subnet of the network is for ports of other kinds.
+    /// No subnet's service types match the port's device owner.
     #[error("no subnet of the network {network} has addresses for ports whose device_owner is '{device_owner}'")]
     NoSubnetFor {
         /// The network.
         network: NetworkId,
-        /// What is behind the port.
+        /// The port's device owner.
         device_owner: String,
     },
     /// Ranges overlap.
@@ -134,71 +134,75 @@ pub enum NetError {
         /// The router's port.
         port: String,
     },
-    /// The same rule is there already.
+    /// An identical rule exists.
     #[error("the security group has this rule already; its id is {0}")]
     RuleExists(String),
-    /// The same is shared with the same project already.
+    /// An identical RBAC policy exists.
     #[error("an RBAC policy with these values exists already")]
     PolicyExists,
-    /// What may not be done to a default group.
+    /// An operation that is not allowed on a default group.
     #[error("{0}")]
     DefaultGroup(String),
     /// Groups or address pairs on a port without port security.
     #[error("{0}")]
     PortSecurity(String),
-    /// What subnet pools and address scopes do not permit.
+    /// A subnet pool or address scope error.
     #[error(transparent)]
     Pool(#[from] PoolError),
-    /// What routing does not permit.
+    /// A routing error.
     #[error(transparent)]
     Routing(#[from] RoutingError),
-    /// Several networks could be meant.
-    #[error("several networks could be meant: name one")]
+    /// Several networks match.
+    #[error("multiple possible networks found: specify one")]
     AmbiguousNetwork,
-    /// The project has as many as it may have.
+    /// The project's quota is exhausted.
     #[error("Quota exceeded for resources: ['{}']", .0.name())]
     OverQuota(Resource),
-    /// One of several things that were asked for at once stands against all of them.
+    /// One item of a bulk request failed, which fails the whole request.
     #[error("Item {number} of {count}: {error}")]
     Item {
-        /// Which, from 1.
+        /// Its position, starting at 1.
         number: usize,
-        /// How many were asked for.
+        /// The number of items in the request.
         count: usize,
-        /// What is wrong with it.
+        /// The item's error.
         error: Box<NetError>,
     },
-    /// Not now; the same may be asked again.
+    /// A temporary failure; the request may be retried.
     #[error("{0}")]
     Busy(String),
-    /// A stored record cannot be understood.
+    /// A stored record cannot be decoded.
     #[error("a stored record cannot be read")]
     Damaged(#[from] DecodeError),
-    /// A defect of this program: the store refused the form of a transaction.
+    /// An internal error: the store rejected the transaction as malformed.
     #[error("the change could not be written: {0}")]
     Refused(String),
 }
 
 impl NetError {
-    pub(crate) fn missing(kind: Kind, id: &impl ToString) -> NetError {
+    pub(crate) fn missing(kind: NetResourceKind, id: &impl ToString) -> NetError {
         NetError::NotFound { kind, id: id.to_string() }
     }
 
-    /// The same, said of one of `count` things, if its cause lies in what was asked for.
+    /// Attributes the error to one of `count` items, if the request caused it.
     pub(crate) fn of_item(self, position: usize, count: usize) -> NetError {
-        let is_ours = matches!(self, NetError::Busy(_) | NetError::Damaged(_) | NetError::Refused(_));
-        if is_ours || count == 1 { self } else { NetError::Item { number: position + 1, count, error: Box::new(self) } }
+        let is_internal = matches!(self, NetError::Busy(_) | NetError::Damaged(_) | NetError::Refused(_));
+        if is_internal || count == 1 {
+            self
+        } else {
+            NetError::Item { number: position + 1, count, error: Box::new(self) }
+        }
     }
 
-    pub(crate) fn in_use(kind: Kind, id: &impl ToString, by: impl Into<String>) -> NetError {
+    pub(crate) fn in_use(kind: NetResourceKind, id: &impl ToString, by: impl Into<String>) -> NetError {
         NetError::InUse { kind, id: id.to_string(), by: by.into() }
     }
 
-    /// What a commit's failure means to the tenant. A conflict that was not resolved by deciding again is `Busy`.
+    /// Maps a commit failure to a tenant error. A conflict that retries did not resolve becomes `Busy`.
     pub fn of_commit(error: CommitError) -> NetError {
         match error {
             CommitError::Conflict { key, .. } => {
-                NetError::Busy(format!("others keep changing the same thing ({key}); try again"))
+                NetError::Busy(format!("too many concurrent changes to {key}; try again"))
             }
             CommitError::OverLimit { key, delta, .. } => match Resource::of_use_key(&key) {
                 Some(resource) if delta > 0 => NetError::OverQuota(resource),
@@ -209,7 +213,7 @@ impl NetError {
                 NetError::Busy(store::UNWRITABLE.into())
             }
             CommitError::Unknown { reason } => {
-                tracing::warn!(reason, "a request could not be decided");
+                tracing::warn!(reason, "the outcome of a request's commit is unknown");
                 NetError::Busy(store::UNDECIDED.into())
             }
             CommitError::Invalid(error) => NetError::Invalid(error.refusal()),
@@ -217,13 +221,13 @@ impl NetError {
     }
 }
 
-impl From<Undecided> for NetError {
-    fn from(undecided: Undecided) -> NetError {
+impl From<DecideError> for NetError {
+    fn from(undecided: DecideError) -> NetError {
         match undecided {
-            Undecided::Unreadable(error) => error.into(),
-            Undecided::Contended(_) => NetError::Busy(undecided.to_string()),
-            Undecided::Refused(error) => NetError::of_commit(error),
-            Undecided::Unknown(reason) => NetError::of_commit(CommitError::Unknown { reason }),
+            DecideError::Unreadable(error) => error.into(),
+            DecideError::Contended(_) => NetError::Busy(undecided.to_string()),
+            DecideError::Refused(error) => NetError::of_commit(error),
+            DecideError::Unknown(reason) => NetError::of_commit(CommitError::Unknown { reason }),
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Floating IPs: addresses of external networks that lead to ports behind a router.
+//! Floating IPs: external addresses associated with ports behind a router.
 //!
-//! The address is that of a port on the external network, which belongs to no project. Where the floating IP leads is in
-//! its own record. Each change of that writes the port's record as well, so that whoever deletes the port sees it, and
-//! moves the router's counter `fip-use/<router>`, so that whoever takes an interface or the gateway away sees it.
+//! The address belongs to a port on the external network that has no project. The association is in the floating IP's
+//! own record. Each change of it also writes the target port's record, so that a concurrent port deletion conflicts,
+//! and updates the router's counter `fip-use/<router>`, so that a concurrent removal of an interface or the gateway
+//! conflicts.
 
 mod record;
 mod terms;
@@ -12,31 +13,31 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use store::{Reader, Record, Revision, Txn};
 
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::keys::{self, FLOATING, PortTerm};
 use crate::name::{FloatingIpId, NetworkId, PortId, ProjectId, RouterId, SubnetId};
 use crate::network::Network;
-use crate::plan::{self, Plan, Who};
-use crate::port::{self, FixedIp, Holder, NewPort, Port, WantedIp};
+use crate::plan::{self, Plan, Requester};
+use crate::port::{self, FixedIp, Holder, IpRequest, NewPort, Port};
 use crate::quota::{self, Resource};
 use crate::router::{self, Router, RoutingError};
-use crate::standard::{Standard, nobody};
+use crate::standard::{Standard, no_project};
 use crate::subnet::Subnet;
 
 pub use record::{FloatingIp, Target};
 pub use terms::FloatingTerm;
 pub(crate) use terms::terms;
 
-/// Where a floating IP is to lead.
+/// The requested association of a floating IP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WantedTarget {
+pub struct TargetRequest {
     /// The port.
     pub port: PortId,
-    /// Which of its addresses; `None`: the only one.
+    /// The port's fixed IP. `None` selects its only one.
     pub fixed: Option<IpAddr>,
 }
 
-/// A floating IP to be made.
+/// A floating IP to create.
 #[derive(Clone, Debug)]
 pub struct NewFloatingIp {
     /// The external network.
@@ -45,22 +46,22 @@ pub struct NewFloatingIp {
     pub description: String,
     /// Its owner, if that is not the caller's project.
     pub project: Option<ProjectId>,
-    /// The subnet that the address is of.
+    /// The subnet to allocate from.
     pub subnet: Option<SubnetId>,
     /// The address; `None`: any.
     pub address: Option<IpAddr>,
-    /// Where it leads.
-    pub target: Option<WantedTarget>,
-    /// The name that its owner gives the address.
+    /// Its association.
+    pub target: Option<TargetRequest>,
+    /// The DNS name of the address.
     pub dns_name: String,
     /// The domain of that name.
     pub dns_domain: String,
-    /// Labels.
+    /// Tags.
     pub tags: BTreeSet<String>,
 }
 
 impl NewFloatingIp {
-    /// Any address of `network`, that leads nowhere yet.
+    /// Any address of `network`, unassociated.
     pub fn of(network: NetworkId) -> NewFloatingIp {
         NewFloatingIp {
             network,
@@ -81,104 +82,104 @@ impl NewFloatingIp {
 pub struct Change {
     /// Description.
     pub description: Option<String>,
-    /// Where it leads; `Some(None)`: nowhere from now on.
-    pub target: Option<Option<WantedTarget>>,
+    /// The association. `Some(None)` disassociates.
+    pub target: Option<Option<TargetRequest>>,
 }
 
-/// What leads to a port from outside: address, the port's own address, and the router between them.
-pub type Led = (Ipv4Addr, Ipv4Addr, RouterId);
+/// A floating IP mapping: the external address, the fixed IP, and the router between them.
+pub type FloatingMapping = (Ipv4Addr, Ipv4Addr, RouterId);
 
-/// What leads to a port from outside.
-pub fn of_port(reader: &Reader<'_>, port: PortId) -> Result<Vec<Led>, NetError> {
-    Ok(under(reader, FloatingTerm::Port(port))?.iter().filter_map(|(ip, _)| led(ip)).collect())
+/// The floating IP mappings of a port.
+pub fn of_port(reader: &Reader<'_>, port: PortId) -> Result<Vec<FloatingMapping>, NetError> {
+    Ok(by_term(reader, FloatingTerm::Port(port))?.iter().filter_map(|(ip, _)| mapping(ip)).collect())
 }
 
-/// What leads by `router` to ports that are on no node, or on one that does not lead outside itself.
-pub(crate) fn beyond(
+/// The mappings on `router` whose port is unbound or on a node without an uplink.
+pub(crate) fn for_gateway_node(
     reader: &Reader<'_>,
     router: RouterId,
-    leads_outside: impl Fn(&str) -> bool,
-) -> Result<Vec<Led>, NetError> {
-    let mut beyond = Vec::new();
-    for (ip, _) in under(reader, FloatingTerm::Router(router))? {
+    has_uplink: impl Fn(&str) -> bool,
+) -> Result<Vec<FloatingMapping>, NetError> {
+    let mut mappings = Vec::new();
+    for (ip, _) in by_term(reader, FloatingTerm::Router(router))? {
         let Some(target) = &ip.target else { continue };
         let port = reader.get::<Port>(&target.port)?;
-        if !port.is_some_and(|(port, _)| port.node().is_some_and(&leads_outside)) {
-            beyond.extend(led(&ip));
+        if !port.is_some_and(|(port, _)| port.node().is_some_and(&has_uplink)) {
+            mappings.extend(mapping(&ip));
         }
     }
-    Ok(beyond)
+    Ok(mappings)
 }
 
-fn led(ip: &FloatingIp) -> Option<Led> {
+fn mapping(ip: &FloatingIp) -> Option<FloatingMapping> {
     ip.target.as_ref().map(|to| (ip.address, to.fixed, to.router))
 }
 
-/// The floating IP with this address that `who` may change.
-pub fn at(reader: &Reader<'_>, who: &Who, address: IpAddr) -> Result<FloatingIp, NetError> {
+/// The floating IP with this address that `requester` may change.
+pub fn at(reader: &Reader<'_>, requester: &Requester, address: IpAddr) -> Result<FloatingIp, NetError> {
     let found = match address {
-        IpAddr::V4(address) => under(reader, FloatingTerm::Address(address))?,
+        IpAddr::V4(address) => by_term(reader, FloatingTerm::Address(address))?,
         IpAddr::V6(_) => Vec::new(),
     };
-    let own = found.into_iter().map(|(ip, _)| ip).find(|ip| who.owns(&ip.standard.project));
-    own.ok_or_else(|| NetError::missing(Kind::FloatingIp, &address))
+    let own = found.into_iter().map(|(ip, _)| ip).find(|ip| requester.owns(&ip.standard.project));
+    own.ok_or_else(|| NetError::missing(NetResourceKind::FloatingIp, &address))
 }
 
-/// Whether any floating IP leads to a port of `project`.
+/// Whether any floating IP is associated with a port of `project`.
 pub fn serves(reader: &Reader<'_>, project: &ProjectId) -> bool {
     reader.keys_by(FLOATING, &FloatingTerm::Served(project).text()).next().is_some()
 }
 
-/// The floating IPs that the index has under `term`.
-pub(crate) fn under(reader: &Reader<'_>, term: FloatingTerm<'_>) -> Result<Vec<(FloatingIp, Revision)>, NetError> {
+/// The floating IPs indexed under `term`.
+pub(crate) fn by_term(reader: &Reader<'_>, term: FloatingTerm<'_>) -> Result<Vec<(FloatingIp, Revision)>, NetError> {
     Ok(reader.by::<FloatingIp>(FLOATING, &term.text()).collect::<Result<_, _>>()?)
 }
 
-/// Makes a floating IP.
+/// Creates a floating IP.
 pub fn create(plan: &mut Plan<'_>, new: NewFloatingIp) -> Result<FloatingIp, NetError> {
-    let project = plan.who.owner_of_new(new.project.clone())?;
-    if new.address.is_some() && !plan.who.admin {
-        return Err(NetError::Forbidden("only an administrator chooses the address of a floating IP".into()));
+    let project = plan.requester.owner_of_new(new.project.clone())?;
+    if new.address.is_some() && !plan.requester.admin {
+        return Err(NetError::Forbidden("only an administrator may choose the address of a floating IP".into()));
     }
-    let (network, revision) = plan::seen::<Network>(plan.reader, plan.who, &new.network)?;
+    let (network, revision) = plan::visible::<Network>(plan.reader, plan.requester, &new.network)?;
     if !network.external {
         return Err(RoutingError::Bad(format!("The network {} is not an external network.", network.id)).into());
     }
     plan.txn.unchanged(network.key(), revision);
     quota::claim(plan.reader, &mut plan.txn, &project, Resource::FloatingIp, 1)?;
     let id = FloatingIpId::random(plan.world);
-    let wanted = WantedIp { subnet: new.subnet, address: new.address };
-    let (port, address) = take_address(plan, &network, id, wanted)?;
+    let wanted = IpRequest { subnet: new.subnet, address: new.address };
+    let (port, address) = allocate_address(plan, &network, id, wanted)?;
     let mut standard = Standard::new(String::new(), new.description, project, plan.now());
     plan::change_tags(&mut standard.tags, |tags| *tags = new.tags)?;
     let (dns_name, dns_domain) = (new.dns_name, new.dns_domain);
     let mut ip = FloatingIp { id, standard, network: network.id, port, address, target: None, dns_name, dns_domain };
     if let Some(wanted) = &new.target {
         let target = find_target(plan, &ip, wanted)?;
-        lead(plan, &mut ip, Some(target))?;
+        associate(plan, &mut ip, Some(target))?;
     }
     plan.txn.create(ip.key(), ip.encode());
     Ok(ip)
 }
 
-/// Makes the port that has the address.
-fn take_address(
+/// Creates the port that holds the address.
+fn allocate_address(
     plan: &mut Plan<'_>,
     network: &Network,
     id: FloatingIpId,
-    wanted: WantedIp,
+    wanted: IpRequest,
 ) -> Result<(PortId, Ipv4Addr), NetError> {
     let subnets = plan.subnets(network.id)?;
     router::check_addresses(plan, &[wanted], &subnets)?;
-    let (mut choices, is_any) = (vec![wanted], wanted == WantedIp::default());
+    let (mut choices, is_any) = (vec![wanted], wanted == IpRequest::default());
     if is_any {
         let with_ipv4 = subnets.iter().filter(|(subnet, _)| subnet.ip_version() == 4);
-        choices = with_ipv4.map(|(subnet, _)| WantedIp { subnet: Some(subnet.id), address: None }).collect();
+        choices = with_ipv4.map(|(subnet, _)| IpRequest { subnet: Some(subnet.id), address: None }).collect();
     }
     let mut refused = RoutingError::Bad(format!("The network {} has no IPv4 subnet.", network.id)).into();
     for wanted in choices {
         let new = NewPort { fixed_ips: Some(vec![wanted]), groups: Some(Vec::new()), ..NewPort::on(network.id) };
-        match port::make(plan, network, nobody(), new, Holder::Floating(id)) {
+        match port::build(plan, network, no_project(), new, Holder::Floating(id)) {
             Ok(port) => match port.fixed_ips.first() {
                 Some(FixedIp { address: IpAddr::V4(address), .. }) => return Ok((port.id, *address)),
                 Some(_) | None => return Err(RoutingError::Bad("Floating IPs are IPv4 addresses.".into()).into()),
@@ -192,10 +193,10 @@ fn take_address(
 
 /// Changes a floating IP.
 pub fn update(plan: &mut Plan<'_>, id: FloatingIpId, change: Change) -> Result<FloatingIp, NetError> {
-    let (mut ip, revision) = plan::owned::<FloatingIp>(plan.reader, plan.who, &id)?;
+    let (mut ip, revision) = plan::owned::<FloatingIp>(plan.reader, plan.requester, &id)?;
     if let Some(wanted) = &change.target {
         let target = wanted.as_ref().map(|wanted| find_target(plan, &ip, wanted)).transpose()?;
-        lead(plan, &mut ip, target)?;
+        associate(plan, &mut ip, target)?;
     }
     ip.standard.description = change.description.unwrap_or(ip.standard.description);
     ip.standard.touch(plan.now());
@@ -203,26 +204,26 @@ pub fn update(plan: &mut Plan<'_>, id: FloatingIpId, change: Change) -> Result<F
     Ok(ip)
 }
 
-/// Deletes a floating IP, wherever it leads.
+/// Deletes a floating IP, even if it is associated.
 pub fn delete(plan: &mut Plan<'_>, id: FloatingIpId) -> Result<(), NetError> {
-    let (mut ip, revision) = plan::owned::<FloatingIp>(plan.reader, plan.who, &id)?;
-    lead(plan, &mut ip, None)?;
+    let (mut ip, revision) = plan::owned::<FloatingIp>(plan.reader, plan.requester, &id)?;
+    associate(plan, &mut ip, None)?;
     if let Some((port, revision)) = plan.reader.get::<Port>(&ip.port)? {
         port::remove(&mut plan.txn, &port, revision);
     }
-    quota::give_back(&mut plan.txn, &ip.standard.project, Resource::FloatingIp, 1);
+    quota::release(&mut plan.txn, &ip.standard.project, Resource::FloatingIp, 1);
     plan.txn.remove(ip.key(), revision);
     Ok(())
 }
 
-fn find_target(plan: &mut Plan<'_>, ip: &FloatingIp, wanted: &WantedTarget) -> Result<Target, NetError> {
-    let (port, _) = plan::owned::<Port>(plan.reader, plan.who, &wanted.port)?;
+fn find_target(plan: &mut Plan<'_>, ip: &FloatingIp, wanted: &TargetRequest) -> Result<Target, NetError> {
+    let (port, _) = plan::owned::<Port>(plan.reader, plan.requester, &wanted.port)?;
     let bad = |text: String| Err(RoutingError::Bad(text).into());
-    if port.holder.leads_outside() || matches!(port.holder, Holder::Router(_)) {
-        return bad(format!("The port {} belongs to a router: no floating IP leads there.", port.id));
+    if port.holder.is_external() || matches!(port.holder, Holder::Router(_)) {
+        return bad(format!("The port {} belongs to a router: a floating IP cannot be associated with it.", port.id));
     }
-    let asked = port.fixed_ips.iter().filter(|fixed| wanted.fixed.is_none_or(|wanted| fixed.address == wanted));
-    let mut own = asked.filter_map(|fixed| match fixed.address {
+    let matching = port.fixed_ips.iter().filter(|fixed| wanted.fixed.is_none_or(|wanted| fixed.address == wanted));
+    let mut own = matching.filter_map(|fixed| match fixed.address {
         IpAddr::V4(address) => Some((fixed.subnet, address)),
         IpAddr::V6(_) => None,
     });
@@ -234,7 +235,7 @@ fn find_target(plan: &mut Plan<'_>, ip: &FloatingIp, wanted: &WantedTarget) -> R
             return bad(format!("The port {} has several IPv4 addresses: name one as fixed_ip_address.", port.id));
         }
     };
-    let others = under(plan.reader, FloatingTerm::Port(port.id))?;
+    let others = by_term(plan.reader, FloatingTerm::Port(port.id))?;
     let has = |other: &FloatingIp| other.target.as_ref().is_some_and(|target| target.fixed == fixed);
     if let Some((other, _)) = others.iter().find(|(other, _)| other.id != ip.id && has(other)) {
         return Err(RoutingError::HasFloatingIp { fixed, floating: other.address }.into());
@@ -243,64 +244,67 @@ fn find_target(plan: &mut Plan<'_>, ip: &FloatingIp, wanted: &WantedTarget) -> R
     Ok(Target { port: port.id, project: port.standard.project, fixed, router })
 }
 
-/// The router between a subnet of the port and the external network. Of several the one to which guests send everything.
+/// The router between a subnet of the port and the external network. If there are several, the subnet's default
+/// gateway.
 fn router_between(
     plan: &mut Plan<'_>,
     port: &Port,
     subnet: SubnetId,
     external: NetworkId,
 ) -> Result<RouterId, NetError> {
-    let usual = plan.reader.get::<Subnet>(&subnet)?.and_then(|(subnet, _)| subnet.gateway);
+    let gateway_ip = plan.reader.get::<Subnet>(&subnet)?.and_then(|(subnet, _)| subnet.gateway);
     let mut found: Option<(Router, Revision)> = None;
-    for (leg, _) in plan::ports(plan.reader, PortTerm::Legs(port.network))? {
+    for (leg, _) in plan::ports(plan.reader, PortTerm::Interfaces(port.network))? {
         let Holder::Router(id) = leg.holder else { continue };
         let Some(interface) = leg.fixed_ips.iter().find(|fixed| fixed.subnet == subnet) else { continue };
         let router = plan.reader.get::<Router>(&id)?;
-        let leads = |router: &Router| router.gateway.is_some_and(|gateway| gateway.network == external);
-        let Some(router) = router.filter(|(router, _)| leads(router)) else { continue };
-        if found.is_none() || Some(interface.address) == usual {
+        let has_gateway = |router: &Router| router.gateway.is_some_and(|gateway| gateway.network == external);
+        let Some(router) = router.filter(|(router, _)| has_gateway(router)) else { continue };
+        if found.is_none() || Some(interface.address) == gateway_ip {
             found = Some(router);
         }
     }
     let Some((router, revision)) = found else {
         let (port, external) = (port.id.to_string(), external.to_string());
-        return Err(RoutingError::NoWay { port, external }.into());
+        return Err(RoutingError::NoRouter { port, external }.into());
     };
     plan.txn.unchanged(router.key(), revision);
     Ok(router.id)
 }
 
-/// Notes where a floating IP leads from now on. Its own record is written by the caller.
-fn lead(plan: &mut Plan<'_>, ip: &mut FloatingIp, to: Option<Target>) -> Result<(), NetError> {
+/// Changes a floating IP's association. The caller writes the floating IP's own record.
+fn associate(plan: &mut Plan<'_>, ip: &mut FloatingIp, to: Option<Target>) -> Result<(), NetError> {
     let before = std::mem::replace(&mut ip.target, to);
     if before == ip.target {
         return Ok(());
     }
-    let moves = before.iter().map(|target| (target, -1)).chain(ip.target.iter().map(|target| (target, 1)));
+    let deltas = before.iter().map(|target| (target, -1)).chain(ip.target.iter().map(|target| (target, 1)));
     let mut ports = BTreeSet::new();
-    for (target, delta) in moves {
+    for (target, delta) in deltas {
         plan.txn.add(keys::floating_use(target.router), delta, None);
         ports.insert(target.port);
     }
     for id in ports {
         let Some((port, revision)) = plan.reader.get::<Port>(&id)? else { continue };
         if plan.txn.ops.iter().any(|op| *op.key() == port.key()) {
-            return Err(RoutingError::Bad(format!("Ask for one floating IP of the port {id} at a time.")).into());
+            return Err(
+                RoutingError::Bad(format!("Associate only one floating IP with the port {id} per request.")).into()
+            );
         }
         plan.txn.replace(port.key(), revision, port.encode());
     }
     Ok(())
 }
 
-/// Ends that floating IPs lead to those addresses of a port that are `gone`, for the commit that takes them away. Their
-/// owners keep the floating IPs.
-pub(crate) fn part(
+/// Disassociates floating IPs from the port's addresses that are `gone`, in the commit that removes those addresses.
+/// The floating IPs stay allocated.
+pub(crate) fn disassociate(
     reader: &Reader<'_>,
     txn: &mut Txn,
     port: PortId,
     gone: impl Fn(IpAddr) -> bool,
 ) -> Result<(), NetError> {
-    for (mut ip, revision) in under(reader, FloatingTerm::Port(port))? {
+    for (mut ip, revision) in by_term(reader, FloatingTerm::Port(port))? {
         let Some(target) = ip.target.take_if(|target| gone(target.fixed.into())) else { continue };
         txn.add(keys::floating_use(target.router), -1, None);
         ip.standard.revision += 1;

@@ -10,10 +10,10 @@ use ipnet::IpNet;
 use store::{Reader, Record, Revision};
 use world::{Wall, World};
 
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::keys::{self, GroupTerm};
 use crate::name::{GroupId, ProjectId, RuleId};
-use crate::plan::{self, Plan, Who};
+use crate::plan::{self, Plan, Requester};
 use crate::policy::{self, Object};
 use crate::port;
 use crate::quota::{self, Resource};
@@ -23,9 +23,10 @@ pub use record::{Remote, RuleDirection, SecurityGroup, SecurityRule};
 
 /// The name of every project's default group.
 pub const DEFAULT_NAME: &str = "default";
-/// Rules of one group: its record stays well within what the store takes, and a node can work with it.
+/// Maximum rules per group, so that its record stays well below the store's size limit and nodes can handle it.
 pub const RULES_MAX: usize = 1000;
-/// Groups whose rules name a group that is deleted, and policies that share it: they lose those rules, or go, in the same transaction.
+/// Maximum number of referencing groups and RBAC policies when deleting a group. Their rules and the policies are
+/// deleted in the same transaction.
 const REFERRERS_MAX: usize = 30;
 
 /// Protocols that have a name.
@@ -54,8 +55,8 @@ const PROTOCOLS: [(&str, u8); 22] = [
     ("vrrp", 112),
 ];
 
-/// The number of a protocol given by name or number; `None`: no such protocol. `any` and `ip` have no number of their
-/// own: they are no protocol at all.
+/// The number of a protocol given by name or number. `None` if it is unknown. `any` and `ip` have no number of their
+/// own: they mean no protocol.
 pub fn protocol_number(text: &str) -> Option<u8> {
     match text {
         "tcp" => Some(6),
@@ -68,14 +69,14 @@ pub fn protocol_number(text: &str) -> Option<u8> {
     }
 }
 
-/// A rule to be made.
+/// A rule to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewRule {
     /// The group that it is for.
     pub group: GroupId,
-    /// Which way.
+    /// Direction.
     pub direction: RuleDirection,
-    /// Whether it is about IPv6.
+    /// Whether the ethertype is IPv6.
     pub ipv6: bool,
     /// Protocol by name or number.
     pub protocol: Option<String>,
@@ -83,13 +84,13 @@ pub struct NewRule {
     pub port_min: Option<u16>,
     /// Last port, or ICMP code.
     pub port_max: Option<u16>,
-    /// The far end.
+    /// The remote end.
     pub remote: Remote,
     /// Description.
     pub description: String,
 }
 
-/// A project's default group: everything out, in from its own members.
+/// A project's default group: allows all egress, and ingress from its own members.
 pub(crate) fn default_of(world: &World, project: &ProjectId) -> SecurityGroup {
     let id = GroupId::random(world);
     let now = world.wall();
@@ -122,7 +123,7 @@ fn rule(world: &World, created: Wall, direction: RuleDirection, ipv6: bool, remo
     }
 }
 
-/// Makes a group that lets everything out and nothing in.
+/// Creates a group that allows all egress and no ingress.
 pub fn create(
     plan: &mut Plan<'_>,
     name: String,
@@ -132,7 +133,7 @@ pub fn create(
     if name == DEFAULT_NAME {
         return Err(NetError::DefaultGroup("Default security group already exists.".into()));
     }
-    let project = plan.who.owner_of_new(project)?;
+    let project = plan.requester.owner_of_new(project)?;
     plan.default_group(&project)?;
     let now = plan.now();
     let group = SecurityGroup {
@@ -155,7 +156,7 @@ pub fn update(
     name: Option<String>,
     description: Option<String>,
 ) -> Result<SecurityGroup, NetError> {
-    let (mut group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.who, &id)?;
+    let (mut group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id)?;
     if let Some(name) = name.filter(|name| *name != group.standard.name) {
         if group.is_default {
             return Err(NetError::DefaultGroup(
@@ -173,24 +174,24 @@ pub fn update(
     Ok(group)
 }
 
-/// Notes in a group's record that others may use it, or no longer.
+/// Writes a group's record to mark a change in its sharing.
 pub(crate) fn touch(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
     let found = plan.reader.get::<SecurityGroup>(&id)?;
-    let (mut group, revision) = found.ok_or_else(|| NetError::missing(Kind::SecurityGroup, &id))?;
+    let (mut group, revision) = found.ok_or_else(|| NetError::missing(NetResourceKind::SecurityGroup, &id))?;
     group.standard.touch(plan.now());
     plan.txn.replace(group.key(), revision, group.encode());
     Ok(())
 }
 
-/// Deletes a group that no port is in; rules elsewhere that name it go with it. A default group is deleted by
-/// administrators only, and made anew when its project next needs one.
+/// Deletes a group without ports, and the rules of other groups that reference it. Only administrators may delete a
+/// default group; it is recreated when its project next needs one.
 pub fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
-    let (group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.who, &id)?;
-    if group.is_default && !plan.who.admin {
+    let (group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id)?;
+    if group.is_default && !plan.requester.admin {
         return Err(NetError::DefaultGroup("Removal of the default security group is not allowed.".into()));
     }
     if let Some(port) = port::any_in_group(plan, id) {
-        return Err(NetError::in_use(Kind::SecurityGroup, &id, format!("the port {port} is in it")));
+        return Err(NetError::in_use(NetResourceKind::SecurityGroup, &id, format!("the port {port} is in it")));
     }
     let term = GroupTerm::Remote(id).text();
     let referrers = plan.reader.by::<SecurityGroup>(keys::GROUPS, &term);
@@ -198,23 +199,24 @@ pub fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
     let policies = policy::on(plan.reader, Object::SecurityGroup(id))?;
     if referrers.len() + policies.len() > REFERRERS_MAX {
         let (groups, policies) = (referrers.len(), policies.len());
-        let by = format!("rules of {groups} groups and {policies} RBAC policies name it; delete some of them first");
-        return Err(NetError::in_use(Kind::SecurityGroup, &id, by));
+        let by =
+            format!("rules of {groups} groups and {policies} RBAC policies reference it; delete some of them first");
+        return Err(NetError::in_use(NetResourceKind::SecurityGroup, &id, by));
     }
     for (mut other, revision) in referrers.into_iter().filter(|(other, _)| other.id != id) {
         let before = other.rules.len();
         other.rules.retain(|rule| rule.remote != Remote::Group(id));
         let gone = (before - other.rules.len()) as u64;
         other.standard.touch(plan.now());
-        quota::give_back(&mut plan.txn, &other.standard.project, Resource::SecurityRule, gone);
+        quota::release(&mut plan.txn, &other.standard.project, Resource::SecurityRule, gone);
         plan.txn.replace(other.key(), revision, other.encode());
     }
-    policy::go_with_object(plan, &policies);
-    // A port that joined meanwhile has moved this counter, and the commit decides again.
+    policy::delete_with_object(plan, &policies);
+    // A port that joins concurrently changes this counter, so the commit is retried.
     let uses = Resource::Port.use_key(&group.standard.project);
-    plan.hold(uses);
-    quota::give_back(&mut plan.txn, &group.standard.project, Resource::SecurityGroup, 1);
-    quota::give_back(&mut plan.txn, &group.standard.project, Resource::SecurityRule, group.rules.len() as u64);
+    plan.require_unchanged(uses);
+    quota::release(&mut plan.txn, &group.standard.project, Resource::SecurityGroup, 1);
+    quota::release(&mut plan.txn, &group.standard.project, Resource::SecurityRule, group.rules.len() as u64);
     plan.txn.remove(group.key(), revision);
     if group.is_default {
         let named = keys::default_group(&group.standard.project);
@@ -225,25 +227,30 @@ pub fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
     Ok(())
 }
 
-/// The rule of a group that says what `new` would say.
-pub fn rule_like(reader: &Reader<'_>, who: &Who, new: NewRule) -> Result<(SecurityGroup, SecurityRule), NetError> {
+/// The group's existing rule that is equivalent to `new`.
+pub fn rule_like(
+    reader: &Reader<'_>,
+    requester: &Requester,
+    new: NewRule,
+) -> Result<(SecurityGroup, SecurityRule), NetError> {
     let new = checked(new)?;
-    let (group, _) = plan::owned::<SecurityGroup>(reader, who, &new.group)?;
+    let (group, _) = plan::owned::<SecurityGroup>(reader, requester, &new.group)?;
     let found = group.rules.iter().find(|rule| same(rule, &new)).cloned();
-    let rule = found.ok_or_else(|| NetError::NotFound { kind: Kind::SecurityRule, id: new.group.to_string() })?;
+    let rule =
+        found.ok_or_else(|| NetError::NotFound { kind: NetResourceKind::SecurityRule, id: new.group.to_string() })?;
     Ok((group, rule))
 }
 
-/// Adds rules to their groups. Returns them in the order in which they were asked for, with their owners.
+/// Adds rules to their groups. Returns them in request order, with their owners.
 pub fn add_rules(plan: &mut Plan<'_>, all: &[NewRule]) -> Result<Vec<(ProjectId, SecurityRule)>, NetError> {
     let groups = RefCell::new(BTreeMap::new());
-    let made = plan.each(all, |plan, new| {
+    let created = plan.each(all, |plan, new| {
         let mut groups = groups.borrow_mut();
         let (group, _, added) = match groups.entry(new.group) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
-                let (group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.who, &new.group)?;
-                place.insert((group, revision, 0))
+            Entry::Vacant(slot) => {
+                let (group, revision) = plan::owned::<SecurityGroup>(plan.reader, plan.requester, &new.group)?;
+                slot.insert((group, revision, 0))
             }
         };
         let rule = add_rule(plan, group, new.clone())?;
@@ -258,13 +265,13 @@ pub fn add_rules(plan: &mut Plan<'_>, all: &[NewRule]) -> Result<Vec<(ProjectId,
         quota::claim(plan.reader, &mut plan.txn, &group.standard.project, Resource::SecurityRule, added)?;
         plan.txn.replace(group.key(), revision, group.encode());
     }
-    Ok(made)
+    Ok(created)
 }
 
 fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Result<SecurityRule, NetError> {
     let new = checked(new)?;
     if let Remote::Group(remote) = new.remote {
-        plan::seen::<SecurityGroup>(plan.reader, plan.who, &remote)?;
+        plan::visible::<SecurityGroup>(plan.reader, plan.requester, &remote)?;
         plan.txn.exists(SecurityGroup::key_of(&remote));
     }
     if let Some(same) = group.rules.iter().find(|rule| same(rule, &new)) {
@@ -288,25 +295,25 @@ fn add_rule(plan: &mut Plan<'_>, group: &mut SecurityGroup, new: NewRule) -> Res
     Ok(rule)
 }
 
-/// The rule with its group, if `who` may see it.
+/// The rule with its group, if `requester` may see it.
 pub fn find_rule(
     reader: &store::Reader<'_>,
-    who: &plan::Who,
+    requester: &plan::Requester,
     id: RuleId,
 ) -> Result<(SecurityGroup, SecurityRule), NetError> {
     let term = GroupTerm::Rule(id).text();
     for found in reader.by::<SecurityGroup>(keys::GROUPS, &term) {
         let (group, _) = found?;
-        if who.owns(&group.standard.project)
+        if requester.owns(&group.standard.project)
             && let Some(rule) = group.rules.iter().find(|rule| rule.id == id).cloned()
         {
             return Ok((group, rule));
         }
     }
-    Err(NetError::missing(Kind::SecurityRule, &id))
+    Err(NetError::missing(NetResourceKind::SecurityRule, &id))
 }
 
-/// Replaces the labels of a rule, if it has the revision `seen`.
+/// Replaces the tags of a rule, if it has the revision `seen`.
 pub fn set_rule_tags(
     plan: &mut Plan<'_>,
     id: RuleId,
@@ -316,7 +323,7 @@ pub fn set_rule_tags(
     let (mut group, revision) = group_of(plan, id, seen)?;
     let now = plan.now();
     let rule = group.rules.iter_mut().find(|rule| rule.id == id);
-    let rule = rule.ok_or_else(|| NetError::missing(Kind::SecurityRule, &id))?;
+    let rule = rule.ok_or_else(|| NetError::missing(NetResourceKind::SecurityRule, &id))?;
     plan::change_tags(&mut rule.tags, change)?;
     rule.revision += 1;
     rule.updated = now;
@@ -326,12 +333,12 @@ pub fn set_rule_tags(
     Ok(changed)
 }
 
-/// The group of a rule that is to change. Refused if the caller has `seen` another revision of the rule.
+/// The group of a rule to be changed. Fails if the rule's revision differs from `seen`.
 fn group_of(plan: &Plan<'_>, id: RuleId, seen: Option<u64>) -> Result<(SecurityGroup, Revision), NetError> {
-    let (group, rule) = find_rule(plan.reader, plan.who, id)?;
+    let (group, rule) = find_rule(plan.reader, plan.requester, id)?;
     match seen {
         Some(expected) if expected != rule.revision => Err(NetError::Changed { expected, current: rule.revision }),
-        Some(_) | None => plan::owned::<SecurityGroup>(plan.reader, plan.who, &group.id),
+        Some(_) | None => plan::owned::<SecurityGroup>(plan.reader, plan.requester, &group.id),
     }
 }
 
@@ -340,7 +347,7 @@ pub fn delete_rule(plan: &mut Plan<'_>, id: RuleId, seen: Option<u64>) -> Result
     let (mut group, revision) = group_of(plan, id, seen)?;
     group.rules.retain(|rule| rule.id != id);
     group.standard.touch(plan.now());
-    quota::give_back(&mut plan.txn, &group.standard.project, Resource::SecurityRule, 1);
+    quota::release(&mut plan.txn, &group.standard.project, Resource::SecurityRule, 1);
     plan.txn.replace(group.key(), revision, group.encode());
     Ok(())
 }
@@ -351,10 +358,10 @@ fn same(rule: &SecurityRule, new: &NewRule) -> bool {
         && rule.ipv6 == new.ipv6
         && number(&rule.protocol) == number(&new.protocol)
         && (rule.port_min, rule.port_max) == (new.port_min, new.port_max)
-        && rule.remote.meant() == new.remote.meant()
+        && rule.remote.normalized() == new.remote.normalized()
 }
 
-/// A rule that makes sense, in its plainest form.
+/// Validates and normalises a rule.
 fn checked(mut new: NewRule) -> Result<NewRule, NetError> {
     let invalid = |reason: String| Err(NetError::Invalid(reason));
     new.protocol = new.protocol.map(|text| text.to_ascii_lowercase()).filter(|text| text != "any" && text != "ip");
@@ -377,7 +384,7 @@ fn checked(mut new: NewRule) -> Result<NewRule, NetError> {
         return invalid(format!("Conflicting value ethertype for CIDR {prefix}: they are of different IP versions."));
     }
     match number {
-        // ICMP may be named either way; the ethertype says which one is meant.
+        // Either ICMP name is accepted; the ethertype selects the version.
         Some(1 | 58) => check_icmp(&new)?,
         Some(6 | 17) => check_ports(&new)?,
         Some(33 | 132 | 136) if new.port_min.is_some() || new.port_max.is_some() => {
@@ -422,7 +429,7 @@ fn check_ports(new: &NewRule) -> Result<(), NetError> {
     }
 }
 
-/// The far end that stands for everything of one IP version: another way to say [`Remote::Any`].
+/// Whether the prefix covers a whole IP version, which is equivalent to [`Remote::Any`].
 pub fn is_everything(prefix: &IpNet) -> bool {
     prefix.prefix_len() == 0
 }

@@ -1,27 +1,26 @@
-//! The keys that are no records, and the indexes over the records: together with the `TABLE`s in `stored.rs` this
-//! is the whole schema.
+//! The keys that are not records, and the record indexes. With the `TABLE`s of the records, this is the whole schema.
 //!
 //! | key | holds | why |
 //! |---|---|---|
-//! | `addr/<subnet>/<ip>` | the port | an address is had once |
-//! | `mac/<network>/<mac>` | the port | a hardware address is had once on a network |
-//! | `net-use/<network>` | counter: ports | a network goes only when nobody is on it |
+//! | `addr/<subnet>/<ip>` | the port | an address is allocated once |
+//! | `mac/<network>/<mac>` | the port | a MAC address is unique on a network |
+//! | `net-use/<network>` | counter: ports | a network is deleted only without ports |
 //! | `quota-use/<project>/<resource>` | counter | quota |
 //! | `sg-default/<project>` | the group | a project has one default group |
 //! | `pool-use/<pool>` | counter: subnets | no two subnets of a pool get the same range |
 //! | `pool-default/<4 or 6>` | the pool | there is one default pool for each IP version |
 //! | `scope-use/<scope>` | counter: subnet pools | no two pools of an address scope have the same addresses |
-//! | `segment-number/<number>` | the network or router | between nodes a number stands for one of them |
-//! | `net-shared/<name>` | the network | the cell's own network is made once |
-//! | `physnet/<physical network>/<VLAN>` | the network | a network of the operator is one network of the cell |
-//! | `fip-use/<router>` | counter: floating IPs | a router leads outside as long as one leads through it |
+//! | `segment-number/<number>` | the network or router | a VNI has one owner |
+//! | `net-shared/<name>` | the network | the cell's default network is created once |
+//! | `physnet/<physical network>/<VLAN>` | the network | a provider segment has one network |
+//! | `fip-use/<router>` | counter: floating IPs | a gateway stays while floating IPs use it |
 //! | `net-default/external` | the network | there is one default external network |
 
 use std::fmt::Display;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use store::{Index, Joined, Key, Record};
+use store::{Index, IndexJoin, Key, Record};
 
 use crate::floating::{self, FloatingIp};
 use crate::group::{Remote, SecurityGroup};
@@ -35,11 +34,11 @@ use crate::scope::AddressScope;
 use crate::standard::Standard;
 use crate::subnet::Subnet;
 
-/// All claims of addresses begin with this.
+/// Prefix of all IP address claims.
 pub const ADDRESSES: &str = "addr/";
-/// All claims of hardware addresses begin with this.
+/// Prefix of all MAC address claims.
 pub const MACS: &str = "mac/";
-/// All counters of ports on networks begin with this.
+/// Prefix of all per-network port counters.
 pub const NETWORK_USES: &str = "net-use/";
 
 /// The claim of an address.
@@ -47,65 +46,66 @@ pub fn address(subnet: SubnetId, address: IpAddr) -> Key {
     Key::from(format!("{}{address}", addresses_of(subnet)))
 }
 
-/// All claims of addresses of a subnet begin with this.
+/// Prefix of a subnet's address claims.
 pub fn addresses_of(subnet: SubnetId) -> String {
     format!("{ADDRESSES}{subnet}/")
 }
 
-/// The claim of a hardware address.
+/// The claim of a MAC address.
 pub fn mac(network: NetworkId, mac: Mac) -> Key {
     Key::from(format!("{MACS}{network}/{mac}"))
 }
 
-/// The number of ports on a network. Each change of any of its ports' addresses moves its revision.
+/// The number of ports on a network. Its revision changes with every change of its ports' addresses.
 pub fn network_use(network: NetworkId) -> Key {
     Key::from(format!("{NETWORK_USES}{network}"))
 }
 
-/// The number of subnets with ranges of a pool. Each change of what is free in it moves its revision.
+/// The number of subnets allocated from a pool. Its revision changes with every change of the pool's free space.
 pub fn pool_use(pool: SubnetPoolId) -> Key {
     Key::from(format!("pool-use/{pool}"))
 }
 
-/// Which pool is the default of its IP version.
+/// The default pool of an IP version.
 pub fn default_pool(ipv6: bool) -> Key {
     Key::from(if ipv6 { "pool-default/6" } else { "pool-default/4" }.to_owned())
 }
 
-/// The number of pools in an address scope. Each change of any of their prefixes moves its revision.
+/// The number of pools in an address scope. Its revision changes with every change of their prefixes.
 pub fn scope_use(scope: AddressScopeId) -> Key {
     Key::from(format!("scope-use/{scope}"))
 }
 
-/// Which group is a project's default.
+/// A project's default group.
 pub fn default_group(project: &ProjectId) -> Key {
     Key::from(format!("sg-default/{project}"))
 }
 
-/// Which network the cell made for everybody under this name.
+/// The shared network that the cell created under this name.
 pub fn shared_network(name: &str) -> Key {
     Key::from(format!("net-shared/{name}"))
 }
 
-/// The number of floating IPs that lead through a router. Each change of where one leads moves its revision.
+/// The number of floating IPs associated through a router. Its revision changes with every change of their
+/// associations.
 pub fn floating_use(router: RouterId) -> Key {
     Key::from(format!("fip-use/{router}"))
 }
 
-/// Which network of the cell is this one of the operator.
+/// The network that uses this provider segment.
 pub fn physical(provider: &Provider) -> Key {
     let vlan = provider.vlan.map_or_else(|| "untagged".to_owned(), |vlan| vlan.to_string());
     Key::from(format!("physnet/{}/{vlan}", provider.physical))
 }
 
-/// Which external network is the default one.
+/// The default external network.
 pub fn default_external() -> Key {
     Key::from("net-default/external".to_owned())
 }
 
-/// Ports by what is in them; see [`PortTerm`].
+/// The port index; see [`PortTerm`].
 pub const PORTS: &str = "networks.port";
-/// Networks by project, by name, the shared ones under [`SHARED`], and those that lead outside under [`EXTERNAL`].
+/// Networks by project and by name, shared ones under [`SHARED`], and external ones under [`EXTERNAL`].
 pub const NETWORKS: &str = "networks.net";
 /// The term of shared networks; no project has a space in its id.
 pub const SHARED: &str = "all projects";
@@ -127,12 +127,12 @@ pub const POOLS: &str = "networks.pool";
 /// Address scopes by project, by name, and the shared ones under [`SHARED`].
 pub const SCOPES: &str = "networks.scope";
 
-/// The term of what has this name, in every index here. No project has a colon in its id.
+/// The term for resources with this name, in every index here. No project id contains a colon.
 pub fn named(name: &str) -> String {
     format!("name:{name}")
 }
 
-/// The term of what has this name among the things of a project, in every index here.
+/// The term for a project's resources with this name, in every index here.
 pub fn named_in(project: impl Display, name: &str) -> String {
     format!("name:{project}/{name}")
 }
@@ -142,7 +142,7 @@ pub fn on(network: NetworkId) -> String {
     Network::key_of(&network).to_text().into_owned()
 }
 
-/// The term of the subnets with ranges of a pool.
+/// The term of the subnets allocated from a pool.
 pub fn from_pool(pool: SubnetPoolId) -> String {
     format!("pool:{pool}")
 }
@@ -152,7 +152,7 @@ pub fn in_scope(scope: AddressScopeId) -> String {
     format!("scope:{scope}")
 }
 
-/// The terms of what may be shared with all projects.
+/// The terms of a resource that can be shared with all projects.
 fn sharable(standard: &Standard, shared: bool) -> Vec<String> {
     let shared = shared.then(|| SHARED.to_owned());
     shared.into_iter().chain([standard.project.to_string()]).chain(names(standard)).collect()
@@ -162,7 +162,7 @@ fn names(standard: &Standard) -> [String; 2] {
     [named(&standard.name), named_in(&standard.project, &standard.name)]
 }
 
-/// Under what a port is found in the index [`PORTS`].
+/// A term of the index [`PORTS`].
 #[derive(Clone, Copy, Debug)]
 pub enum PortTerm<'a> {
     /// Its project.
@@ -173,17 +173,17 @@ pub enum PortTerm<'a> {
     Subnet(SubnetId),
     /// A group that it is in.
     Group(GroupId),
-    /// The server behind it.
+    /// The server that it is attached to.
     Server(node_spec::GuestId),
-    /// The router behind it.
+    /// The router whose interface it is.
     Router(RouterId),
-    /// The router that leads out of the cloud by it.
+    /// The router whose gateway port it is.
     Gateway(RouterId),
-    /// The routers' ports of a network.
-    Legs(NetworkId),
+    /// The router interfaces on a network.
+    Interfaces(NetworkId),
     /// Network and node.
     At(NetworkId, &'a str),
-    /// What the API calls its device.
+    /// Its `device_id` in the API.
     Device(&'a str),
 }
 
@@ -198,14 +198,14 @@ impl PortTerm<'_> {
             PortTerm::Server(server) => format!("s:{server}"),
             PortTerm::Router(router) => format!("r:{router}"),
             PortTerm::Gateway(router) => format!("o:{router}"),
-            PortTerm::Legs(network) => format!("l:{network}"),
-            PortTerm::At(network, node) => format!("{PLACES}{network}@{node}"),
+            PortTerm::Interfaces(network) => format!("l:{network}"),
+            PortTerm::At(network, node) => format!("{LOCATIONS}{network}@{node}"),
             PortTerm::Device(device) => format!("d:{device}"),
         }
     }
 }
 
-/// Under what a group is found in the index [`GROUPS`].
+/// A term of the index [`GROUPS`].
 #[derive(Clone, Copy, Debug)]
 pub enum GroupTerm<'a> {
     /// Its project.
@@ -214,7 +214,7 @@ pub enum GroupTerm<'a> {
     Rule(RuleId),
     /// A rule of it, among those of its project.
     RuleOf(&'a ProjectId, RuleId),
-    /// A group that one of its rules names as the far end.
+    /// A remote group that one of its rules references.
     Remote(GroupId),
 }
 
@@ -230,14 +230,14 @@ impl GroupTerm<'_> {
     }
 }
 
-/// Under what a policy is found in the index [`POLICIES`].
+/// A term of the index [`POLICIES`].
 #[derive(Clone, Copy, Debug)]
 pub enum PolicyTerm<'a> {
     /// The project that it belongs to.
     Project(&'a ProjectId),
-    /// What it shares.
+    /// The shared object.
     On(Object),
-    /// What it shares, and with whom.
+    /// The shared object and the target project.
     Share(Object, &'a Target),
 }
 
@@ -253,28 +253,28 @@ impl PolicyTerm<'_> {
     }
 }
 
-/// What the terms of all networks that policies share with `target` begin with: see [`PolicyTerm::Share`].
+/// Term prefix of all networks that policies share with `target`: see [`PolicyTerm::Share`].
 pub fn networks_for(target: &Target) -> String {
     format!("n:{target}/")
 }
 
-/// The same of security groups.
+/// The same for security groups.
 pub fn groups_for(target: &Target) -> String {
     format!("g:{target}/")
 }
 
-/// What the terms of all rules of a project begin with: see [`GroupTerm::RuleOf`].
+/// Term prefix of all rules of a project: see [`GroupTerm::RuleOf`].
 pub fn rules_of(project: &ProjectId) -> String {
     format!("pr:{project}/")
 }
 
-/// What the terms of all networks on nodes begin with: see [`PortTerm::At`].
-pub const PLACES: &str = "a:";
+/// Term prefix of all networks on nodes: see [`PortTerm::At`].
+pub const LOCATIONS: &str = "a:";
 
-/// What the terms of all rules begin with: see [`GroupTerm::Rule`].
+/// Term prefix of all rules: see [`GroupTerm::Rule`].
 pub const RULES: &str = "r:";
 
-/// The indexes that this crate reads; whoever opens a view gives them to it.
+/// The indexes that this crate reads. Pass them when opening a view.
 pub fn indexes() -> Vec<Index> {
     vec![
         Index::new(PORTS, Port::TABLE, port_terms),
@@ -286,7 +286,7 @@ pub fn indexes() -> Vec<Index> {
         Index::joined(
             SUBNETS,
             Subnet::TABLE,
-            Joined {
+            IndexJoin {
                 table: Network::TABLE,
                 key: |subnet| Some(Network::key_of(&Subnet::decode(subnet).ok()?.network)),
                 terms: subnet_terms,
@@ -325,7 +325,7 @@ fn subnet_terms(subnet: &Bytes, network: Option<&Bytes>) -> Vec<String> {
     let Ok(Subnet { standard, subnet_pool, .. }) = Subnet::decode(subnet) else { return Vec::new() };
     let network = network.and_then(|network| Network::decode(network).ok());
     let shared = network.as_ref().is_some_and(|network| network.shared || network.external).then(|| SHARED.to_owned());
-    // Administrators make subnets on the networks of others.
+    // Administrators can create subnets on other projects' networks.
     let owners = [Some(standard.project.to_string()), network.map(|it| it.standard.project.to_string()), shared];
     let seen = owners.into_iter().flatten().flat_map(|owner| [named_in(&owner, &standard.name), owner]);
     seen.chain([named(&standard.name)]).chain(subnet_pool.map(from_pool)).collect()
@@ -334,7 +334,7 @@ fn subnet_terms(subnet: &Bytes, network: Option<&Bytes>) -> Vec<String> {
 fn port_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
     let Ok(port) = Port::decode(bytes) else { return Vec::new() };
     let mut terms = vec![PortTerm::Project(&port.standard.project).text(), PortTerm::Network(port.network).text()];
-    // Most ports have no name, and nobody looks for those by it.
+    // Most ports have no name, and are never looked up by the empty one.
     terms.extend(Some(names(&port.standard)).filter(|_| !port.standard.name.is_empty()).into_iter().flatten());
     terms.extend(port.fixed_ips.iter().map(|fixed| PortTerm::Subnet(fixed.subnet).text()));
     terms.extend(port.groups.iter().map(|group| PortTerm::Group(*group).text()));
@@ -350,7 +350,7 @@ fn port_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
         }
         Holder::Router(router) => {
             terms.push(PortTerm::Router(*router).text());
-            terms.push(PortTerm::Legs(port.network).text());
+            terms.push(PortTerm::Interfaces(port.network).text());
         }
         Holder::Gateway(router) => terms.push(PortTerm::Gateway(*router).text()),
         Holder::Floating(_) => {}

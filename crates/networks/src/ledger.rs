@@ -1,4 +1,4 @@
-//! The quotas of networks as limits that identity shows: [`NetworkQuotas`]. Their names are the same.
+//! Network quotas exposed as identity limits, under the same names: [`NetworkQuotas`].
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ fn change(limits: &mut BTreeMap<Resource, Option<u64>>, changes: &Changes) {
     }
 }
 
-/// Writes a record, or removes it if nothing is in it.
+/// Writes a record, or removes it if it is empty.
 fn write<R: Record>(reader: &Reader<'_>, record: &R, is_empty: bool, txn: &mut Txn) {
     match reader.entry(&record.key()).map(|entry| entry.modified) {
         Some(revision) if is_empty => txn.remove(record.key(), revision),

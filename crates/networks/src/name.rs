@@ -1,4 +1,4 @@
-//! What things are called: ids and hardware addresses.
+//! Identifiers: ids and MAC addresses.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,7 +29,7 @@ ids::uuid_id! {
 }
 
 ids::uuid_id! {
-    /// A policy that shares something, as in the API.
+    /// An RBAC policy, as in the API.
     pub struct PolicyId;
 }
 
@@ -43,7 +43,7 @@ ids::uuid_id! {
     pub struct AddressScopeId;
 }
 
-/// A hardware address.
+/// A MAC address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mac([u8; 6]);
 
@@ -58,7 +58,7 @@ impl Mac {
         &self.0
     }
 
-    /// An address of the range that clouds use for guests (`fa:16:3e`), its other half drawn from `world`.
+    /// An address with OpenStack's prefix (`fa:16:3e`) and a random lower half from `world`.
     pub fn random(world: &World) -> Mac {
         let [a, b, c] = world.random();
         Mac([0xfa, 0x16, 0x3e, a, b, c])
@@ -75,7 +75,7 @@ impl fmt::Display for Mac {
 impl FromStr for Mac {
     type Err = String;
 
-    /// Six pairs of hexadecimal digits with colons or hyphens; no group address and not all zeros.
+    /// Six hex pairs separated by colons or hyphens. Rejects multicast and all-zero addresses.
     fn from_str(text: &str) -> Result<Mac, String> {
         let refused = || format!("'{text}' is not a valid MAC address");
         let parts: Vec<&str> = text.split([':', '-']).collect();

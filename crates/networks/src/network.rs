@@ -1,4 +1,4 @@
-//! Networks: made, changed, deleted.
+//! Creating, updating and deleting networks.
 
 mod provider;
 mod record;
@@ -6,7 +6,7 @@ mod record;
 use store::{Record, Txn};
 
 use crate::domain;
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::keys::{self, PortTerm};
 use crate::name::{NetworkId, ProjectId};
 use crate::plan::{self, Plan};
@@ -20,17 +20,17 @@ use crate::standard::Standard;
 pub use provider::Provider;
 pub use record::Network;
 
-/// What a guest's card carries where nothing stands between it and the wire.
+/// The MTU of a guest NIC without encapsulation overhead.
 pub const MTU_DEFAULT: u16 = 1500;
-/// The least that the API takes.
+/// The smallest MTU that the API accepts.
 pub const MTU_MIN: u16 = 68;
-/// What the node's devices carry at most.
+/// The largest MTU that node devices support.
 pub const MTU_MAX: u16 = 9000;
 
-/// Subnets and policies that are deleted with their network.
+/// Maximum subnets and policies that are deleted with their network.
 const PARTS_AT_ONCE_MAX: usize = 80;
 
-/// A network to be made.
+/// A network to create.
 #[derive(Clone, Debug)]
 pub struct NewNetwork {
     /// Name.
@@ -39,23 +39,23 @@ pub struct NewNetwork {
     pub description: String,
     /// Its owner, if that is not the caller's project.
     pub project: Option<ProjectId>,
-    /// Whether it is meant to carry traffic.
+    /// Administrative state.
     pub admin_state_up: bool,
     /// Whether every project may use it.
     pub shared: bool,
     /// MTU in bytes.
     pub mtu: Option<u16>,
-    /// What its ports get as port security.
+    /// Default port security of its ports.
     pub port_security: bool,
-    /// Availability zones that its owner names.
+    /// Availability zone hints.
     pub zone_hints: Vec<String>,
-    /// The domain of its ports' names.
+    /// The DNS domain of its ports.
     pub dns_domain: String,
-    /// Whether it leads out of the cloud.
+    /// Whether it is an external network.
     pub external: bool,
-    /// Whether it is the external network that is taken where none is named.
+    /// Whether it is the default external network.
     pub is_default: bool,
-    /// The operator's network that it is.
+    /// Its provider segment.
     pub provider: Option<Provider>,
 }
 
@@ -85,19 +85,19 @@ pub struct Change {
     pub name: Option<String>,
     /// Description.
     pub description: Option<String>,
-    /// Whether it is meant to carry traffic.
+    /// Administrative state.
     pub admin_state_up: Option<bool>,
     /// Whether every project may use it.
     pub shared: Option<bool>,
     /// MTU in bytes.
     pub mtu: Option<u16>,
-    /// What new ports get as port security.
+    /// Default port security of new ports.
     pub port_security: Option<bool>,
-    /// The domain of its ports' names.
+    /// The DNS domain of its ports.
     pub dns_domain: Option<String>,
-    /// Whether it leads out of the cloud.
+    /// Whether it is an external network.
     pub external: Option<bool>,
-    /// Whether it is the external network that is taken where none is named.
+    /// Whether it is the default external network.
     pub is_default: Option<bool>,
 }
 
@@ -109,17 +109,15 @@ fn check_mtu(mtu: u16) -> Result<u16, NetError> {
     }
 }
 
-/// Makes a network.
+/// Creates a network.
 pub fn create(plan: &mut Plan<'_>, new: NewNetwork) -> Result<Network, NetError> {
-    if new.shared && !plan.who.admin {
-        return Err(NetError::Forbidden("only an administrator shares a network".into()));
+    if new.shared && !plan.requester.admin {
+        return Err(NetError::Forbidden("only an administrator may share a network".into()));
     }
-    if (new.external || new.is_default || new.provider.is_some()) && !plan.who.admin {
-        return Err(NetError::Forbidden(
-            "only an administrator makes networks of the operator or external ones".into(),
-        ));
+    if (new.external || new.is_default || new.provider.is_some()) && !plan.requester.admin {
+        return Err(NetError::Forbidden("only an administrator may create provider or external networks".into()));
     }
-    let project = plan.who.owner_of_new(new.project)?;
+    let project = plan.requester.owner_of_new(new.project)?;
     let network = Network {
         id: NetworkId::random(plan.world),
         standard: Standard::new(new.name, new.description, project, plan.now()),
@@ -143,26 +141,26 @@ pub fn create(plan: &mut Plan<'_>, new: NewNetwork) -> Result<Network, NetError>
     }
     domain::check(&network.dns_domain)?;
     quota::claim(plan.reader, &mut plan.txn, &network.standard.project, Resource::Network, 1)?;
-    segment::give(plan, *network.id.as_uuid())?;
+    segment::allocate(plan, *network.id.as_uuid())?;
     plan.txn.create(network.key(), network.encode());
     Ok(network)
 }
 
 /// Changes a network.
 pub fn update(plan: &mut Plan<'_>, id: NetworkId, change: Change) -> Result<Network, NetError> {
-    let (mut network, revision) = plan::owned::<Network>(plan.reader, plan.who, &id)?;
+    let (mut network, revision) = plan::owned::<Network>(plan.reader, plan.requester, &id)?;
     if let Some(shared) = change.shared
         && shared != network.shared
     {
-        if !plan.who.admin {
-            return Err(NetError::Forbidden("only an administrator shares a network, or ends that".into()));
+        if !plan.requester.admin {
+            return Err(NetError::Forbidden("only an administrator may share or unshare a network".into()));
         }
         if !shared && policy::needed_by(plan, &Policy::of_all(&network))?.is_some() {
-            return Err(NetError::in_use(Kind::Network, &id, "other projects have ports on it"));
+            return Err(NetError::in_use(NetResourceKind::Network, &id, "other projects have ports on it"));
         }
         network.shared = shared;
     }
-    lead_outside(plan, &mut network, change.external, change.is_default)?;
+    set_external(plan, &mut network, change.external, change.is_default)?;
     network.standard.name = change.name.unwrap_or(network.standard.name);
     network.standard.description = change.description.unwrap_or(network.standard.description);
     network.admin_state_up = change.admin_state_up.unwrap_or(network.admin_state_up);
@@ -177,27 +175,26 @@ pub fn update(plan: &mut Plan<'_>, id: NetworkId, change: Change) -> Result<Netw
     Ok(network)
 }
 
-/// Makes a network external or the default external one, or ends that.
-fn lead_outside(
+/// Sets or clears a network's external and default flags.
+fn set_external(
     plan: &mut Plan<'_>,
     network: &mut Network,
     external: Option<bool>,
     is_default: Option<bool>,
 ) -> Result<(), NetError> {
     let external = external.unwrap_or(network.external);
-    // One that does not lead outside any more cannot be the usual way there.
+    // A network that is no longer external cannot remain the default.
     let is_default = is_default.unwrap_or(network.is_default && external);
     if (external, is_default) == (network.external, network.is_default) {
         return Ok(());
     }
-    if !plan.who.admin {
-        return Err(NetError::Forbidden("only an administrator makes a network external, or ends that".into()));
+    if !plan.requester.admin {
+        return Err(NetError::Forbidden("only an administrator may change whether a network is external".into()));
     }
     if network.external && !external {
-        // Whoever gets an address there meanwhile moves it.
-        plan.hold(keys::network_use(network.id));
-        if plan::ports(plan.reader, PortTerm::Network(network.id))?.iter().any(|(port, _)| port.holder.leads_outside())
-        {
+        // A concurrent address allocation changes this counter.
+        plan.require_unchanged(keys::network_use(network.id));
+        if plan::ports(plan.reader, PortTerm::Network(network.id))?.iter().any(|(port, _)| port.holder.is_external()) {
             return Err(RoutingError::ExternalInUse(network.id.to_string()).into());
         }
     }
@@ -214,12 +211,12 @@ fn lead_outside(
 
 /// Deletes a network with its subnets; no port may be on it.
 pub fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
-    let (network, revision) = plan::owned::<Network>(plan.reader, plan.who, &id)?;
+    let (network, revision) = plan::owned::<Network>(plan.reader, plan.requester, &id)?;
     let uses = keys::network_use(id);
     let ports = plan.reader.counter(&uses);
     if ports > 0 {
         let by = format!("There are one or more ports still in use on the network ({ports} of them)");
-        return Err(NetError::in_use(Kind::Network, &id, by));
+        return Err(NetError::in_use(NetResourceKind::Network, &id, by));
     }
     plan.txn.counter_is(uses.clone(), 0);
     if plan.reader.entry(&uses).is_some() {
@@ -232,14 +229,14 @@ pub fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
         let by = format!(
             "it has {subnets} subnets and {policies} RBAC policies; delete all but {PARTS_AT_ONCE_MAX} of them first"
         );
-        return Err(NetError::in_use(Kind::Network, &id, by));
+        return Err(NetError::in_use(NetResourceKind::Network, &id, by));
     }
-    policy::go_with_object(plan, &policies);
+    policy::delete_with_object(plan, &policies);
     for (subnet, _) in subnets {
-        // That it is there still follows from the network's record, which is written whenever a subnet comes or goes.
+        // Its existence follows from the network's record, which is written whenever a subnet is created or deleted.
         plan.txn.delete(subnet.key());
-        pool::give_back(&mut plan.txn, &subnet);
-        quota::give_back(&mut plan.txn, &subnet.standard.project, Resource::Subnet, 1);
+        pool::release(&mut plan.txn, &subnet);
+        quota::release(&mut plan.txn, &subnet.standard.project, Resource::Subnet, 1);
     }
     if let Some(provider) = &network.provider {
         plan.txn.delete(keys::physical(provider));
@@ -247,16 +244,16 @@ pub fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
     if network.is_default {
         plan.txn.delete(keys::default_external());
     }
-    quota::give_back(&mut plan.txn, &network.standard.project, Resource::Network, 1);
-    segment::take_back(plan, id.as_uuid())?;
+    quota::release(&mut plan.txn, &network.standard.project, Resource::Network, 1);
+    segment::release(plan, id.as_uuid())?;
     plan.txn.remove(network.key(), revision);
     Ok(())
 }
 
-/// Notes in the network's record that its subnets or policies change: two such changes exclude each other.
+/// Writes the network's record when its subnets or policies change, so that two such changes conflict.
 pub(crate) fn touch(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
     let found = plan.reader.get::<Network>(&id)?;
-    let (mut network, revision) = found.ok_or_else(|| NetError::missing(Kind::Network, &id))?;
+    let (mut network, revision) = found.ok_or_else(|| NetError::missing(NetResourceKind::Network, &id))?;
     network.standard.touch(plan.now());
     let key = network.key();
     // A bulk create touches a network once.

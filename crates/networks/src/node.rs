@@ -1,12 +1,12 @@
-//! What a node must do about networks: pure functions of the records.
+//! A node's desired network state: pure functions of the records.
 //!
-//! It is told in parts (a network, a port, the members of a group), so that a change costs what it changes. Rules that
-//! name a group keep the name; who is in it, anywhere in the cell, is told once for all ports of the node.
+//! The state is sent in parts (a network, a port, a group's members), so that an update is proportional to the change.
+//! Rules keep their references to remote groups; a group's cell-wide membership is sent once for all ports of the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
-use node_spec::network::RouterLeg;
+use node_spec::network::RouterInterface;
 use node_spec::{Documents, FloatingAddress, Gateway, NetworkSpec, PortState, Protocol, RouterState, Rule};
 use store::{Reader, Revision};
 
@@ -22,19 +22,19 @@ use crate::plan;
 use crate::port::with_prefix;
 use crate::port::{FixedIp, Holder, Port};
 use crate::router::{Router, gateway_port};
-use crate::seats::Seats;
+use crate::router_nodes::RouterNodes;
 use crate::segment;
 use crate::subnet::{Ipv6Mode, Subnet};
 
-/// Describes parts of one state, each record of it decoded once. Descriptions of one thing are ordered by the revision
-/// of the state that they were made from.
+/// Describes parts of one state, decoding each record once. Descriptions of one resource are ordered by the revision of
+/// their source state.
 pub struct Describer<'a> {
     reader: &'a Reader<'a>,
-    networks: BTreeMap<NetworkId, Option<Known>>,
+    networks: BTreeMap<NetworkId, Option<CachedNetwork>>,
     rules: BTreeMap<GroupId, Vec<Rule>>,
 }
 
-struct Known {
+struct CachedNetwork {
     network: Network,
     subnets: Vec<(Subnet, Revision)>,
 }
@@ -45,16 +45,16 @@ impl<'a> Describer<'a> {
         Describer { reader, networks: BTreeMap::new(), rules: BTreeMap::new() }
     }
 
-    /// The description of a network, but for its ports; `None` if it is gone.
+    /// The description of a network, without its ports. `None` if it was deleted.
     pub fn network(&mut self, id: NetworkId) -> Result<Option<NetworkSpec>, NetError> {
         let reader = self.reader;
-        let Some(Known { network, subnets }) = self.known(id)? else { return Ok(None) };
+        let Some(CachedNetwork { network, subnets }) = self.cached(id)? else { return Ok(None) };
         Ok(Some(NetworkSpec {
             id: network.id,
             name: network.standard.name.clone(),
             mtu: network.mtu,
             subnets: subnets.iter().map(|(subnet, _)| subnet_state(subnet)).collect(),
-            routers: legs(reader, network.id, subnets)?,
+            routers: interfaces(reader, network.id, subnets)?,
             host_access: network.host_address.is_some(),
             host_address: network.host_address,
             segment: segment::of(reader, network.id.as_uuid())?,
@@ -62,8 +62,8 @@ impl<'a> Describer<'a> {
         }))
     }
 
-    /// The description of a router for `node`, but for its interfaces; `None` if it is gone. `bridge`: a node's bridge to a
-    /// physical network.
+    /// The description of a router for `node`, without its interfaces. `None` if it was deleted. `bridge` returns a
+    /// node's bridge to a physical network.
     pub fn router(
         &mut self,
         id: RouterId,
@@ -72,34 +72,39 @@ impl<'a> Describer<'a> {
     ) -> Result<Option<RouterState>, NetError> {
         let reader = self.reader;
         let Some((router, _)) = reader.get::<Router>(&id)? else { return Ok(None) };
-        let seats = reader.get::<Seats>(&id)?.map_or_else(|| Seats::none(id), |(seats, _)| seats);
-        let legs = plan::ports(reader, PortTerm::Router(id))?;
-        let networks: BTreeSet<NetworkId> = legs.iter().map(|(port, _)| port.network).collect();
+        let router_nodes =
+            reader.get::<RouterNodes>(&id)?.map_or_else(|| RouterNodes::none(id), |(router_nodes, _)| router_nodes);
+        let interfaces = plan::ports(reader, PortTerm::Router(id))?;
+        let networks: BTreeSet<NetworkId> = interfaces.iter().map(|(port, _)| port.network).collect();
         Ok(Some(RouterState {
             id: id.to_string(),
             segment: segment::of(reader, id.as_uuid())?,
             networks: networks.into_iter().collect(),
-            seat: seats.of(node),
-            others: seats
+            node_index: router_nodes.index_of(node),
+            peers: router_nodes
                 .nodes
                 .iter()
-                .map(|(seat, name)| (*seat, name.clone()))
+                .map(|(node_index, name)| (*node_index, name.clone()))
                 .filter(|(_, name)| name != node)
                 .collect(),
-            gateway: self.gateway(&router, node, seats.anchor, bridge)?,
-            finders: self.finders(&legs, &seats)?,
+            gateway: self.gateway(&router, node, router_nodes.gateway_node, bridge)?,
+            finders: self.finders(&interfaces, &router_nodes)?,
             routes: router.routes,
         }))
     }
 
-    /// Who looks for what in each range that a router joins by `legs`.
-    fn finders(&mut self, legs: &[(Port, Revision)], seats: &Seats) -> Result<BTreeMap<IpNet, u16>, NetError> {
+    /// For each subnet that the router joins through `interfaces`, the node that resolves unbound addresses.
+    fn finders(
+        &mut self,
+        interfaces: &[(Port, Revision)],
+        router_nodes: &RouterNodes,
+    ) -> Result<BTreeMap<IpNet, u16>, NetError> {
         let mut finders = BTreeMap::new();
-        for (leg, _) in legs.iter().filter(|(leg, _)| leg.admin_state_up) {
-            let Some(seat) = seats.finders.get(&leg.network) else { continue };
-            let Some(Known { subnets, .. }) = self.known(leg.network)? else { continue };
-            let ranges = leg.fixed_ips.iter().filter_map(|fixed| with_prefix(subnets, fixed));
-            finders.extend(ranges.map(|range| (range.trunc(), *seat)));
+        for (interface, _) in interfaces.iter().filter(|(interface, _)| interface.admin_state_up) {
+            let Some(node_index) = router_nodes.finders.get(&interface.network) else { continue };
+            let Some(CachedNetwork { subnets, .. }) = self.cached(interface.network)? else { continue };
+            let ranges = interface.fixed_ips.iter().filter_map(|fixed| with_prefix(subnets, fixed));
+            finders.extend(ranges.map(|range| (range.trunc(), *node_index)));
         }
         Ok(finders)
     }
@@ -108,12 +113,12 @@ impl<'a> Describer<'a> {
         &mut self,
         router: &Router,
         node: &str,
-        anchor: Option<u16>,
+        gateway_node: Option<u16>,
         bridge: impl Fn(&str, &str) -> Option<String>,
     ) -> Result<Option<Gateway>, NetError> {
         let reader = self.reader;
         let Some((wanted, port)) = router.gateway.zip(gateway_port(reader, router.id)?) else { return Ok(None) };
-        let Some(Known { network, subnets }) = self.known(wanted.network)? else { return Ok(None) };
+        let Some(CachedNetwork { network, subnets }) = self.cached(wanted.network)? else { return Ok(None) };
         let subnet_of = |fixed: &FixedIp| subnets.iter().find(|(subnet, _)| subnet.id == fixed.subnet);
         let bridge_of = |node: &str| network.provider.as_ref().and_then(|provider| bridge(node, &provider.physical));
         Ok(Some(Gateway {
@@ -122,22 +127,22 @@ impl<'a> Describer<'a> {
             mac: port.mac.to_string(),
             addresses: port.fixed_ips.iter().filter_map(|fixed| with_prefix(subnets, fixed)).collect(),
             next_hops: port.fixed_ips.iter().filter_map(|fixed| subnet_of(fixed)?.0.gateway).collect(),
-            translates: wanted.snat,
-            anchor,
+            snat: wanted.snat,
+            gateway_node,
             mtu: network.mtu,
-            floating: floating::beyond(reader, router.id, |node| bridge_of(node).is_some())?
+            floating: floating::for_gateway_node(reader, router.id, |node| bridge_of(node).is_some())?
                 .into_iter()
-                .map(leading)
+                .map(floating_address)
                 .collect(),
         }))
     }
 
-    /// The description of a port for the node of its guest; `None` if there is no guest behind it. What the metadata
-    /// service serves behind it is the caller's to say.
+    /// The description of a port for its guest's node. `None` if it has no guest. The caller supplies the metadata
+    /// documents.
     pub fn port(&mut self, port: &Port, metadata: Documents) -> Result<Option<PortState>, NetError> {
         let Some(guest) = port.server() else { return Ok(None) };
-        let Some(Known { network, subnets }) = self.known(port.network)? else { return Ok(None) };
-        // A port that is down lets nothing through: no rule, and rules apply.
+        let Some(CachedNetwork { network, subnets }) = self.cached(port.network)? else { return Ok(None) };
+        // A port that is down passes nothing: filtering is on, with no rules.
         let up = port.admin_state_up && network.admin_state_up;
         let addresses = port.fixed_ips.iter().filter_map(|fixed| with_prefix(subnets, fixed)).collect();
         let mut rules = Vec::new();
@@ -150,15 +155,15 @@ impl<'a> Describer<'a> {
         }
         let secured = port.port_security || !up;
         let mut described = port.described(guest, addresses, (secured, rules), metadata);
-        described.floating = floating::of_port(self.reader, port.id)?.into_iter().map(leading).collect();
+        described.floating = floating::of_port(self.reader, port.id)?.into_iter().map(floating_address).collect();
         Ok(Some(described))
     }
 
-    fn known(&mut self, id: NetworkId) -> Result<Option<&Known>, NetError> {
+    fn cached(&mut self, id: NetworkId) -> Result<Option<&CachedNetwork>, NetError> {
         if !self.networks.contains_key(&id) {
             let found = self.reader.get::<Network>(&id)?;
             let known = match found {
-                Some((network, _)) => Some(Known { network, subnets: plan::subnets(self.reader, id)? }),
+                Some((network, _)) => Some(CachedNetwork { network, subnets: plan::subnets(self.reader, id)? }),
                 None => None,
             };
             self.networks.insert(id, known);
@@ -166,7 +171,7 @@ impl<'a> Describer<'a> {
         Ok(self.networks.get(&id).and_then(Option::as_ref))
     }
 
-    /// What the group lets through. A group that is gone lets nothing through.
+    /// The group's rules. A deleted group allows nothing.
     fn rules(&mut self, id: GroupId) -> Result<&[Rule], NetError> {
         if !self.rules.contains_key(&id) {
             let group = self.reader.get::<SecurityGroup>(&id)?;
@@ -177,17 +182,17 @@ impl<'a> Describer<'a> {
     }
 }
 
-fn leading((address, fixed, router): floating::Led) -> FloatingAddress {
+fn floating_address((address, fixed, router): floating::FloatingMapping) -> FloatingAddress {
     FloatingAddress { address: address.into(), fixed: fixed.into(), router: router.to_string() }
 }
 
 fn subnet_state(subnet: &Subnet) -> node_spec::Subnet {
-    // Without a mode somebody else advertises, or nobody.
+    // Without a mode, advertisements come from an external router or not at all.
     let advertises = |mode: Ipv6Mode| subnet.dhcp && subnet.ra_mode == Some(mode);
     let by_dhcpv6 = Some(Ipv6Mode::DhcpStateful);
     node_spec::Subnet {
         cidr: subnet.cidr,
-        gateway: subnet.near_gateway(),
+        gateway: subnet.on_link_gateway(),
         dhcp: match subnet.cidr {
             IpNet::V4(_) => subnet.dhcp,
             IpNet::V6(_) => advertises(Ipv6Mode::Slaac) || advertises(Ipv6Mode::DhcpStateless),
@@ -200,24 +205,28 @@ fn subnet_state(subnet: &Subnet) -> node_spec::Subnet {
     }
 }
 
-fn legs(reader: &Reader<'_>, network: NetworkId, subnets: &[(Subnet, Revision)]) -> Result<Vec<RouterLeg>, NetError> {
-    let mut legs = Vec::new();
-    for (port, _) in plan::ports(reader, PortTerm::Legs(network))? {
+fn interfaces(
+    reader: &Reader<'_>,
+    network: NetworkId,
+    subnets: &[(Subnet, Revision)],
+) -> Result<Vec<RouterInterface>, NetError> {
+    let mut interfaces = Vec::new();
+    for (port, _) in plan::ports(reader, PortTerm::Interfaces(network))? {
         let Holder::Router(id) = port.holder else { continue };
         let up = reader.get::<Router>(&id)?.is_some_and(|(router, _)| router.admin_state_up);
         if !up || !port.admin_state_up {
             continue;
         }
         for address in port.fixed_ips.iter().filter_map(|fixed| with_prefix(subnets, fixed)) {
-            legs.push(RouterLeg { router: id.to_string(), address, mac: port.mac.to_string() });
+            interfaces.push(RouterInterface { router: id.to_string(), address, mac: port.mac.to_string() });
         }
     }
-    Ok(legs)
+    Ok(interfaces)
 }
 
-/// A rule in the form that nodes want; `None` if it can match nothing at all.
+/// A rule in the form that nodes expect. `None` if it can never match.
 fn rule_of(rule: &SecurityRule) -> Option<Rule> {
-    let remote = match rule.remote.meant() {
+    let remote = match rule.remote.normalized() {
         Remote::Any => node_spec::Remote::Any,
         Remote::Prefix(prefix) if group::is_everything(&prefix) => node_spec::Remote::Any,
         Remote::Prefix(prefix) => node_spec::Remote::Prefix(prefix),
@@ -231,7 +240,7 @@ fn rule_of(rule: &SecurityRule) -> Option<Rule> {
         None => Protocol::Any,
         Some(6) => Protocol::Tcp(ports().0, ports().1),
         Some(17) => Protocol::Udp(ports().0, ports().1),
-        // The rule's IP version says which of the two is meant.
+        // The rule's IP version selects ICMP or ICMPv6.
         Some(1 | 58) => Protocol::Icmp(byte(rule.port_min), byte(rule.port_max)),
         Some(number) => Protocol::Number(number),
     };

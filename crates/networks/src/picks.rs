@@ -1,7 +1,7 @@
-//! What this process has chosen and not yet seen committed.
+//! Values that this process has allocated but not yet seen committed.
 //!
-//! Two creates that run side by side in one process would otherwise draw from the same view and could choose the same
-//! address; one would conflict and have to choose again. Between processes only the store's preconditions decide.
+//! Without this, two concurrent creates in one process would read the same view and could choose the same address,
+//! forcing one to retry. Between processes, only the store's preconditions decide.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,27 +12,27 @@ use store::Key;
 /// The picks of one process. Cloning shares them.
 #[derive(Clone, Debug, Default)]
 pub struct Picks {
-    held: Arc<Mutex<BTreeSet<Key>>>,
+    reserved: Arc<Mutex<BTreeSet<Key>>>,
 }
 
-/// Picks of one request; given back when dropped. Keep it until the commit's outcome is known.
+/// The picks of one request, released on drop. Keep it until the commit's outcome is known.
 #[derive(Debug)]
-pub struct Picked {
+pub struct RequestPicks {
     picks: Picks,
     keys: Vec<Key>,
 }
 
 impl Picks {
-    /// A holder of picks, still empty.
-    pub fn begin(&self) -> Picked {
-        Picked { picks: self.clone(), keys: Vec::new() }
+    /// An empty set of picks for a request.
+    pub fn begin(&self) -> RequestPicks {
+        RequestPicks { picks: self.clone(), keys: Vec::new() }
     }
 }
 
-impl Picked {
-    /// Holds `key`, unless another request of this process does.
-    pub fn take(&mut self, key: &Key) -> bool {
-        let fresh = self.picks.held.lock().insert(key.clone());
+impl RequestPicks {
+    /// Reserves `key`, unless another request of this process has.
+    pub fn reserve(&mut self, key: &Key) -> bool {
+        let fresh = self.picks.reserved.lock().insert(key.clone());
         if fresh {
             self.keys.push(key.clone());
         }
@@ -40,11 +40,11 @@ impl Picked {
     }
 }
 
-impl Drop for Picked {
+impl Drop for RequestPicks {
     fn drop(&mut self) {
-        let mut held = self.picks.held.lock();
+        let mut reserved = self.picks.reserved.lock();
         for key in &self.keys {
-            held.remove(key);
+            reserved.remove(key);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! One request being decided: the state that it reads, on whose behalf, and the transaction that grows out of it.
+//! The plan for one request: the state that it reads, its caller, and the transaction that it builds.
 //!
-//! A plan decides several things for one transaction (the ports of a server, a bulk create), so it remembers what it
-//! has already chosen. Dropping it gives its picks back; see [`crate::picks`].
+//! A plan may cover several resources in one transaction (a server's ports, a bulk create), so it remembers its earlier
+//! choices. Dropping it releases its picks; see [`crate::picks`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,14 @@ use store::port::LIMITS;
 use store::{DecodeError, Key, Reader, Record, Revision, Txn};
 use world::{Wall, World};
 
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::floating::FloatingIp;
 use crate::group;
 use crate::group::SecurityGroup;
 use crate::keys;
 use crate::name::{GroupId, NetworkId, ProjectId};
 use crate::network::Network;
-use crate::picks::{Picked, Picks};
+use crate::picks::{Picks, RequestPicks};
 use crate::policy;
 use crate::pool::SubnetPool;
 use crate::port::Port;
@@ -28,51 +28,53 @@ use crate::scope::AddressScope;
 use crate::standard::Standard;
 use crate::subnet::Subnet;
 
-/// Preconditions and operations of what one request makes; a request that may be repeated adds its own.
+/// Maximum preconditions and operations for one request. An idempotent request adds a few of its own.
 const BULK_OPERATIONS_MAX: usize = LIMITS.operations - 6;
-/// Labels of one thing.
+/// Maximum tags per resource.
 const TAGS_MAX: usize = 50;
-/// Characters of one label.
+/// Maximum characters per tag.
 const TAG_CHARS_MAX: usize = 255;
 
-/// On whose behalf.
+/// The caller of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Who {
+pub struct Requester {
     /// The project.
     pub project: ProjectId,
-    /// Whether everything may be seen and changed.
+    /// Whether the caller is an administrator, with access to all projects.
     pub admin: bool,
 }
 
-impl Who {
-    /// Whether what belongs to `owner` is theirs to change.
+impl Requester {
+    /// Whether the caller may change resources of `owner`.
     pub fn owns(&self, owner: &ProjectId) -> bool {
         self.admin || self.project == *owner
     }
 
-    /// The owner of something new, if `asked` may be it.
-    pub(crate) fn owner_of_new(&self, asked: Option<ProjectId>) -> Result<ProjectId, NetError> {
-        match asked {
+    /// The owner of a new resource, if the caller may create it for `requested`.
+    pub(crate) fn owner_of_new(&self, requested: Option<ProjectId>) -> Result<ProjectId, NetError> {
+        match requested {
             None => Ok(self.project.clone()),
             Some(project) if self.owns(&project) => Ok(project),
-            Some(_) => Err(NetError::Forbidden("only an administrator makes things for another project".into())),
+            Some(_) => {
+                Err(NetError::Forbidden("only an administrator may create resources for another project".into()))
+            }
         }
     }
 }
 
-/// What has an owner and the standard attributes.
-pub trait Owned: Record {
-    /// What kind of thing it is.
-    const KIND: Kind;
+/// A resource with an owner and the standard attributes.
+pub trait OwnedResource: Record {
+    /// Its resource type.
+    const KIND: NetResourceKind;
     /// Name, owner, times.
     fn standard(&self) -> &Standard;
-    /// Name, owner, times: to be changed.
+    /// Mutable access to name, owner and times.
     fn standard_mut(&mut self) -> &mut Standard;
     /// Whether `project` may see and use it without owning it.
     fn is_shared_with(&self, _reader: &Reader<'_>, _project: &ProjectId) -> bool {
         false
     }
-    /// Whose it is.
+    /// The owning project.
     fn owner(&self) -> &ProjectId {
         &self.standard().project
     }
@@ -80,8 +82,8 @@ pub trait Owned: Record {
 
 macro_rules! owned {
     ($type:ident, $kind:ident $(, $shared:expr)?) => {
-        impl Owned for $type {
-            const KIND: Kind = Kind::$kind;
+        impl OwnedResource for $type {
+            const KIND: NetResourceKind = NetResourceKind::$kind;
             fn standard(&self) -> &Standard {
                 &self.standard
             }
@@ -105,13 +107,13 @@ owned!(FloatingIp, FloatingIp);
 owned!(SubnetPool, SubnetPool, |_, pool, _| pool.shared);
 owned!(AddressScope, AddressScope, |_, scope, _| scope.shared);
 
-/// Replaces the labels of something.
-pub fn set_tags<R: Owned>(
+/// Replaces a resource's tags.
+pub fn set_tags<R: OwnedResource>(
     plan: &mut Plan<'_>,
     id: &impl std::fmt::Display,
     change: impl FnOnce(&mut BTreeSet<String>),
 ) -> Result<R, NetError> {
-    let (mut record, revision) = owned::<R>(plan.reader, plan.who, id)?;
+    let (mut record, revision) = owned::<R>(plan.reader, plan.requester, id)?;
     change_tags(&mut record.standard_mut().tags, change)?;
     record.standard_mut().touch(plan.world.wall());
     plan.txn.replace(record.key(), revision, record.encode());
@@ -130,34 +132,44 @@ pub(crate) fn change_tags(
     Ok(())
 }
 
-/// The record with `id`, if `who` may see it.
-pub fn seen<R: Owned>(reader: &Reader<'_>, who: &Who, id: &impl std::fmt::Display) -> Result<(R, Revision), NetError> {
+/// The record with `id`, if `requester` may see it.
+pub fn visible<R: OwnedResource>(
+    reader: &Reader<'_>,
+    requester: &Requester,
+    id: &impl std::fmt::Display,
+) -> Result<(R, Revision), NetError> {
     match reader.get::<R>(id)? {
-        Some((record, revision)) if who.owns(record.owner()) || record.is_shared_with(reader, &who.project) => {
+        Some((record, revision))
+            if requester.owns(record.owner()) || record.is_shared_with(reader, &requester.project) =>
+        {
             Ok((record, revision))
         }
         Some(_) | None => Err(NetError::missing(R::KIND, &id.to_string())),
     }
 }
 
-/// The record with `id`, if `who` may change it. What may be seen only is refused as such.
-pub fn owned<R: Owned>(reader: &Reader<'_>, who: &Who, id: &impl std::fmt::Display) -> Result<(R, Revision), NetError> {
-    let (record, revision) = seen::<R>(reader, who, id)?;
-    if who.owns(record.owner()) {
+/// The record with `id`, if `requester` may change it. A visible record of another project yields `Forbidden`.
+pub fn owned<R: OwnedResource>(
+    reader: &Reader<'_>,
+    requester: &Requester,
+    id: &impl std::fmt::Display,
+) -> Result<(R, Revision), NetError> {
+    let (record, revision) = visible::<R>(reader, requester, id)?;
+    if requester.owns(record.owner()) {
         Ok((record, revision))
     } else {
         Err(NetError::Forbidden(format!("the {} {id} belongs to another project", R::KIND)))
     }
 }
 
-/// Requires that a record has the `revision` that the caller has seen, if any, until the plan is committed.
-pub fn expect<R: Owned>(
+/// Requires that a record keeps the expected `revision`, if one is given, until the plan is committed.
+pub fn expect<R: OwnedResource>(
     plan: &mut Plan<'_>,
     id: &impl std::fmt::Display,
     revision: Option<u64>,
 ) -> Result<(), NetError> {
     let Some(expected) = revision else { return Ok(()) };
-    let (record, stored) = owned::<R>(plan.reader, plan.who, id)?;
+    let (record, stored) = owned::<R>(plan.reader, plan.requester, id)?;
     let current = record.standard().revision;
     if current != expected {
         return Err(NetError::Changed { expected, current });
@@ -166,72 +178,72 @@ pub fn expect<R: Owned>(
     Ok(())
 }
 
-/// A request being decided.
+/// The plan for one request.
 pub struct Plan<'a> {
-    /// What is so.
+    /// The state that it reads.
     pub(crate) reader: &'a Reader<'a>,
-    /// Where randomness and the time of day come from.
+    /// The source of randomness and wall time.
     pub(crate) world: &'a World,
-    /// On whose behalf.
-    pub(crate) who: &'a Who,
-    /// What has to hold and what changes.
+    /// The caller.
+    pub(crate) requester: &'a Requester,
+    /// Its preconditions and changes.
     pub(crate) txn: Txn,
-    pub(crate) picked: Picked,
+    pub(crate) picked: RequestPicks,
     defaults: BTreeMap<ProjectId, GroupId>,
 }
 
 impl<'a> Plan<'a> {
     /// An empty plan.
-    pub fn new(reader: &'a Reader<'a>, world: &'a World, picks: &Picks, who: &'a Who) -> Plan<'a> {
-        Plan { reader, world, who, txn: Txn::new(), picked: picks.begin(), defaults: BTreeMap::new() }
+    pub fn new(reader: &'a Reader<'a>, world: &'a World, picks: &Picks, requester: &'a Requester) -> Plan<'a> {
+        Plan { reader, world, requester, txn: Txn::new(), picked: picks.begin(), defaults: BTreeMap::new() }
     }
 
     /// The transaction, and the picks to keep until its outcome is known.
-    pub fn finish(self) -> (Txn, Picked) {
+    pub fn finish(self) -> (Txn, RequestPicks) {
         (self.txn, self.picked)
     }
 
-    /// The state that is decided on.
+    /// The state that the plan reads.
     pub fn reader(&self) -> &'a Reader<'a> {
         self.reader
     }
 
-    /// On whose behalf.
-    pub fn who(&self) -> &'a Who {
-        self.who
+    /// The caller.
+    pub fn requester(&self) -> &'a Requester {
+        self.requester
     }
 
-    /// Makes each of `all`, so that they come in one transaction or not at all. A refusal says which of them cannot be, or how many fit.
+    /// Creates each of `all` in one transaction. An error names the failing item, or how many fit.
     pub fn each<N, T>(
         &mut self,
         all: &[N],
-        make: impl Fn(&mut Plan<'a>, &N) -> Result<T, NetError>,
+        create: impl Fn(&mut Plan<'a>, &N) -> Result<T, NetError>,
     ) -> Result<Vec<T>, NetError> {
-        let mut made = Vec::with_capacity(all.len());
+        let mut created = Vec::with_capacity(all.len());
         for (position, new) in all.iter().enumerate() {
-            let one = make(self, new).map_err(|error| error.of_item(position, all.len()))?;
-            if self.txn.operations() > BULK_OPERATIONS_MAX && !made.is_empty() {
-                let (asked, fit) = (all.len(), made.len());
-                let text = format!("{asked} are requested at once, of which {fit} fit into one request: send several.");
+            let one = create(self, new).map_err(|error| error.of_item(position, all.len()))?;
+            if self.txn.operations() > BULK_OPERATIONS_MAX && !created.is_empty() {
+                let (requested, fit) = (all.len(), created.len());
+                let text = format!("{requested} items were requested, but only {fit} fit into one request: split it.");
                 return Err(NetError::Invalid(text));
             }
-            made.push(one);
+            created.push(one);
         }
-        Ok(made)
+        Ok(created)
     }
 
-    /// Whether the transaction can grow by so many preconditions and operations.
-    pub(crate) fn has_room(&self, more: usize) -> bool {
+    /// Whether the transaction has capacity for this many more preconditions and operations.
+    pub(crate) fn has_capacity(&self, more: usize) -> bool {
         self.txn.operations() + more <= BULK_OPERATIONS_MAX
     }
 
-    /// Takes over what somebody else decided on the same state.
+    /// Merges a transaction that was planned on the same state.
     pub fn merge(&mut self, txn: Txn) {
         self.txn.merge(txn);
     }
 
-    /// Requires that `key` is as it is now: absent, or not written since.
-    pub(crate) fn hold(&mut self, key: Key) {
+    /// Requires that `key` stays unchanged: absent, or at its current revision.
+    pub(crate) fn require_unchanged(&mut self, key: Key) {
         match self.reader.entry(&key).map(|entry| entry.modified) {
             Some(revision) => self.txn.unchanged(key, revision),
             None => self.txn.absent(key),
@@ -242,10 +254,10 @@ impl<'a> Plan<'a> {
         self.world.wall()
     }
 
-    /// A network that the caller may have ports on, until the plan is committed. It has the same subnets until then: ports get
-    /// addresses of each in which guests form them.
+    /// A network on which the caller may create ports, required to stay unchanged until the commit. That includes its
+    /// subnets, since ports get an address from each SLAAC subnet.
     pub(crate) fn usable_network(&mut self, id: NetworkId) -> Result<Network, NetError> {
-        let (network, revision) = usable(self.reader, self.who, id)?;
+        let (network, revision) = usable(self.reader, self.requester, id)?;
         self.txn.unchanged(network.key(), revision);
         Ok(network)
     }
@@ -255,7 +267,7 @@ impl<'a> Plan<'a> {
         subnets(self.reader, network)
     }
 
-    /// The default group of `project`: the one there is, or one that this plan makes.
+    /// The default group of `project`, created by this plan if missing.
     pub fn default_group(&mut self, project: &ProjectId) -> Result<GroupId, NetError> {
         if let Some(id) = self.defaults.get(project) {
             return Ok(*id);
@@ -264,20 +276,20 @@ impl<'a> Plan<'a> {
         let known = self.reader.entry(&key).and_then(store::Entry::record).and_then(|id| Uuid::from_slice(id).ok());
         let id = match known {
             Some(id) => {
-                // An administrator may delete it meanwhile.
+                // An administrator may delete it concurrently.
                 let id = GroupId::from_uuid(id);
                 self.txn.exists(SecurityGroup::key_of(&id));
                 id
             }
             None => {
-                let made = group::default_of(self.world, project);
-                self.txn.create(made.key(), made.encode());
-                self.txn.create(key, Bytes::copy_from_slice(made.id.as_uuid().as_bytes()));
-                // A project cannot do without it, so no limit refuses it; it counts all the same.
+                let created = group::default_of(self.world, project);
+                self.txn.create(created.key(), created.encode());
+                self.txn.create(key, Bytes::copy_from_slice(created.id.as_uuid().as_bytes()));
+                // Every project needs one, so it counts against the quota but is never rejected.
                 self.txn.add(Resource::SecurityGroup.use_key(project), 1, None);
-                let rules = i64::try_from(made.rules.len()).unwrap_or(i64::MAX);
+                let rules = i64::try_from(created.rules.len()).unwrap_or(i64::MAX);
                 self.txn.add(Resource::SecurityRule.use_key(project), rules, None);
-                made.id
+                created.id
             }
         };
         self.defaults.insert(project.clone(), id);
@@ -292,12 +304,13 @@ pub fn subnets(reader: &Reader<'_>, network: NetworkId) -> Result<Vec<(Subnet, R
     Ok(subnets)
 }
 
-/// The network with `id`, if `who` may have ports on it. Every project sees external networks, and comes to them by its
-/// routers only.
-pub fn usable(reader: &Reader<'_>, who: &Who, id: NetworkId) -> Result<(Network, Revision), NetError> {
-    let (network, revision) = seen::<Network>(reader, who, &id)?;
-    if !who.owns(&network.standard.project) && !policy::is_network_shared(reader, &network, &who.project) {
-        let text = format!("the network {id} leads outside: reach it by a router, with a floating IP for each server");
+/// The network with `id`, if `requester` may create ports on it. External networks are visible to all projects, but
+/// usable only through routers.
+pub fn usable(reader: &Reader<'_>, requester: &Requester, id: NetworkId) -> Result<(Network, Revision), NetError> {
+    let (network, revision) = visible::<Network>(reader, requester, &id)?;
+    if !requester.owns(&network.standard.project) && !policy::is_network_shared(reader, &network, &requester.project) {
+        let text =
+            format!("the network {id} is external: connect to it through a router, with a floating IP for each server");
         return Err(NetError::Forbidden(text));
     }
     Ok((network, revision))
@@ -319,7 +332,7 @@ pub fn usable_networks(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<N
     Ok(networks)
 }
 
-/// Ports that the index has under `term`.
+/// Ports indexed under `term`.
 pub fn ports(reader: &Reader<'_>, term: keys::PortTerm<'_>) -> Result<Vec<(Port, Revision)>, NetError> {
     Ok(reader.by::<Port>(keys::PORTS, &term.text()).collect::<Result<Vec<_>, _>>()?)
 }

@@ -1,11 +1,11 @@
-//! What projects share: RBAC policies, as Neutron calls them.
+//! Sharing between projects: Neutron's RBAC policies.
 //!
-//! A policy lets a project use a network or a security group of another one. That a network is for every project is no record of its own
-//! but the network's flag `shared`: it is shown as a policy whose id follows from the network's, and making or deleting that policy
-//! sets the flag.
+//! A policy lets a project use another project's network or security group. Sharing a network with all projects is
+//! stored as the network's `shared` flag, not as a record. It is presented as a policy whose id derives from the
+//! network's, and creating or deleting that policy sets the flag.
 //!
-//! Each change writes the record of what is shared. Whoever uses something of others requires that record to be unchanged, and whoever ends
-//! the sharing requires that no port came meanwhile: of two such commits at the same moment one is decided again.
+//! Each change writes the shared object's record. Using another project's object requires that record to be unchanged,
+//! and unsharing requires that no port was added meanwhile, so one of two such concurrent commits is retried.
 
 mod record;
 
@@ -13,25 +13,25 @@ use std::str::FromStr;
 
 use store::{DecodeError, Reader, Record, Revision};
 
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::group::{self, SecurityGroup};
 use crate::keys::{self, PolicyTerm, PortTerm};
 use crate::name::{GroupId, NetworkId, PolicyId, PortId, ProjectId};
 use crate::network::{self, Network};
-use crate::plan::{self, Plan, Who};
+use crate::plan::{self, Plan, Requester};
 use crate::port::Port;
 use crate::quota::{self, Resource};
 
 pub use record::{Object, Policy, Target};
 
-/// A policy to be made.
+/// A policy to create.
 #[derive(Clone, Debug)]
 pub struct NewPolicy {
     /// Its owner, if that is not the caller's project.
     pub project: Option<ProjectId>,
-    /// What is shared.
+    /// The shared object.
     pub object: Object,
-    /// With whom.
+    /// The target project.
     pub target: Target,
 }
 
@@ -43,12 +43,12 @@ fn is_shared(reader: &Reader<'_>, object: Object, project: &ProjectId) -> bool {
     has(reader, object, &Target::Project(project.clone())) || has(reader, object, &Target::All)
 }
 
-/// Whether `project` may use a network, be it its own or not.
+/// Whether a network is shared with `project`, regardless of ownership.
 pub fn is_network_shared(reader: &Reader<'_>, network: &Network, project: &ProjectId) -> bool {
     network.shared || is_shared(reader, Object::Network(network.id), project)
 }
 
-/// The same of a group.
+/// The same for a group.
 pub(crate) fn is_group_shared(reader: &Reader<'_>, group: &SecurityGroup, project: &ProjectId) -> bool {
     is_shared(reader, Object::SecurityGroup(group.id), project)
 }
@@ -58,7 +58,7 @@ fn ids<I: FromStr>(reader: &Reader<'_>, prefix: &str) -> Vec<I> {
     terms.filter_map(|(term, _)| term.strip_prefix(prefix)?.parse().ok()).collect()
 }
 
-/// The networks that policies share with `project`: without those that are for every project.
+/// The networks that policies share with `project`, excluding those shared with all projects.
 pub fn networks_for(reader: &Reader<'_>, project: &ProjectId) -> Vec<NetworkId> {
     ids(reader, &keys::networks_for(&Target::Project(project.clone())))
 }
@@ -69,7 +69,7 @@ pub fn groups_for(reader: &Reader<'_>, project: &ProjectId) -> Vec<GroupId> {
     targets.iter().flat_map(|target| ids(reader, &keys::groups_for(target))).collect()
 }
 
-/// The groups of others that `project` may put on its ports.
+/// Other projects' groups that `project` may use on its ports.
 pub fn shared_groups(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<SecurityGroup>, DecodeError> {
     let found = groups_for(reader, project).into_iter().filter_map(|id| reader.get::<SecurityGroup>(&id).transpose());
     let groups = found.map(|found| found.map(|(group, _)| group));
@@ -77,7 +77,7 @@ pub fn shared_groups(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Sec
 }
 
 /// The policy with `id`, and the revision of its record if it has one.
-pub fn find(reader: &Reader<'_>, who: &Who, id: PolicyId) -> Result<(Policy, Option<Revision>), NetError> {
+pub fn find(reader: &Reader<'_>, requester: &Requester, id: PolicyId) -> Result<(Policy, Option<Revision>), NetError> {
     let stored = reader.get::<Policy>(&id)?.map(|(policy, revision)| (policy, Some(revision)));
     let found = match stored {
         Some(found) => Some(found),
@@ -86,11 +86,13 @@ pub fn find(reader: &Reader<'_>, who: &Who, id: PolicyId) -> Result<(Policy, Opt
             network.filter(|(network, _)| network.shared).map(|(network, _)| (Policy::of_all(&network), None))
         }
     };
-    found.filter(|(policy, _)| who.owns(&policy.project)).ok_or_else(|| NetError::missing(Kind::Policy, &id))
+    found
+        .filter(|(policy, _)| requester.owns(&policy.project))
+        .ok_or_else(|| NetError::missing(NetResourceKind::Policy, &id))
 }
 
 /// The policy that shares `object` with `target`.
-pub fn like(reader: &Reader<'_>, who: &Who, object: Object, target: &Target) -> Result<Policy, NetError> {
+pub fn like(reader: &Reader<'_>, requester: &Requester, object: Object, target: &Target) -> Result<Policy, NetError> {
     let found = match (object, target) {
         (Object::Network(id), Target::All) => {
             let network = reader.get::<Network>(&id)?.filter(|(network, _)| network.shared);
@@ -101,20 +103,22 @@ pub fn like(reader: &Reader<'_>, who: &Who, object: Object, target: &Target) -> 
             reader.by::<Policy>(keys::POLICIES, &term).next().transpose()?.map(|(policy, _)| policy)
         }
     };
-    found.filter(|policy| who.owns(&policy.project)).ok_or_else(|| NetError::missing(Kind::Policy, &object))
+    found
+        .filter(|policy| requester.owns(&policy.project))
+        .ok_or_else(|| NetError::missing(NetResourceKind::Policy, &object))
 }
 
 /// Whether the caller may share `object` with `target`.
 fn permit(plan: &Plan<'_>, object: Object, target: &Target) -> Result<(), NetError> {
-    if *target == Target::All && !plan.who.admin {
-        return Err(NetError::Forbidden("only an administrator shares something with every project".into()));
+    if *target == Target::All && !plan.requester.admin {
+        return Err(NetError::Forbidden("only an administrator may share a resource with every project".into()));
     }
     let owned = match object {
-        Object::Network(id) => plan::owned::<Network>(plan.reader, plan.who, &id).map(drop),
-        Object::SecurityGroup(id) => plan::owned::<SecurityGroup>(plan.reader, plan.who, &id).map(drop),
+        Object::Network(id) => plan::owned::<Network>(plan.reader, plan.requester, &id).map(drop),
+        Object::SecurityGroup(id) => plan::owned::<SecurityGroup>(plan.reader, plan.requester, &id).map(drop),
     };
     match &owned {
-        // Neutron takes it for a mistake in the request, and clients expect that.
+        // Neutron reports this as a bad request, and clients expect that.
         Err(NetError::Forbidden(reason)) => Err(NetError::Invalid(reason.clone())),
         Ok(()) | Err(_) => owned,
     }
@@ -131,11 +135,11 @@ fn share_network(plan: &mut Plan<'_>, id: NetworkId, shared: bool) -> Result<Net
     network::update(plan, id, network::Change { shared: Some(shared), ..network::Change::default() })
 }
 
-/// Makes a policy.
+/// Creates a policy.
 pub fn create(plan: &mut Plan<'_>, new: NewPolicy) -> Result<Policy, NetError> {
     permit(plan, new.object, &new.target)?;
     if let (Object::Network(id), Target::All) = (new.object, &new.target) {
-        let (network, _) = plan::owned::<Network>(plan.reader, plan.who, &id)?;
+        let (network, _) = plan::owned::<Network>(plan.reader, plan.requester, &id)?;
         if network.shared {
             return Err(NetError::PolicyExists);
         }
@@ -145,7 +149,7 @@ pub fn create(plan: &mut Plan<'_>, new: NewPolicy) -> Result<Policy, NetError> {
         }
         return Ok(Policy::of_all(&share_network(plan, id, true)?));
     }
-    let project = plan.who.owner_of_new(new.project)?;
+    let project = plan.requester.owner_of_new(new.project)?;
     if has(plan.reader, new.object, &new.target) {
         return Err(NetError::PolicyExists);
     }
@@ -157,9 +161,9 @@ pub fn create(plan: &mut Plan<'_>, new: NewPolicy) -> Result<Policy, NetError> {
     Ok(policy)
 }
 
-/// Shares the same with `target` instead.
+/// Changes a policy's target.
 pub fn update(plan: &mut Plan<'_>, id: PolicyId, target: Target) -> Result<Policy, NetError> {
-    let (mut policy, revision) = find(plan.reader, plan.who, id)?;
+    let (mut policy, revision) = find(plan.reader, plan.requester, id)?;
     permit(plan, policy.object, &target)?;
     if policy.target == target {
         return Ok(policy);
@@ -169,15 +173,15 @@ pub fn update(plan: &mut Plan<'_>, id: PolicyId, target: Target) -> Result<Polic
             revision
         }
         (Object::Network(_), Target::All, _) | (_, _, None) => {
-            let text =
-                "The policy of a network cannot change between one project and all: delete it and make another one.";
+            let text = "The policy of a network cannot change between one project and all: delete it and create \
+                 another one.";
             return Err(NetError::Invalid(text.into()));
         }
     };
     if has(plan.reader, policy.object, &target) {
         return Err(NetError::PolicyExists);
     }
-    // Sharing with all covers whoever had it alone.
+    // Sharing with all projects covers the previous target.
     if target != Target::All {
         check_unneeded(plan, &policy)?;
     }
@@ -187,18 +191,18 @@ pub fn update(plan: &mut Plan<'_>, id: PolicyId, target: Target) -> Result<Polic
     Ok(policy)
 }
 
-/// Deletes a policy that nobody needs.
+/// Deletes a policy that no port depends on.
 pub fn delete(plan: &mut Plan<'_>, id: PolicyId) -> Result<(), NetError> {
-    let (policy, revision) = find(plan.reader, plan.who, id)?;
+    let (policy, revision) = find(plan.reader, plan.requester, id)?;
     check_unneeded(plan, &policy)?;
     match (revision, policy.object) {
         (Some(revision), object) => {
             match touch(plan, object) {
-                // A release that knows no policies may have deleted it alone.
+                // A release without RBAC policies may have deleted the object but not its policies.
                 Ok(()) | Err(NetError::NotFound { .. }) => {}
                 Err(error) => return Err(error),
             }
-            go(plan, &policy);
+            remove(plan, &policy);
             plan.txn.unchanged(policy.key(), revision);
         }
         (None, Object::Network(id)) => drop(share_network(plan, id, false)?),
@@ -209,12 +213,14 @@ pub fn delete(plan: &mut Plan<'_>, id: PolicyId) -> Result<(), NetError> {
 
 fn check_unneeded(plan: &mut Plan<'_>, policy: &Policy) -> Result<(), NetError> {
     match needed_by(plan, policy)? {
-        Some(port) => Err(NetError::in_use(Kind::Policy, &policy.id, format!("the port {port} depends on it"))),
+        Some(port) => {
+            Err(NetError::in_use(NetResourceKind::Policy, &policy.id, format!("the port {port} depends on it")))
+        }
         None => Ok(()),
     }
 }
 
-/// A port that could not be as it is without this policy. If there is none, none comes before the plan is committed.
+/// A port that depends on this policy. If there is none, the plan requires that none is added before the commit.
 pub(crate) fn needed_by(plan: &mut Plan<'_>, policy: &Policy) -> Result<Option<PortId>, NetError> {
     let (owner, all, counter) = match policy.object {
         Object::Network(id) => {
@@ -230,7 +236,7 @@ pub(crate) fn needed_by(plan: &mut Plan<'_>, policy: &Policy) -> Result<Option<P
             (group.standard.project, PortTerm::Group(id), counter)
         }
     };
-    plan.hold(counter);
+    plan.require_unchanged(counter);
     let reader = plan.reader;
     let uses = |port: &Port| match policy.object {
         Object::Network(id) => port.network == id,
@@ -249,7 +255,7 @@ pub(crate) fn needed_by(plan: &mut Plan<'_>, policy: &Policy) -> Result<Option<P
     };
     let needs = |port: &Port| {
         let project = &port.standard.project;
-        *project != owner && !port.holder.leads_outside() && uses(port) && !is_covered(project)
+        *project != owner && !port.holder.is_external() && uses(port) && !is_covered(project)
     };
     Ok(plan::ports(reader, term)?.into_iter().find(|(port, _)| needs(port)).map(|(port, _)| port.id))
 }
@@ -261,12 +267,13 @@ pub(crate) fn on(reader: &Reader<'_>, object: Object) -> Result<Vec<Policy>, Net
     Ok(found.map(|found| found.map(|(policy, _)| policy)).collect::<Result<_, _>>()?)
 }
 
-/// Removes the policies of what is deleted. That they are there follows from its record, which is written whenever one comes or goes.
-pub(crate) fn go_with_object(plan: &mut Plan<'_>, policies: &[Policy]) {
-    policies.iter().for_each(|policy| go(plan, policy));
+/// Removes the policies of a deleted object. Their existence follows from its record, which is written whenever one is
+/// created or deleted.
+pub(crate) fn delete_with_object(plan: &mut Plan<'_>, policies: &[Policy]) {
+    policies.iter().for_each(|policy| remove(plan, policy));
 }
 
-fn go(plan: &mut Plan<'_>, policy: &Policy) {
+fn remove(plan: &mut Plan<'_>, policy: &Policy) {
     plan.txn.delete(policy.key());
-    quota::give_back(&mut plan.txn, &policy.project, Resource::RbacPolicy, 1);
+    quota::release(&mut plan.txn, &policy.project, Resource::RbacPolicy, 1);
 }

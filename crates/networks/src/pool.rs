@@ -1,6 +1,6 @@
-//! Subnet pools: prefixes from which subnets get their ranges, so that no two get the same.
+//! Subnet pools: prefixes from which subnets are allocated without overlap.
 //!
-//! A pool says only what addresses subnets have; nodes do not know of it.
+//! A pool only governs subnet addresses; nodes do not know about it.
 
 mod allocation;
 mod record;
@@ -23,28 +23,28 @@ use crate::quota::{self, Resource};
 use crate::scope::AddressScope;
 use crate::standard::Standard;
 
-pub use allocation::{Size, Wanted, Which};
-pub(crate) use allocation::{allocate, check_affinity, give_back};
+pub use allocation::{AllocationRequest, PoolChoice, Size};
+pub(crate) use allocation::{allocate, check_affinity, release};
 pub use record::SubnetPool;
 pub use refusal::PoolError;
 
-/// Prefixes of one pool.
+/// Maximum prefixes per pool.
 const PREFIXES_MAX: usize = 200;
-/// Networks whose subnets are looked at, and held, when a pool changes its address scope.
+/// Maximum networks that are checked, and required unchanged, when a pool changes its address scope.
 const NETWORKS_MAX: usize = 60;
 
-/// The prefix lengths of the ranges that subnets get, as far as they are named.
+/// The prefix lengths of allocated subnets, where specified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lengths {
-    /// Of the largest range.
+    /// Minimum length (largest subnet).
     pub min: Option<u8>,
-    /// Of the usual range.
+    /// Default length.
     pub default: Option<u8>,
-    /// Of the smallest range.
+    /// Maximum length (smallest subnet).
     pub max: Option<u8>,
 }
 
-/// A pool to be made.
+/// A pool to create.
 #[derive(Clone, Debug, Default)]
 pub struct NewPool {
     /// Name.
@@ -53,11 +53,11 @@ pub struct NewPool {
     pub description: String,
     /// Its owner, if that is not the caller's project.
     pub project: Option<ProjectId>,
-    /// Its prefixes; bits behind their lengths are dropped.
+    /// Its prefixes. Host bits are cleared.
     pub prefixes: Vec<IpNet>,
-    /// What subnets get.
+    /// Prefix lengths of its subnets.
     pub lengths: Lengths,
-    /// How much each project may have of it: see [`SubnetPool::quota`].
+    /// Per-project quota: see [`SubnetPool::quota`].
     pub quota: Option<u64>,
     /// Whether every project may use it.
     pub shared: bool,
@@ -74,19 +74,19 @@ pub struct Change {
     pub name: Option<String>,
     /// Description.
     pub description: Option<String>,
-    /// All prefixes from now on; those that there are must be among them.
+    /// The new prefixes, which must cover the existing ones.
     pub prefixes: Option<Vec<IpNet>>,
-    /// What subnets get.
+    /// Prefix lengths of its subnets.
     pub lengths: Lengths,
-    /// How much each project may have of it; `Some(None)`: no limit from now on.
+    /// Per-project quota. `Some(None)` removes the limit.
     pub quota: Option<Option<u64>>,
     /// Whether it is the default pool of its IP version.
     pub is_default: Option<bool>,
-    /// Its address scope; `Some(None)`: none from now on.
+    /// Its address scope. `Some(None)` removes it from its scope.
     pub scope: Option<Option<AddressScopeId>>,
 }
 
-/// The prefixes in their shortest form, and whether they are of IPv6.
+/// The aggregated prefixes, and whether they are IPv6.
 fn checked(prefixes: &[IpNet]) -> Result<(Vec<IpNet>, bool), NetError> {
     let ipv6 = prefixes.first().ok_or(PoolError::NoPrefixes)?.addr().is_ipv6();
     if prefixes.iter().any(|prefix| prefix.addr().is_ipv6() != ipv6) {
@@ -100,32 +100,32 @@ fn checked(prefixes: &[IpNet]) -> Result<(Vec<IpNet>, bool), NetError> {
 fn check_count(prefixes: &[IpNet]) -> Result<(), NetError> {
     if prefixes.len() > PREFIXES_MAX {
         let count = prefixes.len();
-        return Err(NetError::Invalid(format!("A subnet pool has at most {PREFIXES_MAX} prefixes, and not {count}.")));
+        return Err(NetError::Invalid(format!("A subnet pool may have at most {PREFIXES_MAX} prefixes, not {count}.")));
     }
     Ok(())
 }
 
 fn check_lengths(pool: &SubnetPool) -> Result<(), PoolError> {
-    let (min, usual, max) = (pool.min_length, pool.default_length, pool.max_length);
+    let (min, default_length, max) = (pool.min_length, pool.default_length, pool.max_length);
     let all = if pool.ipv6 { 128 } else { 32 };
     let wrong = if max > all {
-        format!("max_prefixlen is {max}, and an address of IPv{} has {all} bits", pool.ip_version())
+        format!("max_prefixlen is {max}, but an IPv{} address has {all} bits", pool.ip_version())
     } else if min > max {
         format!("min_prefixlen is {min}, and max_prefixlen {max}")
-    } else if !(min..=max).contains(&usual) {
-        format!("default_prefixlen is {usual}, not in {min}..={max}")
+    } else if !(min..=max).contains(&default_length) {
+        format!("default_prefixlen is {default_length}, not in {min}..={max}")
     } else {
         return Ok(());
     };
     Err(PoolError::Lengths(wrong))
 }
 
-/// Makes a pool.
+/// Creates a pool.
 pub fn create(plan: &mut Plan<'_>, new: NewPool) -> Result<SubnetPool, NetError> {
-    if (new.shared || new.is_default) && !plan.who.admin {
-        return Err(NetError::Forbidden("only an administrator makes a subnet pool shared or the default".into()));
+    if (new.shared || new.is_default) && !plan.requester.admin {
+        return Err(NetError::Forbidden("only an administrator may make a subnet pool shared or the default".into()));
     }
-    let project = plan.who.owner_of_new(new.project)?;
+    let project = plan.requester.owner_of_new(new.project)?;
     let (prefixes, ipv6) = checked(&new.prefixes)?;
     let min_length = new.lengths.min.unwrap_or(if ipv6 { 64 } else { 8 });
     let pool = SubnetPool {
@@ -155,10 +155,10 @@ pub fn create(plan: &mut Plan<'_>, new: NewPool) -> Result<SubnetPool, NetError>
 
 /// Changes a pool.
 pub fn update(plan: &mut Plan<'_>, id: SubnetPoolId, change: Change) -> Result<SubnetPool, NetError> {
-    let (old, revision) = plan::owned::<SubnetPool>(plan.reader, plan.who, &id)?;
+    let (old, revision) = plan::owned::<SubnetPool>(plan.reader, plan.requester, &id)?;
     if let Some(scope) = old.scope
         && let Some((scope, _)) = plan.reader.get::<AddressScope>(&scope)?
-        && !plan.who.owns(&scope.standard.project)
+        && !plan.requester.owns(&scope.standard.project)
     {
         return Err(PoolError::InForeignScope(scope.id.to_string()).into());
     }
@@ -177,17 +177,17 @@ pub fn update(plan: &mut Plan<'_>, id: SubnetPoolId, change: Change) -> Result<S
             return Err(PoolError::MixedVersions.into());
         }
         if let Some(lost) = space::without(&old.prefixes, &prefixes).first() {
-            let text = format!("{lost} would be lost, and only remove_prefixes takes something away");
+            let text = format!("{lost} would be lost; use remove_prefixes to remove it");
             return Err(PoolError::Prefixes(text).into());
         }
         pool.prefixes = prefixes;
     }
-    move_scope(plan, &old, &pool)?;
+    change_scope(plan, &old, &pool)?;
     if let Some(is_default) = change.is_default
         && is_default != pool.is_default
     {
-        if !plan.who.admin {
-            return Err(NetError::Forbidden("only an administrator makes a subnet pool the default".into()));
+        if !plan.requester.admin {
+            return Err(NetError::Forbidden("only an administrator may make a subnet pool the default".into()));
         }
         pool.is_default = is_default;
         if is_default { become_default(plan, &pool)? } else { end_default(plan, &pool) }
@@ -197,9 +197,9 @@ pub fn update(plan: &mut Plan<'_>, id: SubnetPoolId, change: Change) -> Result<S
     Ok(pool)
 }
 
-/// Adds prefixes to those that there are.
+/// Adds prefixes to a pool.
 pub fn add_prefixes(plan: &mut Plan<'_>, id: SubnetPoolId, prefixes: &[IpNet]) -> Result<SubnetPool, NetError> {
-    let (pool, _) = plan::owned::<SubnetPool>(plan.reader, plan.who, &id)?;
+    let (pool, _) = plan::owned::<SubnetPool>(plan.reader, plan.requester, &id)?;
     if prefixes.is_empty() {
         return Ok(pool);
     }
@@ -207,9 +207,9 @@ pub fn add_prefixes(plan: &mut Plan<'_>, id: SubnetPoolId, prefixes: &[IpNet]) -
     update(plan, id, Change { prefixes: Some(all), ..Change::default() })
 }
 
-/// Takes prefixes away of which no subnet has anything.
+/// Removes prefixes that no subnet uses.
 pub fn remove_prefixes(plan: &mut Plan<'_>, id: SubnetPoolId, prefixes: &[IpNet]) -> Result<SubnetPool, NetError> {
-    let (mut pool, revision) = plan::owned::<SubnetPool>(plan.reader, plan.who, &id)?;
+    let (mut pool, revision) = plan::owned::<SubnetPool>(plan.reader, plan.requester, &id)?;
     let left = space::without(&pool.prefixes, prefixes);
     if left == pool.prefixes {
         return Ok(pool);
@@ -217,9 +217,9 @@ pub fn remove_prefixes(plan: &mut Plan<'_>, id: SubnetPoolId, prefixes: &[IpNet]
     check_count(&left)?;
     let subnets = allocation::subnets(plan.reader, id)?;
     if let Some(user) = subnets.iter().find(|it| prefixes.iter().any(|prefix| address::overlap(prefix, &it.cidr))) {
-        return Err(PoolError::Prefixes(format!("the subnet {} has {} of them", user.id, user.cidr)).into());
+        return Err(PoolError::Prefixes(format!("the subnet {} uses {} of them", user.id, user.cidr)).into());
     }
-    plan.hold(keys::pool_use(id));
+    plan.require_unchanged(keys::pool_use(id));
     pool.prefixes = left;
     pool.standard.touch(plan.now());
     plan.txn.replace(pool.key(), revision, pool.encode());
@@ -228,7 +228,7 @@ pub fn remove_prefixes(plan: &mut Plan<'_>, id: SubnetPoolId, prefixes: &[IpNet]
 
 /// Deletes a pool without subnets.
 pub fn delete(plan: &mut Plan<'_>, id: SubnetPoolId) -> Result<(), NetError> {
-    let (pool, revision) = plan::owned::<SubnetPool>(plan.reader, plan.who, &id)?;
+    let (pool, revision) = plan::owned::<SubnetPool>(plan.reader, plan.requester, &id)?;
     let uses = keys::pool_use(id);
     let subnets = plan.reader.counter(&uses);
     if subnets > 0 {
@@ -244,7 +244,7 @@ pub fn delete(plan: &mut Plan<'_>, id: SubnetPoolId) -> Result<(), NetError> {
     if pool.is_default {
         end_default(plan, &pool);
     }
-    quota::give_back(&mut plan.txn, &pool.standard.project, Resource::SubnetPool, 1);
+    quota::release(&mut plan.txn, &pool.standard.project, Resource::SubnetPool, 1);
     plan.txn.remove(pool.key(), revision);
     Ok(())
 }
@@ -266,25 +266,27 @@ fn end_default(plan: &mut Plan<'_>, pool: &SubnetPool) {
     }
 }
 
-/// Puts a pool where `new` says, or sees whether its prefixes may be there.
-fn move_scope(plan: &mut Plan<'_>, old: &SubnetPool, new: &SubnetPool) -> Result<(), NetError> {
-    let moves = old.scope != new.scope;
-    if moves {
+/// Moves a pool to the scope of `new`, or revalidates changed prefixes within its scope.
+fn change_scope(plan: &mut Plan<'_>, old: &SubnetPool, new: &SubnetPool) -> Result<(), NetError> {
+    let changes_scope = old.scope != new.scope;
+    if changes_scope {
         check_networks(plan, new)?;
         if let Some(left) = old.scope {
             plan.txn.add(keys::scope_use(left), -1, None);
         }
     }
     match new.scope {
-        Some(scope) if moves || old.prefixes != new.prefixes => enter_scope(plan, new, scope, i64::from(moves)),
+        Some(scope) if changes_scope || old.prefixes != new.prefixes => {
+            enter_scope(plan, new, scope, i64::from(changes_scope))
+        }
         Some(_) | None => Ok(()),
     }
 }
 
-/// Sees whether `pool` may be in the address scope, in which it is counted `more` often then.
+/// Checks that `pool` may be in the address scope, and adds `more` to the scope's counter.
 fn enter_scope(plan: &mut Plan<'_>, pool: &SubnetPool, id: AddressScopeId, more: i64) -> Result<(), NetError> {
-    let (scope, _) = plan::seen::<AddressScope>(plan.reader, plan.who, &id)?;
-    if !plan.who.owns(&scope.standard.project) {
+    let (scope, _) = plan::visible::<AddressScope>(plan.reader, plan.requester, &id)?;
+    if !plan.requester.owns(&scope.standard.project) {
         return Err(PoolError::ForeignScope(id.to_string()).into());
     }
     if scope.ipv6 != pool.ipv6 {
@@ -299,19 +301,21 @@ fn enter_scope(plan: &mut Plan<'_>, pool: &SubnetPool, id: AddressScopeId, more:
     }
     let uses = keys::scope_use(id);
     plan.txn.exists(scope.key());
-    plan.hold(uses.clone());
+    plan.require_unchanged(uses.clone());
     plan.txn.add(uses, more, None);
     Ok(())
 }
 
-/// A pool cannot change its address scope while its networks have subnets of other pools: these would be in different scopes.
+/// A pool cannot change its address scope while its networks have subnets of other pools, which would then be in
+/// different scopes.
 fn check_networks(plan: &mut Plan<'_>, pool: &SubnetPool) -> Result<(), NetError> {
     let subnets = allocation::subnets(plan.reader, pool.id)?;
     let networks: BTreeSet<_> = subnets.iter().map(|subnet| subnet.network).collect();
     if networks.len() > NETWORKS_MAX {
-        let text =
-            format!("{} networks have subnets of it, and its address scope changes with at most", networks.len());
-        return Err(NetError::Invalid(format!("The subnet pool stays where it is: {text} {NETWORKS_MAX}.")));
+        let text = format!("{} networks have subnets from it, and the limit is", networks.len());
+        return Err(NetError::Invalid(format!(
+            "The address scope of the subnet pool cannot be changed: {text} {NETWORKS_MAX}."
+        )));
     }
     for id in networks {
         let others = plan.subnets(id)?;
@@ -319,9 +323,9 @@ fn check_networks(plan: &mut Plan<'_>, pool: &SubnetPool) -> Result<(), NetError
         if others.iter().any(|(other, _)| other.ip_version() == pool.ip_version() && is_other(other)) {
             return Err(PoolError::ScopeAffinity.into());
         }
-        // That is written whenever a subnet comes or goes.
-        plan.hold(Network::key_of(&id));
+        // The network's record is written whenever a subnet is created or deleted.
+        plan.require_unchanged(Network::key_of(&id));
     }
-    plan.hold(keys::pool_use(pool.id));
+    plan.require_unchanged(keys::pool_use(pool.id));
     Ok(())
 }

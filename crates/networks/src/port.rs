@@ -1,9 +1,9 @@
-//! Ports: made, changed, deleted; how they get their addresses.
+//! Creating, updating and deleting ports, and allocating their addresses.
 
+mod addresses;
 mod binding;
 mod dhcp;
 mod record;
-mod wanted;
 
 use std::collections::BTreeSet;
 
@@ -11,32 +11,32 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use store::{Key, Record, Revision};
 
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::floating;
 use crate::group::SecurityGroup;
 use crate::keys::{self, PortTerm};
 use crate::name::{GroupId, Mac, NetworkId, PortId, ProjectId, SubnetId};
 use crate::network::Network;
-use crate::plan::{self, Owned, Plan};
+use crate::plan::{self, OwnedResource, Plan};
 use crate::quota::{self, Resource};
 use crate::standard::Standard;
 use crate::subnet::Subnet;
-use wanted::{Wanted, derived};
+use addresses::{AddressAllocator, derived};
 
+pub use addresses::{FIXED_IPS_MAX, IpRequest};
 pub use dhcp::{Dhcp, DhcpChange};
 pub(crate) use record::COMPUTE;
 use record::ROUTER_INTERFACE;
 pub use record::{AllowedPair, FixedIp, Holder, Port};
-pub use wanted::{FIXED_IPS_MAX, WantedIp};
 
-/// Security groups of one port.
+/// Maximum security groups per port.
 pub const GROUPS_MAX: usize = 16;
-/// Allowed address pairs of one port, as in Neutron.
+/// Maximum allowed address pairs per port, as in Neutron.
 pub const PAIRS_MAX: usize = 10;
-/// Draws for a hardware address; of 16 million, so the second is hardly ever needed.
+/// Maximum draws for a MAC address. With 16 million candidates, a second is hardly ever needed.
 const MAC_DRAWS: usize = 16;
 
-/// A port to be made.
+/// A port to create.
 #[derive(Clone, Debug)]
 pub struct NewPort {
     /// Its network.
@@ -47,29 +47,29 @@ pub struct NewPort {
     pub description: String,
     /// Its owner, if that is not the caller's project.
     pub project: Option<ProjectId>,
-    /// Whether it is meant to carry traffic.
+    /// Administrative state.
     pub admin_state_up: bool,
-    /// Its hardware address; `None`: drawn.
+    /// Its MAC address. `None` picks a random one.
     pub mac: Option<Mac>,
     /// Its addresses; `None`: one of each IP version that the network has.
-    pub fixed_ips: Option<Vec<WantedIp>>,
+    pub fixed_ips: Option<Vec<IpRequest>>,
     /// Its groups; `None`: the default group.
     pub groups: Option<Vec<GroupId>>,
-    /// Further addresses that may pass.
+    /// Allowed address pairs.
     pub allowed_pairs: Vec<AllowedPair>,
-    /// Port security; `None`: as the network says.
+    /// Port security. `None` uses the network's default.
     pub port_security: Option<bool>,
-    /// What DHCP tells.
+    /// DHCP and DNS settings.
     pub dhcp: DhcpChange,
-    /// What its owner says is behind it.
+    /// The device id, as set by its owner.
     pub device_id: String,
-    /// What kind of thing that is.
+    /// The device owner.
     pub device_owner: String,
-    /// A node named by an administrator.
+    /// The node set by an administrator (`binding:host_id`).
     pub requested_node: String,
-    /// What an administrator notes of its binding: see [`Port::binding_profile`].
+    /// The binding profile set by an administrator: see [`Port::binding_profile`].
     pub binding_profile: String,
-    /// Labels.
+    /// Tags.
     pub tags: BTreeSet<String>,
 }
 
@@ -104,34 +104,34 @@ pub struct Change {
     pub name: Option<String>,
     /// Description.
     pub description: Option<String>,
-    /// Whether it is meant to carry traffic.
+    /// Administrative state.
     pub admin_state_up: Option<bool>,
-    /// Hardware address.
+    /// MAC address.
     pub mac: Option<Mac>,
-    /// Addresses: all that it has from now on, beside those that its guest forms itself.
-    pub fixed_ips: Option<Vec<WantedIp>>,
+    /// The new fixed IPs, apart from SLAAC addresses.
+    pub fixed_ips: Option<Vec<IpRequest>>,
     /// Groups.
     pub groups: Option<Vec<GroupId>>,
-    /// Further addresses that may pass.
+    /// Allowed address pairs.
     pub allowed_pairs: Option<Vec<AllowedPair>>,
     /// Port security.
     pub port_security: Option<bool>,
-    /// What DHCP tells.
+    /// DHCP and DNS settings.
     pub dhcp: DhcpChange,
-    /// What its owner says is behind it.
+    /// The device id, as set by its owner.
     pub device_id: Option<String>,
-    /// What kind of thing that is.
+    /// The device owner.
     pub device_owner: Option<String>,
-    /// A node named by an administrator.
+    /// The node set by an administrator (`binding:host_id`).
     pub requested_node: Option<String>,
-    /// What an administrator notes of its binding.
+    /// The binding profile set by an administrator.
     pub binding_profile: Option<String>,
 }
 
-/// Makes a port that the caller asked for.
+/// Creates a port for an API request.
 pub fn create(plan: &mut Plan<'_>, new: NewPort) -> Result<Port, NetError> {
     let network = plan.usable_network(new.network)?;
-    let project = plan.who.owner_of_new(new.project.clone())?;
+    let project = plan.requester.owner_of_new(new.project.clone())?;
     let wants_address = new.fixed_ips.iter().flatten().any(|wanted| wanted.address.is_some());
     let special = [
         (new.mac.is_some(), "mac_address"),
@@ -145,17 +145,17 @@ pub fn create(plan: &mut Plan<'_>, new: NewPort) -> Result<Port, NetError> {
     binding::permit(plan, binds)?;
     let holder = Holder::Free { device_id: new.device_id.clone(), device_owner: new.device_owner.clone() };
     quota::claim(plan.reader, &mut plan.txn, &project, Resource::Port, 1)?;
-    make(plan, &network, project, new, holder)
+    build(plan, &network, project, new, holder)
 }
 
-/// Some attributes belong to who owns the network: with them a guest could pass for another one.
+/// Only the network's owner may set some attributes, since they would let a guest impersonate another.
 fn permit(plan: &Plan<'_>, network: &Network, special: &[(bool, &str)]) -> Result<(), NetError> {
-    if plan.who.owns(&network.standard.project) {
+    if plan.requester.owns(&network.standard.project) {
         return Ok(());
     }
-    match special.iter().find(|(asked, _)| *asked) {
+    match special.iter().find(|(requested, _)| *requested) {
         Some((_, name)) => {
-            Err(NetError::Forbidden(format!("only the owner of the network {} sets {name}", network.id)))
+            Err(NetError::Forbidden(format!("only the owner of the network {} may set {name}", network.id)))
         }
         None => Ok(()),
     }
@@ -165,24 +165,25 @@ fn is_for_router(device_owner: &str) -> bool {
     device_owner == ROUTER_INTERFACE
 }
 
-/// Makes a port; its quota is claimed by the caller.
-pub(crate) fn make(
+/// Creates a port. The caller claims its quota.
+pub(crate) fn build(
     plan: &mut Plan<'_>,
     network: &Network,
     project: ProjectId,
     new: NewPort,
     holder: Holder,
 ) -> Result<Port, NetError> {
-    // Neither has addresses that follow from its hardware address.
+    // Neither gets SLAAC addresses.
     let router = matches!(holder, Holder::Router(_) | Holder::Floating(_));
     let port_security = new.port_security.unwrap_or(network.port_security && !router);
-    // One that is to be a router's interface later may have the gateway's address now.
+    // A port intended as a router interface may already take the gateway address.
     let router = router || is_for_router(&new.device_owner);
     let subnets = plan.subnets(network.id)?;
     let id = PortId::random(plan.world);
     let mac = pick_mac(plan, network.id, new.mac)?;
     let device_owner = holder.device_owner();
-    let mut wanted = Wanted { network, subnets: &subnets, mac, router, device_owner: &device_owner, kept: &[] };
+    let mut wanted =
+        AddressAllocator { network, subnets: &subnets, mac, router, device_owner: &device_owner, existing: &[] };
     let fixed_ips = match &new.fixed_ips {
         None => wanted.by_default(plan)?,
         Some(list) => wanted.all(plan, list)?,
@@ -222,7 +223,7 @@ pub(crate) fn make(
     Ok(port)
 }
 
-/// What a claim holds: whose it is, for people who look into the store.
+/// The value of a claim: the owning port, as an aid when inspecting the store.
 fn owner_mark(id: PortId) -> Bytes {
     Bytes::copy_from_slice(id.as_uuid().as_bytes())
 }
@@ -237,8 +238,8 @@ fn claim_addresses(plan: &mut Plan<'_>, port: &Port, subnets: &[(Subnet, Revisio
     }
 }
 
-/// The keys that a port holds while it exists: its hardware address, and each address of it that was chosen.
-pub fn held_keys<'a>(port: &Port, subnet: impl Fn(SubnetId) -> Option<&'a Subnet>) -> Vec<Key> {
+/// The keys that a port claims while it exists: its MAC address and each allocated (not derived) IP address.
+pub fn claimed_keys<'a>(port: &Port, subnet: impl Fn(SubnetId) -> Option<&'a Subnet>) -> Vec<Key> {
     let derived =
         |fixed: &FixedIp| subnet(fixed.subnet).is_some_and(|subnet| subnet.is_derived(port.mac, fixed.address));
     let chosen = port.fixed_ips.iter().filter(|fixed| !derived(fixed));
@@ -246,17 +247,17 @@ pub fn held_keys<'a>(port: &Port, subnet: impl Fn(SubnetId) -> Option<&'a Subnet
     std::iter::once(keys::mac(port.network, port.mac)).chain(addresses).collect()
 }
 
-fn pick_mac(plan: &mut Plan<'_>, network: NetworkId, asked: Option<Mac>) -> Result<Mac, NetError> {
+fn pick_mac(plan: &mut Plan<'_>, network: NetworkId, requested: Option<Mac>) -> Result<Mac, NetError> {
     let mut free = |mac: Mac| {
         let key = keys::mac(network, mac);
-        plan.reader.entry(&key).is_none() && plan.picked.take(&key)
+        plan.reader.entry(&key).is_none() && plan.picked.reserve(&key)
     };
-    match asked {
+    match requested {
         Some(mac) if free(mac) => Ok(mac),
         Some(mac) => Err(NetError::MacInUse(mac.to_string())),
         None => {
             let drawn = (0..MAC_DRAWS).map(|_| Mac::random(plan.world)).find(|mac| free(*mac));
-            drawn.ok_or_else(|| NetError::Busy("no free hardware address was drawn; try again".into()))
+            drawn.ok_or_else(|| NetError::Busy("no free MAC address was found; try again".into()))
         }
     }
 }
@@ -276,21 +277,21 @@ fn check_groups(
         return Err(NetError::Invalid(format!("A port has at most {GROUPS_MAX} security groups.")));
     }
     for id in &groups {
-        // The default group may be one that this very plan makes.
+        // The default group may be created by this same plan.
         let fresh = plan.txn.ops.iter().any(|op| *op.key() == SecurityGroup::key_of(id));
         if fresh {
             continue;
         }
         let usable = |group: &SecurityGroup| {
             let owner = &group.standard.project;
-            owner == project || plan.who.owns(owner) || group.is_shared_with(plan.reader, project)
+            owner == project || plan.requester.owns(owner) || group.is_shared_with(plan.reader, project)
         };
         let found = plan.reader.get::<SecurityGroup>(id)?.filter(|(group, _)| usable(group));
-        let (group, revision) = found.ok_or_else(|| NetError::missing(Kind::SecurityGroup, id))?;
+        let (group, revision) = found.ok_or_else(|| NetError::missing(NetResourceKind::SecurityGroup, id))?;
         if group.standard.project == *project {
             plan.txn.exists(group.key());
         } else {
-            // It must still be shared, and whoever deletes it or ends that has to see that a port may have come to it.
+            // It must still be shared, and a concurrent deletion or unsharing must notice the new port.
             plan.txn.unchanged(group.key(), revision);
             plan.txn.add(Resource::Port.use_key(&group.standard.project), 0, None);
         }
@@ -313,7 +314,7 @@ fn check_pairs(pairs: &[AllowedPair], own: Mac) -> Result<(), NetError> {
     }
     for (position, pair) in pairs.iter().enumerate() {
         if pairs.iter().take(position).any(|other| other.is_like(pair, own)) {
-            return Err(NetError::Invalid(format!("allowed_address_pairs: {} is there twice.", pair.address)));
+            return Err(NetError::Invalid(format!("allowed_address_pairs: {} is listed twice.", pair.address)));
         }
     }
     Ok(())
@@ -321,9 +322,9 @@ fn check_pairs(pairs: &[AllowedPair], own: Mac) -> Result<(), NetError> {
 
 /// Changes a port.
 pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, NetError> {
-    let (mut port, revision) = plan::owned::<Port>(plan.reader, plan.who, &id)?;
+    let (mut port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
     let network = plan.reader.get::<Network>(&port.network)?;
-    let (network, _) = network.ok_or_else(|| NetError::missing(Kind::Network, &port.network))?;
+    let (network, _) = network.ok_or_else(|| NetError::missing(NetResourceKind::Network, &port.network))?;
     permit_change(plan, &network, &port, &change)?;
     if let Some(mac) = change.mac.filter(|mac| *mac != port.mac) {
         change_mac(plan, &mut port, mac)?;
@@ -335,7 +336,7 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
     let groups = change.groups.unwrap_or_else(|| port.groups.clone());
     let project = port.standard.project.clone();
     port.groups = check_groups(plan, &project, port_security, groups)?;
-    // Earlier releases took pairs that are refused now: these stay until others come.
+    // Earlier releases accepted pairs that are invalid here. They stay until the list changes.
     if let Some(pairs) = change.allowed_pairs.filter(|pairs| *pairs != port.allowed_pairs) {
         check_pairs(&pairs, port.mac)?;
         port.allowed_pairs = pairs;
@@ -354,10 +355,10 @@ pub fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, N
             device_id: change.device_id.unwrap_or(device_id),
             device_owner: change.device_owner.unwrap_or(device_owner),
         },
-        held @ (Holder::Server { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_)) => held,
+        owner @ (Holder::Server { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_)) => owner,
     };
     port.standard.touch(plan.now());
-    // Whoever deletes a group has to see that a port may have come to it.
+    // A concurrent group deletion must notice that a port may have joined.
     plan.txn.add(Resource::Port.use_key(&port.standard.project), 0, None);
     plan.txn.replace(port.key(), revision, port.encode());
     Ok(port)
@@ -384,18 +385,18 @@ fn permit_change(plan: &Plan<'_>, network: &Network, port: &Port, change: &Chang
     match &port.holder {
         Holder::Free { .. } => Ok(()),
         Holder::Server { server, .. } if other_device || change.mac.is_some_and(|mac| mac != port.mac) => {
-            Err(NetError::in_use(Kind::Port, &port.id, format!("the server {server} has it")))
+            Err(NetError::in_use(NetResourceKind::Port, &port.id, format!("it is attached to the server {server}")))
         }
         Holder::Router(router) if other_device || change.mac.is_some_and(|mac| mac != port.mac) => {
-            Err(NetError::in_use(Kind::Port, &port.id, format!("the router {router} has it")))
+            Err(NetError::in_use(NetResourceKind::Port, &port.id, format!("it is an interface of the router {router}")))
         }
         Holder::Gateway(router) if other_device || change.mac.is_some() || change.fixed_ips.is_some() => {
             let by = format!("it is the gateway of the router {router}; change external_gateway_info there");
-            Err(NetError::in_use(Kind::Port, &port.id, by))
+            Err(NetError::in_use(NetResourceKind::Port, &port.id, by))
         }
-        Holder::Floating(ip) if other_device || change.mac.is_some() || change.fixed_ips.is_some() => {
-            Err(NetError::in_use(Kind::Port, &port.id, format!("it has the address of the floating IP {ip}")))
-        }
+        Holder::Floating(ip) if other_device || change.mac.is_some() || change.fixed_ips.is_some() => Err(
+            NetError::in_use(NetResourceKind::Port, &port.id, format!("it holds the address of the floating IP {ip}")),
+        ),
         Holder::Server { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_) => Ok(()),
     }
 }
@@ -406,7 +407,7 @@ fn change_mac(plan: &mut Plan<'_>, port: &mut Port, mac: Mac) -> Result<(), NetE
         subnets.iter().any(|(subnet, _)| subnet.id == fixed.subnet && subnet.is_derived(port.mac, fixed.address))
     };
     if port.fixed_ips.iter().any(derived) {
-        return Err(NetError::Invalid("The hardware address cannot change: an IPv6 address follows from it.".into()));
+        return Err(NetError::Invalid("The MAC address cannot be changed: an IPv6 address is derived from it.".into()));
     }
     pick_mac(plan, port.network, Some(mac))?;
     plan.txn.delete(keys::mac(port.network, port.mac));
@@ -415,97 +416,102 @@ fn change_mac(plan: &mut Plan<'_>, port: &mut Port, mac: Mac) -> Result<(), NetE
     Ok(())
 }
 
-/// Gives a port those addresses that `list` asks for, and of others only what its guest forms itself. Its record is written by
-/// the caller.
+/// Sets a port's addresses to those in `list`, plus its SLAAC addresses. The caller writes the port's record.
 pub(crate) fn change_addresses(
     plan: &mut Plan<'_>,
     network: &Network,
     port: &mut Port,
-    list: &[WantedIp],
+    list: &[IpRequest],
 ) -> Result<(), NetError> {
     let subnets = plan.subnets(port.network)?;
     let device_owner = port.device_owner();
     let router = is_for_router(&device_owner);
     let before = std::mem::take(&mut port.fixed_ips);
     let (mac, device_owner) = (port.mac, device_owner.as_str());
-    let mut wanted = Wanted { network, subnets: &subnets, mac, router, device_owner, kept: &before };
+    let mut wanted = AddressAllocator { network, subnets: &subnets, mac, router, device_owner, existing: &before };
     let after = wanted.all(plan, list)?;
     let fresh: Vec<FixedIp> = after.iter().filter(|fixed| !before.contains(fixed)).copied().collect();
     claim_addresses(plan, port, &subnets, &fresh);
     for gone in before.iter().filter(|fixed| !after.contains(fixed)) {
         plan.txn.delete(keys::address(gone.subnet, gone.address));
     }
-    floating::part(plan.reader, &mut plan.txn, port.id, |gone| !after.iter().any(|fixed| fixed.address == gone))?;
-    // Whoever deletes a subnet has to see that a port may have come to it.
+    floating::disassociate(plan.reader, &mut plan.txn, port.id, |gone| {
+        !after.iter().any(|fixed| fixed.address == gone)
+    })?;
+    // A concurrent subnet deletion must notice that a port may have joined.
     plan.txn.add(keys::network_use(port.network), 0, None);
     port.fixed_ips = after;
     Ok(())
 }
 
-/// Deletes a port that nothing of the cloud holds.
+/// Deletes a port that no server, router or floating IP uses.
 pub fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
-    let (port, revision) = plan::owned::<Port>(plan.reader, plan.who, &id)?;
+    let (port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
     match &port.holder {
         Holder::Free { .. } => {}
         Holder::Server { server, .. } => {
-            return Err(NetError::in_use(Kind::Port, &id, format!("the server {server} has it; detach it there")));
+            return Err(NetError::in_use(
+                NetResourceKind::Port,
+                &id,
+                format!("it is attached to the server {server}; detach it first"),
+            ));
         }
         Holder::Router(router) => {
-            let by = format!("the router {router} has it as an interface; remove the interface there");
-            return Err(NetError::in_use(Kind::Port, &id, by));
+            let by = format!("it is an interface of the router {router}; remove the interface there");
+            return Err(NetError::in_use(NetResourceKind::Port, &id, by));
         }
         Holder::Gateway(router) => {
-            let by = format!("it is the gateway of the router {router}; take external_gateway_info away there");
-            return Err(NetError::in_use(Kind::Port, &id, by));
+            let by = format!("it is the gateway of the router {router}; clear external_gateway_info there");
+            return Err(NetError::in_use(NetResourceKind::Port, &id, by));
         }
         Holder::Floating(ip) => {
-            let by = format!("it has the address of the floating IP {ip}; delete that");
-            return Err(NetError::in_use(Kind::Port, &id, by));
+            let by = format!("it holds the address of the floating IP {ip}; delete the floating IP instead");
+            return Err(NetError::in_use(NetResourceKind::Port, &id, by));
         }
     }
-    floating::part(plan.reader, &mut plan.txn, id, |_| true)?;
-    quota::give_back(&mut plan.txn, &port.standard.project, Resource::Port, 1);
+    floating::disassociate(plan.reader, &mut plan.txn, id, |_| true)?;
+    quota::release(&mut plan.txn, &port.standard.project, Resource::Port, 1);
     remove(&mut plan.txn, &port, revision);
     Ok(())
 }
 
-/// Adds the addresses that a port's guest forms in new `subnets`. Returns whether there are any. A port without addresses is meant
-/// to have none.
-pub(crate) fn add_formed(port: &mut Port, subnets: &[Subnet]) -> bool {
+/// Adds the port's SLAAC addresses for new `subnets`, and returns whether there are any. A port without addresses stays
+/// without.
+pub(crate) fn add_slaac_addresses(port: &mut Port, subnets: &[Subnet]) -> bool {
     let device_owner = port.device_owner();
     if port.fixed_ips.is_empty() || is_for_router(&device_owner) || matches!(port.holder, Holder::Floating(_)) {
         return false;
     }
-    let meant = subnets.iter().filter(|subnet| subnet.network == port.network && subnet.is_for(&device_owner));
-    let mut formed = derived(meant, port.mac, &port.fixed_ips);
-    formed.truncate(FIXED_IPS_MAX.saturating_sub(port.fixed_ips.len()));
-    let has_more = !formed.is_empty();
-    port.fixed_ips.extend(formed);
+    let eligible = subnets.iter().filter(|subnet| subnet.network == port.network && subnet.is_for(&device_owner));
+    let mut slaac = derived(eligible, port.mac, &port.fixed_ips);
+    slaac.truncate(FIXED_IPS_MAX.saturating_sub(port.fixed_ips.len()));
+    let has_more = !slaac.is_empty();
+    port.fixed_ips.extend(slaac);
     has_more
 }
 
-/// Takes from a port its addresses of one subnet.
+/// Removes a port's addresses in one subnet.
 pub(crate) fn leave_subnet(plan: &mut Plan<'_>, mut port: Port, revision: Revision, subnet: SubnetId) {
     for gone in port.fixed_ips.extract_if(.., |fixed| fixed.subnet == subnet) {
-        // A derived address has no claim; deleting what is not there changes nothing.
+        // A derived address has no claim; deleting a missing key is a no-op.
         plan.txn.delete(keys::address(gone.subnet, gone.address));
     }
     port.standard.touch(plan.now());
     plan.txn.replace(port.key(), revision, port.encode());
 }
 
-/// Removes a port with its claims; its quota is given back by the caller.
+/// Removes a port and its claims. The caller releases its quota.
 pub(crate) fn remove(txn: &mut store::Txn, port: &Port, revision: Revision) {
     txn.remove(port.key(), revision);
     txn.delete(keys::mac(port.network, port.mac));
     for fixed in &port.fixed_ips {
-        // A derived address has no claim; deleting what is not there changes nothing.
+        // A derived address has no claim; deleting a missing key is a no-op.
         txn.delete(keys::address(fixed.subnet, fixed.address));
     }
     txn.add(keys::network_use(port.network), -1, None);
 }
 
-/// The range that an address of a port lies in, with the address: as nodes want it.
+/// A port's address with its subnet's prefix length, as nodes expect it.
 pub(crate) fn with_prefix(subnets: &[(Subnet, Revision)], fixed: &FixedIp) -> Option<IpNet> {
     let (subnet, _) = subnets.iter().find(|(subnet, _)| subnet.id == fixed.subnet)?;
     IpNet::new(fixed.address, subnet.cidr.prefix_len()).ok()

@@ -1,7 +1,7 @@
-//! How many networks, ports and so on a project may have.
+//! Per-project quotas for networks, ports and other resources.
 //!
-//! What is used is a counter that each creation raises within the limit, in its own commit, and each deletion lowers.
-//! The record that the limit is from is a precondition of every raise, so a lowered limit holds from its own commit on.
+//! Usage is a counter that each creation increments within the limit, in the same commit, and each deletion decrements.
+//! The limit's record is a precondition of every increment, so a lowered limit applies from its own commit on.
 
 mod defaults;
 
@@ -15,7 +15,7 @@ use crate::error::NetError;
 use crate::name::ProjectId;
 use crate::standard::parsed;
 
-/// What is counted.
+/// A resource with a quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     /// Networks.
@@ -34,7 +34,7 @@ pub enum Resource {
     FloatingIp,
     /// Subnet pools.
     SubnetPool,
-    /// Policies that share something. That a network is for every project is none.
+    /// RBAC policies. Sharing a network with all projects does not count.
     RbacPolicy,
 }
 
@@ -67,7 +67,7 @@ impl Resource {
         }
     }
 
-    /// Whether the first release does not know it: see `later_limits` of the stored message.
+    /// Whether it was added after the first release: see `later_limits` of the stored message.
     const fn is_later(self) -> bool {
         match self {
             Resource::Network
@@ -85,7 +85,7 @@ impl Resource {
         Resource::ALL.into_iter().find(|resource| resource.name() == name)
     }
 
-    /// How many a project may have unless something else was set.
+    /// The built-in default limit.
     pub const fn default_limit(self) -> Option<u64> {
         match self {
             Resource::Network | Resource::Subnet | Resource::SecurityRule => Some(100),
@@ -96,34 +96,34 @@ impl Resource {
         }
     }
 
-    /// The counter of what `project` has.
+    /// The usage counter of `project`.
     pub fn use_key(self, project: &ProjectId) -> Key {
         Key::from(format!("quota-use/{project}/{}", self.name()))
     }
 
-    /// What a counter of [`Resource::use_key`] counts.
+    /// The resource of a [`Resource::use_key`] counter.
     pub fn of_use_key(key: &Key) -> Option<Resource> {
         let text = key.to_text();
         text.strip_prefix("quota-use/")?.rsplit_once('/').and_then(|(_, name)| Resource::named(name))
     }
 }
 
-/// The limits of a project that somebody set.
+/// The limits explicitly set for a project.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// Whose.
+    /// The project.
     pub project: ProjectId,
-    /// What differs from the defaults; `None`: no limit.
+    /// Overrides of the defaults. `None` means unlimited.
     pub limits: BTreeMap<Resource, Option<u64>>,
 }
 
 impl Quota {
-    /// No limit differs.
+    /// A quota without overrides.
     pub fn default_of(project: ProjectId) -> Quota {
         Quota { project, limits: BTreeMap::new() }
     }
 
-    /// How many are allowed.
+    /// The limit of a resource.
     pub fn limit(&self, resource: Resource) -> Option<u64> {
         self.limits.get(&resource).copied().unwrap_or(resource.default_limit())
     }
@@ -152,16 +152,16 @@ impl Record for Quota {
             resource.map(|resource| (resource, limit.most)).ok_or_else(|| format!("no resource {}", limit.resource))
         };
         let mut limits = stored.limits.into_iter().map(limit).collect::<Result<BTreeMap<_, _>, _>>()?;
-        // Names that only a newer release knows limit nothing here.
+        // Resource names from a newer release are ignored.
         limits.extend(stored.later_limits.into_iter().filter_map(|later| limit(later).ok()));
         Ok(Quota { project: parsed(&stored.project)?, limits })
     }
 }
 
-/// The limits of `project`, with those default limits that were changed.
+/// The limits of `project`, merged with the changed default limits.
 pub fn of(reader: &Reader<'_>, project: &ProjectId) -> Result<Quota, NetError> {
     let own = reader.get::<Quota>(project)?.map_or_else(|| Quota::default_of(project.clone()), |(quota, _)| quota);
-    Ok(DefaultQuota::read(reader)?.0.beneath(own))
+    Ok(DefaultQuota::read(reader)?.0.apply_to(own))
 }
 
 /// How many of `resource` the project has.
@@ -169,7 +169,7 @@ pub fn used(reader: &Reader<'_>, project: &ProjectId, resource: Resource) -> u64
     reader.counter(&resource.use_key(project))
 }
 
-/// Adds to `txn` that `project` gets `count` more, within its limit.
+/// Adds `count` to the usage of `project` in `txn`, within its limit.
 pub(crate) fn claim(
     reader: &Reader<'_>,
     txn: &mut Txn,
@@ -192,7 +192,7 @@ pub(crate) fn claim(
         Some(limit) => limit,
         None => {
             let (defaults, revision) = DefaultQuota::read(reader)?;
-            DefaultQuota::hold(revision, txn);
+            DefaultQuota::require_unchanged(revision, txn);
             defaults.limit(resource)
         }
     };
@@ -201,8 +201,8 @@ pub(crate) fn claim(
     Ok(())
 }
 
-/// Adds to `txn` that `project` has `count` fewer.
-pub(crate) fn give_back(txn: &mut Txn, project: &ProjectId, resource: Resource, count: u64) {
+/// Subtracts `count` from the usage of `project` in `txn`.
+pub(crate) fn release(txn: &mut Txn, project: &ProjectId, resource: Resource, count: u64) {
     if let Ok(count) = i64::try_from(count)
         && count > 0
     {
@@ -210,7 +210,7 @@ pub(crate) fn give_back(txn: &mut Txn, project: &ProjectId, resource: Resource, 
     }
 }
 
-/// Sets the limits that `changes` names: `None` within it means no limit. The rest stays. Returns what is in force then.
+/// Sets the limits in `changes`, where `None` means unlimited. Others are unchanged. Returns the effective limits.
 pub fn set(
     reader: &Reader<'_>,
     project: &ProjectId,
@@ -224,10 +224,10 @@ pub fn set(
         Some((_, revision)) => txn.replace(quota.key(), revision, quota.encode()),
         None => txn.create(quota.key(), quota.encode()),
     };
-    Ok((txn, DefaultQuota::read(reader)?.0.beneath(quota)))
+    Ok((txn, DefaultQuota::read(reader)?.0.apply_to(quota)))
 }
 
-/// Back to the defaults; nothing to commit if that is how it is.
+/// Resets to the defaults. Returns no transaction if there are no overrides.
 pub fn reset(reader: &Reader<'_>, project: &ProjectId) -> Result<Option<Txn>, NetError> {
     Ok(reader.get::<Quota>(project)?.map(|(quota, revision)| {
         let mut txn = Txn::new();

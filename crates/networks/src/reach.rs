@@ -1,9 +1,9 @@
-//! The oracle: may one port reach another with a new connection, and what decides it?
+//! The reachability oracle: whether one port can open a connection to another, and why.
 //!
-//! A pure function of the records that knows nothing of how nodes carry them out: no device, no rule of a firewall. Random cells
-//! are built from real namespaces and compared with what it says, and people ask it when they wonder why nothing comes through.
+//! A pure function of the records, independent of how nodes implement them (devices, firewall rules). Tests compare it
+//! with random cells built from real namespaces, and operators use it to troubleshoot connectivity.
 //!
-//! Answers to a connection pass where its first packet did, so only the way back is looked at, not the rules for it.
+//! Replies pass wherever the first packet did, so only the return route is checked, not its rules.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -21,7 +21,7 @@ use crate::port::{Holder, Port};
 use crate::router::Router;
 use crate::subnet::Subnet;
 
-/// What is sent.
+/// The traffic to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
     /// A connection to this port.
@@ -68,71 +68,71 @@ impl fmt::Display for Traffic {
     }
 }
 
-/// Why a port lets something through.
+/// Why a port allows traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permit {
     /// It has no port security.
     Unsecured,
-    /// This rule of a group says so.
+    /// This rule of a group allows it.
     Rule(GroupId, RuleId),
 }
 
-/// How packets get from one network to another.
+/// The path between the two ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum TrafficPath {
     /// Both ports are on one network.
     Direct,
-    /// Through a router there, and through one back, mostly the same.
+    /// Through one router in each direction, usually the same.
     Routed {
-        /// There.
+        /// The forward router.
         there: RouterId,
-        /// Back.
+        /// The return router.
         back: RouterId,
     },
 }
 
-/// One end of the way.
+/// One end of the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The port that sends first.
+    /// The source port.
     From,
-    /// The port that is to be reached.
+    /// The destination port.
     To,
 }
 
-/// What stands in the way; the first such thing.
+/// The first thing that blocks the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// The port has no server that runs on a host.
     NoServer(End),
-    /// The port, or its network, is switched off.
-    Off(End),
-    /// No rule of its groups lets it out (`From`) or in (`To`).
+    /// The port or its network is administratively down.
+    AdminDown(End),
+    /// No rule of its groups allows the egress (`From`) or ingress (`To`).
     NoRule(End),
-    /// Its subnet has no router that leads to the other end's network.
+    /// Its subnet has no router to the other end's network.
     NoRoute(End),
-    /// The two servers are on different hosts, and networks end at one of them, for this reason.
+    /// The servers are on different hosts, and one has no overlay connectivity, for this reason.
     OtherHost(String),
 }
 
-/// What becomes of a connection.
+/// The verdict for a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// It is made.
+    /// It succeeds.
     Yes {
-        /// Why it may leave.
+        /// Why egress is allowed.
         out: Permit,
-        /// How it gets there.
-        way: Way,
-        /// Why it may enter.
+        /// Its path.
+        path: TrafficPath,
+        /// Why ingress is allowed.
         into: Permit,
     },
-    /// It is not.
+    /// It fails.
     No(Obstacle),
 }
 
-/// Whether `from`, sending from its address `source`, reaches `target`, an address of `to`: its own, or one that it may share
-/// with others and has now. `apart` says why networks end at one of two nodes, if they do.
+/// Whether `from`, sending from `source`, reaches `target`: an address of `to`, either its own or a virtual IP that it
+/// currently has. `apart` returns the reason if two nodes have no overlay connectivity.
 pub fn ask(
     reader: &Reader<'_>,
     (from, source): (&Port, IpAddr),
@@ -147,14 +147,14 @@ pub fn ask(
     for (port, end) in [(from, End::From), (to, End::To)] {
         let network = reader.get::<Network>(&port.network)?;
         if !port.admin_state_up || !network.is_some_and(|(network, _)| network.admin_state_up) {
-            return Ok(Reach::No(Obstacle::Off(end)));
+            return Ok(Reach::No(Obstacle::AdminDown(end)));
         }
     }
     let Some(out) = permit(reader, from, RuleDirection::Egress, target, traffic)? else {
         return Ok(Reach::No(Obstacle::NoRule(End::From)));
     };
-    let way = if from.network == to.network {
-        Way::Direct
+    let path = if from.network == to.network {
+        TrafficPath::Direct
     } else {
         let Some(there) = router(reader, (from, source), (to, target))? else {
             return Ok(Reach::No(Obstacle::NoRoute(End::From)));
@@ -162,23 +162,23 @@ pub fn ask(
         let Some(back) = router(reader, (to, target), (from, source))? else {
             return Ok(Reach::No(Obstacle::NoRoute(End::To)));
         };
-        Way::Routed { there, back }
+        TrafficPath::Routed { there, back }
     };
     if let Some(why) = apart(here, there) {
         return Ok(Reach::No(Obstacle::OtherHost(why)));
     }
     Ok(match permit(reader, to, RuleDirection::Ingress, source, traffic)? {
-        Some(into) => Reach::Yes { out, way, into },
+        Some(into) => Reach::Yes { out, path, into },
         None => Reach::No(Obstacle::NoRule(End::To)),
     })
 }
 
-/// Why `port` lets `traffic` out to, or in from, `far`; `None`: it does not.
+/// Why `port` allows `traffic` to or from `peer`. `None` if it does not.
 fn permit(
     reader: &Reader<'_>,
     port: &Port,
     direction: RuleDirection,
-    far: IpAddr,
+    peer: IpAddr,
     traffic: Traffic,
 ) -> Result<Option<Permit>, NetError> {
     if !port.port_security {
@@ -187,7 +187,10 @@ fn permit(
     for id in &port.groups {
         let Some((group, _)) = reader.get::<SecurityGroup>(id)? else { continue };
         for rule in group.rules.iter().filter(|rule| rule.direction == direction) {
-            if rule.ipv6 == far.is_ipv6() && is_about(rule, traffic) && has(reader, rule.remote, far)? {
+            if rule.ipv6 == peer.is_ipv6()
+                && matches_traffic(rule, traffic)
+                && matches_remote(reader, rule.remote, peer)?
+            {
                 return Ok(Some(Permit::Rule(group.id, rule.id)));
             }
         }
@@ -195,12 +198,12 @@ fn permit(
     Ok(None)
 }
 
-fn is_about(rule: &SecurityRule, traffic: Traffic) -> bool {
+fn matches_traffic(rule: &SecurityRule, traffic: Traffic) -> bool {
     let Some(protocol) = &rule.protocol else { return true };
     let (Some(number), (min, max)) = (group::protocol_number(protocol), (rule.port_min, rule.port_max)) else {
         return false;
     };
-    // `icmp` is said for both versions of IP.
+    // `icmp` is accepted for both IP versions.
     let number = if [1, 58].contains(&number) { Traffic::ping(rule.ipv6).number(rule.ipv6) } else { number };
     number == traffic.number(rule.ipv6)
         && match traffic {
@@ -212,19 +215,19 @@ fn is_about(rule: &SecurityRule, traffic: Traffic) -> bool {
         }
 }
 
-/// Whether `far` is among those whom a rule names.
-fn has(reader: &Reader<'_>, remote: Remote, far: IpAddr) -> Result<bool, NetError> {
-    Ok(match remote.meant() {
+/// Whether `peer` matches a rule's remote.
+fn matches_remote(reader: &Reader<'_>, remote: Remote, peer: IpAddr) -> Result<bool, NetError> {
+    Ok(match remote.normalized() {
         Remote::Any => true,
-        Remote::Prefix(prefix) => group::is_everything(&prefix) || prefix.contains(&far),
+        Remote::Prefix(prefix) => group::is_everything(&prefix) || prefix.contains(&peer),
         Remote::Group(id) => plan::ports(reader, PortTerm::Group(id))?.iter().any(|(member, _)| {
-            member.fixed_ips.iter().any(|fixed| fixed.address == far)
-                || member.allowed_pairs.iter().any(|pair| pair.address.trunc().contains(&far))
+            member.fixed_ips.iter().any(|fixed| fixed.address == peer)
+                || member.allowed_pairs.iter().any(|pair| pair.address.trunc().contains(&peer))
         }),
     })
 }
 
-/// The router by which `from` sends what is for `target`, if it has a leg into the network of `to` there.
+/// The router that `from` uses for `target`, if it has an interface in the subnet of `target` on the network of `to`.
 fn router(
     reader: &Reader<'_>,
     (from, source): (&Port, IpAddr),
@@ -233,32 +236,32 @@ fn router(
     let subnets = plan::subnets(reader, from.network)?;
     let Some((own, _)) = subnets.iter().find(|(subnet, _)| subnet.cidr.contains(&source)) else { return Ok(None) };
     let Some(hop) = next_hop(own, target) else { return Ok(None) };
-    for (leg, _) in plan::ports(reader, PortTerm::Legs(from.network))? {
-        let Holder::Router(id) = leg.holder else { continue };
-        let is_hop = leg.fixed_ips.iter().any(|fixed| fixed.address == hop);
-        if is_hop && leg.admin_state_up && leads_to(reader, id, to, target)? {
+    for (interface, _) in plan::ports(reader, PortTerm::Interfaces(from.network))? {
+        let Holder::Router(id) = interface.holder else { continue };
+        let is_hop = interface.fixed_ips.iter().any(|fixed| fixed.address == hop);
+        if is_hop && interface.admin_state_up && routes_to(reader, id, to, target)? {
             return Ok(Some(id));
         }
     }
     Ok(None)
 }
 
-/// Where a guest of `subnet` sends what is for `target`: by the narrowest route that it was told of.
+/// The next hop of a guest of `subnet` for `target`, by longest prefix match.
 fn next_hop(subnet: &Subnet, target: IpAddr) -> Option<IpAddr> {
     let routes = subnet.routes.iter().filter(|(range, _)| range.contains(&target));
     let narrowest = routes.max_by_key(|(range, _)| range.prefix_len()).map(|(_, hop)| *hop);
     narrowest.or(subnet.gateway)
 }
 
-fn leads_to(reader: &Reader<'_>, id: RouterId, to: &Port, target: IpAddr) -> Result<bool, NetError> {
+fn routes_to(reader: &Reader<'_>, id: RouterId, to: &Port, target: IpAddr) -> Result<bool, NetError> {
     if !reader.get::<Router>(&id)?.is_some_and(|(router, _)| router.admin_state_up) {
         return Ok(false);
     }
-    for (leg, _) in plan::ports(reader, PortTerm::Router(id))? {
-        if leg.network != to.network || !leg.admin_state_up {
+    for (interface, _) in plan::ports(reader, PortTerm::Router(id))? {
+        if interface.network != to.network || !interface.admin_state_up {
             continue;
         }
-        for fixed in &leg.fixed_ips {
+        for fixed in &interface.fixed_ips {
             let subnet = reader.get::<Subnet>(&fixed.subnet)?;
             if subnet.is_some_and(|(subnet, _)| subnet.cidr.contains(&target)) {
                 return Ok(true);
@@ -268,7 +271,7 @@ fn leads_to(reader: &Reader<'_>, id: RouterId, to: &Port, target: IpAddr) -> Res
     Ok(false)
 }
 
-/// The address from which `from` speaks to `target`: one beside it if there is one, else its first of that version.
+/// The source address of `from` for `target`: one in the same subnet if possible, else its first of that IP version.
 pub fn source(reader: &Reader<'_>, from: &Port, target: IpAddr) -> Result<Option<IpAddr>, NetError> {
     let mut best = None;
     for fixed in from.fixed_ips.iter().filter(|fixed| fixed.address.is_ipv6() == target.is_ipv6()) {

@@ -1,7 +1,7 @@
 //! Routers and their interfaces.
 //!
-//! An interface is a port that the router holds. Adding one writes the router's record too, so that two additions to
-//! one router see each other, and a router cannot go while one is being added.
+//! An interface is a port attached to the router. Adding one also writes the router's record, so that concurrent
+//! additions conflict with each other and with the router's deletion.
 
 mod gateway;
 mod record;
@@ -13,22 +13,22 @@ use std::net::IpAddr;
 use store::{Record, Revision};
 
 use crate::address;
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::floating::{self, FloatingTerm};
 use crate::keys::{self, PortTerm};
 use crate::name::{PortId, ProjectId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan};
-use crate::port::{self, NewPort, WantedIp};
+use crate::port::{self, IpRequest, NewPort};
 use crate::port::{Holder, Port};
 use crate::quota::{self, Resource};
-use crate::seats::Seats;
+use crate::router_nodes::RouterNodes;
 use crate::segment;
 use crate::standard::Standard;
 use crate::subnet::Subnet;
 
 pub(crate) use gateway::check_addresses;
-pub use gateway::{WantedGateway, extend_gateways, gateway_port};
+pub use gateway::{GatewayRequest, extend_gateways, gateway_port};
 pub use record::{Gateway, Router};
 pub use refusal::RoutingError;
 pub use routes::{ROUTES_MAX, Route, add_routes, remove_routes};
@@ -42,7 +42,7 @@ pub enum Interface {
     Port(PortId),
 }
 
-/// A router to be made.
+/// A router to create.
 #[derive(Clone, Debug)]
 pub struct NewRouter {
     /// Name.
@@ -51,12 +51,12 @@ pub struct NewRouter {
     pub description: String,
     /// Its owner, if that is not the caller's project.
     pub project: Option<ProjectId>,
-    /// Whether it is meant to carry traffic.
+    /// Administrative state.
     pub admin_state_up: bool,
-    /// Availability zones that its owner names.
+    /// Availability zone hints.
     pub zone_hints: Vec<String>,
-    /// Its way out of the cloud.
-    pub gateway: Option<WantedGateway>,
+    /// Its external gateway.
+    pub gateway: Option<GatewayRequest>,
 }
 
 impl Default for NewRouter {
@@ -79,17 +79,17 @@ pub struct Change {
     pub name: Option<String>,
     /// Description.
     pub description: Option<String>,
-    /// Whether it is meant to carry traffic.
+    /// Administrative state.
     pub admin_state_up: Option<bool>,
-    /// Its way out of the cloud; `Some(None)`: none from now on.
-    pub gateway: Option<Option<WantedGateway>>,
-    /// All static routes from now on.
+    /// Its external gateway. `Some(None)` removes it.
+    pub gateway: Option<Option<GatewayRequest>>,
+    /// The new static routes, replacing all others.
     pub routes: Option<Vec<Route>>,
 }
 
-/// Makes a router.
+/// Creates a router.
 pub fn create(plan: &mut Plan<'_>, new: NewRouter) -> Result<Router, NetError> {
-    let project = plan.who.owner_of_new(new.project)?;
+    let project = plan.requester.owner_of_new(new.project)?;
     let mut router = Router {
         id: RouterId::random(plan.world),
         standard: Standard::new(new.name, new.description, project, plan.now()),
@@ -100,20 +100,20 @@ pub fn create(plan: &mut Plan<'_>, new: NewRouter) -> Result<Router, NetError> {
     };
     gateway::set(plan, &mut router, new.gateway.as_ref())?;
     quota::claim(plan.reader, &mut plan.txn, &router.standard.project, Resource::Router, 1)?;
-    segment::give(plan, *router.id.as_uuid())?;
+    segment::allocate(plan, *router.id.as_uuid())?;
     plan.txn.create(router.key(), router.encode());
     Ok(router)
 }
 
 /// Changes a router.
 pub fn update(plan: &mut Plan<'_>, id: RouterId, change: Change) -> Result<Router, NetError> {
-    let (mut router, revision) = plan::owned::<Router>(plan.reader, plan.who, &id)?;
-    let leads_elsewhere = change.gateway.is_some() || change.routes.is_some();
+    let (mut router, revision) = plan::owned::<Router>(plan.reader, plan.requester, &id)?;
+    let routing_changed = change.gateway.is_some() || change.routes.is_some();
     if let Some(wanted) = &change.gateway {
         gateway::set(plan, &mut router, wanted.as_ref())?;
     }
     router.routes = change.routes.unwrap_or(router.routes);
-    if leads_elsewhere {
+    if routing_changed {
         routes::check(plan, &router)?;
     }
     router.standard.name = change.name.unwrap_or(router.standard.name);
@@ -126,20 +126,20 @@ pub fn update(plan: &mut Plan<'_>, id: RouterId, change: Change) -> Result<Route
 
 /// Deletes a router without interfaces, with its gateway.
 pub fn delete(plan: &mut Plan<'_>, id: RouterId) -> Result<(), NetError> {
-    let (mut router, revision) = plan::owned::<Router>(plan.reader, plan.who, &id)?;
+    let (mut router, revision) = plan::owned::<Router>(plan.reader, plan.requester, &id)?;
     if let Some((port, _)) = plan::ports(plan.reader, PortTerm::Router(id))?.first() {
-        let by = format!("the port {} is an interface of it", port.id);
-        return Err(NetError::in_use(Kind::Router, &id, by));
+        let by = format!("the port {} is one of its interfaces", port.id);
+        return Err(NetError::in_use(NetResourceKind::Router, &id, by));
     }
-    gateway::leave(plan, &mut router)?;
+    gateway::clear(plan, &mut router)?;
     let uses = keys::floating_use(id);
     if plan.reader.entry(&uses).is_some() {
         plan.txn.delete(uses);
     }
-    quota::give_back(&mut plan.txn, &router.standard.project, Resource::Router, 1);
-    segment::take_back(plan, id.as_uuid())?;
-    if let Some((seats, revision)) = plan.reader.get::<Seats>(&id)? {
-        plan.txn.remove(seats.key(), revision);
+    quota::release(&mut plan.txn, &router.standard.project, Resource::Router, 1);
+    segment::release(plan, id.as_uuid())?;
+    if let Some((router_nodes, revision)) = plan.reader.get::<RouterNodes>(&id)? {
+        plan.txn.remove(router_nodes.key(), revision);
     }
     plan.txn.remove(router.key(), revision);
     Ok(())
@@ -147,7 +147,7 @@ pub fn delete(plan: &mut Plan<'_>, id: RouterId) -> Result<(), NetError> {
 
 /// Adds an interface; returns its port and the subnet.
 pub fn add_interface(plan: &mut Plan<'_>, id: RouterId, by: Interface) -> Result<(Router, Port, SubnetId), NetError> {
-    let (router, revision) = plan::owned::<Router>(plan.reader, plan.who, &id)?;
+    let (router, revision) = plan::owned::<Router>(plan.reader, plan.requester, &id)?;
     let (port, subnet) = match by {
         Interface::Subnet(subnet) => add_by_subnet(plan, &router, subnet)?,
         Interface::Port(port) => add_by_port(plan, &router, port)?,
@@ -168,19 +168,23 @@ fn add_by_subnet(plan: &mut Plan<'_>, router: &Router, id: SubnetId) -> Result<(
         return Err(NetError::Invalid("Subnet for router interface must have a gateway IP".into()));
     };
     check_overlap(plan, router, &subnet)?;
-    gateway::check_beside(plan, router, &subnet)?;
-    let wanted = WantedIp { subnet: Some(subnet.id), address: Some(gateway) };
+    gateway::check_external_overlap(plan, router, &subnet)?;
+    let wanted = IpRequest { subnet: Some(subnet.id), address: Some(gateway) };
     let new = NewPort { fixed_ips: Some(vec![wanted]), groups: Some(Vec::new()), ..NewPort::on(network.id) };
     let project = router.standard.project.clone();
     quota::claim(plan.reader, &mut plan.txn, &project, Resource::Port, 1)?;
-    let port = port::make(plan, &network, project, new, Holder::Router(router.id))?;
+    let port = port::build(plan, &network, project, new, Holder::Router(router.id))?;
     Ok((port, subnet.id))
 }
 
 fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port, SubnetId), NetError> {
-    let (mut port, revision) = plan::owned::<Port>(plan.reader, plan.who, &id)?;
+    let (mut port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
     if !port.device_id().is_empty() {
-        return Err(NetError::in_use(Kind::Port, &id, format!("the device {} has it", port.device_id())));
+        return Err(NetError::in_use(
+            NetResourceKind::Port,
+            &id,
+            format!("it is attached to the device {}", port.device_id()),
+        ));
     }
     let Some(first) = port.fixed_ips.first().map(|fixed| fixed.subnet) else {
         return Err(NetError::Invalid("Router port must have at least one fixed IP".into()));
@@ -191,7 +195,7 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
     for fixed in &port.fixed_ips {
         let (subnet, _) = usable_subnet(plan, fixed.subnet)?;
         check_overlap(plan, router, &subnet)?;
-        gateway::check_beside(plan, router, &subnet)?;
+        gateway::check_external_overlap(plan, router, &subnet)?;
     }
     port.holder = Holder::Router(router.id);
     port.port_security = false;
@@ -202,13 +206,13 @@ fn add_by_port(plan: &mut Plan<'_>, router: &Router, id: PortId) -> Result<(Port
     Ok((port, first))
 }
 
-/// A router on somebody else's network could stand between its guests.
+/// The caller must own the network: a router on another project's network could intercept its guests' traffic.
 fn usable_subnet(plan: &Plan<'_>, id: SubnetId) -> Result<(Subnet, Network), NetError> {
     let found = plan.reader.get::<Subnet>(&id)?;
-    let (subnet, _) = found.ok_or_else(|| NetError::missing(Kind::Subnet, &id))?;
-    match plan::owned::<Network>(plan.reader, plan.who, &subnet.network) {
+    let (subnet, _) = found.ok_or_else(|| NetError::missing(NetResourceKind::Subnet, &id))?;
+    match plan::owned::<Network>(plan.reader, plan.requester, &subnet.network) {
         Ok((network, _)) => Ok((subnet, network)),
-        Err(NetError::NotFound { .. }) => Err(NetError::missing(Kind::Subnet, &id)),
+        Err(NetError::NotFound { .. }) => Err(NetError::missing(NetResourceKind::Subnet, &id)),
         Err(error) => Err(error),
     }
 }
@@ -217,62 +221,62 @@ fn check_overlap(plan: &Plan<'_>, router: &Router, subnet: &Subnet) -> Result<()
     for (port, _) in plan::ports(plan.reader, PortTerm::Router(router.id))? {
         for fixed in &port.fixed_ips {
             if let Some((other, _)) = plan.reader.get::<Subnet>(&fixed.subnet)? {
-                check_apart(&other, subnet)?;
+                check_disjoint(&other, subnet)?;
             }
         }
     }
     Ok(())
 }
 
-/// Whether one router can have both.
-fn check_apart(there: &Subnet, subnet: &Subnet) -> Result<(), NetError> {
-    if there.id == subnet.id {
+/// Checks that one router can have both subnets.
+fn check_disjoint(existing: &Subnet, subnet: &Subnet) -> Result<(), NetError> {
+    if existing.id == subnet.id {
         return Err(NetError::Invalid(format!("Router already has a port on subnet {}", subnet.id)));
     }
-    if address::overlap(&there.cidr, &subnet.cidr) {
+    if address::overlap(&existing.cidr, &subnet.cidr) {
         return Err(NetError::Invalid(format!(
             "Cidr {} of subnet {} overlaps with cidr {} of subnet {}",
-            subnet.cidr, subnet.id, there.cidr, there.id
+            subnet.cidr, subnet.id, existing.cidr, existing.id
         )));
     }
     Ok(())
 }
 
-/// Whether no floating IP leads through the router into `subnet`, and none does before the plan is committed.
+/// Checks that no floating IP maps through the router into `subnet`, and requires that until the commit.
 fn check_without_floating(plan: &mut Plan<'_>, router: &Router, subnet: &Subnet) -> Result<(), NetError> {
-    plan.hold(keys::floating_use(router.id));
-    let led = floating::under(plan.reader, FloatingTerm::Router(router.id))?;
-    let mut targets = led.iter().filter_map(|(ip, _)| ip.target.as_ref());
+    plan.require_unchanged(keys::floating_use(router.id));
+    let floating_ips = floating::by_term(plan.reader, FloatingTerm::Router(router.id))?;
+    let mut targets = floating_ips.iter().filter_map(|(ip, _)| ip.target.as_ref());
     if targets.any(|target| subnet.cidr.contains(&IpAddr::V4(target.fixed))) {
         return Err(RoutingError::InterfaceNeededByFloatingIp(subnet.id.to_string()).into());
     }
     Ok(())
 }
 
-/// Removes an interface by its port, by its subnet, or by both, which must belong together. A port that has addresses of other
-/// subnets stays if only the subnet is named. Returns the port as it was, and the subnet.
+/// Removes an interface by port, by subnet, or by both, which must match. If only the subnet is given, a port with
+/// addresses in other subnets stays. Returns the port's previous state and the subnet.
 pub fn remove_interface(
     plan: &mut Plan<'_>,
     id: RouterId,
     by_port: Option<PortId>,
     by_subnet: Option<SubnetId>,
 ) -> Result<(Router, Port, SubnetId), NetError> {
-    let (router, revision) = plan::owned::<Router>(plan.reader, plan.who, &id)?;
+    let (router, revision) = plan::owned::<Router>(plan.reader, plan.requester, &id)?;
     let fits = |port: &Port| {
         by_port.is_none_or(|wanted| port.id == wanted)
             && by_subnet.is_none_or(|wanted| port.fixed_ips.iter().any(|fixed| fixed.subnet == wanted))
     };
-    let legs = plan::ports(plan.reader, PortTerm::Router(id))?;
-    let found = legs.into_iter().find(|(port, _)| fits(port));
+    let interfaces = plan::ports(plan.reader, PortTerm::Router(id))?;
+    let found = interfaces.into_iter().find(|(port, _)| fits(port));
     let (Some((port, port_revision)), true) = (found, by_port.is_some() || by_subnet.is_some()) else {
         return Err(match (by_port, by_subnet) {
-            (Some(port), _) => NetError::missing(Kind::Port, &port),
-            (None, Some(subnet)) => NetError::missing(Kind::Subnet, &subnet),
+            (Some(port), _) => NetError::missing(NetResourceKind::Port, &port),
+            (None, Some(subnet)) => NetError::missing(NetResourceKind::Subnet, &subnet),
             (None, None) => NetError::Invalid("Either subnet_id or port_id must be specified".into()),
         });
     };
     let subnet = by_subnet.or_else(|| port.fixed_ips.first().map(|fixed| fixed.subnet));
-    let subnet = subnet.ok_or_else(|| NetError::missing(Kind::Port, &port.id))?;
+    let subnet = subnet.ok_or_else(|| NetError::missing(NetResourceKind::Port, &port.id))?;
     let stays = by_port.is_none() && port.fixed_ips.iter().any(|fixed| fixed.subnet != subnet);
     for left in port.fixed_ips.iter().filter(|fixed| !stays || fixed.subnet == subnet) {
         if let Some((left, _)) = plan.reader.get::<Subnet>(&left.subnet)? {
@@ -283,7 +287,7 @@ pub fn remove_interface(
     if stays {
         port::leave_subnet(plan, port.clone(), port_revision, subnet);
     } else {
-        quota::give_back(&mut plan.txn, &port.standard.project, Resource::Port, 1);
+        quota::release(&mut plan.txn, &port.standard.project, Resource::Port, 1);
         port::remove(&mut plan.txn, &port, port_revision);
     }
     touch(plan, &router, revision);

@@ -1,10 +1,10 @@
-//! Address scopes: subnet pools in one of them have no address in common. What is in it a [pool](crate::pool) says itself.
+//! Address scopes: the subnet pools in a scope do not overlap. Membership is stored in each [pool](crate::pool).
 
 mod record;
 
 use store::Record;
 
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::keys;
 use crate::name::{AddressScopeId, ProjectId};
 use crate::plan::{self, Plan};
@@ -13,25 +13,25 @@ use crate::standard::Standard;
 
 pub use record::AddressScope;
 
-/// An address scope to be made.
+/// An address scope to create.
 #[derive(Clone, Debug, Default)]
 pub struct NewScope {
     /// Name.
     pub name: String,
     /// Its owner, if that is not the caller's project.
     pub project: Option<ProjectId>,
-    /// Whether it is for pools of IPv6.
+    /// Whether it is for IPv6 pools.
     pub ipv6: bool,
     /// Whether every project may see it.
     pub shared: bool,
 }
 
-/// Makes an address scope.
+/// Creates an address scope.
 pub fn create(plan: &mut Plan<'_>, new: NewScope) -> Result<AddressScope, NetError> {
-    if new.shared && !plan.who.admin {
-        return Err(NetError::Forbidden("only an administrator shares an address scope".into()));
+    if new.shared && !plan.requester.admin {
+        return Err(NetError::Forbidden("only an administrator may share an address scope".into()));
     }
-    let project = plan.who.owner_of_new(new.project)?;
+    let project = plan.requester.owner_of_new(new.project)?;
     let scope = AddressScope {
         id: AddressScopeId::random(plan.world),
         standard: Standard::new(new.name, String::new(), project, plan.now()),
@@ -49,11 +49,11 @@ pub fn update(
     name: Option<String>,
     shared: Option<bool>,
 ) -> Result<AddressScope, NetError> {
-    let (mut scope, revision) = plan::owned::<AddressScope>(plan.reader, plan.who, &id)?;
+    let (mut scope, revision) = plan::owned::<AddressScope>(plan.reader, plan.requester, &id)?;
     match shared {
         Some(false) if scope.shared => return Err(PoolError::ScopeStaysShared(id.to_string()).into()),
-        Some(true) if !scope.shared && !plan.who.admin => {
-            return Err(NetError::Forbidden("only an administrator shares an address scope".into()));
+        Some(true) if !scope.shared && !plan.requester.admin => {
+            return Err(NetError::Forbidden("only an administrator may share an address scope".into()));
         }
         Some(shared) => scope.shared = shared,
         None => {}
@@ -66,11 +66,11 @@ pub fn update(
 
 /// Deletes an address scope without pools.
 pub fn delete(plan: &mut Plan<'_>, id: AddressScopeId) -> Result<(), NetError> {
-    let (scope, revision) = plan::owned::<AddressScope>(plan.reader, plan.who, &id)?;
+    let (scope, revision) = plan::owned::<AddressScope>(plan.reader, plan.requester, &id)?;
     let uses = keys::scope_use(id);
     let pools = plan.reader.counter(&uses);
     if pools > 0 {
-        return Err(NetError::in_use(Kind::AddressScope, &id, format!("{pools} subnet pools are in it")));
+        return Err(NetError::in_use(NetResourceKind::AddressScope, &id, format!("{pools} subnet pools are in it")));
     }
     plan.txn.counter_is(uses.clone(), 0);
     if plan.reader.entry(&uses).is_some() {

@@ -1,6 +1,6 @@
-//! The numbers by which the frames of a network, and the packets of a router, are told apart between nodes.
+//! The VNIs that identify the traffic of networks and routers between nodes.
 //!
-//! Each has one from the moment it is made. Those that an earlier release made get theirs from a coordinator.
+//! Each gets one when it is created. A coordinator assigns them to those created by an earlier release.
 
 use ids::uuid::Uuid;
 use proto::network::state::v1 as pb;
@@ -13,18 +13,18 @@ use crate::plan::Plan;
 use crate::router::Router;
 use crate::standard::{bits, uuid};
 
-/// Numbers have 24 bits. The lowest are left to people who need some for devices of their own.
+/// VNIs have 24 bits. The lowest are left for the operator's own devices.
 const LOWEST: u32 = 4096;
 const HIGHEST: u32 = 0x00ff_ffff;
-/// Draws for a number; with a million networks every sixteenth draw meets one that is taken.
+/// Maximum draws for a VNI. With a million networks, one draw in sixteen collides.
 const DRAWS: usize = 32;
 
-/// The number of a network or a router.
+/// The VNI of a network or router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// Whose it is.
+    /// The id of the network or router.
     pub owner: Uuid,
-    /// The number.
+    /// The VNI.
     pub number: u32,
 }
 
@@ -46,40 +46,40 @@ impl Record for Segment {
     }
 }
 
-/// What all claims of numbers begin with.
+/// Prefix of all VNI claims.
 pub const NUMBERS: &str = "segment-number/";
 
-/// The claim of a number: it holds whose it is, for people who look into the store.
+/// The claim of a VNI. Its value is the owner, as an aid when inspecting the store.
 fn claim(number: u32) -> Key {
     Key::from(format!("{NUMBERS}{number}"))
 }
 
-/// The number of what has this id.
+/// The VNI of the network or router with this id.
 pub fn of(reader: &Reader<'_>, owner: &Uuid) -> Result<Option<u32>, NetError> {
     Ok(reader.get::<Segment>(owner)?.map(|(segment, _)| segment.number))
 }
 
-/// Gives a number to something that is being made.
-pub(crate) fn give(plan: &mut Plan<'_>, owner: Uuid) -> Result<(), NetError> {
-    give_in(plan.reader, plan.world, &mut plan.txn, owner)
+/// Allocates a VNI for a new network or router.
+pub(crate) fn allocate(plan: &mut Plan<'_>, owner: Uuid) -> Result<(), NetError> {
+    allocate_in(plan.reader, plan.world, &mut plan.txn, owner)
 }
 
-fn give_in(reader: &Reader<'_>, world: &World, txn: &mut Txn, owner: Uuid) -> Result<(), NetError> {
+fn allocate_in(reader: &Reader<'_>, world: &World, txn: &mut Txn, owner: Uuid) -> Result<(), NetError> {
     let draw = || LOWEST + u32::from_le_bytes(world.random()) % (HIGHEST - LOWEST + 1);
     let free = |number: &u32| {
         let key = claim(*number);
         reader.entry(&key).is_none() && !txn.ops.iter().any(|op| *op.key() == key)
     };
     let number = std::iter::repeat_with(draw).take(DRAWS).find(free);
-    let number = number.ok_or_else(|| NetError::Invalid("No number is free for another network or router".into()))?;
+    let number = number.ok_or_else(|| NetError::Invalid("No VNI is free for another network or router".into()))?;
     let segment = Segment { owner, number };
     txn.create(claim(number), bits(&owner));
     txn.create(segment.key(), segment.encode());
     Ok(())
 }
 
-/// Takes it back from something that goes.
-pub(crate) fn take_back(plan: &mut Plan<'_>, owner: &Uuid) -> Result<(), NetError> {
+/// Releases the VNI of a deleted network or router.
+pub(crate) fn release(plan: &mut Plan<'_>, owner: &Uuid) -> Result<(), NetError> {
     if let Some((segment, revision)) = plan.reader.get::<Segment>(owner)? {
         plan.txn.remove(segment.key(), revision);
         plan.txn.delete(claim(segment.number));
@@ -87,21 +87,21 @@ pub(crate) fn take_back(plan: &mut Plan<'_>, owner: &Uuid) -> Result<(), NetErro
     Ok(())
 }
 
-/// Numbers for up to `most` networks and routers that have none, as one transaction; `None`: all have one.
-pub fn give_missing(reader: &Reader<'_>, world: &World, most: usize) -> Result<Option<Txn>, NetError> {
+/// One transaction that allocates VNIs for up to `most` networks and routers without one. `None` if all have one.
+pub fn allocate_missing(reader: &Reader<'_>, world: &World, most: usize) -> Result<Option<Txn>, NetError> {
     let mut txn = Txn::new();
-    let mut given = 0;
+    let mut allocated = 0;
     let networks =
         reader.all::<Network>().map(|found| found.map(|(it, revision)| (*it.id.as_uuid(), it.key(), revision)));
     let routers =
         reader.all::<Router>().map(|found| found.map(|(it, revision)| (*it.id.as_uuid(), it.key(), revision)));
     for found in networks.chain(routers) {
         let (owner, key, revision) = found?;
-        if given < most && reader.get::<Segment>(&owner)?.is_none() {
+        if allocated < most && reader.get::<Segment>(&owner)?.is_none() {
             txn.unchanged(key, revision);
-            give_in(reader, world, &mut txn, owner)?;
-            given += 1;
+            allocate_in(reader, world, &mut txn, owner)?;
+            allocated += 1;
         }
     }
-    Ok((given > 0).then_some(txn))
+    Ok((allocated > 0).then_some(txn))
 }

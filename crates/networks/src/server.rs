@@ -1,8 +1,7 @@
-//! The ports of a server: fragments for the transactions in which a server comes, moves and goes.
+//! A server's ports: fragments for the transactions that create, migrate and delete a server.
 //!
-//! The workflow of a server merges what these functions return into its own commits, so that a server never has half
-//! of its ports. A conflict means that somebody was quicker or that what the request named has changed: read again and
-//! plan again.
+//! The server workflow merges these fragments into its own commits, so that a server never has half of its ports. A
+//! conflict means that a concurrent change won or that a requested resource has changed: reread and replan.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,100 +10,104 @@ use node_spec::GuestId;
 use store::{Reader, Record, Revision, Txn};
 use world::Wall;
 
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::floating;
 use crate::group::SecurityGroup;
 use crate::keys::{self, PortTerm};
 use crate::name::{GroupId, NetworkId, PortId, ProjectId};
 use crate::network::Network;
-use crate::plan::{self, Plan, Who};
-use crate::port::{self, COMPUTE, DhcpChange, NewPort, WantedIp};
+use crate::plan::{self, Plan, Requester};
+use crate::port::{self, COMPUTE, DhcpChange, IpRequest, NewPort};
 use crate::port::{Holder, Port};
 use crate::quota::{self, Resource};
 
-/// One card that a server is to have: on a network, or behind a port that is there already.
+/// One requested NIC of a server: on a network, or using an existing port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PortRequest {
-    /// A port made for it.
+    /// A port created for the server.
     Network {
         /// On this network.
         network: NetworkId,
         /// With this address.
         fixed_ip: Option<IpAddr>,
     },
-    /// A port of its owner.
+    /// An existing port of the server's owner.
     Port(PortId),
 }
 
-/// What the ports of one server have in common.
+/// The settings shared by all ports of one server.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerNeeds<'a> {
     /// The server.
     pub server: GuestId,
-    /// The cards, in the order in which the guest sees them.
+    /// The NICs, in the order in which the guest sees them.
     pub requests: &'a [PortRequest],
-    /// The groups of ports that are made for it; empty: the default group.
+    /// The groups of the ports created for it. If empty, the default group.
     pub groups: &'a [GroupId],
-    /// The name that DHCP tells the guest.
+    /// The host name sent by DHCP.
     pub host_name: &'a str,
-    /// Where it will run, if that is decided.
+    /// Its node, if already scheduled.
     pub node: Option<&'a str>,
     /// The availability zone of that node.
     pub zone: &'a str,
 }
 
-/// Adds the ports that a server lacks to a plan, in the order of the requests, until its transaction has `room` operations, and
-/// returns them; the rest is for further plans. The quota of ports that are made has been claimed before, with [`claim_ports`].
-pub fn server_ports(plan: &mut Plan<'_>, needs: &ServerNeeds<'_>, room: usize) -> Result<Vec<Port>, NetError> {
-    let there: BTreeSet<u32> = ports_of(plan.reader, needs.server)?.iter().map(|(port, _)| port.card()).collect();
-    let mut made = Vec::new();
-    for (card, request) in (0..).zip(needs.requests).filter(|(card, _)| !there.contains(card)) {
+/// Adds a server's missing ports to a plan in request order, until the transaction has `max_operations`, and returns
+/// them. The rest is left for further plans. Quota for new ports must already be claimed with [`claim_ports`].
+pub fn server_ports(
+    plan: &mut Plan<'_>,
+    needs: &ServerNeeds<'_>,
+    max_operations: usize,
+) -> Result<Vec<Port>, NetError> {
+    let existing: BTreeSet<u32> = ports_of(plan.reader, needs.server)?.iter().map(|(port, _)| port.nic()).collect();
+    let mut created = Vec::new();
+    for (nic, request) in (0..).zip(needs.requests).filter(|(nic, _)| !existing.contains(nic)) {
         let before = plan.txn.clone();
-        let port = one_port(plan, needs, request, card)?;
-        // What does not fit even alone is for the store to refuse.
-        if plan.txn.operations() > room && !before.ops.is_empty() {
+        let port = one_port(plan, needs, request, nic)?;
+        // A port that does not fit even alone is left for the store to reject.
+        if plan.txn.operations() > max_operations && !before.ops.is_empty() {
             plan.txn = before;
             break;
         }
-        made.push(port);
+        created.push(port);
     }
-    Ok(made)
+    Ok(created)
 }
 
-/// Gives a server that is there one more port, behind the card after those that it has. The quota of one that is made has been claimed
-/// before, with [`claim_ports`].
-pub fn further_port(plan: &mut Plan<'_>, needs: &ServerNeeds<'_>, request: &PortRequest) -> Result<Port, NetError> {
-    let last = ports_of(plan.reader, needs.server)?.last().map(|(port, _)| port.card());
+/// Adds one port to an existing server, as its next NIC. Quota for a new port must already be claimed with
+/// [`claim_ports`].
+pub fn additional_port(plan: &mut Plan<'_>, needs: &ServerNeeds<'_>, request: &PortRequest) -> Result<Port, NetError> {
+    let last = ports_of(plan.reader, needs.server)?.last().map(|(port, _)| port.nic());
     one_port(plan, needs, request, last.map_or(0, |last| last + 1))
 }
 
-fn one_port(plan: &mut Plan<'_>, needs: &ServerNeeds<'_>, request: &PortRequest, card: u32) -> Result<Port, NetError> {
-    let holder = |made_for_it| Holder::Server {
+fn one_port(plan: &mut Plan<'_>, needs: &ServerNeeds<'_>, request: &PortRequest, nic: u32) -> Result<Port, NetError> {
+    let holder = |created_for_server| Holder::Server {
         server: needs.server,
-        made_for_it,
+        created_for_server,
         node: needs.node.map(str::to_owned),
         zone: needs.zone.to_owned(),
-        card,
+        nic,
     };
     match request {
         PortRequest::Network { network, fixed_ip } => {
             let network = plan.usable_network(*network)?;
-            permit_address(plan.who, &network, *fixed_ip)?;
-            let asked = fixed_ip.map(|address| vec![WantedIp { subnet: None, address: Some(address) }]);
+            permit_address(plan.requester, &network, *fixed_ip)?;
+            let requested = fixed_ip.map(|address| vec![IpRequest { subnet: None, address: Some(address) }]);
             let secured = network.port_security;
             let new = NewPort {
-                fixed_ips: asked,
+                fixed_ips: requested,
                 groups: (secured && !needs.groups.is_empty()).then(|| needs.groups.to_vec()),
                 dhcp: DhcpChange { server_name: Some(needs.host_name.to_owned()), ..DhcpChange::default() },
                 ..NewPort::on(network.id)
             };
-            let project = plan.who.project.clone();
-            port::make(plan, &network, project, new, holder(true))
+            let project = plan.requester.project.clone();
+            port::build(plan, &network, project, new, holder(true))
         }
         PortRequest::Port(id) => {
-            let (mut port, revision) = free_port(plan.reader, plan.who, *id)?;
+            let (mut port, revision) = free_port(plan.reader, plan.requester, *id)?;
             if plan.txn.ops.iter().any(|op| *op.key() == port.key()) {
-                return Err(NetError::in_use(Kind::Port, id, "it is requested twice"));
+                return Err(NetError::in_use(NetResourceKind::Port, id, "it is requested twice"));
             }
             port.holder = holder(false);
             port.dhcp.follow_server(needs.host_name);
@@ -115,36 +118,36 @@ fn one_port(plan: &mut Plan<'_>, needs: &ServerNeeds<'_>, request: &PortRequest,
     }
 }
 
-fn permit_address(who: &Who, network: &Network, fixed_ip: Option<IpAddr>) -> Result<(), NetError> {
-    if fixed_ip.is_none() || who.owns(&network.standard.project) {
+fn permit_address(requester: &Requester, network: &Network, fixed_ip: Option<IpAddr>) -> Result<(), NetError> {
+    if fixed_ip.is_none() || requester.owns(&network.standard.project) {
         return Ok(());
     }
-    Err(NetError::Forbidden(format!("only the owner of the network {} chooses addresses on it", network.id)))
+    Err(NetError::Forbidden(format!("only the owner of the network {} may choose addresses on it", network.id)))
 }
 
-fn free_port(reader: &Reader<'_>, who: &Who, id: PortId) -> Result<(Port, Revision), NetError> {
-    let (port, revision) = plan::owned::<Port>(reader, who, &id)?;
+fn free_port(reader: &Reader<'_>, requester: &Requester, id: PortId) -> Result<(Port, Revision), NetError> {
+    let (port, revision) = plan::owned::<Port>(reader, requester, &id)?;
     let device = port.device_id();
     if device.is_empty() {
         Ok((port, revision))
     } else {
-        Err(NetError::in_use(Kind::Port, &id, format!("the device {device} has it")))
+        Err(NetError::in_use(NetResourceKind::Port, &id, format!("it is attached to the device {device}")))
     }
 }
 
-/// Whether requests make sense, before anything is claimed: networks, ports and groups are there and may be used, and nobody has
-/// the addresses that are named.
+/// Validates requests before anything is claimed: the networks, ports and groups exist and may be used, and the
+/// requested addresses are free.
 pub fn check_requests(
     reader: &Reader<'_>,
-    who: &Who,
+    requester: &Requester,
     requests: &[PortRequest],
     groups: &[GroupId],
 ) -> Result<(), NetError> {
     for request in requests {
         match request {
             PortRequest::Network { network, fixed_ip } => {
-                let (network, _) = plan::usable(reader, who, *network)?;
-                permit_address(who, &network, *fixed_ip)?;
+                let (network, _) = plan::usable(reader, requester, *network)?;
+                permit_address(requester, &network, *fixed_ip)?;
                 let subnets = plan::subnets(reader, network.id)?;
                 if subnets.is_empty() {
                     return Err(NetError::Invalid(format!("the network {} has no subnet", network.id)));
@@ -163,21 +166,21 @@ pub fn check_requests(
                 }
             }
             PortRequest::Port(id) => {
-                free_port(reader, who, *id)?;
+                free_port(reader, requester, *id)?;
             }
         }
     }
     for group in groups {
-        plan::seen::<SecurityGroup>(reader, who, group)?;
+        plan::visible::<SecurityGroup>(reader, requester, group)?;
     }
     Ok(())
 }
 
-/// The network of a server that names none: the only one with a subnet that its project may use; `None` if there is
-/// no such network. Servers are behind external networks, not on them, unless these are shared.
-pub fn default_network(reader: &Reader<'_>, who: &Who) -> Result<Option<NetworkId>, NetError> {
+/// The network for a server that specifies none: the only one with a subnet that its project may use, or `None` if
+/// there is none. External networks count only if they are shared.
+pub fn default_network(reader: &Reader<'_>, requester: &Requester) -> Result<Option<NetworkId>, NetError> {
     let mut only = None;
-    let usable = plan::usable_networks(reader, &who.project)?;
+    let usable = plan::usable_networks(reader, &requester.project)?;
     for network in usable.iter().filter(|network| network.shared || !network.external) {
         if !plan::subnets(reader, network.id)?.is_empty() && only.replace(network.id).is_some() {
             return Err(NetError::AmbiguousNetwork);
@@ -186,7 +189,7 @@ pub fn default_network(reader: &Reader<'_>, who: &Who) -> Result<Option<NetworkI
     Ok(only)
 }
 
-/// Claims quota for `count` ports: for the commit that accepts a server, because its refusal is the answer.
+/// Claims quota for `count` ports, in the commit that accepts a server, so that a quota error becomes the API response.
 pub fn claim_ports(reader: &Reader<'_>, project: &ProjectId, count: u64) -> Result<Txn, NetError> {
     let mut txn = Txn::new();
     if count > 0 {
@@ -195,26 +198,26 @@ pub fn claim_ports(reader: &Reader<'_>, project: &ProjectId, count: u64) -> Resu
     Ok(txn)
 }
 
-/// Gives back what [`claim_ports`] has claimed, for ports that were not made or are gone.
+/// Releases quota claimed by [`claim_ports`], for ports that were never created or were deleted.
 pub fn return_ports(project: &ProjectId, count: u64) -> Txn {
     let mut txn = Txn::new();
-    quota::give_back(&mut txn, project, Resource::Port, count);
+    quota::release(&mut txn, project, Resource::Port, count);
     txn
 }
 
-/// The ports of a server, in the order of its cards, which is that of the requests.
+/// A server's ports in NIC order, which is the request order.
 pub fn ports_of(reader: &Reader<'_>, server: GuestId) -> Result<Vec<(Port, Revision)>, NetError> {
     let mut ports = plan::ports(reader, PortTerm::Server(server))?;
-    ports.sort_by_key(|(port, _)| (port.card(), port.standard.created, port.id));
+    ports.sort_by_key(|(port, _)| (port.nic(), port.standard.created, port.id));
     Ok(ports)
 }
 
-/// Gives the ports of a server its new host name, but those whose owner has named them.
+/// Gives a server's ports its new host name, except ports that their owner has named.
 pub fn rename_ports(reader: &Reader<'_>, server: GuestId, [old, new]: [&str; 2], now: Wall) -> Result<Txn, NetError> {
     let mut txn = Txn::new();
     for (mut port, revision) in ports_of(reader, server)? {
         let before = port.dhcp.clone();
-        // Earlier releases did not note whose name it is.
+        // Earlier releases did not record whether the name came from the server.
         port.dhcp.is_of_server |= port.dhcp.host_name == old;
         port.dhcp.follow_server(new);
         if port.dhcp != before {
@@ -225,16 +228,16 @@ pub fn rename_ports(reader: &Reader<'_>, server: GuestId, [old, new]: [&str; 2],
     Ok(txn)
 }
 
-/// Binds those ports of a server to `node`, in `zone`, that are not yet: as many as a transaction of `room` operations holds.
+/// Binds a server's remaining ports to `node` in `zone`, as many as fit in a transaction of `max_operations`.
 pub fn bind_ports(
     reader: &Reader<'_>,
     server: GuestId,
     (node, zone): (Option<&str>, &str),
-    (room, now): (usize, Wall),
+    (max_operations, now): (usize, Wall),
 ) -> Result<Txn, NetError> {
     let mut txn = Txn::new();
     let elsewhere = ports_of(reader, server)?.into_iter().filter(|(port, _)| port.node() != node);
-    for (mut port, revision) in elsewhere.take(room / 2) {
+    for (mut port, revision) in elsewhere.take(max_operations / 2) {
         if let Holder::Server { node: bound, zone: of_it, .. } = &mut port.holder {
             (*bound, *of_it) = (node.map(str::to_owned), zone.to_owned());
         }
@@ -244,47 +247,48 @@ pub fn bind_ports(
     Ok(txn)
 }
 
-/// Ports that a server has let go of.
+/// The result of releasing a server's ports.
 #[derive(Clone, Debug, Default)]
-pub struct Released {
-    /// What changes.
+pub struct ReleasedPorts {
+    /// The transaction.
     pub txn: Txn,
-    /// How many of them were made for it and are removed, for [`return_ports`].
+    /// How many were created for the server and are deleted, for [`return_ports`].
     pub removed: u64,
-    /// How many it still has: those behind its first cards.
+    /// How many ports remain, on its first NICs.
     pub left: usize,
 }
 
-/// Lets go of the ports of a server, from the last card on, as many as a transaction of `room` operations holds, and at least one:
-/// those made for it are removed with their addresses, the others are free again. Only when the node has confirmed that the guest
-/// is absent: until then it could still use the addresses.
-pub fn release_ports(reader: &Reader<'_>, server: GuestId, room: usize) -> Result<Released, NetError> {
+/// Releases a server's ports from the last NIC backwards, as many as fit in a transaction of `max_operations` but at
+/// least one. Ports created for it are deleted with their addresses; the others are detached. Call only after the node
+/// has confirmed that the guest is gone, since until then it could still use the addresses.
+pub fn release_ports(reader: &Reader<'_>, server: GuestId, max_operations: usize) -> Result<ReleasedPorts, NetError> {
     let mut ports = ports_of(reader, server)?;
-    let mut released = Released::default();
+    let mut released = ReleasedPorts::default();
     while let Some((port, revision)) = ports.pop() {
         let mut txn = released.txn.clone();
-        let made = release(reader, &mut txn, port, revision)?;
-        if txn.operations() > room && !released.txn.ops.is_empty() {
+        let created = release(reader, &mut txn, port, revision)?;
+        if txn.operations() > max_operations && !released.txn.ops.is_empty() {
             released.left = ports.len() + 1;
             break;
         }
         released.txn = txn;
-        released.removed += u64::from(made);
+        released.removed += u64::from(created);
     }
     Ok(released)
 }
 
-/// Lets go of one port of a server, as [`release_ports`] does of all; `None`: the server does not have it.
-pub fn release_port(reader: &Reader<'_>, server: GuestId, id: PortId) -> Result<Option<Released>, NetError> {
+/// Releases one port of a server, like [`release_ports`]. `None` if the server does not have it.
+pub fn release_port(reader: &Reader<'_>, server: GuestId, id: PortId) -> Result<Option<ReleasedPorts>, NetError> {
     let found = reader.get::<Port>(&id)?.filter(|(port, _)| port.server() == Some(server));
     let Some((port, revision)) = found else { return Ok(None) };
-    let mut released = Released { left: ports_of(reader, server)?.len().saturating_sub(1), ..Released::default() };
+    let mut released =
+        ReleasedPorts { left: ports_of(reader, server)?.len().saturating_sub(1), ..ReleasedPorts::default() };
     released.removed = u64::from(release(reader, &mut released.txn, port, revision)?);
     Ok(Some(released))
 }
 
-/// Writes the ports of a server anew, but for one: what the metadata service tells behind them names that one as well.
-pub fn renew_others(reader: &Reader<'_>, server: GuestId, but: PortId, now: Wall) -> Result<Txn, NetError> {
+/// Rewrites a server's other ports, because their metadata also lists the port `but`.
+pub fn touch_other_ports(reader: &Reader<'_>, server: GuestId, but: PortId, now: Wall) -> Result<Txn, NetError> {
     let mut txn = Txn::new();
     for (mut port, revision) in ports_of(reader, server)?.into_iter().filter(|(port, _)| port.id != but) {
         port.standard.touch(now);
@@ -294,9 +298,9 @@ pub fn renew_others(reader: &Reader<'_>, server: GuestId, but: PortId, now: Wall
 }
 
 fn release(reader: &Reader<'_>, txn: &mut Txn, mut port: Port, revision: Revision) -> Result<bool, NetError> {
-    let made = matches!(port.holder, Holder::Server { made_for_it: true, .. });
-    if made {
-        floating::part(reader, txn, port.id, |_| true)?;
+    let created = matches!(port.holder, Holder::Server { created_for_server: true, .. });
+    if created {
+        floating::disassociate(reader, txn, port.id, |_| true)?;
         port::remove(txn, &port, revision);
     } else {
         port.holder = Holder::Free { device_id: String::new(), device_owner: String::new() };
@@ -304,5 +308,5 @@ fn release(reader: &Reader<'_>, txn: &mut Txn, mut port: Port, revision: Revisio
         port.standard.revision += 1;
         txn.replace(port.key(), revision, port.encode());
     }
-    Ok(made)
+    Ok(created)
 }

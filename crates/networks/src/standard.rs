@@ -1,4 +1,4 @@
-//! What every resource has, and how the parts of records are stored: ids as 16 bytes, addresses as texts.
+//! The standard attributes of all resources, and storage helpers: ids as 16 bytes, addresses as text.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -11,47 +11,47 @@ use store::Events;
 use world::Wall;
 
 use crate::name::ProjectId;
-use crate::plan::Owned;
+use crate::plan::OwnedResource;
 
-/// The project of what belongs to none. No project has this id.
-const NOBODY: &str = "-";
+/// The placeholder project of resources without one. No real project has this id.
+const NO_PROJECT: &str = "-";
 
-/// Whose the cloud's own ports are: administrators alone see them.
-pub(crate) fn nobody() -> ProjectId {
-    NOBODY.parse().expect("a hyphen can be an id")
+/// The owner of the cloud's own ports, which only administrators see.
+pub(crate) fn no_project() -> ProjectId {
+    NO_PROJECT.parse().expect("a hyphen is a valid id")
 }
 
-/// What every resource has.
+/// The standard attributes of every resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standard {
-    /// Name for people; need not be unique.
+    /// Display name. Need not be unique.
     pub name: String,
-    /// Description for people.
+    /// Description.
     pub description: String,
-    /// Whose it is.
+    /// The owning project.
     pub project: ProjectId,
-    /// When it was made.
+    /// Creation time.
     pub created: Wall,
-    /// When it was last changed.
+    /// Time of the last change.
     pub updated: Wall,
-    /// Rises with each change.
+    /// Incremented with each change.
     pub revision: u64,
-    /// Labels.
+    /// Tags.
     pub tags: BTreeSet<String>,
 }
 
 impl Standard {
-    /// Of something made now.
+    /// The attributes of a resource created at `now`.
     pub fn new(name: String, description: String, project: ProjectId, now: Wall) -> Standard {
         Standard { name, description, project, created: now, updated: now, revision: 1, tags: BTreeSet::new() }
     }
 
-    /// Its project, as clients see it; empty: it belongs to none.
+    /// Its project as clients see it. Empty if it has none.
     pub fn owner(&self) -> &str {
-        Some(self.project.as_str()).filter(|project| *project != NOBODY).unwrap_or_default()
+        Some(self.project.as_str()).filter(|project| *project != NO_PROJECT).unwrap_or_default()
     }
 
-    /// Notes a change.
+    /// Records a change.
     pub fn touch(&mut self, now: Wall) {
         self.updated = now;
         self.revision += 1;
@@ -83,11 +83,11 @@ pub(crate) fn standard_in(stored: Option<pb::Standard>) -> Result<Standard, Stri
     })
 }
 
-/// How Neutron tells of changes to a `kind`.
-pub(crate) const fn told<R: Owned>(kind: &'static str) -> Events<R> {
+/// Neutron's notification events for a `kind`.
+pub(crate) const fn events<R: OwnedResource>(kind: &'static str) -> Events<R> {
     Events {
         kind,
-        words: ["create.end", "update.end", "delete.end"],
+        suffixes: ["create.end", "update.end", "delete.end"],
         data: &[
             ("project_id", |it| Some(it.standard().owner().to_owned())),
             ("name", |it| Some(it.standard().name.clone())),
@@ -103,7 +103,7 @@ pub(crate) fn uuid(bytes: &[u8]) -> Result<Uuid, String> {
     Uuid::from_slice(bytes).map_err(|error| error.to_string())
 }
 
-/// An id that may be left out.
+/// An optional id.
 pub(crate) fn optional_id(bytes: &[u8]) -> Result<Option<Uuid>, String> {
     if bytes.is_empty() { Ok(None) } else { uuid(bytes).map(Some) }
 }

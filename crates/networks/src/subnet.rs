@@ -1,7 +1,7 @@
-//! Subnets: made, changed, deleted; what makes a range, its gateway and its pools acceptable.
+//! Creating, updating and deleting subnets, and validating their CIDR, gateway and allocation pools.
 
-mod formed;
 mod record;
+mod slaac;
 
 use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,19 +16,19 @@ use crate::name::{NetworkId, ProjectId, SubnetId, SubnetPoolId};
 use crate::network;
 use crate::network::Network;
 use crate::plan::{self, Plan};
-use crate::pool::{self, Wanted};
+use crate::pool::{self, AllocationRequest};
 use crate::port::COMPUTE;
 use crate::quota::{self, Resource};
 use crate::standard::Standard;
 
-pub use formed::{give_more, take_back};
 pub use record::{Ipv6Mode, Subnet};
+pub use slaac::{assign_slaac_batch, remove_slaac_batch};
 
-/// Pools, name servers or routes of one subnet.
+/// Maximum pools, name servers or routes per subnet.
 const LIST_MAX: usize = 20;
-/// How the kinds of devices begin that a subnet may be for.
+/// The device owner prefixes that are valid as service types.
 const SERVICE_TYPES: [&str; 4] = [COMPUTE, "network:", "neutron:", "trunk:"];
-/// Where guests find their metadata; no subnet may hide it.
+/// The metadata address, which no subnet may contain.
 const METADATA: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
 
 /// The gateway of a new subnet.
@@ -39,20 +39,20 @@ pub enum Gateway {
     First,
     /// None.
     None,
-    /// This one.
+    /// This address.
     At(IpAddr),
 }
 
-/// Where the range of a new subnet is from.
+/// The source of a new subnet's CIDR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Range {
-    /// It is this one; bits behind its length are dropped.
+    /// An explicit CIDR. Host bits are cleared.
     Own(IpNet),
-    /// A pool.
-    Pool(Wanted),
+    /// A subnet pool.
+    Pool(AllocationRequest),
 }
 
-/// A subnet to be made.
+/// A subnet to create.
 #[derive(Clone, Debug)]
 pub struct NewSubnet {
     /// Its network.
@@ -67,9 +67,9 @@ pub struct NewSubnet {
     pub range: Range,
     /// The gateway.
     pub gateway: Gateway,
-    /// Whether the node hands out addresses.
+    /// Whether DHCP is enabled.
     pub dhcp: bool,
-    /// Pools; `None`: everything but the gateway.
+    /// Allocation pools. `None` means all addresses except the gateway.
     pub pools: Option<Vec<Pool>>,
     /// Name servers.
     pub name_servers: Vec<IpAddr>,
@@ -79,7 +79,7 @@ pub struct NewSubnet {
     pub ra_mode: Option<Ipv6Mode>,
     /// How guests get IPv6 addresses.
     pub address_mode: Option<Ipv6Mode>,
-    /// The kinds of devices whose ports get its addresses; none: all.
+    /// The device owners whose ports get its addresses. If empty, all.
     pub service_types: Vec<String>,
 }
 
@@ -90,9 +90,9 @@ pub struct Change {
     pub name: Option<String>,
     /// Description.
     pub description: Option<String>,
-    /// Gateway; `Some(None)`: none from now on.
+    /// Gateway. `Some(None)` removes it.
     pub gateway: Option<Option<IpAddr>>,
-    /// Whether the node hands out addresses.
+    /// Whether DHCP is enabled.
     pub dhcp: Option<bool>,
     /// Pools.
     pub pools: Option<Vec<Pool>>,
@@ -100,7 +100,7 @@ pub struct Change {
     pub name_servers: Option<Vec<IpAddr>>,
     /// Routes.
     pub routes: Option<Vec<(IpNet, IpAddr)>>,
-    /// The kinds of devices whose ports get its addresses.
+    /// The device owners whose ports get its addresses.
     pub service_types: Option<Vec<String>>,
 }
 
@@ -108,7 +108,7 @@ fn invalid<T>(reason: String) -> Result<T, NetError> {
     Err(NetError::Invalid(reason))
 }
 
-/// Whether guests can live in this range.
+/// Checks that the CIDR is usable for guests.
 fn check_cidr(cidr: &IpNet) -> Result<(), NetError> {
     if cidr.prefix_len() == 0 {
         return invalid("0 is not allowed as CIDR prefix length".into());
@@ -121,7 +121,7 @@ fn check_cidr(cidr: &IpNet) -> Result<(), NetError> {
     Ok(())
 }
 
-/// The node that hands out addresses has to have one itself, beside a guest's.
+/// The DHCP server needs an address in addition to a guest's.
 fn check_dhcp(subnet: &Subnet) -> Result<(), NetError> {
     if subnet.dhcp && subnet.cidr.max_prefix_len() - subnet.cidr.prefix_len() < 2 {
         return invalid(format!(
@@ -153,16 +153,16 @@ fn check_modes(subnet: &Subnet) -> Result<(), NetError> {
         return invalid("ipv6_ra_mode and ipv6_address_mode must be the same when both are set.".into());
     }
     if net.prefix_len() != 64 && modes.iter().flatten().any(|mode| mode.derives_addresses()) {
-        return invalid(format!("Invalid CIDR {net} for IPv6 address mode: addresses by EUI-64 need a /64 prefix."));
+        return invalid(format!("Invalid CIDR {net} for IPv6 address mode: EUI-64 addresses need a /64 prefix."));
     }
     Ok(())
 }
 
 fn check_gateway(cidr: &IpNet, gateway: Option<IpAddr>) -> Result<(), NetError> {
     match gateway {
-        // A range of one address has it outside.
+        // The gateway of a single-address CIDR lies outside it.
         Some(gateway) if !address::is_host(cidr, gateway) && address::default_gateway(cidr) != Some(gateway) => {
-            invalid(format!("Invalid input for gateway_ip. Reason: {gateway} is no host's address of {cidr}."))
+            invalid(format!("Invalid input for gateway_ip. Reason: {gateway} is not a host address of {cidr}."))
         }
         Some(_) | None => Ok(()),
     }
@@ -200,7 +200,7 @@ fn check_name_servers(subnet: &Subnet) -> Result<(), NetError> {
             return invalid(format!("Invalid input for dns_nameservers. Reason: Duplicate nameserver '{server}'."));
         }
         if server.is_ipv4() != subnet.cidr.addr().is_ipv4() {
-            return invalid(format!("The name server {server} is not of the subnet's IP version."));
+            return invalid(format!("The name server {server} does not match the subnet's IP version."));
         }
     }
     Ok(())
@@ -214,7 +214,7 @@ fn check_routes(subnet: &Subnet) -> Result<(), NetError> {
         }
         let v4 = subnet.cidr.addr().is_ipv4();
         if to.addr().is_ipv4() != v4 || by.is_ipv4() != v4 {
-            return invalid(format!("The host route {to} by way of {by} is not of the subnet's IP version."));
+            return invalid(format!("The host route {to} via {by} does not match the subnet's IP version."));
         }
     }
     Ok(())
@@ -231,30 +231,30 @@ fn check_service_types(subnet: &Subnet) -> Result<(), NetError> {
     }
 }
 
-/// Makes a subnet. If guests form their addresses in it, the ports of a large network need [`give_more`] afterwards.
+/// Creates a subnet. For a SLAAC subnet on a large network, call [`assign_slaac_batch`] afterwards.
 pub fn create(plan: &mut Plan<'_>, new: NewSubnet) -> Result<Subnet, NetError> {
     Ok(create_many(plan, &[new])?.remove(0))
 }
 
-/// Makes subnets in one transaction, as [`create`] does; they must not overlap each other either.
+/// Creates subnets in one transaction, like [`create`]. They must not overlap each other either.
 pub fn create_many(plan: &mut Plan<'_>, all: &[NewSubnet]) -> Result<Vec<Subnet>, NetError> {
-    let made = RefCell::new(Vec::new());
+    let created = RefCell::new(Vec::new());
     let subnets = plan.each(all, |plan, new| {
-        let (network, _) = plan::owned::<Network>(plan.reader, plan.who, &new.network)?;
-        let subnet = make(plan, &network, new.clone(), &made.borrow())?;
-        made.borrow_mut().push(subnet.clone());
+        let (network, _) = plan::owned::<Network>(plan.reader, plan.requester, &new.network)?;
+        let subnet = build(plan, &network, new.clone(), &created.borrow())?;
+        created.borrow_mut().push(subnet.clone());
         Ok(subnet)
     })?;
-    formed::give(plan, &subnets)?;
+    slaac::assign(plan, &subnets)?;
     Ok(subnets)
 }
 
-fn make(plan: &mut Plan<'_>, network: &Network, new: NewSubnet, beside: &[Subnet]) -> Result<Subnet, NetError> {
-    let project = plan.who.owner_of_new(new.project.clone())?;
+fn build(plan: &mut Plan<'_>, network: &Network, new: NewSubnet, pending: &[Subnet]) -> Result<Subnet, NetError> {
+    let project = plan.requester.owner_of_new(new.project.clone())?;
     let (cidr, subnet_pool) = match &new.range {
         Range::Own(cidr) => (cidr.trunc(), None),
         Range::Pool(wanted) => {
-            let (cidr, pool) = pool::allocate(plan, wanted, &project, beside)?;
+            let (cidr, pool) = pool::allocate(plan, wanted, &project, pending)?;
             (cidr, Some(pool))
         }
     };
@@ -268,7 +268,7 @@ fn make(plan: &mut Plan<'_>, network: &Network, new: NewSubnet, beside: &[Subnet
     check_routes(&subnet)?;
     check_service_types(&subnet)?;
     let others = plan.subnets(network.id)?;
-    let others = others.iter().map(|(other, _)| other).chain(beside.iter().filter(|o| o.network == network.id));
+    let others = others.iter().map(|(other, _)| other).chain(pending.iter().filter(|o| o.network == network.id));
     pool::check_affinity(plan, &subnet, others.clone())?;
     if let Some(other) = others.clone().find(|other| address::overlap(&other.cidr, &subnet.cidr)) {
         return Err(NetError::Invalid(format!(
@@ -316,11 +316,11 @@ fn described(
 
 /// Changes a subnet.
 pub fn update(plan: &mut Plan<'_>, id: SubnetId, change: Change) -> Result<Subnet, NetError> {
-    let (mut subnet, revision) = plan::owned::<Subnet>(plan.reader, plan.who, &id)?;
+    let (mut subnet, revision) = plan::owned::<Subnet>(plan.reader, plan.requester, &id)?;
     if let Some(gateway) = change.gateway
         && gateway != subnet.gateway
     {
-        move_gateway(plan, &subnet, gateway)?;
+        change_gateway(plan, &subnet, gateway)?;
         subnet.gateway = gateway;
     }
     subnet.standard.name = change.name.unwrap_or(subnet.standard.name);
@@ -331,7 +331,7 @@ pub fn update(plan: &mut Plan<'_>, id: SubnetId, change: Change) -> Result<Subne
         subnet.name_servers = servers;
         check_name_servers(&subnet)?;
     }
-    // Earlier releases took routes that are refused now: these stay until others come.
+    // Earlier releases accepted routes that are invalid here. They stay until the list changes.
     if let Some(routes) = change.routes.filter(|routes| *routes != subnet.routes) {
         subnet.routes = routes;
         check_routes(&subnet)?;
@@ -347,9 +347,10 @@ pub fn update(plan: &mut Plan<'_>, id: SubnetId, change: Change) -> Result<Subne
     Ok(subnet)
 }
 
-/// The gateway may move if no router has the old address. Any port may have the new one, but not the node itself.
-fn move_gateway(plan: &mut Plan<'_>, subnet: &Subnet, to: Option<IpAddr>) -> Result<(), NetError> {
-    for (port, _) in plan::ports(plan.reader, PortTerm::Legs(subnet.network))? {
+/// The gateway may change if no router has the old address. A port may have the new one, unless the nodes themselves
+/// are the gateway.
+fn change_gateway(plan: &mut Plan<'_>, subnet: &Subnet, to: Option<IpAddr>) -> Result<(), NetError> {
+    for (port, _) in plan::ports(plan.reader, PortTerm::Interfaces(subnet.network))? {
         let old = port.fixed_ips.iter().find(|fixed| Some(fixed.address) == subnet.gateway);
         if let Some(old) = old {
             return Err(NetError::GatewayInUse { gateway: old.address, port: port.id.to_string() });
@@ -359,7 +360,7 @@ fn move_gateway(plan: &mut Plan<'_>, subnet: &Subnet, to: Option<IpAddr>) -> Res
     if let Some(to) = to
         && network.is_some_and(|(network, _)| network.host_address.is_some())
     {
-        // There nodes answer as the gateway.
+        // With host access, the nodes answer as the gateway.
         let key = keys::address(subnet.id, to);
         if plan.reader.entry(&key).is_some() {
             return Err(NetError::AddressInUse(to));
@@ -369,16 +370,16 @@ fn move_gateway(plan: &mut Plan<'_>, subnet: &Subnet, to: Option<IpAddr>) -> Res
     Ok(())
 }
 
-/// Deletes a subnet. Chosen addresses hold it; those that guests form are taken from their ports. If many ports have one, this
-/// needs [`take_back`] before.
+/// Deletes a subnet. Allocated addresses block the deletion; SLAAC addresses are removed from their ports. If many
+/// ports have one, call [`remove_slaac_batch`] first.
 pub fn delete(plan: &mut Plan<'_>, id: SubnetId) -> Result<(), NetError> {
-    let (subnet, revision) = plan::owned::<Subnet>(plan.reader, plan.who, &id)?;
-    formed::take_all(plan, &subnet)?;
-    // No port of the network has been made or got other addresses meanwhile.
-    plan.hold(keys::network_use(subnet.network));
+    let (subnet, revision) = plan::owned::<Subnet>(plan.reader, plan.requester, &id)?;
+    slaac::remove_all(plan, &subnet)?;
+    // Requires that no port of the network is created or changes addresses meanwhile.
+    plan.require_unchanged(keys::network_use(subnet.network));
     network::touch(plan, subnet.network)?;
-    quota::give_back(&mut plan.txn, &subnet.standard.project, Resource::Subnet, 1);
-    pool::give_back(&mut plan.txn, &subnet);
+    quota::release(&mut plan.txn, &subnet.standard.project, Resource::Subnet, 1);
+    pool::release(&mut plan.txn, &subnet);
     plan.txn.remove(subnet.key(), revision);
     Ok(())
 }

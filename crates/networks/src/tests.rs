@@ -1,12 +1,12 @@
-//! Whole decisions over a memory store: what a tenant sees of the rules, and what nodes are told.
+//! End-to-end planning tests on a memory store: the rules that tenants see, and the descriptions that nodes get.
 
 mod clients;
-mod formed;
-mod moving;
+mod external;
 mod names;
-mod outside;
 mod policies;
 mod pools;
+mod slaac;
+mod virtual_ip;
 mod wide;
 
 use std::net::IpAddr;
@@ -18,9 +18,9 @@ use node_spec::{GuestId, NetworkSpec, PortState, Protocol};
 use store::{CommitError, KeyRange, Record, Revision, Store, Txn};
 
 use super::*;
-use crate::affected::{Affected, Parts, Tracker};
+use crate::affected::{Affected, NodeChanges, Tracker};
 use crate::network::NewNetwork;
-use crate::port::{NewPort, WantedIp};
+use crate::port::{IpRequest, NewPort};
 use crate::quota::{Quota, Resource};
 use crate::router::{Interface, NewRouter};
 use crate::subnet::{Gateway, NewSubnet};
@@ -43,21 +43,21 @@ async fn cell_over(wrap: impl FnOnce(store::engine::Engine) -> Arc<dyn Store>) -
     Cell { cloud: Networks::new(&world, view), world }
 }
 
-fn who(project: &str) -> Who {
-    Who { project: project.parse().unwrap(), admin: false }
+fn requester(project: &str) -> Requester {
+    Requester { project: project.parse().unwrap(), admin: false }
 }
 
-fn admin() -> Who {
-    Who { project: "admin".parse().unwrap(), admin: true }
+fn admin() -> Requester {
+    Requester { project: "admin".parse().unwrap(), admin: true }
 }
 
 impl Cell {
-    async fn network(&self, who: &Who, name: &str) -> Network {
+    async fn network(&self, requester: &Requester, name: &str) -> Network {
         let new = NewNetwork { name: name.into(), ..NewNetwork::default() };
-        self.cloud.decide(who, |plan| network::create(plan, new.clone())).await.unwrap()
+        self.cloud.decide(requester, |plan| network::create(plan, new.clone())).await.unwrap()
     }
 
-    async fn try_subnet(&self, who: &Who, network: NetworkId, cidr: &str) -> Result<Subnet, NetError> {
+    async fn try_subnet(&self, requester: &Requester, network: NetworkId, cidr: &str) -> Result<Subnet, NetError> {
         let mode = (cidr.contains("/64")).then_some(Ipv6Mode::Slaac);
         let new = NewSubnet {
             network,
@@ -74,31 +74,31 @@ impl Cell {
             address_mode: mode,
             service_types: Vec::new(),
         };
-        self.cloud.decide(who, |plan| subnet::create(plan, new.clone())).await
+        self.cloud.decide(requester, |plan| subnet::create(plan, new.clone())).await
     }
 
-    async fn subnet(&self, who: &Who, network: NetworkId, cidr: &str) -> Subnet {
-        self.try_subnet(who, network, cidr).await.unwrap()
+    async fn subnet(&self, requester: &Requester, network: NetworkId, cidr: &str) -> Subnet {
+        self.try_subnet(requester, network, cidr).await.unwrap()
     }
 
-    async fn port(&self, who: &Who, network: NetworkId) -> Result<Port, NetError> {
-        self.cloud.decide(who, |plan| port::create(plan, NewPort::on(network))).await
+    async fn port(&self, requester: &Requester, network: NetworkId) -> Result<Port, NetError> {
+        self.cloud.decide(requester, |plan| port::create(plan, NewPort::on(network))).await
     }
 
-    async fn server(&self, who: &Who, network: NetworkId, node: &str) -> (GuestId, Port) {
+    async fn server(&self, requester: &Requester, network: NetworkId, node: &str) -> (GuestId, Port) {
         let server = GuestId::random(&self.world);
         let request = [PortRequest::Network { network, fixed_ip: None }];
         let needs =
             ServerNeeds { server, requests: &request, groups: &[], host_name: "web", node: Some(node), zone: "nova" };
-        let ports = self.cloud.decide(who, |plan| {
-            let claimed = claim_ports(plan.reader, &who.project, 1)?;
+        let ports = self.cloud.decide(requester, |plan| {
+            let claimed = claim_ports(plan.reader, &requester.project, 1)?;
             plan.txn.merge(claimed);
             server_ports(plan, &needs, usize::MAX)
         });
         (server, ports.await.unwrap().remove(0))
     }
 
-    /// How `port` is described to its node, and its network.
+    /// The descriptions of `port` and its network for its node.
     async fn described(&self, port: PortId) -> (NetworkSpec, PortState) {
         let described = self.cloud.read(|reader| {
             let (port, _) = reader.get::<Port>(&port)?.unwrap();
@@ -111,12 +111,12 @@ impl Cell {
         described.await.unwrap()
     }
 
-    /// Everything up to now, in a tracker.
+    /// A tracker of the current state.
     async fn tracker(&self) -> Tracker {
         self.cloud.read(Tracker::open).await.unwrap()
     }
 
-    /// All keys that are left, counters at zero aside.
+    /// All remaining keys, except counters at zero.
     async fn left(&self) -> Vec<String> {
         let view = self.cloud.view();
         view.read(|reader| {
@@ -132,7 +132,7 @@ impl Cell {
 #[tokio::test]
 async fn deleted_resources_leave_only_the_default_group() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
     let v4 = cell.subnet(&me, network.id, "10.1.0.0/29").await;
     cell.subnet(&me, network.id, "fd00:1::/64").await;
@@ -148,9 +148,9 @@ async fn deleted_resources_leave_only_the_default_group() {
         assert_eq!(Some(other.address), address::derived(&"fd00:1::/64".parse().unwrap(), port.mac));
     }
     let in_use = cell.cloud.decide(&me, |plan| subnet::delete(plan, v4.id)).await;
-    assert!(matches!(in_use, Err(NetError::InUse { kind: Kind::Subnet, .. })), "{in_use:?}");
+    assert!(matches!(in_use, Err(NetError::InUse { kind: NetResourceKind::Subnet, .. })), "{in_use:?}");
     let in_use = cell.cloud.decide(&me, |plan| network::delete(plan, network.id)).await;
-    assert!(matches!(in_use, Err(NetError::InUse { kind: Kind::Network, .. })), "{in_use:?}");
+    assert!(matches!(in_use, Err(NetError::InUse { kind: NetResourceKind::Network, .. })), "{in_use:?}");
     for port in ports {
         cell.cloud.decide(&me, |plan| port::delete(plan, port.id)).await.unwrap();
     }
@@ -164,7 +164,7 @@ async fn deleted_resources_leave_only_the_default_group() {
 #[tokio::test]
 async fn a_quota_is_claimed_exactly_by_creates_that_race() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
     cell.subnet(&me, network.id, "10.1.0.0/24").await;
     let limit = [(Resource::Port, Some(10))].into();
@@ -182,9 +182,9 @@ async fn a_quota_is_claimed_exactly_by_creates_that_race() {
         tasks.spawn(async move { cloud.decide(&me, |plan| port::create(plan, NewPort::on(id))).await });
     }
     let outcomes = tasks.join_all().await;
-    let made = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
+    let created = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
     let refused = outcomes.iter().filter(|o| matches!(o, Err(NetError::OverQuota(Resource::Port)))).count();
-    assert_eq!((made, refused), (10, 30));
+    assert_eq!((created, refused), (10, 30));
     let groups = cell.left().await.iter().filter(|key| key.starts_with("sg-default/")).count();
     assert_eq!(groups, 1);
 }
@@ -192,7 +192,7 @@ async fn a_quota_is_claimed_exactly_by_creates_that_race() {
 #[tokio::test]
 async fn ranges_of_one_network_do_not_overlap_and_those_of_two_may() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let (one, two) = (cell.network(&me, "one").await, cell.network(&me, "two").await);
     cell.subnet(&me, one.id, "10.1.0.0/24").await;
     cell.subnet(&me, two.id, "10.1.0.0/24").await;
@@ -206,7 +206,7 @@ async fn ranges_of_one_network_do_not_overlap_and_those_of_two_may() {
 #[tokio::test]
 async fn foreign_networks_are_hidden_and_shared_ones_read_only() {
     let cell = cell().await;
-    let (me, other) = (who("p1"), who("p2"));
+    let (me, other) = (requester("p1"), requester("p2"));
     let network = cell.network(&me, "n").await;
     let subnet = cell.subnet(&me, network.id, "10.1.0.0/24").await;
     let refused = cell.port(&other, network.id).await.unwrap_err();
@@ -214,7 +214,7 @@ async fn foreign_networks_are_hidden_and_shared_ones_read_only() {
     let share = network::Change { shared: Some(true), ..network::Change::default() };
     cell.cloud.decide(&admin(), |plan| network::update(plan, network.id, share.clone())).await.unwrap();
     cell.port(&other, network.id).await.unwrap();
-    let wanted = WantedIp { subnet: Some(subnet.id), address: Some("10.1.0.9".parse().unwrap()) };
+    let wanted = IpRequest { subnet: Some(subnet.id), address: Some("10.1.0.9".parse().unwrap()) };
     let special = [
         NewPort { mac: Some("fa:16:3e:00:00:01".parse().unwrap()), ..NewPort::on(network.id) },
         NewPort { port_security: Some(false), ..NewPort::on(network.id) },
@@ -229,9 +229,9 @@ async fn foreign_networks_are_hidden_and_shared_ones_read_only() {
 }
 
 #[tokio::test]
-async fn routers_take_gateways_and_hold_them() {
+async fn router_interface_owns_gateway_address() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let (one, two) = (cell.network(&me, "one").await, cell.network(&me, "two").await);
     let first = cell.subnet(&me, one.id, "10.1.0.0/24").await;
     let second = cell.subnet(&me, two.id, "10.1.0.0/16").await;
@@ -244,21 +244,21 @@ async fn routers_take_gateways_and_hold_them() {
     assert!(refused.to_string().contains("overlaps"), "{refused}");
     assert!(add(first.id).await.is_err());
     let refused = cell.cloud.decide(&me, |plan| router::delete(plan, router.id)).await.unwrap_err();
-    assert!(matches!(refused, NetError::InUse { kind: Kind::Router, .. }));
+    assert!(matches!(refused, NetError::InUse { kind: NetResourceKind::Router, .. }));
     assert!(cell.cloud.decide(&me, |plan| port::delete(plan, port.id)).await.is_err());
     assert!(cell.cloud.decide(&me, |plan| subnet::delete(plan, first.id)).await.is_err());
     let (server, plugged) = cell.server(&me, one.id, NODE).await;
-    let legs = cell.described(plugged.id).await.0.routers;
-    assert_eq!((legs.len(), legs[0].address.to_string().as_str()), (1, "10.1.0.1/24"));
+    let interfaces = cell.described(plugged.id).await.0.routers;
+    assert_eq!((interfaces.len(), interfaces[0].address.to_string().as_str()), (1, "10.1.0.1/24"));
     let (_, removed, _) =
         cell.cloud.decide(&me, |plan| router::remove_interface(plan, router.id, None, Some(first.id))).await.unwrap();
     assert_eq!(removed.id, port.id);
     cell.subnet(&me, one.id, "fd00:1::/64").await;
     let port = cell.port(&me, one.id).await.unwrap();
     let both = |plan: &mut Plan<'_>| router::add_interface(plan, router.id, Interface::Port(port.id));
-    let (_, leg, _) = cell.cloud.decide(&me, both).await.unwrap();
-    assert!(!leg.port_security && leg.groups.is_empty());
-    assert_eq!(cell.described(plugged.id).await.0.routers.len(), 2, "one leg of each IP version");
+    let (_, interface, _) = cell.cloud.decide(&me, both).await.unwrap();
+    assert!(!interface.port_security && interface.groups.is_empty());
+    assert_eq!(cell.described(plugged.id).await.0.routers.len(), 2, "one interface address per IP version");
     let without = |plan: &mut Plan<'_>| router::remove_interface(plan, router.id, Some(port.id), None);
     cell.cloud.decide(&me, without).await.unwrap();
     cell.cloud.decide(&me, |plan| router::delete(plan, router.id)).await.unwrap();
@@ -267,15 +267,15 @@ async fn routers_take_gateways_and_hold_them() {
 }
 
 #[tokio::test]
-async fn a_server_gets_its_ports_in_a_foreign_commit_and_leaves_none() {
+async fn server_ports_are_created_and_fully_released() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
     cell.subnet(&me, network.id, "10.1.0.0/24").await;
-    let kept = cell.port(&me, network.id).await.unwrap();
+    let existing = cell.port(&me, network.id).await.unwrap();
     let before = cell.left().await;
     let server = GuestId::random(&cell.world);
-    let requests = [PortRequest::Network { network: network.id, fixed_ip: None }, PortRequest::Port(kept.id)];
+    let requests = [PortRequest::Network { network: network.id, fixed_ip: None }, PortRequest::Port(existing.id)];
     let needs =
         ServerNeeds { server, requests: &requests, groups: &[], host_name: "web", node: Some(NODE), zone: "nova" };
     cell.cloud.read(|reader| check_requests(reader, &me, &requests, &[])).await.unwrap();
@@ -291,14 +291,17 @@ async fn a_server_gets_its_ports_in_a_foreign_commit_and_leaves_none() {
         })
         .await
         .unwrap();
-    assert_eq!(ports[1].id, kept.id);
+    assert_eq!(ports[1].id, existing.id);
     assert_eq!(ports[0].device_owner(), "compute:nova");
-    // The guest's cards are in the order of the requests, whatever is older.
-    let cards = cell.cloud.read(|reader| ports_of(reader, server)).await.unwrap();
-    assert_eq!(cards.iter().map(|(port, _)| port.id).collect::<Vec<_>>(), [ports[0].id, kept.id]);
+    // The guest's NICs are in request order, regardless of port age.
+    let nics = cell.cloud.read(|reader| ports_of(reader, server)).await.unwrap();
+    assert_eq!(nics.iter().map(|(port, _)| port.id).collect::<Vec<_>>(), [ports[0].id, existing.id]);
     assert!(cell.cloud.read(|reader| check_requests(reader, &me, &requests, &[])).await.is_err(), "it is taken");
     assert_eq!(cell.tracker().await.all_on(NODE).ports, ports.iter().map(|port| port.id).collect());
-    assert!(cell.cloud.decide(&me, |plan| port::delete(plan, ports[0].id)).await.is_err(), "the guest has it");
+    assert!(
+        cell.cloud.decide(&me, |plan| port::delete(plan, ports[0].id)).await.is_err(),
+        "the port is attached to the guest"
+    );
     let mut released = cell.cloud.read(|reader| release_ports(reader, server, usize::MAX)).await.unwrap();
     released.txn.merge(return_ports(&me.project, released.removed));
     cell.cloud.view().store().commit(released.txn).await.unwrap();
@@ -318,20 +321,20 @@ async fn shared_network_avoids_the_machines_own_ranges() {
         let ranges: Vec<ipnet::IpNet> = found.await.unwrap();
         ranges
     };
-    let made = ranges().await;
-    assert_eq!(made.len(), 2);
-    for range in &made {
+    let created = ranges().await;
+    assert_eq!(created.len(), 2);
+    for range in &created {
         assert!(!elsewhere.iter().any(|other| address::overlap(range, other)), "{range}");
     }
-    // What is recorded stays, though the machine reaches that range by now: through the cell itself.
+    // The stored ranges stay, although the host has a route to them through the cell itself.
     cell.cloud.bootstrap(&admin().project, &["10.0.0.0/8".parse().unwrap()]).await.unwrap();
-    assert_eq!(ranges().await, made);
+    assert_eq!(ranges().await, created);
 }
 
 #[tokio::test]
 async fn default_group_members_reach_each_other_across_nodes() {
     let cell = cell().await;
-    let (me, other) = (who("p1"), who("p2"));
+    let (me, other) = (requester("p1"), requester("p2"));
     cell.cloud.bootstrap(&admin().project, &[]).await.unwrap();
     cell.cloud.bootstrap(&admin().project, &[]).await.unwrap();
     let network = cell.cloud.read(|reader| default_network(reader, &me)).await.unwrap().unwrap();
@@ -356,13 +359,13 @@ async fn default_group_members_reach_each_other_across_nodes() {
     let mut expected: Vec<ipnet::IpNet> = both.map(|fixed| fixed.address.into()).collect();
     expected.sort();
     assert_eq!(tracker.members(group), expected);
-    assert_eq!(tracker.nodes_naming(group).map(|node| &**node).collect::<Vec<_>>(), [NODE, "node-2"]);
+    assert_eq!(tracker.nodes_referencing(group).map(|node| &**node).collect::<Vec<_>>(), [NODE, "node-2"]);
 }
 
 #[tokio::test]
-async fn a_tracker_names_what_a_commit_touches() {
+async fn tracker_reports_the_nodes_a_commit_affects() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
     let subnet = cell.subnet(&me, network.id, "10.1.0.0/24").await;
     let (_, first) = cell.server(&me, network.id, "node-1").await;
@@ -384,21 +387,21 @@ async fn a_tracker_names_what_a_commit_touches() {
         }
         affected
     };
-    let on = |node: &str, parts: Parts| (Arc::from(node), parts);
+    let on = |node: &str, parts: NodeChanges| (Arc::from(node), parts);
 
-    // The order that builds the guest describes its port; its group is another matter.
+    // The command that creates the guest describes its port, but not its group.
     let (_, third) = cell.server(&me, network.id, "node-3").await;
     let affected = next(&mut tracker).await;
-    let named = Parts { groups: [group].into(), elsewhere: [network.id].into(), ..Parts::default() };
-    let moved = |port: PortId| Parts { places: [(network.id, port)].into(), ..Parts::default() };
-    let nodes = [on("node-1", moved(third.id)), on("node-2", moved(third.id)), on("node-3", named)].into();
+    let named = NodeChanges { groups: [group].into(), remote_networks: [network.id].into(), ..NodeChanges::default() };
+    let located = |port: PortId| NodeChanges { locations: [(network.id, port)].into(), ..NodeChanges::default() };
+    let nodes = [on("node-1", located(third.id)), on("node-2", located(third.id)), on("node-3", named)].into();
     assert_eq!(affected, Affected { nodes, members: [group].into(), ..Affected::default() });
 
-    // A port without a node is a member of its group all the same, and changes nothing else.
+    // An unbound port is still a member of its group, and changes nothing else.
     let port = cell.port(&me, network.id).await.unwrap();
     let affected = next(&mut tracker).await;
     assert_eq!(affected, Affected { members: [group].into(), ..Affected::default() });
-    assert_eq!(tracker.nodes_naming(group).count(), 3);
+    assert_eq!(tracker.nodes_referencing(group).count(), 3);
     assert_eq!(tracker.members(group).len(), 4);
     let rename = |id| {
         let rename = port::Change { name: Some("x".into()), ..port::Change::default() };
@@ -407,21 +410,21 @@ async fn a_tracker_names_what_a_commit_touches() {
     rename(port.id).await.unwrap();
     assert!(next(&mut tracker).await.is_empty());
     rename(second.id).await.unwrap();
-    let renamed = Parts { ports: [second.id].into(), ..Parts::default() };
+    let renamed = NodeChanges { ports: [second.id].into(), ..NodeChanges::default() };
     assert_eq!(next(&mut tracker).await, Affected { nodes: [on("node-2", renamed)].into(), ..Affected::default() });
 
-    // The order that removes the guest takes its port along.
+    // The command that removes the guest also removes its port.
     let released = cell.cloud.read(|reader| release_ports(reader, gone, usize::MAX)).await.unwrap();
     cell.cloud.view().store().commit(released.txn).await.unwrap();
     let affected = next(&mut tracker).await;
-    let unnamed = Parts { unnamed: [group].into(), ..Parts::default() };
-    let nodes = [on("node-1", moved(second.id)), on("node-2", unnamed), on("node-3", moved(second.id))].into();
+    let unnamed = NodeChanges { unreferenced: [group].into(), ..NodeChanges::default() };
+    let nodes = [on("node-1", located(second.id)), on("node-2", unnamed), on("node-3", located(second.id))].into();
     assert_eq!(affected, Affected { nodes, members: [group].into(), ..Affected::default() });
-    assert_eq!(tracker.all_on("node-2"), Parts::default());
+    assert_eq!(tracker.all_on("node-2"), NodeChanges::default());
 
     let change = subnet::Change { dhcp: Some(false), ..subnet::Change::default() };
     cell.cloud.decide(&me, |plan| subnet::update(plan, subnet.id, change.clone())).await.unwrap();
-    let both = |port| Parts { networks: [network.id].into(), ports: [port].into(), ..Parts::default() };
+    let both = |port| NodeChanges { networks: [network.id].into(), ports: [port].into(), ..NodeChanges::default() };
     let nodes = [on("node-1", both(first.id)), on("node-3", both(third.id))];
     assert_eq!(next(&mut tracker).await, Affected { nodes: nodes.into(), ..Affected::default() });
 }
@@ -429,7 +432,7 @@ async fn a_tracker_names_what_a_commit_touches() {
 #[tokio::test]
 async fn rule_with_a_remote_group_reaches_its_ports_nodes() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
     cell.subnet(&me, network.id, "10.1.0.0/24").await;
     let (_, port) = cell.server(&me, network.id, "node-1").await;
@@ -457,30 +460,33 @@ async fn rule_with_a_remote_group_reaches_its_ports_nodes() {
         affected.nodes.remove("node-1").unwrap()
     };
     let parts = next(&mut tracker).await;
-    assert_eq!(parts, Parts { ports: [port.id].into(), groups: [other.id].into(), ..Parts::default() });
+    assert_eq!(parts, NodeChanges { ports: [port.id].into(), groups: [other.id].into(), ..NodeChanges::default() });
     assert_eq!(tracker.all_on("node-1").groups, [default, other.id].into());
     cell.cloud.decide(&me, |plan| group::delete_rule(plan, added[0].1.id, None)).await.unwrap();
     let parts = next(&mut tracker).await;
-    assert_eq!(parts, Parts { ports: [port.id].into(), unnamed: [other.id].into(), ..Parts::default() });
+    assert_eq!(
+        parts,
+        NodeChanges { ports: [port.id].into(), unreferenced: [other.id].into(), ..NodeChanges::default() }
+    );
 }
 
 #[tokio::test]
 async fn default_group_is_deleted_by_admins_only_and_recreated() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
     let port = cell.port(&me, network.id).await.unwrap();
     let [first] = port.groups[..] else { panic!("{port:?}") };
     let (me_too, boss) = (me.clone(), admin());
-    let delete = |who: &Who| {
-        let (cloud, who) = (cell.cloud.clone(), who.clone());
-        async move { cloud.decide(&who, |plan| group::delete(plan, first)).await }
+    let delete = |requester: &Requester| {
+        let (cloud, requester) = (cell.cloud.clone(), requester.clone());
+        async move { cloud.decide(&requester, |plan| group::delete(plan, first)).await }
     };
     assert!(matches!(delete(&me_too).await, Err(NetError::DefaultGroup(_))));
-    assert!(matches!(delete(&boss).await, Err(NetError::InUse { kind: Kind::SecurityGroup, .. })));
+    assert!(matches!(delete(&boss).await, Err(NetError::InUse { kind: NetResourceKind::SecurityGroup, .. })));
     cell.cloud.decide(&me, |plan| port::delete(plan, port.id)).await.unwrap();
 
-    // Somebody has just decided on a port in it.
+    // A concurrent request has just planned a port in it.
     let late = cell.cloud.read(|reader| {
         let mut plan = plan::Plan::new(reader, &cell.world, cell.cloud.picks(), &me);
         port::create(&mut plan, NewPort::on(network.id))?;
@@ -503,12 +509,12 @@ async fn default_group_is_deleted_by_admins_only_and_recreated() {
 #[tokio::test]
 async fn unused_group_is_deleted_with_rules_that_name_it() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
-    let make =
+    let create =
         |name: &'static str| cell.cloud.decide(&me, move |plan| group::create(plan, name.into(), String::new(), None));
-    let (one, two) = (make("one").await.unwrap(), make("two").await.unwrap());
-    assert!(matches!(make("default").await, Err(NetError::DefaultGroup(_))));
+    let (one, two) = (create("one").await.unwrap(), create("two").await.unwrap());
+    assert!(matches!(create("default").await, Err(NetError::DefaultGroup(_))));
     let rule = group::NewRule {
         group: two.id,
         direction: RuleDirection::Ingress,
@@ -536,13 +542,13 @@ async fn unused_group_is_deleted_with_rules_that_name_it() {
     let new = NewPort { groups: Some(vec![one.id]), ..NewPort::on(network.id) };
     let port = cell.cloud.decide(&me, |plan| port::create(plan, new.clone())).await.unwrap();
     let delete = || cell.cloud.decide(&me, |plan| group::delete(plan, one.id));
-    assert!(matches!(delete().await, Err(NetError::InUse { kind: Kind::SecurityGroup, .. })));
+    assert!(matches!(delete().await, Err(NetError::InUse { kind: NetResourceKind::SecurityGroup, .. })));
     cell.cloud.decide(&me, |plan| port::delete(plan, port.id)).await.unwrap();
     delete().await.unwrap();
     let (left, used) = cell
         .cloud
         .read(|reader| {
-            let (group, _) = plan::seen::<SecurityGroup>(reader, &me, &two.id)?;
+            let (group, _) = plan::visible::<SecurityGroup>(reader, &me, &two.id)?;
             Ok((group.rules.len(), quota::used(reader, &me.project, Resource::SecurityRule)))
         })
         .await
@@ -556,7 +562,7 @@ async fn records_are_read_as_they_were_written() {
         assert_eq!(R::decode(&record.encode()).unwrap(), record);
     }
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
     check(cell.subnet(&me, network.id, "10.1.0.0/24").await);
     check(cell.subnet(&me, network.id, "fd00:1::/64").await);
@@ -578,25 +584,25 @@ async fn records_are_read_as_they_were_written() {
     assert_eq!(server.to_string().len(), 36);
 }
 
-/// A store whose every second commit has an unknown outcome: it has happened, or it has not.
-struct Doubtful {
+/// A store in which every second commit has an unknown outcome, whether or not it was applied.
+struct FlakyStore {
     inner: store::engine::Engine,
     commits: AtomicU64,
 }
 
 #[async_trait::async_trait]
-impl store::double::Double for Doubtful {
+impl store::double::Double for FlakyStore {
     fn real(&self) -> &dyn Store {
         &self.inner
     }
 
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
-        let turn = self.commits.fetch_add(1, Ordering::Relaxed);
-        if turn.is_multiple_of(2) && !turn.is_multiple_of(4) {
+        let sequence = self.commits.fetch_add(1, Ordering::Relaxed);
+        if sequence.is_multiple_of(2) && !sequence.is_multiple_of(4) {
             return Err(CommitError::Unknown { reason: "it never arrived".into() });
         }
         let outcome = self.inner.commit(txn).await;
-        if turn.is_multiple_of(4) {
+        if sequence.is_multiple_of(4) {
             Err(CommitError::Unknown { reason: "the answer was lost".into() })
         } else {
             outcome
@@ -605,9 +611,9 @@ impl store::double::Double for Doubtful {
 }
 
 #[tokio::test]
-async fn an_unknown_outcome_is_settled_before_the_answer() {
-    let cell = cell_over(|inner| Arc::new(Doubtful { inner, commits: AtomicU64::new(0) })).await;
-    let me = who("p1");
+async fn unknown_commit_outcome_is_resolved_before_reply() {
+    let cell = cell_over(|inner| Arc::new(FlakyStore { inner, commits: AtomicU64::new(0) })).await;
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
     cell.subnet(&me, network.id, "10.1.0.0/24").await;
     let mut ports = Vec::new();
@@ -627,5 +633,5 @@ async fn an_unknown_outcome_is_settled_before_the_answer() {
     }
     cell.cloud.decide(&me, |plan| network::delete(plan, network.id)).await.unwrap();
     let left = cell.left().await;
-    assert_eq!(left.len(), 4, "the default group and what counts it: {left:?}");
+    assert_eq!(left.len(), 4, "the default group and its counters: {left:?}");
 }

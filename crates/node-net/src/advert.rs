@@ -1,10 +1,11 @@
-//! What is told to guests unasked: router advertisements (IPv6), and where gateway addresses live (IPv4). Pure.
+//! Unsolicited announcements to guests: router advertisements (IPv6) and gratuitous ARP for gateways (IPv4). Pure.
 //!
-//! An advertisement names its sender as the router, so it must seem to come from where the gateway address lives: the
-//! network's bridge, or a router's leg. Therefore whole frames are built here and sent past the IP layer.
+//! An advertisement names its sender as the router, so it must appear to come from the owner of the gateway address:
+//! the network's bridge, or a router interface. Therefore whole Ethernet frames are built here and sent below the IP
+//! layer.
 //!
-//! Guests form their addresses from the prefix and their hardware address (SLAAC); the API hands out the same ones. Ranges
-//! whose addresses are had by DHCPv6 are advertised as such.
+//! Guests derive their addresses from the prefix and their MAC address (SLAAC); the API assigns the same ones. Subnets
+//! addressed by DHCPv6 are advertised as managed.
 //!
 //! Not here: DHCPv6 (`dhcpv6.rs`), and default routes to anything but a subnet's own gateway.
 
@@ -16,7 +17,7 @@ use ipnet::{IpNet, Ipv6Net};
 use crate::names::Mac;
 use crate::plan::{Gateway, Plan};
 
-/// Between two advertisements that nobody asked for. Less than a third of [`ROUTER_LIFETIME`], so that two may be lost.
+/// The interval of unsolicited advertisements. Less than a third of [`ROUTER_LIFETIME`], so that two may be lost.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(300);
 const ROUTER_LIFETIME: u16 = 1800;
 /// How long guests keep addresses and name servers while the node is silent: it may be restarting.
@@ -27,41 +28,41 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const ALL_NODES_MAC: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
 const ICMPV6: u8 = 58;
 
-/// What one sender announces.
+/// The advertisement of one sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Advert {
     from: Mac,
-    /// Whether the sender is a way out, beside announcing prefixes.
+    /// Whether the sender is a default router, in addition to announcing prefixes.
     router: bool,
     mtu: u16,
     prefixes: Vec<Prefix>,
     dns: Vec<Ipv6Addr>,
-    /// Whether further settings are to be had by DHCPv6.
-    further: bool,
-    /// Whether addresses are.
+    /// The O flag: other settings are available by DHCPv6.
+    other_config: bool,
+    /// The M flag: addresses are available by DHCPv6.
     managed: bool,
 }
 
-/// A range on the link.
+/// An on-link prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Prefix {
     range: Ipv6Net,
-    /// Whether guests form addresses in it.
+    /// Whether guests use SLAAC in it.
     autonomous: bool,
 }
 
 /// All advertisements of a network, one for each sender.
 ///
-/// The bridge is among them also where a router's leg is the gateway: guests may know it as the way out from before,
-/// and would go on using it until [`ROUTER_LIFETIME`] is over.
+/// The bridge is included even if a router interface is the gateway: guests may still have it as their default router,
+/// and would keep using it until [`ROUTER_LIFETIME`] expires.
 pub(crate) fn adverts(plan: &Plan<'_>) -> Vec<Advert> {
     let mut adverts: Vec<Advert> = Vec::new();
     for subnet in plan.spec.subnets.iter().filter(|subnet| subnet.dhcp || subnet.managed) {
         let IpNet::V6(range) = subnet.cidr else { continue };
         let (from, router) = match plan.gateway(subnet) {
-            Some(Gateway::Leg(_, leg)) => (leg.mac, true),
+            Some(Gateway::Interface(_, interface)) => (interface.mac, true),
             Some(Gateway::Bridge(_)) => (plan.bridge_mac, true),
-            // A guest says itself that it is a router.
+            // A guest that is the gateway advertises itself.
             Some(Gateway::Guest(_)) | None => (plan.bridge_mac, false),
         };
         let dns = subnet.dns.iter().filter_map(|server| match server {
@@ -70,7 +71,7 @@ pub(crate) fn adverts(plan: &Plan<'_>) -> Vec<Advert> {
         });
         for sender in [plan.bridge_mac, from] {
             if !adverts.iter().any(|advert| advert.from == sender) {
-                adverts.push(Advert::no_way_out(sender, plan.spec.mtu));
+                adverts.push(Advert::non_router(sender, plan.spec.mtu));
             }
         }
         for advert in adverts.iter_mut().filter(|advert| advert.from == from) {
@@ -79,24 +80,24 @@ pub(crate) fn adverts(plan: &Plan<'_>) -> Vec<Advert> {
             let autonomous = !subnet.managed && range.prefix_len() == 64;
             advert.prefixes.push(Prefix { range: range.trunc(), autonomous });
             advert.dns.extend(dns.clone());
-            advert.further |= subnet.dhcpv6 || subnet.managed;
+            advert.other_config |= subnet.dhcpv6 || subnet.managed;
             advert.managed |= subnet.managed;
         }
     }
     adverts
 }
 
-/// The last words of those who were told of `before` and are not among the senders `now`, such as the leg of a router
-/// that was detached (RFC 4861, section 6.2.5).
+/// The final advertisements of senders in `before` that are not in `now`, such as the interface of a detached router
+/// (RFC 4861, section 6.2.5).
 pub(crate) fn withdrawn(before: &[Advert], now: &[Advert]) -> Vec<Advert> {
     let gone = |advert: &&Advert| !now.iter().any(|sender| sender.from == advert.from);
-    before.iter().filter(gone).map(|advert| Advert::no_way_out(advert.from, advert.mtu)).collect()
+    before.iter().filter(gone).map(|advert| Advert::non_router(advert.from, advert.mtu)).collect()
 }
 
 impl Advert {
-    /// Says nothing but that packets to elsewhere are not to be sent to `from`.
-    fn no_way_out(from: Mac, mtu: u16) -> Advert {
-        Advert { from, router: false, mtu, prefixes: Vec::new(), dns: Vec::new(), further: false, managed: false }
+    /// Announces only that `from` is not a default router.
+    fn non_router(from: Mac, mtu: u16) -> Advert {
+        Advert { from, router: false, mtu, prefixes: Vec::new(), dns: Vec::new(), other_config: false, managed: false }
     }
 
     /// The whole Ethernet frame, to all nodes.
@@ -107,7 +108,7 @@ impl Advert {
     fn body(&self) -> Vec<u8> {
         let lifetime = if self.router { ROUTER_LIFETIME } else { 0 };
         let [high, low] = lifetime.to_be_bytes();
-        let flags = u8::from(self.managed) << 7 | u8::from(self.further) << 6;
+        let flags = u8::from(self.managed) << 7 | u8::from(self.other_config) << 6;
         // Type, code, checksum (later), hop limit, flags, lifetime, reachable and retransmit times.
         let mut body = vec![134, 0, 0, 0, 64, flags, high, low, 0, 0, 0, 0, 0, 0, 0, 0];
         body.extend_from_slice(&[1, 1]);
@@ -124,7 +125,7 @@ impl Advert {
             body.extend_from_slice(&[0; 4]);
             body.extend_from_slice(&range.network().octets());
         }
-        // The length byte counts 8-byte units, two for each server and one for the head.
+        // The length byte counts 8-byte units: two for each server and one for the header.
         for servers in self.dns.chunks(8) {
             let units = u8::try_from(1 + 2 * servers.len()).expect("at most 8 servers are in a chunk");
             body.extend_from_slice(&[25, units, 0, 0]);
@@ -135,7 +136,7 @@ impl Advert {
     }
 }
 
-/// An ICMPv6 message, whose checksum is still missing, in a whole frame to all nodes.
+/// Wraps an ICMPv6 message in an Ethernet frame to all nodes, and fills in its checksum.
 fn to_all_nodes(from: Mac, source: Ipv6Addr, mut body: Vec<u8>) -> Vec<u8> {
     let sum = checksum(source, ALL_NODES, &body);
     body[2..4].copy_from_slice(&sum.to_be_bytes());
@@ -153,37 +154,37 @@ fn to_all_nodes(from: Mac, source: Ipv6Addr, mut body: Vec<u8>) -> Vec<u8> {
     frame
 }
 
-/// The frame that tells neighbours under which hardware address a router's address is found from now on.
-pub(crate) fn moved(mac: Mac, address: IpAddr) -> Vec<u8> {
+/// The frame that announces the new MAC address of a router's address to its neighbours.
+pub(crate) fn announcement(mac: Mac, address: IpAddr) -> Vec<u8> {
     match address {
-        IpAddr::V4(address) => Gratuitous { mac, address }.frame(),
+        IpAddr::V4(address) => GratuitousArp { mac, address }.frame(),
         IpAddr::V6(address) => {
-            // A neighbour's advertisement: from a router, unasked, in place of what is known; then its hardware address.
+            // An unsolicited neighbour advertisement with the router and override flags, then the MAC address.
             let head = [136, 0, 0, 0, 0xa0, 0, 0, 0];
             to_all_nodes(mac, address, [&head[..], &address.octets(), &[2, 1], &mac.0].concat())
         }
     }
 }
 
-/// Tells neighbours under which hardware address an IPv4 address is found. A gateway moves when a router is attached
-/// or detached, and guests would go on sending to where it was.
+/// Announces the MAC address of an IPv4 address. A gateway's MAC address changes when a router is attached or detached,
+/// and guests would keep using the old one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Gratuitous {
+pub(crate) struct GratuitousArp {
     mac: Mac,
     address: Ipv4Addr,
 }
 
-/// Where the gateways of a network are.
-pub(crate) fn gateways(plan: &Plan<'_>) -> Vec<Gratuitous> {
+/// The gratuitous ARPs for a network's gateways.
+pub(crate) fn gateways(plan: &Plan<'_>) -> Vec<GratuitousArp> {
     let of_subnet = |gateway| match gateway {
-        Gateway::Bridge(IpAddr::V4(address)) => Some(Gratuitous { mac: plan.bridge_mac, address }),
-        Gateway::Leg(IpAddr::V4(address), leg) => Some(Gratuitous { mac: leg.mac, address }),
-        Gateway::Bridge(IpAddr::V6(_)) | Gateway::Leg(IpAddr::V6(_), _) | Gateway::Guest(_) => None,
+        Gateway::Bridge(IpAddr::V4(address)) => Some(GratuitousArp { mac: plan.bridge_mac, address }),
+        Gateway::Interface(IpAddr::V4(address), interface) => Some(GratuitousArp { mac: interface.mac, address }),
+        Gateway::Bridge(IpAddr::V6(_)) | Gateway::Interface(IpAddr::V6(_), _) | Gateway::Guest(_) => None,
     };
     plan.spec.subnets.iter().filter_map(|subnet| plan.gateway(subnet)).filter_map(of_subnet).collect()
 }
 
-impl Gratuitous {
+impl GratuitousArp {
     /// The whole Ethernet frame: an ARP request for its own sender.
     pub(crate) fn frame(&self) -> Vec<u8> {
         let (mac, address) = (&self.mac.0[..], &self.address.octets()[..]);
@@ -203,7 +204,7 @@ fn checksum(source: Ipv6Addr, target: Ipv6Addr, body: &[u8]) -> u16 {
     !u16::try_from(folded & 0xffff).expect("masked to 16 bits")
 }
 
-/// Whether an ICMPv6 message asks for advertisements.
+/// Whether an ICMPv6 message is a router solicitation.
 pub(crate) fn is_solicitation(message: &[u8]) -> bool {
     matches!(message, [133, 0, ..]) && message.len() >= 8
 }
@@ -213,8 +214,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gateway_in_full() {
-        let frame = Gratuitous { mac: Mac([2, 0, 0, 0, 0, 1]), address: Ipv4Addr::new(10, 0, 0, 1) }.frame();
+    fn gratuitous_arp_matches_expected_bytes() {
+        let frame = GratuitousArp { mac: Mac([2, 0, 0, 0, 0, 1]), address: Ipv4Addr::new(10, 0, 0, 1) }.frame();
         let head = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2, 0, 0, 0, 0, 1, 8, 6, 0, 1, 8, 0, 6, 4, 0, 1];
         assert_eq!(frame[..22], head);
         assert_eq!(frame[22..42], [2, 0, 0, 0, 0, 1, 10, 0, 0, 1, 0, 0, 0, 0, 0, 0, 10, 0, 0, 1]);
@@ -222,14 +223,14 @@ mod tests {
     }
 
     #[test]
-    fn one_frame_in_full() {
+    fn advertisement_matches_expected_bytes() {
         let advert = Advert {
             from: Mac([2, 0, 0, 0, 0, 1]),
             router: true,
             mtu: 1450,
             prefixes: vec![Prefix { range: "fd00:5::/64".parse().unwrap(), autonomous: true }],
             dns: vec!["fd00:5::53".parse().unwrap()],
-            further: true,
+            other_config: true,
             managed: false,
         };
         let expected: &[&[u8]] = &[
@@ -251,6 +252,6 @@ mod tests {
 
         let prefixes = vec![Prefix { autonomous: false, ..advert.prefixes[0] }];
         let managed = Advert { managed: true, prefixes, ..advert }.frame();
-        assert_eq!((managed[59], managed[89]), (0xc0, 0x80), "addresses are had by DHCPv6 only");
+        assert_eq!((managed[59], managed[89]), (0xc0, 0x80), "addresses come only from DHCPv6");
     }
 }

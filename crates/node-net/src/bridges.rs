@@ -1,4 +1,4 @@
-//! The host's bridges: an operator names them as ways to physical networks, and may make them at any time.
+//! The host's bridges, which an operator maps to physical networks and may create at any time.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,32 +10,31 @@ use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, recv,
 use crate::error::NetError;
 use crate::tools;
 
-/// The kernel's name for news of devices: `RTMGRP_LINK`.
-const OF_DEVICES: u32 = 1;
+/// The netlink multicast group for link events.
+const RTMGRP_LINK: u32 = 1;
 
-/// The bridges that this host has now.
+/// The host's current bridges.
 pub fn bridges() -> Result<BTreeSet<String>, NetError> {
     Ok(tools::links(None)?.into_iter().filter(|(_, link)| link.is_bridge).map(|(name, _)| name).collect())
 }
 
-/// Calls `tell` now, and whenever devices of this host have changed, on a thread of its own, for as long as `tell` says that
-/// somebody listens.
-pub fn when_devices_change(mut tell: impl FnMut() -> bool + Send + 'static) -> io::Result<()> {
-    let news = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
-    bind(&news, &SocketAddrNetlink::new(0, OF_DEVICES))?;
+/// Calls `notify` at once and after each change of the host's devices, on a separate thread, until it returns false.
+pub fn when_devices_change(mut notify: impl FnMut() -> bool + Send + 'static) -> io::Result<()> {
+    let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
+    bind(&socket, &SocketAddrNetlink::new(0, RTMGRP_LINK))?;
     let follow = move || {
         let mut ignored = [0; 16_384];
-        let mut next = |flags| recv(&news, &mut ignored, flags);
-        while tell() {
+        let mut next = |flags| recv(&socket, &mut ignored, flags);
+        while notify() {
             match next(RecvFlags::empty()) {
-                // Without room for all that came, something has changed all the same.
+                // A buffer overflow also means that something has changed.
                 Ok(_) | Err(Errno::NOBUFS | Errno::INTR) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "changes of the host's devices are not followed any more");
+                    tracing::warn!(%error, "changes of the host's devices are no longer monitored");
                     return;
                 }
             }
-            // They come and go in bursts: what has come by now is told of once.
+            // Events come in bursts: drain the socket and notify once.
             while next(RecvFlags::DONTWAIT).is_ok() {}
         }
     };

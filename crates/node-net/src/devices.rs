@@ -1,5 +1,4 @@
-//! Which `ip` commands turn the devices that are there into those that the plan wants: pure, and nothing to do when
-//! they agree.
+//! The `ip` commands that turn the existing devices into the planned ones. Pure; empty when they agree.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,12 +7,12 @@ use driver::PortId;
 use ipnet::IpNet;
 
 use crate::names::{self, BRIDGE, Mac};
-use crate::plan::{Leg, Plan};
-use crate::sys::speaks_ipv6;
+use crate::plan::{Interface, Plan};
+use crate::sys::has_ipv6;
 use crate::tools::{Link, Links, Route};
 
-/// Makes the bridge if it is missing. It is not up yet: settings of the device come before. It learns nothing from
-/// frames for the bridge protocols, since those pass it without having been looked at by the rules.
+/// Creates the bridge if it is missing. It stays down until the device's settings are applied. It does not learn from
+/// link-local frames, because those bypass the rules.
 pub(crate) fn create_bridge(plan: &Plan<'_>, found: &Links) -> Vec<String> {
     if found.contains_key(BRIDGE) {
         return Vec::new();
@@ -26,7 +25,7 @@ pub(crate) fn create_bridge(plan: &Plan<'_>, found: &Links) -> Vec<String> {
     )]
 }
 
-/// Brings bridge, taps and addresses to what the plan says, and removes taps that a crash left half made.
+/// Brings bridge, taps and addresses in line with the plan, and removes taps that a crash left incomplete.
 pub(crate) fn configure(plan: &Plan<'_>, found: &Links) -> Vec<String> {
     let mut lines = Vec::new();
     let absent = Link::default();
@@ -45,13 +44,13 @@ pub(crate) fn configure(plan: &Plan<'_>, found: &Links) -> Vec<String> {
             lines.extend(enslave(&port.tap, link, mtu, &port.state.id.to_string()));
         }
     }
-    lines.extend(half_made(plan, found).into_iter().map(|tap| format!("link delete dev {tap}")));
+    lines.extend(incomplete_taps(plan, found).into_iter().map(|tap| format!("link delete dev {tap}")));
     lines
 }
 
-/// Taps that never were handed out: the alias is given before that. Others stay even if the plan does not have them,
-/// since a guest may hold them; no rule lets anything through them.
-fn half_made<'f>(plan: &Plan<'_>, found: &'f Links) -> Vec<&'f str> {
+/// Taps that were never passed to a guest: the alias is set before that. Other taps stay even if they are not in the
+/// plan, because a guest may hold them; no rule lets traffic through them.
+fn incomplete_taps<'f>(plan: &Plan<'_>, found: &'f Links) -> Vec<&'f str> {
     let planned = |name: &str| plan.ports.iter().any(|port| port.tap == name);
     let taps = found.iter().filter(|(name, link)| is_tap(name) && link.alias.is_none() && !planned(name));
     taps.map(|(name, _)| name.as_str()).collect()
@@ -76,19 +75,19 @@ pub(crate) fn enslave(name: &str, link: &Link, mtu: u16, alias: &str) -> Option<
     (!done).then(|| format!("link set dev {name} alias {alias} mtu {mtu} master {BRIDGE} up"))
 }
 
-/// Adds and removes addresses until `device` has exactly the wanted ones, but for those that the kernel gives it and for those
-/// that the kernel cannot have.
+/// Adds and removes addresses until `device` has exactly the wanted ones, except those that the kernel assigns and
+/// those that it does not support.
 pub(crate) fn addresses(
     device: &str,
     found: &BTreeSet<(IpAddr, u8)>,
     wanted: impl Iterator<Item = (IpAddr, u8)>,
 ) -> Vec<String> {
-    let ipv6 = speaks_ipv6();
+    let ipv6 = has_ipv6();
     let wanted: Vec<(IpAddr, u8)> = wanted.filter(|(address, _)| ipv6 || address.is_ipv4()).collect();
     let gone = found.iter().filter(|address| !wanted.contains(address));
     let removals = gone.map(|(address, length)| format!("address delete {address}/{length} dev {device}"));
     let missing = wanted.iter().filter(|address| !found.contains(address));
-    // The node is the only one that may have them, so nobody has to be asked.
+    // Only the node may have them, so duplicate address detection is unnecessary.
     let additions = missing.map(|(address, length)| match address {
         IpAddr::V4(_) => format!("address add {address}/{length} dev {device}"),
         IpAddr::V6(_) => format!("address add {address}/{length} dev {device} nodad"),
@@ -96,14 +95,14 @@ pub(crate) fn addresses(
     removals.chain(additions).collect()
 }
 
-/// Routes from the namespace to the subnets, which the bridge's addresses do not imply: they are single ones, because
-/// a subnet need not have any address of the node in it. `found` has those of one family.
+/// Routes from the namespace to the subnets. The bridge's addresses do not imply them: they are host addresses, because
+/// a subnet need not contain any address of the node. `found` has the routes of one family.
 pub(crate) fn routes(plan: &Plan<'_>, v6: bool, found: &[Route]) -> Vec<String> {
-    if v6 && !speaks_ipv6() {
+    if v6 && !has_ipv6() {
         return Vec::new();
     }
     let cidrs = plan.spec.subnets.iter().map(|subnet| subnet.cidr).filter(|cidr| (cidr.max_prefix_len() == 128) == v6);
-    let wanted: BTreeSet<String> = cidrs.map(shown).collect();
+    let wanted: BTreeSet<String> = cidrs.map(format_range).collect();
     let found: BTreeSet<&str> = found.iter().map(|route| route.dst.as_str()).collect();
     let gone = found.iter().filter(|route| !wanted.contains(**route));
     let removals = gone.map(|route| format!("route delete {route} dev {BRIDGE} proto static"));
@@ -113,40 +112,40 @@ pub(crate) fn routes(plan: &Plan<'_>, v6: bool, found: &[Route]) -> Vec<String> 
 }
 
 /// A range as `ip` shows it: single addresses without a length.
-pub(crate) fn shown(range: IpNet) -> String {
+pub(crate) fn format_range(range: IpNet) -> String {
     let range = range.trunc();
     if range.prefix_len() == range.max_prefix_len() { range.addr().to_string() } else { range.to_string() }
 }
 
-/// The devices of legs among `found` that the plan does not have.
-pub(crate) fn stale_legs(plan: Option<&Plan<'_>>, found: &Links) -> Vec<String> {
+/// The router interface devices among `found` that are not in the plan.
+pub(crate) fn stale_interfaces(plan: Option<&Plan<'_>>, found: &Links) -> Vec<String> {
     let planned: BTreeSet<&str> =
-        plan.iter().flat_map(|plan| plan.legs.iter()).map(|leg| leg.outside.as_str()).collect();
-    let legs = found.keys().filter(|name| name.len() == 15 && name.starts_with('r'));
-    legs.filter(|name| !planned.contains(name.as_str())).cloned().collect()
+        plan.iter().flat_map(|plan| plan.interfaces.iter()).map(|interface| interface.outside.as_str()).collect();
+    let interfaces = found.keys().filter(|name| name.len() == 15 && name.starts_with('r'));
+    interfaces.filter(|name| !planned.contains(name.as_str())).cloned().collect()
 }
 
-/// Brings the inside of a leg to what the plan says.
-pub(crate) fn configure_leg(leg: &Leg, link: &Link, mtu: u16) -> Vec<String> {
+/// Brings the inner end of a router interface in line with the plan.
+pub(crate) fn configure_interface(interface: &Interface, link: &Link, mtu: u16) -> Vec<String> {
     let mut lines = Vec::new();
-    let device = &leg.inside;
-    if Mac::parse(&link.mac) != Some(leg.mac) {
+    let device = &interface.inside;
+    if Mac::parse(&link.mac) != Some(interface.mac) {
         lines.push(format!("link set dev {device} down"));
-        lines.push(format!("link set dev {device} address {}", leg.mac));
+        lines.push(format!("link set dev {device} address {}", interface.mac));
     }
     if link.mtu != u32::from(mtu) {
         lines.push(format!("link set dev {device} mtu {mtu}"));
     }
-    let wanted = leg.addresses.iter().map(|address| (address.addr(), address.prefix_len()));
+    let wanted = interface.addresses.iter().map(|address| (address.addr(), address.prefix_len()));
     lines.extend(addresses(device, &link.addresses, wanted));
-    // Last, so that neighbours are told of the addresses when it comes up.
+    // Last, so that the addresses are announced to neighbours when it comes up.
     if !link.up || !lines.is_empty() {
         lines.push(format!("link set dev {device} up"));
     }
     lines
 }
 
-/// The commands that give the host's link to a network its addresses. `inside`: the end in the network's namespace.
+/// The commands that assign addresses to the host's link to a network. `inside`: the end in the network's namespace.
 pub(crate) fn configure_host(inside: bool, device: &str, link: &Link, mtu: u16) -> Vec<String> {
     let (v4, v6) = if inside { (names::HOST_PEER_V4, names::HOST_PEER_V6) } else { (names::HOST_V4, names::HOST_V6) };
     let mut lines = Vec::new();
@@ -169,7 +168,7 @@ mod tests {
     use crate::plan::number_ports;
 
     #[test]
-    fn a_network_as_wanted_needs_nothing_and_a_leftover_goes() {
+    fn converged_network_needs_only_leftovers_removed() {
         let state: NetworkState = crate::tests::samples::network(1);
         let plan = Plan::of(&state, &number_ports(&Default::default(), &mut 2, &state.ports)).unwrap();
         let mut found = Links::new();

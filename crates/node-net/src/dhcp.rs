@@ -1,10 +1,10 @@
-//! What a guest is told over DHCP (IPv4): a pure function of its port and its question.
+//! DHCPv4 responses: a pure function of the guest's port and its request.
 //!
-//! There are no leases to keep: the port says what the address is, so the same question always has the same answer,
-//! also after a restart. The port is known by the tap that the question came from (the caller passes it); what the
-//! guest says about itself only decides whether the answer is yes or no.
+//! No lease state is stored: the port determines the address, so the same request always gets the same response, even
+//! after a restart. The port is identified by the tap that the request came from, which the caller passes; the guest's
+//! own claims only decide whether the request is accepted.
 //!
-//! Not here: DHCPv6, and boot from the network.
+//! Not here: DHCPv6 and network boot.
 
 mod packet;
 
@@ -13,19 +13,19 @@ use std::net::{IpAddr, Ipv4Addr};
 use driver::port::DhcpOption;
 use ipnet::{IpNet, Ipv4Net};
 
-pub(crate) use packet::{Kind, Message};
+pub(crate) use packet::{Message, MessageType};
 
 use crate::names::{METADATA, Mac};
 use crate::plan::{Gateway, Plan, PlannedPort, v4};
 
-/// How long an address may be used without asking again. Long, because it never changes while the port lives.
+/// The lease time. Long, because the address never changes while the port exists.
 const LEASE_SECONDS: u32 = 86_400;
 /// The option that names the default gateway.
 const ROUTER: u8 = 3;
-/// Where an answer names the server that has the file to boot from.
+/// The `siaddr` field, which names the boot server.
 const NEXT_SERVER: std::ops::Range<usize> = 20..24;
 
-/// What one port is told.
+/// The DHCP settings of one port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lease {
     pub(crate) mac: Mac,
@@ -35,36 +35,36 @@ pub(crate) struct Lease {
     pub(crate) routes: Vec<(Ipv4Net, Ipv4Addr)>,
     pub(crate) mtu: u16,
     pub(crate) host_name: String,
-    /// Where the guest looks for names without a domain.
+    /// The DNS search domain.
     pub(crate) domain: String,
-    /// What the port's owner has set.
+    /// The options that the port's owner has set.
     pub(crate) options: Vec<DhcpOption>,
 }
 
 impl Lease {
-    /// What DHCP tells the port: its first IPv4 address in a subnet where the node hands out addresses.
+    /// The port's lease: its first IPv4 address in a subnet with DHCP enabled.
     pub(crate) fn of(plan: &Plan<'_>, port: &PlannedPort<'_>) -> Option<Lease> {
         port.state.addresses.iter().find_map(|address| {
             let IpNet::V4(address) = address else { return None };
             let mut subnets = plan.spec.subnets.iter().filter(|subnet| subnet.dhcp);
             let subnet = subnets.find(|subnet| subnet.cidr.contains(&IpAddr::V4(address.addr())))?;
             let gateway = plan.gateway(subnet).map(|gateway| match gateway {
-                Gateway::Bridge(address) | Gateway::Leg(address, _) | Gateway::Guest(address) => address,
+                Gateway::Bridge(address) | Gateway::Interface(address, _) | Gateway::Guest(address) => address,
             });
-            // The gateway itself has none in its own subnet.
+            // The gateway itself has no gateway in its own subnet.
             let gateway = gateway.and_then(v4).filter(|gateway| *gateway != address.addr());
             let routes = subnet.routes.iter().filter_map(|(range, hop)| match range {
                 IpNet::V4(range) => v4(*hop).map(|hop| (*range, hop)),
                 IpNet::V6(_) => None,
             });
-            // The network's other ranges are on the same link, where no router need be.
-            let beside = plan.spec.subnets.iter().filter(|other| other.cidr != subnet.cidr).filter_map(|other| {
+            // The network's other subnets are on-link, and need no router.
+            let on_link = plan.spec.subnets.iter().filter(|other| other.cidr != subnet.cidr).filter_map(|other| {
                 match other.cidr {
                     IpNet::V4(range) => Some((range, Ipv4Addr::UNSPECIFIED)),
                     IpNet::V6(_) => None,
                 }
             });
-            // A subnet that names no server is answered by the node; one that names 0.0.0.0 has none, as in Neutron.
+            // A subnet without name servers uses the node's resolver; one with 0.0.0.0 has none, as in Neutron.
             let mut dns: Vec<Ipv4Addr> = subnet.dns.iter().copied().filter_map(v4).collect();
             if dns.is_empty() {
                 dns.push(METADATA);
@@ -75,7 +75,7 @@ impl Lease {
                 address: *address,
                 gateway,
                 dns,
-                routes: beside.chain(routes).collect(),
+                routes: on_link.chain(routes).collect(),
                 mtu: plan.spec.mtu,
                 host_name: port.state.host_name.clone(),
                 domain: plan.domain_of(&port.state.domain).to_owned(),
@@ -85,60 +85,60 @@ impl Lease {
     }
 }
 
-/// An answer and where it goes.
+/// A response and its destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) bytes: Vec<u8>,
-    /// `None`: to everyone, which the bridge's rules narrow to the one tap.
+    /// `None`: broadcast, which the bridge's rules restrict to the one tap.
     pub(crate) to: Option<Ipv4Addr>,
 }
 
-/// Answers `question`, which came from the tap of the port that `lease` describes. `None`: nothing is to be said.
-pub(crate) fn answer(lease: &Lease, question: &[u8]) -> Option<Answer> {
-    let question = Message::parse(question)?;
-    if question.mac != lease.mac {
+/// Answers `request`, which came from the tap of the port that `lease` describes. `None`: no response.
+pub(crate) fn answer(lease: &Lease, request: &[u8]) -> Option<Response> {
+    let request = Message::parse(request)?;
+    if request.mac != lease.mac {
         return None;
     }
     let unset = Ipv4Addr::UNSPECIFIED;
-    let configured = (question.client != unset).then_some(question.client);
-    match question.kind {
-        Kind::Discover => Some(give(lease, &question, Kind::Offer, None)),
-        Kind::Request => {
-            if question.server.is_some_and(|server| server != METADATA) {
+    let configured = (request.client != unset).then_some(request.client);
+    match request.kind {
+        MessageType::Discover => Some(grant(lease, &request, MessageType::Offer, None)),
+        MessageType::Request => {
+            if request.server.is_some_and(|server| server != METADATA) {
                 return None;
             }
-            let wanted = question.requested.or(configured)?;
+            let wanted = request.requested.or(configured)?;
             if wanted == lease.address.addr() {
-                Some(give(lease, &question, Kind::Ack, configured))
+                Some(grant(lease, &request, MessageType::Ack, configured))
             } else {
-                Some(Answer {
-                    bytes: question.reply(Kind::Nak, unset).option(54, &METADATA.octets()).finish(),
+                Some(Response {
+                    bytes: request.reply(MessageType::Nak, unset).option(54, &METADATA.octets()).finish(),
                     to: None,
                 })
             }
         }
-        Kind::Inform => {
-            let reply = question.reply(Kind::Ack, unset);
-            Some(Answer { bytes: complete(lease, reply), to: configured })
+        MessageType::Inform => {
+            let reply = request.reply(MessageType::Ack, unset);
+            Some(Response { bytes: complete(lease, reply), to: configured })
         }
-        // There is nothing to give back, and a guest that finds its address taken is told the same one again: only
-        // the person who placed a second user of it can help.
-        Kind::Release | Kind::Decline => None,
-        Kind::Offer | Kind::Ack | Kind::Nak => None,
+        // There is nothing to release, and a guest that declines its address is offered the same one again: only the
+        // user that configured the duplicate can fix that.
+        MessageType::Release | MessageType::Decline => None,
+        MessageType::Offer | MessageType::Ack | MessageType::Nak => None,
     }
 }
 
-fn give(lease: &Lease, question: &Message, kind: Kind, to: Option<Ipv4Addr>) -> Answer {
-    let reply = question
+fn grant(lease: &Lease, request: &Message, kind: MessageType, to: Option<Ipv4Addr>) -> Response {
+    let reply = request
         .reply(kind, lease.address.addr())
         .option(51, &LEASE_SECONDS.to_be_bytes())
         .option(58, &(LEASE_SECONDS / 2).to_be_bytes())
         .option(59, &(LEASE_SECONDS / 8 * 7).to_be_bytes());
-    Answer { bytes: complete(lease, reply), to }
+    Response { bytes: complete(lease, reply), to }
 }
 
-/// The whole answer: all that is independent of how long the address may be used is added. What the port's owner has set replaces what
-/// the node would say.
+/// Completes a response with all options that are independent of the lease time. Options set by the port's owner
+/// override the node's.
 fn complete(lease: &Lease, reply: packet::Reply) -> Vec<u8> {
     let own = [
         (1, lease.address.netmask().octets().to_vec()),

@@ -1,10 +1,11 @@
-//! What guests are told by DHCPv6 (RFC 8415): a pure function of the port, its network, and a question.
+//! DHCPv6 responses (RFC 8415): a pure function of the port, its network and the request.
 //!
-//! - **Settings**, which is name servers: some systems read them from nothing else. Every guest of a network gets the same.
-//! - **Addresses** of ranges whose addresses guests do not form themselves. As with IPv4 there are no leases to keep: the port
-//!   says what its addresses are, so the same question always has the same answer, also after a restart.
+//! - **Settings**, meaning name servers: some systems read them from nothing else. Every guest of a network gets the
+//!   same.
+//! - **Addresses** in subnets without SLAAC. As with IPv4, no lease state is stored: the port determines its addresses,
+//!   so the same request always gets the same response, even after a restart.
 //!
-//! Not here: prefixes for routers, and temporary addresses.
+//! Not here: prefix delegation and temporary addresses.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -37,14 +38,14 @@ const SUCCESS: u16 = 0;
 const NO_ADDRESS: u16 = 2;
 const NOT_ON_LINK: u16 = 4;
 
-/// When guests ask for settings again.
+/// The information refresh time.
 const REFRESH_SECONDS: u32 = 86_400;
-/// How long an address may be used without asking again. Long, because it never changes while the port lives.
+/// The lease time. Long, because an address never changes while the port exists.
 const LEASE_SECONDS: u32 = 86_400;
-/// Associations of one guest that are answered: one for each of its cards is usual, and it has one card here.
+/// The maximum number of identity associations answered per request. One per NIC is usual, and a port has one NIC.
 const ASSOCIATIONS_MAX: usize = 4;
 
-/// The addresses of a port that DHCPv6 tells.
+/// The addresses of a port that DHCPv6 assigns.
 pub(crate) fn leased(plan: &Plan<'_>, port: &PortState) -> Vec<Ipv6Addr> {
     let is_leased = |address: &Ipv6Addr| {
         plan.spec.subnets.iter().any(|subnet| subnet.leased && subnet.cidr.contains(&IpAddr::V6(*address)))
@@ -59,7 +60,7 @@ fn v6(address: IpAddr) -> Option<Ipv6Addr> {
     }
 }
 
-/// What all guests of a network are told.
+/// The settings for all guests of a network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
     server: Vec<u8>,
@@ -67,65 +68,66 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// `None`: no subnet of the network says that there is anything by DHCPv6.
+    /// `None`: no subnet of the network uses DHCPv6.
     pub(crate) fn of(plan: &Plan<'_>) -> Option<Settings> {
-        let is_told = |subnet: &&driver::Subnet| subnet.dhcpv6 || subnet.managed || subnet.leased;
-        let subnets: Vec<_> = plan.spec.subnets.iter().filter(is_told).collect();
+        let uses_dhcpv6 = |subnet: &&driver::Subnet| subnet.dhcpv6 || subnet.managed || subnet.leased;
+        let subnets: Vec<_> = plan.spec.subnets.iter().filter(uses_dhcpv6).collect();
         let dns = subnets.iter().flat_map(|subnet| &subnet.dns).filter_map(|server| v6(*server));
         (!subnets.is_empty()).then(|| Settings { server: identity(plan.bridge_mac), dns: dns.collect() })
     }
 
-    /// The answer to a question from the port that has the addresses `own` by DHCPv6; `None`: nothing is to be said.
-    pub(crate) fn answer(&self, own: &[Ipv6Addr], question: &[u8]) -> Option<Vec<u8>> {
-        let question = Question::parse(question)?;
-        let is_for_us = question.server.map(|server| server == self.server);
+    /// The response to a request from the port with the DHCPv6 addresses `own`; `None`: no response.
+    pub(crate) fn answer(&self, own: &[Ipv6Addr], request: &[u8]) -> Option<Vec<u8>> {
+        let request = ClientMessage::parse(request)?;
+        let is_for_us = request.server.map(|server| server == self.server);
         if is_for_us == Some(false) {
             return None;
         }
-        if question.kind == INFORMATION_REQUEST {
-            let mut answer = self.begin(REPLY, &question);
+        if request.kind == INFORMATION_REQUEST {
+            let mut answer = self.begin(REPLY, &request);
             put(&mut answer, REFRESH_TIME, &REFRESH_SECONDS.to_be_bytes());
             return Some(answer);
         }
-        // Who has no address of ours asks somebody else.
-        let is_whole = question.client.is_some() && !own.is_empty();
-        match (question.kind, is_for_us) {
-            _ if !is_whole => None,
+        // A client without an address from this server must use another server.
+        let is_servable = request.client.is_some() && !own.is_empty();
+        match (request.kind, is_for_us) {
+            _ if !is_servable => None,
             (SOLICIT, None) => {
-                let mut answer = self.begin(ADVERTISE, &question);
-                // The highest there is: there is nobody else to wait for.
+                let mut answer = self.begin(ADVERTISE, &request);
+                // The highest preference: the client need not wait for other servers.
                 put(&mut answer, PREFERENCE, &[255]);
-                question.give(own, &mut answer);
+                request.add_addresses(own, &mut answer);
                 Some(answer)
             }
             (REQUEST | RENEW, Some(_)) | (REBIND, None) => {
-                let mut answer = self.begin(REPLY, &question);
-                question.give(own, &mut answer);
+                let mut answer = self.begin(REPLY, &request);
+                request.add_addresses(own, &mut answer);
                 Some(answer)
             }
             (CONFIRM, None) => {
-                let asked: Vec<Ipv6Addr> = question.associations.iter().flat_map(|(_, asked)| asked).copied().collect();
-                let right = asked.iter().all(|address| own.contains(address));
-                (!asked.is_empty()).then(|| self.settled(&question, if right { SUCCESS } else { NOT_ON_LINK }))
+                let requested: Vec<Ipv6Addr> =
+                    request.associations.iter().flat_map(|(_, requested)| requested).copied().collect();
+                let right = requested.iter().all(|address| own.contains(address));
+                (!requested.is_empty()).then(|| self.status_reply(&request, if right { SUCCESS } else { NOT_ON_LINK }))
             }
-            // There is nothing to give back, and a guest that finds its address taken is told the same one again.
-            (RELEASE | DECLINE, Some(_)) => Some(self.settled(&question, SUCCESS)),
+            // There is nothing to release, and a guest that declines its address is offered the same one again.
+            (RELEASE | DECLINE, Some(_)) => Some(self.status_reply(&request, SUCCESS)),
             _ => None,
         }
     }
 
-    fn settled(&self, question: &Question<'_>, status: u16) -> Vec<u8> {
-        let mut answer = self.begin(REPLY, question);
+    fn status_reply(&self, request: &ClientMessage<'_>, status: u16) -> Vec<u8> {
+        let mut answer = self.begin(REPLY, request);
         put(&mut answer, STATUS, &status.to_be_bytes());
         answer
     }
 
-    /// What is in every answer.
-    fn begin(&self, kind: u8, question: &Question<'_>) -> Vec<u8> {
-        let [a, b, c] = question.transaction;
+    /// The part common to all responses.
+    fn begin(&self, kind: u8, request: &ClientMessage<'_>) -> Vec<u8> {
+        let [a, b, c] = request.transaction;
         let mut answer = vec![kind, a, b, c];
         put(&mut answer, SERVER_ID, &self.server);
-        question.client.into_iter().for_each(|client| put(&mut answer, CLIENT_ID, client));
+        request.client.into_iter().for_each(|client| put(&mut answer, CLIENT_ID, client));
         let dns: Vec<u8> = self.dns.iter().flat_map(Ipv6Addr::octets).collect();
         if !dns.is_empty() {
             put(&mut answer, NAME_SERVERS, &dns);
@@ -134,18 +136,18 @@ impl Settings {
     }
 }
 
-/// What a guest asks.
-struct Question<'q> {
+/// A guest's request.
+struct ClientMessage<'q> {
     kind: u8,
     transaction: [u8; 3],
     client: Option<&'q [u8]>,
     server: Option<&'q [u8]>,
-    /// Its numbers for the sets of addresses that it wants, with those that it has or would like.
+    /// Its identity associations: each IAID with the addresses that the guest has or requests.
     associations: Vec<([u8; 4], Vec<Ipv6Addr>)>,
 }
 
-impl<'q> Question<'q> {
-    fn parse(message: &'q [u8]) -> Option<Question<'q>> {
+impl<'q> ClientMessage<'q> {
+    fn parse(message: &'q [u8]) -> Option<ClientMessage<'q>> {
         let [kind, a, b, c, rest @ ..] = message else { return None };
         let (mut client, mut server, mut associations) = (None, None, Vec::new());
         for (code, value) in options(rest)? {
@@ -153,31 +155,31 @@ impl<'q> Question<'q> {
                 CLIENT_ID => client = Some(value),
                 SERVER_ID => server = Some(value),
                 ASSOCIATION if associations.len() < ASSOCIATIONS_MAX => {
-                    let (id, behind) = value.split_first_chunk::<4>()?;
-                    // Two times stand before the addresses.
-                    let asked = options(behind.get(8..)?)?;
-                    let asked = asked.into_iter().filter(|(code, _)| *code == ADDRESS);
+                    let (id, tail) = value.split_first_chunk::<4>()?;
+                    // T1 and T2 precede the addresses.
+                    let requested = options(tail.get(8..)?)?;
+                    let requested = requested.into_iter().filter(|(code, _)| *code == ADDRESS);
                     let address =
                         |(_, value): (u16, &[u8])| value.first_chunk::<16>().map(|octets| Ipv6Addr::from(*octets));
-                    associations.push((*id, asked.map(address).collect::<Option<_>>()?));
+                    associations.push((*id, requested.map(address).collect::<Option<_>>()?));
                 }
                 _ => {}
             }
         }
-        Some(Question { kind: *kind, transaction: [*a, *b, *c], client, server, associations })
+        Some(ClientMessage { kind: *kind, transaction: [*a, *b, *c], client, server, associations })
     }
 
-    /// Adds the port's addresses to an answer, in its first association; others of the guest have none. Addresses that the
-    /// guest has and the port has not end at once.
-    fn give(&self, own: &[Ipv6Addr], answer: &mut Vec<u8>) {
-        for (position, (id, asked)) in self.associations.iter().enumerate() {
+    /// Adds the port's addresses to a response, in the first association; the others get none. Addresses that the guest
+    /// has but the port does not expire at once.
+    fn add_addresses(&self, own: &[Ipv6Addr], answer: &mut Vec<u8>) {
+        for (position, (id, requested)) in self.associations.iter().enumerate() {
             let own = if position == 0 { own } else { &[] };
             let [renew, rebind] = [LEASE_SECONDS / 2, LEASE_SECONDS / 8 * 7].map(u32::to_be_bytes);
             let mut value = [&id[..], &renew, &rebind].concat();
-            let gone = asked.iter().filter(|address| !own.contains(address)).map(|address| (address, 0));
-            for (address, lasts) in own.iter().map(|address| (address, LEASE_SECONDS)).chain(gone) {
-                let lasts = lasts.to_be_bytes();
-                put(&mut value, ADDRESS, &[&address.octets()[..], &lasts, &lasts].concat());
+            let gone = requested.iter().filter(|address| !own.contains(address)).map(|address| (address, 0));
+            for (address, lifetime) in own.iter().map(|address| (address, LEASE_SECONDS)).chain(gone) {
+                let lifetime = lifetime.to_be_bytes();
+                put(&mut value, ADDRESS, &[&address.octets()[..], &lifetime, &lifetime].concat());
             }
             if own.is_empty() {
                 put(&mut value, STATUS, &NO_ADDRESS.to_be_bytes());
@@ -187,20 +189,20 @@ impl<'q> Question<'q> {
     }
 }
 
-/// The options of a message or of an option, in their order; `None`: one is cut off.
+/// The options of a message or of an option, in order; `None`: one is truncated.
 fn options(mut rest: &[u8]) -> Option<Vec<(u16, &[u8])>> {
     let mut found = Vec::new();
     while !rest.is_empty() {
-        let (head, behind) = rest.split_first_chunk::<4>()?;
+        let (head, tail) = rest.split_first_chunk::<4>()?;
         let (code, length) = (u16::from_be_bytes([head[0], head[1]]), u16::from_be_bytes([head[2], head[3]]));
-        let (value, behind) = behind.split_at_checked(usize::from(length))?;
+        let (value, tail) = tail.split_at_checked(usize::from(length))?;
         found.push((code, value));
-        rest = behind;
+        rest = tail;
     }
     Some(found)
 }
 
-/// Who answers: an identifier made of a hardware address.
+/// The server's DUID, derived from a MAC address.
 fn identity(mac: Mac) -> Vec<u8> {
     [&[0, 3, 0, 1][..], &mac.0].concat()
 }

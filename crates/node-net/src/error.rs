@@ -1,18 +1,18 @@
-//! Why a network could not be made as described.
+//! Errors in applying a network.
 
 use std::io;
 
 use driver::{DriverError, NetworkId, PortId};
 
-/// What went wrong. Each may leave part of the work done; running the same call again continues it.
+/// A network error. Each may leave the change partly applied; repeating the same call continues it.
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
-    /// A description that no node can realise; it must be changed.
-    #[error("the description of network {network} cannot be realised: {reason}")]
+    /// A description that no node can apply; it must be changed.
+    #[error("the description of network {network} cannot be applied: {reason}")]
     Description {
-        /// Which network.
+        /// The network.
         network: NetworkId,
-        /// What is wrong with it.
+        /// The problem with it.
         reason: String,
     },
     /// The configuration given to [`crate::NodeNet::open`] is wrong.
@@ -34,7 +34,7 @@ pub enum NetError {
         /// Its device.
         tap: String,
     },
-    /// The host reaches this range in another way already.
+    /// The host already has another route to this range.
     #[error(
         "the host cannot reach network {network}: its range {range} overlaps the host's own route to {route}; give the network another range"
     )]
@@ -46,26 +46,26 @@ pub enum NetError {
         /// The host's route.
         route: String,
     },
-    /// A command of the system failed.
+    /// A system command failed.
     #[error("{command} failed: {stderr}")]
     Tool {
-        /// What was run.
+        /// The command.
         command: String,
-        /// What it said.
+        /// Its error output.
         stderr: String,
     },
-    /// The system refused something.
+    /// A system call failed.
     #[error("cannot {what}: {source}")]
     Io {
-        /// What was tried.
+        /// The attempted action.
         what: String,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
 }
 
 impl NetError {
-    /// For `map_err`: the error of trying to do `what`.
+    /// For `map_err`: wraps the error of the named action.
     pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> NetError {
         move |source| NetError::Io { what: what.into(), source }
     }

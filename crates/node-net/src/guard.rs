@@ -1,9 +1,9 @@
-//! Who may send frames of which network to this node: rules of the host itself, in a table of their own.
+//! Restricts which nodes may send VXLAN traffic of which network to this node: host rules in a separate nftables table.
 //!
-//! A node may send into a network only if it has ports there, and no node may speak with the hardware address of a port
-//! that is elsewhere. So a stolen node reaches no network that it does not have, and cannot be another node's guest. What
-//! the kernel has is compared and changed by element: traffic never waits for this process, not even while it starts.
-//! Networks change side by side, and each holds this table only for as long as its own elements take.
+//! A node may send into a network only if it has ports there, and no node may use the MAC address of a port on another
+//! node. So a compromised node reaches no network that it does not have, and cannot impersonate another node's guest.
+//! The kernel's sets are compared and changed by element, so traffic never waits for this process, not even during its
+//! start. Networks change concurrently, and each locks this table only while its own elements change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -18,18 +18,18 @@ use crate::netlink::elements::{Change, Element};
 use crate::netlink::octets;
 use crate::tools;
 
-/// The number of a network or router between nodes.
+/// The VNI of a network or router.
 pub(crate) type Segment = u32;
 
-/// An element of one of the table's sets, but for the number of the network.
+/// An element of one of the table's sets, without the VNI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Entry {
     /// This node may send into the network.
     Sender(IpAddr),
-    /// So may this station of it,
+    /// This node may send from this MAC address.
     Station(IpAddr, Mac),
-    /// which nobody else may pass for.
-    Placed(Mac),
+    /// No other node may send from this MAC address.
+    BoundMac(Mac),
 }
 
 const SETS: [&str; 3] = ["senders", "stations", "placed"];
@@ -39,7 +39,7 @@ impl Entry {
         match self {
             Entry::Sender(_) => "senders",
             Entry::Station(..) => "stations",
-            Entry::Placed(_) => "placed",
+            Entry::BoundMac(_) => "placed",
         }
     }
 
@@ -48,27 +48,27 @@ impl Entry {
         match self {
             Entry::Sender(address) => Element::of(&[&octets(address), &network]),
             Entry::Station(address, mac) => Element::of(&[&octets(address), &network, &mac.0]),
-            Entry::Placed(mac) => Element::of(&[&network, &mac.0]),
+            Entry::BoundMac(mac) => Element::of(&[&network, &mac.0]),
         }
     }
 }
 
 type Entries = BTreeSet<Entry>;
 
-/// Where frames are taken, and the one device that they may come by, if it is one.
-type TakenAt = (SocketAddr, Option<String>);
+/// The local VXLAN endpoint, and the only device on which its traffic may arrive, if restricted.
+type VxlanEndpoint = (SocketAddr, Option<String>);
 
-/// The table for one version of IP, as the kernel has it.
+/// The kernel's table for one IP version.
 #[derive(Debug)]
-struct Known {
+struct GuardTable {
     table: String,
-    /// `None`: an earlier process wrote the chains, and for what address is not known.
-    taken_at: Option<TakenAt>,
+    /// `None`: an earlier process wrote the chains, for an unknown address.
+    vxlan_endpoint: Option<VxlanEndpoint>,
     segments: BTreeMap<Segment, Entries>,
 }
 
-impl Known {
-    /// Has `segment` lose and get these entries.
+impl GuardTable {
+    /// Removes and adds these entries for `segment`.
     fn change(&mut self, segment: Segment, gone: &[Entry], new: &[Entry]) -> Result<(), NetError> {
         let mut change = Change::of(&self.table);
         for set in SETS {
@@ -86,7 +86,7 @@ impl Known {
         Ok(())
     }
 
-    /// Has `segment` have exactly these entries.
+    /// Sets exactly these entries for `segment`.
     fn replace(&mut self, segment: Segment, wanted: &Entries) -> Result<(), NetError> {
         let none = Entries::new();
         let (gone, new) = difference(self.segments.get(&segment).unwrap_or(&none), wanted);
@@ -94,87 +94,90 @@ impl Known {
     }
 }
 
-/// What goes and what comes.
+/// The entries to remove and to add.
 fn difference(had: &Entries, wanted: &Entries) -> (Vec<Entry>, Vec<Entry>) {
     (had.difference(wanted).copied().collect(), wanted.difference(had).copied().collect())
 }
 
-/// Who may send, and what follows from it. `senders`: nodes, each with one of its stations.
+/// The entries for `senders`: node addresses, each with one of that node's MAC addresses.
 fn entries(senders: impl Iterator<Item = (IpAddr, Option<Mac>)>) -> Entries {
     let of_sender = |(at, mac): (IpAddr, Option<Mac>)| {
-        let station = mac.map(|mac| [Entry::Station(at, mac), Entry::Placed(mac)]);
+        let station = mac.map(|mac| [Entry::Station(at, mac), Entry::BoundMac(mac)]);
         [Entry::Sender(at)].into_iter().chain(station.into_iter().flatten())
     };
     senders.flat_map(of_sender).collect()
 }
 
-/// Where a node takes frames, and by which device alone, if they are encrypted.
-pub(crate) fn taken_at(tag: &Tag, underlay: &Underlay) -> Option<TakenAt> {
+/// A node's VXLAN endpoint and, with encryption, the only device on which its traffic may arrive.
+pub(crate) fn vxlan_endpoint(tag: &Tag, underlay: &Underlay) -> Option<VxlanEndpoint> {
     Some((underlay.own?, underlay.tunnel_port.map(|_| tag.tunnel())))
 }
 
-/// The rules of one agent. What the kernel has is unknown at first, and after an error.
+/// The rules of one agent. The kernel's state is unknown at first, and after an error.
 #[derive(Default)]
-pub(crate) struct Guard(Mutex<Option<Known>>);
+pub(crate) struct Guard(Mutex<Option<GuardTable>>);
 
 impl Guard {
-    /// Lets exactly `senders` send into `segment`, each with its own stations.
+    /// Allows exactly `senders` to send into `segment`, each from its own MAC addresses.
     pub(crate) fn allow(
         &self,
         tag: &Tag,
-        taken_at: TakenAt,
+        vxlan_endpoint: VxlanEndpoint,
         segment: Segment,
         senders: impl Iterator<Item = (IpAddr, Option<Mac>)>,
     ) -> Result<(), NetError> {
         let wanted = entries(senders);
-        let mut held = self.0.lock();
-        let ipv6 = taken_at.0.is_ipv6();
+        let mut cached = self.0.lock();
+        let ipv6 = vxlan_endpoint.0.is_ipv6();
         let table = tag.host_table(ipv6);
-        let mut known = match held.take().filter(|known| known.table == table) {
+        let mut known = match cached.take().filter(|known| known.table == table) {
             Some(known) => known,
             None => {
-                // Each version of IP has a table of its own; that of the other would drop what this one lets in.
+                // Each IP version has its own table; the other version's table would drop traffic that this one
+                // accepts.
                 let other = tag.host_table(!ipv6);
                 remove(|table| table == other)?;
                 read(table)?
             }
         };
-        if known.taken_at.as_ref() != Some(&taken_at) {
-            tools::nft_on_host(&chains(&known.table, &taken_at))?;
-            known.taken_at = Some(taken_at);
+        if known.vxlan_endpoint.as_ref() != Some(&vxlan_endpoint) {
+            tools::nft_on_host(&chains(&known.table, &vxlan_endpoint))?;
+            known.vxlan_endpoint = Some(vxlan_endpoint);
         }
         known.replace(segment, &wanted)?;
-        *held = Some(known);
+        *cached = Some(known);
         Ok(())
     }
 
-    /// Lets in who is among the senders into `segment` now and was not before, and the other way round. False: what the kernel has
-    /// is not known, or something else has changed.
+    /// Applies the difference between the senders `before` and `now` for `segment`. False: the kernel's state is
+    /// unknown, or something else has changed.
     pub(crate) fn follow(
         &self,
-        taken_at: &TakenAt,
+        vxlan_endpoint: &VxlanEndpoint,
         segment: Segment,
         before: impl Iterator<Item = (IpAddr, Option<Mac>)>,
         now: impl Iterator<Item = (IpAddr, Option<Mac>)>,
     ) -> Result<bool, NetError> {
         let (gone, new) = difference(&entries(before), &entries(now));
-        let mut held = self.0.lock();
-        let Some(mut known) = held.take_if(|known| known.taken_at.as_ref() == Some(taken_at)) else { return Ok(false) };
+        let mut cached = self.0.lock();
+        let Some(mut known) = cached.take_if(|known| known.vxlan_endpoint.as_ref() == Some(vxlan_endpoint)) else {
+            return Ok(false);
+        };
         known.change(segment, &gone, &new)?;
-        *held = Some(known);
+        *cached = Some(known);
         Ok(true)
     }
 
-    /// Lets nobody send into `segment` any more, whose device was for this version of IP.
+    /// Blocks all senders into `segment`, whose device used this IP version.
     pub(crate) fn close(&self, tag: &Tag, ipv6: bool, segment: Segment) -> Result<(), NetError> {
-        let mut held = self.0.lock();
+        let mut cached = self.0.lock();
         let table = tag.host_table(ipv6);
-        let mut known = match held.take().filter(|known| known.table == table) {
+        let mut known = match cached.take().filter(|known| known.table == table) {
             Some(known) => known,
             None => read(table)?,
         };
         known.replace(segment, &Entries::new())?;
-        *held = Some(known);
+        *cached = Some(known);
         Ok(())
     }
 }
@@ -186,9 +189,9 @@ pub(crate) fn remove(owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
     if lines.is_empty() { Ok(()) } else { tools::nft_on_host(&lines.concat()) }
 }
 
-/// What an earlier process told the kernel.
-fn read(table: String) -> Result<Known, NetError> {
-    let mut known = Known { table, taken_at: None, segments: BTreeMap::new() };
+/// Reads the table that an earlier process installed.
+fn read(table: String) -> Result<GuardTable, NetError> {
+    let mut known = GuardTable { table, vxlan_endpoint: None, segments: BTreeMap::new() };
     if !tools::tables_of_host()?.contains(&known.table) {
         return Ok(known);
     }
@@ -202,7 +205,7 @@ fn read(table: String) -> Result<Known, NetError> {
     Ok(known)
 }
 
-/// An element as `nft` shows it.
+/// Parses an element as `nft` shows it.
 fn entry(element: &[Value]) -> Option<(Segment, Entry)> {
     let address = |value: &Value| value.as_str()?.parse().ok();
     let segment = |value: &Value| value.as_u64()?.try_into().ok();
@@ -213,17 +216,17 @@ fn entry(element: &[Value]) -> Option<(Segment, Entry)> {
     match element {
         [at, network, station] => Some((segment(network)?, Entry::Station(address(at)?, mac(station)?))),
         [first, second] if first.is_string() => Some((segment(second)?, Entry::Sender(address(first)?))),
-        [first, second] => Some((segment(first)?, Entry::Placed(mac(second)?))),
+        [first, second] => Some((segment(first)?, Entry::BoundMac(mac(second)?))),
         _ => None,
     }
 }
 
-/// The network's number in a VXLAN packet, and the sender of the frame in it.
+/// The VNI in a VXLAN packet, and the source MAC address of the inner frame.
 const SEGMENT: &str = "@th,96,24";
 const SENDER: &str = "@th,176,48";
 
-/// The table, and its chains written anew. What the sets have stays.
-fn chains(table: &str, (own, tunnel): &TakenAt) -> String {
+/// The script that creates the table and rewrites its chains. The sets keep their elements.
+fn chains(table: &str, (own, tunnel): &VxlanEndpoint) -> String {
     let (family, port) = (if own.is_ipv4() { "ip" } else { "ip6" }, own.port());
     let guarded = tunnel.iter().map(|tunnel| format!("iifname != {tunnel} udp dport {port} drop\n    "));
     let guarded: String = guarded.collect();

@@ -1,12 +1,12 @@
-//! The host's own way into a network: a link that is routed, not bridged.
+//! Host access to a network, over a routed (not bridged) link.
 //!
-//! The host never is a neighbour of guests: it has a point-to-point link to the network's namespace and routes to the
-//! network's ranges. The namespace lets through what the ports' ingress rules allow, gives it a source address that
-//! guests can answer, and lets nothing start in the other direction.
+//! The host is never on the guests' L2 segment: it has a point-to-point link to the network's namespace and routes to
+//! the subnets. The namespace passes traffic that the ports' ingress rules allow, SNATs it to an address that guests
+//! can reply to, and blocks new connections towards the host.
 //!
-//! Where several agents share the machine, each has a part of the network. The first one's link has the routes to the
-//! ranges, the others' those to their own guests, which are more specific. While a guest moves between two of the others, both
-//! have a route to it, and the newer one is used.
+//! If several agents share the machine, each has a part of the network. The first agent's link has the subnet routes;
+//! the others have more specific routes to their own guests. While a guest migrates between two of the others, both
+//! have a route to it and the newer one wins.
 
 use std::net::IpAddr;
 
@@ -15,15 +15,15 @@ use ipnet::IpNet;
 use crate::devices;
 use crate::error::NetError;
 use crate::names::{HOST_LINK, HOST_PEER_V4, HOST_PEER_V6, HOST_V4, HOST_V6, Tag};
+use crate::netns;
 use crate::plan::Plan;
-use crate::space;
-use crate::sys::speaks_ipv6;
+use crate::sys::has_ipv6;
 use crate::tools::{self, Route};
 
-/// The metric of the only route to a guest: there is room below it for all that overtake it.
+/// Metric of the first route to a guest. Later routes override it with lower metrics.
 const METRIC_FIRST: u32 = 1 << 30;
 
-/// Makes the host's link and routes, or removes them if the plan has no host access.
+/// Creates the host link and routes, or removes them if the plan has no host access.
 pub(crate) fn ensure(tag: &Tag, namespace: &str, plan: &Plan<'_>) -> Result<(), NetError> {
     let device = tag.host_link(plan.id());
     if !plan.spec.host_access {
@@ -40,11 +40,11 @@ pub(crate) fn ensure(tag: &Tag, namespace: &str, plan: &Plan<'_>) -> Result<(), 
         tools::ip_batch(None, &lines)?;
         (outside, inside) = (tools::link(None, &device)?, tools::link(Some(namespace), HOST_LINK)?);
     }
-    // Also for a link that was there: whoever made it may have been killed before this.
+    // Also for an existing link: its creator may have been killed before this point.
     host_settings(&device)?;
-    space::settings(namespace, &inside_settings())?;
+    netns::settings(namespace, &inside_settings())?;
     let lines = devices::configure_host(true, HOST_LINK, &inside.unwrap_or_default(), mtu);
-    let ipv6 = speaks_ipv6().then_some(IpAddr::V6(HOST_V6));
+    let ipv6 = has_ipv6().then_some(IpAddr::V6(HOST_V6));
     let hosts = std::iter::once(IpAddr::V4(HOST_V4)).chain(ipv6);
     let returns = hosts.map(|host| format!("route replace {host} dev {HOST_LINK} proto static"));
     tools::ip_batch(Some(namespace), &lines.into_iter().chain(returns).collect::<Vec<_>>())?;
@@ -53,7 +53,7 @@ pub(crate) fn ensure(tag: &Tag, namespace: &str, plan: &Plan<'_>) -> Result<(), 
     tools::ip_batch(None, &lines)
 }
 
-/// Removes the host's link if it is there; its other end and its routes go with it.
+/// Removes the host link if it exists, along with its peer and routes.
 pub(crate) fn remove(device: &str) -> Result<(), NetError> {
     if tools::link(None, device)?.is_none() {
         return Ok(());
@@ -61,9 +61,9 @@ pub(crate) fn remove(device: &str) -> Result<(), NetError> {
     tools::ip_batch(None, &[format!("link delete dev {device}")])
 }
 
-/// Nothing on this link may configure the host, and nobody else is there to have its addresses.
+/// Disables autoconfiguration from this link, and DAD, since no other station can have its addresses.
 fn host_settings(device: &str) -> Result<(), NetError> {
-    if !speaks_ipv6() {
+    if !has_ipv6() {
         return Ok(());
     }
     for setting in ["accept_ra", "autoconf", "accept_redirects", "accept_dad"] {
@@ -79,15 +79,15 @@ fn inside_settings() -> Vec<(String, &'static str)> {
     of_device.into_iter().map(|(setting, value)| (format!("ipv6/conf/{HOST_LINK}/{setting}"), value)).collect()
 }
 
-/// Refuses ranges that the host already reaches elsewhere: a route of ours would cut it off from its own network, or
-/// lead to another cell's guests. Other parts of the same network on this machine are not elsewhere.
+/// Rejects subnets that the host already routes elsewhere: our route would disconnect it from its own network, or reach
+/// another cell's guests. Routes to other parts of the same network on this machine do not count.
 pub(crate) fn check_ranges(tag: &Tag, plan: &Plan<'_>) -> Result<(), NetError> {
     if !plan.spec.host_access {
         return Ok(());
     }
     for family in ["-4", "-6"] {
         for route in tools::routes(None, family, &["table", "main"])? {
-            let ours = route.dev.as_deref().is_some_and(|device| tag.leads_to(device, plan.id()));
+            let ours = route.dev.as_deref().is_some_and(|device| tag.is_link_to(device, plan.id()));
             let Some(existing) = range_of(&route).filter(|_| !ours) else { continue };
             let hit = plan.spec.subnets.iter().find(|subnet| overlap(subnet.cidr, existing));
             if let Some(subnet) = hit {
@@ -100,8 +100,8 @@ pub(crate) fn check_ranges(tag: &Tag, plan: &Plan<'_>) -> Result<(), NetError> {
     Ok(())
 }
 
-/// All ranges and single addresses that the host has or reaches by a route of any table, its default routes left out.
-pub(crate) fn reached() -> Result<Vec<IpNet>, NetError> {
+/// All ranges and addresses that the host has or routes in any table, excluding default routes.
+pub(crate) fn routed_ranges() -> Result<Vec<IpNet>, NetError> {
     let mut found = Vec::new();
     for family in ["-4", "-6"] {
         found.extend(tools::routes(None, family, &["table", "all"])?.iter().filter_map(range_of));
@@ -121,16 +121,16 @@ fn overlap(one: IpNet, other: IpNet) -> bool {
         || other.contains(&one.addr()) && other.prefix_len() <= one.prefix_len()
 }
 
-/// Routes of the host to the ranges or guests, and the end of routes to those that the network has no more.
+/// Commands that add the host's routes to subnets or guests, and delete stale ones.
 fn routes(tag: &Tag, plan: &Plan<'_>, device: &str) -> Result<Vec<String>, NetError> {
     let targets = targets(tag, plan);
     let mut lines = Vec::new();
     let ends: [(&str, IpAddr, IpAddr); 2] =
         [("-4", HOST_PEER_V4.into(), HOST_V4.into()), ("-6", HOST_PEER_V6.into(), HOST_V6.into())];
-    let ipv6 = speaks_ipv6();
+    let ipv6 = has_ipv6();
     for (family, peer, own) in ends.into_iter().filter(|(_, peer, _)| ipv6 || peer.is_ipv4()) {
         let of_family = |range: &&IpNet| range.addr().is_ipv4() == own.is_ipv4();
-        let wanted: Vec<String> = targets.iter().filter(of_family).map(|range| devices::shown(*range)).collect();
+        let wanted: Vec<String> = targets.iter().filter(of_family).map(|range| devices::format_range(*range)).collect();
         let found = tools::routes(None, family, &["dev", device, "proto", "static"])?;
         let gone = found.iter().filter(|route| !wanted.contains(&route.dst));
         lines.extend(gone.map(|route| format!("route delete {} dev {device} proto static", route.dst)));
@@ -138,20 +138,21 @@ fn routes(tag: &Tag, plan: &Plan<'_>, device: &str) -> Result<Vec<String>, NetEr
         let may_collide = !tag.is_alone() && !missing.is_empty();
         let others = if may_collide { tools::routes(None, family, &["proto", "static"])? } else { Vec::new() };
         for range in missing {
-            let metric = if may_collide { format!(" metric {}", overtaking(&others, range)) } else { String::new() };
+            let metric =
+                if may_collide { format!(" metric {}", overriding_metric(&others, range)) } else { String::new() };
             lines.push(format!("route add {range} via {peer} dev {device} onlink src {own} proto static{metric}"));
         }
     }
     Ok(lines)
 }
 
-/// A metric that no route to `range` has, and that wins over those that were given one here.
-fn overtaking(routes: &[Route], range: &str) -> u32 {
+/// A metric that no route to `range` has, and that wins over the metrics assigned here earlier.
+fn overriding_metric(routes: &[Route], range: &str) -> u32 {
     let taken = routes.iter().filter(|route| route.dst == range).filter_map(|route| route.metric);
     taken.filter(|metric| *metric > 1).min().map_or(METRIC_FIRST, |lowest| lowest - 1)
 }
 
-/// What the host reaches over the link.
+/// The destinations that the host routes over the link.
 fn targets(tag: &Tag, plan: &Plan<'_>) -> Vec<IpNet> {
     let ranges = || plan.spec.subnets.iter().map(|subnet| subnet.cidr);
     if tag.is_alone() {

@@ -1,18 +1,18 @@
-//! A laboratory: nodes, their guests and the world around them, in network namespaces of this machine.
+//! Test lab: nodes, guests and an external network, simulated in network namespaces of this machine.
 //!
-//! Networks are made by the agent's own code. Only the guests stand in for virtual machines: each is a namespace whose `eth0` is
-//! where a tap would be. So tests and measurements send real packets by real rules, without starting a guest.
+//! The agent's own code creates the networks. Only guests are simulated: each is a namespace whose `eth0` replaces a
+//! tap. Tests and benchmarks thus send real packets through real rules without starting a VM.
 //!
 //! - [`Lab`]: an agent on this machine, and its guests
-//! - [`hosts`]: several hosts on one cable, with an agent each
+//! - [`hosts`]: several hosts on one L2 segment, each with an agent
 //! - [`joined`]: networks on several hosts, joined by a router
-//! - [`physical`]: the network outside, and the world behind it
-//! - [`samples`]: descriptions to start from
+//! - [`physical`]: the external network and the internet behind it
+//! - [`samples`]: sample network descriptions
 //!
-//! It needs root and the Debian packages iproute2 and nftables, and panics without. All names begin with the lab's tag: labs
-//! with different tags run side by side, and a new one clears what a killed one with its tag has left.
+//! Requires root and the Debian packages iproute2 and nftables, and panics without them. All names start with the lab's
+//! tag: labs with different tags can run concurrently, and a new lab cleans up after a killed one with the same tag.
 
-#![expect(clippy::unwrap_used, reason = "for tests and measurements: a panic is its way to fail")]
+#![expect(clippy::unwrap_used, reason = "test and benchmark code fails by panicking")]
 
 pub(crate) mod guest;
 pub mod hosts;
@@ -28,11 +28,11 @@ use driver::{NetworkState, PortState};
 
 pub use guest::Guest;
 
-use crate::{Config, NodeNet, destroy_all, names, space, tools};
+use crate::{Config, NodeNet, destroy_all, names, netns, tools};
 
-/// Long enough for a machine under load; whatever passes does not wait for it.
-pub const PATIENCE: Duration = Duration::from_secs(30);
-/// How long to wait for what must not come.
+/// Timeout long enough for a loaded machine. Passing tests do not wait this long.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait to confirm that something does not arrive.
 pub const SILENCE: Duration = Duration::from_millis(400);
 
 /// An agent of a cell on this machine.
@@ -50,20 +50,20 @@ impl Lab {
         Lab { net: open(tag, None), tag, node: None }
     }
 
-    /// Another agent of the same cell on the same machine. What it leaves is cleared with the first one's.
-    pub fn beside(&self, node: &'static str) -> Lab {
+    /// Another agent of the same cell on the same machine. It is cleaned up with the first agent.
+    pub fn colocated(&self, node: &'static str) -> Lab {
         Lab { net: open(self.tag, Some(node)), tag: self.tag, node: Some(node) }
     }
 
-    /// Ends everything that lives in this process, as the end of the agent does, and starts it again.
+    /// Drops all in-process state and reopens, like an agent restart.
     pub fn restart(&mut self) {
         self.net = open(self.tag, self.node);
     }
 
-    /// Gives the host of this thread an encrypted way to others: the node's key.
-    pub fn guard(&self) -> String {
+    /// Creates the WireGuard device on this thread's host and returns the node's public key.
+    pub fn enable_wireguard(&self) -> String {
         let device = names::Tag::parse(self.tag, self.node).unwrap().tunnel();
-        assert!(make_wireguard(&device), "neither the kernel nor wireguard-go makes such a device");
+        assert!(create_wireguard(&device), "neither the kernel nor wireguard-go can create a WireGuard device");
         self.net.public_key().unwrap()
     }
 
@@ -77,13 +77,13 @@ impl Lab {
         guest
     }
 
-    /// A guest that has no address yet but the one that it makes of router advertisements.
+    /// A guest with no address other than its SLAAC address.
     pub fn bare_guest(&self, network: &NetworkState, port: &PortState) -> Guest {
         let node = self.node.unwrap_or_default();
         let namespace = format!("msg-{}-{node}{}-{}", self.tag, network.spec.name, port.host_name);
-        space::ensure(&namespace).unwrap();
+        netns::ensure(&namespace).unwrap();
         let settings = [("ipv6/conf/default/accept_dad", "0"), ("ipv6/conf/default/router_solicitation_delay", "0")];
-        space::settings(&namespace, &settings.map(|(name, value)| (name.to_string(), value))).unwrap();
+        netns::settings(&namespace, &settings.map(|(name, value)| (name.to_string(), value))).unwrap();
         self.net.plug_veth(network.spec.id, port.id, &namespace).unwrap();
         let guest = Guest { namespace, mac: port.mac.clone(), addresses: port.addresses.clone() };
         guest.ip(&["link", "set", "lo", "up"]);
@@ -100,12 +100,12 @@ impl Drop for Lab {
     }
 }
 
-/// Makes a WireGuard device in the namespace of this thread: by the kernel, or by `wireguard-go`, which ends with the device.
-/// False: neither is there.
-pub fn make_wireguard(device: &str) -> bool {
-    let stand_in = || Command::new("wireguard-go").arg(device).env("LOG_LEVEL", "silent").output();
+/// Creates a WireGuard device in this thread's namespace, using the kernel or `wireguard-go` (which exits with the
+/// device). Returns false if neither is available.
+pub fn create_wireguard(device: &str) -> bool {
+    let fallback = || Command::new("wireguard-go").arg(device).env("LOG_LEVEL", "silent").output();
     tools::ip(&["link", "add", "name", device, "type", "wireguard"]).is_ok()
-        || stand_in().is_ok_and(|ended| ended.status.success())
+        || fallback().is_ok_and(|ended| ended.status.success())
 }
 
 fn open(tag: &str, node: Option<&str>) -> NodeNet {
@@ -113,14 +113,14 @@ fn open(tag: &str, node: Option<&str>) -> NodeNet {
     NodeNet::with_resolvers(&config, &resolvers(tag)).unwrap()
 }
 
-/// The file that names the resolvers of this lab's host. There are none unless a test writes it.
+/// The resolv.conf of this lab's host. It does not exist unless a test writes it.
 pub(crate) fn resolvers(tag: &str) -> PathBuf {
     std::env::temp_dir().join(format!("node-net-{tag}-resolv.conf"))
 }
 
 fn clear(tag: &str) {
-    for guest in space::list().unwrap().into_iter().filter(|name| name.starts_with(&format!("msg-{tag}-"))) {
-        space::remove(&guest).unwrap();
+    for guest in netns::list().unwrap().into_iter().filter(|name| name.starts_with(&format!("msg-{tag}-"))) {
+        netns::remove(&guest).unwrap();
     }
     destroy_all(tag).unwrap();
     let _there_was_none = std::fs::remove_file(resolvers(tag));

@@ -1,11 +1,11 @@
-//! A lock for each thing of a kind, by name: work on one never waits for work on another.
+//! Per-key locks: an operation on one key never waits for another key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// What this process knows of each, behind a lock of its own.
+/// In-memory state per key, each behind its own lock.
 pub(crate) struct Locks<K, V>(Mutex<BTreeMap<K, Arc<Mutex<V>>>>);
 
 impl<K, V> Default for Locks<K, V> {
@@ -15,16 +15,16 @@ impl<K, V> Default for Locks<K, V> {
 }
 
 impl<K: Ord + Clone, V: Default> Locks<K, V> {
-    /// What is known of one; at first nothing.
+    /// The entry for `key`, created with the default value if missing.
     pub(crate) fn of(&self, key: &K) -> Arc<Mutex<V>> {
         self.0.lock().entry(key.clone()).or_default().clone()
     }
 
-    /// Forgets one that is no more. `known` is the caller's own, which it does not hold locked.
-    pub(crate) fn forget(&self, key: &K, known: Arc<Mutex<V>>) {
+    /// Drops the entry of a deleted resource. `entry` is the caller's own reference, which must be unlocked.
+    pub(crate) fn forget(&self, key: &K, entry: Arc<Mutex<V>>) {
         let mut all = self.0.lock();
-        // Somebody else who has it is about to make it again.
-        if Arc::strong_count(&known) == 2 {
+        // Any other holder is about to recreate the resource.
+        if Arc::strong_count(&entry) == 2 {
             all.remove(key);
         }
     }

@@ -1,14 +1,14 @@
-//! What the metadata service answers for a path: pure. The tree is what the port's description holds.
+//! Pure mapping from a metadata path to its response. The tree comes from the port's description.
 //!
-//! Descriptions hold the documents of `latest` alone. Images ask for dated versions, each for the one that was new when its
-//! reader was written; all dates that Nova serves are listed, and answered like `latest`.
+//! Descriptions hold only the documents of `latest`. Images request the dated version that was current when their
+//! client was written, so all dates that Nova serves are listed and answered like `latest`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use driver::Documents;
 
-/// The versions of Amazon's tree, as Nova lists them.
+/// The versions of the EC2 tree, as Nova lists them.
 const EC2_VERSIONS: [&str; 10] = [
     "1.0",
     "2007-01-19",
@@ -36,26 +36,26 @@ const OPENSTACK_VERSIONS: [&str; 11] = [
     LATEST,
 ];
 const LATEST: &str = "latest";
-/// What documents of OpenStack's tree name by number lies here, beside the versions.
+/// Directory next to the versions, for the files that OpenStack documents reference by number.
 const CONTENT: &str = "content";
 const TEXT: &str = "text/plain; charset=UTF-8";
 
-/// Where guests post the password of their administrator, once, and read it.
+/// Path where guests post their admin password, once, and read it back.
 const PASSWORD: &str = "openstack/latest/password";
 
 /// Whether guests may post to this path.
-pub(crate) fn takes_password(path: &str) -> bool {
-    matches!(place(&normal(path)), Some(Place::Latest(path)) if path == PASSWORD)
+pub(crate) fn is_password_path(path: &str) -> bool {
+    matches!(resolve(&normal(path)), Some(PathTarget::Latest(path)) if path == PASSWORD)
 }
 
 /// A port's documents by path, without slashes at the ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tree(BTreeMap<String, Bytes>);
 
-/// What is found at a path.
+/// The response for a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Document {
-    pub(crate) kind: &'static str,
+    pub(crate) content_type: &'static str,
     pub(crate) content: Bytes,
 }
 
@@ -65,30 +65,32 @@ impl Tree {
         Tree(documents.iter().map(entry).collect())
     }
 
-    /// The document at `path`, or the list of what lies below it.
+    /// The document at `path`, or its directory listing.
     pub(crate) fn get(&self, path: &str) -> Option<Document> {
         if self.0.is_empty() {
             return None;
         }
-        let path = match place(&normal(path))? {
-            Place::Versions(versions) => return Some(Document { kind: TEXT, content: versions.join("\n").into() }),
-            Place::Latest(path) => path,
+        let path = match resolve(&normal(path))? {
+            PathTarget::Versions(versions) => {
+                return Some(Document { content_type: TEXT, content: versions.join("\n").into() });
+            }
+            PathTarget::Latest(path) => path,
         };
         if let Some(content) = self.0.get(&path) {
             let kind = if path.ends_with(".json") { "application/json" } else { TEXT };
-            return Some(Document { kind, content: content.clone() });
+            return Some(Document { content_type: kind, content: content.clone() });
         }
-        let names = self.below(&path);
+        let names = self.children(&path);
         if names.is_empty() {
             return None;
         }
         let list = names.into_iter().collect::<Vec<_>>().join("\n");
-        Some(Document { kind: TEXT, content: Bytes::from(list) })
+        Some(Document { content_type: TEXT, content: Bytes::from(list) })
     }
 
-    /// What lies directly below a directory. In Amazon's tree readers walk by the slashes at the ends of names; in
-    /// OpenStack's names are plain.
-    fn below(&self, directory: &str) -> BTreeSet<String> {
+    /// The direct children of a directory. In the EC2 tree, clients recognise directories by a trailing slash; in the
+    /// OpenStack tree names have none.
+    fn children(&self, directory: &str) -> BTreeSet<String> {
         let slash = if directory.starts_with("openstack") { "" } else { "/" };
         let prefix = format!("{directory}/");
         let rests = self.0.keys().filter_map(|path| path.strip_prefix(&prefix));
@@ -99,36 +101,36 @@ impl Tree {
                 None => documents.insert(rest),
             };
         }
-        // `public-keys` has a text of its own beside what lies below it: a directory all the same.
+        // `public-keys` has both its own content and children. It is listed as a directory.
         let documents = documents.difference(&directories).map(|name| (*name).to_owned());
         documents.chain(directories.iter().map(|name| format!("{name}{slash}"))).collect()
     }
 }
 
-/// Where a path leads.
-enum Place {
-    /// To the list of versions of one of the trees.
+/// The target of a path.
+enum PathTarget {
+    /// The version list of one of the trees.
     Versions(&'static [&'static str]),
-    /// Into the documents of `latest`, or to a content that they name: this is its path.
+    /// The path of a document of `latest`, or of a file that one references.
     Latest(String),
 }
 
 /// `None`: there is no such version. `path` has no empty parts.
-fn place(path: &str) -> Option<Place> {
+fn resolve(path: &str) -> Option<PathTarget> {
     let (tree, versions, rest) = match path.split_once('/').unwrap_or((path, "")) {
         ("openstack", rest) => ("openstack/", &OPENSTACK_VERSIONS[..], rest),
         ("ec2", rest) => ("", &EC2_VERSIONS[..], rest),
         _ => ("", &EC2_VERSIONS[..], path),
     };
     if rest.is_empty() {
-        return Some(Place::Versions(versions));
+        return Some(PathTarget::Versions(versions));
     }
     let (version, below) = rest.split_once('/').unwrap_or((rest, ""));
     if tree == "openstack/" && version == CONTENT && !below.is_empty() {
-        return Some(Place::Latest(path.to_owned()));
+        return Some(PathTarget::Latest(path.to_owned()));
     }
     let known = versions.contains(&version);
-    known.then(|| Place::Latest(format!("{tree}{LATEST}/{below}").trim_end_matches('/').to_owned()))
+    known.then(|| PathTarget::Latest(format!("{tree}{LATEST}/{below}").trim_end_matches('/').to_owned()))
 }
 
 /// A path without empty parts.
@@ -179,7 +181,7 @@ mod tests {
         for (path, expected) in cases {
             assert_eq!(text(&tree, path).as_deref(), expected, "{path}");
         }
-        assert_eq!(tree.get("openstack/latest/meta_data.json").unwrap().kind, "application/json");
+        assert_eq!(tree.get("openstack/latest/meta_data.json").unwrap().content_type, "application/json");
         let listed = |path, first, count| {
             let list = text(&tree, path).unwrap();
             let versions: Vec<&str> = list.lines().collect();

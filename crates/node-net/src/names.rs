@@ -1,9 +1,9 @@
-//! Names and addresses that follow from ids alone.
+//! Names and addresses derived from ids alone.
 //!
-//! Whatever this crate makes carries a name from here, so that after any crash it can be found, adopted or removed
-//! without a record of it. A namespace's name holds the whole id; a device has only 15 characters, so its name holds
-//! a hash and its alias the id. The cell's tag is in every name that is visible outside a namespace of ours, because
-//! two cells may share a machine.
+//! Every object that this crate creates is named here, so that after a crash it can be found, adopted or removed
+//! without a record. A namespace name holds the whole id. A device name is limited to 15 characters, so it holds a hash
+//! and the alias holds the id. Every name visible outside our namespaces includes the cell's tag, because two cells may
+//! share a machine.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -13,16 +13,17 @@ use driver::{NetworkId, PortId};
 pub(crate) const BRIDGE: &str = "br0";
 /// The end of the host's link that lies in the network's namespace.
 pub(crate) const HOST_LINK: &str = "host0";
-/// The device in a network's namespace that leads to other nodes.
+/// The VXLAN device in a network's namespace.
 pub(crate) const OVERLAY: &str = "vx0";
-/// The device in a router's namespace that leads to its other nodes.
+/// The VXLAN device in a router's namespace.
 pub(crate) const ROUTER_OVERLAY: &str = "vxr";
-/// The device in a router's namespace that leads outside.
-pub(crate) const ROUTER_WAY_OUT: &str = "out";
-/// Where the metadata service answers; also the identity of the DHCP server, because each network has this address
-/// whether or not it has a gateway.
+/// The external gateway device in a router's namespace.
+pub(crate) const ROUTER_UPLINK: &str = "out";
+/// The metadata service address. Also the DHCP server identifier, because every network has this address, with or
+/// without a gateway.
 pub(crate) const METADATA: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
-/// The same for IPv6, as Neutron has it. The bridge has it beside the link-local address that follows from its hardware address.
+/// The IPv6 metadata address, as in Neutron. The bridge has it in addition to the link-local address derived from its
+/// MAC address.
 pub(crate) const METADATA_V6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa9fe, 0xa9fe);
 /// The host's address on each link to a network. It may be the same on all of them: nothing routes to it but the
 /// other end of the link.
@@ -34,12 +35,12 @@ pub(crate) const HOST_V6: Ipv6Addr = Ipv6Addr::new(0xfd6d, 0x7368, 0x6f73, 0x740
 /// As [`HOST_PEER_V4`], for IPv6.
 pub(crate) const HOST_PEER_V6: Ipv6Addr = Ipv6Addr::new(0xfd6d, 0x7368, 0x6f73, 0x7400, 0, 0, 0, 2);
 
-/// A hardware address.
+/// A MAC address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Mac(pub(crate) [u8; 6]);
 
 impl Mac {
-    /// Reads `02:00:00:00:00:01`; `None` if it is anything else, or no address of one station.
+    /// Parses `02:00:00:00:00:01`. `None` if it is malformed or not unicast.
     pub(crate) fn parse(text: &str) -> Option<Mac> {
         let mut bytes = [0u8; 6];
         let mut parts = text.split(':');
@@ -50,13 +51,13 @@ impl Mac {
         (parts.next().is_none() && bytes[0] & 1 == 0).then_some(Mac(bytes))
     }
 
-    /// Reads any hardware address, that of groups and all zeros included.
+    /// Parses any MAC address, including multicast and all zeros.
     pub(crate) fn any(text: &str) -> Option<Mac> {
         let bytes: Vec<u8> = text.split(':').map(|part| u8::from_str_radix(part, 16)).collect::<Result<_, _>>().ok()?;
         bytes.try_into().ok().map(Mac)
     }
 
-    /// The interface identifier that IPv6 makes of it (modified EUI-64).
+    /// Its IPv6 interface identifier (modified EUI-64).
     pub(crate) fn interface_id(self) -> [u8; 8] {
         let [a, b, c, d, e, f] = self.0;
         [a ^ 2, b, c, 0xff, 0xfe, d, e, f]
@@ -67,7 +68,7 @@ impl Mac {
         self.address_in(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0))
     }
 
-    /// The address that a station with it gives itself in the /64 of `prefix`.
+    /// Its SLAAC address in the /64 of `prefix`.
     pub(crate) fn address_in(self, prefix: Ipv6Addr) -> Ipv6Addr {
         let mut bytes = prefix.octets();
         bytes[8..].copy_from_slice(&self.interface_id());
@@ -82,8 +83,8 @@ impl std::fmt::Display for Mac {
     }
 }
 
-/// The part of names that tells what is this agent's from all else on the machine: the cell, 1 to 4 lower-case letters or
-/// digits, and the node where several agents of the cell share the machine.
+/// The name component that identifies this agent's objects on the machine: the cell (1 to 4 lower-case letters or
+/// digits), plus the node if several agents of the cell share the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Tag {
     cell: String,
@@ -99,13 +100,13 @@ impl Tag {
         (cell_fits && node_fits).then(|| Tag { cell: cell.to_string(), node: node.map(str::to_string) })
     }
 
-    /// Whether the cell has no other agent on this machine that is told from it.
+    /// Whether this is the cell's only or first agent on this machine.
     pub(crate) fn is_alone(&self) -> bool {
         self.node.is_none()
     }
 
-    /// A node's name has no dot, so that of no node starts like that of another.
-    fn after(&self, kind: &str) -> String {
+    /// Node names contain no dot, so no node's prefix is a prefix of another's.
+    fn prefix(&self, kind: &str) -> String {
         match &self.node {
             None => format!("{kind}-{}-", self.cell),
             Some(node) => format!("{kind}-{}.{node}.", self.cell),
@@ -113,12 +114,12 @@ impl Tag {
     }
 
     fn network_prefix(&self) -> String {
-        self.after("ms")
+        self.prefix("ms")
     }
 
-    /// How the names of this agent's router namespaces start.
+    /// The prefix of this agent's router namespaces.
     pub(crate) fn router_prefix(&self) -> String {
-        self.after("msr")
+        self.prefix("msr")
     }
 
     /// The namespace of a network.
@@ -126,7 +127,7 @@ impl Tag {
         format!("{}{id}", self.network_prefix())
     }
 
-    /// The network whose namespace has this name; `None`: it is none of this agent's.
+    /// The network of the namespace with this name. `None` if it is not this agent's.
     pub(crate) fn network_of(&self, namespace: &str) -> Option<NetworkId> {
         namespace.strip_prefix(&self.network_prefix())?.parse().ok()
     }
@@ -136,19 +137,19 @@ impl Tag {
         format!("{}{router}", self.router_prefix())
     }
 
-    /// Whether a namespace with this name was made by this agent.
+    /// Whether this agent created the namespace with this name.
     #[cfg(test)]
     pub(crate) fn owns(&self, namespace: &str) -> bool {
         namespace.starts_with(&self.network_prefix()) || namespace.starts_with(&self.router_prefix())
     }
 
-    /// Whose a namespace with this name is, if it is of the cell `cell`.
+    /// The owner of the namespace with this name, if it belongs to `cell`.
     pub(crate) fn owner_of(cell: &str, namespace: &str) -> Option<Tag> {
         let (kind, rest) = namespace.split_once('-').filter(|(kind, _)| matches!(*kind, "ms" | "msr"))?;
         let rest = rest.strip_prefix(cell)?;
         let node = rest.strip_prefix('.').and_then(|rest| Some(rest.split_once('.')?.0));
         let tag = Tag::parse(cell, node)?;
-        namespace.starts_with(&tag.after(kind)).then_some(tag)
+        namespace.starts_with(&tag.prefix(kind)).then_some(tag)
     }
 
     /// The host's link to a network.
@@ -159,7 +160,7 @@ impl Tag {
         }
     }
 
-    /// The host's device for the encrypted way to other nodes.
+    /// The host's WireGuard device.
     pub(crate) fn tunnel(&self) -> String {
         match &self.node {
             None => format!("msw{}", self.cell),
@@ -167,15 +168,15 @@ impl Tag {
         }
     }
 
-    /// The end of a router's way outside that is on a bridge of the host.
-    pub(crate) fn way_out(&self, router: &str) -> String {
+    /// The host-bridge end of a router's external gateway link.
+    pub(crate) fn uplink(&self, router: &str) -> String {
         match &self.node {
             None => format!("mso{}{:08x}", self.cell, hash(router.as_bytes()) & 0xffff_ffff),
             Some(_) => format!("msp{}{}", short(&[router.as_bytes()]), self.shared_suffix()),
         }
     }
 
-    /// The table of the host's own rules about frames from nodes with addresses of this version of IP.
+    /// The host's nftables table that filters VXLAN traffic for this IP version.
     pub(crate) fn host_table(&self, ipv6: bool) -> String {
         let version = if ipv6 { 6 } else { 4 };
         match &self.node {
@@ -184,7 +185,7 @@ impl Tag {
         }
     }
 
-    /// Whether a device of the host is the encrypted way of an agent of the cell `cell`.
+    /// Whether a host device is the WireGuard device of an agent of `cell`.
     pub(crate) fn is_tunnel_of(cell: &str, link: &str) -> bool {
         let rest = link.strip_prefix("msw");
         rest.is_some_and(|rest| rest == cell || rest.len() == 12 && rest.ends_with(&short(&[cell.as_bytes()])))
@@ -198,7 +199,7 @@ impl Tag {
             .is_some_and(|rest| rest.starts_with('_'))
     }
 
-    /// How links to this network are called that agents of this cell made who share the machine.
+    /// The prefix of links to this network created by agents of this cell that share the machine.
     fn shared_prefix(&self, id: NetworkId) -> String {
         format!("msn{}", short(&[self.cell.as_bytes(), b".", id.as_uuid().as_bytes()]))
     }
@@ -207,8 +208,8 @@ impl Tag {
         short(&[self.cell.as_bytes(), b".", self.node.as_deref().unwrap_or_default().as_bytes()])
     }
 
-    /// Whether a link on the host with this name was made by this agent. A longer tag that starts with this one cannot be
-    /// meant: the rest of the name has a fixed length.
+    /// Whether this agent created the host link with this name. A longer tag with the same prefix cannot match: the
+    /// rest of the name has a fixed length.
     pub(crate) fn owns_link(&self, name: &str) -> bool {
         let starts = |kinds: [&str; 2]| kinds.iter().find_map(|kind| name.strip_prefix(kind));
         match &self.node {
@@ -219,8 +220,8 @@ impl Tag {
         }
     }
 
-    /// Whether a link on the host with this name leads to this network, by whichever agent of this cell.
-    pub(crate) fn leads_to(&self, name: &str, id: NetworkId) -> bool {
+    /// Whether the host link with this name connects to this network, for any agent of this cell.
+    pub(crate) fn is_link_to(&self, name: &str, id: NetworkId) -> bool {
         let alone = Tag { cell: self.cell.clone(), node: None };
         name == alone.host_link(id) || name.len() == 15 && name.starts_with(&self.shared_prefix(id))
     }
@@ -231,40 +232,39 @@ pub(crate) fn tap(port: PortId) -> String {
     format!("t{}", hash14(&[port.as_uuid().as_bytes()]))
 }
 
-/// The end of a router's leg that lies in the network's namespace, enslaved to the bridge.
-pub(crate) fn leg_outside(router: &str, mac: Mac) -> String {
+/// The end of a router interface in the network's namespace, enslaved to the bridge.
+pub(crate) fn interface_outside(router: &str, mac: Mac) -> String {
     format!("r{}", hash14(&[router.as_bytes(), &mac.0]))
 }
 
-/// The end of a router's leg that lies in the router's namespace.
-pub(crate) fn leg_inside(network: NetworkId, mac: Mac) -> String {
+/// The end of a router interface in the router's namespace.
+pub(crate) fn interface_inside(network: NetworkId, mac: Mac) -> String {
     format!("l{}", hash14(&[network.as_uuid().as_bytes(), &mac.0]))
 }
 
-/// The hardware address of a network's bridge; locally administered, so it meets no port's.
+/// The MAC address of a network's bridge. Locally administered, so it does not collide with a port's.
 pub(crate) fn bridge_mac(network: NetworkId) -> Mac {
     let [.., a, b, c, d, e] = hash(network.as_uuid().as_bytes()).to_be_bytes();
     Mac([0x02, a, b, c, d, e])
 }
 
-/// The hardware address of a router's device `device` on the node with this seat. Every node can work it out, so it is told
-/// to nobody.
-pub(crate) fn seat_mac(router: &str, device: &str, seat: u16) -> Mac {
-    let sum = hash(&[router.as_bytes(), b".", device.as_bytes(), b".", &seat.to_be_bytes()].concat());
+/// The MAC address of a router's `device` on the node with this index. Every node can derive it, so it is never sent.
+pub(crate) fn router_node_mac(router: &str, device: &str, node_index: u16) -> Mac {
+    let sum = hash(&[router.as_bytes(), b".", device.as_bytes(), b".", &node_index.to_be_bytes()].concat());
     let [.., a, b, c, d, e] = (sum ^ sum >> 32).to_be_bytes();
     Mac([0x02, a, b, c, d, e])
 }
 
-/// Sixteen digits that differ where texts do.
+/// A 16-digit hash of a text.
 pub(crate) fn digest(text: &str) -> String {
     format!("{:016x}", hash(text.as_bytes()))
 }
 
-/// Six letters and digits: as many different ones as 31 bits have.
+/// A hash of six letters and digits, about 31 bits.
 fn short(parts: &[&[u8]]) -> String {
     let digits = b"0123456789abcdefghijklmnopqrstuvwxyz";
     let mut rest = hash(&parts.concat());
-    // The high bits of this hash depend on every byte; the low ones do too little.
+    // The high bits of this hash depend on every byte; the low bits mix poorly.
     rest ^= rest >> 32;
     let mut text = String::new();
     for _ in 0..6 {
@@ -278,8 +278,8 @@ fn hash14(parts: &[&[u8]]) -> String {
     format!("{:014x}", hash(&parts.concat()) & 0x00ff_ffff_ffff_ffff)
 }
 
-/// FNV-1a, because names must stay the same from release to release. Ids are random and not the tenants' to choose,
-/// so nobody can aim at a collision.
+/// FNV-1a, because names must be stable across releases. Ids are random and not chosen by tenants, so collisions cannot
+/// be forced.
 fn hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3))
 }
@@ -299,7 +299,7 @@ mod tests {
         assert!(!one.owns(&other.router("r")) && one.owns(&one.router("r")));
         assert!(one.owns_link(&one.host_link(id)) && !one.owns_link(&other.host_link(id)));
         assert!(other.host_link(id).len() <= 15);
-        assert!(one.owns_link(&one.way_out("r")) && !other.owns_link(&one.way_out("r")));
+        assert!(one.owns_link(&one.uplink("r")) && !other.owns_link(&one.uplink("r")));
         let port: PortId = "6f2b7c1e-0c1d-4a6e-9b8f-0123456789ab".parse().unwrap();
         assert_eq!(tap(port).len(), 15);
         for bad in ["", "abcde", "a-b", "A"] {
@@ -318,8 +318,8 @@ mod tests {
         let tags: Vec<Tag> = nodes.iter().map(|node| Tag::parse("ab", *node).unwrap()).collect();
         for (at, one) in tags.iter().enumerate() {
             let link = one.host_link(id);
-            assert!(link.len() <= 15 && one.leads_to(&link, id) && !one.leads_to(&link, other_network), "{link}");
-            assert!(!Tag::parse("abc", nodes[at]).unwrap().leads_to(&link, id), "another cell's");
+            assert!(link.len() <= 15 && one.is_link_to(&link, id) && !one.is_link_to(&link, other_network), "{link}");
+            assert!(!Tag::parse("abc", nodes[at]).unwrap().is_link_to(&link, id), "another cell's");
             for name in [one.network(id), one.router("r.n.x")] {
                 assert_eq!(Tag::owner_of("ab", &name).as_ref(), Some(one), "{name}");
                 assert_eq!(Tag::owner_of("a", &name), None, "{name}");
@@ -327,8 +327,8 @@ mod tests {
             for other in tags.iter().filter(|other| *other != one) {
                 assert!(!other.owns(&one.network(id)) && !other.owns(&one.router("r.n.x")), "{one:?} {other:?}");
                 assert_eq!(other.network_of(&one.network(id)), None);
-                assert!(!other.owns_link(&link) && other.leads_to(&link, id), "{link}");
-                assert!(!other.owns_link(&one.way_out("r")) && !other.leads_to(&one.way_out("r"), id));
+                assert!(!other.owns_link(&link) && other.is_link_to(&link, id), "{link}");
+                assert!(!other.owns_link(&one.uplink("r")) && !other.is_link_to(&one.uplink("r"), id));
             }
         }
         assert_eq!(tags[2].network(id), "ms-ab.n-1.6f2b7c1e-0c1d-4a6e-9b8f-0123456789ab");
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn hardware_addresses() {
+    fn mac_addresses() {
         let mac = Mac::parse("fa:16:3e:00:0a:ff").unwrap();
         assert_eq!(mac.to_string(), "fa:16:3e:00:0a:ff");
         assert_eq!(mac.link_local().to_string(), "fe80::f816:3eff:fe00:aff");

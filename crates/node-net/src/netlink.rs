@@ -1,10 +1,11 @@
-//! Telling the kernel of single entries without starting a program for each change.
+//! Updates single kernel entries over netlink, without running a program per change.
 //!
-//! Ports come and go on other nodes all the time, and `ip`, `bridge` and `nft` cost milliseconds whenever they start. So the
-//! few kinds of entries that follow such ports are written directly: forwarding entries, routes, and elements of sets. All
-//! else, and nearly all reading, goes by the programs (`tools.rs`).
+//! Remote ports change constantly, and each run of `ip`, `bridge` or `nft` costs milliseconds. So the few kinds of
+//! entries that track remote ports are written directly: FDB entries, routes and set elements. Everything else, and
+//! nearly all reads, use the programs (`tools.rs`).
 //!
-//! A message is a header, a fixed part that depends on its kind, and attributes. What is told is done when a call returns.
+//! A message consists of a header, a type-specific fixed part, and attributes. Changes are applied by the time a call
+//! returns.
 
 pub(crate) mod elements;
 pub(crate) mod forwarding;
@@ -16,22 +17,22 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Bytes that are handed over at once. Sockets take some more than that, unless somebody has made their buffers smaller.
-const TRANSFER: usize = 200_000;
-/// The kernel answers before a call returns, unless the answer is lost for want of memory.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Maximum bytes per write. Sockets accept somewhat more, unless their buffers were reduced.
+const BATCH_BYTES_MAX: usize = 200_000;
+/// The kernel replies before a call returns, unless the reply is dropped for lack of memory.
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER: usize = 16;
 const REQUEST: u16 = 1;
-const WITH_ANSWER: u16 = 4;
-/// Makes what is not there.
+const WITH_ACK: u16 = 4;
+/// Creates the entry if it is missing.
 pub(crate) const CREATE: u16 = 0x400;
-/// Puts it in place of what is there.
+/// Replaces the existing entry.
 const REPLACE: u16 = 0x100;
-/// Puts it beside what is there.
+/// Adds the entry next to existing ones.
 const APPEND: u16 = 0x800;
 
-/// The number of messages that are answered. All others have none, and are answered only if they fail.
-const ANSWERED: u32 = 1;
+/// Sequence number of messages that request an ACK. All others use 0 and get a reply only on failure.
+const ACK_SEQUENCE: u32 = 1;
 
 /// A message to the kernel.
 pub(crate) struct Message(Vec<u8>);
@@ -52,10 +53,10 @@ impl Message {
         self
     }
 
-    fn answered(mut self) -> Message {
-        let flags = u16::from_ne_bytes([self.0[6], self.0[7]]) | WITH_ANSWER;
+    fn with_ack(mut self) -> Message {
+        let flags = u16::from_ne_bytes([self.0[6], self.0[7]]) | WITH_ACK;
         self.0[6..8].copy_from_slice(&flags.to_ne_bytes());
-        self.0[8..12].copy_from_slice(&ANSWERED.to_ne_bytes());
+        self.0[8..12].copy_from_slice(&ACK_SEQUENCE.to_ne_bytes());
         self
     }
 
@@ -66,9 +67,9 @@ impl Message {
     }
 }
 
-/// Appends an attribute. Each begins at a multiple of 4 bytes.
+/// Appends an attribute, aligned to 4 bytes.
 fn attribute(to: &mut Vec<u8>, kind: u16, value: &[u8]) {
-    let length = u16::try_from(4 + value.len()).expect("lists are cut before they are longer than 64 KiB");
+    let length = u16::try_from(4 + value.len()).expect("lists are split before they exceed 64 KiB");
     to.extend_from_slice(&length.to_ne_bytes());
     to.extend_from_slice(&kind.to_ne_bytes());
     to.extend_from_slice(value);
@@ -83,40 +84,40 @@ pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// A part of the kernel that takes messages, in the namespace of the thread that opened it.
-pub(crate) struct Kernel(Socket);
+/// A netlink socket, bound to the namespace of the thread that opened it.
+pub(crate) struct NetlinkSocket(Socket);
 
-impl Kernel {
-    /// What knows devices, neighbours and routes.
-    pub(crate) fn routing() -> io::Result<Kernel> {
-        Kernel::open(libc::NETLINK_ROUTE)
+impl NetlinkSocket {
+    /// The rtnetlink socket: devices, neighbours and routes.
+    pub(crate) fn routing() -> io::Result<NetlinkSocket> {
+        NetlinkSocket::open(libc::NETLINK_ROUTE)
     }
 
-    /// What knows rules and connections.
-    pub(crate) fn filter() -> io::Result<Kernel> {
-        Kernel::open(libc::NETLINK_NETFILTER)
+    /// The netfilter socket: rules and conntrack.
+    pub(crate) fn filter() -> io::Result<NetlinkSocket> {
+        NetlinkSocket::open(libc::NETLINK_NETFILTER)
     }
 
-    fn open(part: i32) -> io::Result<Kernel> {
+    fn open(part: i32) -> io::Result<NetlinkSocket> {
         let socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW, Some(Protocol::from(part)))?;
-        socket.set_read_timeout(Some(ANSWER_WAIT_MAX))?;
-        Ok(Kernel(socket))
+        socket.set_read_timeout(Some(ACK_TIMEOUT))?;
+        Ok(NetlinkSocket(socket))
     }
 
-    /// The number of a device.
-    pub(crate) fn device(&self, name: &str) -> io::Result<u32> {
+    /// The ifindex of a device.
+    pub(crate) fn ifindex(&self, name: &str) -> io::Result<u32> {
         Ok(rustix::net::netdevice::name_to_index(&self.0, name)?)
     }
 
-    /// Has all of it done, in order. After an error some of it may have been done, what came later too.
-    pub(crate) fn tell(&mut self, messages: Vec<Message>) -> io::Result<()> {
+    /// Sends all messages in order. After an error any of them may have been applied, including later ones.
+    pub(crate) fn send(&mut self, messages: Vec<Message>) -> io::Result<()> {
         parts(messages).into_iter().try_for_each(|part| self.transfer(part, None))
     }
 
-    /// Hands over messages of which the last one is answered, and waits for the first error or that answer. `end`: what has to
-    /// stand behind them.
+    /// Writes the messages, requesting an ACK for the last, and waits for that ACK or the first error. `end` is a
+    /// trailing message.
     fn transfer(&mut self, mut messages: Vec<Message>, end: Option<Message>) -> io::Result<()> {
-        let last = messages.pop().map(Message::answered);
+        let last = messages.pop().map(Message::with_ack);
         let mut transfer = Vec::new();
         messages.iter().chain(&last).chain(&end).for_each(|message| message.append_to(&mut transfer));
         self.0.write_all(&transfer)?;
@@ -124,23 +125,23 @@ impl Kernel {
             let mut answer = [0; 256];
             let length = self.0.read(&mut answer)?;
             let number = |at: usize| answer[..length].get(at..at + 4)?.try_into().ok().map(u32::from_ne_bytes);
-            // Behind the header stands the number of the error, below zero, or zero.
+            // The header is followed by a negative errno, or zero.
             match (number(8), number(HEADER).map(u32::cast_signed)) {
-                (Some(ANSWERED), Some(0)) => return Ok(()),
+                (Some(ACK_SEQUENCE), Some(0)) => return Ok(()),
                 (_, Some(0)) => {}
                 (_, Some(error)) => return Err(io::Error::from_raw_os_error(-error)),
-                (_, None) => return Err(io::Error::other("the kernel's answer is too short")),
+                (_, None) => return Err(io::Error::other("the netlink reply is too short")),
             }
         }
     }
 }
 
-/// Cuts messages into parts that fit into a transfer each.
+/// Splits messages into batches that each fit in one write.
 fn parts(messages: Vec<Message>) -> Vec<Vec<Message>> {
     let (mut parts, mut length) = (Vec::<Vec<Message>>::new(), 0);
     for message in messages {
         length += message.0.len();
-        match parts.last_mut().filter(|_| length <= TRANSFER) {
+        match parts.last_mut().filter(|_| length <= BATCH_BYTES_MAX) {
             Some(part) => part.push(message),
             None => {
                 length = message.0.len();

@@ -1,6 +1,6 @@
-//! The shell: carries out, in an order that is safe to be cut anywhere, what the plan comes to.
+//! The I/O shell: applies a plan in an order that is safe to interrupt at any point.
 
-mod beyond;
+mod remote;
 mod taps;
 
 use std::collections::BTreeMap;
@@ -18,12 +18,12 @@ use crate::names::{BRIDGE, OVERLAY, Tag};
 use crate::plan::{Index, Plan, PlannedPort, number_ports};
 use crate::router::{Agent, Routers};
 use crate::rules::members::{self, Members};
-use crate::service::{Answers, Current, Listener, PortAnswers, Services, Sockets};
+use crate::service::{Answers, CurrentAnswers, Listener, PortAnswers, Services, Sockets};
 use crate::tools::Vxlan;
 use crate::zone::Zones;
-use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, rules, space, tools, tunnel};
+use crate::{Config, FoundNetwork, advert, devices, dhcpv6, host, netns, rules, tools, tunnel};
 
-/// Where the host says who answers its own questions for names.
+/// The host's resolver configuration.
 const RESOLVERS: &str = "/etc/resolv.conf";
 
 /// The networks of one agent on this machine.
@@ -37,21 +37,21 @@ pub struct NodeNet {
     networks: Locks<NetworkId, Network>,
 }
 
-/// What this process has done for a network.
+/// The state that this process has applied for a network.
 #[derive(Default)]
 struct Network {
-    /// The last description that was made real.
+    /// The last applied description.
     state: Option<NetworkState>,
-    /// Whether all of it is still there, as far as this process can know. If not, what is there has to be looked at.
-    is_whole: bool,
+    /// Whether it is still fully applied, as far as this process knows. If not, the kernel state must be inspected.
+    is_synced: bool,
     numbers: BTreeMap<PortId, Index>,
     next_number: Index,
     /// The rules as they were last applied.
     rules: Option<String>,
-    /// What the sets of groups in them have.
+    /// The contents of their security group sets.
     members: Members,
-    /// What its services answer from, while they run.
-    current: Option<Arc<Current>>,
+    /// The data that its services answer from, while they run.
+    current: Option<Arc<CurrentAnswers>>,
 }
 
 pub(crate) fn parse_tag(config: &Config) -> Result<Tag, NetError> {
@@ -64,16 +64,16 @@ pub(crate) fn parse_tag(config: &Config) -> Result<Tag, NetError> {
 }
 
 impl NodeNet {
-    /// Gets ready to make networks. Changes nothing that exists, and needs the right to administer networks.
+    /// Prepares to create networks, without changing existing ones. Requires `CAP_NET_ADMIN`.
     pub fn open(config: &Config) -> Result<NodeNet, NetError> {
         NodeNet::with_resolvers(config, Path::new(RESOLVERS))
     }
 
-    /// The same; guests' questions for names go to the servers that this file names.
+    /// Like `open`, but forwards guests' DNS queries to the servers in this file.
     pub(crate) fn with_resolvers(config: &Config, resolvers: &Path) -> Result<NodeNet, NetError> {
         let tag = parse_tag(config)?;
-        space::prepare_bridge_filter()?;
-        let services = Services::start(resolvers).map_err(NetError::io("start the thread that serves networks"))?;
+        netns::prepare_bridge_filter()?;
+        let services = Services::start(resolvers).map_err(NetError::io("start the network services thread"))?;
         let (routers, guard, tunnel, listener, networks) = Default::default();
         Ok(NodeNet { tag, services, routers, guard, tunnel, listener, networks })
     }
@@ -82,19 +82,19 @@ impl NodeNet {
         &self.tag
     }
 
-    /// Tells `watcher` from now on what guests post to their metadata service.
+    /// Registers `watcher` for data that guests post to their metadata service.
     pub fn watch(&self, watcher: &Arc<dyn Watcher>) {
         *self.listener.write() = Some(Arc::clone(watcher));
     }
 
-    /// The node's public key for the encrypted way to other nodes; an error says why there is no such way from here.
+    /// The node's WireGuard public key. An error explains why encryption is unavailable on this node.
     pub fn public_key(&self) -> Result<String, NetError> {
         tunnel::key(&self.tag)
     }
 
-    /// Makes the network as described, and its services run. A description older than the last one is ignored.
+    /// Applies the network description and starts its services. A description older than the last one is ignored.
     ///
-    /// News of other nodes alone are the most frequent ones by far. They cost nothing but the difference that they make.
+    /// Updates that concern only other nodes are by far the most frequent, and are applied incrementally.
     pub fn ensure(&self, state: &NetworkState) -> Result<(), NetError> {
         let network = self.networks.of(&state.spec.id);
         let mut network = network.lock();
@@ -103,56 +103,55 @@ impl NodeNet {
         }
         let mut next = network.next_number;
         let numbers = number_ports(&network.numbers, &mut next, &state.ports);
-        // Even if the rest fails: rules with these numbers may be in force then.
+        // Even if the rest fails: rules with these numbers may already be active.
         network.next_number = next;
         let plan = Plan::of(state, &numbers)?;
         let before = network.state.take();
-        let mut known = before.as_ref().filter(|_| std::mem::take(&mut network.is_whole));
-        if let Some(before) = known.filter(|before| beyond::differs(before, state)) {
-            match self.follow(&mut network, before, &plan) {
-                Ok(()) => network.is_whole = true,
+        let mut known = before.as_ref().filter(|_| std::mem::take(&mut network.is_synced));
+        if let Some(before) = known.filter(|before| remote::differs_only_remotely(before, state)) {
+            match self.apply_remote_changes(&mut network, before, &plan) {
+                Ok(()) => network.is_synced = true,
                 Err(error) => {
-                    tracing::warn!(network = %plan.id(), %error, "looking at all of a network, since a change failed");
+                    tracing::warn!(network = %plan.id(), %error, "incremental update failed, resyncing the whole network");
                     known = None;
                 }
             }
         }
-        if !network.is_whole
-            && let Err(error) = self.make(&mut network, known, &plan)
+        if !network.is_synced
+            && let Err(error) = self.apply(&mut network, known, &plan)
         {
             network.state = before;
             return Err(error);
         }
-        network.is_whole = true;
+        network.is_synced = true;
         network.state = Some(state.clone());
         network.numbers = numbers;
         Ok(())
     }
 
-    /// Services learn of new ports first and rules come before devices, so at no moment does anything pass that is not
-    /// in the description.
+    /// Services learn of new ports first and rules precede devices, so no traffic outside the description ever passes.
     ///
-    /// `known`: the last description, if what is there is known to be that.
-    fn make(&self, network: &mut Network, known: Option<&NetworkState>, plan: &Plan<'_>) -> Result<(), NetError> {
+    /// `known`: the last description, if the kernel state is known to match it.
+    fn apply(&self, network: &mut Network, known: Option<&NetworkState>, plan: &Plan<'_>) -> Result<(), NetError> {
         host::check_ranges(&self.tag, plan)?;
         let namespace = self.tag.network(plan.id());
-        let made = space::ensure(&namespace)?;
-        if made {
-            tracing::info!(network = %plan.id(), name = plan.spec.name, "made a network");
-            // What served the network before has sockets in a namespace that is gone.
+        let created = netns::ensure(&namespace)?;
+        if created {
+            tracing::info!(network = %plan.id(), name = plan.spec.name, "created a network");
+            // The previous services have sockets in a namespace that no longer exists.
             network.current = None;
         }
-        let known = known.filter(|_| !made);
+        let known = known.filter(|_| !created);
         if known.is_none() {
             network.rules = None;
         }
         if let Some(current) = &network.current {
             current.set(answers(plan));
         }
-        space::settings(&namespace, &settings(plan))?;
+        netns::settings(&namespace, &settings(plan))?;
         let rules = rules::network_ruleset(plan);
         if network.rules.as_ref() != Some(&rules) {
-            // If it fails, or this process dies within, the old rules are all still there.
+            // If this fails, or the process dies meanwhile, the old rules remain intact.
             tools::nft(&namespace, &rules)?;
             network.rules = Some(rules);
             network.members = members::all(plan);
@@ -161,8 +160,8 @@ impl NodeNet {
         let bridge = devices::create_bridge(plan, &found);
         let new_bridge = !bridge.is_empty();
         tools::ip_batch(Some(&namespace), &bridge)?;
-        // Also for one that was there: whoever made it may have been killed before this.
-        space::settings(&namespace, &bridge_settings())?;
+        // Also for an existing bridge: its creator may have been killed before this point.
+        netns::settings(&namespace, &bridge_settings())?;
         if new_bridge {
             network.current = None;
         }
@@ -173,7 +172,7 @@ impl NodeNet {
             lines.extend(devices::routes(plan, family == "-6", &routes));
         }
         tools::ip_batch(Some(&namespace), &lines)?;
-        self.reach_others(known.map(|known| &known.beyond), plan, &namespace, &found)?;
+        self.ensure_overlay(known.map(|known| &known.remote), plan, &namespace, &found)?;
         self.routers.ensure(&self.agent(), &namespace, plan, &found)?;
         host::ensure(&self.tag, &namespace, plan)?;
         self.serve(network, plan, &namespace)
@@ -185,14 +184,14 @@ impl NodeNet {
         }
         let failed = || NetError::io(format!("serve network {}", plan.id()));
         self.services.stop(plan.id()).map_err(failed())?;
-        let sockets = Sockets::open(&space::path(namespace)).map_err(failed())?;
-        let current = Current::new(answers(plan), Arc::clone(&self.listener));
+        let sockets = Sockets::open(&netns::path(namespace)).map_err(failed())?;
+        let current = CurrentAnswers::new(answers(plan), Arc::clone(&self.listener));
         self.services.serve(plan.id(), sockets, current.clone()).map_err(failed())?;
         network.current = Some(current);
         Ok(())
     }
 
-    /// Removes all of the network from this node; nothing to do if there is nothing.
+    /// Removes the network from this node. Idempotent.
     pub fn remove(&self, id: NetworkId) -> Result<(), NetError> {
         let shared = self.networks.of(&id);
         let mut network = shared.lock();
@@ -200,13 +199,13 @@ impl NodeNet {
         self.services.stop(id).map_err(NetError::io(format!("stop serving network {id}")))?;
         *network = Network::default();
         host::remove(&self.tag.host_link(id))?;
-        if space::path(&namespace).exists() {
-            space::ensure(&namespace)?;
+        if netns::path(&namespace).exists() {
+            netns::ensure(&namespace)?;
             if let Some(Vxlan { id, local, .. }) = tools::link(Some(&namespace), OVERLAY)?.and_then(|it| it.vxlan) {
                 self.guard.close(&self.tag, local.is_ipv6(), id)?;
             }
             self.routers.leave(&self.agent(), &namespace, id)?;
-            space::remove(&namespace)?;
+            netns::remove(&namespace)?;
             tracing::info!(network = %id, "removed a network");
         }
         drop(network);
@@ -214,12 +213,12 @@ impl NodeNet {
         Ok(())
     }
 
-    /// The agent's networks that exist on this machine, whenever they were made.
+    /// The agent's networks that exist on this machine, including those from earlier runs.
     pub fn found(&self) -> Result<Vec<FoundNetwork>, NetError> {
         let mut all = Vec::new();
-        for namespace in space::list()? {
+        for namespace in netns::list()? {
             if let Some(id) = self.tag.network_of(&namespace) {
-                // One that a crash left without anything behind its name counts too: it can be removed.
+                // An empty namespace name left by a crash counts too, so that it can be removed.
                 let taps = tools::links(Some(&namespace)).map(|links| devices::ports_of(&links)).unwrap_or_default();
                 all.push(FoundNetwork { id, taps });
             }
@@ -232,15 +231,15 @@ impl NodeNet {
     }
 }
 
-/// Settings of a network's namespace, all of which may be written again at any time.
+/// The sysctls of a network's namespace. All are safe to rewrite at any time.
 fn settings(plan: &Plan<'_>) -> Vec<(String, &'static str)> {
     let forward = if plan.spec.host_access { "1" } else { "0" };
     let values = [
-        // Without these two, rules that need a connection's state would not see bridged packets at all.
+        // Without these two, stateful rules would not see bridged packets.
         ("bridge/bridge-nf-call-iptables", "1"),
         ("bridge/bridge-nf-call-ip6tables", "1"),
         ("bridge/bridge-nf-call-arptables", "0"),
-        // The metadata service asks a connection for the mark of its tap.
+        // The metadata service reads the tap's mark from each connection.
         ("ipv4/tcp_fwmark_accept", "1"),
         ("ipv4/ip_forward", forward),
         ("ipv6/conf/all/forwarding", forward),
@@ -249,7 +248,7 @@ fn settings(plan: &Plan<'_>) -> Vec<(String, &'static str)> {
         ("ipv4/conf/all/accept_redirects", "0"),
         ("ipv4/conf/default/accept_redirects", "0"),
         ("ipv4/conf/all/arp_ignore", "1"),
-        // Devices on the bridge speak no IP of their own; the bridge is told otherwise.
+        // Bridge ports have no IP stack of their own; the bridge overrides this.
         ("ipv6/conf/default/disable_ipv6", "1"),
         ("ipv6/conf/default/accept_dad", "0"),
         ("ipv6/conf/default/accept_ra", "0"),
@@ -305,8 +304,8 @@ mod tests {
         let numbers = number_ports(&Default::default(), &mut 2, &network.ports);
         let plan = Plan::of(&network, &numbers).unwrap();
         let gateway = "198.19.18.1".parse().unwrap();
-        assert!(!plan.bridge_addresses().contains(&gateway), "the node leaves it to the guest");
+        assert!(!plan.bridge_addresses().contains(&gateway), "the guest owns the gateway address");
         let gateways = plan.ports.iter().map(|port| Lease::of(&plan, port).unwrap().gateway.map(Into::into));
-        assert_eq!(gateways.collect::<Vec<_>>(), [Some(gateway), None], "who has it needs none");
+        assert_eq!(gateways.collect::<Vec<_>>(), [Some(gateway), None], "the gateway itself gets no gateway");
     }
 }

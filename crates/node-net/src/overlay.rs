@@ -1,64 +1,68 @@
-//! The way of a network's frames to other nodes: one VXLAN device on its bridge, and an entry for each port elsewhere.
+//! A network's overlay: one VXLAN device on its bridge, with an FDB entry for each remote port.
 //!
-//! The device's socket stays on the host, so guests never see what lies between nodes. Nothing is learned of where others
-//! are: that is told. A frame for a station that nobody was told of goes to every node of the network.
+//! The device's socket stays in the host namespace, so guests never see the underlay. MAC learning is off: the control
+//! plane supplies all locations. Frames for an unknown MAC address are flooded to every node of the network.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use driver::{Place, Underlay};
+use driver::{PortLocation, Underlay};
 
 use crate::error::NetError;
 use crate::names::{BRIDGE, Mac, OVERLAY};
 use crate::netlink::forwarding::{self, Verb};
-use crate::netlink::{Kernel, Message};
+use crate::netlink::{Message, NetlinkSocket};
+use crate::netns;
 use crate::plan::Plan;
-use crate::space;
 use crate::sys::in_namespace;
 use crate::tools::{self, Links, Vxlan};
 
-/// Stands for every station that has no entry of its own.
-const EVERYBODY: Mac = Mac([0; 6]);
+/// The all-zeros MAC address of flood entries, used for destinations without their own entry.
+const FLOOD_MAC: Mac = Mac([0; 6]);
 
-/// Where a station is, or everybody whom nothing is known of.
+/// An FDB entry: the VXLAN endpoint of a MAC address, or a flood target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Station {
+pub(crate) struct FdbEntry {
     mac: Mac,
     at: SocketAddr,
 }
 
-/// All that a network's device knows of other nodes.
-pub(crate) type Stations = BTreeSet<Station>;
+/// The FDB of a network's VXLAN device.
+pub(crate) type FdbEntries = BTreeSet<FdbEntry>;
 
-/// Whether devices that follow from one need no change for the other. Whom they lead to may differ.
-pub(crate) fn same_way(one: &Underlay, other: &Underlay) -> bool {
-    let way = |underlay: &Underlay| (underlay.own, underlay.tunnel_port, underlay.revision > 0);
-    way(one) == way(other)
+/// Whether both underlays yield the same devices. Their peers may differ.
+pub(crate) fn same_transport(one: &Underlay, other: &Underlay) -> bool {
+    let transport = |underlay: &Underlay| (underlay.own, underlay.tunnel_port, underlay.revision > 0);
+    transport(one) == transport(other)
 }
 
-/// What the device has to know of these places.
-pub(crate) fn stations<'p>(places: impl IntoIterator<Item = &'p Arc<Place>>, underlay: &Underlay) -> Stations {
+/// The FDB entries for these port locations.
+pub(crate) fn stations<'p>(
+    locations: impl IntoIterator<Item = &'p Arc<PortLocation>>,
+    underlay: &Underlay,
+) -> FdbEntries {
     let mut stations = Vec::new();
-    for place in places {
-        // A node that speaks the other version of IP cannot be reached.
-        let peer = underlay.peers.get(&*place.node).map(|peer| peer.frames);
+    for location in locations {
+        // A node on the other IP version is unreachable.
+        let peer = underlay.peers.get(&*location.node).map(|peer| peer.vxlan_endpoint);
         let Some(at) = peer.filter(|peer| underlay.own.is_some_and(|own| own.is_ipv4() == peer.is_ipv4())) else {
             continue;
         };
-        stations.extend([Station { mac: Mac(place.mac), at }, Station { mac: EVERYBODY, at }]);
+        stations.extend([FdbEntry { mac: Mac(location.mac), at }, FdbEntry { mac: FLOOD_MAC, at }]);
     }
     stations.into_iter().collect()
 }
 
-/// Makes the device as `plan` wants it, or removes it. True: it was made just now and knows of nobody.
+/// Creates, updates or removes the device according to `plan`. Returns true if it was just created and its FDB is
+/// empty.
 pub(crate) fn ensure_device(namespace: &str, plan: &Plan<'_>, found: &Links) -> Result<bool, NetError> {
-    let beyond = plan.beyond;
+    let remote = plan.remote;
     let existing = found.get(OVERLAY);
-    let wanted = plan.spec.segment.zip(beyond.underlay.own).map(|(id, own)| Vxlan::at(own, id));
+    let wanted = plan.spec.segment.zip(remote.underlay.own).map(|(id, own)| Vxlan::at(own, id));
     let Some(wanted) = wanted else {
-        let told = beyond.underlay.revision > 0 || plan.spec.segment.is_none();
-        if existing.is_some() && told {
+        let is_described = remote.underlay.revision > 0 || plan.spec.segment.is_none();
+        if existing.is_some() && is_described {
             tools::ip_batch(Some(namespace), &[format!("link delete dev {OVERLAY}")])?;
         }
         return Ok(false);
@@ -78,63 +82,63 @@ pub(crate) fn ensure_device(namespace: &str, plan: &Plan<'_>, found: &Links) -> 
     Ok(true)
 }
 
-/// Makes a device that leads to other nodes. It knows of none yet, and is not up.
+/// Creates a VXLAN device, down and with an empty FDB.
 ///
-/// It is made from the host, where its socket stays. It must never be smaller than the devices around it: large frames would
-/// vanish.
+/// It is created from the host namespace, where its socket stays. Its MTU must not be below that of adjacent devices,
+/// or large frames would be dropped silently.
 pub(crate) fn create(namespace: &str, device: &str, mtu: u16, vxlan: &Vxlan) -> Result<(), NetError> {
     let Vxlan { id, local, port } = vxlan;
-    let made = format!(
+    let command = format!(
         "link add name {device} mtu {mtu} netns {namespace} type vxlan id {id} local {local} dstport {port} nolearning"
     );
-    tools::ip_batch(None, &[made])
+    tools::ip_batch(None, &[command])
 }
 
-/// What an earlier process told the device. `port`: its own.
-pub(crate) fn told(namespace: &str, port: u16) -> Result<Stations, NetError> {
+/// Reads the FDB left by an earlier process. `port` is the device's UDP port.
+pub(crate) fn read_fdb(namespace: &str, port: u16) -> Result<FdbEntries, NetError> {
     let entries = tools::forwarding(namespace, OVERLAY, port)?;
-    Ok(entries.into_iter().map(|(mac, at)| Station { mac, at }).collect())
+    Ok(entries.into_iter().map(|(mac, at)| FdbEntry { mac, at }).collect())
 }
 
-/// Tells the device of what is wanted, and has it forget what it had beyond that.
-pub(crate) fn tell(namespace: &str, had: &Stations, wanted: &Stations) -> Result<(), NetError> {
+/// Updates the FDB from `had` to `wanted`.
+pub(crate) fn update_fdb(namespace: &str, had: &FdbEntries, wanted: &FdbEntries) -> Result<(), NetError> {
     let change = || {
-        let mut kernel = Kernel::routing()?;
-        let device = kernel.device(OVERLAY)?;
-        kernel.tell(changes(device, had, wanted))
+        let mut kernel = NetlinkSocket::routing()?;
+        let device = kernel.ifindex(OVERLAY)?;
+        kernel.send(changes(device, had, wanted))
     };
     if had == wanted {
         return Ok(());
     }
-    in_namespace(&space::path(namespace), change).map_err(NetError::io(format!("tell {namespace} where ports are")))
+    in_namespace(&netns::path(namespace), change).map_err(NetError::io(format!("update the VXLAN FDB of {namespace}")))
 }
 
-/// The entries that go and come: of the device, and of the bridge that it is on.
-fn changes(device: u32, had: &Stations, wanted: &Stations) -> Vec<Message> {
+/// The entries to delete and add, in the FDBs of the device and of its bridge.
+fn changes(device: u32, had: &FdbEntries, wanted: &FdbEntries) -> Vec<Message> {
     let mut messages = Vec::new();
     for gone in had.difference(wanted) {
-        messages.push(forwarding::leads(Verb::Delete, device, gone.mac, gone.at));
-        // One that is elsewhere now stays behind the device.
-        let lowest = Station { mac: gone.mac, at: SocketAddr::from(([0; 4], 0)) };
+        messages.push(forwarding::vxlan_entry(Verb::Delete, device, gone.mac, gone.at));
+        // A MAC address that only changed nodes keeps its bridge entry.
+        let lowest = FdbEntry { mac: gone.mac, at: SocketAddr::from(([0; 4], 0)) };
         let is_elsewhere = wanted.range(lowest..).next().is_some_and(|station| station.mac == gone.mac);
-        if gone.mac != EVERYBODY && !is_elsewhere {
-            messages.push(forwarding::is_behind(Verb::Delete, device, gone.mac));
+        if gone.mac != FLOOD_MAC && !is_elsewhere {
+            messages.push(forwarding::bridge_entry(Verb::Delete, device, gone.mac));
         }
     }
     for new in wanted.difference(had) {
-        if new.mac == EVERYBODY {
-            // Several nodes stand behind everybody, and one behind a station.
-            messages.push(forwarding::leads(Verb::Append, device, new.mac, new.at));
+        if new.mac == FLOOD_MAC {
+            // The flood entry has several targets; any other entry has one.
+            messages.push(forwarding::vxlan_entry(Verb::Append, device, new.mac, new.at));
         } else {
-            // In this order: the next process looks at the device's entries alone, and sees by them what is lacking.
-            messages.push(forwarding::is_behind(Verb::Replace, device, new.mac));
-            messages.push(forwarding::leads(Verb::Replace, device, new.mac, new.at));
+            // Order matters: the next process reads only the device's entries to determine which are missing.
+            messages.push(forwarding::bridge_entry(Verb::Replace, device, new.mac));
+            messages.push(forwarding::vxlan_entry(Verb::Replace, device, new.mac, new.at));
         }
     }
     messages
 }
 
-/// The addresses of those who may send into the network, and the stations that each of them has.
-pub(crate) fn senders(stations: &Stations) -> impl Iterator<Item = (IpAddr, Option<Mac>)> {
-    stations.iter().map(|station| (station.at.ip(), Some(station.mac).filter(|mac| *mac != EVERYBODY)))
+/// The addresses of the nodes that may send into the network, each with its ports' MAC addresses.
+pub(crate) fn senders(stations: &FdbEntries) -> impl Iterator<Item = (IpAddr, Option<Mac>)> {
+    stations.iter().map(|station| (station.at.ip(), Some(station.mac).filter(|mac| *mac != FLOOD_MAC)))
 }

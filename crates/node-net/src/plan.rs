@@ -1,13 +1,14 @@
-//! What a network's description comes to on this node: names, numbers and places, still without any effect.
+//! The plan for a network on this node: names, numbers and addresses derived from its description, without side
+//! effects.
 //!
-//! Everything else in the crate (rules, devices, answers) is derived from a [`Plan`], so they cannot disagree about
-//! what a tap is called or where a gateway lives.
+//! Everything else in the crate (rules, devices, service responses) derives from a [`Plan`], so they always agree on
+//! tap names and gateway locations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use driver::{Beyond, GroupId, GroupState, NetworkId, NetworkSpec, NetworkState, PortId, PortState, Subnet};
+use driver::{GroupId, GroupState, NetworkId, NetworkSpec, NetworkState, PortId, PortState, RemoteState, Subnet};
 use ipnet::IpNet;
 
 use crate::error::NetError;
@@ -15,27 +16,27 @@ use crate::names::{self, Mac};
 
 /// The smallest MTU that IPv4 allows.
 const SMALLEST_MTU: u16 = 68;
-/// The smallest MTU that IPv6 allows; Linux switches it off on devices below.
+/// The smallest MTU that IPv6 allows. Linux disables IPv6 on devices with less.
 const SMALLEST_DEVICE_MTU: u16 = 1280;
 
-/// A port's number on this node's part of its network, [`PORTS`] or more. It is what marks on packets carry.
+/// A port's number in this node's part of its network, [`PORTS`] or higher. Packet marks carry it.
 pub(crate) type Index = u16;
 
-/// The number that stands for routers' legs in marks.
-pub(crate) const LEGS: Index = 1;
-/// The number that stands for other nodes in marks.
-pub(crate) const AFAR: Index = 2;
+/// The number that represents router interfaces in marks.
+pub(crate) const INTERFACES: Index = 1;
+/// The number that represents other nodes in marks.
+pub(crate) const REMOTE: Index = 2;
 /// The lowest number of a port.
 pub(crate) const PORTS: Index = 3;
 
-/// A description with everything that follows from it.
+/// A network description and everything derived from it.
 pub(crate) struct Plan<'a> {
     pub(crate) spec: &'a NetworkSpec,
     pub(crate) groups: &'a BTreeMap<GroupId, Arc<GroupState>>,
-    pub(crate) beyond: &'a Beyond,
+    pub(crate) remote: &'a RemoteState,
     pub(crate) bridge_mac: Mac,
     pub(crate) ports: Vec<PlannedPort<'a>>,
-    pub(crate) legs: Vec<Leg>,
+    pub(crate) interfaces: Vec<Interface>,
 }
 
 /// A port with its device and number.
@@ -48,7 +49,7 @@ pub(crate) struct PlannedPort<'a> {
 
 /// One device that joins a router to the network; it may have an address in several subnets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Leg {
+pub(crate) struct Interface {
     pub(crate) router: String,
     pub(crate) outside: String,
     pub(crate) inside: String,
@@ -56,18 +57,18 @@ pub(crate) struct Leg {
     pub(crate) addresses: Vec<IpNet>,
 }
 
-/// Where a subnet's gateway address is answered.
+/// The owner of a subnet's gateway address.
 pub(crate) enum Gateway<'p> {
-    /// On the network's own bridge.
+    /// The network's own bridge.
     Bridge(IpAddr),
-    /// On a router's leg.
-    Leg(IpAddr, &'p Leg),
-    /// By a guest of this node, whose port has it.
+    /// A router interface.
+    Interface(IpAddr, &'p Interface),
+    /// A guest on this node, whose port has the address.
     Guest(IpAddr),
 }
 
 impl<'a> Plan<'a> {
-    /// Checks `state` and works out the plan. `indices` has a number for each of its ports.
+    /// Validates `state` and computes the plan. `indices` has a number for each of its ports.
     pub(crate) fn of(state: &'a NetworkState, indices: &BTreeMap<PortId, Index>) -> Result<Plan<'a>, NetError> {
         let spec = &*state.spec;
         let bad = |reason: String| NetError::Description { network: spec.id, reason };
@@ -77,53 +78,55 @@ impl<'a> Plan<'a> {
         let mut ports = Vec::with_capacity(state.ports.len());
         for port in &state.ports {
             let mac = Mac::parse(&port.mac)
-                .ok_or_else(|| bad(format!("port {} has the hardware address {:?}", port.id, port.mac)))?;
+                .ok_or_else(|| bad(format!("port {} has the invalid MAC address {:?}", port.id, port.mac)))?;
             let index = *indices.get(&port.id).ok_or_else(|| bad(format!("port {} has no number", port.id)))?;
             ports.push(PlannedPort { index, tap: names::tap(port.id), mac, state: port });
         }
         ports.sort_by_key(|port| port.index);
-        let legs = legs(spec, bad)?;
-        let beyond = &state.beyond;
-        Ok(Plan { spec, groups: &state.groups, beyond, bridge_mac: names::bridge_mac(spec.id), ports, legs })
+        let interfaces = interfaces(spec, bad)?;
+        let remote = &state.remote;
+        Ok(Plan { spec, groups: &state.groups, remote, bridge_mac: names::bridge_mac(spec.id), ports, interfaces })
     }
 
     pub(crate) fn id(&self) -> NetworkId {
         self.spec.id
     }
 
-    /// The domain of a port whose own one is `own`, if it has one.
+    /// A port's domain: `own` if set, otherwise the network's.
     pub(crate) fn domain_of<'p>(&'p self, own: &'p str) -> &'p str {
         if own.is_empty() { &self.spec.domain } else { own }
     }
 
-    /// The MTU of devices. Guests may be told a smaller one.
+    /// The device MTU. Guests may be given a smaller one.
     pub(crate) fn device_mtu(&self) -> u16 {
         self.spec.mtu.max(SMALLEST_DEVICE_MTU)
     }
 
-    /// Where `subnet`'s gateway is answered, if it has one.
+    /// The owner of `subnet`'s gateway, if it has one.
     pub(crate) fn gateway(&self, subnet: &Subnet) -> Option<Gateway<'_>> {
         let address = subnet.gateway?;
         let is_it = |own: &IpNet| own.addr() == address;
-        let leg = self.legs.iter().find(|leg| leg.addresses.iter().any(is_it));
+        let interface = self.interfaces.iter().find(|interface| interface.addresses.iter().any(is_it));
         let has_guest = || self.ports.iter().any(|port| port.state.addresses.iter().any(is_it));
-        Some(match leg {
-            Some(leg) => Gateway::Leg(address, leg),
+        Some(match interface {
+            Some(interface) => Gateway::Interface(address, interface),
             None if has_guest() => Gateway::Guest(address),
             None => Gateway::Bridge(address),
         })
     }
 
-    /// The address by which guests of `subnet` see the host, when the host speaks to them.
-    pub(crate) fn host_seen_as(&self, subnet: &Subnet) -> IpAddr {
+    /// The source address of host traffic, as guests of `subnet` see it.
+    pub(crate) fn host_source_address(&self, subnet: &Subnet) -> IpAddr {
         let own = match self.gateway(subnet) {
             Some(Gateway::Bridge(address)) => Some(address),
-            Some(Gateway::Leg(..) | Gateway::Guest(_)) | None => None,
+            Some(Gateway::Interface(..) | Gateway::Guest(_)) | None => None,
         };
-        let on_leg = |address: IpAddr| self.legs.iter().flat_map(|leg| &leg.addresses).any(|own| own.addr() == address);
+        let on_interface = |address: IpAddr| {
+            self.interfaces.iter().flat_map(|interface| &interface.addresses).any(|own| own.addr() == address)
+        };
         match subnet.cidr {
             IpNet::V4(range) => {
-                let free = |address: &Ipv4Addr| range.contains(address) && !on_leg(IpAddr::V4(*address));
+                let free = |address: &Ipv4Addr| range.contains(address) && !on_interface(IpAddr::V4(*address));
                 let given = self.spec.host_address.filter(free);
                 given.map(IpAddr::V4).or(own).unwrap_or(IpAddr::V4(names::METADATA))
             }
@@ -131,23 +134,23 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The addresses that this node answers by itself, and that each node of the network has.
-    pub(crate) fn answered_here(&self) -> BTreeSet<IpAddr> {
-        let on_legs = self.legs.iter().flat_map(|leg| &leg.addresses).map(IpNet::addr);
-        self.bridge_addresses().into_iter().chain(on_legs).collect()
+    /// The addresses that every node of the network has and answers locally.
+    pub(crate) fn local_addresses(&self) -> BTreeSet<IpAddr> {
+        let on_interfaces = self.interfaces.iter().flat_map(|interface| &interface.addresses).map(IpNet::addr);
+        self.bridge_addresses().into_iter().chain(on_interfaces).collect()
     }
 
-    /// All addresses that the network's own bridge has, but for the link-local one that the kernel gives it.
+    /// All addresses of the network's bridge, except the kernel-assigned link-local one.
     pub(crate) fn bridge_addresses(&self) -> Vec<IpAddr> {
-        // The metadata address first: the kernel takes the first one as source where nothing else decides.
+        // The metadata address comes first: the kernel uses the first address as the default source.
         let mut addresses = vec![IpAddr::V4(names::METADATA), IpAddr::V6(names::METADATA_V6)];
         for subnet in &self.spec.subnets {
             match self.gateway(subnet) {
                 Some(Gateway::Bridge(address)) => addresses.push(address),
-                Some(Gateway::Leg(..) | Gateway::Guest(_)) | None => {}
+                Some(Gateway::Interface(..) | Gateway::Guest(_)) | None => {}
             }
             if self.spec.host_access {
-                addresses.push(self.host_seen_as(subnet));
+                addresses.push(self.host_source_address(subnet));
             }
         }
         let mut seen = BTreeSet::new();
@@ -156,29 +159,30 @@ impl<'a> Plan<'a> {
     }
 }
 
-fn legs(state: &NetworkSpec, bad: impl Fn(String) -> NetError) -> Result<Vec<Leg>, NetError> {
-    let mut legs: BTreeMap<(String, Mac), Leg> = BTreeMap::new();
-    for leg in &state.routers {
-        let mac = Mac::parse(&leg.mac)
-            .ok_or_else(|| bad(format!("router {} has the hardware address {:?}", leg.router, leg.mac)))?;
+fn interfaces(state: &NetworkSpec, bad: impl Fn(String) -> NetError) -> Result<Vec<Interface>, NetError> {
+    let mut interfaces: BTreeMap<(String, Mac), Interface> = BTreeMap::new();
+    for interface in &state.routers {
+        let mac = Mac::parse(&interface.mac).ok_or_else(|| {
+            bad(format!("router {} has the invalid MAC address {:?}", interface.router, interface.mac))
+        })?;
         let safe = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
-        if leg.router.is_empty() || leg.router.len() > 64 || !leg.router.bytes().all(safe) {
-            return Err(bad(format!("{:?} is not the id of a router", leg.router)));
+        if interface.router.is_empty() || interface.router.len() > 64 || !interface.router.bytes().all(safe) {
+            return Err(bad(format!("{:?} is not a valid router id", interface.router)));
         }
-        let entry = legs.entry((leg.router.clone(), mac)).or_insert_with(|| Leg {
-            router: leg.router.clone(),
-            outside: names::leg_outside(&leg.router, mac),
-            inside: names::leg_inside(state.id, mac),
+        let entry = interfaces.entry((interface.router.clone(), mac)).or_insert_with(|| Interface {
+            router: interface.router.clone(),
+            outside: names::interface_outside(&interface.router, mac),
+            inside: names::interface_inside(state.id, mac),
             mac,
             addresses: Vec::new(),
         });
-        entry.addresses.push(leg.address);
+        entry.addresses.push(interface.address);
     }
-    Ok(legs.into_values().collect())
+    Ok(interfaces.into_values().collect())
 }
 
-/// Gives each port a number and keeps those that were given before. Numbers of ports that went are not given again
-/// soon, so that a packet on its way with an old number never meets a new port's rules.
+/// Assigns each port a number, keeping earlier assignments. Numbers of removed ports are not reused soon, so an
+/// in-flight packet with an old number never hits a new port's rules.
 pub(crate) fn number_ports(
     before: &BTreeMap<PortId, Index>,
     next: &mut Index,
@@ -193,8 +197,8 @@ pub(crate) fn number_ports(
         if numbers.contains_key(&id) {
             continue;
         }
-        // A node never has 65,000 ports of one network; if it did, those beyond would stay without a number and
-        // the plan would be refused.
+        // A node never has 65,000 ports of one network. If it did, the excess ports would get no number and the plan
+        // would be rejected.
         for _ in 0..=Index::MAX {
             let candidate = (*next).max(PORTS);
             *next = candidate.checked_add(1).unwrap_or(PORTS);
@@ -207,7 +211,7 @@ pub(crate) fn number_ports(
     numbers
 }
 
-/// The address if it is of IPv4.
+/// The address, if it is IPv4.
 pub(crate) fn v4(address: IpAddr) -> Option<Ipv4Addr> {
     match address {
         IpAddr::V4(address) => Some(address),

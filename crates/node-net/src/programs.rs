@@ -1,24 +1,24 @@
-//! Starting the system's programs, on the host or in a namespace.
+//! Runs system programs, on the host or in a namespace.
 //!
-//! A node that is told of all its networks starts thousands, so each has to be cheap: it is named by its whole path, since this
-//! process would have to be copied otherwise; and this process enters the namespace for it, since `ip -n` and the like would
-//! copy all mounts for that, of which each namespace is one.
+//! A node that syncs all its networks runs thousands, so each run must be cheap. Programs are named by absolute path,
+//! since spawning would otherwise need a full fork. This process also enters the namespace itself, since `ip -n` and
+//! similar would copy all mounts, and each namespace is a mount.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use crate::error::NetError;
-use crate::space;
+use crate::netns;
 use crate::sys::without_descriptors;
 
-/// Where administration commands may be; an agent's own path often lacks the last two.
+/// Search path for administration commands. An agent's own `PATH` often lacks the last two.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Runs the program `name` and hands it `input`. Its failure is an error with what it said.
+/// Runs the program `name` with `input` on stdin. A failure returns its stderr as the error.
 pub(crate) fn run(namespace: Option<&str>, name: &str, arguments: &[&str], input: &str) -> Result<String, NetError> {
     #[cfg(test)]
-    assert!(!crate::tests::WITHOUT_PROGRAMS.get(), "{name} {arguments:?} is started");
+    assert!(!crate::tests::WITHOUT_PROGRAMS.get(), "{name} {arguments:?} was run unexpectedly");
     let what = || [&[name], arguments].concat().join(" ");
     let missing = |source| NetError::Io {
         what: format!(
@@ -27,7 +27,7 @@ pub(crate) fn run(namespace: Option<&str>, name: &str, arguments: &[&str], input
         ),
         source,
     };
-    let path = namespace.map(space::path);
+    let path = namespace.map(netns::path);
     let output = without_descriptors(path.as_deref(), || Ok(feed(name, arguments, input)));
     let output = output.map_err(NetError::io(format!("enter the namespace {}", namespace.unwrap_or("of the host"))))?;
     let output = output.map_err(missing)?;
@@ -44,13 +44,13 @@ fn feed(name: &str, arguments: &[&str], input: &str) -> io::Result<Output> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A command that ends early closes its end; its exit status tells more than the broken pipe.
+        // A command that exits early closes the pipe; its exit status is more informative than the broken pipe.
         let _closed_early = stdin.write_all(input.as_bytes());
     }
     child.wait_with_output()
 }
 
 fn find(name: &str) -> PathBuf {
-    let places = PATH.split(':').map(|folder| Path::new(folder).join(name));
-    places.into_iter().find(|path| path.exists()).unwrap_or_else(|| name.into())
+    let candidates = PATH.split(':').map(|folder| Path::new(folder).join(name));
+    candidates.into_iter().find(|path| path.exists()).unwrap_or_else(|| name.into())
 }

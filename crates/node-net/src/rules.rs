@@ -1,25 +1,25 @@
 //! The firewall of one network's namespace, as text for `nft`: a pure function of its [`Plan`].
 //!
-//! How to think of it. Each frame is looked at twice. The **bridge** table sees the frame as it comes from a tap: it
-//! drops what the port may not send at all (another's MAC or address, answers that only the node may give) and marks
-//! the packet with the port's number in the upper half of the mark, and, when the bridge knows the way out, with the
-//! receiving port's number in the lower half. The **inet** table then sees the packet with its connection's state
-//! (bridged packets pass it because `bridge-nf-call-iptables` is on in the namespace) and goes by the marks to the
-//! sender's egress rules and the receiver's ingress rules.
+//! Each frame is inspected twice. The **bridge** table sees it as it arrives from a tap. It drops traffic that the port
+//! may never send (a spoofed MAC or IP address, replies that only the node may send). It also marks the packet with the
+//! sending port's number in the upper half of the mark and, once the bridge knows the egress port, with that port's
+//! number in the lower half. The **inet** table then sees the packet with its conntrack state (bridged packets traverse
+//! it because `bridge-nf-call-iptables` is on in the namespace), and dispatches on the marks to the sender's egress
+//! rules and the receiver's ingress rules.
 //!
-//! Answers pass by the state of their connection. What goes in a connection's original direction is asked again for
-//! every packet, so that a rule which was taken away stops its connections too, and one that stays does not.
+//! Replies pass by conntrack state. Packets in a connection's original direction are checked every time, so removing a
+//! rule also stops its connections, while other connections continue.
 //!
-//! The whole text is one transaction: it replaces both tables or changes nothing. Devices are matched by name, so
-//! rules may be there before their devices, and always are.
+//! The whole text is one transaction: it replaces both tables or changes nothing. Devices are matched by name, so rules
+//! can be installed before their devices, and always are.
 //!
-//! Not here: what a *router* does with traffic (of that, only [`router_ruleset`] is fixed), and anything on the host itself.
+//! Out of scope: *router* traffic (except the fixed [`router_ruleset`]), and rules on the host itself.
 
-mod afar;
 mod bridge;
 mod discovery;
 mod filter;
 pub(crate) mod members;
+mod remote;
 
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -30,7 +30,7 @@ use crate::plan::{Index, Plan};
 pub(crate) fn network_ruleset(plan: &Plan<'_>) -> String {
     let mut text = String::new();
     for family in ["bridge", "inet"] {
-        // Adding it first makes the deletion succeed when there is nothing yet.
+        // Adding it first lets the deletion succeed if it does not exist yet.
         line(&mut text, format_args!("table {family} mainstay"));
         line(&mut text, format_args!("delete table {family} mainstay"));
     }
@@ -39,8 +39,7 @@ pub(crate) fn network_ruleset(plan: &Plan<'_>) -> String {
     text
 }
 
-/// The rules that every router's namespace has: it forwards, and answers nothing itself but pings, ARP and neighbour
-/// discovery.
+/// The rules of every router namespace: it forwards, and itself answers only pings, ARP and neighbour discovery.
 pub(crate) fn router_ruleset() -> &'static str {
     "table inet mainstay
 delete table inet mainstay
@@ -58,31 +57,32 @@ fn line(text: &mut String, content: std::fmt::Arguments<'_>) {
     text.write_fmt(content).and_then(|()| text.write_char('\n')).expect("writing to a String cannot fail");
 }
 
-/// The mark of packets that came in by `index` and whose way out is not known.
+/// The mark of packets that entered through `index` and whose egress port is unknown.
 pub(crate) fn mark_of(index: Index) -> u32 {
     u32::from(index) << 16
 }
 
-/// The number in a mark of a packet that came in by a port; `None`: it came from elsewhere.
+/// The port number in a packet's mark. `None` if the packet did not come from a port.
 pub(crate) fn index_of(mark: u32) -> Option<Index> {
     let index = Index::try_from(mark >> 16).ok()?;
     (index >= crate::plan::PORTS).then_some(index)
 }
 
-/// The address under which the node's own services see a datagram of the port `index`, in place of the one that it was sent to:
-/// the kernel tells every socket that address, but marks only from Linux 5.19 on. Nobody else has these (240.0.0.0/4).
-pub(crate) fn stand_in(index: Index) -> Ipv4Addr {
+/// The destination address that the node's services see on datagrams from port `index`, replacing the original one. The
+/// kernel reports the destination to every socket, but marks only since Linux 5.19. The range (240.0.0.0/4) is
+/// otherwise unused.
+pub(crate) fn marker_address(index: Index) -> Ipv4Addr {
     let [high, low] = index.to_be_bytes();
     Ipv4Addr::new(240, 0, high, low)
 }
 
-/// The same for datagrams of IPv6. Nobody else has these (100::/64).
-pub(crate) fn stand_in_v6(index: Index) -> Ipv6Addr {
+/// The same for IPv6 datagrams. The range (100::/64) is otherwise unused.
+pub(crate) fn marker_address_v6(index: Index) -> Ipv6Addr {
     Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, index)
 }
 
-/// The mark of the port that a datagram came from, by the address that it seems to have been sent to.
-pub(crate) fn mark_behind(target: IpAddr) -> Option<u32> {
+/// The mark of a datagram's source port, derived from its rewritten destination address.
+pub(crate) fn mark_from_address(target: IpAddr) -> Option<u32> {
     let index = match target {
         IpAddr::V4(target) => match target.octets() {
             [240, 0, high, low] => u16::from_be_bytes([high, low]),

@@ -1,5 +1,5 @@
-//! The few calls for which there is no safe wrapper: taps, raw frames, targets of datagrams, readiness of raw sockets;
-//! and entering a network namespace.
+//! The few calls without a safe wrapper: taps, raw frames, datagram destination addresses and raw socket readiness.
+//! Also entering a network namespace.
 #![expect(unsafe_code, reason = "TUNSETIFF, packet sockets, control messages and AsyncFd have no safe form")]
 
 use std::fs::{File, OpenOptions};
@@ -14,8 +14,8 @@ use socket2::{SockAddr, Socket};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Runs `f` inside the network namespace at `path`, on a thread of its own that ends with it. Sockets and taps opened
-/// and processes started by `f` belong to that namespace for ever.
+/// Runs `f` inside the network namespace at `path`, on a dedicated thread. Sockets, taps and processes that `f` creates
+/// stay in that namespace.
 pub(crate) fn in_namespace<T: Send>(path: &Path, f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let namespace = File::open(path)?;
     on_own_thread(move || {
@@ -25,16 +25,16 @@ pub(crate) fn in_namespace<T: Send>(path: &Path, f: impl FnOnce() -> io::Result<
     })
 }
 
-/// The same without descriptors, for starting a program: it would get a copy of every one that this process has, and close it
-/// again. A node with many networks has thousands. `None`: in the namespace of this thread.
+/// Like `in_namespace`, but without open descriptors, for spawning a program: the child would otherwise copy and close
+/// each one, and a node with many networks has thousands. `None`: this thread's namespace.
 pub(crate) fn without_descriptors<T: Send>(
     namespace: Option<&Path>,
     f: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
     let start = || {
         let (first, last): (libc::c_uint, _) = (3, libc::c_uint::MAX);
-        // SAFETY: this thread gets a table of its own, so no other one loses any; and it owns none yet. A kernel that cannot do it
-        // leaves all as it is, which only takes longer.
+        // SAFETY: this thread gets its own descriptor table, so no other thread loses any, and it owns none yet. A
+        // kernel without this call changes nothing, which is only slower.
         unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
         f()
     };
@@ -66,8 +66,8 @@ fn interface_request(name: &str) -> io::Result<libc::ifreq> {
     Ok(request)
 }
 
-/// Opens the tap `name` in the namespace of this thread and makes it if it is not there. It stays when the descriptor
-/// is closed. `ResourceBusy`: another descriptor of it is open.
+/// Opens the persistent tap `name` in this thread's namespace, creating it if needed. Fails with `ResourceBusy` if
+/// another descriptor for it is open.
 pub(crate) fn open_tap(name: &str) -> io::Result<OwnedFd> {
     let tap = OpenOptions::new().read(true).write(true).open("/dev/net/tun")?;
     let mut request = interface_request(name)?;
@@ -84,8 +84,8 @@ pub(crate) fn open_tap(name: &str) -> io::Result<OwnedFd> {
     Ok(tap.into())
 }
 
-/// A socket, bound to the device `name` of this thread's namespace, that sends whole Ethernet frames. It receives
-/// them too if `receive`.
+/// A socket that sends raw Ethernet frames on the device `name` of this thread's namespace. It also receives them if
+/// `receive` is set.
 pub(crate) fn frame_socket(name: &str, receive: bool) -> io::Result<OwnedFd> {
     let protocol = if receive { u16::try_from(libc::ETH_P_ALL).map_err(io::Error::other)?.to_be() } else { 0 };
     let kind = libc::SOCK_RAW | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
@@ -94,7 +94,7 @@ pub(crate) fn frame_socket(name: &str, receive: bool) -> io::Result<OwnedFd> {
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the descriptor was made by the call above and nothing else owns it.
+    // SAFETY: the call above created the descriptor and nothing else owns it.
     let socket = unsafe { OwnedFd::from_raw_fd(fd) };
     // SAFETY: `sockaddr_ll` is plain data for which all zeroes is a valid value.
     let mut address: libc::sockaddr_ll = unsafe { zeroed() };
@@ -110,7 +110,7 @@ pub(crate) fn frame_socket(name: &str, receive: bool) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Asks the kernel to tell of each datagram that `socket` receives where it was sent to.
+/// Makes the kernel report the destination address of each datagram that `socket` receives.
 pub(crate) fn receive_targets(socket: BorrowedFd<'_>, ipv6: bool) -> io::Result<()> {
     let (level, option) =
         if ipv6 { (libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO) } else { (libc::IPPROTO_IP, libc::IP_PKTINFO) };
@@ -126,14 +126,14 @@ pub(crate) fn receive_targets(socket: BorrowedFd<'_>, ipv6: bool) -> io::Result<
 pub(crate) struct Received {
     pub(crate) length: usize,
     pub(crate) from: SocketAddr,
-    /// Where its header says that it was sent to.
+    /// The destination address in its header.
     pub(crate) to: IpAddr,
 }
 
 /// Receives one datagram.
 pub(crate) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<Received> {
     let mut part = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
-    // Of u64, so that the control messages are aligned as their headers need.
+    // u64 elements give the control message headers their required alignment.
     let mut control = [0u64; 8];
     // SAFETY: `msghdr` is plain data for which all zeroes is a valid value.
     let mut message: libc::msghdr = unsafe { zeroed() };
@@ -141,7 +141,7 @@ pub(crate) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<R
     message.msg_iovlen = 1;
     message.msg_control = control.as_mut_ptr().cast();
     message.msg_controllen = size_of_val(&control);
-    // SAFETY: the kernel writes the sender's address and its length to where it is told to.
+    // SAFETY: the kernel writes the sender's address and its length to the buffers provided.
     let received = unsafe {
         SockAddr::try_init(|from, length| {
             message.msg_name = from.cast();
@@ -157,12 +157,12 @@ pub(crate) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<R
     Ok(Received { length, from, to: unsafe { target(&message) } })
 }
 
-/// Where a received message was sent to, by what the kernel says beside it.
+/// The destination address of a received message, from its control messages.
 ///
 /// # Safety
 /// `message` was filled in by the kernel, and its control buffer is alive.
 unsafe fn target(message: &libc::msghdr) -> IpAddr {
-    // SAFETY: the caller has promised it.
+    // SAFETY: guaranteed by the caller.
     let mut header = unsafe { libc::CMSG_FIRSTHDR(message) };
     while !header.is_null() {
         // SAFETY: the header is not null, so it points at a whole header within the control buffer.
@@ -170,13 +170,13 @@ unsafe fn target(message: &libc::msghdr) -> IpAddr {
         match kind {
             (libc::IPPROTO_IP, libc::IP_PKTINFO) => {
                 // SAFETY: the kernel puts an `in_pktinfo` into a message of this kind; it may be unaligned.
-                let told = unsafe { data.cast::<libc::in_pktinfo>().read_unaligned() };
-                return Ipv4Addr::from(u32::from_be(told.ipi_addr.s_addr)).into();
+                let info = unsafe { data.cast::<libc::in_pktinfo>().read_unaligned() };
+                return Ipv4Addr::from(u32::from_be(info.ipi_addr.s_addr)).into();
             }
             (libc::IPPROTO_IPV6, libc::IPV6_PKTINFO) => {
                 // SAFETY: as above, with an `in6_pktinfo`.
-                let told = unsafe { data.cast::<libc::in6_pktinfo>().read_unaligned() };
-                return Ipv6Addr::from(told.ipi6_addr.s6_addr).into();
+                let info = unsafe { data.cast::<libc::in6_pktinfo>().read_unaligned() };
+                return Ipv6Addr::from(info.ipi6_addr.s6_addr).into();
             }
             _ => {}
         }
@@ -186,9 +186,8 @@ unsafe fn target(message: &libc::msghdr) -> IpAddr {
     Ipv4Addr::UNSPECIFIED.into()
 }
 
-/// Whether the kernel speaks IPv6. It does not when it was started with `ipv6.disable=1`; networks have no more than their IPv4
-/// part then.
-pub(crate) fn speaks_ipv6() -> bool {
+/// Whether the kernel supports IPv6. With `ipv6.disable=1` it does not, and networks get only their IPv4 part.
+pub(crate) fn has_ipv6() -> bool {
     #[cfg(test)]
     if crate::tests::WITHOUT_IPV6.get() {
         return false;
@@ -196,7 +195,7 @@ pub(crate) fn speaks_ipv6() -> bool {
     Path::new("/proc/sys/net/ipv6").exists()
 }
 
-/// Lets the runtime of this thread tell when `socket` has something to read.
+/// Registers `socket` with this thread's runtime for read readiness.
 pub(crate) fn watch(socket: Socket) -> io::Result<AsyncFd<Socket>> {
     // SAFETY: a `Socket` owns its descriptor, never changes it, and closes it only when it is dropped.
     Ok(unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }?)

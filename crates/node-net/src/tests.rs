@@ -1,31 +1,31 @@
 //! Tests against the real kernel. They need root and the Debian packages iproute2 and nftables, and fail without.
 //!
-//! A guest is a network namespace whose `eth0` stands where a tap would be ([`crate::lab`]). Each test has a tag of its own,
-//! so tests run side by side, and clears what an earlier, killed run of it left.
+//! A guest is a network namespace whose `eth0` replaces a tap ([`crate::lab`]). Each test has its own tag, so tests run
+//! concurrently, and each cleans up after a killed earlier run.
 
 mod access;
 mod across;
-mod beside;
+mod colocated;
 mod filter;
 mod floating;
-mod follow;
 mod frames;
+mod incremental;
 mod killed;
 mod lab;
 mod life;
-mod moving;
 mod outside;
 mod physical;
 mod reach;
 mod routers;
 mod services;
+mod virtual_ip;
 
 use crate::lab::joined;
 pub(crate) use crate::lab::{hosts, samples};
 
 std::thread_local! {
-    /// Whether this thread is to start no program.
+    /// Whether this thread must not run any program.
     pub(crate) static WITHOUT_PROGRAMS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-    /// Whether this thread is to take the kernel for one without IPv6.
+    /// Whether this thread simulates a kernel without IPv6.
     pub(crate) static WITHOUT_IPV6: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }

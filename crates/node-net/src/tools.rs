@@ -1,4 +1,4 @@
-//! Running `ip` and `nft`, and reading what `ip` tells.
+//! Runs `ip` and `nft`, and parses their output.
 //!
 //! Changes go through `ip -batch` and `nft -f`: one process for many changes, and for `nft` one transaction.
 
@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use crate::error::NetError;
 use crate::names::{METADATA_V6, Mac};
-use crate::netlink::Kernel;
+use crate::netlink::NetlinkSocket;
+use crate::netns;
 use crate::programs::run;
-use crate::space;
-use crate::sys::{in_namespace, speaks_ipv6};
+use crate::sys::{has_ipv6, in_namespace};
 
 /// A device as `ip` shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,25 +23,25 @@ pub(crate) struct Link {
     pub(crate) up: bool,
     pub(crate) master: Option<String>,
     pub(crate) alias: Option<String>,
-    /// Whether others can be put on it.
+    /// Whether it is a bridge.
     pub(crate) is_bridge: bool,
-    /// Its VLAN, if it is for one of another device.
+    /// Its VLAN id, if it is a VLAN device.
     pub(crate) vlan: Option<u16>,
-    /// What it is, if it leads to other nodes.
+    /// Its parameters, if it is a VXLAN device.
     pub(crate) vxlan: Option<Vxlan>,
     /// Addresses with prefix lengths; of link-local IPv6 only that of the metadata service.
     pub(crate) addresses: BTreeSet<(IpAddr, u8)>,
 }
 
-/// How a device leads to other nodes.
+/// The parameters of a VXLAN device.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Vxlan {
-    /// The number that its frames carry.
+    /// The VNI.
     pub(crate) id: u32,
     /// This node's address.
     #[serde(alias = "local6")]
     pub(crate) local: IpAddr,
-    /// The port of all nodes' sockets for it.
+    /// The UDP port, the same on all nodes.
     pub(crate) port: u16,
 }
 
@@ -52,7 +52,7 @@ impl Vxlan {
     }
 }
 
-/// An entry of a device's forwarding table.
+/// An entry of a device's FDB.
 #[derive(Deserialize)]
 struct Entry {
     mac: String,
@@ -107,9 +107,9 @@ pub(crate) struct Route {
     pub(crate) dev: Option<String>,
     pub(crate) gateway: Option<IpAddr>,
     pub(crate) metric: Option<u32>,
-    /// `None`: the main one.
+    /// `None` for the main table.
     pub(crate) table: Option<String>,
-    /// `None`: it leads somewhere.
+    /// `None` for a unicast route.
     #[serde(rename = "type")]
     pub(crate) kind: Option<String>,
 }
@@ -127,7 +127,7 @@ pub(crate) fn ip(arguments: &[&str]) -> Result<String, NetError> {
     run(None, "ip", arguments, "")
 }
 
-/// Loads a module of the kernel.
+/// Loads a kernel module.
 pub(crate) fn modprobe(module: &str) -> Result<(), NetError> {
     run(None, "modprobe", &[module], "").map(drop)
 }
@@ -157,7 +157,8 @@ pub(crate) fn bridge_batch(namespace: &str, lines: &[String]) -> Result<(), NetE
     run(Some(namespace), "bridge", &["-batch", "-"], &input).map(drop)
 }
 
-/// Where a device sends to which hardware address. `port` is its own: those of others are shown only if they differ.
+/// A device's FDB: MAC addresses and their endpoints. `port` is the device's own UDP port; an entry shows a port only
+/// if it differs.
 pub(crate) fn forwarding(namespace: &str, device: &str, port: u16) -> Result<Vec<(Mac, SocketAddr)>, NetError> {
     let text = run(Some(namespace), "bridge", &["-j", "fdb", "show", "dev", device], "")?;
     let entries: Vec<Entry> = parse("bridge fdb show", &text)?;
@@ -171,7 +172,7 @@ fn parse<T: for<'de> Deserialize<'de>>(command: &str, text: &str) -> Result<Vec<
     }
     serde_json::from_str(text).map_err(|error| NetError::Tool {
         command: command.to_owned(),
-        stderr: format!("its answer cannot be read: {error}"),
+        stderr: format!("cannot parse its output: {error}"),
     })
 }
 
@@ -186,7 +187,7 @@ pub(crate) fn links(namespace: Option<&str>) -> Result<Links, NetError> {
     Ok(raw.into_iter().map(|link| (link.ifname.clone(), link.into_link())).collect())
 }
 
-/// One device of `namespace`, or of the host; `None`: there is none of this name.
+/// One device of `namespace`, or of the host. `None` if it does not exist.
 pub(crate) fn link(namespace: Option<&str>, name: &str) -> Result<Option<Link>, NetError> {
     if !has_device(namespace, name)? {
         return Ok(None);
@@ -198,15 +199,15 @@ pub(crate) fn link(namespace: Option<&str>, name: &str) -> Result<Option<Link>, 
     }
 }
 
-/// Whether `namespace`, or the host, has a device of this name: most that are sought are not there, which is found out cheaply.
+/// Whether `namespace`, or the host, has a device of this name. A cheap pre-check, since most lookups miss.
 fn has_device(namespace: Option<&str>, name: &str) -> Result<bool, NetError> {
-    let look = || match Kernel::routing()?.device(name) {
+    let look = || match NetlinkSocket::routing()?.ifindex(name) {
         Ok(_) => Ok(true),
         Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Ok(false),
         Err(error) => Err(error),
     };
     let found = match namespace {
-        Some(namespace) => in_namespace(&space::path(namespace), look),
+        Some(namespace) => in_namespace(&netns::path(namespace), look),
         None => look(),
     };
     found.map_err(NetError::io(format!("look for the device {name}")))
@@ -233,14 +234,14 @@ impl RawLink {
     }
 }
 
-/// The neighbours that a device was told of.
+/// A device's permanent neighbour entries.
 pub(crate) fn neighbours(namespace: &str, device: &str) -> Result<Vec<Neighbour>, NetError> {
     json(Some(namespace), &["-j", "neighbour", "show", "dev", device, "nud", "permanent"])
 }
 
 /// The routes of one family (`-4` or `-6`) in the main table, narrowed by `selection`.
 pub(crate) fn routes(namespace: Option<&str>, family: &str, selection: &[&str]) -> Result<Vec<Route>, NetError> {
-    if family == "-6" && !speaks_ipv6() {
+    if family == "-6" && !has_ipv6() {
         return Ok(Vec::new());
     }
     let mut arguments = vec!["-j", family, "route", "show"];
@@ -248,8 +249,8 @@ pub(crate) fn routes(namespace: Option<&str>, family: &str, selection: &[&str]) 
     json(namespace, &arguments)
 }
 
-/// The priorities of the rules by which a table of routes is chosen, for one family (`-4` or `-6`).
-pub(crate) fn choices(namespace: &str, family: &str) -> Result<Vec<u32>, NetError> {
+/// The priorities of the policy routing rules of one family (`-4` or `-6`).
+pub(crate) fn rule_priorities(namespace: &str, family: &str) -> Result<Vec<u32>, NetError> {
     #[derive(Deserialize)]
     struct Rule {
         priority: u32,
@@ -258,14 +259,14 @@ pub(crate) fn choices(namespace: &str, family: &str) -> Result<Vec<u32>, NetErro
     Ok(rules.into_iter().map(|rule| rule.priority).collect())
 }
 
-/// Applies rules in `namespace`, all or nothing.
+/// Applies rules in `namespace`, atomically.
 pub(crate) fn nft(namespace: &str, ruleset: &str) -> Result<(), NetError> {
     run(Some(namespace), "nft", &["-f", "-"], ruleset).map(drop)
 }
 
-/// All chains of rules in `namespace`: the family and name of the table, and the chain's name.
+/// All nftables chains in `namespace`: the table's family and name, and the chain's name.
 pub(crate) fn chains(namespace: &str) -> Result<Vec<(String, String)>, NetError> {
-    let chains = told(&run(Some(namespace), "nft", &["-j", "list", "chains"], "")?, "chain")?;
+    let chains = nft_objects(&run(Some(namespace), "nft", &["-j", "list", "chains"], "")?, "chain")?;
     let name = |chain: &Value| {
         let [family, table, name] = ["family", "table", "name"].map(|part| chain[part].as_str());
         Some((format!("{} {}", family?, table?), name?.to_owned()))
@@ -273,29 +274,29 @@ pub(crate) fn chains(namespace: &str) -> Result<Vec<(String, String)>, NetError>
     Ok(chains.iter().filter_map(name).collect())
 }
 
-/// Applies rules on the host, all or nothing.
+/// Applies rules on the host, atomically.
 pub(crate) fn nft_on_host(ruleset: &str) -> Result<(), NetError> {
     run(None, "nft", &["-f", "-"], ruleset).map(drop)
 }
 
-/// The host's tables of rules for both versions of IP.
+/// The host's nftables tables of the `inet` family.
 pub(crate) fn tables_of_host() -> Result<Vec<String>, NetError> {
-    let tables = told(&run(None, "nft", &["-j", "list", "tables", "inet"], "")?, "table")?;
+    let tables = nft_objects(&run(None, "nft", &["-j", "list", "tables", "inet"], "")?, "table")?;
     Ok(tables.iter().filter_map(|table| Some(table["name"].as_str()?.to_owned())).collect())
 }
 
 /// The elements of a set in a table of the host, each with its parts.
 pub(crate) fn elements(table: &str, set: &str) -> Result<Vec<Vec<Value>>, NetError> {
-    let sets = told(&run(None, "nft", &["-j", "list", "set", "inet", table, set], "")?, "set")?;
+    let sets = nft_objects(&run(None, "nft", &["-j", "list", "set", "inet", table, set], "")?, "set")?;
     let elements = sets.iter().filter_map(|set| set["elem"].as_array()).flatten();
     Ok(elements.filter_map(|element| element["concat"].as_array().cloned()).collect())
 }
 
-/// The things of one kind in an answer of `nft`.
-fn told(answer: &str, kind: &str) -> Result<Vec<Value>, NetError> {
+/// The objects of one kind in the JSON output of `nft`.
+fn nft_objects(answer: &str, kind: &str) -> Result<Vec<Value>, NetError> {
     let answer: Value = serde_json::from_str(answer).map_err(|error| NetError::Tool {
         command: "nft -j list".to_owned(),
-        stderr: format!("its answer cannot be read: {error}"),
+        stderr: format!("cannot parse its output: {error}"),
     })?;
     let all = answer["nftables"].as_array().into_iter().flatten();
     Ok(all.filter_map(|thing| thing.get(kind).cloned()).collect())

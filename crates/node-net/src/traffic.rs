@@ -1,4 +1,4 @@
-//! What has gone to other hosts and come from them, as the encrypted way counts it.
+//! WireGuard traffic counters for other hosts.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,28 +7,29 @@ use crate::error::NetError;
 use crate::node::NodeNet;
 use crate::tunnel;
 
-/// Bytes so far.
+/// Cumulative byte counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// That came.
+    /// Bytes received.
     pub received: u64,
-    /// That went.
+    /// Bytes sent.
     pub sent: u64,
-    /// When the two last agreed on keys, in seconds since 1970. That takes both ways, and without it nothing passes for long.
-    pub agreed: u64,
+    /// Time of the last handshake, in Unix seconds. A handshake needs both directions, and traffic soon stops without
+    /// one.
+    pub last_handshake: u64,
 }
 
 impl NodeNet {
-    /// The traffic with each other host, by its address inside the encrypted way.
+    /// The traffic with each other host, by its address inside the tunnel.
     pub fn traffic(&self) -> Result<BTreeMap<IpAddr, Traffic>, NetError> {
         let dump = tunnel::dump(self.tag())?;
-        // Of a peer: key, shared key, endpoint, allowed addresses, last handshake, bytes received and sent.
+        // Peer fields: key, preshared key, endpoint, allowed IPs, last handshake, bytes received and sent.
         let of_peer = |line: &str| {
             let mut parts = line.split('\t').skip(3);
             let address = parts.next()?.split('/').next()?.parse().ok()?;
             let mut number = || parts.next()?.parse().ok();
-            let (agreed, received, sent) = (number()?, number()?, number()?);
-            Some((address, Traffic { received, sent, agreed }))
+            let (last_handshake, received, sent) = (number()?, number()?, number()?);
+            Some((address, Traffic { received, sent, last_handshake }))
         };
         Ok(dump.lines().skip(1).filter_map(of_peer).collect())
     }

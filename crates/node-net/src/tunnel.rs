@@ -1,33 +1,33 @@
-//! The encrypted way between nodes: one WireGuard device on the host, through which all frames for other nodes pass.
+//! Encryption between nodes: one WireGuard device on the host, which carries all VXLAN traffic.
 //!
-//! The node's private key is made with the device and never leaves the kernel; what others must know of it, the cell tells
-//! them. A device of the right name that is there already is used, whoever carries it out (`wireguard-go` does where the kernel
-//! cannot).
+//! The node's private key is created with the device and never leaves the kernel; the cell distributes the public key.
+//! An existing device with the right name is reused, regardless of its implementation (`wireguard-go` serves where the
+//! kernel has none).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use driver::Underlay;
-use driver::across::Tunnel;
+use driver::underlay::Tunnel;
 use parking_lot::Mutex;
 
 use crate::error::NetError;
 use crate::names::Tag;
-use crate::sys::speaks_ipv6;
+use crate::sys::has_ipv6;
 use crate::{programs, tools};
 
-/// Peers in one command.
-const PEERS_AT_ONCE: usize = 64;
+/// Peers per `wg` command.
+const PEERS_PER_COMMAND: usize = 64;
 
-/// The device of one agent, and what this process told it.
+/// An agent's WireGuard device, and the configuration that this process last applied.
 #[derive(Default)]
 pub(crate) struct Device(Mutex<Option<Arc<Underlay>>>);
 
-/// The public key of the node, after making the device if it is not there. An error says why the node has no encrypted way.
+/// The node's public key, creating the device if needed. An error explains why encryption is unavailable on this node.
 pub(crate) fn key(tag: &Tag) -> Result<String, NetError> {
-    if !speaks_ipv6() {
-        // Inside, nodes have addresses of IPv6 that follow from their keys.
+    if !has_ipv6() {
+        // Inside the tunnel, nodes have IPv6 addresses derived from their keys.
         return Err(NetError::Config("the kernel of this host has no IPv6".into()));
     }
     let device = tag.tunnel();
@@ -35,7 +35,7 @@ pub(crate) fn key(tag: &Tag) -> Result<String, NetError> {
         tools::ip(&["link", "add", "name", &device, "type", "wireguard"])?;
     }
     let known = wg(&["show", &device, "public-key"], "")?;
-    // A key that is none yet has 43 digits that all stand for zeros.
+    // An unset key is shown as all zeros in base64.
     if !matches!(known.trim(), "(none)" | "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=") {
         return Ok(known.trim().to_owned());
     }
@@ -44,7 +44,7 @@ pub(crate) fn key(tag: &Tag) -> Result<String, NetError> {
     Ok(wg(&["show", &device, "public-key"], "")?.trim().to_owned())
 }
 
-/// What WireGuard says of the device, and of each peer in a line of its own.
+/// The output of `wg show dump`: one line for the device and one per peer.
 pub(crate) fn dump(tag: &Tag) -> Result<String, NetError> {
     wg(&["show", &tag.tunnel(), "dump"], "")
 }
@@ -58,14 +58,14 @@ pub(crate) fn remove(owns: impl Fn(&str) -> bool) -> Result<(), NetError> {
 }
 
 impl Device {
-    /// Has the device know exactly the peers of `underlay`, if frames go by it.
+    /// Sets the device's peers to exactly those of `underlay`, if the underlay is encrypted.
     pub(crate) fn ensure(&self, tag: &Tag, underlay: &Arc<Underlay>) -> Result<(), NetError> {
         let Some((own, port)) = underlay.own.zip(underlay.tunnel_port) else { return Ok(()) };
-        let mut told = self.0.lock();
-        if told.as_ref().is_some_and(|told| told == underlay) {
+        let mut applied = self.0.lock();
+        if applied.as_ref().is_some_and(|applied| applied == underlay) {
             return Ok(());
         }
-        *told = None;
+        *applied = None;
         let device = tag.tunnel();
         let link = tools::link(None, &device)?.unwrap_or_default();
         let address = (own.ip(), if own.is_ipv4() { 32 } else { 128 });
@@ -82,14 +82,15 @@ impl Device {
         tools::ip_batch(None, &lines)?;
         wg(&["set", &device, "listen-port", &port.to_string()], "")?;
         self::peers(&device, underlay)?;
-        let wanted: BTreeSet<String> = underlay.peers.values().map(|peer| peer.frames.ip().to_string()).collect();
+        let wanted: BTreeSet<String> =
+            underlay.peers.values().map(|peer| peer.vxlan_endpoint.ip().to_string()).collect();
         let known = tools::routes(None, "-6", &["dev", &device, "proto", "static"])?;
         let known: BTreeSet<String> = known.into_iter().map(|route| route.dst).collect();
         let change = |verb, peer: &String| format!("route {verb} {peer} dev {device} proto static");
         let gone = known.difference(&wanted).map(|peer| change("delete", peer));
         let routes: Vec<String> = gone.chain(wanted.difference(&known).map(|peer| change("add", peer))).collect();
         tools::ip_batch(None, &routes)?;
-        *told = Some(Arc::clone(underlay));
+        *applied = Some(Arc::clone(underlay));
         Ok(())
     }
 }
@@ -98,10 +99,12 @@ fn peers(device: &str, underlay: &Underlay) -> Result<(), NetError> {
     let wanted: BTreeMap<&str, (SocketAddr, IpAddr)> = underlay
         .peers
         .values()
-        .filter_map(|peer| peer.tunnel.as_ref().map(|Tunnel { key, endpoint }| (&**key, (*endpoint, peer.frames.ip()))))
+        .filter_map(|peer| {
+            peer.tunnel.as_ref().map(|Tunnel { key, endpoint }| (&**key, (*endpoint, peer.vxlan_endpoint.ip())))
+        })
         .collect();
     let dump = wg(&["show", device, "dump"], "")?;
-    // Of a peer: key, shared key, endpoint, allowed addresses, and what it has sent. The first line is the device itself.
+    // Peer fields: key, preshared key, endpoint, allowed IPs and counters. The first line is the device itself.
     let known: BTreeMap<&str, (Option<SocketAddr>, &str)> = dump
         .lines()
         .skip(1)
@@ -122,7 +125,7 @@ fn peers(device: &str, underlay: &Underlay) -> Result<(), NetError> {
             changes.push(words.map(str::to_owned).into());
         }
     }
-    for some in changes.chunks(PEERS_AT_ONCE) {
+    for some in changes.chunks(PEERS_PER_COMMAND) {
         let words: Vec<&str> = ["set", device].into_iter().chain(some.iter().flatten().map(String::as_str)).collect();
         wg(&words, "")?;
     }

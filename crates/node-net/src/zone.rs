@@ -1,16 +1,15 @@
-//! The names of a network's guests, and what is answered to questions about them. Pure.
+//! The DNS zone of a network's guests, and the answers to queries about it. Pure.
 //!
-//! A port is found by its host name alone and by its full name (A, AAAA), and its addresses lead back to the latter (PTR). A
-//! name below the network's own domain that nobody has does not exist. Every other question is for the resolvers that the node
-//! passes it on to.
+//! A port resolves by its short host name and by its FQDN (A, AAAA), and its addresses resolve back to the FQDN (PTR).
+//! Unknown names below the network's own domain get NXDOMAIN. The node forwards all other queries to its resolvers.
 //!
-//! Not here: how questions come.
+//! Out of scope: the transport of queries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use driver::{Place, PortId};
+use driver::{PortId, PortLocation};
 use hickory_proto::op::{Edns, Message, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
@@ -18,38 +17,38 @@ use ipnet::IpNet;
 
 use crate::plan::{Plan, PlannedPort};
 
-/// Addresses of one name that are told. So many fit into the smallest of datagrams, under the longest of names.
+/// Maximum addresses per reply. This many fit in a 512-byte datagram with the longest name.
 const ADDRESSES_MAX: usize = 8;
-/// Seconds for which an answer may be remembered: ports come and go.
-const LASTS: u32 = 5;
-/// Bits of the head of a message that are zero in a plain question: that it is an answer, and what it wants.
-const NOT_A_QUESTION: u8 = 0xf8;
+/// TTL in seconds. It is short because ports change often.
+const TTL: u32 = 5;
+/// Header bits that are zero in a standard query: QR and the opcode.
+const QR_AND_OPCODE: u8 = 0xf8;
 
-/// A port as others find it.
+/// A port's DNS data.
 #[derive(Clone)]
-struct Named {
-    /// The project whose guests find it; empty: nobody does.
+struct PortName {
+    /// The project whose guests can resolve it. If empty, none can.
     project: String,
     host_name: String,
-    /// Empty: the port is found by its host name alone.
+    /// If empty, the port resolves only by its host name.
     domain: String,
     addresses: Vec<IpAddr>,
 }
 
-/// What the guests of each project find: the ports on this node and on others.
+/// The zone of each project, covering local and remote ports.
 ///
-/// Ports elsewhere come and go more often than anybody asks for them, so names are put in order when they are asked for.
+/// Remote ports change more often than they are queried, so zones are built lazily.
 pub(crate) struct Zones {
     domain: String,
-    here: Vec<Named>,
-    elsewhere: Option<Arc<BTreeMap<PortId, Arc<Place>>>>,
-    is_whole: bool,
-    in_order: OnceLock<BTreeMap<String, Zone>>,
+    local: Vec<PortName>,
+    remote: Option<Arc<BTreeMap<PortId, Arc<PortLocation>>>>,
+    is_complete: bool,
+    by_project: OnceLock<BTreeMap<String, Zone>>,
 }
 
 impl Zones {
     pub(crate) fn of(plan: &Plan<'_>) -> Zones {
-        let named = |port: &PlannedPort<'_>| Named {
+        let named = |port: &PlannedPort<'_>| PortName {
             project: port.state.project.clone(),
             host_name: port.state.host_name.clone(),
             domain: plan.domain_of(&port.state.domain).to_owned(),
@@ -57,54 +56,57 @@ impl Zones {
         };
         Zones {
             domain: plan.spec.domain.clone(),
-            here: plan.ports.iter().map(named).collect(),
-            elsewhere: plan.beyond.places.clone(),
-            is_whole: plan.beyond.places.is_some() || plan.spec.segment.is_none(),
-            in_order: OnceLock::new(),
+            local: plan.ports.iter().map(named).collect(),
+            remote: plan.remote.locations.clone(),
+            is_complete: plan.remote.locations.is_some() || plan.spec.segment.is_none(),
+            by_project: OnceLock::new(),
         }
     }
 
-    /// What the guests of a project find, if it has any here or elsewhere.
+    /// A project's zone, if it has any local or remote ports.
     pub(crate) fn get(&self, project: &str) -> Option<&Zone> {
-        self.in_order.get_or_init(|| self.put_in_order()).get(project)
+        self.by_project.get_or_init(|| self.build()).get(project)
     }
 
-    fn put_in_order(&self) -> BTreeMap<String, Zone> {
-        let named = |place: &Arc<Place>| Named {
+    fn build(&self) -> BTreeMap<String, Zone> {
+        let named = |place: &Arc<PortLocation>| PortName {
             project: place.project.clone(),
             host_name: place.host_name.clone(),
             domain: if place.domain.is_empty() { &self.domain } else { &place.domain }.clone(),
             addresses: place.addresses.clone(),
         };
-        let elsewhere = self.elsewhere.iter().flat_map(|places| places.values()).map(named);
-        by_project((&self.domain, self.is_whole), self.here.iter().cloned().chain(elsewhere))
+        let elsewhere = self.remote.iter().flat_map(|locations| locations.values()).map(named);
+        by_project((&self.domain, self.is_complete), self.local.iter().cloned().chain(elsewhere))
     }
 }
 
-/// What the guests of each project find on a network with this domain. Where several projects share a network, no server can
-/// pass for that of another project.
-fn by_project((domain, is_whole): (&str, bool), ports: impl IntoIterator<Item = Named>) -> BTreeMap<String, Zone> {
+/// The zone of each project on a network with this domain. On a shared network, no server can impersonate another
+/// project's.
+fn by_project(
+    (domain, is_complete): (&str, bool),
+    ports: impl IntoIterator<Item = PortName>,
+) -> BTreeMap<String, Zone> {
     let mut zones: BTreeMap<String, Zone> = BTreeMap::new();
     for port in ports.into_iter().filter(|port| !port.project.is_empty()) {
-        let zone = || Zone { domain: domain.to_ascii_lowercase(), is_whole, ..Zone::default() };
+        let zone = || Zone { domain: domain.to_ascii_lowercase(), is_complete, ..Zone::default() };
         zones.entry(port.project.clone()).or_insert_with(zone).add(&port);
     }
     zones
 }
 
-/// What the guests of one project find. All names are in lower case and without a dot at their end.
+/// One project's zone. All names are lower case and have no trailing dot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Zone {
     domain: String,
-    /// Whether there are no others. After its start a node has to be told of ports on other nodes.
-    is_whole: bool,
+    /// Whether the zone is complete. After a restart a node must first receive the remote ports.
+    is_complete: bool,
     addresses: BTreeMap<String, BTreeSet<IpAddr>>,
-    /// Names of addresses, and what has them.
+    /// Reverse names and the hosts that they point to.
     pointers: BTreeMap<String, String>,
 }
 
 impl Zone {
-    fn add(&mut self, port: &Named) {
+    fn add(&mut self, port: &PortName) {
         let short = port.host_name.to_ascii_lowercase();
         let whole = if port.domain.is_empty() {
             short.clone()
@@ -119,22 +121,22 @@ impl Zone {
         }
     }
 
-    /// The answer to a message; `None`: somebody else may have one.
+    /// The reply to a message. `None` if it should be forwarded.
     pub(crate) fn answer(&self, message: &[u8]) -> Option<Vec<u8>> {
-        if message.get(2)? & NOT_A_QUESTION != 0 {
+        if message.get(2)? & QR_AND_OPCODE != 0 {
             return None;
         }
-        let asked = Message::from_vec(message).ok()?;
-        let [question] = asked.queries.as_slice() else { return None };
+        let request = Message::from_vec(message).ok()?;
+        let [question] = request.queries.as_slice() else { return None };
         let (code, answers) = self.find(question)?;
-        let mut answer = Message::response(asked.metadata.id, OpCode::Query);
-        answer.metadata.recursion_desired = asked.metadata.recursion_desired;
+        let mut answer = Message::response(request.metadata.id, OpCode::Query);
+        answer.metadata.recursion_desired = request.metadata.recursion_desired;
         answer.metadata.recursion_available = true;
         answer.metadata.authoritative = true;
         answer.metadata.response_code = code;
-        answer.queries.clone_from(&asked.queries);
+        answer.queries.clone_from(&request.queries);
         answer.answers = answers;
-        answer.edns = asked.edns.as_ref().map(|_| Edns::new());
+        answer.edns = request.edns.as_ref().map(|_| Edns::new());
         answer.to_vec().ok()
     }
 
@@ -143,23 +145,23 @@ impl Zone {
             return None;
         }
         let name = plain(&question.name)?;
-        let is_asked = |kind: RecordType| [kind, RecordType::ANY].contains(&question.query_type);
-        let record = |data: RData| Record::from_rdata(question.name.clone(), LASTS, data);
+        let is_queried = |kind: RecordType| [kind, RecordType::ANY].contains(&question.query_type);
+        let record = |data: RData| Record::from_rdata(question.name.clone(), TTL, data);
         if let Some(addresses) = self.addresses.get(&name) {
-            let data = addresses.iter().map(|address| data_of(*address)).filter(|data| is_asked(data.record_type()));
+            let data = addresses.iter().map(|address| data_of(*address)).filter(|data| is_queried(data.record_type()));
             return Some((ResponseCode::NoError, data.take(ADDRESSES_MAX).map(record).collect()));
         }
         if let Some(target) = self.pointers.get(&name) {
             let target = Name::from_ascii(format!("{target}.")).ok()?;
-            let data = is_asked(RecordType::PTR).then_some(RData::PTR(PTR(target)));
+            let data = is_queried(RecordType::PTR).then_some(RData::PTR(PTR(target)));
             return Some((ResponseCode::NoError, data.map(record).into_iter().collect()));
         }
         let below = name.strip_suffix(&self.domain).filter(|_| !self.domain.is_empty())?;
         match below.is_empty() {
-            // The domain itself is there, and has nothing to say.
+            // The domain itself exists, but has no records.
             true => Some((ResponseCode::NoError, Vec::new())),
             false => {
-                let code = if self.is_whole { ResponseCode::NXDomain } else { ResponseCode::ServFail };
+                let code = if self.is_complete { ResponseCode::NXDomain } else { ResponseCode::ServFail };
                 below.ends_with('.').then(|| (code, Vec::new()))
             }
         }
@@ -173,17 +175,17 @@ fn data_of(address: IpAddr) -> RData {
     }
 }
 
-/// A name as it is kept; `None`: no host is called so.
+/// A name in normalised form. `None` if it cannot be a host name.
 fn plain(name: &Name) -> Option<String> {
     let labels = name.iter().map(|label| {
-        // A dot within a label is none between two.
+        // A dot within a label is not a label separator.
         let label = std::str::from_utf8(label).ok().filter(|label| !label.contains('.'))?;
         Some(label.to_ascii_lowercase())
     });
     Some(labels.collect::<Option<Vec<_>>>()?.join("."))
 }
 
-/// The name under which the name of an address is asked for.
+/// The reverse lookup name of an address.
 fn reverse(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => {
@@ -204,10 +206,10 @@ mod tests {
 
     use super::*;
     use crate::plan::number_ports;
-    use crate::tests::{hosts::place, samples};
+    use crate::tests::{hosts::port_location, samples};
 
-    fn port(project: &str, name: &str, domain: &str, addresses: &[&str]) -> Named {
-        Named {
+    fn port(project: &str, name: &str, domain: &str, addresses: &[&str]) -> PortName {
+        PortName {
             project: project.to_owned(),
             host_name: name.to_owned(),
             domain: domain.to_owned(),
@@ -215,8 +217,8 @@ mod tests {
         }
     }
 
-    /// What guests of the project `mine` find.
-    fn zone_of(domain: &str, ports: impl IntoIterator<Item = Named>) -> Zone {
+    /// The zone of the project `mine`.
+    fn zone_of(domain: &str, ports: impl IntoIterator<Item = PortName>) -> Zone {
         by_project((domain, true), ports).remove("mine").unwrap()
     }
 
@@ -238,7 +240,7 @@ mod tests {
         message.to_vec().unwrap()
     }
 
-    /// The code and the data of the answer; nothing, if the question is passed on.
+    /// Checks the reply's code and data. `None` expects the query to be forwarded.
     #[track_caller]
     fn check(name: &str, kind: RecordType, expected: Option<(ResponseCode, &[&str])>) {
         let answer = zone().answer(&ask(name, kind)).map(|answer| Message::from_vec(&answer).unwrap());
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_lead_back_to_full_names() {
+    fn addresses_resolve_back_to_full_names() {
         check("6.0.0.10.in-addr.arpa.", RecordType::PTR, found(&["web.example.org."]));
         check("7.0.0.10.in-addr.arpa.", RecordType::PTR, found(&["db.example.net."]));
         let zeros = "0.".repeat(27);
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_of_the_own_domain_do_not_exist() {
+    fn nxdomain_only_for_own_domain() {
         for name in ["mail.example.org.", "shop.example.org."] {
             check(name, RecordType::A, Some((ResponseCode::NXDomain, &[])));
         }
@@ -288,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_on_other_nodes_are_found_as_soon_as_they_are_told() {
+    fn remote_servers_resolve_once_locations_arrive() {
         let mut network = samples::network(18);
         samples::spec(&mut network).segment = Some(7);
         let there = network.ports.pop().unwrap();
@@ -300,14 +302,14 @@ mod tests {
             (answer.metadata.response_code, answer.answers.len())
         };
         assert_eq!(found(&network), (ResponseCode::ServFail, 0));
-        network.beyond.places = Some(Arc::default());
+        network.remote.locations = Some(Arc::default());
         assert_eq!(found(&network), (ResponseCode::NXDomain, 0));
-        network.beyond.places = Some(Arc::new([(there.id, place(&there, 1))].into()));
+        network.remote.locations = Some(Arc::new([(there.id, port_location(&there, 1))].into()));
         assert_eq!(found(&network), (ResponseCode::NoError, 1));
     }
 
     #[test]
-    fn whatever_is_no_question_is_passed_on() {
+    fn non_queries_are_forwarded() {
         let question = ask("web.", RecordType::A);
         let mut answer = question.clone();
         answer[2] |= 0x80;
@@ -320,7 +322,7 @@ mod tests {
     fn many_addresses_fit_into_a_datagram() {
         let name = [vec!["x".repeat(63); 3].join("."), "x".repeat(61)].join(".");
         let addresses = (0..100_u128).map(|last| IpAddr::V6(last.into())).collect();
-        let zone = zone_of("", [Named { addresses, ..port("mine", &name, "", &[]) }]);
+        let zone = zone_of("", [PortName { addresses, ..port("mine", &name, "", &[]) }]);
         let answer = zone.answer(&ask(&format!("{name}."), RecordType::AAAA)).unwrap();
         assert!(answer.len() <= 512, "{}", answer.len());
     }

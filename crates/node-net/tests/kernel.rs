@@ -1,4 +1,5 @@
-//! What the kernel of a developer's machine may lack: WireGuard of its own, and VLANs. The suite `kernel` runs this on Debian's.
+//! Tests for features that a developer's kernel may lack: in-kernel WireGuard and VLANs. The `kernel` suite runs them
+//! on Debian's kernel.
 
 #![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
@@ -9,10 +10,10 @@ use std::thread;
 
 use node_net::lab::hosts::{Hosts, PORT, parts, reaches};
 use node_net::lab::joined::Joined;
-use node_net::lab::physical::{Physical, WORLD, float, gateway, outside};
+use node_net::lab::physical::{Physical, WORLD, assign_floating_ip, external_address, gateway};
 use node_net::lab::{Guest, samples};
 
-/// Under which address the world sees the guest.
+/// The guest's source address as seen from the external network.
 fn seen_as(guest: &Guest, world: &Guest) -> IpAddr {
     let listener = world.run(|| TcpListener::bind((WORLD, 0))).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -27,41 +28,44 @@ fn seen_as(guest: &Guest, world: &Guest) -> IpAddr {
 }
 
 #[test]
-fn routers_lead_into_vlans_that_do_not_mix() {
+fn router_uplink_vlans_are_isolated() {
     let hosts = Hosts::new("ov", &["node-2"]);
     let world = Physical::new(&hosts, &[0, 1]);
     let mut joined = Joined::new(110, &[&[0, 0, 1]], 2);
     gateway(&mut joined, "10", 1);
-    float(&mut joined, (0, 1), 50);
+    assign_floating_ip(&mut joined, (0, 1), 50);
     joined.router.gateway.as_mut().unwrap().vlan = Some(42);
     joined.ensure(&hosts);
     let guests: Vec<Guest> = (0..3).map(|port| joined.guest(&hosts, 0, port)).collect();
     guests[1].echo(7);
-    assert!(guests.iter().all(|guest| guest.cannot_connect(WORLD, 7)), "nobody is there without the tag");
+    assert!(
+        guests.iter().all(|guest| guest.cannot_connect(WORLD, 7)),
+        "the upstream router is unreachable until it uses the VLAN"
+    );
 
     world.tag(42);
     for (guest, last) in guests.iter().zip([10, 50, 10]) {
-        assert_eq!(seen_as(guest, &world.0), outside(last));
+        assert_eq!(seen_as(guest, &world.0), external_address(last));
     }
-    assert!(reaches(&world.0, outside(50)));
+    assert!(reaches(&world.0, external_address(50)));
 
     // Another VLAN, as after a change of the external network.
     joined.router.gateway.as_mut().unwrap().vlan = Some(43);
     joined.revision += 1;
     joined.ensure(&hosts);
-    assert!(world.0.cannot_connect(outside(50), 7));
+    assert!(world.0.cannot_connect(external_address(50), 7));
     world.tag(43);
-    assert!(reaches(&world.0, outside(50)));
+    assert!(reaches(&world.0, external_address(50)));
 
-    // And none.
+    // And no VLAN.
     joined.router.gateway.as_mut().unwrap().vlan = None;
     joined.revision += 1;
     joined.ensure(&hosts);
-    assert!(world.0.cannot_connect(outside(50), 7));
+    assert!(world.0.cannot_connect(external_address(50), 7));
 }
 
-/// What a program says in the namespace of a host.
-fn says(hosts: &Hosts, host: usize, words: &[&str]) -> String {
+/// The output of a program run in a host's namespace.
+fn run_on(hosts: &Hosts, host: usize, words: &[&str]) -> String {
     let mut command = Command::new("ip");
     let ended = command.args(["netns", "exec", &hosts.host(host)]).args(words).output().unwrap();
     assert!(ended.status.success(), "{words:?}: {}", String::from_utf8_lossy(&ended.stderr));
@@ -73,18 +77,18 @@ fn hosts_encrypt_by_the_kernels_wireguard() {
     let hosts = Hosts::new("ow", &["node-2"]);
     let mut whole = samples::network(120);
     samples::spec(&mut whole).segment = Some(7120);
-    let mut told = parts(&whole, &[0, 1], 2);
-    for ((host, state), underlay) in told.iter_mut().enumerate().zip(hosts.encrypt()) {
-        state.beyond.underlay = underlay;
+    let mut states = parts(&whole, &[0, 1], 2);
+    for ((host, state), underlay) in states.iter_mut().enumerate().zip(hosts.encrypt()) {
+        state.remote.underlay = underlay;
         hosts.ensure(host, state).unwrap();
-        assert!(says(&hosts, host, &["ip", "link", "show", "type", "wireguard"]).contains("UP"));
+        assert!(run_on(&hosts, host, &["ip", "link", "show", "type", "wireguard"]).contains("UP"));
         let plain = format!(
             "table inet t {{ chain c {{ type filter hook input priority 0; iifname eth0 udp dport {PORT} drop; }}; }}"
         );
-        says(&hosts, host, &["nft", &plain]);
+        run_on(&hosts, host, &["nft", &plain]);
     }
-    let a = hosts.first.guest(&told[0], &told[0].ports[0]);
-    let b = hosts.others[0].guest(&told[1], &told[1].ports[0]);
+    let a = hosts.first.guest(&states[0], &states[0].ports[0]);
+    let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
     b.echo(7);
-    assert!(reaches(&a, b.v4()), "although nothing in plain text gets in");
+    assert!(reaches(&a, b.v4()), "reachable although unencrypted VXLAN is blocked");
 }

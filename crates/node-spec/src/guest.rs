@@ -1,23 +1,23 @@
-//! A guest as its node builds and runs it.
+//! The specification from which a node builds and runs a guest.
 
 use proto::agent::v1 as message;
 
-use crate::hardware::Words;
-use crate::message::{Result, Unreadable, all, bytes, id, small, unreadable};
-use crate::moves::{Arrival, Stand};
+use crate::hardware::Properties;
+use crate::message::{DecodeError, Result, all, bytes, decode_error, id, to_u16};
+use crate::migration::{IncomingMigration, MigrationState};
 use crate::network::NetworkId;
 use crate::port::PortId;
 use crate::volume::Volume;
 
 ids::uuid_id! {
-    /// A guest; the same bits as the server's id in the API.
+    /// The id of a guest; equal to the server's id in the API.
     pub struct GuestId;
 }
 
-/// Formats that are told, never probed.
+/// Image formats. A format is always declared, never probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImageFormat {
-    /// The disk as it is.
+    /// A raw disk.
     Raw,
     /// QEMU's copy-on-write format, version 2 or 3.
     Qcow2,
@@ -29,125 +29,127 @@ pub enum ImageFormat {
     Vhdx,
     /// VirtualBox's VDI.
     Vdi,
-    /// A CD or DVD: guests have it as such, beside an empty disk.
+    /// A CD or DVD: attached to the guest as such, next to an empty disk.
     Iso,
 }
 
-/// An image by content.
+/// A content-addressed image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageRef {
-    /// SHA-256 of the stored file, in lower-case hexadecimal: the name in every cache.
+    /// SHA-256 of the stored file, in lower-case hexadecimal: the file name in every cache.
     pub sha256: String,
     /// Its format, as verified at upload.
     pub format: ImageFormat,
-    /// Bytes of the stored file.
+    /// Size of the stored file in bytes.
     pub size_bytes: u64,
-    /// Bytes of the disk that it describes.
+    /// Size of the virtual disk in bytes.
     pub virtual_size_bytes: u64,
-    /// Whether the disk is packed in the file: compressed, or in an archive.
+    /// Whether the file is compressed or an archive.
     pub packed: bool,
 }
 
-/// One network card.
+/// A NIC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nic {
-    /// The port behind it.
+    /// The port that backs it.
     pub port: PortId,
     /// The network that the port is on.
     pub network: NetworkId,
-    /// Its hardware address, lower case with colons.
+    /// Its MAC address, lower case with colons.
     pub mac: String,
     /// The network's MTU in bytes.
     pub mtu: u16,
 }
 
-/// All that a node needs to build and run a guest.
+/// Everything a node needs to build and run a guest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GuestSpec {
     /// Its id.
     pub id: GuestId,
-    /// Its name, for people.
+    /// Its display name.
     pub name: String,
-    /// Virtual processors.
+    /// Number of vCPUs.
     pub vcpus: u32,
     /// Memory in MiB.
     pub memory_mib: u64,
     /// Size of its root disk in GiB; 0: as large as the image.
     pub disk_gib: u64,
-    /// What its root disk starts from.
+    /// The image of its root disk.
     pub image: ImageRef,
-    /// Its cards, in the order in which the guest sees them.
+    /// Its NICs, in the order in which the guest sees them.
     pub nics: Vec<Nic>,
     /// The document `openstack/latest/meta_data.json`, complete.
     pub meta_data: String,
     /// The document `openstack/latest/network_data.json`, complete.
     pub network_data: String,
-    /// User data as given, decoded.
+    /// User data, decoded.
     pub user_data: Vec<u8>,
-    /// Contents that `meta_data` names by number, as [`content_path`] has it.
+    /// Injected files, which `meta_data` refers to by number (see [`content_path`]).
     pub contents: Vec<Vec<u8>>,
-    /// Whether it gets a config drive beside the metadata service.
+    /// Whether it gets a config drive in addition to the metadata service.
     pub config_drive: bool,
-    /// What its image and flavor ask for: read by [`crate::Hardware::from_words`] where it is given.
-    pub hardware: Words,
-    /// Its volumes, in the order in which they came.
+    /// Hardware properties from its image and flavor; parsed by [`crate::Hardware::from_properties`] at the point of
+    /// use.
+    pub hardware: Properties,
+    /// Its volumes, in attachment order.
     pub volumes: Vec<Volume>,
-    /// The revision at which it was decided that it runs on this node; 0: it was first built here.
-    pub seat: u64,
-    /// Where it is in a move.
-    pub stand: Stand,
-    /// The image from which it starts instead, with its own disk beside that.
+    /// The revision at which it was placed on this node; 0: it was first built here.
+    pub placement_epoch: u64,
+    /// Its migration state.
+    pub migration_state: MigrationState,
+    /// The rescue image that it boots from, with its own disk as a second disk.
     pub rescue: Option<ImageRef>,
-    /// Whether its disk stands alone: the image under it is not to be had any more.
+    /// Whether its disk has no backing file, because the base image is no longer available.
     pub is_flat: bool,
 }
 
-/// In place of the hash of an image where a guest has no disk of its own: nodes of earlier releases want one.
+/// Placeholder image hash for a guest without a local disk: nodes of earlier releases require a hash.
 pub const NO_HASH: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 impl GuestSpec {
-    /// Whether it has a disk of its own.
+    /// Whether it has a local root disk.
     pub fn has_disk(&self) -> bool {
         self.root_volume().is_none() && self.image.sha256 != NO_HASH
     }
 
-    /// What is known of the move by which it comes, while it may not run.
-    pub fn arrival(&self) -> Option<&Arrival> {
-        match &self.stand {
-            Stand::Arriving(arrival) => Some(arrival),
-            Stand::Here | Stand::Left(_) => None,
+    /// Its incoming migration, while it is not yet allowed to run.
+    pub fn incoming_migration(&self) -> Option<&IncomingMigration> {
+        match &self.migration_state {
+            MigrationState::Incoming(arrival) => Some(arrival),
+            MigrationState::Resident | MigrationState::Departed(_) => None,
         }
     }
 
-    /// The volume that it boots from, if it has no disk of its own.
+    /// Its boot volume, if it has no local root disk.
     pub fn root_volume(&self) -> Option<&Volume> {
         self.volumes.iter().find(|volume| volume.is_root)
     }
 }
 
-/// Contents of one guest: a directory of its config drive has room for so many.
+/// The maximum number of injected files per guest: the capacity of one config drive directory.
 pub const CONTENTS_MAX: usize = 16;
 
-/// Where the guest finds the content with this number, below `openstack/` and with a slash before it.
+/// The path of the injected file with this number, below `openstack/` and with a leading slash.
 pub fn content_path(number: usize) -> String {
     format!("/content/{number:04}")
 }
 
-/// Stands among the words for hardware if a guest has contents. A node of a release without them would leave them out, and a
-/// guest does not start from a document that names what is not there; but every node refuses words that it does not know.
+/// Marker in the hardware properties of a guest with injected files. A node of a release without that feature would
+/// omit the files, and a guest does not boot from metadata that refers to missing files; but every node rejects unknown
+/// properties.
 const HAS_CONTENTS: &str = "contents";
-/// The same for volumes.
+/// The marker for volumes.
 const HAS_VOLUMES: &str = "volumes";
-/// The same for a guest that moves or has moved, or is rescued.
+/// The marker for a guest that is migrating, has migrated, or is in rescue.
 const HAS_CHANGED: &str = "changed";
 
 impl From<&GuestSpec> for message::GuestSpec {
     fn from(spec: &GuestSpec) -> message::GuestSpec {
         let mut hardware = spec.hardware.clone();
-        let is_plain = spec.stand == Stand::Here && spec.rescue.is_none() && !spec.is_flat;
-        let lacked =
+        let is_plain = spec.migration_state == MigrationState::Resident && spec.rescue.is_none() && !spec.is_flat;
+        let markers =
             [(HAS_CONTENTS, spec.contents.is_empty()), (HAS_VOLUMES, spec.volumes.is_empty()), (HAS_CHANGED, is_plain)];
-        let present = lacked.into_iter().filter(|(_, is_empty)| !is_empty);
+        let present = markers.into_iter().filter(|(_, is_empty)| !is_empty);
         hardware.extend(present.map(|(name, _)| (name.to_owned(), "true".to_owned())));
         message::GuestSpec {
             id: bytes(spec.id.as_uuid()),
@@ -164,8 +166,8 @@ impl From<&GuestSpec> for message::GuestSpec {
             hardware,
             contents: spec.contents.iter().map(|content| content.clone().into()).collect(),
             volumes: spec.volumes.iter().map(Into::into).collect(),
-            seat: spec.seat,
-            stand: (&spec.stand).into(),
+            placement_epoch: spec.placement_epoch,
+            migration_state: (&spec.migration_state).into(),
             rescue: spec.rescue.as_ref().map(Into::into),
             is_flat: spec.is_flat,
         }
@@ -173,11 +175,11 @@ impl From<&GuestSpec> for message::GuestSpec {
 }
 
 impl TryFrom<message::GuestSpec> for GuestSpec {
-    type Error = Unreadable;
+    type Error = DecodeError;
     fn try_from(mut spec: message::GuestSpec) -> Result<GuestSpec> {
         spec.hardware.retain(|name, _| ![HAS_CONTENTS, HAS_VOLUMES, HAS_CHANGED].contains(&name.as_str()));
         if spec.contents.len() > CONTENTS_MAX {
-            return Err(unreadable(format!("{} contents of one guest", spec.contents.len())));
+            return Err(decode_error(format!("{} injected files in one guest", spec.contents.len())));
         }
         Ok(GuestSpec {
             id: GuestId::from_uuid(id(&spec.id)?),
@@ -185,7 +187,7 @@ impl TryFrom<message::GuestSpec> for GuestSpec {
             vcpus: spec.vcpus,
             memory_mib: spec.memory_mib,
             disk_gib: spec.disk_gib,
-            image: spec.image.ok_or_else(|| unreadable("a guest without an image"))?.try_into()?,
+            image: spec.image.ok_or_else(|| decode_error("a guest without an image"))?.try_into()?,
             nics: all(spec.nics)?,
             meta_data: spec.meta_data,
             network_data: spec.network_data,
@@ -194,8 +196,8 @@ impl TryFrom<message::GuestSpec> for GuestSpec {
             hardware: spec.hardware,
             contents: spec.contents.into_iter().map(Into::into).collect(),
             volumes: all(spec.volumes)?,
-            seat: spec.seat,
-            stand: spec.stand.map(TryInto::try_into).transpose()?.unwrap_or_default(),
+            placement_epoch: spec.placement_epoch,
+            migration_state: spec.migration_state.map(TryInto::try_into).transpose()?.unwrap_or_default(),
             rescue: spec.rescue.map(TryInto::try_into).transpose()?,
             is_flat: spec.is_flat,
         })
@@ -217,7 +219,7 @@ impl From<ImageFormat> for message::ImageFormat {
 }
 
 impl TryFrom<message::ImageFormat> for ImageFormat {
-    type Error = Unreadable;
+    type Error = DecodeError;
     fn try_from(format: message::ImageFormat) -> Result<ImageFormat> {
         Ok(match format {
             message::ImageFormat::Raw => ImageFormat::Raw,
@@ -227,7 +229,7 @@ impl TryFrom<message::ImageFormat> for ImageFormat {
             message::ImageFormat::Vhdx => ImageFormat::Vhdx,
             message::ImageFormat::Vdi => ImageFormat::Vdi,
             message::ImageFormat::Iso => ImageFormat::Iso,
-            message::ImageFormat::Unspecified => return Err(unreadable("an image of a format that is not told")),
+            message::ImageFormat::Unspecified => return Err(decode_error("an image without a format")),
         })
     }
 }
@@ -245,12 +247,12 @@ impl From<&ImageRef> for message::ImageRef {
 }
 
 impl TryFrom<message::ImageRef> for ImageRef {
-    type Error = Unreadable;
+    type Error = DecodeError;
     fn try_from(image: message::ImageRef) -> Result<ImageRef> {
         let format = image.format().try_into()?;
         // The hash becomes a file name in the cache.
         if image.sha256.len() != 64 || !image.sha256.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
-            return Err(unreadable("an image without a SHA-256"));
+            return Err(decode_error("an image without a SHA-256"));
         }
         Ok(ImageRef {
             sha256: image.sha256,
@@ -274,13 +276,13 @@ impl From<&Nic> for message::Nic {
 }
 
 impl TryFrom<message::Nic> for Nic {
-    type Error = Unreadable;
+    type Error = DecodeError;
     fn try_from(nic: message::Nic) -> Result<Nic> {
         Ok(Nic {
             port: PortId::from_uuid(id(&nic.port)?),
             network: NetworkId::from_uuid(id(&nic.network)?),
             mac: nic.mac,
-            mtu: small(nic.mtu)?,
+            mtu: to_u16(nic.mtu)?,
         })
     }
 }

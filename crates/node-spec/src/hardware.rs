@@ -1,14 +1,14 @@
-//! The hardware that a guest's image or flavor asks for, beyond its size.
+//! The virtual hardware that a guest's image or flavor requests, apart from its size.
 //!
-//! It travels and is stored as words: Nova's names of image properties, and their values. Only what differs from the default
-//! is told, and a node refuses words that it does not know: a guest never runs without something that was asked for.
+//! It is sent and stored as Nova image properties. Only non-default values are included, and a node rejects unknown
+//! properties, so a guest never runs without a requested feature.
 
 use std::collections::BTreeMap;
 
-/// Hardware as words: property and value.
-pub type Words = BTreeMap<String, String>;
+/// Hardware properties: name and value.
+pub type Properties = BTreeMap<String, String>;
 
-/// An enum whose variants have a word each. The first is the default.
+/// Defines an enum with one property value per variant. The first variant is the default.
 macro_rules! choice {
     ($(#[doc = $doc:literal])+ $name:ident { $(#[doc = $of:literal] $variant:ident = $word:literal,)+ }) => {
         $(#[doc = $doc])+
@@ -18,7 +18,7 @@ macro_rules! choice {
         impl $name {
             const ALL: &[$name] = &[$($name::$variant),+];
 
-            /// Its word.
+            /// Its property value.
             pub const fn word(self) -> &'static str {
                 match self { $($name::$variant => $word,)+ }
             }
@@ -43,7 +43,7 @@ trait Choice: Sized + Copy {
 }
 
 choice! {
-    /// What starts the guest's system.
+    /// The guest's firmware.
     Firmware {
         /// PC BIOS.
         Bios = "bios",
@@ -53,7 +53,7 @@ choice! {
 }
 
 choice! {
-    /// What a disk or CD is attached to.
+    /// The bus of a disk or CD.
     Bus {
         /// Paravirtual.
         Virtio = "virtio",
@@ -69,19 +69,19 @@ choice! {
 }
 
 choice! {
-    /// The kind of SCSI controller.
+    /// The SCSI controller model.
     ScsiModel {
         /// Paravirtual.
         Virtio = "virtio-scsi",
         /// LSI Logic 53C895A.
         Lsi = "lsilogic",
-        /// VMware's paravirtual one.
+        /// VMware PVSCSI.
         Pvscsi = "vmpvscsi",
     }
 }
 
 choice! {
-    /// The kind of network cards.
+    /// The NIC model.
     NicModel {
         /// Paravirtual.
         Virtio = "virtio",
@@ -95,13 +95,13 @@ choice! {
         Ne2k = "ne2k_pci",
         /// AMD PCnet.
         Pcnet = "pcnet",
-        /// VMware's.
+        /// VMware VMXNET3.
         Vmxnet3 = "vmxnet3",
     }
 }
 
 choice! {
-    /// The screen. Nothing shows it, but boot loaders and Windows stop without one.
+    /// The video model. Nothing displays it, but boot loaders and Windows stop without one.
     Screen {
         /// Standard VGA.
         Vga = "vga",
@@ -109,7 +109,7 @@ choice! {
         Cirrus = "cirrus",
         /// Paravirtual.
         Virtio = "virtio",
-        /// VMware's.
+        /// VMware SVGA.
         Vmvga = "vmvga",
         /// A frame buffer without VGA.
         Bochs = "bochs",
@@ -118,32 +118,32 @@ choice! {
     }
 }
 
-/// What a guest is given.
+/// A guest's virtual hardware.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hardware {
-    /// What starts its system.
+    /// Its firmware.
     pub firmware: Firmware,
     /// Its machine type as QEMU names it; empty: the node's newest `pc`.
     pub machine: String,
-    /// What its disk is attached to.
+    /// The bus of its disk.
     pub disk_bus: Bus,
-    /// What CDs are attached to; `None`: whatever fits its disk.
+    /// The bus of its CDs; `None`: chosen to match the disk bus.
     pub cd_bus: Option<Bus>,
-    /// The controller where one of these is SCSI.
+    /// The controller model, if either bus is SCSI.
     pub scsi: ScsiModel,
-    /// Its network cards.
+    /// The model of its NICs.
     pub nic: NicModel,
-    /// Its screen.
+    /// Its video model.
     pub screen: Screen,
     /// Whether it has a channel for QEMU's guest agent.
     pub agent: bool,
-    /// Whether its system is Windows: another clock, and Hyper-V's interfaces.
+    /// Whether it runs Windows, which gets a different clock and Hyper-V enlightenments.
     pub windows: bool,
-    /// Whether it is not to see that it is virtual.
+    /// Whether the hypervisor id is hidden from it.
     pub hidden: bool,
-    /// Whether it has a config drive even if nobody asked for one.
+    /// Whether it gets a config drive even if none was requested.
     pub config_drive: bool,
-    /// Whether it has a high precision event timer; `None`: unless its system is Windows, which loses time by it.
+    /// Whether it has an HPET; `None`: yes, except on Windows, whose clock drifts with one.
     pub hpet: Option<bool>,
 }
 
@@ -161,11 +161,11 @@ const CONFIG_DRIVE: &str = "img_config_drive";
 const HPET: &str = "hw_time_hpet";
 
 impl Hardware {
-    /// The properties that have words.
+    /// The supported properties.
     pub const PROPERTIES: [&str; 12] =
         [FIRMWARE, MACHINE, DISK_BUS, CD_BUS, SCSI, NIC, SCREEN, AGENT, OS, HIDDEN, CONFIG_DRIVE, HPET];
 
-    /// The words that a property can have, the usual one first. None: there are more than can be listed.
+    /// The allowed values of a property, the default first. Empty if they cannot be enumerated.
     pub fn choices(property: &str) -> Vec<&'static str> {
         fn of<T: Choice>() -> Vec<&'static str> {
             T::all().map(|(_, word)| word).collect()
@@ -183,22 +183,22 @@ impl Hardware {
         }
     }
 
-    /// Reads words, in whatever case and with whatever spaces around them.
+    /// Parses properties, ignoring case and surrounding whitespace in values.
     ///
     /// # Errors
-    /// A text that names the property and says what it may be.
-    pub fn from_words(words: &Words) -> Result<Hardware, String> {
+    /// A message that names the property and its allowed values.
+    pub fn from_properties(words: &Properties) -> Result<Hardware, String> {
         let mut found = Hardware::default();
         for (key, value) in words {
             let value = &*value.trim().to_ascii_lowercase();
             match &**key {
-                FIRMWARE => found.firmware = chosen(key, value)?,
+                FIRMWARE => found.firmware = parse_choice(key, value)?,
                 MACHINE => found.machine = machine(value)?,
-                DISK_BUS => found.disk_bus = chosen(key, value)?,
-                CD_BUS => found.cd_bus = Some(chosen(key, value)?),
-                SCSI => found.scsi = chosen(key, value)?,
-                NIC => found.nic = chosen(key, value)?,
-                SCREEN => found.screen = chosen(key, value)?,
+                DISK_BUS => found.disk_bus = parse_choice(key, value)?,
+                CD_BUS => found.cd_bus = Some(parse_choice(key, value)?),
+                SCSI => found.scsi = parse_choice(key, value)?,
+                NIC => found.nic = parse_choice(key, value)?,
+                SCREEN => found.screen = parse_choice(key, value)?,
                 AGENT => found.agent = is_true(value),
                 OS => found.windows = value == "windows",
                 HIDDEN => found.hidden = is_true(value),
@@ -217,19 +217,21 @@ impl Hardware {
         }
     }
 
-    /// The same as words; nothing that is as by default.
-    pub fn words(&self) -> Words {
-        let usual = Hardware::default();
-        let word = |key: &str, own: &str, usual: &str| (own != usual).then(|| (key.to_owned(), own.to_owned()));
+    /// Converts to properties, omitting default values.
+    pub fn properties(&self) -> Properties {
+        let default_value = Hardware::default();
+        let word = |key: &str, own: &str, default_value: &str| {
+            (own != default_value).then(|| (key.to_owned(), own.to_owned()))
+        };
         let mark = |key: &str, set: bool, value: &str| set.then(|| (key.to_owned(), value.to_owned()));
         let all = [
-            word(FIRMWARE, self.firmware.word(), usual.firmware.word()),
+            word(FIRMWARE, self.firmware.word(), default_value.firmware.word()),
             word(MACHINE, &self.machine, ""),
-            word(DISK_BUS, self.disk_bus.word(), usual.disk_bus.word()),
+            word(DISK_BUS, self.disk_bus.word(), default_value.disk_bus.word()),
             self.cd_bus.map(|bus| (CD_BUS.to_owned(), bus.word().to_owned())),
-            word(SCSI, self.scsi.word(), usual.scsi.word()),
-            word(NIC, self.nic.word(), usual.nic.word()),
-            word(SCREEN, self.screen.word(), usual.screen.word()),
+            word(SCSI, self.scsi.word(), default_value.scsi.word()),
+            word(NIC, self.nic.word(), default_value.nic.word()),
+            word(SCREEN, self.screen.word(), default_value.screen.word()),
             mark(AGENT, self.agent, "true"),
             mark(OS, self.windows, "windows"),
             mark(HIDDEN, self.hidden, "true"),
@@ -239,7 +241,7 @@ impl Hardware {
         all.into_iter().flatten().collect()
     }
 
-    /// What a node can do that has all of it, in the words of os-traits.
+    /// The os-traits of a node that supports all of this hardware.
     pub fn traits() -> impl Iterator<Item = String> {
         fn of<T: Choice>(group: &str) -> impl Iterator<Item = String> {
             T::all().map(move |(_, word)| format!("COMPUTE_{group}_{}", word.to_ascii_uppercase()))
@@ -248,13 +250,13 @@ impl Hardware {
         firmware.chain(of::<Bus>("STORAGE_BUS")).chain(of::<NicModel>("NET_VIF_MODEL"))
     }
 
-    /// Whether its machine is of the family with PCI Express.
+    /// Whether its machine type is q35 (PCI Express).
     pub fn is_q35(&self) -> bool {
         self.machine == "q35" || self.machine.starts_with("pc-q35-")
     }
 }
 
-fn chosen<T: Choice>(key: &str, value: &str) -> Result<T, String> {
+fn parse_choice<T: Choice>(key: &str, value: &str) -> Result<T, String> {
     let known = || T::all().map(|(_, word)| word).collect::<Vec<_>>().join(", ");
     let found = T::all().find(|(_, word)| *word == value).map(|(one, _)| one);
     found.ok_or_else(|| format!("{key} cannot be '{value}': it is one of {}", known()))
@@ -269,7 +271,7 @@ fn machine(value: &str) -> Result<String, String> {
     Err(format!("{MACHINE} cannot be '{value}': it is pc, q35, or a version of one of them such as pc-q35-7.2"))
 }
 
-/// What OpenStack takes for true; everything else is false.
+/// Parses a boolean as OpenStack does: unrecognized values are false.
 pub fn is_true(value: &str) -> bool {
     ["1", "t", "true", "on", "y", "yes"].contains(&&*value.trim().to_ascii_lowercase())
 }
@@ -278,32 +280,32 @@ pub fn is_true(value: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn words(all: &[(&str, &str)]) -> Words {
+    fn words(all: &[(&str, &str)]) -> Properties {
         all.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 
     #[test]
-    fn words_are_read_as_people_write_them() {
+    fn properties_ignore_case_and_whitespace() {
         let given =
             words(&[(FIRMWARE, " UEFI "), (AGENT, "Yes"), (OS, "linux"), (MACHINE, "pc-q35-7.2"), (NIC, "virtio")]);
-        let hardware = Hardware::from_words(&given).unwrap();
+        let hardware = Hardware::from_properties(&given).unwrap();
         assert_eq!((hardware.firmware, hardware.agent, hardware.windows), (Firmware::Uefi, true, false));
-        assert_eq!(hardware.words(), words(&[(FIRMWARE, "uefi"), (AGENT, "true"), (MACHINE, "pc-q35-7.2")]));
-        assert_eq!(Hardware::from_words(&hardware.words()), Ok(hardware));
-        assert_eq!(Hardware::default().words(), Words::new());
+        assert_eq!(hardware.properties(), words(&[(FIRMWARE, "uefi"), (AGENT, "true"), (MACHINE, "pc-q35-7.2")]));
+        assert_eq!(Hardware::from_properties(&hardware.properties()), Ok(hardware));
+        assert_eq!(Hardware::default().properties(), Properties::new());
     }
 
     #[test]
-    fn unknown_words_are_refused_by_name() {
-        for (key, value, said) in [
+    fn unknown_properties_are_rejected_by_name() {
+        for (key, value, expected) in [
             (DISK_BUS, "floppy", "hw_disk_bus cannot be 'floppy': it is one of virtio, scsi, ide, sata, usb"),
             (MACHINE, "virt", "hw_machine_type cannot be 'virt'"),
             (MACHINE, "pc-q35-7.2,accel=kvm", "hw_machine_type cannot be"),
             ("hw_future", "x", "hw_future is not supported"),
         ] {
-            let error = Hardware::from_words(&words(&[(key, value)])).unwrap_err();
-            assert!(error.starts_with(said), "{error}");
+            let error = Hardware::from_properties(&words(&[(key, value)])).unwrap_err();
+            assert!(error.starts_with(expected), "{error}");
         }
-        assert!(Hardware::from_words(&words(&[(MACHINE, "q35"), (DISK_BUS, "ide")])).is_err());
+        assert!(Hardware::from_properties(&words(&[(MACHINE, "q35"), (DISK_BUS, "ide")])).is_err());
     }
 }

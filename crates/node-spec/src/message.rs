@@ -1,4 +1,4 @@
-//! How the parts of a message are read and written: ids as 16 bytes, addresses as texts.
+//! Helpers that encode and decode message fields: ids as 16 bytes, addresses as strings.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -6,15 +6,15 @@ use std::str::FromStr;
 use bytes::Bytes;
 use ids::uuid::Uuid;
 
-/// A message that does not describe anything that this release knows.
+/// A message that this release cannot decode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Unreadable(pub(crate) String);
+pub struct DecodeError(pub(crate) String);
 
-pub(crate) type Result<T, E = Unreadable> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = DecodeError> = std::result::Result<T, E>;
 
-pub(crate) fn unreadable(what: impl Into<String>) -> Unreadable {
-    Unreadable(what.into())
+pub(crate) fn decode_error(what: impl Into<String>) -> DecodeError {
+    DecodeError(what.into())
 }
 
 pub(crate) fn bytes(id: &Uuid) -> Bytes {
@@ -22,20 +22,20 @@ pub(crate) fn bytes(id: &Uuid) -> Bytes {
 }
 
 pub(crate) fn id(bytes: &[u8]) -> Result<Uuid> {
-    Uuid::from_slice(bytes).map_err(|_| unreadable(format!("an id of {} bytes", bytes.len())))
+    Uuid::from_slice(bytes).map_err(|_| decode_error(format!("an id of {} bytes", bytes.len())))
 }
 
 pub(crate) fn texts<T: Display>(values: &[T]) -> Vec<String> {
     values.iter().map(ToString::to_string).collect()
 }
 
-/// The text of a value; empty: there is none.
+/// Formats a value; `None` becomes the empty string.
 pub(crate) fn text<T: Display>(value: Option<T>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
 pub(crate) fn parse<T: FromStr>(text: &str) -> Result<T> {
-    text.parse().map_err(|_| unreadable(format!("{text:?} is no address")))
+    text.parse().map_err(|_| decode_error(format!("{text:?} is not an address")))
 }
 
 pub(crate) fn parse_all<T: FromStr>(texts: &[String]) -> Result<Vec<T>> {
@@ -46,14 +46,14 @@ pub(crate) fn optional<T: FromStr>(text: &str) -> Result<Option<T>> {
     if text.is_empty() { Ok(None) } else { parse(text).map(Some) }
 }
 
-pub(crate) fn all<M, T: TryFrom<M, Error = Unreadable>>(messages: Vec<M>) -> Result<Vec<T>> {
+pub(crate) fn all<M, T: TryFrom<M, Error = DecodeError>>(messages: Vec<M>) -> Result<Vec<T>> {
     messages.into_iter().map(T::try_from).collect()
 }
 
-pub(crate) fn small(value: u32) -> Result<u16> {
-    u16::try_from(value).map_err(|_| unreadable(format!("{value} is above 65535")))
+pub(crate) fn to_u16(value: u32) -> Result<u16> {
+    u16::try_from(value).map_err(|_| decode_error(format!("{value} is above 65535")))
 }
 
-pub(crate) fn tiny(value: u32) -> Result<u8> {
-    u8::try_from(value).map_err(|_| unreadable(format!("{value} is above 255")))
+pub(crate) fn to_u8(value: u32) -> Result<u8> {
+    u8::try_from(value).map_err(|_| decode_error(format!("{value} is above 255")))
 }

@@ -1,4 +1,4 @@
-//! A network on one node. Devices, leases and rules are a function of it.
+//! A network on one node. Devices, leases and rules are derived from it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -7,111 +7,111 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
-use crate::Revised;
-use crate::across::{Place, Underlay};
+use crate::Versioned;
 use crate::group::{GroupId, GroupState};
-use crate::message::{Result, Unreadable, all, bytes, id, optional, parse, parse_all, small, text, texts};
+use crate::message::{DecodeError, Result, all, bytes, id, optional, parse, parse_all, text, texts, to_u16};
 use crate::port::{PortId, PortState};
 use crate::router::RouterState;
+use crate::underlay::{PortLocation, Underlay};
 
 ids::uuid_id! {
     /// A network, as in the API.
     pub struct NetworkId;
 }
 
-/// A network, but for its ports.
+/// A network without its ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkSpec {
     /// Its id.
     pub id: NetworkId,
-    /// Name for people.
+    /// Display name.
     pub name: String,
     /// MTU in bytes.
     pub mtu: u16,
-    /// Its ranges.
+    /// Its subnets.
     pub subnets: Vec<Subnet>,
-    /// Routers that join it to other networks.
-    pub routers: Vec<RouterLeg>,
-    /// Whether the node itself (its host system) can reach it: the cell's shared network.
+    /// Router interfaces that connect it to other networks.
+    pub routers: Vec<RouterInterface>,
+    /// Whether the node's host system can reach it: true for the cell's shared network.
     pub host_access: bool,
-    /// The node's own address towards this network, if `host_access`.
+    /// The node's own address on this network, if `host_access`.
     pub host_address: Option<Ipv4Addr>,
-    /// The number that its frames carry between nodes; `None`: it ends at each node.
+    /// Its VXLAN VNI; `None`: the network is node-local.
     pub segment: Option<u32>,
-    /// The domain of its ports' names, without a dot at its end; empty: there is none.
+    /// The DNS domain of its ports, without a trailing dot; empty: none.
     pub domain: String,
 }
 
-/// An address range of a network.
+/// A subnet of a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subnet {
-    /// The range.
+    /// Its CIDR.
     pub cidr: IpNet,
-    /// The router's address in it, answered by the node; `None`: no gateway is announced.
+    /// The gateway address, for which the node answers; `None`: no gateway is announced.
     pub gateway: Option<IpAddr>,
-    /// Whether the node hands out addresses (IPv4: DHCP; IPv6: router advertisements with autonomous prefix).
+    /// Whether the node assigns addresses (IPv4: DHCP; IPv6: router advertisements with an autonomous prefix).
     pub dhcp: bool,
-    /// Whether guests are told that name servers are to be had by DHCPv6 too.
+    /// Whether name servers are also advertised as available by DHCPv6.
     pub dhcpv6: bool,
-    /// Whether the node advertises it as a range whose addresses guests get by DHCPv6, instead of forming them.
+    /// Whether the node advertises that addresses come from DHCPv6 instead of SLAAC.
     pub managed: bool,
-    /// Whether the node tells guests their addresses of it by DHCPv6.
+    /// Whether the node leases addresses of this subnet by DHCPv6.
     pub leased: bool,
     /// Name servers announced to guests.
     pub dns: Vec<IpAddr>,
-    /// Further routes announced to guests: (destination, next hop).
+    /// Host routes announced to guests: (destination, next hop).
     pub routes: Vec<(IpNet, IpAddr)>,
 }
 
-/// A router's leg into this network, realised on every node that has ports here.
+/// A router interface on this network, set up on every node with ports on the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RouterLeg {
-    /// The router, as in the API (its id's text).
+pub struct RouterInterface {
+    /// The router's API id, as a string.
     pub router: String,
     /// The router's address in this network, with prefix length.
     pub address: IpNet,
-    /// The router's hardware address on this leg.
+    /// The MAC address of this interface.
     pub mac: String,
 }
 
-/// A network as it must be on this node, put together for a driver.
+/// The desired state of a network on this node, assembled for a driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkState {
-    /// Orders what one agent process says of one network: a driver ignores what is older than what it has.
+    /// Orders the states of one network within one agent process: a driver ignores a state older than its own.
     pub version: u64,
     /// The network itself.
     pub spec: Arc<NetworkSpec>,
     /// Its ports on this node.
     pub ports: Vec<Arc<PortState>>,
-    /// Groups that rules of its ports may name; there may be others.
+    /// Groups that the rules of its ports may refer to; may include others.
     pub groups: BTreeMap<GroupId, Arc<GroupState>>,
-    /// What lies between this node and others.
-    pub beyond: Beyond,
+    /// Its state on other nodes.
+    pub remote: RemoteState,
 }
 
-/// What one node knows of others because of a network.
+/// A node's view of one network on other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Beyond {
-    /// Where nodes take frames.
+pub struct RemoteState {
+    /// The VXLAN endpoints of the nodes.
     pub underlay: Arc<Underlay>,
-    /// The network's ports on other nodes; `None`: nobody has told yet, and what was made of earlier news stays.
-    pub places: Option<Arc<BTreeMap<PortId, Arc<Place>>>>,
-    /// The routers that join the network, by id.
-    pub routers: BTreeMap<String, RouterBeyond>,
+    /// The network's ports on other nodes; `None`: not received yet, so the existing setup is left in place.
+    pub locations: Option<Arc<BTreeMap<PortId, Arc<PortLocation>>>>,
+    /// The routers attached to the network, by id.
+    pub routers: BTreeMap<String, RemoteRouter>,
 }
 
-/// A router, and who is behind it elsewhere.
+/// A router and the ports behind it on other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RouterBeyond {
-    /// The router. Of two descriptions the one with the higher revision holds.
-    pub state: Revised<RouterState>,
-    /// The ports on other nodes of all networks that it joins; `None`: nobody has told yet.
-    pub places: Option<Vec<Arc<Place>>>,
+pub struct RemoteRouter {
+    /// The router. Of two descriptions, the one with the higher revision wins.
+    pub state: Versioned<RouterState>,
+    /// The ports on other nodes of all its networks; `None`: not received yet.
+    pub locations: Option<Vec<Arc<PortLocation>>>,
 }
 
-impl From<&Revised<NetworkSpec>> for message::NetworkState {
-    fn from(network: &Revised<NetworkSpec>) -> message::NetworkState {
-        let what = &network.what;
+impl From<&Versioned<NetworkSpec>> for message::NetworkState {
+    fn from(network: &Versioned<NetworkSpec>) -> message::NetworkState {
+        let what = &network.value;
         message::NetworkState {
             id: bytes(what.id.as_uuid()),
             revision: network.revision,
@@ -127,13 +127,13 @@ impl From<&Revised<NetworkSpec>> for message::NetworkState {
     }
 }
 
-impl TryFrom<message::NetworkState> for Revised<NetworkSpec> {
-    type Error = Unreadable;
-    fn try_from(network: message::NetworkState) -> Result<Revised<NetworkSpec>> {
+impl TryFrom<message::NetworkState> for Versioned<NetworkSpec> {
+    type Error = DecodeError;
+    fn try_from(network: message::NetworkState) -> Result<Versioned<NetworkSpec>> {
         let what = NetworkSpec {
             id: NetworkId::from_uuid(id(&network.id)?),
             name: network.name,
-            mtu: small(network.mtu)?,
+            mtu: to_u16(network.mtu)?,
             subnets: all(network.subnets)?,
             routers: all(network.routers)?,
             host_access: network.host_access,
@@ -141,7 +141,7 @@ impl TryFrom<message::NetworkState> for Revised<NetworkSpec> {
             segment: (network.segment > 0).then_some(network.segment),
             domain: network.domain,
         };
-        Ok(Revised::new(network.revision, what))
+        Ok(Versioned::new(network.revision, what))
     }
 }
 
@@ -163,7 +163,7 @@ impl From<&Subnet> for message::SubnetState {
 }
 
 impl TryFrom<message::SubnetState> for Subnet {
-    type Error = Unreadable;
+    type Error = DecodeError;
     fn try_from(subnet: message::SubnetState) -> Result<Subnet> {
         let route = |route: &message::Route| Ok((parse(&route.destination)?, parse(&route.next_hop)?));
         Ok(Subnet {
@@ -179,15 +179,19 @@ impl TryFrom<message::SubnetState> for Subnet {
     }
 }
 
-impl From<&RouterLeg> for message::RouterLeg {
-    fn from(leg: &RouterLeg) -> message::RouterLeg {
-        message::RouterLeg { router: leg.router.clone(), address: leg.address.to_string(), mac: leg.mac.clone() }
+impl From<&RouterInterface> for message::RouterInterface {
+    fn from(interface: &RouterInterface) -> message::RouterInterface {
+        message::RouterInterface {
+            router: interface.router.clone(),
+            address: interface.address.to_string(),
+            mac: interface.mac.clone(),
+        }
     }
 }
 
-impl TryFrom<message::RouterLeg> for RouterLeg {
-    type Error = Unreadable;
-    fn try_from(leg: message::RouterLeg) -> Result<RouterLeg> {
-        Ok(RouterLeg { router: leg.router, address: parse(&leg.address)?, mac: leg.mac })
+impl TryFrom<message::RouterInterface> for RouterInterface {
+    type Error = DecodeError;
+    fn try_from(interface: message::RouterInterface) -> Result<RouterInterface> {
+        Ok(RouterInterface { router: interface.router, address: parse(&interface.address)?, mac: interface.mac })
     }
 }

@@ -1,4 +1,4 @@
-//! A port of a guest on its node.
+//! A guest's port on its node.
 
 use std::net::Ipv4Addr;
 
@@ -6,9 +6,9 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
-use crate::Revised;
+use crate::Versioned;
 use crate::guest::GuestId;
-use crate::message::{Result, Unreadable, all, bytes, id, parse, parse_all, texts, tiny};
+use crate::message::{DecodeError, Result, all, bytes, id, parse, parse_all, texts, to_u8};
 use crate::network::NetworkId;
 use crate::router::FloatingAddress;
 use crate::rule::Rule;
@@ -25,39 +25,40 @@ pub struct PortState {
     pub id: PortId,
     /// The network that it is on.
     pub network: NetworkId,
-    /// The guest behind it.
+    /// The guest that uses it.
     pub guest: GuestId,
-    /// Its hardware address, lower case with colons. Of others only those of allowed pairs pass its tap.
+    /// Its MAC address, lower case with colons. The only other MAC addresses that pass its tap are those of allowed
+    /// pairs.
     pub mac: String,
-    /// Its addresses, each with the prefix length of its subnet. Nothing else passes its tap (beside link-local IPv6
-    /// derived from the MAC).
+    /// Its addresses, each with the prefix length of its subnet. No other address passes its tap, except the link-local
+    /// IPv6 address derived from the MAC.
     pub addresses: Vec<IpNet>,
-    /// Further addresses that may pass its tap; those with the port's own hardware address first.
+    /// Allowed address pairs; those with the port's own MAC address come first.
     pub allowed_pairs: Vec<AllowedPair>,
-    /// Host name that DHCP tells, and by which guests of the same project on the network find the port.
+    /// The host name sent by DHCP, which guests of the same project on the network can resolve.
     pub host_name: String,
-    /// The domain of that name, without a dot at its end; empty: the network's.
+    /// The domain of the host name, without a trailing dot; empty: the network's domain.
     pub domain: String,
-    /// The project that it belongs to; empty: one that has not been told, so that nobody finds it by its name.
+    /// The owning project; empty: unknown, so the name does not resolve for any guest.
     pub project: String,
     /// Whether rules and anti-spoofing apply (`port_security_enabled`).
     pub secured: bool,
-    /// What may pass.
+    /// Its security group rules.
     pub rules: Vec<Rule>,
-    /// What the metadata service serves to this port: path (without the leading slash) and content.
+    /// The documents that the metadata service serves to this port: path (without the leading slash) and content.
     pub metadata: Documents,
-    /// Further options that DHCP tells; they replace the node's own.
+    /// Extra DHCP options; they override the node's own.
     pub dhcp_options: Vec<DhcpOption>,
-    /// Addresses outside that lead to it.
+    /// Its floating IPs.
     pub floating: Vec<FloatingAddress>,
 }
 
-/// Addresses that a port may use beside its own.
+/// Addresses that a port may use in addition to its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AllowedPair {
     /// The addresses.
     pub address: IpNet,
-    /// The hardware address that goes with them, written as the port's; `None`: the port's.
+    /// Their MAC address, in the same format as the port's; `None`: the port's.
     pub mac: Option<String>,
 }
 
@@ -67,94 +68,95 @@ impl From<IpNet> for AllowedPair {
     }
 }
 
-/// An option of DHCP (IPv4).
+/// A DHCPv4 option.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DhcpOption {
-    /// Its number; [`DhcpOption::NEXT_SERVER`] is none.
+    /// Its code; [`DhcpOption::NEXT_SERVER`] is a pseudo-code.
     pub code: u8,
     /// Its octets.
     pub value: Vec<u8>,
 }
 
-/// How the value of an option is written.
+/// The encoding of an option's value.
 #[derive(Clone, Copy)]
-enum Form {
+enum ValueFormat {
     Text,
     Addresses,
     Octet,
     Short,
-    /// Perhaps below zero.
+    /// May be negative.
     Seconds,
 }
 
-/// Options by the names that dnsmasq gives them, which Neutron's clients use.
-const DHCP_OPTIONS: [(&str, u8, Form); 19] = [
-    ("time-offset", 2, Form::Seconds),
-    ("router", 3, Form::Addresses),
-    ("dns-server", 6, Form::Addresses),
-    ("log-server", 7, Form::Addresses),
-    ("boot-file-size", 13, Form::Short),
-    ("domain-name", 15, Form::Text),
-    ("root-path", 17, Form::Text),
-    ("ip-forward-enable", 19, Form::Octet),
-    ("default-ttl", 23, Form::Octet),
-    ("mtu", 26, Form::Short),
-    ("ntp-server", 42, Form::Addresses),
-    ("netbios-ns", 44, Form::Addresses),
-    ("vendor-class", 60, Form::Text),
-    ("tftp-server", 66, Form::Text),
-    ("bootfile-name", 67, Form::Text),
-    ("posix-timezone", 100, Form::Text),
-    ("tzdb-timezone", 101, Form::Text),
-    ("tftp-server-address", 150, Form::Addresses),
-    ("server-ip-address", DhcpOption::NEXT_SERVER, Form::Addresses),
+/// Options by their dnsmasq names, which Neutron's clients use.
+const DHCP_OPTIONS: [(&str, u8, ValueFormat); 19] = [
+    ("time-offset", 2, ValueFormat::Seconds),
+    ("router", 3, ValueFormat::Addresses),
+    ("dns-server", 6, ValueFormat::Addresses),
+    ("log-server", 7, ValueFormat::Addresses),
+    ("boot-file-size", 13, ValueFormat::Short),
+    ("domain-name", 15, ValueFormat::Text),
+    ("root-path", 17, ValueFormat::Text),
+    ("ip-forward-enable", 19, ValueFormat::Octet),
+    ("default-ttl", 23, ValueFormat::Octet),
+    ("mtu", 26, ValueFormat::Short),
+    ("ntp-server", 42, ValueFormat::Addresses),
+    ("netbios-ns", 44, ValueFormat::Addresses),
+    ("vendor-class", 60, ValueFormat::Text),
+    ("tftp-server", 66, ValueFormat::Text),
+    ("bootfile-name", 67, ValueFormat::Text),
+    ("posix-timezone", 100, ValueFormat::Text),
+    ("tzdb-timezone", 101, ValueFormat::Text),
+    ("tftp-server-address", 150, ValueFormat::Addresses),
+    ("server-ip-address", DhcpOption::NEXT_SERVER, ValueFormat::Addresses),
 ];
-/// What dnsmasq calls options that have no place here. Taken for names that mean nothing, they would be lost without a word.
-const DHCP_NAMES_ABSENT: &str = "netmask lpr-server hostname swap-server extension-path non-local-source-routing policy-filter max-datagram-reassembly \
+/// The dnsmasq names of unsupported options. If treated as unknown names, they would be dropped silently.
+const UNSUPPORTED_DHCP_NAMES: &str = "netmask lpr-server hostname swap-server extension-path non-local-source-routing policy-filter max-datagram-reassembly \
     all-subnets-local broadcast router-discovery router-solicitation static-route trailer-encapsulation arp-timeout \
     ethernet-encap tcp-ttl tcp-keepalive nis-domain nis-server vendor-encap netbios-dd netbios-nodetype netbios-scope \
     x-windows-fs x-windows-dm lease-time server-identifier T1 T2 client-id nis+-domain nis+-server mobile-ip-home \
     smtp-server pop3-server nntp-server irc-server user-class client-arch client-machine-id domain-search sip-server \
     classless-static-route vendor-id-encap ipv6-only";
-/// What only the node can say (addresses, leases, kinds of messages), what clients send, and what has an attribute of its own.
-const DHCP_OPTIONS_OF_NODES: [u8; 14] = [0, 1, 12, 28, 50, 51, 52, 53, 54, 55, 58, 59, 61, 121];
+/// Options that only the node sets (addresses, leases, message types), that clients send, or that have an attribute of
+/// their own.
+const RESERVED_DHCP_OPTIONS: [u8; 14] = [0, 1, 12, 28, 50, 51, 52, 53, 54, 55, 58, 59, 61, 121];
 
 impl DhcpOption {
-    /// Stands for the next server of the boot, which has a place of its own in answers.
+    /// Pseudo-code for the next boot server, which is a header field of replies.
     pub const NEXT_SERVER: u8 = 255;
 
-    /// The option that a name, or a number, and a value mean; `None`: no DHCP server knows the name. The reason if it cannot be
-    /// set.
+    /// Parses an option from a name or code and a value; `None`: no DHCP server knows the name. Returns the reason if
+    /// it cannot be set.
     pub fn parse(name: &str, value: &str) -> Result<Option<DhcpOption>, String> {
         let number = name.parse::<u8>().ok().filter(|code| *code != DhcpOption::NEXT_SERVER);
         let known = DHCP_OPTIONS.iter().find(|(known, code, _)| *known == name || Some(*code) == number);
         let addresses = value.split(',').map(|address| address.trim().parse::<Ipv4Addr>());
         let addresses = addresses.collect::<Result<Vec<_>, _>>().ok();
-        // Of others nobody knows the form: it is guessed, as dnsmasq does.
+        // The format of other options is unknown: guess it, as dnsmasq does.
         let guessed = || {
-            let form = if addresses.is_some() { Form::Addresses } else { Form::Text };
-            number.filter(|code| !DHCP_OPTIONS_OF_NODES.contains(code)).map(|code| (code, form))
+            let form = if addresses.is_some() { ValueFormat::Addresses } else { ValueFormat::Text };
+            number.filter(|code| !RESERVED_DHCP_OPTIONS.contains(code)).map(|code| (code, form))
         };
         let Some((code, form)) = known.map(|(_, code, form)| (*code, *form)).or_else(guessed) else {
             let is_option = name.bytes().all(|byte| byte.is_ascii_digit())
-                || DHCP_NAMES_ABSENT.split(' ').any(|absent| absent == name);
-            return if is_option { Err(format!("there is no DHCP option '{name:.64}' to set")) } else { Ok(None) };
+                || UNSUPPORTED_DHCP_NAMES.split(' ').any(|absent| absent == name);
+            return if is_option { Err(format!("DHCP option '{name:.64}' cannot be set")) } else { Ok(None) };
         };
         let written = match form {
-            Form::Text => Some(value.as_bytes().to_vec()).filter(|text| !text.is_empty()),
-            Form::Addresses => addresses.map(|all| all.iter().flat_map(Ipv4Addr::octets).collect()),
-            Form::Octet => value.trim().parse().ok().map(|number: u8| vec![number]),
-            Form::Short => value.trim().parse().ok().map(|number: u16| number.to_be_bytes().to_vec()),
-            Form::Seconds => value.trim().parse().ok().map(|number: i32| number.to_be_bytes().to_vec()),
+            ValueFormat::Text => Some(value.as_bytes().to_vec()).filter(|text| !text.is_empty()),
+            ValueFormat::Addresses => addresses.map(|all| all.iter().flat_map(Ipv4Addr::octets).collect()),
+            ValueFormat::Octet => value.trim().parse().ok().map(|number: u8| vec![number]),
+            ValueFormat::Short => value.trim().parse().ok().map(|number: u16| number.to_be_bytes().to_vec()),
+            ValueFormat::Seconds => value.trim().parse().ok().map(|number: i32| number.to_be_bytes().to_vec()),
         };
-        let value = written.ok_or_else(|| format!("'{value:.64}' is no value of the DHCP option '{name}'"))?;
+        let value = written.ok_or_else(|| format!("'{value:.64}' is not a valid value of the DHCP option '{name}'"))?;
         Ok(Some(DhcpOption { code, value }))
     }
 }
 
-impl From<&Revised<PortState>> for message::PortState {
-    fn from(port: &Revised<PortState>) -> message::PortState {
-        let what = &port.what;
+impl From<&Versioned<PortState>> for message::PortState {
+    fn from(port: &Versioned<PortState>) -> message::PortState {
+        let what = &port.value;
         let document = |(path, content): (&str, &[u8])| message::MetadataFile {
             path: path.to_owned(),
             content: Bytes::copy_from_slice(content),
@@ -188,11 +190,11 @@ impl From<&Revised<PortState>> for message::PortState {
     }
 }
 
-impl TryFrom<message::PortState> for Revised<PortState> {
-    type Error = Unreadable;
-    fn try_from(port: message::PortState) -> Result<Revised<PortState>> {
+impl TryFrom<message::PortState> for Versioned<PortState> {
+    type Error = DecodeError;
+    fn try_from(port: message::PortState) -> Result<Versioned<PortState>> {
         let option =
-            |option: &message::DhcpOption| Ok(DhcpOption { code: tiny(option.code)?, value: option.value.to_vec() });
+            |option: &message::DhcpOption| Ok(DhcpOption { code: to_u8(option.code)?, value: option.value.to_vec() });
         let own = parse_all::<IpNet>(&port.allowed_pairs)?.into_iter().map(AllowedPair::from);
         let foreign = port.foreign_pairs.into_iter();
         let foreign = foreign.map(|pair| Ok(AllowedPair { address: parse(&pair.address)?, mac: Some(pair.mac) }));
@@ -212,26 +214,26 @@ impl TryFrom<message::PortState> for Revised<PortState> {
             dhcp_options: port.dhcp_options.iter().map(option).collect::<Result<_>>()?,
             floating: all(port.floating)?,
         };
-        Ok(Revised::new(port.revision, what))
+        Ok(Versioned::new(port.revision, what))
     }
 }
 
-/// Documents of the metadata service, by path without the leading slash. One piece of memory: a node of a large cell
-/// holds thousands of them and reads them only when a network is made.
+/// Metadata service documents, by path without the leading slash. Stored in one allocation: a node of a large cell
+/// holds thousands of them and reads them only when it sets up a network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Documents(Box<[u8]>);
 
 impl Documents {
-    /// The documents, in the order in which they were put in: path and content.
+    /// The documents in insertion order: path and content.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
         let mut rest = &*self.0;
-        let mut piece = move || {
-            let (length, behind) = rest.split_first_chunk::<4>()?;
-            let (piece, behind) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-            rest = behind;
-            Some(piece)
+        let mut chunk = move || {
+            let (length, tail) = rest.split_first_chunk::<4>()?;
+            let (chunk, tail) = tail.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            rest = tail;
+            Some(chunk)
         };
-        std::iter::from_fn(move || Some((std::str::from_utf8(piece()?).ok()?, piece()?)))
+        std::iter::from_fn(move || Some((std::str::from_utf8(chunk()?).ok()?, chunk()?)))
     }
 }
 
@@ -239,10 +241,10 @@ impl<P: AsRef<str>, C: AsRef<[u8]>> FromIterator<(P, C)> for Documents {
     fn from_iter<I: IntoIterator<Item = (P, C)>>(documents: I) -> Documents {
         let mut bytes = Vec::new();
         for (path, content) in documents {
-            for piece in [path.as_ref().as_bytes(), content.as_ref()] {
-                let length = u32::try_from(piece.len()).expect("a message of 4 GiB does not arrive");
+            for chunk in [path.as_ref().as_bytes(), content.as_ref()] {
+                let length = u32::try_from(chunk.len()).expect("messages are smaller than 4 GiB");
                 bytes.extend_from_slice(&length.to_le_bytes());
-                bytes.extend_from_slice(piece);
+                bytes.extend_from_slice(chunk);
             }
         }
         Documents(bytes.into())

@@ -1,7 +1,7 @@
-//! A router, as each node has it that has one of its networks.
+//! A distributed router, as seen by each node that has one of its networks.
 //!
-//! The nodes of a router have numbers (seats) under which they reach each other, and by which they share the router's
-//! address outside.
+//! Each node of a router has an index, which the nodes use to address each other and to share the router's external
+//! address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,62 +9,63 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
-use crate::Revised;
-use crate::message::{Result, Unreadable, bytes, id, optional, parse, parse_all, small, text, texts};
+use crate::Versioned;
+use crate::message::{DecodeError, Result, bytes, id, optional, parse, parse_all, text, texts, to_u16};
 use crate::network::NetworkId;
 
-/// A router, but for its interfaces, which its networks have.
+/// A router without its interfaces, which are part of its networks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouterState {
-    /// Its id's text.
+    /// Its id, as a string.
     pub id: String,
-    /// The number that its packets carry between nodes; `None`: it ends at each node.
+    /// The VNI of its traffic between nodes; `None`: the router is node-local.
     pub segment: Option<u32>,
-    /// The networks that it joins.
+    /// The networks that it connects.
     pub networks: Vec<NetworkId>,
-    /// The seat of this node; `None`: it has none yet.
-    pub seat: Option<u16>,
-    /// The other nodes that have it, by seat.
-    pub others: BTreeMap<u16, String>,
-    /// Its way outside.
+    /// This node's index; `None`: not assigned yet.
+    pub node_index: Option<u16>,
+    /// The router's other nodes, by index.
+    pub peers: BTreeMap<u16, String>,
+    /// Its external gateway.
     pub gateway: Option<Gateway>,
-    /// Further routes: destination and next hop.
+    /// Static routes: destination and next hop.
     pub routes: Vec<(IpNet, IpAddr)>,
-    /// The seat that looks for addresses which no port has on a node, for each range that it joins.
+    /// For each connected subnet, the index of the node that resolves addresses not bound to a port on any node.
     pub finders: BTreeMap<IpNet, u16>,
 }
 
-/// A router's way outside.
+/// A router's external gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gateway {
-    /// The bridge of this node that leads there; `None`: other nodes have to be asked.
+    /// This node's bridge to the external network; `None`: traffic must go through other nodes.
     pub bridge: Option<String>,
-    /// The VLAN there.
+    /// The VLAN of the external network.
     pub vlan: Option<u16>,
-    /// The hardware address of its port there. Nodes of earlier releases answer under it; the others have one of their own each.
+    /// The MAC address of the gateway port. Nodes of earlier releases answer with it; other nodes each use their own.
     pub mac: String,
-    /// Its addresses there.
+    /// Its external addresses.
     pub addresses: Vec<IpNet>,
-    /// Who takes what is for elsewhere: at most one address of each IP version.
+    /// The default next hops: at most one per IP version.
     pub next_hops: Vec<IpAddr>,
-    /// Whether guests without an address of their own outside appear under the router's.
-    pub translates: bool,
-    /// The seat of the node that answers for the router's addresses; `None`: none can.
-    pub anchor: Option<u16>,
+    /// Whether SNAT is applied to guests without a floating IP.
+    pub snat: bool,
+    /// The index of the node that answers for the router's addresses; `None`: no node can.
+    pub gateway_node: Option<u16>,
     /// MTU in bytes.
     pub mtu: u16,
-    /// Addresses outside that lead to ports on nodes without a way there, or on no node. The anchor translates them.
+    /// Floating IPs of ports that are unbound or on nodes without external connectivity. The gateway node translates
+    /// them.
     pub floating: Vec<FloatingAddress>,
 }
 
-/// An address outside that leads to one address of a port.
+/// A floating IP associated with one fixed IP of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FloatingAddress {
-    /// The address outside.
+    /// The floating IP.
     pub address: IpAddr,
-    /// The port's.
+    /// The fixed IP.
     pub fixed: IpAddr,
-    /// The router that it passes.
+    /// The router that translates it.
     pub router: String,
 }
 
@@ -76,27 +77,33 @@ impl From<&FloatingAddress> for message::FloatingAddress {
 }
 
 impl TryFrom<message::FloatingAddress> for FloatingAddress {
-    type Error = Unreadable;
+    type Error = DecodeError;
     fn try_from(floating: message::FloatingAddress) -> Result<FloatingAddress> {
         let (address, fixed) = (parse(&floating.address)?, parse(&floating.fixed)?);
         Ok(FloatingAddress { address, fixed, router: floating.router })
     }
 }
 
-impl From<&Revised<RouterState>> for message::RouterState {
-    fn from(router: &Revised<RouterState>) -> message::RouterState {
-        let what = &router.what;
+impl From<&Versioned<RouterState>> for message::RouterState {
+    fn from(router: &Versioned<RouterState>) -> message::RouterState {
+        let what = &router.value;
         let route =
             |(to, by): &(IpNet, IpAddr)| message::Route { destination: to.to_string(), next_hop: by.to_string() };
-        let other = |(seat, node): (&u16, &String)| message::Seat { number: (*seat).into(), node: node.clone() };
-        let finder = |(range, seat): (&IpNet, &u16)| message::Finder { range: range.to_string(), seat: (*seat).into() };
+        let other = |(node_index, node): (&u16, &String)| message::RouterNode {
+            number: (*node_index).into(),
+            node: node.clone(),
+        };
+        let finder = |(range, node_index): (&IpNet, &u16)| message::Finder {
+            range: range.to_string(),
+            node_index: (*node_index).into(),
+        };
         message::RouterState {
             id: what.id.clone(),
             revision: router.revision,
             segment: what.segment.unwrap_or_default(),
             networks: what.networks.iter().map(|network| bytes(network.as_uuid())).collect(),
-            seat: what.seat.unwrap_or_default().into(),
-            others: what.others.iter().map(other).collect(),
+            node_index: what.node_index.unwrap_or_default().into(),
+            peers: what.peers.iter().map(other).collect(),
             gateway: what.gateway.as_ref().map(Into::into),
             routes: what.routes.iter().map(route).collect(),
             finders: what.finders.iter().map(finder).collect(),
@@ -104,27 +111,31 @@ impl From<&Revised<RouterState>> for message::RouterState {
     }
 }
 
-impl TryFrom<message::RouterState> for Revised<RouterState> {
-    type Error = Unreadable;
-    fn try_from(router: message::RouterState) -> Result<Revised<RouterState>> {
+impl TryFrom<message::RouterState> for Versioned<RouterState> {
+    type Error = DecodeError;
+    fn try_from(router: message::RouterState) -> Result<Versioned<RouterState>> {
         let route = |route: &message::Route| Ok((parse(&route.destination)?, parse(&route.next_hop)?));
         let what = RouterState {
             id: router.id,
             segment: (router.segment > 0).then_some(router.segment),
             networks: router.networks.iter().map(|it| Ok(NetworkId::from_uuid(id(it)?))).collect::<Result<_>>()?,
-            seat: seat(router.seat)?,
-            others: router.others.into_iter().map(|it| Ok((small(it.number)?, it.node))).collect::<Result<_>>()?,
+            node_index: node_index(router.node_index)?,
+            peers: router.peers.into_iter().map(|it| Ok((to_u16(it.number)?, it.node))).collect::<Result<_>>()?,
             gateway: router.gateway.map(TryInto::try_into).transpose()?,
             routes: router.routes.iter().map(route).collect::<Result<_>>()?,
-            finders: router.finders.iter().map(|it| Ok((parse(&it.range)?, small(it.seat)?))).collect::<Result<_>>()?,
+            finders: router
+                .finders
+                .iter()
+                .map(|it| Ok((parse(&it.range)?, to_u16(it.node_index)?)))
+                .collect::<Result<_>>()?,
         };
-        Ok(Revised::new(router.revision, what))
+        Ok(Versioned::new(router.revision, what))
     }
 }
 
-/// Seats and VLANs count from 1.
-fn seat(number: u32) -> Result<Option<u16>> {
-    Ok(Some(small(number)?).filter(|seat| *seat > 0))
+/// Node indexes and VLANs start at 1; 0 means none.
+fn node_index(number: u32) -> Result<Option<u16>> {
+    Ok(Some(to_u16(number)?).filter(|node_index| *node_index > 0))
 }
 
 impl From<&Gateway> for message::Gateway {
@@ -135,8 +146,8 @@ impl From<&Gateway> for message::Gateway {
             mac: gateway.mac.clone(),
             addresses: texts(&gateway.addresses),
             next_hops: texts(&gateway.next_hops),
-            translates: gateway.translates,
-            anchor: gateway.anchor.unwrap_or_default().into(),
+            snat: gateway.snat,
+            gateway_node: gateway.gateway_node.unwrap_or_default().into(),
             mtu: gateway.mtu.into(),
             floating: gateway.floating.iter().map(Into::into).collect(),
         }
@@ -144,17 +155,17 @@ impl From<&Gateway> for message::Gateway {
 }
 
 impl TryFrom<message::Gateway> for Gateway {
-    type Error = Unreadable;
+    type Error = DecodeError;
     fn try_from(gateway: message::Gateway) -> Result<Gateway> {
         Ok(Gateway {
             bridge: optional(&gateway.bridge)?,
-            vlan: seat(gateway.vlan)?,
+            vlan: node_index(gateway.vlan)?,
             mac: gateway.mac,
             addresses: parse_all(&gateway.addresses)?,
             next_hops: parse_all(&gateway.next_hops)?,
-            translates: gateway.translates,
-            anchor: seat(gateway.anchor)?,
-            mtu: small(gateway.mtu)?,
+            snat: gateway.snat,
+            gateway_node: node_index(gateway.gateway_node)?,
+            mtu: to_u16(gateway.mtu)?,
             floating: gateway.floating.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
         })
     }

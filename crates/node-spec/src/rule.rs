@@ -1,12 +1,12 @@
-//! What a port lets through.
+//! Security group rules.
 
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
 use crate::group::GroupId;
-use crate::message::{Result, Unreadable, bytes, id, parse, small, tiny};
+use crate::message::{DecodeError, Result, bytes, id, parse, to_u8, to_u16};
 
-/// Which way a rule looks, seen from the guest.
+/// The direction of a rule, from the guest's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
     /// Into the guest.
@@ -15,7 +15,7 @@ pub enum Direction {
     Egress,
 }
 
-/// What a rule matches above IP.
+/// The IP protocol that a rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
     /// Everything.
@@ -30,27 +30,28 @@ pub enum Protocol {
     Number(u8),
 }
 
-/// What a port lets through; everything that no rule allows is dropped. Answers to what was allowed pass (stateful).
+/// A stateful rule that allows traffic on a port. Traffic that no rule allows is dropped; replies to allowed traffic
+/// pass.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rule {
-    /// Which way.
+    /// Its direction.
     pub direction: Direction,
-    /// Whether it is about IPv6; else IPv4.
+    /// Whether it matches IPv6 instead of IPv4.
     pub ipv6: bool,
-    /// What it matches above IP.
+    /// The IP protocol that it matches.
     pub protocol: Protocol,
-    /// The far end: the source of ingress, the destination of egress.
+    /// The remote end: the source for ingress, the destination for egress.
     pub remote: Remote,
 }
 
-/// The far end of what a rule matches.
+/// The remote end that a rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Remote {
     /// Any address.
     Any,
     /// An address in this range.
     Prefix(IpNet),
-    /// An address of this group's members. A group that the node was told nothing of has none.
+    /// An address of a member of this group. A group unknown to the node has no members.
     Group(GroupId),
 }
 
@@ -84,17 +85,17 @@ impl From<&Rule> for message::Rule {
 }
 
 impl TryFrom<message::Rule> for Rule {
-    type Error = Unreadable;
+    type Error = DecodeError;
     fn try_from(rule: message::Rule) -> Result<Rule> {
         use message::rule::Protocol as From;
         let protocol = match rule.protocol {
             None => Protocol::Any,
-            Some(From::Tcp(ports)) => Protocol::Tcp(small(ports.from)?, small(ports.to)?),
-            Some(From::Udp(ports)) => Protocol::Udp(small(ports.from)?, small(ports.to)?),
+            Some(From::Tcp(ports)) => Protocol::Tcp(to_u16(ports.from)?, to_u16(ports.to)?),
+            Some(From::Udp(ports)) => Protocol::Udp(to_u16(ports.from)?, to_u16(ports.to)?),
             Some(From::Icmp(icmp)) => {
-                Protocol::Icmp(icmp.r#type.map(tiny).transpose()?, icmp.code.map(tiny).transpose()?)
+                Protocol::Icmp(icmp.r#type.map(to_u8).transpose()?, icmp.code.map(to_u8).transpose()?)
             }
-            Some(From::Number(number)) => Protocol::Number(tiny(number)?),
+            Some(From::Number(number)) => Protocol::Number(to_u8(number)?),
         };
         Ok(Rule {
             direction: if rule.egress { Direction::Egress } else { Direction::Ingress },

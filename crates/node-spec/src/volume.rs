@@ -1,127 +1,128 @@
-//! A volume as the node of its server has it.
+//! A volume as seen by its server's node.
 
 use std::collections::BTreeMap;
 
 use proto::agent::v1 as message;
 
 use crate::guest::ImageRef;
-use crate::message::{Result, Unreadable, bytes, id};
+use crate::message::{DecodeError, Result, bytes, id};
 
 ids::uuid_id! {
     /// A volume, as in the API.
     pub struct VolumeId;
 }
 
-/// The fact in which a node says that it can have volumes in pools of Ceph, with the release of Ceph's programs there.
+/// The fact by which a node reports support for volumes in Ceph pools. Its value is the release of the node's Ceph
+/// client.
 pub const CEPH: &str = "ceph";
 
-/// A disk that outlives the guests that have it.
+/// A disk that outlives the guests it is attached to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Volume {
-    /// Its id. Guests find it by this as the disk's serial number.
+    /// Its id, which guests see as the disk's serial number.
     pub id: VolumeId,
     /// Its size in GiB.
     pub gib: u64,
-    /// What it starts from; nothing: it is empty at first.
+    /// Its source image; `None`: it starts empty.
     pub image: Option<ImageRef>,
-    /// Whether it has no data yet: the node makes it. One that has data and is not there is never made anew.
+    /// Whether it has no data yet, so the node creates it. A missing volume that had data is never recreated.
     pub fresh: bool,
-    /// Whether the guest boots from it. It has no other root disk then.
+    /// Whether the guest boots from it, in which case the guest has no other root disk.
     pub is_root: bool,
-    /// The most that the guest may do with it in a second, by Cinder's names: `read_iops_sec`. What is not named is not limited.
+    /// I/O limits per second, by Cinder's names, such as `read_iops_sec`. An absent key means no limit.
     pub limits: BTreeMap<String, u64>,
-    /// The pool that its data is in, which several nodes reach; nothing: it is on the node's own disk.
+    /// The shared pool that stores its data; `None`: the node's local disk.
     pub pool: Option<String>,
-    /// With a pool: the number of this attachment, which rises. Who comes with a higher one takes the volume from whoever had it.
-    pub turn: u64,
-    /// While it is fresh: the volume in the same place whose data it starts with.
+    /// With a pool: the increasing number of this attachment. A higher attachment epoch fences the previous writer.
+    pub attachment_epoch: u64,
+    /// While it is fresh: the volume in the same location from which its data is copied.
     pub copy_of: Option<VolumeId>,
-    /// The node that lends it; nothing: its data is in a pool, or on the node's own disk.
-    pub lender: Option<Lender>,
-    /// How what is on it is encrypted; nothing: it is not.
+    /// The node that exports it over NBD; `None`: its data is in a pool or on the node's local disk.
+    pub exporter: Option<Exporter>,
+    /// Its encryption; `None`: unencrypted.
     pub encryption: Option<Encryption>,
-    /// Whether the guest can only read it.
+    /// Whether it is read-only for the guest.
     pub is_read_only: bool,
 }
 
-/// How a volume is encrypted. Its key is told with each order, and is in no log.
+/// A volume's encryption parameters. The key is sent with each command and never logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Encryption {
-    /// Bits of the key for AES in XTS mode: 256 or 512.
+    /// AES-XTS key size in bits: 256 or 512.
     pub bits: u32,
-    /// Whether what the volume starts from is not encrypted yet: then the node does it.
-    pub seals: bool,
+    /// Whether the volume's source is unencrypted, so that the node must encrypt it.
+    pub encrypts_source: bool,
 }
 
-/// The fact in which a node says that it can have encrypted volumes.
+/// The fact by which a node reports support for encrypted volumes.
 pub const ENCRYPTION: &str = "volume_encryption";
 
-/// Who lends a volume to a guest of another node.
+/// The node that exports a volume over NBD to a guest on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lender {
+pub struct Exporter {
     /// The node.
     pub node: String,
-    /// The address at which it serves the volume.
+    /// The address of its NBD server.
     pub host: String,
-    /// The port there.
+    /// The port of its NBD server.
     pub port: u16,
-    /// The key that the guest must know, hexadecimal.
+    /// The key that the guest must present, hexadecimal.
     pub key: String,
 }
 
-/// A volume of a node's own disk that it lends to a guest of another node.
+/// An NBD export of a node's local volume to a guest on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loan {
-    /// The number of the guest's attachment, which rises. What an earlier one had ends.
-    pub turn: u64,
-    /// The key that the guest knows, hexadecimal; nothing: the loan is over.
+pub struct VolumeExport {
+    /// The increasing number of the guest's attachment. It revokes the export of any earlier attachment.
+    pub attachment_epoch: u64,
+    /// The key shared with the guest, hexadecimal; `None`: the export has ended.
     pub key: Option<String>,
-    /// The node of the guest.
+    /// The guest's node.
     pub node: String,
 }
 
-/// Which volume, and where its data is.
+/// A volume and the location of its data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Data {
+pub struct VolumeLocation {
     /// The volume.
     pub volume: VolumeId,
-    /// Its pool; nothing: it is on the node's own disk.
+    /// Its pool; `None`: the node's local disk.
     pub pool: Option<String>,
 }
 
-impl Data {
-    /// The pool that it is in, as a message says it of what `copy` is made from; nothing: it is in the same place.
-    pub fn beside(&self, copy: &Volume) -> Option<String> {
+impl VolumeLocation {
+    /// Its pool, encoded for a message as the source of `copy`; `None`: both are in the same location.
+    pub fn source_pool_for(&self, copy: &Volume) -> Option<String> {
         (self.pool != copy.pool).then(|| self.pool.clone().unwrap_or_default())
     }
 }
 
 impl Volume {
-    /// What this copy is made from, where a message says where that is.
-    pub fn copied_from(&self, volume: VolumeId, elsewhere: Option<String>) -> Data {
-        Data { volume, pool: elsewhere.map_or_else(|| self.pool.clone(), pool) }
+    /// The location of this copy's source, decoded from a message.
+    pub fn copied_from(&self, volume: VolumeId, source_pool: Option<String>) -> VolumeLocation {
+        VolumeLocation { volume, pool: source_pool.map_or_else(|| self.pool.clone(), pool) }
     }
 
-    /// Where its data is.
-    pub fn data(&self) -> Data {
-        Data { volume: self.id, pool: self.pool.clone() }
+    /// The location of its data.
+    pub fn location(&self) -> VolumeLocation {
+        VolumeLocation { volume: self.id, pool: self.pool.clone() }
     }
 
-    /// Whether its data is on the disk of the guest's own node.
-    pub fn is_here(&self) -> bool {
-        self.pool.is_none() && self.lender.is_none()
+    /// Whether its data is on the local disk of the guest's node.
+    pub fn is_local(&self) -> bool {
+        self.pool.is_none() && self.exporter.is_none()
     }
 
     /// Whether this is a later attachment of the same volume.
-    pub fn follows(&self, other: &Volume) -> bool {
-        self.id == other.id && self.turn > other.turn
+    pub fn supersedes(&self, other: &Volume) -> bool {
+        self.id == other.id && self.attachment_epoch > other.attachment_epoch
     }
 }
 
 /// The size limit of the file of a backup or an image. Image services refuse a larger upload.
 pub const EXPORT_BYTES_MAX: u64 = 64 << 30;
 
-/// The pool that a message names; empty: none.
+/// Decodes a pool name from a message; empty: none.
 pub fn pool(named: String) -> Option<String> {
     (!named.is_empty()).then_some(named)
 }
@@ -136,44 +137,56 @@ impl From<&Volume> for message::Volume {
             is_root: volume.is_root,
             limits: volume.limits.clone(),
             pool: volume.pool.clone().unwrap_or_default(),
-            turn: volume.turn,
+            attachment_epoch: volume.attachment_epoch,
             copy_of: volume.copy_of.map(|source| bytes(source.as_uuid())).unwrap_or_default(),
-            lender: volume.lender.as_ref().map(Into::into),
-            encryption: volume.encryption.map(|how| message::Encryption { bits: how.bits, seals: how.seals }),
+            exporter: volume.exporter.as_ref().map(Into::into),
+            encryption: volume.encryption.map(|encryption| message::Encryption {
+                bits: encryption.bits,
+                encrypts_source: encryption.encrypts_source,
+            }),
             is_read_only: volume.is_read_only,
         }
     }
 }
 
-impl From<&Lender> for message::Lender {
-    fn from(lender: &Lender) -> message::Lender {
-        let Lender { node, host, port, key } = lender.clone();
-        message::Lender { node, host, port: port.into(), key }
+impl From<&Exporter> for message::Exporter {
+    fn from(exporter: &Exporter) -> message::Exporter {
+        let Exporter { node, host, port, key } = exporter.clone();
+        message::Exporter { node, host, port: port.into(), key }
     }
 }
 
-impl From<&Loan> for message::Loan {
-    fn from(loan: &Loan) -> message::Loan {
-        message::Loan { turn: loan.turn, key: loan.key.clone().unwrap_or_default(), node: loan.node.clone() }
+impl From<&VolumeExport> for message::VolumeExport {
+    fn from(export: &VolumeExport) -> message::VolumeExport {
+        message::VolumeExport {
+            attachment_epoch: export.attachment_epoch,
+            key: export.key.clone().unwrap_or_default(),
+            node: export.node.clone(),
+        }
     }
 }
 
-impl From<message::Loan> for Loan {
-    fn from(loan: message::Loan) -> Loan {
-        Loan { turn: loan.turn, key: (!loan.key.is_empty()).then_some(loan.key), node: loan.node }
+impl From<message::VolumeExport> for VolumeExport {
+    fn from(export: message::VolumeExport) -> VolumeExport {
+        VolumeExport {
+            attachment_epoch: export.attachment_epoch,
+            key: (!export.key.is_empty()).then_some(export.key),
+            node: export.node,
+        }
     }
 }
 
-impl TryFrom<message::Lender> for Lender {
-    type Error = Unreadable;
-    fn try_from(lender: message::Lender) -> Result<Lender> {
-        let port = u16::try_from(lender.port).map_err(|_| Unreadable(format!("a port {}", lender.port)))?;
-        Ok(Lender { node: lender.node, host: lender.host, port, key: lender.key })
+impl TryFrom<message::Exporter> for Exporter {
+    type Error = DecodeError;
+    fn try_from(exporter: message::Exporter) -> Result<Exporter> {
+        let port =
+            u16::try_from(exporter.port).map_err(|_| DecodeError(format!("an invalid port {}", exporter.port)))?;
+        Ok(Exporter { node: exporter.node, host: exporter.host, port, key: exporter.key })
     }
 }
 
 impl TryFrom<message::Volume> for Volume {
-    type Error = Unreadable;
+    type Error = DecodeError;
     fn try_from(volume: message::Volume) -> Result<Volume> {
         Ok(Volume {
             id: VolumeId::from_uuid(id(&volume.id)?),
@@ -183,10 +196,12 @@ impl TryFrom<message::Volume> for Volume {
             is_root: volume.is_root,
             limits: volume.limits,
             pool: pool(volume.pool),
-            turn: volume.turn,
+            attachment_epoch: volume.attachment_epoch,
             copy_of: if volume.copy_of.is_empty() { None } else { Some(VolumeId::from_uuid(id(&volume.copy_of)?)) },
-            lender: volume.lender.map(Lender::try_from).transpose()?,
-            encryption: volume.encryption.map(|how| Encryption { bits: how.bits, seals: how.seals }),
+            exporter: volume.exporter.map(Exporter::try_from).transpose()?,
+            encryption: volume
+                .encryption
+                .map(|encryption| Encryption { bits: encryption.bits, encrypts_source: encryption.encrypts_source }),
             is_read_only: volume.is_read_only,
         })
     }

@@ -1,9 +1,10 @@
-//! Aggregates: hosts that an administrator puts together, perhaps as an availability zone.
+//! Host aggregates: groups of hosts defined by an administrator, optionally forming an availability zone.
 //!
-//! A zone is written into the records of its hosts by the same commit that changes the aggregate, because the scheduler
-//! looks only there. A host is in one zone at most, and is not moved to another while it has servers.
+//! The commit that changes an aggregate also writes the zone into its hosts' records, because the scheduler reads only
+//! those. A host is in at most one zone, and cannot change zones while it has servers.
 //!
-//! Numbers come from the counter `srv/aggregates-made`; names are had once, below `srv/aggregate-name/` ([`key_of_name`]).
+//! Numeric ids come from the counter `srv/aggregates-made`. Names are unique, claimed below `srv/aggregate-name/`
+//! ([`key_of_name`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,26 +23,26 @@ use crate::host::{self, HasServers, HostError, Hosts};
 /// An aggregate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aggregate {
-    /// Its number.
+    /// Its numeric id.
     pub id: u64,
-    /// Its id.
+    /// Its UUID.
     pub uuid: Uuid,
     /// Its name.
     pub name: String,
-    /// The availability zone that it makes.
+    /// The availability zone that it defines.
     pub zone: Option<String>,
     /// Its hosts.
     pub hosts: Vec<String>,
-    /// Its metadata, the zone aside.
+    /// Its metadata, without the zone.
     pub metadata: BTreeMap<String, String>,
-    /// When it was made.
+    /// Creation time.
     pub created: Wall,
-    /// When it was last changed.
+    /// Time of the last change.
     pub updated: Option<Wall>,
 }
 
 impl Aggregate {
-    /// The id of the record: numbers in their order.
+    /// The record id, zero-padded to sort numerically.
     pub fn record_id(id: u64) -> String {
         format!("{id:010}")
     }
@@ -86,20 +87,20 @@ impl Record for Aggregate {
 /// A change of an aggregate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AggregateChange {
-    /// Another name.
+    /// Renames it.
     Name(String),
-    /// Another availability zone, or none.
+    /// Sets or clears the availability zone.
     Zone(Option<String>),
-    /// A host more.
+    /// Adds a host.
     AddHost(String),
-    /// A host less.
+    /// Removes a host.
     RemoveHost(String),
-    /// Metadata set, or removed where there is no value.
+    /// Sets metadata, or removes keys without a value.
     Metadata(BTreeMap<String, Option<String>>),
 }
 
-/// The counter that numbers aggregates: a sequence, of which nothing is ever returned.
-pub fn made_key() -> Key {
+/// The counter that numbers aggregates. It is never decremented.
+pub fn sequence_key() -> Key {
     Key::from("srv/aggregates-made".to_owned())
 }
 
@@ -107,8 +108,8 @@ fn name_key(name: &str) -> Key {
     key_of_name("srv/aggregate-name/", name)
 }
 
-/// The key below `prefix` that holds a name of any length and script, which is had once: the name in hex, or a digest where that
-/// is too long for a key.
+/// The key below `prefix` that claims a unique name of any length and script: the name in hex, or its digest if that is
+/// too long for a key.
 pub fn key_of_name(prefix: &str, name: &str) -> Key {
     let key = format!("{prefix}{}", hex::encode(name));
     if key.len() <= LIMITS.key_bytes {
@@ -118,7 +119,7 @@ pub fn key_of_name(prefix: &str, name: &str) -> Key {
     Key::from(format!("{prefix}sha256-{}", hex::encode(digest)))
 }
 
-/// The aggregate with this number.
+/// The aggregate with this numeric id.
 pub fn required(reader: &Reader<'_>, id: &str) -> Result<(Aggregate, Revision), HostError> {
     let missing = || HostError::NotFound { kind: "Aggregate", id: id.to_owned() };
     let number: u64 = id.parse().map_err(|_| missing())?;
@@ -126,15 +127,15 @@ pub fn required(reader: &Reader<'_>, id: &str) -> Result<(Aggregate, Revision), 
 }
 
 impl Hosts {
-    /// Makes an aggregate without hosts.
+    /// Creates an aggregate without hosts.
     pub async fn create_aggregate(&self, cx: &Cx, name: &str, zone: Option<&str>) -> Result<Aggregate, HostError> {
         let uuid = ids::random_uuid(cx.world());
         let created = cx.world().wall();
         self.decide(cx, |reader, txn| {
-            let made = reader.counter(&made_key());
-            take_name(reader, name, txn)?;
+            let last_id = reader.counter(&sequence_key());
+            claim_name(reader, name, txn)?;
             let aggregate = Aggregate {
-                id: made + 1,
+                id: last_id + 1,
                 uuid,
                 name: name.to_owned(),
                 zone: zone.map(str::to_owned),
@@ -143,7 +144,7 @@ impl Hosts {
                 created,
                 updated: None,
             };
-            txn.add(made_key(), 1, None);
+            txn.add(sequence_key(), 1, None);
             txn.create(aggregate.key(), aggregate.encode());
             Ok(aggregate)
         })
@@ -165,10 +166,10 @@ impl Hosts {
             }
             new.updated = Some(cx.world().wall());
             if new.name != old.name {
-                take_name(reader, &new.name, txn)?;
+                claim_name(reader, &new.name, txn)?;
                 txn.delete(name_key(&old.name));
             }
-            move_hosts(reader, &old, &new, self.has_servers, txn)?;
+            update_host_zones(reader, &old, &new, self.has_servers, txn)?;
             txn.replace(new.key(), revision, new.encode());
             Ok(new)
         })
@@ -191,7 +192,7 @@ impl Hosts {
     }
 }
 
-fn take_name(reader: &Reader<'_>, name: &str, txn: &mut Txn) -> Result<(), HostError> {
+fn claim_name(reader: &Reader<'_>, name: &str, txn: &mut Txn) -> Result<(), HostError> {
     let key = name_key(name);
     if reader.entry(&key).is_some() {
         return Err(HostError::Conflict(format!("Aggregate {name} already exists.")));
@@ -215,7 +216,7 @@ fn apply(
                 let text = format!("Aggregate {} already has host {name}.", aggregate.id);
                 return Err(HostError::Conflict(text));
             }
-            // Two aggregates that take the same host at the same time must not both win.
+            // Two aggregates that add the same host concurrently must not both succeed.
             txn.unchanged(node.key(), revision);
             aggregate.hosts.push(name.clone());
         }
@@ -240,8 +241,8 @@ fn apply(
     Ok(())
 }
 
-/// Writes the zones of all hosts of either state of an aggregate into their records.
-fn move_hosts(
+/// Updates the zone in the record of every host in the old or new aggregate.
+fn update_host_zones(
     reader: &Reader<'_>,
     old: &Aggregate,
     new: &Aggregate,
@@ -257,7 +258,7 @@ fn move_hosts(
     }
     let hosts: BTreeSet<&String> = old.hosts.iter().chain(&new.hosts).collect();
     for name in hosts {
-        // A node that is gone has no zone to keep.
+        // A removed node has no record to update.
         let Some((mut node, revision)) = reader.get::<Node>(name)? else { continue };
         let own = new.zone.as_ref().filter(|_| new.hosts.contains(name));
         let other =

@@ -1,34 +1,33 @@
-//! Networks, ports and groups as a node must know them, for the wire. Each carries the revision of the state that it was made
-//! from.
+//! Wire descriptions of networks, ports and groups for a node. Each carries the revision of its source state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use config::Settings;
 use ipnet::IpNet;
-use networks::affected::{Parts, Tracker};
+use networks::affected::{NodeChanges, Tracker};
 use networks::node::Describer;
 use networks::{GroupId, NetError, NetworkId, Port, PortId, RouterId};
-use node_spec::{Documents, GroupState, Place, Places, Revised};
+use node_spec::{Documents, GroupState, PortLocation, PortLocations, Versioned};
 use proto::agent::v1 as wire;
 use store::{Reader, Revision};
 
 use crate::underlay;
 
-/// Says what the metadata service serves to the guest behind a port. Only the crate that keeps servers knows.
+/// Returns the metadata documents for the guest of a port. Implemented by the `servers` crate.
 pub type MetadataOf = fn(&Reader<'_>, &Port) -> Documents;
 
-/// A network; `None` if it is gone.
+/// A network. `None` if it was deleted.
 pub fn network(
     reader: &Reader<'_>,
     describer: &mut Describer<'_>,
     network: NetworkId,
 ) -> Result<Option<wire::NetworkState>, NetError> {
     let network = describer.network(network)?;
-    Ok(network.map(|network| (&Revised::new(reader.revision().as_u64(), network)).into()))
+    Ok(network.map(|network| (&Versioned::new(reader.revision().as_u64(), network)).into()))
 }
 
-/// A port; `None` if there is no guest behind it.
+/// A port. `None` if it has no guest.
 pub fn port(
     reader: &Reader<'_>,
     describer: &mut Describer<'_>,
@@ -36,31 +35,40 @@ pub fn port(
     metadata: Documents,
 ) -> Result<Option<wire::PortState>, NetError> {
     let port = describer.port(port, metadata)?;
-    Ok(port.map(|port| (&Revised::new(reader.revision().as_u64(), port)).into()))
+    Ok(port.map(|port| (&Versioned::new(reader.revision().as_u64(), port)).into()))
 }
 
-/// News of ports on nodes other than `node`, as of `revision`: all of `parts.elsewhere`, and those of `parts.places`.
-pub(crate) fn places(tracker: &Tracker, node: &str, parts: &Parts, revision: Revision) -> Vec<wire::NetworkPlaces> {
-    let elsewhere = |place: &&Arc<Place>| &*place.node != node;
-    let mut news: BTreeMap<NetworkId, Places> = BTreeMap::new();
-    for network in &parts.elsewhere {
-        let ports = tracker.places(*network).filter(elsewhere).cloned().collect();
+/// Location updates for ports on nodes other than `node`, as of `revision`: all ports of `parts.remote_networks`, and
+/// those in `parts.locations`.
+pub(crate) fn locations(
+    tracker: &Tracker,
+    node: &str,
+    parts: &NodeChanges,
+    revision: Revision,
+) -> Vec<wire::NetworkPortLocations> {
+    let is_remote = |location: &&Arc<PortLocation>| &*location.node != node;
+    let mut updates: BTreeMap<NetworkId, PortLocations> = BTreeMap::new();
+    for network in &parts.remote_networks {
+        let ports = tracker.locations(*network).filter(is_remote).cloned().collect();
         let revision = revision.as_u64();
-        news.insert(*network, Places { network: *network, revision, whole: true, ports, gone: Vec::new() });
+        updates.insert(
+            *network,
+            PortLocations { network: *network, revision, is_complete: true, ports, removed: Vec::new() },
+        );
     }
-    for (network, port) in parts.places.iter().filter(|(network, _)| !parts.elsewhere.contains(network)) {
+    for (network, port) in parts.locations.iter().filter(|(network, _)| !parts.remote_networks.contains(network)) {
         let (network, revision) = (*network, revision.as_u64());
-        let fresh = || Places { network, revision, whole: false, ports: Vec::new(), gone: Vec::new() };
-        let told = news.entry(network).or_insert_with(fresh);
-        match tracker.place(*port).filter(elsewhere) {
-            Some(place) => told.ports.push(Arc::clone(place)),
-            None => told.gone.push(*port),
+        let fresh = || PortLocations { network, revision, is_complete: false, ports: Vec::new(), removed: Vec::new() };
+        let update = updates.entry(network).or_insert_with(fresh);
+        match tracker.location(*port).filter(is_remote) {
+            Some(location) => update.ports.push(Arc::clone(location)),
+            None => update.removed.push(*port),
         }
     }
-    news.values().map(Into::into).collect()
+    updates.values().map(Into::into).collect()
 }
 
-/// Routers as `node` must know them.
+/// The descriptions of routers for `node`.
 pub(crate) fn routers(
     reader: &Reader<'_>,
     node: &str,
@@ -70,15 +78,16 @@ pub(crate) fn routers(
     let mut describer = Describer::new(reader);
     let bridge = |node: &str, physical: &str| underlay::bridge(reader, settings, node, physical);
     let described = routers.iter().map(|id| describer.router(*id, node, bridge)).filter_map(Result::transpose);
-    described.map(|router| Ok((&Revised::new(reader.revision().as_u64(), router?)).into())).collect()
+    described.map(|router| Ok((&Versioned::new(reader.revision().as_u64(), router?)).into())).collect()
 }
 
 /// The members of a group as of `revision`.
 pub(crate) fn group(id: GroupId, revision: Revision, members: Vec<IpNet>) -> wire::GroupState {
-    (&Revised::new(revision.as_u64(), GroupState { id, members })).into()
+    (&Versioned::new(revision.as_u64(), GroupState { id, members })).into()
 }
 
-/// Networks and ports as they must be on `node`. What is gone or has moved is left out: a node is told of nothing but its own.
+/// The descriptions of networks and ports for `node`. Deleted and migrated ones are omitted: a node receives only its
+/// own.
 pub(crate) fn on_node(
     reader: &Reader<'_>,
     node: &str,

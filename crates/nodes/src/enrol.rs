@@ -1,14 +1,14 @@
-//! What a node can hold, into the store: written when it differs from what is there.
+//! Stores a node's capacity, writing only if it has changed.
 //!
-//! What an agent tells when it begins to attend can be kept on its way for long. So each process of an agent attends under
-//! a *life* of its own, one above the highest that the record of its node knows; what comes from an earlier one is told so
-//! and changes nothing. The agent that lives hears that too, and takes the next; it need not remember any.
+//! An agent's connect request can be delayed in transit for a long time. So each agent process connects with its own
+//! *incarnation*, one above the highest in its node's record. A request from an earlier incarnation is rejected and
+//! changes nothing. A live agent that gets this rejection takes the next incarnation, so it need not persist one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use config::{Key, Place, Ratio, Settings, keys};
+use config::{ConfigLocation, Key, Ratio, Settings, keys};
 use pki::Role;
-use placement::catalog::{self, Kind};
+use placement::catalog::{self, CatalogKind};
 use placement::provider::{DISK_GB, MEMORY_MB, VCPU, generation_key, name_key};
 use placement::{Inventory, Node, Provider, ProviderId};
 use proto::coordinator::v1::AttendRequest;
@@ -17,35 +17,35 @@ use world::World;
 
 use crate::parts;
 
-/// The availability zone of nodes that are in no other.
+/// The default availability zone of nodes.
 pub const DEFAULT_ZONE: &str = Node::DEFAULT_ZONE;
 
-/// Whether a node was taken in.
+/// Whether a node was accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Enrolment {
-    /// It was.
+    /// It was accepted.
     Yes,
-    /// It speaks for no life, or for one that is over: this is the highest that is known.
-    KnownLife(u64),
+    /// Its incarnation is unset or stale. This is the highest known one.
+    StaleIncarnation(u64),
 }
 
-/// Writes node and provider as the node tells them.
+/// Writes the node and provider records from the node's report.
 pub(crate) async fn enrol(
     world: &World,
     view: &View,
     settings: &Settings,
     name: &str,
-    told: &AttendRequest,
+    request: &AttendRequest,
 ) -> Result<Enrolment, String> {
-    let enrolled = view.decide(|reader, txn| match plan(world, reader, settings, name, told) {
+    let enrolled = view.decide(|reader, txn| match plan(world, reader, settings, name, request) {
         Ok(EnrolmentPlan::Write(planned)) => {
             *txn = planned;
             Ok(Enrolment::Yes)
         }
-        Ok(EnrolmentPlan::Overtaken(known)) => Ok(Enrolment::KnownLife(known)),
-        Ok(EnrolmentPlan::Taken(name)) => Err(format!(
-            "a resource provider that a client of the placement API has made is called {name}: rename or remove that"
-        )),
+        Ok(EnrolmentPlan::Stale(known)) => Ok(Enrolment::StaleIncarnation(known)),
+        Ok(EnrolmentPlan::NameTaken(name)) => {
+            Err(format!("a resource provider created through the placement API is called {name}: rename or remove it"))
+        }
         Err(error) => Err(error.to_string()),
     });
     Ok(enrolled.await?.value)
@@ -53,9 +53,9 @@ pub(crate) async fn enrol(
 
 enum EnrolmentPlan {
     Write(Txn),
-    Overtaken(u64),
-    /// Somebody else's provider has this name.
-    Taken(String),
+    Stale(u64),
+    /// Another provider already has this name.
+    NameTaken(String),
 }
 
 fn plan(
@@ -63,21 +63,24 @@ fn plan(
     reader: &Reader<'_>,
     settings: &Settings,
     name: &str,
-    told: &AttendRequest,
+    request: &AttendRequest,
 ) -> Result<EnrolmentPlan, DecodeError> {
     let mut txn = Txn::new();
     let found = reader.get::<Node>(&name)?;
-    let known = found.as_ref().map_or(0, |(node, _)| node.life);
-    if told.life.is_some_and(|life| life == 0 || life < known) {
-        return Ok(EnrolmentPlan::Overtaken(known));
+    let known = found.as_ref().map_or(0, |(node, _)| node.incarnation);
+    if request.incarnation.is_some_and(|incarnation| incarnation == 0 || incarnation < known) {
+        return Ok(EnrolmentPlan::Stale(known));
     }
-    if found.as_ref().is_some_and(|(node, _)| told.life == Some(node.life) && told.offer < node.offer) {
-        // It has said something newer since.
+    if found
+        .as_ref()
+        .is_some_and(|(node, _)| request.incarnation == Some(node.incarnation) && request.offer < node.offer)
+    {
+        // A newer report has already been applied.
         return Ok(EnrolmentPlan::Write(txn));
     }
-    let mut names = told.parts.iter().map(|part| parts::name(name, part)).chain([name.to_owned()]);
+    let mut names = request.parts.iter().map(|part| parts::name(name, part)).chain([name.to_owned()]);
     if let Some(taken) = names.find(|name| reader.entry(&name_key(name)).is_some()) {
-        return Ok(EnrolmentPlan::Taken(taken));
+        return Ok(EnrolmentPlan::NameTaken(taken));
     }
     let provider = match &found {
         Some((node, _)) => node.provider,
@@ -87,20 +90,22 @@ fn plan(
         name: name.to_owned(),
         id: found.as_ref().map_or_else(|| ids::random_uuid(world), |(node, _)| node.id),
         provider,
-        endpoint: told.endpoint.clone(),
-        boot_id: told.boot_id.clone(),
-        hypervisor: told.hypervisor.clone(),
-        hypervisor_version: told.hypervisor_version,
-        facts: told.facts.clone(),
-        release: told.release.clone(),
+        endpoint: request.endpoint.clone(),
+        boot_id: request.boot_id.clone(),
+        hypervisor: request.hypervisor.clone(),
+        hypervisor_version: request.hypervisor_version,
+        facts: request.facts.clone(),
+        release: request.release.clone(),
         disabled: found.as_ref().and_then(|(node, _)| node.disabled.clone()),
         zone: found.as_ref().map_or_else(|| DEFAULT_ZONE.to_owned(), |(node, _)| node.zone.clone()),
-        life: told.life.unwrap_or(known),
-        offer: told.offer,
-        traits: told.traits.clone(),
+        incarnation: request.incarnation.unwrap_or(known),
+        offer: request.offer,
+        traits: request.traits.clone(),
         created: found.as_ref().map_or_else(|| Some(world.wall()), |(node, _)| node.created),
         started: match &found {
-            Some((node, _)) if told.life.is_none_or(|life| life == node.life) => node.started,
+            Some((node, _)) if request.incarnation.is_none_or(|incarnation| incarnation == node.incarnation) => {
+                node.started
+            }
             Some(_) | None => Some(world.wall()),
         },
     };
@@ -114,35 +119,40 @@ fn plan(
         Some(_) => {}
     }
     let before = found.map(|(node, _)| node.traits).unwrap_or_default();
-    let has = Capacity { vcpus: u64::from(told.vcpus), memory_mib: told.memory_mib, disk_gib: told.disk_gib };
+    let has = Capacity { vcpus: u64::from(request.vcpus), memory_mib: request.memory_mib, disk_gib: request.disk_gib };
     let inventories = has.inventories(settings, &node);
     match reader.get::<Provider>(&provider)? {
         None => {
-            let traits = can_do(&[], &[], &node.traits);
+            let traits = merge_traits(&[], &[], &node.traits);
             let record = Provider { inventories, traits, updated: world.wall(), ..Provider::new(provider, name) };
             txn.create(record.key(), record.encode());
             txn.absent(name_key(name));
         }
         Some((old, revision)) => {
-            let traits = can_do(&old.traits, &before, &node.traits);
+            let traits = merge_traits(&old.traits, &before, &node.traits);
             replace(world, &mut txn, old, revision, inventories, traits);
         }
     }
-    parts::follow(world, reader, (node.provider, name), &told.parts, &mut txn)?;
-    let traits = told.parts.iter().flat_map(|part| &part.traits).chain(&told.traits).map(|name| (Kind::Trait, name));
-    let classes = told.parts.iter().flat_map(|part| part.resources.keys()).map(|name| (Kind::Class, name));
+    parts::sync(world, reader, (node.provider, name), &request.parts, &mut txn)?;
+    let traits = request
+        .parts
+        .iter()
+        .flat_map(|part| &part.traits)
+        .chain(&request.traits)
+        .map(|name| (CatalogKind::Trait, name));
+    let classes = request.parts.iter().flat_map(|part| part.resources.keys()).map(|name| (CatalogKind::Class, name));
     let names = traits.chain(classes).map(|(kind, name)| (kind, name.as_str()));
-    catalog::know(reader, names, world.wall(), &mut txn);
+    catalog::ensure_exist(reader, names, world.wall(), &mut txn);
     Ok(EnrolmentPlan::Write(txn))
 }
 
-/// The traits of a provider whose node said that it can do what was `before`, and says `now` what it can: the rest is others'.
-fn can_do(traits: &[String], before: &[String], now: &[String]) -> Vec<String> {
+/// A provider's traits after its node's report changes from `before` to `now`. Traits set by others are preserved.
+fn merge_traits(traits: &[String], before: &[String], now: &[String]) -> Vec<String> {
     let others = traits.iter().filter(|name| !before.contains(name));
     others.chain(now).cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// What a node has.
+/// A node's total resources.
 struct Capacity {
     vcpus: u64,
     memory_mib: u64,
@@ -150,17 +160,21 @@ struct Capacity {
 }
 
 impl Capacity {
-    /// What it has as it was last told.
+    /// The last reported totals.
     fn of(provider: &Provider) -> Capacity {
         let total = |class: &str| provider.inventories.get(class).map_or(0, |inventory| inventory.total);
         Capacity { vcpus: total(VCPU), memory_mib: total(MEMORY_MB), disk_gib: total(DISK_GB) }
     }
 
-    /// How much of it is given out, as configured for where the node is.
+    /// The inventories, with the ratios and reservations configured for the node.
     fn inventories(&self, settings: &Settings, node: &Node) -> BTreeMap<String, Inventory> {
-        let place = Place { zone: Some(node.zone.clone()), roles: [Role::Agent].into(), node: Some(node.name.clone()) };
-        let ratio = |key: &Key<Ratio>| settings.get_at(key, &place).as_milli();
-        let reserved = settings.get_at(&keys::RESERVED_MEMORY, &place).min(self.memory_mib);
+        let scope = ConfigLocation {
+            zone: Some(node.zone.clone()),
+            roles: [Role::Agent].into(),
+            node: Some(node.name.clone()),
+        };
+        let ratio = |key: &Key<Ratio>| settings.get_at(key, &scope).as_milli();
+        let reserved = settings.get_at(&keys::RESERVED_MEMORY, &scope).min(self.memory_mib);
         BTreeMap::from([
             (VCPU.to_owned(), Inventory::plain(self.vcpus, ratio(&keys::VCPU_RATIO))),
             (
@@ -172,9 +186,8 @@ impl Capacity {
     }
 }
 
-/// Writes `inventories` over those of their classes that `old` has, and `traits` for its own, if anything differs. What is
-/// claimed stays claimed, also if it is more than can be claimed from now on: that only keeps others away. Inventories of
-/// further classes are others'.
+/// Overwrites the matching inventories and the traits of `old`, if anything differs. Existing allocations stay even if
+/// they exceed the new capacity, which only blocks new ones. Inventories of other classes are preserved.
 fn replace(
     world: &World,
     txn: &mut Txn,
@@ -199,13 +212,13 @@ fn replace(
     }
 }
 
-/// Writes what is given out of a node that is known, as it is configured now; in one commit.
+/// Rewrites a known node's inventories from the current configuration, in one commit.
 pub(crate) async fn replan(world: &World, view: &View, settings: &Settings, name: &str) -> Result<(), String> {
-    write(view, |reader| planned_anew(world, reader, settings, name)).await
+    write(view, |reader| plan_inventories(world, reader, settings, name)).await
 }
 
-/// Notes that a node was removed from the cell; may be repeated. Its record stays for whatever names it, and for the next node
-/// of that name.
+/// Marks a node as removed from the cell. Idempotent. Its record stays for references to it, and for the next node of
+/// that name.
 pub async fn retire(view: &View, name: &str) -> Result<(), String> {
     write(view, |reader| {
         let mut txn = Txn::new();
@@ -225,7 +238,7 @@ async fn write(view: &View, plan: impl Fn(&Reader<'_>) -> Result<Txn, DecodeErro
     written.await.map(drop)
 }
 
-fn planned_anew(world: &World, reader: &Reader<'_>, settings: &Settings, name: &str) -> Result<Txn, DecodeError> {
+fn plan_inventories(world: &World, reader: &Reader<'_>, settings: &Settings, name: &str) -> Result<Txn, DecodeError> {
     let mut txn = Txn::new();
     let Some((node, seen)) = reader.get::<Node>(&name)? else { return Ok(txn) };
     let Some((old, revision)) = reader.get::<Provider>(&node.provider)? else { return Ok(txn) };
@@ -233,7 +246,7 @@ fn planned_anew(world: &World, reader: &Reader<'_>, settings: &Settings, name: &
     let traits = old.traits.clone();
     replace(world, &mut txn, old, revision, inventories, traits);
     if !txn.ops.is_empty() {
-        // Its zone decides with.
+        // The inventories depend on its zone.
         txn.unchanged(node.key(), seen);
     }
     Ok(txn)
@@ -261,44 +274,45 @@ mod tests {
         world_sim::run(async {
             let world = world_sim::world();
             let (view, settings) = (opened(&world).await, Settings::defaults());
-            let says = async |offer, parts: &[(&str, u64)]| {
-                let part = |(name, cards): &(&str, u64)| proto::coordinator::v1::NodePart {
+            let report = async |offer, parts: &[(&str, u64)]| {
+                let part = |(name, devices): &(&str, u64)| proto::coordinator::v1::NodePart {
                     name: (*name).to_owned(),
-                    resources: BTreeMap::from([("CUSTOM_CARD".to_owned(), *cards)]),
+                    resources: BTreeMap::from([("CUSTOM_CARD".to_owned(), *devices)]),
                     traits: vec!["HW_NUMA_ROOT".into()],
                 };
                 let parts = parts.iter().map(part).collect();
-                let told = AttendRequest { vcpus: 1, life: Some(1), offer, parts, ..AttendRequest::default() };
-                assert_eq!(enrol(&world, &view, &settings, "n1", &told).await, Ok(Enrolment::Yes));
+                let request =
+                    AttendRequest { vcpus: 1, incarnation: Some(1), offer, parts, ..AttendRequest::default() };
+                assert_eq!(enrol(&world, &view, &settings, "n1", &request).await, Ok(Enrolment::Yes));
             };
-            says(0, &[("a", 2), ("b", 1)]).await;
+            report(0, &[("a", 2), ("b", 1)]).await;
             let (a, _) = provider_named(&view, "n1_a").await.unwrap();
             let (root, _) = provider_named(&view, "n1").await.unwrap();
             assert_eq!((a.parent, a.traits.len()), (Some(root.id), 1));
-            assert!(view.read(|reader| Kind::Class.is_known(reader, "CUSTOM_CARD")).await.unwrap());
-            // A server that wants a processor and a card gets them of both.
+            assert!(view.read(|reader| CatalogKind::Class.is_known(reader, "CUSTOM_CARD")).await.unwrap());
+            // A server that requests a vCPU and a device allocates from both providers.
             let wanted = BTreeMap::from([("VCPU".to_owned(), 1), ("CUSTOM_CARD".to_owned(), 2)]);
             let takes = view.read(|reader| placement::claim::divide(reader, root.id, &wanted)).await.unwrap().unwrap();
             assert_eq!(takes.keys().copied().collect::<BTreeSet<_>>(), [root.id, a.id].into());
             let consumer = placement::ConsumerId::random(&world);
-            let taker = placement::TakerId::random(&world);
-            let claim = placement::Claim::of_work(consumer, taker, takes, "p".into(), "u".into());
+            let taker = placement::HolderId::random(&world);
+            let claim = placement::Claim::of_operation(consumer, taker, takes, "p".into(), "u".into());
             let taken = view.read(|reader| {
                 let mut txn = Txn::new();
                 placement::claim::take(reader, &claim, &mut txn).map(|()| txn)
             });
             view.store().commit(taken.await.unwrap().unwrap()).await.unwrap();
 
-            says(1, &[]).await;
+            report(1, &[]).await;
             assert!(provider_named(&view, "n1_b").await.is_none());
-            let (a, _) = provider_named(&view, "n1_a").await.expect("something of it is taken");
+            let (a, _) = provider_named(&view, "n1_a").await.expect("it still has an allocation");
             assert_eq!((a.inventories["CUSTOM_CARD"].capacity(), a.inventories["CUSTOM_CARD"].granted()), (0, 2));
             let released = view.read(|reader| {
                 let mut txn = Txn::new();
                 placement::claim::release(reader, consumer, &mut txn).map(|_| txn)
             });
             view.store().commit(released.await.unwrap().unwrap()).await.unwrap();
-            says(2, &[]).await;
+            report(2, &[]).await;
             assert!(provider_named(&view, "n1_a").await.is_none());
         });
     }
@@ -309,15 +323,17 @@ mod tests {
             let world = world_sim::world();
             let (view, settings) = (opened(&world).await, Settings::defaults());
             let part = proto::coordinator::v1::NodePart { name: "a".into(), ..Default::default() };
-            let told = AttendRequest { vcpus: 1, life: Some(1), parts: vec![part], ..AttendRequest::default() };
+            let request =
+                AttendRequest { vcpus: 1, incarnation: Some(1), parts: vec![part], ..AttendRequest::default() };
             for name in ["n1", "n1_a"] {
-                let clients = register::Wanted { id: ProviderId::random(&world), name: name.into(), parent: None };
-                let made = view.read(|reader| {
+                let clients =
+                    register::ProviderSpec { id: ProviderId::random(&world), name: name.into(), parent: None };
+                let created = view.read(|reader| {
                     let mut txn = Txn::new();
                     register::create(reader, &clients, world.wall(), &mut txn).map(|_| txn)
                 });
-                view.store().commit(made.await.unwrap().unwrap()).await.unwrap();
-                let refused = enrol(&world, &view, &settings, "n1", &told).await.unwrap_err();
+                view.store().commit(created.await.unwrap().unwrap()).await.unwrap();
+                let refused = enrol(&world, &view, &settings, "n1", &request).await.unwrap_err();
                 assert!(refused.contains(&format!("is called {name}:")), "{refused}");
                 let gone = view.read(|reader| {
                     let mut txn = Txn::new();
@@ -325,7 +341,7 @@ mod tests {
                 });
                 view.store().commit(gone.await.unwrap().unwrap()).await.unwrap();
             }
-            assert_eq!(enrol(&world, &view, &settings, "n1", &told).await, Ok(Enrolment::Yes));
+            assert_eq!(enrol(&world, &view, &settings, "n1", &request).await, Ok(Enrolment::Yes));
         });
     }
 
@@ -334,27 +350,33 @@ mod tests {
         world_sim::run(async {
             let world = world_sim::world();
             let (view, settings) = (opened(&world).await, Settings::defaults());
-            let says = async |life, offer, traits: &[&str]| {
+            let report = async |incarnation, offer, traits: &[&str]| {
                 let traits = traits.iter().map(|name| (*name).to_owned()).collect();
-                let told = AttendRequest { vcpus: 1, life: Some(life), offer, traits, ..AttendRequest::default() };
-                enrol(&world, &view, &settings, "n1", &told).await.unwrap()
+                let request = AttendRequest {
+                    vcpus: 1,
+                    incarnation: Some(incarnation),
+                    offer,
+                    traits,
+                    ..AttendRequest::default()
+                };
+                enrol(&world, &view, &settings, "n1", &request).await.unwrap()
             };
             let provider = async || provider_named(&view, "n1").await.unwrap();
-            assert_eq!(says(1, 0, &["A", "B"]).await, Enrolment::Yes);
-            let (made, revision) = provider().await;
+            assert_eq!(report(1, 0, &["A", "B"]).await, Enrolment::Yes);
+            let (created, revision) = provider().await;
             let traits = ["A", "B", "CUSTOM_X"].map(str::to_owned).to_vec();
             let gpu = ("CUSTOM_GPU".to_owned(), Inventory::plain(2, 1000));
-            let inventories = made.inventories.clone().into_iter().chain([gpu]).collect();
+            let inventories = created.inventories.clone().into_iter().chain([gpu]).collect();
             let mut txn = Txn::new();
-            txn.replace(made.key(), revision, Provider { traits, inventories, ..made }.encode());
+            txn.replace(created.key(), revision, Provider { traits, inventories, ..created }.encode());
             view.store().commit(txn).await.unwrap();
 
-            assert_eq!(says(1, 2, &["A", "C"]).await, Enrolment::Yes);
-            assert_eq!(says(1, 1, &["A", "B"]).await, Enrolment::Yes, "it came late, and changes nothing");
+            assert_eq!(report(1, 2, &["A", "C"]).await, Enrolment::Yes);
+            assert_eq!(report(1, 1, &["A", "B"]).await, Enrolment::Yes, "a stale report changes nothing");
             let (now, _) = provider().await;
             assert_eq!(now.traits, ["A", "C", "CUSTOM_X"]);
             assert!(now.inventories.contains_key("CUSTOM_GPU"));
-            assert_eq!(says(2, 0, &[]).await, Enrolment::Yes, "another life counts from the start");
+            assert_eq!(report(2, 0, &[]).await, Enrolment::Yes, "a new incarnation restarts the count");
             assert_eq!(provider().await.0.traits, ["CUSTOM_X"]);
         });
     }

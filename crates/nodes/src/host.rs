@@ -1,52 +1,52 @@
-//! Hosts, as an administrator has a say in them.
+//! Administrative changes to hosts.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use placement::Node;
 use store::{
-    CommitError, DecodeError, Index, Key, ReadError, Reader, Record, Revision, Rider, Rides, Txn, Undecided, View,
-    Writer,
+    CommitError, CommitHook, DecideError, DecodeError, Hookable, Index, Key, ReadError, Reader, Record, Revision, Txn,
+    View, Writer,
 };
 use telemetry::Cx;
 
-/// Why a host or an aggregate is not changed.
+/// An error when changing a host or an aggregate.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
-    /// There is no such thing.
+    /// The resource does not exist.
     #[error("{kind} {id} could not be found.")]
     NotFound {
-        /// What it is.
+        /// The resource type.
         kind: &'static str,
         /// Its id.
         id: String,
     },
-    /// It makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// It is there already, or something else stands against it now.
+    /// The resource already exists, or conflicts with the current state.
     #[error("{0}")]
     Conflict(String),
     /// A record cannot be read.
     #[error(transparent)]
     Damaged(#[from] DecodeError),
-    /// Not now; the same may be asked again.
+    /// A temporary failure; the request may be retried.
     #[error("{0}")]
     Busy(String),
 }
 
-impl From<Undecided> for HostError {
-    fn from(undecided: Undecided) -> HostError {
+impl From<DecideError> for HostError {
+    fn from(undecided: DecideError) -> HostError {
         match undecided {
-            Undecided::Unreadable(error) => error.into(),
-            Undecided::Contended(_) => HostError::Busy(store::CONTENDED.into()),
-            Undecided::Refused(CommitError::Invalid(error)) => HostError::Invalid(error.refusal()),
-            Undecided::Refused(error) => {
+            DecideError::Unreadable(error) => error.into(),
+            DecideError::Contended(_) => HostError::Busy(store::CONTENDED.into()),
+            DecideError::Refused(CommitError::Invalid(error)) => HostError::Invalid(error.refusal()),
+            DecideError::Refused(error) => {
                 tracing::warn!(%error, "a request could not be committed");
                 HostError::Busy(store::UNWRITABLE.into())
             }
-            Undecided::Unknown(reason) => {
-                tracing::warn!(reason, "a request could not be decided");
+            DecideError::Unknown(reason) => {
+                tracing::warn!(reason, "the outcome of a request's commit is unknown");
                 HostError::Busy(store::UNDECIDED.into())
             }
         }
@@ -60,7 +60,7 @@ impl From<ReadError> for HostError {
     }
 }
 
-/// Finds nodes by their ids, by which the compute API names hypervisors and services.
+/// Index of nodes by id, which the compute API uses for hypervisors and services.
 pub const BY_ID: Index = Index::new("node by id", Node::TABLE, id_term);
 
 fn id_term(_: &Key, bytes: &Bytes) -> Vec<String> {
@@ -72,7 +72,7 @@ pub fn by_id(reader: &Reader<'_>, id: &str) -> Result<Option<Node>, DecodeError>
     Ok(reader.by::<Node>(BY_ID.name, id).next().transpose()?.map(|(node, _)| node))
 }
 
-/// Says whether servers are on a node. Only the crate that keeps servers knows.
+/// Returns whether a node has servers. Implemented by the `servers` crate.
 pub type HasServers = fn(&Reader<'_>, &str) -> bool;
 
 /// Changes hosts and aggregates for administrators. Cloning is cheap.
@@ -83,12 +83,12 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// Over this view.
+    /// Creates it on this view.
     pub fn new(view: &Arc<View>, has_servers: HasServers) -> Hosts {
         Hosts { view: Writer::new(view), has_servers }
     }
 
-    /// Says that no new servers may be placed on the node, and why; `None`: that they may.
+    /// Disables scheduling on the node with this reason. `None` enables it.
     pub async fn disable(&self, cx: &Cx, name: &str, reason: Option<&str>) -> Result<Node, HostError> {
         self.decide(cx, |reader, txn| {
             let (mut node, revision) = required(reader, name)?;
@@ -102,7 +102,7 @@ impl Hosts {
         .await
     }
 
-    /// Decides on the newest state and commits; decides anew when that has changed meanwhile.
+    /// Plans on the latest state and commits, retrying if that state has changed.
     pub(crate) async fn decide<T>(
         &self,
         cx: &Cx,
@@ -112,9 +112,9 @@ impl Hosts {
     }
 }
 
-impl Rides for Hosts {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> Hosts {
-        Hosts { view: self.view.riding(rider), ..self.clone() }
+impl Hookable for Hosts {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Hosts {
+        Hosts { view: self.view.with_commit_hook(commit_hook), ..self.clone() }
     }
 }
 

@@ -1,39 +1,40 @@
-//! Nodes, as the control plane deals with them: which ones attend, what they offer, and what they tell of their guests.
+//! The control plane's view of nodes: which are connected, their capacity, and their guest reports.
 //!
-//! In this order; a module uses only those before it:
+//! Modules, in dependency order; each uses only earlier ones:
 //!
-//! - [`Guests`]: what nodes tell of guests, for the crate that keeps records of them. [`Attendance`]: which nodes attend this
-//!   process.
-//! - `enrol`: what a node offers, into the records of node and provider; `parts`: the same for parts of it. [`share`]: how much
-//!   of it is given out, as configured.
+//! - [`Guests`]: guest reports from nodes, for the crate that stores server records. [`NodeSessions`]: the nodes
+//!   connected to this process.
+//! - `enrol`: stores a node's capacity in its node and provider records; `parts`: the same for its child providers.
+//!   [`share`]: applies the configured allocation ratios.
 //! - [`service()`]: the gRPC service that nodes call.
-//! - [`underlay`]: how nodes reach each other and the outside. [`seats`]: which nodes have a router.
-//! - [`description`]: networks and ports as a node must know them. `turns`: which coordinator tells a node. [`push`]: keeps what
-//!   nodes know of them as the records say.
-//! - [`Hosts`]: what an administrator sets for a host; [`aggregate`]: hosts put together, perhaps as an availability zone.
+//! - [`underlay`]: connectivity between nodes and to external networks. [`router_nodes`]: the nodes that run each
+//!   router.
+//! - [`description`]: network and port descriptions for a node. `push_schedule`: which coordinator pushes to a node.
+//!   [`push`]: keeps the nodes' network state in sync with the records.
+//! - [`Hosts`]: administrative settings of a host; [`aggregate`]: host aggregates and availability zones.
 //!
-//! Deliberately absent: servers. `servers` implements what is needed of them here.
+//! Out of scope: servers. The `servers` crate implements the hooks needed here.
 
 pub mod aggregate;
-mod attendance;
 pub mod description;
 mod enrol;
 mod guests;
 mod host;
 mod parts;
 pub mod push;
-pub mod seats;
+mod push_schedule;
+pub mod router_nodes;
 mod service;
+mod sessions;
 pub mod share;
-mod turns;
 pub mod underlay;
 
 pub use aggregate::{Aggregate, AggregateChange};
-pub use attendance::{Arrival, Attendance};
 pub use enrol::{DEFAULT_ZONE, retire};
 pub use guests::{Guests, PasswordOutcome, UnknownGuest};
 pub use host::{BY_ID, HasServers, HostError, Hosts, by_id};
 pub use service::{NodesContext, service};
+pub use sessions::{NodeSessions, SessionId};
 
 store::tables! {
     /// All tables of this crate.

@@ -1,21 +1,21 @@
-//! Parts of a node that stand for themselves (a NUMA cell, a card), as providers under that of the node.
+//! Parts of a node (a NUMA cell, a device), as child providers of the node's provider.
 
 use std::collections::BTreeMap;
 
 use placement::provider::{generation_key, name_key, used_key};
-use placement::{Inventory, Provider, ProviderId, register, told, tree};
+use placement::{Inventory, Provider, ProviderId, managed, register, tree};
 use proto::coordinator::v1::NodePart;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::World;
 
-/// The name of the provider that a part of `node` is.
+/// The provider name of a part of `node`.
 pub(crate) fn name(node: &str, part: &NodePart) -> String {
     format!("{node}_{}", part.name)
 }
 
-/// Adds to `txn` that the node's provider has exactly the parts that it tells of, beside those of others. One that is told of
-/// no more goes when nothing of it is taken; until then it has nothing left to give.
-pub(crate) fn follow(
+/// Syncs the node's child providers with the reported parts in `txn`, leaving those created by others. A part that is
+/// no longer reported is deleted once it has no allocations; until then its capacity is zero.
+pub(crate) fn sync(
     world: &World,
     reader: &Reader<'_>,
     node: (ProviderId, &str),
@@ -24,8 +24,8 @@ pub(crate) fn follow(
 ) -> Result<(), DecodeError> {
     let (root, name) = node;
     let mut known: BTreeMap<String, (Provider, Revision)> = BTreeMap::new();
-    for (part, revision) in tree::below(reader, root)? {
-        if part.parent == Some(root) && told::is_told(reader, &part) {
+    for (part, revision) in tree::descendants(reader, root)? {
+        if part.parent == Some(root) && managed::is_managed(reader, &part) {
             known.insert(part.name.clone(), (part, revision));
         }
     }
@@ -46,21 +46,21 @@ pub(crate) fn follow(
                 replace(world, &old, revision, now, txn);
             }
             None => {
-                let made = Provider {
+                let created = Provider {
                     parent: Some(root),
                     inventories,
                     traits,
                     ..Provider::new(ProviderId::random(world), name)
                 };
-                let made = Provider { updated: world.wall(), ..made };
-                txn.create(made.key(), made.encode());
-                txn.absent(name_key(&made.name));
+                let created = Provider { updated: world.wall(), ..created };
+                txn.create(created.key(), created.encode());
+                txn.absent(name_key(&created.name));
             }
         }
     }
     for (part, revision) in known.into_values() {
-        let is_taken = part.inventories.keys().any(|class| reader.counter(&used_key(part.id, class)) > 0);
-        if !is_taken && tree::below(reader, part.id)?.is_empty() {
+        let is_allocated = part.inventories.keys().any(|class| reader.counter(&used_key(part.id, class)) > 0);
+        if !is_allocated && tree::descendants(reader, part.id)?.is_empty() {
             register::erase(reader, &part, revision, txn);
             continue;
         }

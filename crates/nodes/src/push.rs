@@ -1,12 +1,12 @@
-//! Keeps what nodes know of networks as the records say: a reconciler.
+//! The reconciler that keeps the nodes' network state in sync with the records.
 //!
-//! Every commit tells which descriptions it may have changed; these are made anew and pushed. A node that comes back
-//! gets all that it must know. Pushing the same description twice changes nothing, so nothing is remembered of what was
-//! pushed. Of several coordinators one tells a node (`turns.rs`).
+//! Each commit yields the descriptions that it may have changed, which are rebuilt and pushed. A node that reconnects
+//! gets its full state. Pushes are idempotent, so nothing is remembered about them. With several coordinators, only one
+//! pushes to a given node (`push_schedule.rs`).
 //!
-//! Who is in a group is told to all nodes whose rules name it, in rounds of bounded size; the pause between two rounds grows
-//! with what one costs. So a large group takes a bounded part of this process however fast it grows, and never much of it at
-//! once.
+//! Group membership is pushed to all nodes whose rules reference the group, in rounds of bounded size. The pause
+//! between rounds grows with their cost. A large group thus uses a bounded share of this process, in small bursts,
+//! however fast it grows.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use config::Settings;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
-use networks::affected::{Affected, NodeName, Parts, Tracker};
+use networks::affected::{Affected, NodeChanges, NodeName, Tracker};
 use networks::{GroupId, PortId};
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
@@ -25,48 +25,53 @@ use store::{KeyRange, Reader, Revision, View};
 use telemetry::{Cx, Ring};
 use world::Mono;
 
-use crate::attendance::{Arrival, Attendance};
 use crate::description::{self, MetadataOf};
-use crate::seats::{Due, Keeper, Others};
-use crate::turns::{self, TELL_ANYWAY, Turns};
+use crate::push_schedule::{self, FORCE_PUSH, PushSchedule};
+use crate::router_nodes::{CellMembers, RouterReconciler, RouterSchedule};
+use crate::sessions::{NodeSessions, SessionId};
 use crate::underlay::Endpoints;
 
-/// Changes are gathered this long.
+/// Changes are batched for this long.
 const GATHER: Duration = Duration::from_millis(200);
-/// Rounds that only tell of members take at most one part in this many of the time.
+/// Membership rounds use at most 1/N of the time.
 const MEMBERS_SHARE: u32 = 20;
-/// Members that one round tells, in bytes; at least one node is told.
+/// Maximum membership bytes per round. At least one node is served.
 const MEMBERS_BYTES: usize = 512 * 1024;
-/// A push that takes longer is tried again.
+/// Timeout after which a push is retried.
 const PUSH_WAIT_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Nodes that are told at once.
+/// Maximum concurrent pushes.
 const NODES_AT_ONCE: usize = 16;
-/// Every node that is there has come to a new coordinator by then.
+/// All live nodes have connected to a new coordinator within this time.
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
-/// Ports in one message.
+/// Maximum ports per message.
 const PORTS_AT_ONCE: usize = 256;
-/// A port whose guest the node does not know yet is told again so many times, each [`RETRY_PAUSE`] after the last. The
-/// order that builds the guest was made before the change and is on its way, or will be made anew and know of it.
-const STRANGER_TRIES: u32 = 20;
+/// Retries, [`RETRY_PAUSE`] apart, for a port whose guest the node does not know yet. The command that creates the
+/// guest either predates the change and is in flight, or will be rebuilt and include it.
+const UNKNOWN_PORT_TRIES: u32 = 20;
 
-/// Pushes until the process ends. `metadata`: what guests are served behind their ports.
+/// Pushes until the process exits. `metadata` supplies the metadata documents of ports.
 pub fn start(
     view: &Arc<View>,
     ring: &Arc<Ring>,
     peers: &Arc<dyn Peers>,
-    attendance: &Arc<Attendance>,
+    sessions: &Arc<NodeSessions>,
     settings: &Arc<Settings>,
     metadata: MetadataOf,
-    others: Others,
+    others: CellMembers,
 ) {
-    let keeper = Keeper { world: ring.world().clone(), view: Arc::clone(view), settings: Arc::clone(settings), others };
+    let reconciler = RouterReconciler {
+        world: ring.world().clone(),
+        view: Arc::clone(view),
+        settings: Arc::clone(settings),
+        others,
+    };
     let pusher = Pusher {
-        keeper,
+        reconciler,
         view: Arc::clone(view),
         ring: Arc::clone(ring),
         peers: Arc::clone(peers),
-        attendance: Arc::clone(attendance),
+        sessions: Arc::clone(sessions),
         settings: Arc::clone(settings),
         metadata,
     };
@@ -74,89 +79,89 @@ pub fn start(
 }
 
 struct Pusher {
-    keeper: Keeper,
+    reconciler: RouterReconciler,
     view: Arc<View>,
     ring: Arc<Ring>,
     peers: Arc<dyn Peers>,
-    attendance: Arc<Attendance>,
+    sessions: Arc<NodeSessions>,
     settings: Arc<Settings>,
     metadata: MetadataOf,
 }
 
-/// Where following has come to.
+/// The state of the reconciler.
 struct PushState {
     tracker: Tracker,
     endpoints: Endpoints,
-    /// The revision up to which the tracker knows everything.
+    /// The revision that the tracker is current to.
     seen: Revision,
-    /// Nodes that attend, and have been told everything or are to be, since they came so.
-    attending: BTreeMap<String, Arrival>,
+    /// Connected nodes whose full state has been pushed or scheduled for this session.
+    connected: BTreeMap<String, SessionId>,
     arrivals: u64,
-    /// Those of them that nobody reaches any more.
-    unreached: BTreeSet<String>,
-    /// Changes of the directory that were looked at.
+    /// Those of them that are unreachable.
+    unreachable: BTreeSet<String>,
+    /// The number of directory changes already handled.
     listed: u64,
-    /// The revision of the configuration that nodes were told by.
+    /// The configuration revision of the last push.
     configured: u64,
     pending: Affected,
-    /// When this coordinator is to tell of what is pending.
-    turns: Turns,
-    /// Until then nodes that have not come yet count as there.
+    /// When this coordinator should push the pending changes.
+    schedule: PushSchedule,
+    /// Until this time, nodes that have not connected yet count as connected.
     settled: Mono,
-    /// Routers whose nodes have to be written down.
-    seats: Due,
-    /// Nodes that must be told of members, in turn, each group and node once.
+    /// Routers whose node assignment must be updated.
+    routers_due: RouterSchedule,
+    /// Pending membership pushes in FIFO order, each (group, node) at most once.
     queue: VecDeque<(GroupId, NodeName)>,
     queued: BTreeSet<(GroupId, NodeName)>,
-    /// When the next of them may be told.
+    /// The earliest time of the next membership round.
     members_due: Mono,
-    /// Ports whose guest was not known: when they are told again, and how many times they were.
-    strangers: BTreeMap<(NodeName, PortId), (Mono, u32)>,
+    /// Ports whose guest the node did not know: the next retry time, and the attempts so far.
+    unknown_ports: BTreeMap<(NodeName, PortId), (Mono, u32)>,
 }
 
-/// What a node is told in one round.
+/// The push to one node in one round.
 #[derive(Default)]
-struct Told {
-    parts: Parts,
-    /// Nothing if the node knows everything up to this revision.
+struct NodePush {
+    parts: NodeChanges,
+    /// Skip the push if the node is already current to this revision.
     unless_at: u64,
-    /// Whether it knows everything afterwards.
+    /// Whether the node is fully current afterwards.
     is_all: bool,
 }
 
 impl PushState {
-    /// There is more to tell: what became so with `revision`.
+    /// Adds pending changes from `revision`.
     fn add(&mut self, now: Mono, revision: u64, more: Affected) {
-        more.nodes.keys().for_each(|node| self.turns.note(node, now, revision));
+        more.nodes.keys().for_each(|node| self.schedule.note(node, now, revision));
         self.pending.merge(more);
     }
 
-    /// Every node has to know anew where the others are.
-    fn tell_underlay(&mut self, now: Mono, revision: u64) {
-        let parts = || Parts { underlay: true, ..Parts::default() };
-        let nodes = self.attending.keys().map(|node| (Arc::from(node.as_str()), parts())).collect();
+    /// Schedules an underlay update for every node.
+    fn schedule_underlay(&mut self, now: Mono, revision: u64) {
+        let parts = || NodeChanges { underlay: true, ..NodeChanges::default() };
+        let nodes = self.connected.keys().map(|node| (Arc::from(node.as_str()), parts())).collect();
         self.add(now, revision, Affected { nodes, ..Affected::default() });
     }
 
-    fn tell_routers(&mut self, now: Mono, revision: u64) {
-        let parts = |node: &str| Parts { routers: self.tracker.all_on(node).routers, ..Parts::default() };
-        let nodes = self.attending.keys().map(|node| (Arc::from(node.as_str()), parts(node))).collect();
-        self.add(now, revision, Affected { nodes, seats: self.tracker.routers(), ..Affected::default() });
+    fn schedule_routers(&mut self, now: Mono, revision: u64) {
+        let parts = |node: &str| NodeChanges { routers: self.tracker.all_on(node).routers, ..NodeChanges::default() };
+        let nodes = self.connected.keys().map(|node| (Arc::from(node.as_str()), parts(node))).collect();
+        self.add(now, revision, Affected { nodes, router_nodes: self.tracker.routers(), ..Affected::default() });
     }
 }
 
 impl Pusher {
     async fn run(&self) {
         loop {
-            if let Err(reason) = self.follow().await {
-                tracing::info!(reason, "networks are compared from the start");
+            if let Err(reason) = self.watch().await {
+                tracing::info!(reason, "resyncing networks from scratch");
             }
             self.ring.world().sleep(RETRY_PAUSE).await;
         }
     }
 
-    /// Follows the store from a state that is known whole.
-    async fn follow(&self) -> Result<(), String> {
+    /// Watches the store, starting from a complete snapshot.
+    async fn watch(&self) -> Result<(), String> {
         let open = |reader: &Reader<'_>| {
             let endpoints = Endpoints::open(reader).map_err(|error| error.to_string())?;
             let tracker = Tracker::open(reader).map_err(|error| error.to_string())?;
@@ -167,36 +172,37 @@ impl Pusher {
             tracker,
             endpoints,
             seen,
-            attending: BTreeMap::new(),
+            connected: BTreeMap::new(),
             arrivals: 0,
-            unreached: BTreeSet::new(),
+            unreachable: BTreeSet::new(),
             listed: 0,
             configured: self.settings.revision(),
             pending: Affected::default(),
-            turns: Turns::default(),
+            schedule: PushSchedule::default(),
             settled: self.ring.world().now() + SETTLES_WITHIN,
-            seats: Due::new(),
+            routers_due: RouterSchedule::new(),
             queue: VecDeque::new(),
             queued: BTreeSet::new(),
             members_due: self.ring.world().now(),
-            strangers: BTreeMap::new(),
+            unknown_ports: BTreeMap::new(),
         };
-        self.keeper.give_numbers().await.map_err(|error| error.to_string())?;
-        self.keeper.note(&mut at.seats, at.tracker.routers());
-        at.seats.values_mut().for_each(|when| *when = at.settled);
+        self.reconciler.assign_vnis().await.map_err(|error| error.to_string())?;
+        self.reconciler.note(&mut at.routers_due, at.tracker.routers());
+        at.routers_due.values_mut().for_each(|when| *when = at.settled);
         loop {
-            self.greet(&mut at);
+            self.sync_sessions(&mut at);
             self.round(&mut at).await;
-            self.keeper.note(&mut at.seats, std::mem::take(&mut at.pending.seats));
+            self.reconciler.note(&mut at.routers_due, std::mem::take(&mut at.pending.router_nodes));
             let settled = self.ring.world().now() >= at.settled;
-            let attends = |node: &str| at.attending.contains_key(node) && !at.unreached.contains(node);
-            self.keeper.write(&mut at.seats, &at.tracker, |node| !settled || attends(node)).await;
+            let is_connected = |node: &str| at.connected.contains_key(node) && !at.unreachable.contains(node);
+            self.reconciler.write(&mut at.routers_due, &at.tracker, |node| !settled || is_connected(node)).await;
             self.ring.world().sleep(GATHER).await;
-            if at.pending.is_empty() && at.strangers.is_empty() && at.queue.is_empty() && at.seats.is_empty() {
-                let changed = std::pin::pin!(self.attendance.changed(at.arrivals));
+            if at.pending.is_empty() && at.unknown_ports.is_empty() && at.queue.is_empty() && at.routers_due.is_empty()
+            {
+                let changed = std::pin::pin!(self.sessions.changed(at.arrivals));
                 let advanced = std::pin::pin!(self.view.advanced(at.seen));
                 let configured = std::pin::pin!(self.settings.changed(at.configured));
-                let listed = std::pin::pin!(self.keeper.others.directory.changed(at.listed));
+                let listed = std::pin::pin!(self.reconciler.others.directory.changed(at.listed));
                 match select(select(advanced, configured), select(changed, listed)).await {
                     Either::Left(_) => {}
                     Either::Right((Either::Left((changes, _)), _)) => at.arrivals = changes,
@@ -205,64 +211,68 @@ impl Pusher {
             }
             if self.settings.revision() != at.configured {
                 at.configured = self.settings.revision();
-                // Another coordinator may know the records of this revision, and not yet the configuration.
-                at.tell_underlay(self.ring.world().now(), TELL_ANYWAY);
-                // Bridges to physical networks may be others.
-                at.tell_routers(self.ring.world().now(), TELL_ANYWAY);
+                // Another coordinator may have the records of this revision but not yet the configuration.
+                at.schedule_underlay(self.ring.world().now(), FORCE_PUSH);
+                // The bridges to physical networks may have changed.
+                at.schedule_routers(self.ring.world().now(), FORCE_PUSH);
             }
             self.catch_up(&mut at).await?;
         }
     }
 
-    /// Who has come gets everything: what an agent knows of other nodes does not outlive it.
-    fn greet(&self, at: &mut PushState) {
-        let there = self.attendance.arrivals();
-        let come = there.iter().filter(|(node, arrival)| at.attending.get(*node) != Some(*arrival));
-        let all = |node: &str| Parts { underlay: true, ..at.tracker.all_on(node) };
-        let nodes = come.map(|(node, _)| (Arc::from(node.as_str()), all(node))).collect();
+    /// Schedules the full state for newly connected nodes: an agent's remote state does not survive its restart.
+    fn sync_sessions(&self, at: &mut PushState) {
+        let sessions = self.sessions.arrivals();
+        let new_sessions = sessions.iter().filter(|(node, arrival)| at.connected.get(*node) != Some(*arrival));
+        let all = |node: &str| NodeChanges { underlay: true, ..at.tracker.all_on(node) };
+        let nodes = new_sessions.map(|(node, _)| (Arc::from(node.as_str()), all(node))).collect();
         at.add(self.ring.world().now(), at.seen.as_u64(), Affected { nodes, ..Affected::default() });
-        if at.attending.keys().any(|node| !there.contains_key(node)) {
-            // Another node may have to answer for them outside.
-            at.pending.seats.extend(at.tracker.routers());
+        if at.connected.keys().any(|node| !sessions.contains_key(node)) {
+            // Their routers may need another gateway node.
+            at.pending.router_nodes.extend(at.tracker.routers());
         }
-        at.attending = there;
-        let unreached = self.keeper.others.unreached();
-        if unreached != at.unreached {
-            at.unreached = unreached;
-            at.pending.seats.extend(at.tracker.routers());
+        at.connected = sessions;
+        let unreachable = self.reconciler.others.unreachable();
+        if unreachable != at.unreachable {
+            at.unreachable = unreachable;
+            at.pending.router_nodes.extend(at.tracker.routers());
         }
-        let attending = &at.attending;
-        at.turns.retain(|node| attending.contains_key(node));
-        // Who has gone will get everything.
-        at.pending.nodes.retain(|node, _| attending.contains_key(&**node));
-        at.strangers.retain(|(node, _), _| attending.contains_key(&**node));
+        let connected = &at.connected;
+        at.schedule.retain(|node| connected.contains_key(node));
+        // Disconnected nodes get their full state when they return.
+        at.pending.nodes.retain(|node, _| connected.contains_key(&**node));
+        at.unknown_ports.retain(|(node, _), _| connected.contains_key(&**node));
     }
 
-    /// Pushes what is due.
+    /// Pushes the changes that are due.
     async fn round(&self, at: &mut PushState) {
         let start = self.ring.world().now();
         let mut members = BTreeMap::new();
         let with_members = self.take_members(at, start, &mut members);
         let due = self.take_due(at, start);
-        for group in due.values().flat_map(|told| &told.parts.groups) {
+        for group in due.values().flat_map(|node_push| &node_push.parts.groups) {
             members.entry(*group).or_insert_with(|| self.members(at, *group));
         }
         let from = &*at;
-        let pushes = due.into_iter().map(|(node, told)| {
+        let pushes = due.into_iter().map(|(node, node_push)| {
             let members = &members;
             async move {
-                let result = self.push(&node, &told, members, from).await;
-                (node, told, result)
+                let result = self.push(&node, &node_push, members, from).await;
+                (node, node_push, result)
             }
         });
         let results: Vec<_> = futures_util::stream::iter(pushes).buffer_unordered(NODES_AT_ONCE).collect().await;
         let now = self.ring.world().now();
-        for (node, told, result) in results {
+        for (node, node_push, result) in results {
             match result {
-                Ok(strange) => note_strangers(&mut at.strangers, &node, &told.parts, &strange, now),
+                Ok(unknown) => note_unknown_ports(&mut at.unknown_ports, &node, &node_push.parts, &unknown, now),
                 Err(error) => {
-                    tracing::info!(%node, %error, "what a node must know of networks could not be pushed yet");
-                    at.add(now, told.unless_at, Affected { nodes: [(node, told.parts)].into(), ..Affected::default() });
+                    tracing::info!(%node, %error, "failed to push network state to a node, will retry");
+                    at.add(
+                        now,
+                        node_push.unless_at,
+                        Affected { nodes: [(node, node_push.parts)].into(), ..Affected::default() },
+                    );
                 }
             }
         }
@@ -272,29 +282,29 @@ impl Pusher {
         }
     }
 
-    /// Takes out of what is pending that for which it is this coordinator's turn.
-    fn take_due(&self, at: &mut PushState, now: Mono) -> BTreeMap<NodeName, Told> {
-        let Others { own, coordinators, .. } = &self.keeper.others;
+    /// Removes and returns the pending changes that this coordinator should push now.
+    fn take_due(&self, at: &mut PushState, now: Mono) -> BTreeMap<NodeName, NodePush> {
+        let CellMembers { own, coordinators, .. } = &self.reconciler.others;
         let coordinators = coordinators();
-        let mut due: BTreeMap<NodeName, Told> = BTreeMap::new();
+        let mut due: BTreeMap<NodeName, NodePush> = BTreeMap::new();
         for (node, parts) in std::mem::take(&mut at.pending.nodes) {
-            match at.turns.take(&node, now, turns::rank(&node, own, &coordinators)) {
-                Some(unless_at) => drop(due.insert(node, Told { parts, unless_at, is_all: true })),
+            match at.schedule.take(&node, now, push_schedule::rank(&node, own, &coordinators)) {
+                Some(unless_at) => drop(due.insert(node, NodePush { parts, unless_at, is_all: true })),
                 None => drop(at.pending.nodes.insert(node, parts)),
             }
         }
-        for ((node, port), (when, _)) in &at.strangers {
+        for ((node, port), (when, _)) in &at.unknown_ports {
             if *when <= now {
-                let told = due.entry(Arc::clone(node)).or_default();
-                told.parts.ports.insert(*port);
-                told.unless_at = TELL_ANYWAY;
-            } else if let Some(told) = due.get_mut(node) {
-                told.is_all = false;
+                let node_push = due.entry(Arc::clone(node)).or_default();
+                node_push.parts.ports.insert(*port);
+                node_push.unless_at = FORCE_PUSH;
+            } else if let Some(node_push) = due.get_mut(node) {
+                node_push.is_all = false;
             }
         }
         for (_, node) in &at.queued {
-            if let Some(told) = due.get_mut(node) {
-                told.is_all = false;
+            if let Some(node_push) = due.get_mut(node) {
+                node_push.is_all = false;
             }
         }
         due
@@ -304,10 +314,10 @@ impl Pusher {
         description::group(group, at.seen, at.tracker.members(group))
     }
 
-    /// Adds to what is pending who is next to be told of members, if it is time; whether anybody is.
+    /// Moves the next membership pushes to the pending set, if a round is due. Returns whether there were any.
     fn take_members(&self, at: &mut PushState, now: Mono, members: &mut BTreeMap<GroupId, wire::GroupState>) -> bool {
         for group in std::mem::take(&mut at.pending.members) {
-            for node in at.tracker.nodes_naming(group).filter(|node| at.attending.contains_key(&***node)) {
+            for node in at.tracker.nodes_referencing(group).filter(|node| at.connected.contains_key(&***node)) {
                 if at.queued.insert((group, Arc::clone(node))) {
                     at.queue.push_back((group, Arc::clone(node)));
                 }
@@ -324,7 +334,7 @@ impl Pusher {
             let (group, node) = next;
             let state = members.entry(group).or_insert_with(|| self.members(at, group));
             bytes += state.hosts_v4.len() + state.hosts_v6.len() + 64;
-            let parts = Parts { groups: [group].into(), ..Parts::default() };
+            let parts = NodeChanges { groups: [group].into(), ..NodeChanges::default() };
             at.add(now, at.seen.as_u64(), Affected { nodes: [(node, parts)].into(), ..Affected::default() });
         }
         true
@@ -342,19 +352,19 @@ impl Pusher {
                 let (now, revision) = (self.ring.world().now(), batch.revision.as_u64());
                 let affected = at.tracker.apply(&batch);
                 at.add(now, revision, affected);
-                let news = at.endpoints.apply(&batch);
-                if news.ways {
-                    at.tell_underlay(now, revision);
+                let changes = at.endpoints.apply(&batch);
+                if changes.endpoints {
+                    at.schedule_underlay(now, revision);
                 }
-                if news.bridges {
-                    at.tell_routers(now, revision);
+                if changes.bridges {
+                    at.schedule_routers(now, revision);
                 }
             }
         }
         Ok(())
     }
 
-    async fn routers(&self, node: &NodeName, parts: &Parts) -> Result<Vec<wire::RouterState>, rpc::Error> {
+    async fn routers(&self, node: &NodeName, parts: &NodeChanges) -> Result<Vec<wire::RouterState>, rpc::Error> {
         if parts.routers.is_empty() {
             return Ok(Vec::new());
         }
@@ -366,18 +376,18 @@ impl Pusher {
         }))
     }
 
-    /// Tells one node; returns the ports whose guest it does not know.
+    /// Pushes to one node. Returns the ports whose guest it does not know.
     async fn push(
         &self,
         node: &NodeName,
-        told: &Told,
+        node_push: &NodePush,
         members: &BTreeMap<GroupId, wire::GroupState>,
         from: &PushState,
     ) -> Result<Vec<PortId>, rpc::Error> {
-        let Told { parts, unless_at, is_all } = told;
+        let NodePush { parts, unless_at, is_all } = node_push;
         let seen = from.seen;
-        let Some(target) = self.attendance.target(node) else { return Ok(Vec::new()) };
-        if *unless_at != TELL_ANYWAY
+        let Some(target) = self.sessions.target(node) else { return Ok(Vec::new()) };
+        if *unless_at != FORCE_PUSH
             && self.apply(&target, wire::ApplyNetworksRequest::default()).await?.known >= *unless_at
         {
             return Ok(Vec::new());
@@ -389,11 +399,11 @@ impl Pusher {
         };
         let mut request = wire::ApplyNetworksRequest {
             groups,
-            groups_gone: parts.unnamed.iter().map(gone).collect(),
-            underlay: parts
-                .underlay
-                .then(|| (&from.endpoints.told_to(node, &self.settings, seen.as_u64().max(from.configured))).into()),
-            places: description::places(&from.tracker, node, parts, seen),
+            groups_gone: parts.unreferenced.iter().map(gone).collect(),
+            underlay: parts.underlay.then(|| {
+                (&from.endpoints.underlay_for(node, &self.settings, seen.as_u64().max(from.configured))).into()
+            }),
+            locations: description::locations(&from.tracker, node, parts, seen),
             routers: self.routers(node, parts).await?,
             ..wire::ApplyNetworksRequest::default()
         };
@@ -401,25 +411,26 @@ impl Pusher {
         let mut networks = &parts.networks;
         let none = BTreeSet::new();
         let mut chunks = ports.chunks(PORTS_AT_ONCE);
-        let mut strange = Vec::new();
+        let mut unknown = Vec::new();
         loop {
             let chunk = chunks.next().unwrap_or_default();
-            let made =
+            let described =
                 self.view.read(|reader| description::on_node(reader, node, networks, chunk, self.metadata)).await;
-            match made.map_err(|error| rpc::Error::not_now(error.to_string()))? {
+            match described.map_err(|error| rpc::Error::not_now(error.to_string()))? {
                 Ok((networks, ports)) => (request.networks, request.ports) = (networks, ports),
                 Err(error) => tracing::error!(%node, %error, "a network cannot be described"),
             }
             let is_last = chunks.len() == 0;
-            if is_last && *is_all && strange.is_empty() {
-                // Another process of the node may have come since: it does not know what this one was told.
-                let life = from.attending.get(&**node).and_then(|arrival| arrival.life);
-                request.known = life.map(|life| wire::KnownNetworks { life, revision: seen.as_u64() });
+            if is_last && *is_all && unknown.is_empty() {
+                // The agent may have restarted since, and the new process lacks the state pushed to this one.
+                let incarnation = from.connected.get(&**node).and_then(|arrival| arrival.incarnation);
+                request.known =
+                    incarnation.map(|incarnation| wire::KnownNetworks { incarnation, revision: seen.as_u64() });
             }
             let answer = self.apply(&target, std::mem::take(&mut request)).await?;
-            strange.extend(answer.ports_unknown.iter().filter_map(|id| port_id(id)));
+            unknown.extend(answer.ports_unknown.iter().filter_map(|id| port_id(id)));
             if is_last {
-                return Ok(strange);
+                return Ok(unknown);
             }
             networks = &none;
         }
@@ -440,18 +451,18 @@ fn port_id(id: &[u8]) -> Option<PortId> {
     ids::uuid::Uuid::from_slice(id).ok().map(PortId::from_uuid)
 }
 
-fn note_strangers(
-    strangers: &mut BTreeMap<(NodeName, PortId), (Mono, u32)>,
+fn note_unknown_ports(
+    unknown_ports: &mut BTreeMap<(NodeName, PortId), (Mono, u32)>,
     node: &NodeName,
-    parts: &Parts,
-    strange: &[PortId],
+    parts: &NodeChanges,
+    unknown: &[PortId],
     now: Mono,
 ) {
     for port in &parts.ports {
         let key = (Arc::clone(node), *port);
-        let tries = strangers.remove(&key).map_or(0, |(_, tries)| tries) + 1;
-        if strange.contains(port) && tries < STRANGER_TRIES {
-            strangers.insert(key, (now + RETRY_PAUSE, tries));
+        let tries = unknown_ports.remove(&key).map_or(0, |(_, tries)| tries) + 1;
+        if unknown.contains(port) && tries < UNKNOWN_PORT_TRIES {
+            unknown_ports.insert(key, (now + RETRY_PAUSE, tries));
         }
     }
 }

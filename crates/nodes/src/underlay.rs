@@ -1,66 +1,69 @@
-//! Where nodes take each other's frames: at the port number at which their agents answer calls, by UDP. Encrypted ones come to
-//! the number beside it, and inside is an address that follows from the node's key. And by which bridge a node leaves the cell.
+//! The underlay. A node's VXLAN endpoint uses its agent's RPC port number, over UDP. WireGuard uses the adjacent port,
+//! with an inner address derived from the node's key. Also: the bridges that connect nodes to physical networks.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use config::{Place, Settings, keys};
+use config::{ConfigLocation, Settings, keys};
 use networks::network::MTU_MAX;
 use node_spec::Underlay;
-use node_spec::across::{Peer, Tunnel};
+use node_spec::underlay::{Peer, Tunnel};
 use pki::Role;
 use placement::Node;
 use store::{Batch, DecodeError, Entry, Reader, Record};
 
-/// The fact in which a node tells its public key, and that in which it tells why it has none.
+/// The node facts for its public key, and for the reason that it has none.
 const KEY: &str = "wireguard";
 const NO_KEY: &str = "wireguard_missing";
-/// The fact in which a node names its host's bridges, with commas between, and that in which it says what does not get through
-/// to other nodes.
+/// The node facts for its host's bridges (comma-separated), and for failed path probes to other nodes.
 const BRIDGES: &str = "bridges";
 const PATHS: &str = "paths";
 
-fn guarded(settings: &Settings) -> bool {
+fn is_encrypted(settings: &Settings) -> bool {
     settings.get(&keys::NETWORK_ENCRYPTION) != "off"
 }
 
-/// The addresses and marks around a guest's packet between hosts, over IPv6: of VXLAN, and of WireGuard around that.
+/// Encapsulation overhead between hosts over IPv6: VXLAN, and WireGuard around it.
 const VXLAN_BYTES: u64 = 70;
 const WIREGUARD_BYTES: u64 = 80;
 
-/// The largest MTU of a network with which packets pass between nodes whole.
+/// The largest network MTU that needs no fragmentation between nodes.
 pub fn mtu(settings: &Settings) -> u16 {
-    let around = VXLAN_BYTES + if guarded(settings) { WIREGUARD_BYTES } else { 0 };
+    let around = VXLAN_BYTES + if is_encrypted(settings) { WIREGUARD_BYTES } else { 0 };
     let fits = settings.get(&keys::UNDERLAY_MTU).saturating_sub(around);
     u16::try_from(fits).unwrap_or(u16::MAX).min(MTU_MAX)
 }
 
-/// Why networks end at one of these two nodes, if they do.
+/// Why one of these two nodes has no overlay connectivity, if so.
 pub fn apart(
     reader: &Reader<'_>,
     settings: &Settings,
     (here, there): (&str, &str),
 ) -> Result<Option<String>, DecodeError> {
     for name in [here, there].into_iter().filter(|_| here != there) {
-        if let Some(why) = alone(reader, settings, name)? {
+        if let Some(why) = isolation_reason(reader, settings, name)? {
             return Ok(Some(why));
         }
     }
     Ok(None)
 }
 
-/// Why networks end at this node, if they do.
-pub(crate) fn alone(reader: &Reader<'_>, settings: &Settings, name: &str) -> Result<Option<String>, DecodeError> {
-    let found = if guarded(settings) { reader.get::<Node>(&name)? } else { None };
+/// Why this node has no overlay connectivity, if so.
+pub(crate) fn isolation_reason(
+    reader: &Reader<'_>,
+    settings: &Settings,
+    name: &str,
+) -> Result<Option<String>, DecodeError> {
+    let found = if is_encrypted(settings) { reader.get::<Node>(&name)? } else { None };
     Ok(found.filter(|(node, _)| !node.facts.contains_key(KEY)).map(|(node, _)| {
         let why = node.facts.get(NO_KEY).map(|why| format!(": {why}")).unwrap_or_default();
-        format!("networks end at {name}, which cannot encrypt what it sends to other hosts{why}")
+        format!("networks end at {name}, which cannot encrypt traffic to other hosts{why}")
     }))
 }
 
-/// What an operator should know of the ways between nodes, and of those outside.
+/// Warnings for the operator about connectivity between nodes and to physical networks.
 pub fn concerns(reader: &Reader<'_>, settings: &Settings) -> Vec<String> {
     let nodes: Vec<Node> =
         reader.all::<Node>().filter_map(Result::ok).map(|(node, _)| node).filter(|node| !node.is_retired()).collect();
@@ -73,7 +76,7 @@ pub fn concerns(reader: &Reader<'_>, settings: &Settings) -> Vec<String> {
                 format!("{} does not reach the physical network {physical}: it has no bridge {bridge}", node.name)
             })
         };
-        concerns.extend(settings.get_at(&keys::PHYSNETS, &place(node)).all().filter_map(lacks));
+        concerns.extend(settings.get_at(&keys::PHYSNETS, &config_scope(node)).all().filter_map(lacks));
     }
     concerns
 }
@@ -84,73 +87,74 @@ fn encryption(nodes: &[Node], settings: &Settings) -> Vec<String> {
     if nodes.len() < 2 {
         return Vec::new();
     }
-    if !guarded(settings) {
-        let text =
-            "network.encryption is off: whoever reaches the wire between hosts can read and change what servers send";
+    if !is_encrypted(settings) {
+        let text = "network.encryption is off: anyone with access to the network between hosts can read and modify \
+             server traffic";
         return vec![text.to_owned()];
     }
     let lacking = nodes.iter().filter_map(|node| Some((&node.name, node.facts.get(NO_KEY)?)));
     lacking
-        .map(|(name, why)| format!("networks end at {name}, which has no encrypted way to other hosts: {why}"))
+        .map(|(name, why)| format!("networks end at {name}, which has no encrypted tunnel to other hosts: {why}"))
         .collect()
 }
 
-/// The bridge of `node` that leads to a physical network, as configured; `None` also if the node says that there is none.
+/// The configured bridge of `node` for a physical network. `None` also if the node reports that it lacks the bridge.
 pub(crate) fn bridge(reader: &Reader<'_>, settings: &Settings, node: &str, physical: &str) -> Option<String> {
     let (node, _) = reader.get::<Node>(&node).ok().flatten()?;
-    let physnets = settings.get_at(&keys::PHYSNETS, &place(&node));
+    let physnets = settings.get_at(&keys::PHYSNETS, &config_scope(&node));
     physnets.bridge(physical).filter(|bridge| has_bridge(&node, bridge)).map(str::to_owned)
 }
 
-fn place(node: &Node) -> Place {
-    Place { zone: Some(node.zone.clone()), roles: [Role::Agent].into(), node: Some(node.name.clone()) }
+fn config_scope(node: &Node) -> ConfigLocation {
+    ConfigLocation { zone: Some(node.zone.clone()), roles: [Role::Agent].into(), node: Some(node.name.clone()) }
 }
 
-/// Whether the host of `node` has this bridge. Agents of earlier releases and pretended nodes do not say; they are taken to.
+/// Whether the host of `node` has this bridge. Assumed for agents of earlier releases and simulated nodes, which do not
+/// report bridges.
 fn has_bridge(node: &Node, bridge: &str) -> bool {
     node.facts.get(BRIDGES).is_none_or(|all| all.split(',').any(|one| one == bridge))
 }
 
-/// How a node can be reached.
+/// A node's underlay endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Reached {
+struct NodeEndpoint {
     endpoint: SocketAddr,
     key: Option<String>,
     bridges: Option<String>,
 }
 
-impl Reached {
-    /// Where it takes frames without encryption.
-    fn open(&self) -> Peer {
-        Peer { frames: self.endpoint, tunnel: None }
+impl NodeEndpoint {
+    /// Its unencrypted VXLAN endpoint.
+    fn plain(&self) -> Peer {
+        Peer { vxlan_endpoint: self.endpoint, tunnel: None }
     }
 
-    /// Where it takes them inside its tunnel: at an address that nobody else can have, for it begins like the key.
-    fn guarded(&self) -> Option<Peer> {
+    /// Its VXLAN endpoint inside the tunnel. The address is unique because it derives from the key.
+    fn encrypted(&self) -> Option<Peer> {
         let key = self.key.clone()?;
         let mut octets: [u8; 16] = BASE64_STANDARD.decode(&key).ok()?.first_chunk().copied()?;
         octets[0] = 0xfd;
         let frames = SocketAddr::new(IpAddr::V6(Ipv6Addr::from(octets)), self.endpoint.port());
         let endpoint = SocketAddr::new(self.endpoint.ip(), self.endpoint.port() ^ 1);
-        Some(Peer { frames, tunnel: Some(Tunnel { key, endpoint }) })
+        Some(Peer { vxlan_endpoint: frames, tunnel: Some(Tunnel { key, endpoint }) })
     }
 }
 
-/// What a commit has changed about nodes.
+/// The changes that a commit made to nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct News {
-    /// Some are to be reached in another way.
-    pub(crate) ways: bool,
-    /// Some have other bridges.
+pub(crate) struct EndpointChanges {
+    /// Some endpoints or keys changed.
+    pub(crate) endpoints: bool,
+    /// Some nodes' bridges changed.
     pub(crate) bridges: bool,
 }
 
-/// The nodes that can be reached, as the records say.
+/// The underlay endpoints of nodes, from their records.
 #[derive(Debug, Default)]
-pub(crate) struct Endpoints(BTreeMap<String, Reached>);
+pub(crate) struct Endpoints(BTreeMap<String, NodeEndpoint>);
 
 impl Endpoints {
-    /// Knows everything of this state.
+    /// Builds it from this state.
     pub(crate) fn open(reader: &Reader<'_>) -> Result<Endpoints, DecodeError> {
         let mut endpoints = Endpoints::default();
         for found in reader.all::<Node>() {
@@ -159,53 +163,60 @@ impl Endpoints {
         Ok(endpoints)
     }
 
-    /// Feeds one commit.
-    pub(crate) fn apply(&mut self, batch: &Batch) -> News {
-        let mut news = News::default();
+    /// Applies one commit.
+    pub(crate) fn apply(&mut self, batch: &Batch) -> EndpointChanges {
+        let mut changes = EndpointChanges::default();
         for event in batch.events.iter().filter(|event| event.key.as_bytes().starts_with(Node::TABLE.as_bytes())) {
-            // Nodes are retired, not deleted; what cannot be read counts as unchanged.
+            // Nodes are retired, not deleted. An undecodable record counts as unchanged.
             if let Some(Ok(node)) = event.entry.as_ref().and_then(Entry::record).map(|bytes| Node::decode(bytes)) {
                 let of_it = self.note(&node);
-                news = News { ways: news.ways || of_it.ways, bridges: news.bridges || of_it.bridges };
+                changes = EndpointChanges {
+                    endpoints: changes.endpoints || of_it.endpoints,
+                    bridges: changes.bridges || of_it.bridges,
+                };
             }
         }
-        news
+        changes
     }
 
-    fn note(&mut self, node: &Node) -> News {
-        // In one process, and in simulations, agents answer at no address.
+    fn note(&mut self, node: &Node) -> EndpointChanges {
+        // In-process and simulated agents have no socket address.
         match node.endpoint.parse::<SocketAddr>() {
             Ok(endpoint) => {
                 let fact = |name: &str| node.facts.get(name).cloned();
-                let reached = Reached { endpoint, key: fact(KEY), bridges: fact(BRIDGES) };
-                let before = self.0.insert(node.name.clone(), reached.clone());
+                let node_endpoint = NodeEndpoint { endpoint, key: fact(KEY), bridges: fact(BRIDGES) };
+                let before = self.0.insert(node.name.clone(), node_endpoint.clone());
                 let before = before.as_ref();
-                News {
-                    ways: before.map(|it| (it.endpoint, &it.key)) != Some((reached.endpoint, &reached.key)),
-                    bridges: before.map(|it| &it.bridges) != Some(&reached.bridges),
+                EndpointChanges {
+                    endpoints: before.map(|it| (it.endpoint, &it.key))
+                        != Some((node_endpoint.endpoint, &node_endpoint.key)),
+                    bridges: before.map(|it| &it.bridges) != Some(&node_endpoint.bridges),
                 }
             }
             Err(_) => {
                 let was_there = self.0.remove(&node.name).is_some();
-                News { ways: was_there, bridges: was_there }
+                EndpointChanges { endpoints: was_there, bridges: was_there }
             }
         }
     }
 
-    /// What `node` is told, as of `revision`. Without encryption nothing passes between nodes unless an operator has decided so.
-    pub(crate) fn told_to(&self, node: &str, settings: &Settings, revision: u64) -> Underlay {
-        let guarded = guarded(settings);
-        let way = |reached: &Reached| if guarded { reached.guarded() } else { Some(reached.open()) };
+    /// The underlay description for `node` as of `revision`. Unencrypted traffic is allowed only if an operator has
+    /// turned encryption off.
+    pub(crate) fn underlay_for(&self, node: &str, settings: &Settings, revision: u64) -> Underlay {
+        let is_encrypted = is_encrypted(settings);
+        let peer_of = |node_endpoint: &NodeEndpoint| {
+            if is_encrypted { node_endpoint.encrypted() } else { Some(node_endpoint.plain()) }
+        };
         let others = self.0.iter().filter(|(name, _)| *name != node);
         let peers: BTreeMap<String, Peer> =
-            others.filter_map(|(name, reached)| Some((name.clone(), way(reached)?))).collect();
-        // Without anybody to reach nothing has to be made that could fail.
-        let own = self.0.get(node).and_then(way).filter(|_| !peers.is_empty());
+            others.filter_map(|(name, node_endpoint)| Some((name.clone(), peer_of(node_endpoint)?))).collect();
+        // Without peers, avoid creating devices that could fail.
+        let own = self.0.get(node).and_then(peer_of).filter(|_| !peers.is_empty());
         Underlay {
             revision,
             tunnel_port: own.as_ref().and_then(|own| Some(own.tunnel.as_ref()?.endpoint.port())),
             peers: if own.is_some() { peers } else { BTreeMap::new() },
-            own: own.map(|own| own.frames),
+            own: own.map(|own| own.vxlan_endpoint),
         }
     }
 }
@@ -214,7 +225,7 @@ impl Endpoints {
 mod tests {
     use std::sync::Arc;
 
-    use config::{Document, Held, Scope, Slot};
+    use config::{Document, Scope, Slot, StoredValue};
     use proto::coordinator::v1::AttendRequest;
     use store::View;
 
@@ -222,11 +233,11 @@ mod tests {
     use crate::enrol::{Enrolment, enrol};
 
     fn set(settings: &Settings, values: &[(&str, &str)]) {
-        let held = |(key, text): &(&str, &str)| {
+        let stored = |(key, text): &(&str, &str)| {
             let slot = Slot { key: (*key).into(), scope: Scope::from_text("cell") };
-            (slot, Held { schema: 1, text: (*text).into() })
+            (slot, StoredValue { schema: 1, text: (*text).into() })
         };
-        let values = values.iter().map(held).collect();
+        let values = values.iter().map(stored).collect();
         settings.take(Document { revision: settings.revision() + 1, values, ..Document::default() });
     }
 
@@ -244,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn operators_are_told_of_bridges_and_packets_that_are_missing() {
+    fn concerns_list_missing_bridges_and_failed_paths() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), placement::indexes()).await.unwrap();
@@ -253,8 +264,8 @@ mod tests {
                 let facts = bridges.map(|bridges| (BRIDGES.to_owned(), bridges.to_owned()));
                 let lost = (name == "n1").then(|| (PATHS.to_owned(), "nothing gets through to n2".to_owned()));
                 let facts = facts.into_iter().chain(lost).collect();
-                let told = AttendRequest { endpoint: "here:1".into(), facts, ..AttendRequest::default() };
-                assert_eq!(enrol(&world, &view, &settings, name, &told).await, Ok(Enrolment::Yes));
+                let request = AttendRequest { endpoint: "here:1".into(), facts, ..AttendRequest::default() };
+                assert_eq!(enrol(&world, &view, &settings, name, &request).await, Ok(Enrolment::Yes));
             }
             set(&settings, &[("network.physnets", "physnet1:br-ex")]);
             view.read(|reader| {
@@ -271,16 +282,16 @@ mod tests {
 
     #[test]
     fn an_address_in_the_tunnel_follows_from_the_key() {
-        let reached = |port: u16, key: Option<&str>| Reached {
+        let node_endpoint = |port: u16, key: Option<&str>| NodeEndpoint {
             endpoint: SocketAddr::new([192, 0, 2, 1].into(), port),
             key: key.map(str::to_owned),
             bridges: None,
         };
         let key = "HIgo9xNzJMWLKASShiTqIybxZ0U3wGLiUeJ1PKf8ykw=";
-        let peer = reached(5010, Some(key)).guarded().unwrap();
-        assert_eq!(peer.frames.to_string(), "[fd88:28f7:1373:24c5:8b28:492:8624:ea23]:5010");
+        let peer = node_endpoint(5010, Some(key)).encrypted().unwrap();
+        assert_eq!(peer.vxlan_endpoint.to_string(), "[fd88:28f7:1373:24c5:8b28:492:8624:ea23]:5010");
         assert_eq!(peer.tunnel.unwrap().endpoint.to_string(), "192.0.2.1:5011");
-        assert_eq!(reached(5010, None).guarded(), None, "a node without a key has no encrypted way");
-        assert_eq!(reached(5010, Some("?")).guarded(), None);
+        assert_eq!(node_endpoint(5010, None).encrypted(), None, "a node without a key has no tunnel");
+        assert_eq!(node_endpoint(5010, Some("?")).encrypted(), None);
     }
 }

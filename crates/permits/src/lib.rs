@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The bound. Cloning shares it.
+/// The limit. Clones share it.
 #[derive(Clone)]
 pub struct Permits(Arc<Inside>);
 
@@ -20,33 +20,33 @@ struct Inside {
 
 struct Bound {
     most: usize,
-    /// Permits that are out and shall not come back.
+    /// Outstanding permits that are discarded on release.
     over: usize,
 }
 
-/// The right to one; given back when dropped.
+/// One permit; released when dropped.
 pub struct Permit {
     permit: Option<OwnedSemaphorePermit>,
     inside: Arc<Inside>,
 }
 
 impl Permits {
-    /// At most so many.
+    /// Creates a limit of `most` permits.
     pub fn new(most: usize) -> Permits {
         let most = most.min(Semaphore::MAX_PERMITS);
         let semaphore = Arc::new(Semaphore::new(most));
         Permits(Arc::new(Inside { semaphore, bound: Mutex::new(Bound { most, over: 0 }) }))
     }
 
-    /// At most so many from now on.
+    /// Changes the limit to `most`.
     pub fn resize(&self, most: usize) {
         let most = most.min(Semaphore::MAX_PERMITS);
         let mut bound = self.0.bound.lock();
         if most > bound.most {
             let more = most - bound.most;
-            let kept = more.min(bound.over);
-            bound.over -= kept;
-            self.0.semaphore.add_permits(more - kept);
+            let absorbed = more.min(bound.over);
+            bound.over -= absorbed;
+            self.0.semaphore.add_permits(more - absorbed);
         } else {
             let fewer = bound.most - most;
             bound.over += fewer - self.0.semaphore.forget_permits(fewer);
@@ -54,7 +54,7 @@ impl Permits {
         bound.most = most;
     }
 
-    /// The bound.
+    /// The limit.
     pub fn most(&self) -> usize {
         self.0.bound.lock().most
     }
@@ -64,17 +64,17 @@ impl Permits {
         (self.most() + self.over()).saturating_sub(self.0.semaphore.available_permits())
     }
 
-    /// How many are held beyond the bound, because it was lowered.
+    /// How many are held above the limit, because it was lowered.
     pub fn over(&self) -> usize {
         self.0.bound.lock().over
     }
 
-    /// One, if there is one left.
+    /// Acquires a permit, if one is free.
     pub fn try_acquire(&self) -> Option<Permit> {
         Arc::clone(&self.0.semaphore).try_acquire_owned().ok().map(|permit| self.permit(permit))
     }
 
-    /// Waits until there is one left.
+    /// Waits for a free permit.
     pub async fn acquire(&self) -> Permit {
         // The semaphore is never closed; if it were, nothing would be left to wait for.
         match Arc::clone(&self.0.semaphore).acquire_owned().await {
@@ -114,27 +114,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_is_let_in_when_the_bound_rises() {
+    fn waiter_proceeds_when_the_limit_rises() {
         let permits = Permits::new(1);
         let held = permits.try_acquire().expect("it is free");
         let mut waiting = Box::pin(permits.acquire());
         assert!(waiting.as_mut().now_or_never().is_none());
         permits.resize(2);
-        let second = waiting.now_or_never().expect("there is room");
+        let second = waiting.now_or_never().expect("a permit is free");
         permits.resize(1);
         drop(held);
-        assert!(permits.try_acquire().is_none(), "what was over the bound does not come back");
+        assert!(permits.try_acquire().is_none(), "a permit above the limit is not returned");
         drop(second);
         assert!(permits.try_acquire().is_some());
     }
 
     proptest! {
         #[test]
-        fn never_more_than_the_bound_begin_and_none_is_lost(acts in prop::collection::vec((0_u8..3, 0_usize..6), 1..80)) {
+        fn never_more_than_the_bound_begin_and_none_is_lost(actions in prop::collection::vec((0_u8..3, 0_usize..6), 1..80)) {
             let permits = Permits::new(3);
             let (mut held, mut most) = (Vec::new(), 3);
-            for (act, number) in acts {
-                match act {
+            for (action, number) in actions {
+                match action {
                     0 => {
                         let got = permits.try_acquire();
                         prop_assert_eq!(got.is_some(), held.len() < most);

@@ -13,64 +13,64 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
 use x509_parser::time::ASN1Time;
 
+use crate::encryption::UnlockKey;
 use crate::identity::Identity;
 use crate::request::CertificateRequest;
-use crate::sealed::UnlockKey;
 
 /// How long a certificate of a process is valid. It is renewed long before, also while the process runs.
 pub const LEAF_VALID: Duration = Duration::from_secs(90 * 86_400);
 /// How long the authority is valid.
 const AUTHORITY_VALID: Duration = Duration::from_secs(20 * 365 * 86_400);
-/// Certificates are valid a little before they were made, for machines whose clocks differ.
+/// Certificates are backdated by this much, to tolerate clock skew.
 const CLOCK_SKEW_SECS: u64 = 3600;
 
-/// A key or certificate could not be made or read.
+/// A key or certificate could not be created or read.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    /// Making or parsing failed.
-    #[error("cannot make or read a key or certificate")]
+    /// Creating or parsing failed.
+    #[error("cannot create or read a key or certificate")]
     Certificate(#[from] rcgen::Error),
     /// The certificate carries no identity of a cell.
     #[error("the certificate carries no identity of a cell: {0}")]
     NoIdentity(String),
-    /// A key or certificate is not what it should be.
+    /// A key or certificate is malformed.
     #[error("a key or certificate is damaged: {0}")]
     Damaged(String),
 }
 
-/// The cell's authority: its key is the root of all trust within the cell.
+/// The cell's certificate authority (CA): its key is the root of all trust within the cell.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     /// The authority's certificate, PEM. Public.
     pub certificate_pem: String,
-    /// The authority's key, PEM. The greatest secret of the cell.
+    /// The authority's key, PEM. The cell's most sensitive secret.
     pub key_pem: String,
     cell: String,
 }
 
 /// A certificate with its key, both PEM.
 #[derive(Clone)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The certificate.
     pub certificate_pem: String,
     /// Its key: a secret.
     pub key_pem: String,
 }
 
-/// For how long a certificate is good.
+/// The validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// It is worth nothing before: a clock that shows less is wrong.
+    /// The start of its validity; a clock that shows an earlier time is wrong.
     pub start: Wall,
-    /// It should be replaced from here on: a third of its validity is left in case that fails at first.
+    /// When renewal is due: a third of its validity is left for retries.
     pub renew: Wall,
-    /// It is worth nothing from here on.
+    /// When it expires.
     pub end: Wall,
 }
 
-impl Issued {
-    /// For how long the certificate is good, if the key belongs to it: files that were replaced one after the other may
-    /// be of two certificates.
+impl IssuedCertificate {
+    /// The certificate's validity, if the key matches it: files that were replaced one after the other may be
+    /// mismatched.
     pub fn validity(&self) -> Result<Validity, PkiError> {
         self.read(|certificate| {
             if certificate.public_key().raw != KeyPair::from_pem(&self.key_pem)?.subject_public_key_info() {
@@ -81,12 +81,12 @@ impl Issued {
         })
     }
 
-    /// Whether it has every name that a certificate of `identity` is issued with today. One that an earlier release has
-    /// issued may not.
+    /// Whether it has every name that this release issues for `identity`. A certificate from an earlier release may
+    /// not.
     pub fn names(&self, identity: &Identity) -> Result<bool, PkiError> {
         let is = self.read(|certificate| {
-            let mut there = alternative_names(certificate)?.iter();
-            Ok(there.any(|one| matches!(one, GeneralName::URI(uri) if *uri == identity.uri())))
+            let mut present = alternative_names(certificate)?.iter();
+            Ok(present.any(|one| matches!(one, GeneralName::URI(uri) if *uri == identity.uri())))
         });
         Ok(is? && self.names_hosts(&identity.server_names())?)
     }
@@ -94,10 +94,10 @@ impl Issued {
     /// Whether it has all of these host names and addresses.
     pub fn names_hosts(&self, hosts: &[String]) -> Result<bool, PkiError> {
         self.read(|certificate| {
-            let there = alternative_names(certificate)?;
+            let present = alternative_names(certificate)?;
             let has = |host: &String| {
                 let address = host.parse::<IpAddr>().ok();
-                there.iter().any(|name| match (name, address) {
+                present.iter().any(|name| match (name, address) {
                     (GeneralName::DNSName(name), None) => name == host,
                     (GeneralName::IPAddress(bytes), Some(IpAddr::V4(address))) => *bytes == address.octets(),
                     (GeneralName::IPAddress(bytes), Some(IpAddr::V6(address))) => *bytes == address.octets(),
@@ -108,15 +108,15 @@ impl Issued {
         })
     }
 
-    /// Whether it says whose key has signed it, as every certificate that is issued today does.
+    /// Whether it has an authority key identifier, like every certificate that this release issues.
     pub fn names_its_authority(&self) -> bool {
-        let there = self.read(|certificate| {
+        let has_identifier = self.read(|certificate| {
             let named = |extension: &X509Extension<'_>| {
                 matches!(extension.parsed_extension(), ParsedExtension::AuthorityKeyIdentifier(_))
             };
             Ok(certificate.extensions().iter().any(named))
         });
-        there.unwrap_or(false)
+        has_identifier.unwrap_or(false)
     }
 
     fn read<T>(&self, f: impl FnOnce(&X509Certificate<'_>) -> Result<T, PkiError>) -> Result<T, PkiError> {
@@ -127,7 +127,7 @@ impl Issued {
     }
 }
 
-/// When the certificate (DER) of a peer ends.
+/// When the certificate (DER) of a peer expires.
 pub fn end_of(der: &[u8]) -> Result<Wall, PkiError> {
     let parsed = x509_parser::parse_x509_certificate(der);
     let (_, certificate) = parsed.map_err(|error| PkiError::Damaged(error.to_string()))?;
@@ -160,7 +160,7 @@ impl Authority {
         Authority::load(cell, &certificate_pem, &key.serialize_pem())
     }
 
-    /// The authority that was kept as these texts.
+    /// Loads an authority from its PEM texts.
     pub fn load(cell: &str, certificate_pem: &str, key_pem: &str) -> Result<Authority, PkiError> {
         let issuer = Issuer::from_ca_cert_pem(certificate_pem, KeyPair::from_pem(key_pem)?)?;
         Ok(Authority {
@@ -176,30 +176,35 @@ impl Authority {
         &self.cell
     }
 
-    /// A key that follows from the authority's own, for one purpose: whoever holds the authority has it, and nobody else. It is
-    /// the same wherever the authority's key lies.
+    /// Derives a key for one purpose from the authority's key. All holders of the authority's key derive the same one,
+    /// and no other party can.
     pub fn unlock_key(&self, purpose: &str) -> Result<UnlockKey, PkiError> {
         Ok(UnlockKey::derived(&KeyPair::from_pem(&self.key_pem)?.serialize_der(), purpose))
     }
 
     /// A certificate for a process, valid as a client and as a server.
-    pub fn issue(&self, world: &World, identity: &Identity) -> Result<Issued, PkiError> {
+    pub fn issue(&self, world: &World, identity: &Identity) -> Result<IssuedCertificate, PkiError> {
         self.issue_for(world, identity, LEAF_VALID)
     }
 
     /// The same, valid for whole seconds of `span` only.
-    pub fn issue_for(&self, world: &World, identity: &Identity, span: Duration) -> Result<Issued, PkiError> {
+    pub fn issue_for(&self, world: &World, identity: &Identity, span: Duration) -> Result<IssuedCertificate, PkiError> {
         self.issue_with(world, &identity.to_string(), names_of(identity)?, span)
     }
 
     /// A certificate for the public HTTPS endpoint, under the host names and addresses by which clients reach it.
-    pub fn issue_public(&self, world: &World, hosts: &[String]) -> Result<Issued, PkiError> {
+    pub fn issue_public(&self, world: &World, hosts: &[String]) -> Result<IssuedCertificate, PkiError> {
         self.issue_named(world, "public API", hosts)
     }
 
     /// A certificate for a holder that is not a process of a cell and is known by `common_name`, under these host names and
     /// addresses, if any.
-    pub fn issue_named(&self, world: &World, common_name: &str, hosts: &[String]) -> Result<Issued, PkiError> {
+    pub fn issue_named(
+        &self,
+        world: &World,
+        common_name: &str,
+        hosts: &[String],
+    ) -> Result<IssuedCertificate, PkiError> {
         self.issue_named_for(world, common_name, hosts, LEAF_VALID)
     }
 
@@ -210,7 +215,7 @@ impl Authority {
         common_name: &str,
         hosts: &[String],
         span: Duration,
-    ) -> Result<Issued, PkiError> {
+    ) -> Result<IssuedCertificate, PkiError> {
         let sans = hosts
             .iter()
             .map(|host| match host.parse() {
@@ -232,8 +237,8 @@ impl Authority {
         Ok(leaf(world, common_name, Vec::new(), LEAF_VALID)?.signed_by(request.key(), &self.issuer)?.pem())
     }
 
-    /// A certificate for the process `identity`, for the key of `request`, which stays where it was made. It is valid for whole
-    /// seconds of `span` (usually [`LEAF_VALID`]). Names in the request are ignored. PEM.
+    /// A certificate for the process `identity`, for the key of `request`, whose private part stays with the requester.
+    /// It is valid for whole seconds of `span` (usually [`LEAF_VALID`]). Names in the request are ignored. PEM.
     pub fn certify(
         &self,
         world: &World,
@@ -251,14 +256,14 @@ impl Authority {
         common_name: &str,
         sans: Vec<SanType>,
         span: Duration,
-    ) -> Result<Issued, PkiError> {
+    ) -> Result<IssuedCertificate, PkiError> {
         let key = KeyPair::generate()?;
         let certificate = leaf(world, common_name, sans, span)?.signed_by(&key, &self.issuer)?;
-        Ok(Issued { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+        Ok(IssuedCertificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
     }
 }
 
-/// All that a process is named in its certificate.
+/// All subject alternative names of a process.
 fn names_of(identity: &Identity) -> Result<Vec<SanType>, PkiError> {
     let mut names = vec![SanType::URI(identity.uri().try_into()?)];
     for name in identity.server_names() {
@@ -311,7 +316,7 @@ mod tests {
     use crate::identity::Role;
 
     #[tokio::test]
-    async fn a_certificate_says_when_it_is_due_and_whose_key_it_is() {
+    async fn validity_has_renewal_time_and_checks_the_key() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let authority = Authority::create(&world, "c.mainstay").unwrap();
         let identity = Identity { cell: "c.mainstay".into(), role: Role::Api, name: "one".into() };
@@ -320,7 +325,7 @@ mod tests {
         let (day, now) = (86_400, world.wall().as_secs());
         assert!((59 * day..=60 * day).contains(&(validity.renew.as_secs() - now)), "{validity:?}");
         assert!((89 * day..=90 * day).contains(&(validity.end.as_secs() - now)), "{validity:?}");
-        let mixed = Issued { key_pem: two.key_pem, ..one };
+        let mixed = IssuedCertificate { key_pem: two.key_pem, ..one };
         assert!(matches!(mixed.validity(), Err(PkiError::Damaged(_))));
     }
 
@@ -328,14 +333,14 @@ mod tests {
     async fn holders_of_one_authority_derive_the_same_keys() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let one = Authority::create(&world, "c.mainstay").unwrap();
-        // As another host keeps it.
+        // The same key with other whitespace, as another host may store it.
         let key_pem = format!("\n{}\n", one.key_pem.replace('\n', "\r\n"));
         let same = Authority::load("c.mainstay", &one.certificate_pem, &key_pem).unwrap();
         let other = Authority::create(&world, "c.mainstay").unwrap();
         let key = |authority: &Authority, purpose| authority.unlock_key(purpose).unwrap();
-        let sealed = key(&one, "a").seal(&world, "x", "the secret");
-        assert_eq!(key(&same, "a").open("x", &sealed).as_deref(), Ok("the secret"));
-        assert!(key(&one, "b").open("x", &sealed).is_err() && key(&other, "a").open("x", &sealed).is_err());
+        let encrypted = key(&one, "a").encrypt(&world, "x", "the secret");
+        assert_eq!(key(&same, "a").decrypt("x", &encrypted).as_deref(), Ok("the secret"));
+        assert!(key(&one, "b").decrypt("x", &encrypted).is_err() && key(&other, "a").decrypt("x", &encrypted).is_err());
     }
 
     #[tokio::test]
@@ -350,20 +355,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_certificate_names_the_process_and_every_role_that_it_plays() {
+    async fn certificate_names_the_process_and_its_roles() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let authority = Authority::create(&world, "c.mainstay").unwrap();
-        let who = |role, name: &str| Identity { cell: "c.mainstay".into(), role, name: name.into() };
-        assert_eq!(who(Role::Agent, "n1").server_names(), ["n1.agent.c.mainstay", "agent.c.mainstay"]);
-        let control = who(Role::Control, "main");
+        let identity_of = |role, name: &str| Identity { cell: "c.mainstay".into(), role, name: name.into() };
+        assert_eq!(identity_of(Role::Agent, "n1").server_names(), ["n1.agent.c.mainstay", "agent.c.mainstay"]);
+        let control = identity_of(Role::Control, "main");
         assert!(control.server_names().contains(&Identity::any("c.mainstay", Role::Liveness)));
         let issued = authority.issue(&world, &control).unwrap();
         assert!(issued.names(&control).unwrap());
         assert!(
-            !issued.names(&who(Role::Control, "other")).unwrap() && !issued.names(&who(Role::Api, "main")).unwrap()
+            !issued.names(&identity_of(Role::Control, "other")).unwrap()
+                && !issued.names(&identity_of(Role::Api, "main")).unwrap()
         );
         assert!(issued.names_its_authority());
-        // As it was issued before there was a name for any process of a role.
+        // A certificate from an earlier release, without the name for any process of a role.
         let sans = [
             SanType::URI(control.uri().try_into().unwrap()),
             SanType::DnsName(control.server_name().try_into().unwrap()),

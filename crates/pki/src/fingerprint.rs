@@ -15,7 +15,7 @@ use crate::authority::PkiError;
 pub struct KeyHash(pub [u8; 32]);
 
 impl KeyHash {
-    /// Of the key that the certificate `der` is issued on.
+    /// The hash of the public key in the certificate `der`.
     pub fn of_certificate(der: &[u8]) -> Result<KeyHash, PkiError> {
         let parsed = x509_parser::parse_x509_certificate(der);
         let (_, certificate) = parsed.map_err(|error| PkiError::Damaged(error.to_string()))?;

@@ -12,17 +12,17 @@ pub enum Role {
     Store,
     /// Answers tenants over HTTP, and nodes that need image content.
     Api,
-    /// Runs work.
+    /// Runs operations.
     Coordinator,
     /// Chooses hosts.
     Scheduler,
-    /// Knows which processes are alive, and tells all others.
+    /// Detects which processes are alive, and informs all others.
     Liveness,
-    /// Answers who is where over DNS, for programs that know nothing of Mainstay.
+    /// Serves the addresses of processes over DNS, for programs that know nothing of Mainstay.
     Names,
     /// Runs guests on a node.
     Agent,
-    /// A person who operates the cell.
+    /// A human operator of the cell.
     Operator,
 }
 
@@ -40,7 +40,7 @@ impl Role {
         Role::Operator,
     ];
 
-    /// The roles that a process with [`Role::Control`] plays: all except those of nodes and people.
+    /// The roles that [`Role::Control`] includes: all except those of nodes and operators.
     pub const PARTS: [Role; 6] =
         [Role::Store, Role::Api, Role::Coordinator, Role::Scheduler, Role::Liveness, Role::Names];
 
@@ -83,7 +83,7 @@ pub struct Identity {
     pub cell: String,
     /// Its role.
     pub role: Role,
-    /// Which one; a DNS label.
+    /// Its name, a DNS label.
     pub name: String,
 }
 
@@ -98,8 +98,7 @@ impl Identity {
         format!("{}.{}.{}", self.name, self.role, self.cell)
     }
 
-    /// The name that TLS clients expect of any process of `cell` that plays `role`, whichever it is: for who knows an
-    /// address and nothing else.
+    /// The TLS server name shared by all processes of `cell` with `role`, for clients that know only an address.
     pub fn any(cell: &str, role: Role) -> String {
         format!("{role}.{cell}")
     }

@@ -1,14 +1,14 @@
 //! A request for a certificate: a public key, and the proof that the sender has the private one.
 //!
-//! The private key never leaves the machine on which it was made. The request contains no names: the cell decides from its own
-//! records for which process a certificate is.
+//! The private key never leaves the machine that generated it. The request contains no names: the cell decides from its
+//! own records for which process a certificate is.
 
 use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair, PublicKey, PublicKeyData};
 
 use crate::authority::PkiError;
 use crate::fingerprint::KeyHash;
 
-/// The most bytes of a request's text: one of ours is a tenth of that.
+/// The maximum size of a request's text; ours are a tenth of that.
 const REQUEST_BYTES_MAX: usize = 8192;
 
 /// A request whose proof was verified.
@@ -18,7 +18,7 @@ pub struct CertificateRequest {
 
 impl CertificateRequest {
     /// A new key pair, PEM. A secret: store it before requesting anything with it.
-    pub fn make_key() -> Result<String, PkiError> {
+    pub fn generate_key() -> Result<String, PkiError> {
         Ok(KeyPair::generate()?.serialize_pem())
     }
 
@@ -37,7 +37,7 @@ impl CertificateRequest {
         Ok(CertificateRequest { key: read.public_key })
     }
 
-    /// The name of its key.
+    /// The hash of its key.
     pub fn key_hash(&self) -> KeyHash {
         KeyHash::of_spki(&self.key.subject_public_key_info())
     }
@@ -52,19 +52,19 @@ mod tests {
     use world::os::OsHost;
 
     use super::*;
-    use crate::{Authority, Identity, Issued, Role};
+    use crate::{Authority, Identity, IssuedCertificate, Role};
 
     #[tokio::test]
     async fn certificate_binds_the_asking_key_to_the_known_name() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let authority = Authority::create(&world, "c.mainstay").unwrap();
-        let who = Identity { cell: "c.mainstay".into(), role: Role::Agent, name: "n1".into() };
-        let key_pem = CertificateRequest::make_key().unwrap();
+        let identity = Identity { cell: "c.mainstay".into(), role: Role::Agent, name: "n1".into() };
+        let key_pem = CertificateRequest::generate_key().unwrap();
         let request = CertificateRequest::read(&CertificateRequest::write(&key_pem).unwrap()).unwrap();
-        let certificate_pem = authority.certify(&world, &who, &request, crate::LEAF_VALID).unwrap();
-        let issued = Issued { certificate_pem, key_pem };
-        assert!(issued.names(&who).unwrap());
-        issued.validity().expect("the certificate is on the key that asked");
+        let certificate_pem = authority.certify(&world, &identity, &request, crate::LEAF_VALID).unwrap();
+        let issued = IssuedCertificate { certificate_pem, key_pem };
+        assert!(issued.names(&identity).unwrap());
+        issued.validity().expect("the certificate is for the requesting key");
         let der = x509_parser::pem::parse_x509_pem(issued.certificate_pem.as_bytes()).unwrap().1.contents;
         assert_eq!(KeyHash::of_certificate(&der).unwrap(), request.key_hash());
         assert_eq!(request.key_hash().to_string().parse(), Ok(request.key_hash()));

@@ -1,173 +1,189 @@
-//! What consumers take, as clients of the placement API say it: one or many of them in one commit.
+//! Allocations written through the placement API: one or many consumers in one commit.
 //!
-//! A client says all that a consumer takes, and what is not said is given back. A consumer may take less than before also
-//! where there is too little for all.
+//! A request replaces all allocations of a consumer; any that it omits are released. A consumer may shrink even on an
+//! overcommitted provider.
 //!
-//! Consumers that the cell itself sees to (servers) are none of a client's business: their capacity is claimed and returned by
-//! the works that build and remove them.
+//! Clients cannot change consumers that the cell manages (servers): the operations that build and delete them claim and
+//! release their capacity.
 
 use std::collections::BTreeSet;
 
 use store::{Key, Reader, Record, Txn};
 use world::Wall;
 
-use crate::catalog::Kind;
-use crate::claim::{self, Claim, ConsumerId, Holder, Takes};
+use crate::catalog::CatalogKind;
+use crate::claim::{self, Allocations, Claim, ConsumerId, Holder};
 use crate::draft::Draft;
 use crate::refusal::Refusal;
 
-/// What a consumer is of which no client has said it.
+/// The consumer type if no client has set one.
 pub const UNKNOWN: &str = "unknown";
 
-/// All that a consumer shall take.
+/// The complete allocations requested for a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct AllocationRequest {
     /// The consumer.
     pub consumer: ConsumerId,
-    /// What it takes; nothing: it goes.
-    pub takes: Takes,
+    /// Its allocations; empty deletes the consumer.
+    pub allocations: Allocations,
     /// Its project.
     pub project: String,
     /// Its user.
     pub user: String,
-    /// What kind of consumer it is; nothing: what it was, or [`UNKNOWN`].
-    pub kind: Option<String>,
-    /// What the client knows of it.
-    pub seen: Seen,
+    /// The consumer type; `None`: unchanged, or [`UNKNOWN`].
+    pub consumer_type: Option<String>,
+    /// The consumer generation that the client expects.
+    pub expected: ExpectedGeneration,
 }
 
-/// What a client knows of a consumer that it speaks of.
+/// The consumer generation that a client expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
-    /// It does not say.
-    Unsaid,
-    /// That it takes nothing yet.
-    Nothing,
+pub enum ExpectedGeneration {
+    /// Not specified.
+    Unspecified,
+    /// The consumer has no allocations yet.
+    Absent,
     /// Its generation.
     Generation(i128),
 }
 
-/// Tables of records whose ids name consumers that the cell itself sees to.
-pub type Own<'a> = &'a [&'static str];
+/// The tables whose record ids name consumers that the cell manages.
+pub type ManagedTables<'a> = &'a [&'static str];
 
-/// Adds to `txn` that each of these consumers takes exactly what is said.
+/// Adds to `txn` the replacement of these consumers' allocations.
 ///
 /// # Errors
-/// If one has changed since the client looked, or is the cell's own; a provider or class is not there, or has too little.
-pub fn allocate(reader: &Reader<'_>, own: Own<'_>, all: &[Wanted], now: Wall, txn: &mut Txn) -> Result<(), Refusal> {
+/// If a consumer's generation is stale or the cell manages it, or a provider or class is missing or lacks capacity.
+pub fn allocate(
+    reader: &Reader<'_>,
+    managed: ManagedTables<'_>,
+    all: &[AllocationRequest],
+    now: Wall,
+    txn: &mut Txn,
+) -> Result<(), Refusal> {
     let mut draft = Draft::new(reader, now);
-    enter(&mut draft, own, all, now, txn)?;
+    apply_to_draft(&mut draft, managed, all, now, txn)?;
     draft.write(txn)
 }
 
-/// The same on a draft.
-pub(crate) fn enter(
+/// Like [`allocate`], on a draft.
+pub(crate) fn apply_to_draft(
     draft: &mut Draft<'_, '_>,
-    own: Own<'_>,
-    all: &[Wanted],
+    managed: ManagedTables<'_>,
+    all: &[AllocationRequest],
     now: Wall,
     txn: &mut Txn,
 ) -> Result<(), Refusal> {
     let reader = draft.reader;
     let mut before = Vec::with_capacity(all.len());
-    for wanted in all {
-        let found = reader.get::<Claim>(&wanted.consumer)?;
-        check_own(reader, own, wanted.consumer, found.as_ref().map(|(claim, _)| claim))?;
-        check_seen(wanted.seen, found.as_ref().map(|(claim, _)| generation(claim)))?;
+    for request in all {
+        let found = reader.get::<Claim>(&request.consumer)?;
+        check_unmanaged(reader, managed, request.consumer, found.as_ref().map(|(claim, _)| claim))?;
+        check_generation(request.expected, found.as_ref().map(|(claim, _)| generation(claim)))?;
         before.push(found);
     }
-    // Names first: who asks for what nobody knows has made a mistake, and not come too late.
-    for wanted in all {
-        for provider in wanted.takes.keys() {
-            draft.find(*provider)?.ok_or_else(|| Refusal::TakenOfNothing(provider.to_string()))?;
+    // Check names first: an unknown provider or class is a bad request, not a conflict.
+    for request in all {
+        for provider in request.allocations.keys() {
+            draft.find(*provider)?.ok_or_else(|| Refusal::UnknownAllocationProvider(provider.to_string()))?;
         }
     }
     let classes: BTreeSet<&String> =
-        all.iter().flat_map(|wanted| wanted.takes.values().flat_map(|of| of.keys())).collect();
-    if let Some(unknown) = classes.into_iter().find(|class| !Kind::Class.is_known(reader, class)) {
+        all.iter().flat_map(|request| request.allocations.values().flat_map(|of| of.keys())).collect();
+    if let Some(unknown) = classes.into_iter().find(|class| !CatalogKind::Class.is_known(reader, class)) {
         return Err(Refusal::NoClass(unknown.clone()));
     }
-    for (wanted, found) in all.iter().zip(before) {
-        change(draft, wanted, found, now, txn)?;
+    for (request, found) in all.iter().zip(before) {
+        change(draft, request, found, now, txn)?;
     }
     Ok(())
 }
 
 fn change(
     draft: &mut Draft<'_, '_>,
-    wanted: &Wanted,
+    request: &AllocationRequest,
     found: Option<(Claim, store::Revision)>,
     now: Wall,
     txn: &mut Txn,
 ) -> Result<(), Refusal> {
-    for (provider, resources) in found.iter().flat_map(|(claim, _)| &claim.takes) {
+    for (provider, resources) in found.iter().flat_map(|(claim, _)| &claim.allocations) {
         for (class, amount) in resources {
-            draft.give_back(*provider, class, *amount);
+            draft.release(*provider, class, *amount);
         }
-        if wanted.takes.is_empty() {
-            draft.leave(*provider);
+        if request.allocations.is_empty() {
+            draft.touch(*provider);
         }
     }
-    for (provider, resources) in &wanted.takes {
+    for (provider, resources) in &request.allocations {
         for (class, amount) in resources {
             draft.take(*provider, class, *amount)?;
         }
     }
     let kind = |found: Option<&Claim>| {
-        let before = found.map(|claim| claim.kind.clone());
-        wanted.kind.clone().or(before).unwrap_or_else(|| UNKNOWN.to_owned())
+        let before = found.map(|claim| claim.consumer_type.clone());
+        request.consumer_type.clone().or(before).unwrap_or_else(|| UNKNOWN.to_owned())
     };
     let claim = |found: Option<&Claim>| Claim {
-        consumer: wanted.consumer,
+        consumer: request.consumer,
         holder: Holder::Consumer,
-        takes: wanted.takes.clone(),
-        project: wanted.project.clone(),
-        user: wanted.user.clone(),
-        kind: kind(found),
+        allocations: request.allocations.clone(),
+        project: request.project.clone(),
+        user: request.user.clone(),
+        consumer_type: kind(found),
         changes: found.map_or(0, |claim| claim.changes + 1),
-        outside: Some(now),
+        client_updated: Some(now),
     };
     match found {
-        Some((found, revision)) if wanted.takes.is_empty() => txn.remove(found.key(), revision),
+        Some((found, revision)) if request.allocations.is_empty() => txn.remove(found.key(), revision),
         Some((found, revision)) => txn.replace(found.key(), revision, claim(Some(&found)).encode()),
-        None if wanted.takes.is_empty() => return Ok(()),
-        None => txn.create(Claim::key_of(&wanted.consumer), claim(None).encode()),
+        None if request.allocations.is_empty() => return Ok(()),
+        None => txn.create(Claim::key_of(&request.consumer), claim(None).encode()),
     };
     Ok(())
 }
 
-/// Adds to `txn` that a consumer takes nothing any more. No generation rises by this.
+/// Adds to `txn` the release of all allocations of a consumer. Increments no generation.
 ///
 /// # Errors
-/// If it took nothing, or is the cell's own.
-pub fn release(reader: &Reader<'_>, own: Own<'_>, consumer: ConsumerId, txn: &mut Txn) -> Result<(), Refusal> {
-    let claim = claim::release(reader, consumer, txn)?.ok_or(Refusal::NothingTaken(consumer))?;
-    check_own(reader, own, consumer, Some(&claim))
+/// If the consumer has no allocations, or the cell manages it.
+pub fn release(
+    reader: &Reader<'_>,
+    managed: ManagedTables<'_>,
+    consumer: ConsumerId,
+    txn: &mut Txn,
+) -> Result<(), Refusal> {
+    let claim = claim::release(reader, consumer, txn)?.ok_or(Refusal::NoAllocations(consumer))?;
+    check_unmanaged(reader, managed, consumer, Some(&claim))
 }
 
-/// The generation of a consumer, as clients count it: 1 when it has first taken something.
+/// A consumer's generation as clients see it: 1 after its first allocation.
 pub fn generation(claim: &Claim) -> u64 {
     claim.changes.saturating_add(1)
 }
 
-fn check_seen(seen: Seen, actual: Option<u64>) -> Result<(), Refusal> {
-    let given = match seen {
-        Seen::Unsaid => return Ok(()),
-        Seen::Nothing => None,
-        Seen::Generation(given) => Some(given),
+fn check_generation(expected: ExpectedGeneration, actual: Option<u64>) -> Result<(), Refusal> {
+    let given = match expected {
+        ExpectedGeneration::Unspecified => return Ok(()),
+        ExpectedGeneration::Absent => None,
+        ExpectedGeneration::Generation(given) => Some(given),
     };
     let actual = actual.map(i128::from);
     if given == actual { Ok(()) } else { Err(Refusal::StaleConsumer { actual, given }) }
 }
 
-fn check_own(reader: &Reader<'_>, own: Own<'_>, consumer: ConsumerId, claim: Option<&Claim>) -> Result<(), Refusal> {
-    let is_own = |table: &&str| reader.entry(&Key::from(format!("{table}{consumer}"))).is_some();
-    if claim.is_none_or(|claim| claim.outside.is_some()) && !own.iter().any(is_own) {
+fn check_unmanaged(
+    reader: &Reader<'_>,
+    managed: ManagedTables<'_>,
+    consumer: ConsumerId,
+    claim: Option<&Claim>,
+) -> Result<(), Refusal> {
+    let is_managed = |table: &&str| reader.entry(&Key::from(format!("{table}{consumer}"))).is_some();
+    if claim.is_none_or(|claim| claim.client_updated.is_some()) && !managed.iter().any(is_managed) {
         return Ok(());
     }
     let text = format!(
-        "What {consumer} takes is claimed and returned by the cell itself, with the server that it is for: change or delete \
-         the server."
+        "The allocations of {consumer} are managed by the cell itself, with their server: change or delete the \
+         server."
     );
-    Err(Refusal::OfTheCell(text))
+    Err(Refusal::ManagedByCell(text))
 }

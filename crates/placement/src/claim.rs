@@ -1,11 +1,11 @@
-//! Taking and returning capacity.
+//! Claiming and releasing capacity.
 //!
-//! A claim raises one counter per provider and class within the provider's capacity, and writes the record that says who
-//! holds it, in one transaction with whatever else the manifest takes. The inventory that the limit was read from is a
-//! precondition: a provider that shrinks meanwhile is looked at again.
+//! A claim increments one counter per provider and class, bounded by the provider's capacity, and writes a record that
+//! names its holder, in one transaction with the rest of the manifest. The inventory that supplied the bound is a
+//! precondition: if the provider shrinks concurrently, the claim is retried.
 //!
-//! A counter moves only when something is taken or returned. Between the two a claim changes hands: it is taken by a work,
-//! handed over to the consumer that the work has built, and handed to the work that takes the consumer apart.
+//! A counter changes only on claim and release. In between, only the holder changes: an operation claims the capacity,
+//! passes it to the consumer that it has built, and the operation that deletes the consumer takes it over.
 
 use std::collections::BTreeMap;
 
@@ -20,71 +20,85 @@ use crate::provider::{self, Provider, ProviderId, ResourceClass, generation_key,
 use crate::tree;
 
 ids::uuid_id! {
-    /// What a claim is taken for: a server.
+    /// The id of a claim's consumer: a server.
     pub struct ConsumerId;
 }
 
 ids::uuid_id! {
-    /// A work that holds a claim; the same bits name it where works are kept.
-    pub struct TakerId;
+    /// The id of an operation that holds a claim; equal to its operation id.
+    pub struct HolderId;
 }
 
-/// In whose account a claim stands.
+/// The holder of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
-    /// A work has taken it, or has got it back, and is not done with it: claimed.
-    Work(TakerId),
-    /// The consumer, until somebody takes it apart: allocated.
+    /// An unfinished operation holds it: claimed.
+    Operation(HolderId),
+    /// The consumer holds it until it is deleted: allocated.
     Consumer,
 }
 
-/// What is taken of each provider, by resource class.
-pub type Takes = BTreeMap<ProviderId, BTreeMap<ResourceClass, u64>>;
+/// Allocated amounts by provider and resource class.
+pub type Allocations = BTreeMap<ProviderId, BTreeMap<ResourceClass, u64>>;
 
-/// What a consumer is, unless it says otherwise: what OpenStack's clients call a server here.
+/// The default consumer type: OpenStack's term for a server.
 pub const INSTANCE: &str = "INSTANCE";
 
-/// What is taken for a consumer.
+/// The capacity claimed for a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// For whom.
+    /// The consumer.
     pub consumer: ConsumerId,
-    /// Who holds it now.
+    /// The current holder.
     pub holder: Holder,
-    /// What is taken, of whom.
-    pub takes: Takes,
+    /// The amounts, by provider.
+    pub allocations: Allocations,
     /// The consumer's project.
     pub project: String,
-    /// Who asked for it.
+    /// The requesting user.
     pub user: String,
-    /// What kind of consumer it is, in the words of OpenStack's clients.
-    pub kind: String,
-    /// How often what is taken has been changed since it was first taken.
+    /// The consumer type, in OpenStack's terms.
+    pub consumer_type: String,
+    /// How often the allocations have changed since the first claim.
     pub changes: u64,
-    /// When a client of the placement API said so last, for consumers that such clients see to. Nothing: the cell itself sees
-    /// to this one.
-    pub outside: Option<Wall>,
+    /// When a placement API client last wrote the claim. `None`: the cell manages this consumer.
+    pub client_updated: Option<Wall>,
 }
 
 impl Claim {
-    /// A server's, for the work that builds it.
-    pub fn of_work(consumer: ConsumerId, work: TakerId, takes: Takes, project: String, user: String) -> Claim {
-        let (holder, kind) = (Holder::Work(work), INSTANCE.to_owned());
-        Claim { consumer, holder, takes, project, user, kind, changes: 0, outside: None }
+    /// A server's claim, held by the operation that builds it.
+    pub fn of_operation(
+        consumer: ConsumerId,
+        operation: HolderId,
+        takes: Allocations,
+        project: String,
+        user: String,
+    ) -> Claim {
+        let (holder, kind) = (Holder::Operation(operation), INSTANCE.to_owned());
+        Claim {
+            consumer,
+            holder,
+            allocations: takes,
+            project,
+            user,
+            consumer_type: kind,
+            changes: 0,
+            client_updated: None,
+        }
     }
 
-    /// What is taken of all providers together.
+    /// The amounts summed over all providers.
     pub fn total(&self) -> BTreeMap<ResourceClass, u64> {
         let mut total = BTreeMap::new();
-        for (class, amount) in self.takes.values().flatten() {
+        for (class, amount) in self.allocations.values().flatten() {
             *total.entry(class.clone()).or_default() += amount;
         }
         total
     }
 
-    /// The node on which something is taken; nothing if that is no node's.
+    /// The node that the claim is on; `None` if no provider belongs to a node.
     pub fn node(&self, reader: &Reader<'_>) -> Result<Option<Node>, DecodeError> {
-        for provider in self.takes.keys() {
+        for provider in self.allocations.keys() {
             if let Some(node) = tree::node(reader, *provider)? {
                 return Ok(Some(node));
             }
@@ -93,32 +107,32 @@ impl Claim {
     }
 }
 
-/// Finds claims by what they name.
-pub const BY_NAMED: &str = "claim by provider or project";
+/// The index of claims by provider and project.
+pub const BY_PROVIDER_OR_PROJECT: &str = "claim by provider or project";
 
-/// What [`BY_NAMED`] finds a claim by.
+/// A term of the [`BY_PROVIDER_OR_PROJECT`] index.
 #[derive(Clone, Copy, Debug)]
-pub enum Named<'a> {
-    /// A provider that something is taken of.
+pub enum ClaimTerm<'a> {
+    /// A provider that the claim allocates from.
     Provider(ProviderId),
     /// The consumer's project.
     Project(&'a str),
 }
 
-impl Named<'_> {
+impl ClaimTerm<'_> {
     /// The term.
     pub fn text(self) -> String {
         match self {
-            Named::Provider(provider) => provider.to_string(),
-            Named::Project(project) => format!("project {project}"),
+            ClaimTerm::Provider(provider) => provider.to_string(),
+            ClaimTerm::Project(project) => format!("project {project}"),
         }
     }
 }
 
 pub(crate) fn terms(bytes: &[u8]) -> Vec<String> {
     let Ok(claim) = Claim::decode(bytes) else { return Vec::new() };
-    let providers = claim.takes.keys().map(|provider| Named::Provider(*provider).text());
-    providers.chain([Named::Project(&claim.project).text()]).collect()
+    let providers = claim.allocations.keys().map(|provider| ClaimTerm::Provider(*provider).text());
+    providers.chain([ClaimTerm::Project(&claim.project).text()]).collect()
 }
 
 impl Record for Claim {
@@ -131,7 +145,7 @@ impl Record for Claim {
     }
 
     fn to_stored(&self) -> stored::Claim {
-        let mut takes = self.takes.iter().map(|(provider, resources)| stored::Take {
+        let mut takes = self.allocations.iter().map(|(provider, resources)| stored::ProviderAllocation {
             provider: provider::bytes(provider.as_uuid()),
             resources: resources.clone(),
         });
@@ -142,35 +156,38 @@ impl Record for Claim {
             resources: first.resources,
             project: self.project.clone(),
             user: self.user.clone(),
-            work: match &self.holder {
-                Holder::Work(work) => provider::bytes(work.as_uuid()),
+            operation: match &self.holder {
+                Holder::Operation(operation) => provider::bytes(operation.as_uuid()),
                 Holder::Consumer => Bytes::new(),
             },
             further: takes.collect(),
-            consumer_type: if self.kind == INSTANCE { String::new() } else { self.kind.clone() },
+            consumer_type: if self.consumer_type == INSTANCE { String::new() } else { self.consumer_type.clone() },
             changes: self.changes,
-            outside_us: self.outside.map_or(0, Wall::as_micros),
+            outside_us: self.client_updated.map_or(0, Wall::as_micros),
         }
     }
 
     fn from_stored(stored: stored::Claim) -> Result<Claim, String> {
         // A resize on one node holds only the difference of two sizes, which may be nothing.
         let is_empty = stored.provider.is_empty() && stored.resources.is_empty();
-        let first = (!is_empty).then_some(stored::Take { provider: stored.provider, resources: stored.resources });
-        let take = |take: stored::Take| Ok((ProviderId::from_uuid(provider::uuid(&take.provider)?), take.resources));
+        let first = (!is_empty)
+            .then_some(stored::ProviderAllocation { provider: stored.provider, resources: stored.resources });
+        let take = |take: stored::ProviderAllocation| {
+            Ok((ProviderId::from_uuid(provider::uuid(&take.provider)?), take.resources))
+        };
         Ok(Claim {
             consumer: ConsumerId::from_uuid(provider::uuid(&stored.consumer)?),
-            // Claims that were written before works were named count as handed over: nearly all of them are.
-            holder: match stored.work.is_empty() {
+            // Old records without an operation count as held by the consumer, which nearly all are.
+            holder: match stored.operation.is_empty() {
                 true => Holder::Consumer,
-                false => Holder::Work(TakerId::from_uuid(provider::uuid(&stored.work)?)),
+                false => Holder::Operation(HolderId::from_uuid(provider::uuid(&stored.operation)?)),
             },
-            takes: first.into_iter().chain(stored.further).map(take).collect::<Result<_, String>>()?,
+            allocations: first.into_iter().chain(stored.further).map(take).collect::<Result<_, String>>()?,
             project: stored.project,
             user: stored.user,
-            kind: if stored.consumer_type.is_empty() { INSTANCE.to_owned() } else { stored.consumer_type },
+            consumer_type: if stored.consumer_type.is_empty() { INSTANCE.to_owned() } else { stored.consumer_type },
             changes: stored.changes,
-            outside: (stored.outside_us > 0).then(|| Wall::from_micros(stored.outside_us)),
+            client_updated: (stored.outside_us > 0).then(|| Wall::from_micros(stored.outside_us)),
         })
     }
 }
@@ -178,19 +195,19 @@ impl Record for Claim {
 /// Why capacity cannot be claimed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
-    /// The provider is gone.
+    /// The provider does not exist.
     #[error("there is no provider {0}")]
     NoProvider(ProviderId),
-    /// It has too little.
+    /// The provider lacks free capacity.
     #[error("{provider} has {free} {class} left, {wanted} wanted")]
-    NoRoom {
+    NoCapacity {
         /// The provider's name.
         provider: String,
         /// The class.
         class: ResourceClass,
-        /// What is left.
+        /// The free amount.
         free: u64,
-        /// What was wanted.
+        /// The requested amount.
         wanted: u64,
     },
     /// A record cannot be read.
@@ -198,10 +215,10 @@ pub enum ClaimError {
     Damaged(#[from] DecodeError),
 }
 
-/// Adds to `txn` that `claim` is taken.
+/// Adds `claim` to `txn`.
 ///
 /// # Errors
-/// If it does not fit now; a race that is lost after this shows as a conflict or an over-limit of the commit.
+/// If it does not fit; a race lost after this check fails the commit with a conflict or an over-limit error.
 pub fn take(reader: &Reader<'_>, claim: &Claim, txn: &mut Txn) -> Result<(), ClaimError> {
     let mut manifest = Manifest::new(reader);
     manifest.take(claim)?;
@@ -209,53 +226,53 @@ pub fn take(reader: &Reader<'_>, claim: &Claim, txn: &mut Txn) -> Result<(), Cla
     Ok(())
 }
 
-/// Which providers of the tree under `root` can give `resources` now: see [`Manifest::divide`].
+/// Selects the providers under `root` that can supply `resources`: see [`Manifest::divide`].
 ///
 /// # Errors
-/// As there.
+/// See [`Manifest::divide`].
 pub fn divide(
     reader: &Reader<'_>,
     root: ProviderId,
     resources: &BTreeMap<ResourceClass, u64>,
-) -> Result<Takes, ClaimError> {
+) -> Result<Allocations, ClaimError> {
     Manifest::new(reader).divide(root, resources)
 }
 
-/// Several claims that are taken together or not at all.
+/// Several claims that are committed atomically.
 pub struct Manifest<'a> {
     reader: &'a Reader<'a>,
-    /// What earlier claims of this manifest take.
+    /// The amounts of earlier claims in this manifest.
     taken: BTreeMap<(ProviderId, ResourceClass), u64>,
     txn: Txn,
 }
 
 impl<'a> Manifest<'a> {
-    /// Nothing is taken yet.
+    /// An empty manifest.
     pub fn new(reader: &'a Reader<'a>) -> Manifest<'a> {
         Manifest { reader, taken: BTreeMap::new(), txn: Txn::new() }
     }
 
-    /// Takes `claim` as well.
+    /// Adds `claim`.
     ///
     /// # Errors
-    /// If it does not fit beside the others now; a race that is lost after this shows as a conflict or an over-limit of the
-    /// commit.
+    /// If it does not fit beside the others; a race lost after this check fails the commit with a conflict or an
+    /// over-limit error.
     pub fn take(&mut self, claim: &Claim) -> Result<(), ClaimError> {
         self.txn.absent(claim.key());
         self.take_new(claim)
     }
 
-    /// [`Manifest::take`] for a consumer whose id was drawn for this very claim, so that nobody can have taken anything for it: a
-    /// transaction has room for twice as many.
+    /// [`Manifest::take`] for a consumer with a freshly generated id, which cannot have a claim yet. Omitting that
+    /// precondition fits twice as many claims in a transaction.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Manifest::take`].
     pub fn take_new(&mut self, claim: &Claim) -> Result<(), ClaimError> {
-        for (id, resources) in &claim.takes {
+        for (id, resources) in &claim.allocations {
             let (provider, revision) = self.reader.get::<Provider>(id)?.ok_or(ClaimError::NoProvider(*id))?;
             self.txn.unchanged(provider.key(), revision);
             for (class, wanted) in resources {
-                let capacity = self.room(&provider, class, *wanted)?;
+                let capacity = self.check_capacity(&provider, class, *wanted)?;
                 self.txn.add(used_key(provider.id, class), delta(*wanted), Some(capacity));
                 *self.taken.entry((*id, class.clone())).or_default() += wanted;
             }
@@ -265,24 +282,28 @@ impl<'a> Manifest<'a> {
         Ok(())
     }
 
-    /// Which providers of the tree under `root` can give `resources` beside what is taken already: the root itself as far as it
-    /// can, for the rest the first of its parts that can.
+    /// Selects the providers under `root` that can supply `resources` beside the earlier claims: the root where
+    /// possible, otherwise the first descendant that can.
     ///
     /// # Errors
-    /// If none can: what the root said, or that it is gone.
-    pub fn divide(&self, root: ProviderId, resources: &BTreeMap<ResourceClass, u64>) -> Result<Takes, ClaimError> {
+    /// If none can: the root's error. Or if the root does not exist.
+    pub fn divide(
+        &self,
+        root: ProviderId,
+        resources: &BTreeMap<ResourceClass, u64>,
+    ) -> Result<Allocations, ClaimError> {
         let (provider, _) = self.reader.get::<Provider>(&root)?.ok_or(ClaimError::NoProvider(root))?;
-        let mut takes = Takes::new();
+        let mut takes = Allocations::new();
         let mut parts = None;
         for (class, wanted) in resources {
-            let from = match self.room(&provider, class, *wanted) {
+            let from = match self.check_capacity(&provider, class, *wanted) {
                 Ok(_) => root,
                 Err(error) => {
                     let parts = match &mut parts {
                         Some(parts) => parts,
-                        None => parts.insert(tree::below(self.reader, root)?),
+                        None => parts.insert(tree::descendants(self.reader, root)?),
                     };
-                    let able = parts.iter().find(|(part, _)| self.room(part, class, *wanted).is_ok());
+                    let able = parts.iter().find(|(part, _)| self.check_capacity(part, class, *wanted).is_ok());
                     able.map(|(part, _)| part.id).ok_or(error)?
                 }
             };
@@ -291,8 +312,8 @@ impl<'a> Manifest<'a> {
         Ok(takes)
     }
 
-    /// The capacity of `provider` for `class`, if `wanted` of it can be taken now.
-    fn room(&self, provider: &Provider, class: &str, wanted: u64) -> Result<u64, ClaimError> {
+    /// The capacity of `provider` for `class`, if `wanted` can be claimed.
+    fn check_capacity(&self, provider: &Provider, class: &str, wanted: u64) -> Result<u64, ClaimError> {
         let taken = self.taken.get(&(provider.id, class.to_owned())).copied().unwrap_or(0);
         let used = self.reader.counter(&used_key(provider.id, class)).saturating_add(taken);
         let inventory = provider.inventories.get(class);
@@ -301,19 +322,20 @@ impl<'a> Manifest<'a> {
         if wanted <= free && inventory.is_some_and(|inventory| inventory.allows(wanted)) {
             return Ok(capacity);
         }
-        Err(ClaimError::NoRoom { provider: provider.name.clone(), class: class.to_owned(), free, wanted })
+        Err(ClaimError::NoCapacity { provider: provider.name.clone(), class: class.to_owned(), free, wanted })
     }
 
-    /// All of it, as part of somebody's transaction.
+    /// All claims, as a fragment for the caller's transaction.
     pub fn finish(self) -> Txn {
         self.txn
     }
 }
 
-/// Adds to `txn` that `consumer` has `amount` of `class` where it has some already. Nothing changes if it has so much.
+/// Adds to `txn` a change of the existing allocation of `class` for `consumer` to `amount`. Does nothing if the amount
+/// is unchanged.
 ///
 /// # Errors
-/// If it does not fit now.
+/// If it does not fit.
 pub fn resize(
     reader: &Reader<'_>,
     consumer: ConsumerId,
@@ -322,12 +344,12 @@ pub fn resize(
     txn: &mut Txn,
 ) -> Result<(), ClaimError> {
     let Some((mut claim, revision)) = reader.get::<Claim>(&consumer)? else { return Ok(()) };
-    let found = claim.takes.iter_mut().find_map(|(provider, takes)| Some((*provider, takes.get_mut(class)?)));
+    let found = claim.allocations.iter_mut().find_map(|(provider, takes)| Some((*provider, takes.get_mut(class)?)));
     let Some((id, taken)) = found.filter(|(_, taken)| **taken != amount) else { return Ok(()) };
     let before = std::mem::replace(taken, amount);
     let (provider, provider_revision) = reader.get::<Provider>(&id)?.ok_or(ClaimError::NoProvider(id))?;
     if amount > before {
-        let capacity = Manifest::new(reader).room(&provider, class, amount - before)?;
+        let capacity = Manifest::new(reader).check_capacity(&provider, class, amount - before)?;
         txn.unchanged(provider.key(), provider_revision);
         txn.add(used_key(id, class), delta(amount - before), Some(capacity));
     } else {
@@ -337,12 +359,12 @@ pub fn resize(
     Ok(())
 }
 
-/// Adds to `txn` that what is taken for `consumer` changes hands; no counter moves. Returns the claim as it was, or nothing
-/// if nothing is taken.
+/// Adds to `txn` a change of the holder of the claim of `consumer`; no counter changes. Returns the previous claim, if
+/// any.
 ///
 /// # Errors
 /// If the claim cannot be read.
-pub fn hand_over(
+pub fn set_holder(
     reader: &Reader<'_>,
     consumer: ConsumerId,
     to: Holder,
@@ -353,20 +375,25 @@ pub fn hand_over(
     Ok(Some(claim))
 }
 
-/// Adds to `txn` that what is taken for `from` is `to`'s from now on; no counter moves. Returns the claim as it was, or nothing if
-/// nothing is taken.
+/// Adds to `txn` the transfer of the allocations of `from` to `to`; no counter changes. Returns the previous claim, if
+/// any.
 ///
 /// # Errors
 /// If the claim cannot be read.
-pub fn pass_on(reader: &Reader<'_>, from: ConsumerId, to: &Claim, txn: &mut Txn) -> Result<Option<Claim>, DecodeError> {
+pub fn transfer(
+    reader: &Reader<'_>,
+    from: ConsumerId,
+    to: &Claim,
+    txn: &mut Txn,
+) -> Result<Option<Claim>, DecodeError> {
     let Some((claim, revision)) = reader.get::<Claim>(&from)? else { return Ok(None) };
     txn.remove(claim.key(), revision);
-    txn.create(to.key(), Claim { takes: claim.takes.clone(), ..to.clone() }.encode());
+    txn.create(to.key(), Claim { allocations: claim.allocations.clone(), ..to.clone() }.encode());
     Ok(Some(claim))
 }
 
-/// Adds to `txn` that `first` has what is taken for `second`, and the other way round; no counter moves. With `needed`, both are on one
-/// node: then `first` has so much of what both have together, and `second` the rest.
+/// Adds to `txn` a swap of the allocations of `first` and `second`; no counter changes. With `needed`, both are on one
+/// node: `first` gets that much of their sum, and `second` the rest.
 ///
 /// # Errors
 /// If a claim cannot be read.
@@ -381,17 +408,17 @@ pub fn exchange(
     else {
         return Ok(());
     };
-    std::mem::swap(&mut first.takes, &mut second.takes);
+    std::mem::swap(&mut first.allocations, &mut second.allocations);
     if let Some(needed) = needed {
         let mut lacking = needed.clone();
-        let both = [std::mem::take(&mut second.takes), std::mem::take(&mut first.takes)];
+        let both = [std::mem::take(&mut second.allocations), std::mem::take(&mut first.allocations)];
         for (provider, resources) in both.into_iter().flatten() {
             for (class, amount) in resources {
                 let own = lacking.get(&class).map_or(0, |lacking| amount.min(*lacking));
                 lacking.entry(class.clone()).and_modify(|lacking| *lacking -= own);
                 for (claim, part) in [(&mut first, own), (&mut second, amount - own)] {
                     if part > 0 {
-                        *claim.takes.entry(provider).or_default().entry(class.clone()).or_default() += part;
+                        *claim.allocations.entry(provider).or_default().entry(class.clone()).or_default() += part;
                     }
                 }
             }
@@ -403,21 +430,21 @@ pub fn exchange(
     Ok(())
 }
 
-/// Adds to `txn` that whatever is taken for `consumer` is returned. Returns the claim, or nothing if there is none.
+/// Adds to `txn` the release of the claim of `consumer`. Returns the claim, if any.
 ///
 /// # Errors
 /// If the claim cannot be read.
 pub fn release(reader: &Reader<'_>, consumer: ConsumerId, txn: &mut Txn) -> Result<Option<Claim>, DecodeError> {
     let Some((claim, revision)) = reader.get::<Claim>(&consumer)? else { return Ok(None) };
     txn.unchanged(claim.key(), revision);
-    give_back(&claim, txn);
+    delete_and_refund(&claim, txn);
     Ok(Some(claim))
 }
 
-/// Adds to `txn` that `claim` replaces the present claim of its consumer, which is on other providers.
+/// Adds to `txn` the replacement of the consumer's current claim, which is on other providers, by `claim`.
 ///
 /// # Errors
-/// If it does not fit now.
+/// If it does not fit.
 pub fn relocate(reader: &Reader<'_>, claim: &Claim, txn: &mut Txn) -> Result<(), ClaimError> {
     let Some((old, revision)) = reader.get::<Claim>(&claim.consumer)? else { return take(reader, claim, txn) };
     let mut manifest = Manifest::new(reader);
@@ -428,25 +455,25 @@ pub fn relocate(reader: &Reader<'_>, claim: &Claim, txn: &mut Txn) -> Result<(),
     Ok(())
 }
 
-/// [`release`] where a record that `txn` requires to be unchanged is written with every change of the claim: a transaction has room
-/// for twice as many.
+/// [`release`] without its precondition, for a `txn` already guarded by a record that is written with every change of
+/// the claim. Twice as many fit in a transaction.
 ///
 /// # Errors
-/// As there.
+/// See [`release`].
 pub fn release_guarded(reader: &Reader<'_>, consumer: ConsumerId, txn: &mut Txn) -> Result<(), DecodeError> {
     if let Some((claim, _)) = reader.get::<Claim>(&consumer)? {
-        give_back(&claim, txn);
+        delete_and_refund(&claim, txn);
     }
     Ok(())
 }
 
-fn give_back(claim: &Claim, txn: &mut Txn) {
+fn delete_and_refund(claim: &Claim, txn: &mut Txn) {
     txn.delete(claim.key());
     refund(claim, txn);
 }
 
 fn refund(claim: &Claim, txn: &mut Txn) {
-    for (provider, resources) in &claim.takes {
+    for (provider, resources) in &claim.allocations {
         for (class, amount) in resources {
             txn.add(used_key(*provider, class), -delta(*amount), None);
         }
@@ -462,21 +489,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claim_names_its_holder_and_old_ones_their_consumer() {
+    fn claim_stores_holder_and_defaults_to_consumer() {
         let uuid = ids::uuid::Uuid::from_u128;
         let vcpus = |count| BTreeMap::from([(provider::VCPU.to_owned(), count)]);
         let takes =
-            Takes::from([(ProviderId::from_uuid(uuid(2)), vcpus(2)), (ProviderId::from_uuid(uuid(4)), vcpus(3))]);
-        let work = TakerId::from_uuid(uuid(3));
-        let held = Claim::of_work(ConsumerId::from_uuid(uuid(1)), work, takes, "p".into(), "u".into());
+            Allocations::from([(ProviderId::from_uuid(uuid(2)), vcpus(2)), (ProviderId::from_uuid(uuid(4)), vcpus(3))]);
+        let operation = HolderId::from_uuid(uuid(3));
+        let held = Claim::of_operation(ConsumerId::from_uuid(uuid(1)), operation, takes, "p".into(), "u".into());
         let outside = Some(Wall::from_micros(9));
-        let handed_over =
-            Claim { holder: Holder::Consumer, kind: "VOLUME".into(), changes: 7, outside, ..held.clone() };
+        let handed_over = Claim {
+            holder: Holder::Consumer,
+            consumer_type: "VOLUME".into(),
+            changes: 7,
+            client_updated: outside,
+            ..held.clone()
+        };
         assert_eq!(held.total(), vcpus(5));
         for claim in [&held, &handed_over] {
             assert_eq!(Claim::decode(&claim.encode()).as_ref(), Ok(claim));
         }
-        let before = stored::Claim { work: Bytes::new(), ..held.to_stored() };
+        let before = stored::Claim { operation: Bytes::new(), ..held.to_stored() };
         assert_eq!(Claim::from_stored(before).map(|claim| claim.holder), Ok(Holder::Consumer));
     }
 }

@@ -1,24 +1,25 @@
-//! Finding providers by what clients ask for.
+//! Filtering of resource providers.
 //!
-//! The view finds an id, a name or a tree. Most providers have dozens of traits, and an index of those would be larger than the
-//! records, so the caller passes a search for traits, aggregates and resources. All providers are read only if there is nothing
-//! to search for, or if the answer is a large part of them.
+//! The view looks up by id, name or tree. Most providers have dozens of traits, and an index of those would be larger
+//! than the records, so the caller supplies the search by traits, aggregates and resources. All providers are read only
+//! if there is nothing to search by, or if a large share of them matches.
 //!
-//! Only the gathering happens under the view's lock; records are decoded and compared afterwards ([`Gathered::sort_out`]).
+//! Only the gathering happens under the view's lock; records are decoded and compared afterwards
+//! ([`ProviderScan::matching`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ids::uuid::Uuid;
 use store::{DecodeError, Entry, Key, KeyRange, Reader, Record};
 
-use crate::catalog::Kind;
+use crate::catalog::CatalogKind;
 use crate::provider::{
-    BY_MARK, GENERATION, Marked, Provider, ProviderId, ResourceClass, USED, generation_key, used_key,
+    BY_TERM, GENERATION, Provider, ProviderId, ProviderTerm, ResourceClass, USED, generation_key, used_key,
 };
 use crate::refusal::Refusal;
 use crate::tree;
 
-/// What is asked for; all of it must be so.
+/// A provider filter; all conditions must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// It has this id.
@@ -27,22 +28,22 @@ pub struct Filter {
     pub name: Option<String>,
     /// It is in the tree that this provider is in.
     pub in_tree: Option<ProviderId>,
-    /// It is in one aggregate of each.
+    /// It is in at least one aggregate of each set.
     pub member_of: Vec<BTreeSet<Uuid>>,
     /// It is in none of these aggregates.
     pub not_member_of: BTreeSet<Uuid>,
-    /// It has one trait of each.
+    /// It has at least one trait of each set.
     pub required: Vec<BTreeSet<String>>,
     /// It has none of these traits.
     pub forbidden: BTreeSet<String>,
-    /// So much can be taken of it, at once.
+    /// It can supply these amounts in one allocation.
     pub resources: BTreeMap<ResourceClass, u64>,
 }
 
-/// A provider that was found.
+/// A provider with its generation and root.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// It.
+pub struct ProviderInfo {
+    /// The provider.
     pub provider: Provider,
     /// Its generation.
     pub generation: u64,
@@ -51,58 +52,58 @@ pub struct Found {
 }
 
 /// Providers, each with the root of its tree.
-pub type Rooted = BTreeMap<ProviderId, ProviderId>;
+pub type ProviderRoots = BTreeMap<ProviderId, ProviderId>;
 
 /// One provider with its generation and its root.
-pub fn one(reader: &Reader<'_>, id: ProviderId) -> Result<Option<Found>, DecodeError> {
+pub fn one(reader: &Reader<'_>, id: ProviderId) -> Result<Option<ProviderInfo>, DecodeError> {
     let Some((provider, _)) = reader.get::<Provider>(&id)? else { return Ok(None) };
     Ok(Some(described(reader, provider)?))
 }
 
 /// `provider` with its generation and its root.
-pub fn described(reader: &Reader<'_>, provider: Provider) -> Result<Found, DecodeError> {
+pub fn described(reader: &Reader<'_>, provider: Provider) -> Result<ProviderInfo, DecodeError> {
     let (generation, root) = (crate::provider::generation(reader, provider.id), tree::root(reader, &provider)?.id);
-    Ok(Found { provider, generation, root })
+    Ok(ProviderInfo { provider, generation, root })
 }
 
-/// Providers that `filter` may mean, as they were at one moment.
+/// A snapshot of the providers that may match a filter.
 #[derive(Debug, Default)]
-pub struct Gathered {
+pub struct ProviderScan {
     records: Vec<Entry>,
     counters: BTreeMap<Key, u64>,
-    /// `None`: all providers are here, and their roots follow from them.
-    roots: Option<Rooted>,
+    /// `None`: all providers are included, and their roots can be computed from them.
+    roots: Option<ProviderRoots>,
 }
 
-/// Gathers what `filter` may find. `search` finds the providers with its traits, aggregates and resources; `None`: to read all
-/// providers is better.
+/// Gathers the providers that may match `filter`. `search` finds those with its traits, aggregates and resources, or
+/// returns `None` if a full scan is better.
 ///
 /// # Errors
-/// If it names a trait or class that is not known.
+/// If the filter names an unknown trait or class.
 pub fn gather(
     reader: &Reader<'_>,
     filter: &Filter,
-    search: impl FnOnce(&Filter) -> Option<Rooted>,
-) -> Result<Gathered, Refusal> {
+    search: impl FnOnce(&Filter) -> Option<ProviderRoots>,
+) -> Result<ProviderScan, Refusal> {
     let tree = match filter.in_tree {
         Some(id) => match one(reader, id)? {
             Some(found) => Some(found.root),
-            None => return Ok(Gathered { roots: Some(Rooted::new()), ..Gathered::default() }),
+            None => return Ok(ProviderScan { roots: Some(ProviderRoots::new()), ..ProviderScan::default() }),
         },
         None => None,
     };
     let traits = filter.required.iter().flatten().chain(&filter.forbidden);
-    let unknown: Vec<String> = traits.filter(|name| !Kind::Trait.is_known(reader, name)).cloned().collect();
+    let unknown: Vec<String> = traits.filter(|name| !CatalogKind::Trait.is_known(reader, name)).cloned().collect();
     if !unknown.is_empty() {
         return Err(Refusal::NoTraits(unknown));
     }
-    if let Some(class) = filter.resources.keys().find(|class| !Kind::Class.is_known(reader, class)) {
+    if let Some(class) = filter.resources.keys().find(|class| !CatalogKind::Class.is_known(reader, class)) {
         return Err(Refusal::NoClass(class.clone()));
     }
     let named = look_up(reader, filter, tree)?;
     let Some(mut roots) = named.or_else(|| search(filter)) else { return Ok(everything(reader, filter)) };
     roots.retain(|_, root| tree.is_none_or(|tree| tree == *root));
-    let mut gathered = Gathered::default();
+    let mut gathered = ProviderScan::default();
     for id in roots.keys() {
         gathered.records.extend(reader.entry(&Provider::key_of(id)).cloned());
         let used = filter.resources.keys().map(|class| used_key(*id, class));
@@ -115,18 +116,22 @@ pub fn gather(
     Ok(gathered)
 }
 
-/// The providers with the id, with the name, or in the tree of `filter`; `None`: it has none of these.
-fn look_up(reader: &Reader<'_>, filter: &Filter, tree: Option<ProviderId>) -> Result<Option<Rooted>, DecodeError> {
+/// Looks up providers by the id, name or tree of `filter`; `None` if it has none of these.
+fn look_up(
+    reader: &Reader<'_>,
+    filter: &Filter,
+    tree: Option<ProviderId>,
+) -> Result<Option<ProviderRoots>, DecodeError> {
     let named: Vec<ProviderId> = match (filter.id, &filter.name, tree) {
         (Some(id), ..) => vec![id],
-        (None, Some(name), _) => reader.keys_by(BY_MARK, &Marked::Name(name).text()).filter_map(id_in).collect(),
+        (None, Some(name), _) => reader.keys_by(BY_TERM, &ProviderTerm::Name(name).text()).filter_map(id_in).collect(),
         (None, None, Some(root)) => {
-            let parts = tree::below(reader, root)?.into_iter().map(|(part, _)| part.id);
+            let parts = tree::descendants(reader, root)?.into_iter().map(|(part, _)| part.id);
             return Ok(Some(parts.chain([root]).map(|id| (id, root)).collect()));
         }
         (None, None, None) => return Ok(None),
     };
-    let mut found = Rooted::new();
+    let mut found = ProviderRoots::new();
     for id in named {
         found.extend(one(reader, id)?.map(|found| (id, found.root)));
     }
@@ -137,7 +142,7 @@ fn id_in(key: &Key) -> Option<ProviderId> {
     key.to_text().strip_prefix(Provider::TABLE)?.parse().ok()
 }
 
-fn everything(reader: &Reader<'_>, filter: &Filter) -> Gathered {
+fn everything(reader: &Reader<'_>, filter: &Filter) -> ProviderScan {
     let counted = |prefix: &str| {
         let all = reader.range(KeyRange::prefix(prefix.as_bytes()));
         all.map(|(key, entry)| (key.clone(), entry.counter())).collect::<Vec<_>>()
@@ -147,16 +152,16 @@ fn everything(reader: &Reader<'_>, filter: &Filter) -> Gathered {
         counters.extend(counted(USED));
     }
     let records = reader.range(Provider::all()).map(|(_, entry)| entry.clone()).collect();
-    Gathered { records, counters: counters.into_iter().collect(), roots: None }
+    ProviderScan { records, counters: counters.into_iter().collect(), roots: None }
 }
 
-impl Gathered {
-    /// Those that `filter` asks for, in the order of their ids.
+impl ProviderScan {
+    /// The providers that match `filter`, sorted by id.
     ///
     /// # Errors
     /// If a record cannot be read.
-    pub fn sort_out(self, filter: &Filter) -> Result<Vec<Found>, DecodeError> {
-        let Gathered { records, counters, roots } = self;
+    pub fn matching(self, filter: &Filter) -> Result<Vec<ProviderInfo>, DecodeError> {
+        let ProviderScan { records, counters, roots } = self;
         let mut all = BTreeMap::new();
         for entry in &records {
             let (provider, _) = Provider::decode_entry(entry)?;
@@ -167,8 +172,8 @@ impl Gathered {
             Some(roots) => roots.get(&provider.id).copied().unwrap_or(provider.id),
             None => topmost(&all, provider),
         };
-        let wanted = all.values().filter(|provider| fits(filter, provider, &count));
-        let found = wanted.map(|provider| Found {
+        let wanted = all.values().filter(|provider| matches_filter(filter, provider, &count));
+        let found = wanted.map(|provider| ProviderInfo {
             generation: count(&generation_key(provider.id)),
             root: root(provider),
             provider: provider.clone(),
@@ -186,10 +191,10 @@ fn topmost(all: &BTreeMap<ProviderId, Provider>, provider: &Provider) -> Provide
     found.id
 }
 
-fn fits(filter: &Filter, provider: &Provider, count: &impl Fn(&Key) -> u64) -> bool {
+fn matches_filter(filter: &Filter, provider: &Provider, count: &impl Fn(&Key) -> u64) -> bool {
     let is_in = |aggregate: &Uuid| provider.aggregates.contains(aggregate);
     let has = |name: &String| provider.has(name);
-    let gives = |(class, wanted): (&ResourceClass, &u64)| {
+    let can_supply = |(class, wanted): (&ResourceClass, &u64)| {
         provider.inventories.get(class).is_some_and(|inventory| {
             let used = count(&used_key(provider.id, class));
             inventory.allows(*wanted) && used.saturating_add(*wanted) <= inventory.capacity()
@@ -201,5 +206,5 @@ fn fits(filter: &Filter, provider: &Provider, count: &impl Fn(&Key) -> u64) -> b
         && !filter.not_member_of.iter().any(is_in)
         && filter.required.iter().all(|any| any.iter().any(has))
         && !filter.forbidden.iter().any(has)
-        && filter.resources.iter().all(gives)
+        && filter.resources.iter().all(can_supply)
 }

@@ -1,11 +1,11 @@
-//! How much a provider has of something, and how it gives it out.
+//! A provider's inventory of a resource class.
 
 use proto::placement::state::v1 as stored;
 
-/// How many times something may be given out. Nothing below zero, and no `NaN`.
+/// An allocation ratio. Never negative or `NaN`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ratio {
-    /// Those of an `f64`: compared as they are, so that a ratio equals itself only.
+    /// The bits of an `f64`, compared exactly.
     bits: u64,
 }
 
@@ -15,9 +15,9 @@ impl Ratio {
         Ratio { bits: (milli as f64 / 1000.0).to_bits() }
     }
 
-    /// This many times; `None` if that is below zero or no number.
+    /// A ratio of `times`; `None` if that is negative or not finite.
     pub fn new(times: f64) -> Option<Ratio> {
-        // Zero has two forms, of which one is kept.
+        // Normalizes negative zero.
         (times >= 0.0 && times.is_finite()).then(|| Ratio { bits: (times + 0.0).to_bits() })
     }
 
@@ -26,7 +26,7 @@ impl Ratio {
         f64::from_bits(self.bits)
     }
 
-    /// `amount` given out so often, rounded down.
+    /// `amount` multiplied by the ratio, rounded down.
     fn of(self, amount: u64) -> u64 {
         match self.as_milli() {
             Some(milli) => u64::try_from(u128::from(amount) * u128::from(milli) / 1000).unwrap_or(u64::MAX),
@@ -44,9 +44,9 @@ impl Ratio {
 /// How much of a class a provider has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inventory {
-    /// All of it.
+    /// The total amount.
     pub total: u64,
-    /// What is not given out.
+    /// The amount that is never allocated.
     pub reserved: u64,
     /// Least amount of one allocation.
     pub min_unit: u64,
@@ -54,15 +54,15 @@ pub struct Inventory {
     pub max_unit: u64,
     /// Amounts are multiples of this.
     pub step_size: u64,
-    /// How many times it may be given out.
+    /// The allocation ratio.
     pub ratio: Ratio,
-    /// The capacity that it had before it was lowered; 0: it was not, or has been raised to that again. What was claimed
-    /// before stays claimed, so that more may be held than [`Inventory::capacity`].
+    /// The capacity before it was lowered; 0 if it never was, or has been restored. Earlier claims remain, so usage may
+    /// exceed [`Inventory::capacity`].
     pub lowered_from: u64,
 }
 
 impl Inventory {
-    /// `total` of something, `ratio_milli` thousandths of which may be given out, in any amount.
+    /// An inventory of `total` with a ratio of `ratio_milli` thousandths and no unit constraints.
     pub fn plain(total: u64, ratio_milli: u64) -> Inventory {
         let ratio = Ratio::from_milli(ratio_milli);
         Inventory { total, reserved: 0, min_unit: 1, max_unit: total, step_size: 1, ratio, lowered_from: 0 }
@@ -73,12 +73,12 @@ impl Inventory {
         self.ratio.of(self.total.saturating_sub(self.reserved)).min(store::port::COUNTER_MAX)
     }
 
-    /// The most that claims can hold that were made under this inventory or under those before it.
+    /// The most that claims made under this or an earlier inventory can hold.
     pub fn granted(&self) -> u64 {
         self.capacity().max(self.lowered_from)
     }
 
-    /// This inventory, in place of `old`.
+    /// This inventory as the successor of `old`.
     #[must_use]
     pub fn after(self, old: &Inventory) -> Inventory {
         let granted = old.granted();
@@ -107,7 +107,7 @@ impl Inventory {
 
     pub(crate) fn from_stored(stored: &stored::Inventory) -> Result<Inventory, String> {
         let ratio = match stored.ratio_milli {
-            0 => Ratio::new(stored.ratio).ok_or_else(|| format!("{} is no ratio", stored.ratio))?,
+            0 => Ratio::new(stored.ratio).ok_or_else(|| format!("{} is not a valid ratio", stored.ratio))?,
             milli => Ratio::from_milli(milli),
         };
         Ok(Inventory {
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_granted_is_known_until_it_can_be_granted_again() {
+    fn lowered_capacity_is_remembered_until_restored() {
         let step = |before: &Inventory, ratio, granted| {
             let now = Inventory::plain(10, ratio).after(before);
             assert_eq!((now.capacity(), now.granted()), (10 * ratio / 1000, granted), "{ratio}");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_is_what_was_said_and_capacity_is_rounded_down() {
+    fn ratio_round_trips_and_capacity_rounds_down() {
         for (times, capacity) in
             [(0.0, 0), (0.333, 33), (1.0, 100), (1.2345, 123), (16.0, 1600), (3.4e38, i64::MAX as u64)]
         {

@@ -19,11 +19,11 @@ pub struct Node {
     pub id: Uuid,
     /// Its provider.
     pub provider: ProviderId,
-    /// Where its agent answers calls; empty: nowhere, since the node was removed from the cell.
+    /// Its agent's RPC endpoint; empty once the node was removed from the cell.
     pub endpoint: String,
     /// The boot of its machine.
     pub boot_id: String,
-    /// How guests are run.
+    /// The hypervisor type.
     pub hypervisor: String,
     /// The hypervisor's version as Nova encodes it.
     pub hypervisor_version: u64,
@@ -31,27 +31,27 @@ pub struct Node {
     pub facts: BTreeMap<String, String>,
     /// The release of its agent.
     pub release: String,
-    /// Why no new servers may be placed on it, if so.
+    /// The reason why scheduling to it is disabled, if it is.
     pub disabled: Option<String>,
     /// Its availability zone.
     pub zone: String,
-    /// The highest life of its agent that has attended.
-    pub life: u64,
-    /// The number of what the agent offered last, in that life.
+    /// The highest incarnation of its agent that has connected.
+    pub incarnation: u64,
+    /// The sequence number of the agent's latest offer in that incarnation.
     pub offer: u64,
-    /// What it said last that it can do. Its provider may have more traits, from others.
+    /// The traits that it last reported. Its provider may have more, set by clients.
     pub traits: Vec<String>,
-    /// When it first attended, if that was written down.
+    /// When it first connected, if recorded.
     pub created: Option<Wall>,
-    /// When its agent first attended in its present life, if that was written down.
+    /// When its agent first connected in the current incarnation, if recorded.
     pub started: Option<Wall>,
 }
 
 impl Node {
-    /// The availability zone of nodes that are in no other.
+    /// The default availability zone.
     pub const DEFAULT_ZONE: &str = "nova";
 
-    /// One of which nothing is known but its name and its provider.
+    /// A node with only a name and a provider.
     pub fn new(name: impl Into<String>, provider: ProviderId) -> Node {
         Node {
             name: name.into(),
@@ -65,7 +65,7 @@ impl Node {
             release: String::new(),
             disabled: None,
             zone: String::new(),
-            life: 0,
+            incarnation: 0,
             offer: 0,
             traits: Vec::new(),
             created: None,
@@ -73,18 +73,18 @@ impl Node {
         }
     }
 
-    /// The address at which its agent answers calls, if it does so over a network.
+    /// The IP address of its agent's endpoint, if that is a network address.
     pub fn address(&self) -> Option<IpAddr> {
         self.endpoint.parse::<SocketAddr>().ok().map(|endpoint| endpoint.ip())
     }
 
-    /// When its host started, if it says so.
+    /// When its host booted, if reported.
     pub fn booted(&self) -> Option<Wall> {
         let seconds: u64 = self.facts.get("booted")?.parse().ok()?;
         Some(Wall::from_micros(seconds.checked_mul(1_000_000)?))
     }
 
-    /// Whether it was removed from the cell, and no other has come under its name.
+    /// Whether it was removed from the cell, and no other node has joined under its name.
     pub fn is_retired(&self) -> bool {
         self.endpoint.is_empty()
     }
@@ -113,7 +113,7 @@ impl Record for Node {
             disabled: self.disabled.is_some(),
             disabled_reason: self.disabled.clone().unwrap_or_default(),
             zone: self.zone.clone(),
-            life: self.life,
+            incarnation: self.incarnation,
             offer: self.offer,
             traits: self.traits.clone(),
             created_us: self.created.map_or(0, Wall::as_micros),
@@ -134,7 +134,7 @@ impl Record for Node {
             release: stored.release,
             disabled: stored.disabled.then_some(stored.disabled_reason),
             zone: stored.zone,
-            life: stored.life,
+            incarnation: stored.incarnation,
             offer: stored.offer,
             traits: stored.traits,
             created: time(stored.created_us),

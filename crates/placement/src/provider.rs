@@ -1,8 +1,8 @@
-//! Providers of resources. One may be a part of another: what has no parent is the root of a *tree*.
+//! Resource providers. They can be nested: a provider without a parent is the root of a *tree*.
 //!
-//! The *generation* of a provider is a counter of its own. Whatever is taken of the provider, and whatever changes it, raises
-//! it; claims do so without looking at it, so that they do not conflict with each other through it, and who changes the
-//! provider for a reason that it has read may require the generation that it has read.
+//! A provider's *generation* is a separate counter, incremented by every allocation and every change. Claims increment
+//! it without reading it, so they do not conflict with each other; a read-modify-write of the provider may require the
+//! generation that it has read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,25 +23,25 @@ ids::uuid_id! {
 /// A kind of resource, named as OpenStack's `os-resource-classes` names it.
 pub type ResourceClass = String;
 
-/// Virtual processors.
+/// vCPUs.
 pub const VCPU: &str = "VCPU";
 /// Memory in MiB.
 pub const MEMORY_MB: &str = "MEMORY_MB";
 /// Disk in GiB.
 pub const DISK_GB: &str = "DISK_GB";
 
-/// Something that has resources to give.
+/// A resource provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Provider {
     /// Its id.
     pub id: ProviderId,
     /// Its name.
     pub name: String,
-    /// What it has.
+    /// Its inventories.
     pub inventories: BTreeMap<ResourceClass, Inventory>,
-    /// What it can do, each once and in order.
+    /// Its traits, sorted and unique.
     pub traits: Vec<String>,
-    /// The provider that it is a part of.
+    /// Its parent.
     pub parent: Option<ProviderId>,
     /// The aggregates that it is in.
     pub aggregates: BTreeSet<Uuid>,
@@ -50,7 +50,7 @@ pub struct Provider {
 }
 
 impl Provider {
-    /// One that has nothing yet, and is a part of nothing.
+    /// An empty provider without a parent.
     pub fn new(id: ProviderId, name: impl Into<String>) -> Provider {
         Provider {
             id,
@@ -65,19 +65,19 @@ impl Provider {
 
     /// Whether it has this trait.
     pub fn has(&self, name: &str) -> bool {
-        self.traits.binary_search_by(|held| held.as_str().cmp(name)).is_ok()
+        self.traits.binary_search_by(|existing| existing.as_str().cmp(name)).is_ok()
     }
 }
 
-/// All counters of claimed capacity begin with this.
+/// The key prefix of usage counters.
 pub const USED: &str = "p/used/";
 
-/// The counter of what is claimed of `class` at `provider`.
+/// The key of the usage counter of `class` at `provider`.
 pub fn used_key(provider: ProviderId, class: &str) -> Key {
     Key::from(format!("{USED}{provider}/{class}"))
 }
 
-/// All counters of generations begin with this.
+/// The key prefix of generation counters.
 pub const GENERATION: &str = "p/generation/";
 
 /// The counter that is the generation of `provider`.
@@ -85,18 +85,18 @@ pub fn generation_key(provider: ProviderId) -> Key {
     Key::from(format!("{GENERATION}{provider}"))
 }
 
-/// The generation of `provider`: 0 when it is made.
+/// The generation of `provider`: 0 when it is created.
 pub fn generation(reader: &Reader<'_>, provider: ProviderId) -> u64 {
     reader.counter(&generation_key(provider))
 }
 
-/// The most bytes of a name that is a key as it stands.
+/// The maximum length in bytes of a name that is used in a key unhashed.
 const NAME_KEY_BYTES_MAX: usize = 400;
 /// All keys of names begin with one of these.
 const NAMES: [&str; 2] = ["p/name/", "p/long-name/"];
 
-/// Holds the id of the provider that clients have given this name to: a name is had once. Written and removed with the
-/// provider. What the cell itself has made has no such key.
+/// The key that makes a client-chosen name unique. It holds the provider's id, and is written and removed with the
+/// provider. Providers that the cell creates have no such key.
 pub fn name_key(name: &str) -> Key {
     if name.len() <= NAME_KEY_BYTES_MAX {
         return Key::from(format!("{}{name}", NAMES[0]));
@@ -110,41 +110,41 @@ pub fn is_name_key(key: &Key) -> bool {
     NAMES.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()))
 }
 
-/// Finds providers by what is said of them.
-pub const BY_MARK: &str = "provider by name, custom class or custom trait";
+/// The index of providers by name, custom class and custom trait.
+pub const BY_TERM: &str = "provider by name, custom class or custom trait";
 
-/// What [`BY_MARK`] finds a provider by.
+/// A term of the [`BY_TERM`] index.
 #[derive(Clone, Copy, Debug)]
-pub enum Marked<'a> {
+pub enum ProviderTerm<'a> {
     /// Its name.
     Name(&'a str),
-    /// A custom resource class that it has something of.
+    /// A custom resource class in its inventory.
     Class(&'a str),
     /// A custom trait that it has.
     Trait(&'a str),
 }
 
-impl Marked<'_> {
+impl ProviderTerm<'_> {
     /// The term.
     pub fn text(self) -> String {
         match self {
-            Marked::Name(name) => format!("name {name}"),
-            Marked::Class(class) => format!("class {class}"),
-            Marked::Trait(name) => format!("trait {name}"),
+            ProviderTerm::Name(name) => format!("name {name}"),
+            ProviderTerm::Class(class) => format!("class {class}"),
+            ProviderTerm::Trait(name) => format!("trait {name}"),
         }
     }
 }
 
-/// Whether any provider is marked so.
-pub fn is_marked(reader: &Reader<'_>, mark: Marked<'_>) -> bool {
-    reader.keys_by(BY_MARK, &mark.text()).next().is_some()
+/// Whether any provider has this index term.
+pub fn any_with_term(reader: &Reader<'_>, term: ProviderTerm<'_>) -> bool {
+    reader.keys_by(BY_TERM, &term.text()).next().is_some()
 }
 
 pub(crate) fn terms(bytes: &[u8]) -> Vec<String> {
     let Ok(provider) = Provider::decode(bytes) else { return Vec::new() };
-    let classes = provider.inventories.keys().filter(|class| is_custom(class)).map(|class| Marked::Class(class));
-    let traits = provider.traits.iter().filter(|name| is_custom(name)).map(|name| Marked::Trait(name));
-    [Marked::Name(&provider.name)].into_iter().chain(classes).chain(traits).map(Marked::text).collect()
+    let classes = provider.inventories.keys().filter(|class| is_custom(class)).map(|class| ProviderTerm::Class(class));
+    let traits = provider.traits.iter().filter(|name| is_custom(name)).map(|name| ProviderTerm::Trait(name));
+    [ProviderTerm::Name(&provider.name)].into_iter().chain(classes).chain(traits).map(ProviderTerm::text).collect()
 }
 
 pub(crate) fn uuid(bytes: &Bytes) -> Result<Uuid, String> {
@@ -165,7 +165,7 @@ impl Record for Provider {
     }
 
     fn to_stored(&self) -> stored::Provider {
-        let inventories = self.inventories.iter().map(|(class, held)| (class.clone(), held.to_stored()));
+        let inventories = self.inventories.iter().map(|(class, inventory)| (class.clone(), inventory.to_stored()));
         stored::Provider {
             id: bytes(self.id.as_uuid()),
             name: self.name.clone(),
@@ -178,7 +178,9 @@ impl Record for Provider {
     }
 
     fn from_stored(stored: stored::Provider) -> Result<Provider, String> {
-        let inventory = |(class, held): (String, stored::Inventory)| Ok((class, Inventory::from_stored(&held)?));
+        let inventory = |(class, stored_inventory): (String, stored::Inventory)| {
+            Ok((class, Inventory::from_stored(&stored_inventory)?))
+        };
         let parent = (!stored.parent.is_empty()).then(|| uuid(&stored.parent)).transpose()?;
         Ok(Provider {
             id: ProviderId::from_uuid(uuid(&stored.id)?),

@@ -1,16 +1,16 @@
-//! What a project may hold: claimed in the commit that accepts a request, because the refusal is the answer.
+//! Project quotas. They are charged in the commit that accepts a request, because the response must report a rejection.
 //!
-//! Usage is a counter per project and resource, limits are one record per project that holds only what differs from the
-//! defaults. These are in one record of the cell, where they differ from those of a new one ([`DEFAULTS`], [`OF_VOLUMES`]). A charge
-//! has the revision (or absence) of the record that its limit is from as a precondition, so that a lowered limit holds from its
-//! commit on; lowering it under what is in use is allowed and stops increases only.
+//! Usage is a counter per project and resource. Each project has one record of limits that override the defaults, and
+//! the cell has one record of defaults that override the built-in ones ([`DEFAULTS`], [`VOLUME_DEFAULTS`]). A charge
+//! has the revision (or absence) of the record that supplied its limit as a precondition, so a lowered limit applies
+//! from its commit on. Lowering a limit below current usage is allowed and only blocks increases.
 
 use std::collections::BTreeMap;
 
 use proto::placement::state::v1 as stored;
 use store::{About, DecodeError, Key, Reader, Record, Revision, Txn, WrittenBy};
 
-/// Resources that servers take, with the default limits of a new cell; negative: none. Names are Nova's.
+/// Compute resources, by Nova's names, with their built-in default limits; negative: unlimited.
 pub const DEFAULTS: &[(&str, i64)] = &[
     ("instances", 10),
     ("cores", 20),
@@ -24,8 +24,8 @@ pub const DEFAULTS: &[(&str, i64)] = &[
     ("server_group_members", 10),
 ];
 
-/// The same for volumes. Names are Cinder's.
-pub const OF_VOLUMES: &[(&str, i64)] =
+/// The same for volumes, by Cinder's names.
+pub const VOLUME_DEFAULTS: &[(&str, i64)] =
     &[("volumes", 10), ("gigabytes", 1000), ("snapshots", 10), ("backups", 10), ("backup_gigabytes", 1000)];
 
 /// Limits of one project.
@@ -33,7 +33,7 @@ pub const OF_VOLUMES: &[(&str, i64)] =
 pub struct Limits {
     /// The project.
     pub project: String,
-    /// What differs from the defaults.
+    /// Overrides of the defaults.
     pub limits: BTreeMap<String, i64>,
 }
 
@@ -55,10 +55,10 @@ impl Record for Limits {
     }
 }
 
-/// The limits that hold where a project has none of its own. There is one record of them, or none.
+/// The limits that apply where a project has no override. At most one record exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Defaults {
-    /// What differs from those of a new cell; negative: no limit.
+    /// Overrides of the built-in defaults; negative: unlimited.
     pub limits: BTreeMap<String, i64>,
 }
 
@@ -66,9 +66,9 @@ impl Defaults {
     /// The id of the record.
     const ID: &'static str = "cell";
 
-    /// The default limit of `resource`; negative: none.
+    /// The default limit of `resource`; negative: unlimited.
     pub fn limit(&self, resource: &str) -> i64 {
-        let all = || DEFAULTS.iter().chain(OF_VOLUMES);
+        let all = || DEFAULTS.iter().chain(VOLUME_DEFAULTS);
         let first = || all().find(|(name, _)| *name == resource).map(|(_, limit)| *limit);
         self.limits.get(resource).copied().or_else(first).unwrap_or(-1)
     }
@@ -98,8 +98,8 @@ pub fn defaults(reader: &Reader<'_>) -> Result<(Defaults, Option<Revision>), Dec
     Ok(found.map_or_else(Default::default, |(defaults, revision)| (defaults, Some(revision))))
 }
 
-/// Adds to `txn` that these default limits change: negative: none; `None`: what a new cell has. The others stay. Returns all of
-/// them. Projects with limits of their own keep those.
+/// Adds to `txn` a change of these default limits: negative means unlimited, `None` the built-in default. Returns all
+/// defaults. Project overrides are unaffected.
 pub fn change_defaults(
     reader: &Reader<'_>,
     changes: &BTreeMap<String, Option<i64>>,
@@ -122,14 +122,14 @@ pub fn change_defaults(
     Ok(after)
 }
 
-/// Adds to `txn` that these limits of a project change: negative: none; `None`: the default holds again. Its others stay.
-pub fn change_own(
+/// Adds to `txn` a change of these limits of a project: negative means unlimited, `None` the default.
+pub fn change_project_limits(
     reader: &Reader<'_>,
     project: &str,
     changes: &BTreeMap<String, Option<i64>>,
     txn: &mut Txn,
 ) -> Result<(), DecodeError> {
-    let found = in_force(reader, project)?;
+    let found = effective_limits(reader, project)?;
     let mut own = found.own().clone();
     for (resource, limit) in changes {
         match limit {
@@ -148,43 +148,43 @@ pub fn change_own(
     Ok(())
 }
 
-/// The counter of what `project` holds of `resource`.
+/// The key of the usage counter of `resource` in `project`.
 pub fn used_key(project: &str, resource: &str) -> Key {
     Key::from(format!("quota/used/{project}/{resource}"))
 }
 
-/// The limits that hold for a project.
-pub struct InForce {
+/// The effective limits of a project.
+pub struct EffectiveLimits {
     revision: Option<Revision>,
     limits: Limits,
     defaults: (Defaults, Option<Revision>),
 }
 
-/// The limits that hold for `project`.
-pub fn in_force(reader: &Reader<'_>, project: &str) -> Result<InForce, DecodeError> {
+/// The effective limits of `project`.
+pub fn effective_limits(reader: &Reader<'_>, project: &str) -> Result<EffectiveLimits, DecodeError> {
     let defaults = defaults(reader)?;
     Ok(match reader.get::<Limits>(&project)? {
-        Some((limits, revision)) => InForce { revision: Some(revision), limits, defaults },
+        Some((limits, revision)) => EffectiveLimits { revision: Some(revision), limits, defaults },
         None => {
             let limits = Limits { project: project.to_owned(), ..Limits::default() };
-            InForce { revision: None, limits, defaults }
+            EffectiveLimits { revision: None, limits, defaults }
         }
     })
 }
 
-impl InForce {
+impl EffectiveLimits {
     /// The limit of `resource`; `None`: no limit.
     pub fn limit(&self, resource: &str) -> Option<u64> {
         let own = self.limits.limits.get(resource).copied();
         u64::try_from(own.unwrap_or_else(|| self.defaults.0.limit(resource))).ok()
     }
 
-    /// What differs from the defaults, for changing it.
+    /// The project's overrides.
     pub fn own(&self) -> &Limits {
         &self.limits
     }
 
-    /// The limits that hold where the project has none of its own.
+    /// The limits that apply where the project has no override.
     pub fn defaults(&self) -> &Defaults {
         &self.defaults.0
     }
@@ -194,31 +194,31 @@ impl InForce {
         self.revision
     }
 
-    /// Adds to `txn` that the project takes `amount` of `resource`, within its limit at the moment of the commit.
+    /// Adds to `txn` a charge of `amount` of `resource`, checked against the project's limit at commit time.
     pub fn charge(&self, resource: &str, amount: u64, txn: &mut Txn) {
         self.charge_to(&self.limits.project, resource, amount, txn);
     }
 
-    /// The same for what each `holder` in the project may have for itself.
+    /// The same for a limit that applies to each `holder` in the project separately.
     pub fn charge_to(&self, holder: &str, resource: &str, amount: u64, txn: &mut Txn) {
-        still(Limits::key_of(&self.limits.project), self.revision, txn);
+        require_unchanged(Limits::key_of(&self.limits.project), self.revision, txn);
         if !self.limits.limits.contains_key(resource) {
-            still(Defaults::key_of(&Defaults::ID), self.defaults.1, txn);
+            require_unchanged(Defaults::key_of(&Defaults::ID), self.defaults.1, txn);
         }
         let amount = i64::try_from(amount).unwrap_or(i64::MAX);
         txn.add(used_key(holder, resource), amount, self.limit(resource));
     }
 }
 
-/// Requires that a record is still the one that was read, or still not there.
-fn still(key: Key, revision: Option<Revision>, txn: &mut Txn) {
+/// Requires that a record is unchanged since it was read, or still absent.
+fn require_unchanged(key: Key, revision: Option<Revision>, txn: &mut Txn) {
     match revision {
         Some(revision) => txn.unchanged(key, revision),
         None => txn.absent(key),
     };
 }
 
-/// Adds to `txn` that `project` returns `amount` of `resource`.
+/// Adds to `txn` a refund of `amount` of `resource` to `project`.
 pub fn refund(project: &str, resource: &str, amount: u64, txn: &mut Txn) {
     txn.add(used_key(project, resource), -i64::try_from(amount).unwrap_or(i64::MAX), None);
 }
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changed_default_holds_for_projects_without_own_limit() {
+    fn changed_default_applies_without_project_override() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
@@ -252,7 +252,10 @@ mod tests {
                 view.store().commit(txn.await.unwrap().unwrap()).await.unwrap();
             };
             let limit = async |project: &str, resource: &str| {
-                view.read(|reader| in_force(reader, project).map(|found| found.limit(resource))).await.unwrap().unwrap()
+                view.read(|reader| effective_limits(reader, project).map(|found| found.limit(resource)))
+                    .await
+                    .unwrap()
+                    .unwrap()
             };
             let own = Limits { project: "own".into(), limits: BTreeMap::from([("cores".into(), 5)]) };
             let mut txn = Txn::new();
@@ -264,7 +267,7 @@ mod tests {
                 let charged = view.read(|reader| {
                     let mut txn = Txn::new();
                     txn.create(Key::from("thing"), "");
-                    in_force(reader, "p").map(|found| found.charge("cores", 2, &mut txn)).map(|()| txn)
+                    effective_limits(reader, "p").map(|found| found.charge("cores", 2, &mut txn)).map(|()| txn)
                 });
                 charged.await.unwrap().unwrap()
             };

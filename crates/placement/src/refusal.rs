@@ -1,43 +1,43 @@
-//! Why something that a client of the placement API asks for is not done.
+//! Errors of placement API requests.
 //!
-//! The texts are for people; what a program can tell apart are the variants.
+//! The messages are for people; programs match on the variants.
 
 use store::DecodeError;
 
 use crate::claim::ConsumerId;
 use crate::provider::{ProviderId, ResourceClass};
 
-/// The reason.
+/// The reason why a request is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// There is no such provider.
     #[error("No resource provider with uuid {0} found")]
     NoProvider(String),
-    /// The client has seen another generation of a provider than the one that it has now.
+    /// The client's provider generation is stale.
     #[error("resource provider generation conflict for provider {provider}: actual: {actual}, given: {given}")]
     Stale {
         /// The provider.
         provider: ProviderId,
         /// Its generation.
         actual: u64,
-        /// The one that was seen.
+        /// The client's generation.
         given: i128,
     },
     /// Another provider has this name, or this id.
     #[error("Conflicting resource provider {what}: {value} already exists.")]
-    Taken {
+    Duplicate {
         /// `name` or `uuid`.
         what: &'static str,
-        /// Which.
+        /// The duplicate value.
         value: String,
     },
-    /// A provider cannot be what it should be: nameless, a part of itself, or a part of what is not there.
+    /// The provider has no name, would be its own ancestor, or has a parent that does not exist.
     #[error("{0}")]
-    Misplaced(String),
-    /// A provider has parts and cannot go before them.
+    InvalidProvider(String),
+    /// A provider with children cannot be deleted.
     #[error("Unable to delete parent resource provider {0}: It has child resource providers.")]
-    HasParts(ProviderId),
-    /// Something is taken of a provider, which cannot go.
+    HasChildren(ProviderId),
+    /// A provider with allocations cannot be deleted.
     #[error("Unable to delete resource provider {0}: Resource provider has allocations.")]
     HasClaims(ProviderId),
     /// No such resource class is known.
@@ -46,44 +46,44 @@ pub enum Refusal {
     /// No such traits are known.
     #[error("No such trait(s): {}.", .0.join(", "))]
     NoTraits(Vec<String>),
-    /// It comes with the cell, and stays as it is.
+    /// A standard name cannot be changed.
     #[error("Cannot {verb} standard {kind} {name}.")]
     Standard {
-        /// What was to be done to it.
+        /// The attempted action.
         verb: &'static str,
         /// A resource class or a trait.
         kind: &'static str,
         /// Its name.
         name: String,
     },
-    /// There is one of this name.
+    /// The name already exists.
     #[error("{kind} {name} already exists.")]
-    NameThere {
+    NameExists {
         /// A resource class or a trait.
         kind: &'static str,
         /// Its name.
         name: String,
     },
-    /// A provider has something of this class, so the class cannot go.
+    /// A class in a provider's inventory cannot be removed.
     #[error("Cannot {verb} resource class {name}. Class is in use in inventory.")]
     ClassInUse {
-        /// What was to be done to it.
+        /// The attempted action.
         verb: &'static str,
         /// Its name.
         name: String,
     },
-    /// A provider has this trait, so it cannot go.
+    /// A trait that a provider has cannot be removed.
     #[error("The trait {0} is in use by a resource provider.")]
     TraitInUse(String),
-    /// A provider has something of this class already.
+    /// The provider already has an inventory of this class.
     #[error("Update conflict: {provider} has an inventory of class {class}; change that one.")]
-    InventoryThere {
+    InventoryExists {
         /// The provider.
         provider: ProviderId,
         /// The class.
         class: ResourceClass,
     },
-    /// A provider has nothing of this class.
+    /// The provider has no inventory of this class.
     #[error("No inventory of class {class} found for {provider}.")]
     NoInventory {
         /// The provider.
@@ -91,34 +91,34 @@ pub enum Refusal {
         /// The class.
         class: ResourceClass,
     },
-    /// Something is taken of what was to be removed.
+    /// An inventory to be removed has allocations.
     #[error("Inventory for '{}' on resource provider '{provider}' in use.", .classes.join(", "))]
     InventoryInUse {
         /// The provider.
         provider: ProviderId,
-        /// Of what.
+        /// The classes in use.
         classes: Vec<ResourceClass>,
     },
-    /// The client has seen another generation of a consumer than the one that it has now. Nothing: it takes nothing.
+    /// The client's consumer generation is stale. `None`: the consumer has no allocations.
     #[error("consumer generation conflict - expected {} but got {}", shown(.actual), shown(.given))]
     StaleConsumer {
         /// Its generation.
         actual: Option<i128>,
-        /// The one that was seen.
+        /// The client's generation.
         given: Option<i128>,
     },
-    /// Something cannot be taken of a provider that is not there.
+    /// An allocation names a provider that does not exist.
     #[error("Allocation for resource provider '{0}' that does not exist.")]
-    TakenOfNothing(String),
-    /// A provider has nothing of what should be taken.
+    UnknownAllocationProvider(String),
+    /// An allocation names a class that the provider has no inventory of.
     #[error("Inventory for '{class}' on resource provider '{provider}' invalid.")]
-    NothingThere {
+    InvalidInventory {
         /// The provider.
         provider: ProviderId,
         /// The class.
         class: ResourceClass,
     },
-    /// An amount is too small, too large, or between two steps.
+    /// An amount is too small, too large, or not a multiple of the step size.
     #[error(
         "Unable to create allocation for '{class}' on resource provider '{provider}'. The requested amount would violate \
          inventory constraints."
@@ -129,30 +129,30 @@ pub enum Refusal {
         /// The class.
         class: ResourceClass,
     },
-    /// A provider has too little left.
+    /// The provider lacks free capacity.
     #[error(
         "Unable to create allocation for '{class}' on resource provider '{provider}'. The requested amount would exceed the \
          capacity."
     )]
-    NoRoom {
+    NoCapacity {
         /// The provider.
         provider: ProviderId,
         /// The class.
         class: ResourceClass,
     },
-    /// A consumer takes nothing that could be returned.
+    /// The consumer has no allocations to release.
     #[error("No allocations for consumer '{0}'")]
-    NothingTaken(ConsumerId),
-    /// The cell itself sees to this.
+    NoAllocations(ConsumerId),
+    /// The cell manages this provider or consumer.
     #[error("{0}")]
-    OfTheCell(String),
-    /// It is more than one commit can hold.
+    ManagedByCell(String),
+    /// The change does not fit in one commit.
     #[error("{0}")]
-    TooMuch(String),
+    TooLarge(String),
     /// A record cannot be read.
     #[error(transparent)]
     Damaged(#[from] DecodeError),
-    /// Not now; the same may be asked again.
+    /// A transient failure; the request may be retried.
     #[error("{0}")]
     Busy(String),
 }

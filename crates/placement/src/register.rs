@@ -1,12 +1,11 @@
-//! Changes of providers that clients of the placement API ask for: making, renaming, moving in the tree, removing, and what
-//! is said of them (traits, aggregates).
+//! Provider changes through the placement API: create, rename, re-parent, delete, and set traits and aggregates.
 //!
-//! Providers of the cell itself, nodes and their parts, follow the cell: clients may say more of them and hang parts under
-//! them, and can neither rename, move nor remove them ([`told`]).
+//! The cell manages nodes and their child providers: clients may add attributes and children to them, but cannot
+//! rename, re-parent or delete them ([`managed`]).
 //!
-//! Whoever makes a provider a part of another names all that are above it in the commit, and raises a counter; whoever moves
-//! one, with all that hangs under it, requires that counter as well. So of two such changes that together would make a ring, or
-//! a tree that is too deep, one is decided again.
+//! A commit that sets a provider's parent has all ancestors as preconditions and increments a counter; a commit that
+//! re-parents a subtree also requires that counter to be unchanged. So if two concurrent changes would together form a
+//! cycle or too deep a tree, one is retried.
 
 use std::collections::BTreeSet;
 
@@ -14,156 +13,156 @@ use ids::uuid::Uuid;
 use store::{Key, Reader, Record, Revision, Txn};
 use world::Wall;
 
-use crate::catalog::Kind;
+use crate::catalog::CatalogKind;
 use crate::draft::Draft;
 use crate::node::Node;
-use crate::provider::{Marked, Provider, ProviderId, generation_key, is_marked, name_key, used_key};
+use crate::provider::{Provider, ProviderId, ProviderTerm, any_with_term, generation_key, name_key, used_key};
 use crate::refusal::Refusal;
-use crate::{told, tree};
+use crate::{managed, tree};
 
-/// Raised by who makes a provider a part of another.
-pub(crate) const HUNG: Key = Key::from_static(b"p/parts-hung");
+/// Incremented whenever a provider gets a parent.
+pub(crate) const PARENT_CHANGES: Key = Key::from_static(b"p/parts-hung");
 
-/// A provider as a client wants it.
+/// A provider to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ProviderSpec {
     /// Its id.
     pub id: ProviderId,
     /// Its name.
     pub name: String,
-    /// What it is a part of.
+    /// Its parent.
     pub parent: Option<ProviderId>,
 }
 
-/// Which changes of a provider's place in the tree a client may ask for.
+/// Which parent changes a client may request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moves {
-    /// What is a part of nothing may become one.
+pub enum Reparenting {
+    /// Only a root may get a parent.
     Once,
-    /// All.
+    /// Any change.
     Any,
 }
 
-/// Adds to `txn` that there is a provider.
+/// Adds to `txn` the creation of a provider.
 ///
 /// # Errors
-/// If its id or name is taken, or it cannot be where it should be.
-pub fn create(reader: &Reader<'_>, wanted: &Wanted, now: Wall, txn: &mut Txn) -> Result<Provider, Refusal> {
-    if wanted.name.is_empty() {
-        return Err(Refusal::Misplaced("a name is required.".into()));
+/// If its id or name is taken, or its parent is invalid.
+pub fn create(reader: &Reader<'_>, spec: &ProviderSpec, now: Wall, txn: &mut Txn) -> Result<Provider, Refusal> {
+    if spec.name.is_empty() {
+        return Err(Refusal::InvalidProvider("a name is required.".into()));
     }
-    if wanted.parent == Some(wanted.id) {
+    if spec.parent == Some(spec.id) {
         let text = "parent provider UUID cannot be same as UUID: leave it out if there is no parent.";
-        return Err(Refusal::Misplaced(text.into()));
+        return Err(Refusal::InvalidProvider(text.into()));
     }
-    let provider = Provider { parent: wanted.parent, updated: now, ..Provider::new(wanted.id, wanted.name.clone()) };
-    place(reader, &provider, 0, txn)?;
+    let provider = Provider { parent: spec.parent, updated: now, ..Provider::new(spec.id, spec.name.clone()) };
+    guard_ancestors(reader, &provider, 0, txn)?;
     if reader.entry(&provider.key()).is_some() {
-        return Err(Refusal::Taken { what: "uuid", value: wanted.id.to_string() });
+        return Err(Refusal::Duplicate { what: "uuid", value: spec.id.to_string() });
     }
-    take_name(reader, &provider, txn)?;
+    reserve_name(reader, &provider, txn)?;
     txn.create(provider.key(), provider.encode());
     Ok(provider)
 }
 
-/// Adds to `txn` that a provider has this name, and is a part of `parent` unless that says nothing of it.
+/// Adds to `txn` a change of a provider's name and, if `parent` is given, of its parent.
 ///
 /// # Errors
-/// If there is no such provider, the name is taken, it cannot be moved there, or it is the cell's own.
+/// If the provider does not exist, the name is taken, the parent is invalid, or the cell manages the provider.
 pub fn update(
     reader: &Reader<'_>,
     id: ProviderId,
     name: &str,
     parent: Option<Option<ProviderId>>,
-    moves: Moves,
+    reparenting: Reparenting,
     now: Wall,
     txn: &mut Txn,
 ) -> Result<Provider, Refusal> {
-    let (was, revision) = reader.get::<Provider>(&id)?.ok_or_else(|| Refusal::NoProvider(id.to_string()))?;
-    let parent = parent.unwrap_or(was.parent);
-    let is = Provider { name: name.to_owned(), parent, updated: now, ..was.clone() };
-    if is.parent != was.parent {
-        check_move(&was, parent, moves)?;
-        let parts = tree::below(reader, id)?;
-        if parent == Some(id) || parts.iter().any(|(part, _)| Some(part.id) == parent) {
-            return Err(Refusal::Misplaced("creating loop in the provider tree is not allowed.".into()));
+    let (before, revision) = reader.get::<Provider>(&id)?.ok_or_else(|| Refusal::NoProvider(id.to_string()))?;
+    let parent = parent.unwrap_or(before.parent);
+    let after = Provider { name: name.to_owned(), parent, updated: now, ..before.clone() };
+    if after.parent != before.parent {
+        check_reparent(&before, parent, reparenting)?;
+        let descendants = tree::descendants(reader, id)?;
+        if parent == Some(id) || descendants.iter().any(|(part, _)| Some(part.id) == parent) {
+            return Err(Refusal::InvalidProvider("creating loop in the provider tree is not allowed.".into()));
         }
-        place(reader, &is, tree::height(id, &parts), txn)?;
+        guard_ancestors(reader, &after, tree::height(id, &descendants), txn)?;
         if parent.is_some() {
-            txn.counter_is(HUNG, reader.counter(&HUNG));
+            txn.counter_is(PARENT_CHANGES, reader.counter(&PARENT_CHANGES));
         }
     }
-    if is.name == was.name && is.parent == was.parent {
-        return Ok(was);
+    if after.name == before.name && after.parent == before.parent {
+        return Ok(before);
     }
-    if told::is_told(reader, &was) {
-        return Err(told::refusal(&was, "its name and its parent"));
+    if managed::is_managed(reader, &before) {
+        return Err(managed::refusal(&before, "its name and its parent"));
     }
-    if is.name != was.name {
+    if after.name != before.name {
         if name.is_empty() {
-            return Err(Refusal::Misplaced("a name is required.".into()));
+            return Err(Refusal::InvalidProvider("a name is required.".into()));
         }
-        take_name(reader, &is, txn)?;
-        txn.delete(name_key(&was.name));
+        reserve_name(reader, &after, txn)?;
+        txn.delete(name_key(&before.name));
     }
-    txn.replace(is.key(), revision, is.encode());
-    Ok(is)
+    txn.replace(after.key(), revision, after.encode());
+    Ok(after)
 }
 
-fn check_move(was: &Provider, to: Option<ProviderId>, moves: Moves) -> Result<(), Refusal> {
-    let text = match (moves, was.parent, to) {
-        (Moves::Any, _, _) | (Moves::Once, None, _) => return Ok(()),
-        (Moves::Once, Some(_), Some(_)) => "re-parenting a provider is not currently allowed.",
-        (Moves::Once, Some(_), None) => "un-parenting a provider is not currently allowed.",
+fn check_reparent(before: &Provider, to: Option<ProviderId>, reparenting: Reparenting) -> Result<(), Refusal> {
+    let text = match (reparenting, before.parent, to) {
+        (Reparenting::Any, _, _) | (Reparenting::Once, None, _) => return Ok(()),
+        (Reparenting::Once, Some(_), Some(_)) => "re-parenting a provider is not currently allowed.",
+        (Reparenting::Once, Some(_), None) => "un-parenting a provider is not currently allowed.",
     };
-    Err(Refusal::Misplaced(text.into()))
+    Err(Refusal::InvalidProvider(text.into()))
 }
 
-/// Adds that all that are above `provider` stay where they are. There are `below` steps under it.
-fn place(reader: &Reader<'_>, provider: &Provider, below: usize, txn: &mut Txn) -> Result<(), Refusal> {
-    let above = tree::above(reader, provider)?;
-    if provider.parent.is_some() && above.is_empty() {
-        return Err(Refusal::Misplaced("parent provider UUID does not exist.".into()));
+/// Requires that the ancestors of `provider` are unchanged. `below` is the height of its subtree.
+fn guard_ancestors(reader: &Reader<'_>, provider: &Provider, below: usize, txn: &mut Txn) -> Result<(), Refusal> {
+    let ancestors = tree::ancestors(reader, provider)?;
+    if provider.parent.is_some() && ancestors.is_empty() {
+        return Err(Refusal::InvalidProvider("parent provider UUID does not exist.".into()));
     }
-    if above.len() + below > tree::DEPTH_MAX {
+    if ancestors.len() + below > tree::DEPTH_MAX {
         let text = format!("a provider can be at most {} steps from the root of its tree.", tree::DEPTH_MAX);
-        return Err(Refusal::Misplaced(text));
+        return Err(Refusal::InvalidProvider(text));
     }
     if provider.parent.is_some() {
-        txn.add(HUNG, 1, None);
+        txn.add(PARENT_CHANGES, 1, None);
     }
-    for (one, revision) in above {
+    for (one, revision) in ancestors {
         txn.unchanged(one.key(), revision);
     }
     Ok(())
 }
 
-/// Adds that a provider has its name, which nobody else has.
-fn take_name(reader: &Reader<'_>, provider: &Provider, txn: &mut Txn) -> Result<(), Refusal> {
+/// Reserves the provider's name, which must be unique.
+fn reserve_name(reader: &Reader<'_>, provider: &Provider, txn: &mut Txn) -> Result<(), Refusal> {
     let name = &provider.name;
     let node = Node::key_of(name);
-    if is_marked(reader, Marked::Name(name)) || reader.entry(&node).is_some() {
-        return Err(Refusal::Taken { what: "name", value: name.clone() });
+    if any_with_term(reader, ProviderTerm::Name(name)) || reader.entry(&node).is_some() {
+        return Err(Refusal::Duplicate { what: "name", value: name.clone() });
     }
     if node.as_bytes().len() <= store::port::LIMITS.key_bytes {
-        // A node that comes at this moment has the name.
+        // Conflicts with a node that joins concurrently under this name.
         txn.absent(node);
     }
     txn.create(name_key(name), provider.id.to_string());
     Ok(())
 }
 
-/// Adds to `txn` that a provider is gone, with all that is said of it.
+/// Adds to `txn` the deletion of a provider with all its attributes.
 ///
 /// # Errors
-/// If there is none, something is taken of it, it has parts, or it is the cell's own.
+/// If it does not exist, has allocations or children, or the cell manages it.
 pub fn remove(reader: &Reader<'_>, id: ProviderId, txn: &mut Txn) -> Result<(), Refusal> {
     let (provider, revision) = reader.get::<Provider>(&id)?.ok_or_else(|| Refusal::NoProvider(id.to_string()))?;
-    if told::is_told(reader, &provider) {
-        return Err(told::refusal(&provider, "whether it is there"));
+    if managed::is_managed(reader, &provider) {
+        return Err(managed::refusal(&provider, "whether it exists"));
     }
     if reader.keys_by(tree::BY_PARENT, &id.to_string()).next().is_some() {
-        return Err(Refusal::HasParts(id));
+        return Err(Refusal::HasChildren(id));
     }
     if provider.inventories.keys().any(|class| reader.counter(&used_key(id, class)) > 0) {
         return Err(Refusal::HasClaims(id));
@@ -173,79 +172,79 @@ pub fn remove(reader: &Reader<'_>, id: ProviderId, txn: &mut Txn) -> Result<(), 
     Ok(())
 }
 
-/// Adds to `txn` that a provider is gone with its counters: it has no parts in `reader`, and nothing of it is taken.
+/// Adds to `txn` the deletion of a provider and its counters. It must have no children and no allocations in `reader`.
 pub fn erase(reader: &Reader<'_>, provider: &Provider, revision: Revision, txn: &mut Txn) {
     txn.remove(provider.key(), revision);
-    // Whoever takes something of it meanwhile raises its generation, and who hangs something under it the other counter.
+    // A concurrent allocation increments the generation, and a concurrent new child the other counter.
     let generation = generation_key(provider.id);
     txn.counter_is(generation.clone(), reader.counter(&generation));
-    txn.counter_is(HUNG, reader.counter(&HUNG));
+    txn.counter_is(PARENT_CHANGES, reader.counter(&PARENT_CHANGES));
     let counters = provider.inventories.keys().map(|class| used_key(provider.id, class));
     for key in counters.chain([generation]).filter(|key| reader.entry(key).is_some()) {
         txn.delete(key);
     }
 }
 
-/// Adds to `txn` that a provider has exactly these traits. Its generation rises if they are others than before. Returns the
-/// provider and its generation.
+/// Adds to `txn` the replacement of a provider's traits. Increments its generation if they change. Returns the provider
+/// and its generation.
 ///
 /// # Errors
-/// If there is no such provider, it has changed since the client looked, or a trait is not known.
+/// If the provider does not exist, the generation is stale, or a trait is unknown.
 pub fn set_traits(
     reader: &Reader<'_>,
     id: ProviderId,
     traits: BTreeSet<String>,
-    seen: Option<i128>,
+    expected: Option<i128>,
     now: Wall,
     txn: &mut Txn,
 ) -> Result<(Provider, u64), Refusal> {
     let mut draft = Draft::new(reader, now);
     let row = draft.row(id)?;
-    if let Some(seen) = seen {
-        row.expect(seen)?;
+    if let Some(expected) = expected {
+        row.expect(expected)?;
     }
-    let is_new = |name: &&String| !row.is.has(name) && !Kind::Trait.is_known(reader, name);
+    let is_new = |name: &&String| !row.after.has(name) && !CatalogKind::Trait.is_known(reader, name);
     let unknown: Vec<String> = traits.iter().filter(is_new).cloned().collect();
     if !unknown.is_empty() {
         return Err(Refusal::NoTraits(unknown));
     }
     let traits: Vec<String> = traits.into_iter().collect();
-    if row.is.traits == traits {
-        return Ok((row.is.clone(), row.generation));
+    if row.after.traits == traits {
+        return Ok((row.after.clone(), row.generation));
     }
-    told::keeps_traits(reader, &row.is, &traits)?;
-    row.is.traits = traits;
-    row.raise();
-    let changed = (row.is.clone(), row.generation + 1);
+    managed::check_traits(reader, &row.after, &traits)?;
+    row.after.traits = traits;
+    row.bump();
+    let changed = (row.after.clone(), row.generation + 1);
     draft.write(txn)?;
     Ok(changed)
 }
 
-/// Adds to `txn` that a provider is in exactly these aggregates. Its generation rises if the client has `seen` one. Returns
+/// Adds to `txn` the replacement of a provider's aggregates. Increments its generation if `expected` is given. Returns
 /// the generation.
 ///
 /// # Errors
-/// If there is no such provider, or it has changed since the client looked.
+/// If the provider does not exist, or the generation is stale.
 pub fn set_aggregates(
     reader: &Reader<'_>,
     id: ProviderId,
     aggregates: BTreeSet<Uuid>,
-    seen: Option<i128>,
+    expected: Option<i128>,
     now: Wall,
     txn: &mut Txn,
 ) -> Result<u64, Refusal> {
     let mut draft = Draft::new(reader, now);
     let row = draft.row(id)?;
     let mut generation = row.generation;
-    if let Some(seen) = seen {
-        row.expect(seen)?;
-        row.raise();
+    if let Some(expected) = expected {
+        row.expect(expected)?;
+        row.bump();
         generation += 1;
     }
-    if row.is.aggregates == aggregates && seen.is_none() {
+    if row.after.aggregates == aggregates && expected.is_none() {
         return Ok(generation);
     }
-    row.is.aggregates = aggregates;
+    row.after.aggregates = aggregates;
     draft.write(txn)?;
     Ok(generation)
 }

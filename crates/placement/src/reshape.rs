@@ -1,41 +1,41 @@
-//! Moving what providers have between them, with what is taken of it, in one commit: a node's processors become those of its
-//! NUMA cells, say, and no consumer is without them at any moment.
+//! Moves inventories and their allocations between providers in one commit: for example, a node's vCPUs to its NUMA
+//! cells, without any consumer losing them in between.
 
 use std::collections::BTreeMap;
 
 use store::{Reader, Txn};
 use world::Wall;
 
-use crate::allocate::{self, Own, Wanted};
+use crate::allocate::{self, AllocationRequest, ManagedTables};
 use crate::draft::Draft;
 use crate::inventory::Inventory;
+use crate::inventory_update;
 use crate::provider::{ProviderId, ResourceClass};
 use crate::refusal::Refusal;
-use crate::stock;
 
-/// What a provider shall have.
+/// The new inventories of a provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shape {
     /// The provider.
     pub provider: ProviderId,
-    /// The generation of it that the client has seen.
-    pub seen: i128,
-    /// All that it shall have.
+    /// The generation that the client has read.
+    pub generation: i128,
+    /// Its complete new inventories.
     pub inventories: BTreeMap<ResourceClass, Inventory>,
 }
 
-/// Adds to `txn` that these providers have this, and these consumers take that.
+/// Adds to `txn` these inventories and these allocations.
 ///
-/// Until the consumers have moved a provider counts as having what it had and what it will have; then what it had goes. Its
-/// generation rises for each of the two steps, as clients expect.
+/// While allocations are moved, a provider has both its old and its new inventories; then the old ones are removed. Its
+/// generation is incremented for each of the two steps, as clients expect.
 ///
 /// # Errors
-/// As those of [`stock::change`] and [`allocate::allocate`].
+/// See [`inventory_update::change`] and [`allocate::allocate`].
 pub fn reshape(
     reader: &Reader<'_>,
-    own: Own<'_>,
+    managed: ManagedTables<'_>,
     shapes: &[Shape],
-    consumers: &[Wanted],
+    consumers: &[AllocationRequest],
     now: Wall,
     txn: &mut Txn,
 ) -> Result<(), Refusal> {
@@ -44,16 +44,16 @@ pub fn reshape(
         draft.row(shape.provider)?;
     }
     for shape in shapes {
-        draft.row(shape.provider)?.expect(shape.seen)?;
+        draft.row(shape.provider)?.expect(shape.generation)?;
     }
     for shape in shapes {
         let row = draft.row(shape.provider)?;
-        stock::set(reader, row, shape.inventories.clone())?;
-        row.raise();
+        inventory_update::set(reader, row, shape.inventories.clone())?;
+        row.bump();
         if !shape.inventories.is_empty() {
-            row.raise();
+            row.bump();
         }
     }
-    allocate::enter(&mut draft, own, consumers, now, txn)?;
+    allocate::apply_to_draft(&mut draft, managed, consumers, now, txn)?;
     draft.write(txn)
 }

@@ -1,25 +1,25 @@
-//! The shell around the decisions, and what a tenant is told when one is not carried out.
+//! Commits planned changes, and maps store failures to client errors.
 
 use std::sync::Arc;
 
-use store::{CommitError, ReadError, Reader, Rider, Rides, Txn, TxnError, Undecided, View, Writer};
+use store::{CommitError, CommitHook, DecideError, Hookable, ReadError, Reader, Txn, TxnError, View, Writer};
 use world::Mono;
 
-use crate::allocate::Own;
+use crate::allocate::ManagedTables;
 use crate::refusal::Refusal;
 
-/// What clients of the placement API read and change. Cloning is cheap.
+/// The entry point for placement API reads and writes. Cloning is cheap.
 #[derive(Clone)]
 pub struct Placement {
     view: Writer,
-    own: Own<'static>,
+    managed: ManagedTables<'static>,
 }
 
 impl Placement {
-    /// Over this view, which has the indexes of [`crate::indexes`]. `own`: tables of the consumers that the cell itself sees
-    /// to.
-    pub fn new(view: &Arc<View>, own: Own<'static>) -> Placement {
-        Placement { view: Writer::new(view), own }
+    /// `view` must have the indexes of [`crate::indexes`]. `managed`: the tables of the consumers that the cell
+    /// manages.
+    pub fn new(view: &Arc<View>, managed: ManagedTables<'static>) -> Placement {
+        Placement { view: Writer::new(view), managed }
     }
 
     /// The view that is read.
@@ -27,17 +27,16 @@ impl Placement {
         &self.view
     }
 
-    /// Tables of the consumers that the cell itself sees to.
-    pub fn own(&self) -> Own<'static> {
-        self.own
+    /// The tables of the consumers that the cell manages.
+    pub fn managed(&self) -> ManagedTables<'static> {
+        self.managed
     }
 
-    /// Lets `plan` decide on the newest state, and commits its plan; until `deadline` it finds out what became of that. `plan` may
-    /// run several times; only its last transaction is committed. Killed before the commit nothing has happened, killed after it
-    /// all has.
+    /// Runs `plan` on the latest state and commits its transaction, resolving an unknown outcome until `deadline`.
+    /// `plan` may run several times; only its last transaction is committed. The change is atomic across a crash.
     ///
     /// # Errors
-    /// What `plan` says, if nothing has happened.
+    /// The error of `plan`, if nothing was committed.
     pub async fn decide<T>(
         &self,
         deadline: Mono,
@@ -47,27 +46,27 @@ impl Placement {
     }
 }
 
-impl Rides for Placement {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> Placement {
-        Placement { view: self.view.riding(rider), ..self.clone() }
+impl Hookable for Placement {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Placement {
+        Placement { view: self.view.with_commit_hook(commit_hook), ..self.clone() }
     }
 }
 
-impl From<Undecided> for Refusal {
-    fn from(undecided: Undecided) -> Refusal {
+impl From<DecideError> for Refusal {
+    fn from(undecided: DecideError) -> Refusal {
         match undecided {
-            Undecided::Unreadable(error) => error.into(),
-            Undecided::Refused(CommitError::Invalid(error)) => too_much(&error),
-            // A limit that was there a moment ago.
-            Undecided::Contended(_) | Undecided::Refused(CommitError::OverLimit { .. }) => {
+            DecideError::Unreadable(error) => error.into(),
+            DecideError::Refused(CommitError::Invalid(error)) => too_large(&error),
+            // A limit that still held when the plan ran.
+            DecideError::Contended(_) | DecideError::Refused(CommitError::OverLimit { .. }) => {
                 Refusal::Busy(store::CONTENDED.into())
             }
-            Undecided::Refused(error) => {
+            DecideError::Refused(error) => {
                 tracing::warn!(%error, "a change could not be committed");
                 Refusal::Busy(store::UNWRITABLE.into())
             }
-            Undecided::Unknown(reason) => {
-                tracing::warn!(reason, "a change could not be decided");
+            DecideError::Unknown(reason) => {
+                tracing::warn!(reason, "the outcome of a commit is unknown");
                 Refusal::Busy(store::UNDECIDED.into())
             }
         }
@@ -81,8 +80,8 @@ impl From<ReadError> for Refusal {
     }
 }
 
-/// Why no store takes a transaction, for who has asked for too much at once.
-fn too_much(error: &TxnError) -> Refusal {
+/// Explains an invalid transaction to a client that has requested too much at once.
+fn too_large(error: &TxnError) -> Refusal {
     let text = match error {
         TxnError::TooManyOperations { count } => format!(
             "All of this would be one commit, with {count} records and counters; at most {} are possible. Nothing was done: \
@@ -90,13 +89,14 @@ fn too_much(error: &TxnError) -> Refusal {
             store::port::LIMITS.operations
         ),
         TxnError::TooLarge { .. } | TxnError::ValueTooLarge { .. } | TxnError::BadKey { .. } => format!(
-            "This is more than the store takes at once ({error}). Nothing was done: ask for less, or use shorter names."
+            "This is more than the store accepts in one commit ({error}). Nothing was done: ask for less, or \
+             use shorter names."
         ),
         TxnError::NeedsFormat { .. } => error.refusal(),
         TxnError::KeyTwice { .. } | TxnError::WrongKind { .. } | TxnError::Repeatable => {
-            tracing::error!(%error, "a change was planned wrongly");
+            tracing::error!(%error, "a change produced an invalid transaction");
             format!("This cannot be done ({error}).")
         }
     };
-    Refusal::TooMuch(text)
+    Refusal::TooLarge(text)
 }

@@ -1,4 +1,4 @@
-//! What clients of the placement API may change, and what races between them do.
+//! Tests of changes through the placement API, and of races between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,15 +7,15 @@ use ids::uuid::Uuid;
 use store::{CommitError, Reader, Record, Store, Txn, View};
 use world::{Wall, World};
 
-use crate::allocate::{self, Seen, Wanted, allocate};
-use crate::catalog::{self, Kind};
+use crate::allocate::{self, AllocationRequest, ExpectedGeneration, allocate};
+use crate::catalog::{self, CatalogKind};
+use crate::inventory_update::{self, Change};
 use crate::provider::{generation, used_key};
-use crate::register::{self, Moves};
+use crate::register::{self, Reparenting};
 use crate::reshape::{Shape, reshape};
-use crate::stock::{self, Change};
-use crate::{Claim, ConsumerId, Inventory, Node, Placement, Provider, ProviderId, Refusal, Takes, tree};
+use crate::{Allocations, Claim, ConsumerId, Inventory, Node, Placement, Provider, ProviderId, Refusal, tree};
 
-/// Servers' records, as far as they matter here.
+/// The table that stands in for server records.
 const SERVERS: &[&str] = &["server/"];
 
 struct Cell {
@@ -35,13 +35,20 @@ fn has(class: &str, total: u64) -> BTreeMap<String, Inventory> {
     BTreeMap::from([(class.to_owned(), Inventory::plain(total, 1000))])
 }
 
-fn takes(provider: ProviderId, class: &str, amount: u64) -> Takes {
-    Takes::from([(provider, BTreeMap::from([(class.to_owned(), amount)]))])
+fn takes(provider: ProviderId, class: &str, amount: u64) -> Allocations {
+    Allocations::from([(provider, BTreeMap::from([(class.to_owned(), amount)]))])
 }
 
-fn wants(who: u128, takes: Takes) -> Wanted {
+fn request_for(number: u128, takes: Allocations) -> AllocationRequest {
     let (project, user) = ("p".to_owned(), "u".to_owned());
-    Wanted { consumer: consumer(who), takes, project, user, kind: None, seen: Seen::Unsaid }
+    AllocationRequest {
+        consumer: consumer(number),
+        allocations: takes,
+        project,
+        user,
+        consumer_type: None,
+        expected: ExpectedGeneration::Unspecified,
+    }
 }
 
 impl Cell {
@@ -69,7 +76,7 @@ impl Cell {
         self.placement.view().store().commit(txn).await.map(drop)
     }
 
-    async fn does<T>(&self, plan: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, Refusal>) -> Result<T, Refusal> {
+    async fn apply<T>(&self, plan: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, Refusal>) -> Result<T, Refusal> {
         self.placement.decide(self.world.now() + std::time::Duration::from_secs(10), plan).await
     }
 
@@ -77,25 +84,32 @@ impl Cell {
         self.placement.view().read(read).await.unwrap()
     }
 
-    async fn makes(&self, number: u128, parent: Option<u128>) -> Result<ProviderId, Refusal> {
-        let wanted =
-            register::Wanted { id: provider(number), name: format!("provider {number}"), parent: parent.map(provider) };
-        self.does(|reader, txn| register::create(reader, &wanted, Wall::from_micros(1), txn)).await.map(|made| made.id)
-    }
-
-    async fn stocks(&self, number: u128, all: BTreeMap<String, Inventory>) -> Result<(), Refusal> {
-        let change = Change::Set(all);
-        self.does(|reader, txn| stock::change(reader, provider(number), &change, None, self.world.wall(), txn))
+    async fn create_provider(&self, number: u128, parent: Option<u128>) -> Result<ProviderId, Refusal> {
+        let spec = register::ProviderSpec {
+            id: provider(number),
+            name: format!("provider {number}"),
+            parent: parent.map(provider),
+        };
+        self.apply(|reader, txn| register::create(reader, &spec, Wall::from_micros(1), txn))
             .await
-            .map(drop)
+            .map(|created| created.id)
     }
 
-    async fn takes(&self, all: &[Wanted]) -> Result<(), Refusal> {
-        self.does(|reader, txn| allocate(reader, SERVERS, all, self.world.wall(), txn)).await
+    async fn set_inventories(&self, number: u128, all: BTreeMap<String, Inventory>) -> Result<(), Refusal> {
+        let change = Change::Set(all);
+        self.apply(|reader, txn| {
+            inventory_update::change(reader, provider(number), &change, None, self.world.wall(), txn)
+        })
+        .await
+        .map(drop)
     }
 
-    async fn moves(&self, number: u128, parent: Option<u128>) -> Result<Provider, Refusal> {
-        self.does(|reader, txn| moved(reader, number, parent, txn)).await
+    async fn set_allocations(&self, all: &[AllocationRequest]) -> Result<(), Refusal> {
+        self.apply(|reader, txn| allocate(reader, SERVERS, all, self.world.wall(), txn)).await
+    }
+
+    async fn reparent(&self, number: u128, parent: Option<u128>) -> Result<Provider, Refusal> {
+        self.apply(|reader, txn| plan_reparent(reader, number, parent, txn)).await
     }
 
     async fn used(&self, number: u128, class: &str) -> u64 {
@@ -107,10 +121,10 @@ impl Cell {
     }
 }
 
-fn moved(reader: &Reader<'_>, number: u128, parent: Option<u128>, txn: &mut Txn) -> Result<Provider, Refusal> {
+fn plan_reparent(reader: &Reader<'_>, number: u128, parent: Option<u128>, txn: &mut Txn) -> Result<Provider, Refusal> {
     let name = format!("provider {number}");
     let parent = Some(parent.map(provider));
-    register::update(reader, provider(number), &name, parent, Moves::Any, Wall::from_micros(2), txn)
+    register::update(reader, provider(number), &name, parent, Reparenting::Any, Wall::from_micros(2), txn)
 }
 
 fn conflicts(outcome: &Result<(), CommitError>) -> bool {
@@ -121,69 +135,82 @@ fn conflicts(outcome: &Result<(), CommitError>) -> bool {
 fn racing_allocations_never_exceed_the_provider() {
     world_sim::run(async {
         let cell = Cell::new().await;
-        cell.makes(1, None).await.unwrap();
-        cell.stocks(1, has("VCPU", 3)).await.unwrap();
+        cell.create_provider(1, None).await.unwrap();
+        cell.set_inventories(1, has("VCPU", 3)).await.unwrap();
         let mut planned = Vec::new();
-        for who in 1..=4 {
-            let all = [wants(who, takes(provider(1), "VCPU", 1))];
+        for number in 1..=4 {
+            let all = [request_for(number, takes(provider(1), "VCPU", 1))];
             planned
                 .push(cell.plan(|reader, txn| allocate(reader, SERVERS, &all, cell.world.wall(), txn)).await.unwrap());
         }
-        // All four have seen the same generation, and three of them find room.
+        // All four have read the same generation, and three of them fit.
         for txn in planned.drain(..3) {
             cell.commit(txn).await.unwrap();
         }
         let last = cell.commit(planned.remove(0)).await;
         assert!(matches!(last, Err(CommitError::OverLimit { .. })), "{last:?}");
         assert_eq!((cell.used(1, "VCPU").await, cell.generation(1).await), (3, 4));
-        let refused = cell.takes(&[wants(4, takes(provider(1), "VCPU", 1))]).await;
-        assert_eq!(refused, Err(Refusal::NoRoom { provider: provider(1), class: "VCPU".into() }));
+        let refused = cell.set_allocations(&[request_for(4, takes(provider(1), "VCPU", 1))]).await;
+        assert_eq!(refused, Err(Refusal::NoCapacity { provider: provider(1), class: "VCPU".into() }));
     });
 }
 
 #[test]
-fn overcommitted_provider_only_takes_back() {
+fn overcommitted_provider_allows_only_shrinking() {
     world_sim::run(async {
         let cell = Cell::new().await;
-        cell.makes(1, None).await.unwrap();
-        cell.stocks(1, has("VCPU", 8)).await.unwrap();
-        cell.takes(&[wants(1, takes(provider(1), "VCPU", 4)), wants(2, takes(provider(1), "VCPU", 4))]).await.unwrap();
-        cell.stocks(1, BTreeMap::from([("VCPU".to_owned(), Inventory { max_unit: 8, ..Inventory::plain(2, 1000) })]))
-            .await
-            .unwrap();
-        let no_room = Err(Refusal::NoRoom { provider: provider(1), class: "VCPU".into() });
-        assert_eq!(cell.takes(&[wants(1, takes(provider(1), "VCPU", 5))]).await, no_room);
-        assert_eq!(cell.takes(&[wants(3, takes(provider(1), "VCPU", 1))]).await, no_room);
-        // As much as before, less, and a part of it handed to another consumer.
-        cell.takes(&[wants(1, takes(provider(1), "VCPU", 4))]).await.unwrap();
-        cell.takes(&[wants(1, takes(provider(1), "VCPU", 3))]).await.unwrap();
-        cell.takes(&[wants(1, takes(provider(1), "VCPU", 1)), wants(3, takes(provider(1), "VCPU", 2))]).await.unwrap();
+        cell.create_provider(1, None).await.unwrap();
+        cell.set_inventories(1, has("VCPU", 8)).await.unwrap();
+        cell.set_allocations(&[
+            request_for(1, takes(provider(1), "VCPU", 4)),
+            request_for(2, takes(provider(1), "VCPU", 4)),
+        ])
+        .await
+        .unwrap();
+        cell.set_inventories(
+            1,
+            BTreeMap::from([("VCPU".to_owned(), Inventory { max_unit: 8, ..Inventory::plain(2, 1000) })]),
+        )
+        .await
+        .unwrap();
+        let no_capacity = Err(Refusal::NoCapacity { provider: provider(1), class: "VCPU".into() });
+        assert_eq!(cell.set_allocations(&[request_for(1, takes(provider(1), "VCPU", 5))]).await, no_capacity);
+        assert_eq!(cell.set_allocations(&[request_for(3, takes(provider(1), "VCPU", 1))]).await, no_capacity);
+        // The same amount, less, and a part transferred to another consumer.
+        cell.set_allocations(&[request_for(1, takes(provider(1), "VCPU", 4))]).await.unwrap();
+        cell.set_allocations(&[request_for(1, takes(provider(1), "VCPU", 3))]).await.unwrap();
+        cell.set_allocations(&[
+            request_for(1, takes(provider(1), "VCPU", 1)),
+            request_for(3, takes(provider(1), "VCPU", 2)),
+        ])
+        .await
+        .unwrap();
         assert_eq!(cell.used(1, "VCPU").await, 7);
         let granted = cell.read(|reader| reader.get::<Provider>(&provider(1)).unwrap().unwrap().0).await;
         assert_eq!(granted.inventories["VCPU"].granted(), 8);
-        assert!(matches!(cell.stocks(1, BTreeMap::new()).await, Err(Refusal::InventoryInUse { .. })));
+        assert!(matches!(cell.set_inventories(1, BTreeMap::new()).await, Err(Refusal::InventoryInUse { .. })));
     });
 }
 
 #[test]
-fn a_custom_name_is_not_removed_while_somebody_takes_it_up() {
+fn custom_name_removal_conflicts_with_its_use() {
     world_sim::run(async {
         let cell = Cell::new().await;
         for number in [1, 2] {
-            cell.makes(number, None).await.unwrap();
+            cell.create_provider(number, None).await.unwrap();
         }
         let now = Wall::from_micros(1);
         let make = |name: &'static str| {
-            move |reader: &Reader<'_>, txn: &mut Txn| catalog::make(reader, Kind::Trait, name, now, txn)
+            move |reader: &Reader<'_>, txn: &mut Txn| catalog::create(reader, CatalogKind::Trait, name, now, txn)
         };
-        let remove = |reader: &Reader<'_>, txn: &mut Txn| catalog::remove(reader, Kind::Trait, "CUSTOM_A", txn);
+        let remove = |reader: &Reader<'_>, txn: &mut Txn| catalog::remove(reader, CatalogKind::Trait, "CUSTOM_A", txn);
         let set = |number, name: &'static str| {
             move |reader: &Reader<'_>, txn: &mut Txn| {
                 register::set_traits(reader, provider(number), [name.to_owned()].into(), None, now, txn)
             }
         };
         for name in ["CUSTOM_A", "CUSTOM_B"] {
-            cell.does(make(name)).await.unwrap();
+            cell.apply(make(name)).await.unwrap();
         }
         for removed_first in [true, false] {
             let (gone, here) = (cell.plan(remove).await.unwrap(), cell.plan(set(1, "CUSTOM_A")).await.unwrap());
@@ -193,11 +220,11 @@ fn a_custom_name_is_not_removed_while_somebody_takes_it_up() {
             if removed_first {
                 let unknown = cell.plan(set(1, "CUSTOM_A")).await.map(drop);
                 assert_eq!(unknown, Err(Refusal::NoTraits(vec!["CUSTOM_A".into()])));
-                cell.does(make("CUSTOM_A")).await.unwrap();
+                cell.apply(make("CUSTOM_A")).await.unwrap();
             }
         }
-        assert_eq!(cell.does(remove).await, Err(Refusal::TraitInUse("CUSTOM_A".into())));
-        // Two that take names up do not disturb each other, and standard names have nothing to do with any of it.
+        assert_eq!(cell.apply(remove).await, Err(Refusal::TraitInUse("CUSTOM_A".into())));
+        // Two uses of names do not conflict, and standard names need no guard.
         let both = [cell.plan(set(1, "CUSTOM_B")).await.unwrap(), cell.plan(set(2, "CUSTOM_A")).await.unwrap()];
         for txn in both {
             cell.commit(txn).await.unwrap();
@@ -208,64 +235,69 @@ fn a_custom_name_is_not_removed_while_somebody_takes_it_up() {
 }
 
 #[test]
-fn no_two_moves_make_a_ring_or_a_tree_that_is_too_deep() {
+fn racing_reparents_form_no_cycle_or_deep_tree() {
     world_sim::run(async {
         let cell = Cell::new().await;
         for number in 1..=4 {
-            cell.makes(number, None).await.unwrap();
+            cell.create_provider(number, None).await.unwrap();
         }
-        cell.moves(2, Some(1)).await.unwrap();
-        cell.moves(4, Some(3)).await.unwrap();
-        // 1 has 2, and 3 has 4: each root goes under the other's part.
-        let one = cell.plan(|reader, txn| moved(reader, 1, Some(4), txn)).await.unwrap();
-        let other = cell.plan(|reader, txn| moved(reader, 3, Some(2), txn)).await.unwrap();
+        cell.reparent(2, Some(1)).await.unwrap();
+        cell.reparent(4, Some(3)).await.unwrap();
+        // 2 is a child of 1, and 4 of 3: each root is moved under the other's child.
+        let one = cell.plan(|reader, txn| plan_reparent(reader, 1, Some(4), txn)).await.unwrap();
+        let other = cell.plan(|reader, txn| plan_reparent(reader, 3, Some(2), txn)).await.unwrap();
         cell.commit(one).await.unwrap();
         assert!(conflicts(&cell.commit(other).await));
-        let ring = cell.moves(3, Some(2)).await;
-        assert!(matches!(&ring, Err(Refusal::Misplaced(text)) if text.contains("loop")), "{ring:?}");
+        let cycle = cell.reparent(3, Some(2)).await;
+        assert!(matches!(&cycle, Err(Refusal::InvalidProvider(text)) if text.contains("loop")), "{cycle:?}");
 
         let deepest = 100 + tree::DEPTH_MAX as u128;
-        cell.makes(100, None).await.unwrap();
+        cell.create_provider(100, None).await.unwrap();
         for number in 101..=deepest {
-            cell.makes(number, Some(number - 1)).await.unwrap();
+            cell.create_provider(number, Some(number - 1)).await.unwrap();
         }
-        for deeper in [cell.makes(deepest + 1, Some(deepest)).await, cell.moves(100, Some(3)).await.map(|it| it.id)] {
-            assert!(matches!(&deeper, Err(Refusal::Misplaced(text)) if text.contains("64 steps")), "{deeper:?}");
+        for deeper in
+            [cell.create_provider(deepest + 1, Some(deepest)).await, cell.reparent(100, Some(3)).await.map(|it| it.id)]
+        {
+            assert!(matches!(&deeper, Err(Refusal::InvalidProvider(text)) if text.contains("64 steps")), "{deeper:?}");
         }
-        // One goes deeper while something is hung under what it has.
-        cell.moves(deepest, None).await.unwrap();
-        let hung = cell.plan(|reader, txn| moved(reader, deepest, Some(deepest - 1), txn)).await.unwrap();
-        let sunk = cell.plan(|reader, txn| moved(reader, 100, Some(3), txn)).await.unwrap();
-        cell.commit(hung).await.unwrap();
-        assert!(conflicts(&cell.commit(sunk).await), "the tree under it has grown");
+        // A tree is moved down while a child is added to its deepest provider.
+        cell.reparent(deepest, None).await.unwrap();
+        let add_child = cell.plan(|reader, txn| plan_reparent(reader, deepest, Some(deepest - 1), txn)).await.unwrap();
+        let move_down = cell.plan(|reader, txn| plan_reparent(reader, 100, Some(3), txn)).await.unwrap();
+        cell.commit(add_child).await.unwrap();
+        assert!(conflicts(&cell.commit(move_down).await), "its subtree has grown");
         let gone = cell.plan(|reader, txn| register::remove(reader, provider(2), txn)).await.unwrap();
-        cell.makes(5, Some(2)).await.unwrap();
-        assert!(conflicts(&cell.commit(gone).await), "it has got a part");
+        cell.create_provider(5, Some(2)).await.unwrap();
+        assert!(conflicts(&cell.commit(gone).await), "it has a new child");
     });
 }
 
 #[test]
-fn a_name_is_had_once_and_a_provider_in_use_stays() {
+fn names_are_unique_and_used_providers_stay() {
     world_sim::run(async {
         let cell = Cell::new().await;
         let long = "\u{2603}".repeat(200);
         let create = |number: u128, name: &str| {
-            let wanted = register::Wanted { id: provider(number), name: name.to_owned(), parent: None };
-            move |reader: &Reader<'_>, txn: &mut Txn| register::create(reader, &wanted, Wall::from_micros(1), txn)
+            let spec = register::ProviderSpec { id: provider(number), name: name.to_owned(), parent: None };
+            move |reader: &Reader<'_>, txn: &mut Txn| register::create(reader, &spec, Wall::from_micros(1), txn)
         };
         for name in ["disk", long.as_str()] {
             let (one, other) = (cell.plan(create(1, name)).await.unwrap(), cell.plan(create(2, name)).await.unwrap());
             cell.commit(one).await.unwrap();
             assert!(conflicts(&cell.commit(other).await));
-            assert_eq!(cell.does(create(2, name)).await, Err(Refusal::Taken { what: "name", value: name.to_owned() }));
+            assert_eq!(
+                cell.apply(create(2, name)).await,
+                Err(Refusal::Duplicate { what: "name", value: name.to_owned() })
+            );
             let remove = |reader: &Reader<'_>, txn: &mut Txn| register::remove(reader, provider(1), txn);
-            cell.stocks(1, has("VCPU", 8)).await.unwrap();
+            cell.set_inventories(1, has("VCPU", 8)).await.unwrap();
             let gone = cell.plan(remove).await.unwrap();
-            cell.takes(&[wants(1, takes(provider(1), "VCPU", 4))]).await.unwrap();
+            cell.set_allocations(&[request_for(1, takes(provider(1), "VCPU", 4))]).await.unwrap();
             assert!(conflicts(&cell.commit(gone).await));
-            assert_eq!(cell.does(remove).await, Err(Refusal::HasClaims(provider(1))));
-            cell.does(|reader, txn| allocate::release(reader, SERVERS, consumer(1), txn)).await.unwrap();
-            cell.does(remove).await.unwrap();
+            assert_eq!(cell.apply(remove).await, Err(Refusal::HasClaims(provider(1))));
+            cell.apply(|reader, txn| allocate::release(reader, SERVERS, consumer(1), txn)).await.unwrap();
+            cell.apply(remove).await.unwrap();
             let left = cell.read(|reader| {
                 reader.range(store::KeyRange::prefix(b"p/")).map(|(key, _)| key.clone()).collect::<Vec<_>>()
             });
@@ -275,7 +307,7 @@ fn a_name_is_had_once_and_a_provider_in_use_stays() {
 }
 
 #[test]
-fn what_the_cell_tells_stays_as_it_is() {
+fn clients_cannot_change_managed_providers() {
     world_sim::run(async {
         let cell = Cell::new().await;
         let node = Provider {
@@ -283,17 +315,17 @@ fn what_the_cell_tells_stays_as_it_is() {
             traits: vec!["HW_CPU_X86_AVX2".into()],
             ..Provider::new(provider(1), "node-1")
         };
-        let of_server = Claim::of_work(
+        let of_server = Claim::of_operation(
             consumer(1),
-            crate::TakerId::from_uuid(Uuid::from_u128(1)),
+            crate::HolderId::from_uuid(Uuid::from_u128(1)),
             takes(provider(1), "VCPU", 2),
             "p".into(),
             "u".into(),
         );
         let mut txn = Txn::new();
         txn.create(node.key(), node.encode());
-        let told = Node { traits: node.traits.clone(), ..Node::new("node-1", provider(1)) };
-        txn.create(told.key(), told.encode());
+        let node_record = Node { traits: node.traits.clone(), ..Node::new("node-1", provider(1)) };
+        txn.create(node_record.key(), node_record.encode());
         let part = Provider {
             parent: Some(provider(1)),
             inventories: has("PCPU", 2),
@@ -309,50 +341,54 @@ fn what_the_cell_tells_stays_as_it_is() {
         cell.commit(taken.await.unwrap().unwrap()).await.unwrap();
 
         let now = Wall::from_micros(1);
-        let own = |refused: Result<(), Refusal>| assert!(matches!(refused, Err(Refusal::OfTheCell(_))), "{refused:?}");
-        own(cell.does(|reader, txn| register::remove(reader, provider(1), txn)).await);
-        own(cell.moves(1, None).await.map(drop));
-        own(cell.stocks(1, has("VCPU", 9)).await);
-        own(cell.stocks(9, has("PCPU", 3)).await);
-        own(cell.takes(&[wants(1, takes(provider(1), "VCPU", 1))]).await);
-        own(cell.takes(&[wants(2, takes(provider(1), "VCPU", 1))]).await);
-        own(cell.does(|reader, txn| allocate::release(reader, SERVERS, consumer(1), txn)).await);
+        let own =
+            |refused: Result<(), Refusal>| assert!(matches!(refused, Err(Refusal::ManagedByCell(_))), "{refused:?}");
+        own(cell.apply(|reader, txn| register::remove(reader, provider(1), txn)).await);
+        own(cell.reparent(1, None).await.map(drop));
+        own(cell.set_inventories(1, has("VCPU", 9)).await);
+        own(cell.set_inventories(9, has("PCPU", 3)).await);
+        own(cell.set_allocations(&[request_for(1, takes(provider(1), "VCPU", 1))]).await);
+        own(cell.set_allocations(&[request_for(2, takes(provider(1), "VCPU", 1))]).await);
+        own(cell.apply(|reader, txn| allocate::release(reader, SERVERS, consumer(1), txn)).await);
         let traits = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
         let set = |traits: BTreeSet<String>| {
-            cell.does(move |reader, txn| register::set_traits(reader, provider(1), traits.clone(), None, now, txn))
+            cell.apply(move |reader, txn| register::set_traits(reader, provider(1), traits.clone(), None, now, txn))
         };
         own(set(traits(&[])).await.map(drop));
 
-        cell.does(|reader, txn| catalog::make(reader, Kind::Trait, "CUSTOM_FAST", now, txn)).await.unwrap();
+        cell.apply(|reader, txn| catalog::create(reader, CatalogKind::Trait, "CUSTOM_FAST", now, txn)).await.unwrap();
         set(traits(&["CUSTOM_FAST", "HW_CPU_X86_AVX2", "MISC_SHARES_VIA_AGGREGATE"])).await.unwrap();
         let mut more = has("VCPU", 8);
         more.extend(has("FPGA", 2));
-        cell.stocks(1, more).await.unwrap();
-        cell.makes(2, Some(1)).await.unwrap();
-        cell.takes(&[wants(3, takes(provider(1), "FPGA", 1))]).await.unwrap();
-        let wanted = register::Wanted { id: provider(3), name: "node-1".into(), parent: None };
-        let taken = cell.does(|reader, txn| register::create(reader, &wanted, now, txn)).await;
-        assert!(matches!(taken, Err(Refusal::Taken { what: "name", .. })), "{taken:?}");
+        cell.set_inventories(1, more).await.unwrap();
+        cell.create_provider(2, Some(1)).await.unwrap();
+        cell.set_allocations(&[request_for(3, takes(provider(1), "FPGA", 1))]).await.unwrap();
+        let spec = register::ProviderSpec { id: provider(3), name: "node-1".into(), parent: None };
+        let taken = cell.apply(|reader, txn| register::create(reader, &spec, now, txn)).await;
+        assert!(matches!(taken, Err(Refusal::Duplicate { what: "name", .. })), "{taken:?}");
     });
 }
 
 #[test]
-fn what_is_moved_between_providers_is_taken_at_every_moment() {
+fn reshape_moves_allocations_atomically() {
     world_sim::run(async {
         let cell = Cell::new().await;
-        cell.makes(1, None).await.unwrap();
-        cell.makes(2, Some(1)).await.unwrap();
-        cell.stocks(1, has("VCPU", 4)).await.unwrap();
-        cell.takes(&[wants(1, takes(provider(1), "VCPU", 4))]).await.unwrap();
-        let shape = |number, seen, inventories| Shape { provider: provider(number), seen, inventories };
+        cell.create_provider(1, None).await.unwrap();
+        cell.create_provider(2, Some(1)).await.unwrap();
+        cell.set_inventories(1, has("VCPU", 4)).await.unwrap();
+        cell.set_allocations(&[request_for(1, takes(provider(1), "VCPU", 4))]).await.unwrap();
+        let shape = |number, seen, inventories| Shape { provider: provider(number), generation: seen, inventories };
         let to_child = [shape(1, 2, BTreeMap::new()), shape(2, 0, has("VCPU", 4))];
-        let stale = cell
-            .does(|reader, txn| reshape(reader, SERVERS, &[shape(1, 1, BTreeMap::new())], &[], cell.world.wall(), txn));
+        let stale = cell.apply(|reader, txn| {
+            reshape(reader, SERVERS, &[shape(1, 1, BTreeMap::new())], &[], cell.world.wall(), txn)
+        });
         assert!(matches!(stale.await, Err(Refusal::Stale { actual: 2, given: 1, .. })));
-        let alone = cell.does(|reader, txn| reshape(reader, SERVERS, &to_child, &[], cell.world.wall(), txn)).await;
+        let alone = cell.apply(|reader, txn| reshape(reader, SERVERS, &to_child, &[], cell.world.wall(), txn)).await;
         assert!(matches!(alone, Err(Refusal::InventoryInUse { .. })), "{alone:?}");
-        let consumers = [wants(1, takes(provider(2), "VCPU", 4))];
-        cell.does(|reader, txn| reshape(reader, SERVERS, &to_child, &consumers, cell.world.wall(), txn)).await.unwrap();
+        let consumers = [request_for(1, takes(provider(2), "VCPU", 4))];
+        cell.apply(|reader, txn| reshape(reader, SERVERS, &to_child, &consumers, cell.world.wall(), txn))
+            .await
+            .unwrap();
         assert_eq!((cell.used(1, "VCPU").await, cell.used(2, "VCPU").await), (0, 4));
         assert_eq!((cell.generation(1).await, cell.generation(2).await), (3, 3));
     });
@@ -361,29 +397,33 @@ fn what_is_moved_between_providers_is_taken_at_every_moment() {
 #[test]
 fn lost_outcome_is_not_answered_as_a_conflict() {
     world_sim::run(async {
-        let cell = Cell::over(|store| Arc::new(store::double::Forgetful::new(store))).await;
-        cell.makes(1, None).await.unwrap();
-        cell.stocks(1, has("VCPU", 8)).await.unwrap();
-        let first = Wanted { seen: Seen::Nothing, ..wants(1, takes(provider(1), "VCPU", 1)) };
-        cell.takes(std::slice::from_ref(&first)).await.unwrap();
-        cell.takes(&[Wanted { seen: Seen::Generation(1), ..first.clone() }]).await.unwrap();
-        let stale = cell.takes(&[first]).await;
+        let cell = Cell::over(|store| Arc::new(store::double::ForgetfulStore::new(store))).await;
+        cell.create_provider(1, None).await.unwrap();
+        cell.set_inventories(1, has("VCPU", 8)).await.unwrap();
+        let first =
+            AllocationRequest { expected: ExpectedGeneration::Absent, ..request_for(1, takes(provider(1), "VCPU", 1)) };
+        cell.set_allocations(std::slice::from_ref(&first)).await.unwrap();
+        cell.set_allocations(&[AllocationRequest { expected: ExpectedGeneration::Generation(1), ..first.clone() }])
+            .await
+            .unwrap();
+        let stale = cell.set_allocations(&[first]).await;
         assert_eq!(stale, Err(Refusal::StaleConsumer { actual: Some(2), given: None }));
-        cell.does(|reader, txn| allocate::release(reader, SERVERS, consumer(1), txn)).await.unwrap();
-        cell.does(|reader, txn| register::remove(reader, provider(1), txn)).await.unwrap();
+        cell.apply(|reader, txn| allocate::release(reader, SERVERS, consumer(1), txn)).await.unwrap();
+        cell.apply(|reader, txn| register::remove(reader, provider(1), txn)).await.unwrap();
     });
 }
 
 #[test]
-fn more_than_one_commit_can_hold_is_refused_with_what_to_do() {
+fn oversized_change_is_rejected_with_advice() {
     world_sim::run(async {
         let cell = Cell::new().await;
-        cell.makes(1, None).await.unwrap();
-        cell.stocks(1, has("VCPU", 1000)).await.unwrap();
-        let many = |count| (1..=count).map(|who| wants(who, takes(provider(1), "VCPU", 1))).collect::<Vec<_>>();
-        cell.takes(&many(45)).await.unwrap();
-        let refused = cell.takes(&many(60)).await;
-        assert!(matches!(&refused, Err(Refusal::TooMuch(text)) if text.contains("fewer consumers")), "{refused:?}");
+        cell.create_provider(1, None).await.unwrap();
+        cell.set_inventories(1, has("VCPU", 1000)).await.unwrap();
+        let many =
+            |count| (1..=count).map(|number| request_for(number, takes(provider(1), "VCPU", 1))).collect::<Vec<_>>();
+        cell.set_allocations(&many(45)).await.unwrap();
+        let refused = cell.set_allocations(&many(60)).await;
+        assert!(matches!(&refused, Err(Refusal::TooLarge(text)) if text.contains("fewer consumers")), "{refused:?}");
         assert_eq!(cell.used(1, "VCPU").await, 45);
     });
 }

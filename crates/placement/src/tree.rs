@@ -1,6 +1,6 @@
-//! Trees of providers: a node, and what of it stands for itself (a NUMA cell, a card, a disk).
+//! Provider trees: a node and its nested providers (a NUMA cell, a PCI device, a disk).
 //!
-//! Only the arrow to the parent is stored. What leads the other way is an index.
+//! Only the link to the parent is stored. Children are found through an index.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use store::{DecodeError, Reader, Record, Revision};
 use crate::node::Node;
 use crate::provider::{Provider, ProviderId};
 
-/// Finds providers by the one that they are parts of.
+/// The index of providers by parent.
 pub const BY_PARENT: &str = "provider by parent";
-/// How far a provider may be from the root of its tree. Whoever makes one a part of another names all that are above it in
-/// the commit, so that no two such changes make a ring; a commit has room for so many.
+/// The maximum depth of a provider. Setting a parent puts all ancestors in the commit's preconditions, so that
+/// concurrent changes cannot form a cycle; this many fit in a commit.
 pub const DEPTH_MAX: usize = 64;
 
-/// All that `provider` is a part of, the nearest first.
-pub fn above(reader: &Reader<'_>, provider: &Provider) -> Result<Vec<(Provider, Revision)>, DecodeError> {
+/// The ancestors of `provider`, nearest first.
+pub fn ancestors(reader: &Reader<'_>, provider: &Provider) -> Result<Vec<(Provider, Revision)>, DecodeError> {
     let mut found: Vec<(Provider, Revision)> = Vec::new();
     let mut next = provider.parent;
     while let Some(parent) = next.filter(|_| found.len() <= DEPTH_MAX) {
@@ -27,37 +27,37 @@ pub fn above(reader: &Reader<'_>, provider: &Provider) -> Result<Vec<(Provider, 
     Ok(found)
 }
 
-/// The root of the tree that `provider` is in; itself, if it is a part of nothing.
+/// The root of the tree of `provider`; the provider itself if it has no parent.
 pub fn root(reader: &Reader<'_>, provider: &Provider) -> Result<Provider, DecodeError> {
-    Ok(above(reader, provider)?.pop().map_or_else(|| provider.clone(), |(root, _)| root))
+    Ok(ancestors(reader, provider)?.pop().map_or_else(|| provider.clone(), |(root, _)| root))
 }
 
-/// The parts of `provider`, and theirs, each behind what it is a part of.
-pub fn below(reader: &Reader<'_>, provider: ProviderId) -> Result<Vec<(Provider, Revision)>, DecodeError> {
+/// The descendants of `provider`, each after its parent.
+pub fn descendants(reader: &Reader<'_>, provider: ProviderId) -> Result<Vec<(Provider, Revision)>, DecodeError> {
     let mut found = Vec::new();
-    let mut wanted = vec![provider];
-    while let Some(parent) = wanted.pop() {
-        for part in reader.by::<Provider>(BY_PARENT, &parent.to_string()) {
-            let part = part?;
-            wanted.push(part.0.id);
-            found.push(part);
+    let mut pending = vec![provider];
+    while let Some(parent) = pending.pop() {
+        for child in reader.by::<Provider>(BY_PARENT, &parent.to_string()) {
+            let child = child?;
+            pending.push(child.0.id);
+            found.push(child);
         }
     }
     Ok(found)
 }
 
-/// How many steps there are from `provider` to the farthest of its parts; `parts`: all that are [`below`] it.
+/// The height of the subtree of `provider`; `parts` are its [`descendants`].
 pub fn height(provider: ProviderId, parts: &[(Provider, Revision)]) -> usize {
-    // Each stands behind what it is a part of.
+    // Each provider comes after its parent.
     let mut steps = BTreeMap::from([(provider, 0)]);
-    for (part, _) in parts {
-        let above = part.parent.and_then(|parent| steps.get(&parent)).copied().unwrap_or(0);
-        steps.insert(part.id, above + 1);
+    for (child, _) in parts {
+        let parent_depth = child.parent.and_then(|parent| steps.get(&parent)).copied().unwrap_or(0);
+        steps.insert(child.id, parent_depth + 1);
     }
     steps.into_values().max().unwrap_or(0)
 }
 
-/// The node that `provider` is, or is a part of; nothing if its tree is no node's.
+/// The node at the root of the tree of `provider`, if the root is a node.
 pub fn node(reader: &Reader<'_>, provider: ProviderId) -> Result<Option<Node>, DecodeError> {
     let Some((provider, _)) = reader.get::<Provider>(&provider)? else { return Ok(None) };
     let root = root(reader, &provider)?;
@@ -65,7 +65,7 @@ pub fn node(reader: &Reader<'_>, provider: ProviderId) -> Result<Option<Node>, D
     Ok(node.filter(|node| node.provider == root.id))
 }
 
-/// What [`BY_PARENT`] finds a provider by.
+/// A provider's terms in the [`BY_PARENT`] index.
 pub(crate) fn terms(bytes: &[u8]) -> Vec<String> {
     Provider::decode(bytes)
         .ok()

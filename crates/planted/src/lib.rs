@@ -1,16 +1,15 @@
-//! Bugs that were put in on purpose, to prove that the simulator would find such a bug.
+//! Planted bugs, which prove that the simulator detects such bugs.
 //!
-//! A simulator that complains of nothing is either right or blind. Each [`Bug`] is one branch in the product, written as
-//! somebody would write the mistake, and switched off: `if planted::is(Bug::X)`. The simulator switches one of them on
-//! and must complain.
+//! A simulator that reports nothing is either right or blind. Each [`Bug`] is one branch in the product, written like a
+//! realistic mistake and disabled by default: `if planted::is(Bug::X)`. The simulator enables one at a time and must
+//! report a failure.
 //!
-//! Without the feature `switches`, [`is`] is a constant `false`: the compiler removes the branch, and the binary that
-//! runs clouds (`cargo build -p mainstay`) has no way to misbehave. With it, a thread-local says which bug is on; a
-//! simulated run has one thread. Only the simulator asks for the feature. A build of the whole workspace, as tests make
-//! it, has it everywhere, because Cargo builds each crate once with all features that anybody wants; there, nobody plants
-//! anything but the simulator.
+//! Without the feature `switches`, [`is`] is a constant `false`: the compiler removes the branch, so the production
+//! binary (`cargo build -p mainstay`) cannot misbehave. With it, a thread-local holds the enabled bug; a simulated run
+//! has one thread. Only the simulator requests the feature. A workspace-wide build, as for tests, has it everywhere
+//! because Cargo unifies features; even there, only the simulator plants bugs.
 //!
-//! Deliberately absent: two bugs at once, and anything but bugs. What a test needs to see or to fail is handed in through
+//! Out of scope: two bugs at once, and test hooks of any other kind. Tests observe and inject faults through
 //! `world::World` and the ports.
 
 #[cfg(feature = "switches")]
@@ -21,14 +20,14 @@ pub use switch::{Guard, plant};
 
 macro_rules! bugs {
     ($($bug:ident $name:literal $what:literal)*) => {
-        /// A mistake that somebody could have made.
+        /// A realistic programming mistake.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Bug {
             $(#[doc = $what] $bug,)*
         }
 
         impl Bug {
-            /// All of them.
+            /// All planted bugs.
             pub const ALL: &[Bug] = &[$(Bug::$bug),*];
 
             /// Its name on a command line.
@@ -38,7 +37,7 @@ macro_rules! bugs {
                 }
             }
 
-            /// What is wrong with it on.
+            /// A description of the faulty behaviour.
             pub const fn what(self) -> &'static str {
                 match self {
                     $(Bug::$bug => $what,)*
@@ -50,60 +49,60 @@ macro_rules! bugs {
 
 bugs! {
     // The store.
-    RepliesBeforeTheSync "replies-before-the-sync" "The store answers commits before they are durable."
-    WatchLosesTheRest "watch-loses-the-rest" "A watch that finds several commits hands out the first and skips the others."
-    ReadsDoNotWait "reads-do-not-wait" "A view answers from what it has, however far it is behind the store."
+    RepliesBeforeTheSync "replies-before-the-sync" "The store acknowledges commits before they are durable."
+    WatchLosesTheRest "watch-loses-the-rest" "A watch that finds several commits delivers the first and skips the others."
+    ReadsDoNotWait "reads-do-not-wait" "A view serves reads without catching up with the store."
     AddsKnowNoLimit "adds-know-no-limit" "A bounded add ignores its bound."
-    ZerosAreRecords "zeros-are-records" "The zeros at the end of a torn log are taken for an empty record."
+    ZerosAreRecords "zeros-are-records" "The zeros at the end of a torn log are parsed as an empty record."
     // The coordinator.
-    SkipsTheName "skips-the-name" "A coordinator takes works over without making sure that it still has its name."
-    DrivesAnothersLife "drives-anothers-life" "A coordinator drives works that were given to another life of its name."
-    TakesUnderTheOldEpoch "takes-under-the-old-epoch" "A coordinator takes another's work over without raising its epoch."
-    TakesWithoutALook "takes-without-a-look" "A coordinator takes another's work over whatever has become of it meanwhile."
-    GoesOnAfterAGap "goes-on-after-a-gap" "A coordinator whose watch has missed something goes on with its works without a look whose they are."
-    JournalsWithoutTheWork "journals-without-the-work" "A step is committed even if the work has another owner by now, or is to be aborted."
-    JournalsAfterwards "journals-afterwards" "A step's change is one transaction, and the journal entry that tells of it the next."
-    AFailureIsClean "a-failure-is-clean" "A step that failed is taken for not done, and is not undone."
-    ForgetsWhatItSent "forgets-what-it-sent" "A step that is interrupted is taken for not sent."
-    UndoIsGivenUp "undo-is-given-up" "An undo that fails is taken for done."
-    ReturnIsPossible "return-is-possible" "A work that keeps failing behind its point of no return is undone."
-    UnknownIsNo "unknown-is-no" "A call whose outcome is unknown is taken for a refusal: the step fails, and what was claimed is returned."
+    SkipsTheName "skips-the-name" "A coordinator takes over operations without checking that it still holds its name."
+    DrivesOtherIncarnation "drives-anothers-life" "A coordinator drives operations that were assigned to another incarnation of its name."
+    TakesUnderTheOldEpoch "takes-under-the-old-epoch" "A coordinator takes over another's operation without raising its epoch."
+    TakesOverUnchecked "takes-without-a-look" "A coordinator takes over another's operation without checking for concurrent changes."
+    GoesOnAfterAGap "goes-on-after-a-gap" "After a gap in its watch, a coordinator continues its operations without rechecking their owner."
+    JournalsWithoutTheOperation "journals-without-the-work" "A step is committed even if the operation has changed owner or is to be aborted."
+    JournalsAfterwards "journals-afterwards" "A step's change and its journal entry are committed in separate transactions."
+    AFailureIsClean "a-failure-is-clean" "A failed step is assumed to have had no effect, and is not undone."
+    ForgetsSentStep "forgets-what-it-sent" "An interrupted step is assumed not to have been sent."
+    UndoIsGivenUp "undo-is-given-up" "A failed undo is treated as successful."
+    ReturnIsPossible "return-is-possible" "An operation that keeps failing past its point of no return is undone."
+    UnknownIsNo "unknown-is-no" "A call with an unknown outcome is treated as refused: the step fails, and its claims are released."
     // Servers.
-    UndoKeepsThePorts "undo-keeps-the-ports" "The undo of a claim returns the capacity and forgets the ports."
-    DeleteKeepsTheClaim "delete-keeps-the-claim" "A deletion forgets to return the capacity."
-    DeletesWithoutTheNode "deletes-without-the-node" "A deletion whose node is away goes on as if the node had confirmed."
+    UndoKeepsThePorts "undo-keeps-the-ports" "The undo of a claim releases the capacity but not the ports."
+    DeleteKeepsTheClaim "delete-keeps-the-claim" "A deletion does not release the capacity."
+    DeletesWithoutTheNode "deletes-without-the-node" "A deletion whose node is unreachable continues as if the node had confirmed."
     TriesAnotherNode "tries-another-node" "After an unknown outcome of a build the next node is tried."
     RefundsTwice "refunds-twice" "The quota of a server is returned when its boot fails, and again when it is deleted."
-    AllTurnsAreOne "all-turns-are-one" "Every attachment of a volume in a pool has the same number, so nobody is shut out."
-    KeepsWhatWasTaken "keeps-what-was-taken" "A guest stays at the source of a move without asking the destination."
-    TakesWhatWasKept "takes-what-was-kept" "The destination of a move is told to take a guest that has not left its source."
-    ResumesUnasked "resumes-unasked" "After a boot a node starts its guests before it knows that they are still its own."
-    EvacuatesUnfenced "evacuates-unfenced" "Servers of a node that is away start elsewhere without a fence."
-    HandsOverTheEnded "hands-over-the-ended" "A guest that has ended before its server was handed over is shown as running."
+    ReusesAttachmentEpoch "all-turns-are-one" "Every attachment of a volume in a pool has the same attachment epoch, so no writer is fenced."
+    SourceKeepsMigratedGuest "keeps-what-was-taken" "A guest stays on the source of a migration without a check with the destination."
+    DestinationTakesRetainedGuest "takes-what-was-kept" "The destination of a migration is commanded to take over a guest that has not left its source."
+    ResumesUnasked "resumes-unasked" "After a boot a node starts its guests before confirming that it still owns them."
+    EvacuatesUnfenced "evacuates-unfenced" "Servers of an unreachable node are evacuated without fencing."
+    HandsOverTheEnded "hands-over-the-ended" "A guest that exited before its server was handed over is shown as running."
     UnknownIsAccepted "unknown-is-accepted" "A request whose commit has an unknown outcome is answered as accepted."
-    UnknownIsRefused "unknown-is-refused" "A request whose commit has an unknown outcome is answered as in conflict with another."
+    UnknownIsRefused "unknown-is-refused" "A request whose commit has an unknown outcome is answered with a conflict."
     // Data.
     RestoresUnverified "restores-unverified" "A restore erases the volume although the backup has no intact replica."
     IgnoresFailedCopy "ignores-failed-copy" "A volume migration erases the source although the copy has failed."
     // The agent.
-    ActsBeforeTheLog "acts-before-the-log" "The agent goes on before what it has logged is durable."
-    AnswersWhenBegun "answers-when-begun" "The agent answers an order when its log knows that it has begun."
-    TakesOvertakenOrders "takes-overtaken-orders" "The agent takes an order although a later step of the same work was begun."
-    ForgetsEndedSteps "forgets-ended-steps" "The agent does an order again that it has done before."
-    ForgetsWhatFoundNothing "forgets-what-found-nothing" "The agent takes no note of an order to remove what is not there."
-    SilentAboutEnds "silent-about-ends" "The agent does not tell of guests that ended while it was away."
-    StartsUnderTheOldNumber "starts-under-the-old-number" "After its own restart the agent starts a guest under the number that it may have run under."
-    DestroysStrangers "destroys-strangers" "The agent removes guests that its log does not know."
+    ActsBeforeTheLog "acts-before-the-log" "The agent proceeds before its log entry is durable."
+    AnswersWhenBegun "answers-when-begun" "The agent answers a command as soon as its start is logged."
+    AcceptsStaleCommands "takes-overtaken-orders" "The agent accepts a command although a later step of the same operation has begun."
+    ForgetsEndedSteps "forgets-ended-steps" "The agent executes a completed command again."
+    ForgetsNoOpRemoval "forgets-what-found-nothing" "The agent does not record a command to remove a resource that does not exist."
+    SilentAboutEnds "silent-about-ends" "The agent does not report guests that exited while it was down."
+    StartsUnderTheOldNumber "starts-under-the-old-number" "After its own restart the agent starts a guest under a run number that may already have been used."
+    DestroysUnknownGuests "destroys-strangers" "The agent removes guests that are not in its log."
 }
 
-/// Whether this bug is on. Nothing is on in the product.
+/// Whether this bug is enabled. Always `false` in the product.
 #[cfg(not(feature = "switches"))]
 #[inline(always)]
 pub const fn is(_bug: Bug) -> bool {
     false
 }
 
-/// Whether this bug is on, in this thread.
+/// Whether this bug is enabled in this thread.
 #[cfg(feature = "switches")]
 pub fn is(bug: Bug) -> bool {
     switch::is(bug)
@@ -114,7 +113,7 @@ mod tests {
     use super::Bug;
 
     #[test]
-    fn names_are_one_of_a_kind() {
+    fn names_are_unique() {
         let names: std::collections::BTreeSet<_> = Bug::ALL.iter().map(|bug| bug.name()).collect();
         assert_eq!(names.len(), Bug::ALL.len());
     }

@@ -1,7 +1,7 @@
-//! Which bug is on in this thread.
+//! The bug that is enabled in this thread.
 //!
-//! Tests run side by side in threads of one process, or each in a process of its own: neither may hear of another's bug.
-//! The [`Guard`] ends it also when a run panics, as some bugs make it.
+//! Tests run concurrently, in threads or in processes, and must not see each other's bugs. The [`Guard`] also disables
+//! the bug when a run panics, which some bugs cause.
 
 use std::cell::Cell;
 
@@ -11,16 +11,16 @@ thread_local! {
     static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
-/// As long as it lives, the bug is on.
-#[must_use = "the bug is on as long as this lives"]
+/// Keeps the bug enabled until it is dropped.
+#[must_use = "the bug is disabled when this guard is dropped"]
 #[derive(Debug)]
 pub struct Guard {
     before: Option<Bug>,
-    /// It is of this thread.
+    /// Makes the guard `!Send`.
     _here: std::marker::PhantomData<*const ()>,
 }
 
-/// Switches `bug` on in this thread, or with `None` every bug off, until the guard is dropped.
+/// Enables `bug` in this thread, or disables all bugs with `None`, until the guard is dropped.
 pub fn plant(bug: Option<Bug>) -> Guard {
     Guard { before: PLANTED.replace(bug), _here: std::marker::PhantomData }
 }
@@ -41,7 +41,7 @@ mod tests {
     use crate::Bug;
 
     #[test]
-    fn a_bug_is_on_in_its_thread_as_long_as_its_guard_lives() {
+    fn bug_is_thread_local_and_ends_with_its_guard() {
         let (one, other) = (Bug::ALL[0], Bug::ALL[1]);
         let planted = plant(Some(one));
         assert!(is(one) && !is(other));

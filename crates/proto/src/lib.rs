@@ -1,4 +1,4 @@
-//! Every message that crosses a process or a restart, generated from the files under `proto/`.
+//! All messages that are sent between processes or persisted, generated from the files under `proto/`.
 //!
 //! One package per service and version: `proto::agent::v1`, `proto::store::v1`, …; stored records are in packages of
 //! their own (`proto::compute::state::v1`), so that the wire and the disk change independently. Each edge converts

@@ -2,7 +2,7 @@
 //!
 //! The tables here describe release 0.1.0. They change only when that release is no longer supported.
 
-use coordinator::Work;
+use coordinator::Operation;
 use release::Format;
 use store::Record;
 
@@ -59,8 +59,8 @@ pub fn required_format(key: &[u8], value: &[u8]) -> Format {
     };
     let is_new = *version > previous_version(table.prefix)
         || proto::format::needs_new_format(package, name, message)
-        || (table.prefix == Work::TABLE
-            && Work::decode(value).is_ok_and(|work| is_new_workflow(&work.kind, work.version)));
+        || (table.prefix == Operation::TABLE
+            && Operation::decode(value).is_ok_and(|operation| is_new_workflow(&operation.kind, operation.version)));
     if is_new { Format::CURRENT } else { Format::PREVIOUS }
 }
 

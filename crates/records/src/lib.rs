@@ -1,7 +1,7 @@
 //! Everything that a cell stores: the tables of all crates, and the indexes that a view of the whole cell needs.
 //!
-//! What a table is about stands beside its record ([`store::Record::ABOUT`]); here it is only gathered, so that events, audits and rights
-//! in etcd know every table. A house rule sees that no crate with tables is missing.
+//! Each record declares its table's metadata ([`store::Record::ABOUT`]); this crate only collects it, so that events,
+//! audits and etcd permissions cover every table. A tidy check ensures that no crate with tables is missing.
 
 mod format;
 #[cfg(test)]
@@ -43,19 +43,19 @@ pub fn table_of(key: &[u8]) -> Option<&'static Table> {
         all.sort_by_key(|table| table.prefix);
         all
     });
-    // No prefix begins another one, so only the last one that sorts before the key can match.
+    // No prefix starts with another, so only the last one that sorts before the key can match.
     let candidates = &SORTED[..SORTED.partition_point(|table| table.prefix.as_bytes() <= key)];
     candidates.last().copied().filter(|table| key.starts_with(table.prefix.as_bytes()))
 }
 
-/// What only processes of one kind write: the beginnings of its keys, in order.
+/// The sorted key prefixes that only processes of one kind write.
 pub fn written_only_by(writer: WrittenBy) -> Vec<&'static str> {
     let mut prefixes: Vec<_> = tables().filter(|table| table.written_by == writer).map(|table| table.prefix).collect();
     prefixes.sort_unstable();
     prefixes
 }
 
-/// The indexes of a view that serves all of a cell.
+/// The indexes of a view of the whole cell.
 pub fn indexes() -> Vec<Index> {
     let all = [
         identity::indexes(),
@@ -75,18 +75,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_table_begins_with_another_one() {
+    fn table_prefixes_do_not_overlap() {
         let all: Vec<&str> = tables().map(|table| table.prefix).collect();
         for one in &all {
             assert!(one.ends_with('/'), "{one}");
             let same = all.iter().filter(|other| other.starts_with(one)).count();
             assert_eq!(table_of(format!("{one}id").as_bytes()).map(|table| table.prefix), Some(*one));
-            assert_eq!(same, 1, "{one} begins the keys of {same} tables");
+            assert_eq!(same, 1, "{one} is a prefix of {same} tables");
         }
     }
 
     #[test]
-    fn secrets_and_rights_are_written_by_api_processes_alone() {
+    fn only_api_processes_write_secrets_and_grants() {
         let own = written_only_by(WrittenBy::Api);
         for table in ["user/", "grant/", "application-credential/", "user-name/"] {
             assert!(own.contains(&table), "{table}");

@@ -1,8 +1,8 @@
 //! The version of this release, and the format levels that it supports.
 //!
-//! A [`Format`] numbers everything that crosses a process or a restart: records, journals, agent logs, backups and RPC. A cell
-//! has one level. A release supports its own and the previous one, and writes the previous one until the operator finishes
-//! the upgrade.
+//! A [`Format`] versions all data that is sent between processes or persisted: records, journals, agent logs, backups
+//! and RPC. A cell has one level. A release supports its own and the previous one, and writes the previous one until
+//! the operator finishes the upgrade.
 //!
 //! The commit of a build is known only to the binary, so that a commit does not rebuild every crate.
 

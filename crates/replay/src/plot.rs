@@ -4,32 +4,32 @@ use std::fmt::Write;
 
 const WIDTH: f64 = 860.0;
 const HEIGHT: f64 = 360.0;
-/// Room for labels: left, above, below.
+/// Margins for labels: left, top, bottom.
 const MARGIN: (f64, f64, f64) = (70.0, 40.0, 46.0);
-/// The width of a letter, about, and of what stands before the names of lines.
-const LETTER: f64 = 6.6;
-const KEY: f64 = 40.0;
-/// Told apart also by those who see colours otherwise (after Okabe and Ito).
+/// The approximate width of a character, and of the legend's line samples.
+const CHAR_WIDTH: f64 = 6.6;
+const LEGEND_INDENT: f64 = 40.0;
+/// The Okabe-Ito palette, which is colour-blind safe.
 const COLOURS: [&str; 7] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000"];
-/// Marks on an axis, about.
+/// The approximate number of ticks on an axis.
 const TICKS: f64 = 5.0;
 
 /// Lines over common axes.
 #[derive(Clone, Debug, Default)]
 pub struct Plot {
-    /// What it shows.
+    /// The title.
     pub title: String,
-    /// What runs from left to right.
-    pub across: String,
-    /// What runs upwards.
-    pub up: String,
-    /// Whether each mark on both axes is ten times the one before.
+    /// The label of the x axis.
+    pub x_label: String,
+    /// The label of the y axis.
+    pub y_label: String,
+    /// Whether both axes are logarithmic.
     pub logarithmic: bool,
-    /// Each with its name.
+    /// The lines, each with its name.
     pub lines: Vec<(String, Vec<(f64, f64)>)>,
 }
 
-/// One picture with these plots, each below the one before.
+/// One SVG image with these plots stacked vertically.
 pub fn svg(plots: &[Plot]) -> String {
     let height = HEIGHT * plots.len() as f64;
     let mut out = format!(
@@ -43,12 +43,12 @@ pub fn svg(plots: &[Plot]) -> String {
 }
 
 impl Plot {
-    /// The picture.
+    /// The plot as an SVG image.
     pub fn svg(&self) -> String {
         svg(std::slice::from_ref(self))
     }
 
-    /// Draws it into a picture, this far from its upper edge.
+    /// Draws the plot at this vertical offset.
     fn draw(&self, out: &mut String, down: f64) {
         let points = || self.lines.iter().flat_map(|(_, points)| points);
         let (xs, ys) = (points().map(|(x, _)| *x), points().map(|(_, y)| *y));
@@ -60,23 +60,23 @@ impl Plot {
         let (left, above, below) = MARGIN;
         let (top, bottom) = (down + above, down + HEIGHT - below);
         let longest = self.lines.iter().map(|(name, _)| name.chars().count()).max().unwrap_or_default();
-        let right = (KEY + LETTER * longest as f64).clamp(80.0, WIDTH / 2.0);
-        let x = |value: f64| left + across.place(value) * (WIDTH - left - right);
-        let y = |value: f64| bottom - upwards.place(value) * (bottom - top);
+        let right = (LEGEND_INDENT + CHAR_WIDTH * longest as f64).clamp(80.0, WIDTH / 2.0);
+        let x = |value: f64| left + across.position(value) * (WIDTH - left - right);
+        let y = |value: f64| bottom - upwards.position(value) * (bottom - top);
 
         let mut text = |x: f64, y: f64, anchor: &str, text: &str| {
             let text = text.replace('&', "&amp;").replace('<', "&lt;");
             let _infallible = writeln!(out, "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{text}</text>");
         };
         text(left, top - 20.0, "start", &self.title);
-        text((WIDTH - right + left) / 2.0, down + HEIGHT - 8.0, "middle", &self.across);
-        text(left - 60.0, top - 4.0, "start", &self.up);
-        upwards.marks.iter().for_each(|value| text(left - 6.0, y(*value) + 4.0, "end", &number(*value)));
-        across.marks.iter().for_each(|value| text(x(*value), bottom + 16.0, "middle", &number(*value)));
+        text((WIDTH - right + left) / 2.0, down + HEIGHT - 8.0, "middle", &self.x_label);
+        text(left - 60.0, top - 4.0, "start", &self.y_label);
+        upwards.ticks.iter().for_each(|value| text(left - 6.0, y(*value) + 4.0, "end", &number(*value)));
+        across.ticks.iter().for_each(|value| text(x(*value), bottom + 16.0, "middle", &number(*value)));
         for (at, (name, _)) in self.lines.iter().enumerate() {
             text(WIDTH - right + 34.0, top + 14.0 + 18.0 * at as f64, "start", name);
         }
-        for value in &upwards.marks {
+        for value in &upwards.ticks {
             let _infallible =
                 writeln!(out, "<path d=\"M{left} {:.1}H{:.1}\" stroke=\"#ddd\"/>", y(*value), WIDTH - right);
         }
@@ -95,12 +95,12 @@ impl Plot {
     }
 }
 
-/// From where to where an axis runs; if it is logarithmic, in powers of ten.
+/// The range of an axis; in powers of ten if it is logarithmic.
 struct Axis {
     is_logarithmic: bool,
     least: f64,
     most: f64,
-    marks: Vec<f64>,
+    ticks: Vec<f64>,
 }
 
 impl Axis {
@@ -111,27 +111,27 @@ impl Axis {
         let (step, _) = scale(most - least);
         let first = (least / step).ceil() as i64;
         let marks = (first..=(most / step).floor() as i64).map(|mark| mark as f64 * step).collect();
-        Axis { is_logarithmic: false, least, most, marks }
+        Axis { is_logarithmic: false, least, most, ticks: marks }
     }
 
     /// From zero to a round number that none of these values exceeds.
     fn from_zero(values: impl Iterator<Item = f64>) -> Axis {
         let (step, most) = scale(values.fold(0.0, f64::max));
         let marks = (0..=(most / step).round() as u32).map(|mark| f64::from(mark) * step).collect();
-        Axis { is_logarithmic: false, least: 0.0, most, marks }
+        Axis { is_logarithmic: false, least: 0.0, most, ticks: marks }
     }
 
-    /// From the power of ten below these values to the one above. Those that are not above zero have no place of their own.
+    /// From the power of ten below these values to the one above. Values that are not positive are ignored.
     fn of_powers(values: impl Iterator<Item = f64>) -> Axis {
         let (least, most) = ends(values.filter(|value| *value > 0.0).map(f64::log10));
         let (least, most) = if least <= most { (least.floor(), most.ceil()) } else { (0.0, 1.0) };
         let most = most.max(least + 1.0);
         let marks = (least as i32..=most as i32).map(|power| 10_f64.powi(power)).collect();
-        Axis { is_logarithmic: true, least, most, marks }
+        Axis { is_logarithmic: true, least, most, ticks: marks }
     }
 
-    /// Where a value stands: 0 is the beginning of the axis, 1 its end.
-    fn place(&self, value: f64) -> f64 {
+    /// A value's position: 0 is the start of the axis, 1 its end.
+    fn position(&self, value: f64) -> f64 {
         let value = if self.is_logarithmic { value.log10().max(self.least) } else { value };
         (value - self.least) / (self.most - self.least)
     }
@@ -148,7 +148,7 @@ fn scale(most: f64) -> (f64, f64) {
         return (1.0, 1.0);
     }
     let rough = most / TICKS;
-    // By steps of ten, so that no library has a say in it.
+    // Uses steps of ten, so that the result does not depend on a math library.
     let mut power = 1.0;
     while power > rough {
         power /= 10.0;

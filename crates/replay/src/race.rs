@@ -1,95 +1,103 @@
-//! Several schedulers that decide at the same time, each on an outdated view, and one true state that decides on their claims.
+//! Several concurrent schedulers, each with a stale view, and one authoritative state that accepts or rejects their
+//! claims.
 //!
-//! They take turns in rounds: all decide, then all claim, in an order drawn from the seed. A claim tries one candidate after
-//! the other; a candidate without enough room costs an attempt, and if all fail, the decision is made again in the next round.
-//! The schedulers learn of claims a while later.
+//! They run in rounds: all decide, then all claim, in a seeded random order. A claim tries the candidates in order; one
+//! without enough capacity costs an attempt, and if all fail, the decision is repeated in the next round. The
+//! schedulers see claims after a delay.
 
 use std::collections::VecDeque;
 
-use scheduler_core::{Amounts, Hosts, Policy, Request, Taken, decide};
+use scheduler_core::{Amounts, HostAllocation, Hosts, Policy, Request, decide};
 
-use crate::dice::Dice;
+use crate::rng::SeededRng;
 
-/// What is raced for.
+/// The parameters of a race.
 #[derive(Clone, Debug)]
 pub struct Race {
     /// Schedulers.
     pub schedulers: usize,
-    /// Claims that their views are behind.
+    /// How many claims their views lag behind.
     pub lag: usize,
-    /// Claims that are to be made.
+    /// The number of claims to make.
     pub claims: u64,
-    /// Candidates that a decision names.
+    /// The number of candidates per decision.
     pub candidates: usize,
-    /// From which the order follows.
+    /// The random seed.
     pub seed: u64,
 }
 
-/// How often they were in each other's way.
+/// Conflict counts of a race.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Collisions {
-    /// Claims that were made.
+    /// Successful claims.
     pub claims: u64,
     /// Decisions.
     pub decisions: u64,
-    /// Candidates that had no room any more when they were claimed.
+    /// Candidates that had no capacity left when they were claimed.
     pub tries: u64,
-    /// Decisions of which no candidate had.
+    /// Decisions in which no candidate had capacity left.
     pub lost: u64,
     /// Decisions that found no host.
     pub none: u64,
 }
 
-/// Races on `truth`. With each claim another one ends, so that it stays as full as it is; `held` are those that it has.
-pub fn race(truth: &mut Hosts, policy: &Policy, requests: &[Request], mut held: Vec<Taken>, race: &Race) -> Collisions {
-    let mut dice = Dice::new(race.seed, "race");
+/// Runs a race on `truth`. Each claim releases another, so utilization stays constant; `allocations` are the existing
+/// ones.
+pub fn race(
+    truth: &mut Hosts,
+    policy: &Policy,
+    requests: &[Request],
+    mut allocations: Vec<HostAllocation>,
+    race: &Race,
+) -> Collisions {
+    let mut rng = SeededRng::new(race.seed, "race");
     let mut views: Vec<Hosts> = (0..race.schedulers).map(|_| truth.clone()).collect();
     let amounts: Vec<Amounts> = requests.iter().map(|one| truth.amounts(&one.resources).unwrap_or_default()).collect();
-    // What has happened to the truth, and not yet to the views.
-    let mut news: VecDeque<Change> = VecDeque::new();
+    // Changes to the authoritative state that the views have not seen yet.
+    let mut pending: VecDeque<Change> = VecDeque::new();
     let mut collisions = Collisions::default();
-    let mut wanted: Vec<Option<(usize, u64)>> = vec![None; race.schedulers];
+    let mut current: Vec<Option<(usize, u64)>> = vec![None; race.schedulers];
     let mut before = None;
     while collisions.claims < race.claims {
-        // Time passes also when nobody has claimed anything.
-        let heard = news.len().saturating_sub(race.lag).max(usize::from(before == Some(collisions.claims)));
-        for change in news.drain(..heard.min(news.len())) {
-            views.iter_mut().for_each(|view| change.happen(view));
+        // Time also passes in a round without claims.
+        let visible = pending.len().saturating_sub(race.lag).max(usize::from(before == Some(collisions.claims)));
+        for change in pending.drain(..visible.min(pending.len())) {
+            views.iter_mut().for_each(|view| change.apply(view));
         }
         before = Some(collisions.claims);
         let mut decided: Vec<_> = (0..race.schedulers)
             .map(|scheduler| {
                 let (kind, subject) =
-                    *wanted[scheduler].get_or_insert_with(|| (dice.below(requests.len() as u64) as usize, dice.draw()));
+                    *current[scheduler].get_or_insert_with(|| (rng.below(requests.len() as u64) as usize, rng.draw()));
                 let request = Request { subject, limit: race.candidates, ..requests[kind].clone() };
                 (scheduler, kind, decide(&views[scheduler], policy, &request).choices)
             })
             .collect();
         while !decided.is_empty() {
-            let turn = dice.below(decided.len() as u64) as usize;
-            let (scheduler, kind, choices) = decided.swap_remove(turn);
+            let index = rng.below(decided.len() as u64) as usize;
+            let (scheduler, kind, choices) = decided.swap_remove(index);
             collisions.decisions += 1;
-            let mut taken = None;
+            let mut allocation = None;
             for choice in &choices {
-                taken = truth.take(choice.number, &amounts[kind]);
-                if taken.is_some() {
+                allocation = truth.allocate(choice.number, &amounts[kind]);
+                if allocation.is_some() {
                     break;
                 }
                 collisions.tries += 1;
             }
-            match taken {
-                Some(taken) => {
-                    wanted[scheduler] = None;
+            match allocation {
+                Some(allocation) => {
+                    current[scheduler] = None;
                     collisions.claims += 1;
-                    news.push_back(Change::Took(taken.clone()));
-                    held.push(taken);
-                    let ended = held.swap_remove(dice.below(held.len() as u64) as usize);
-                    truth.give_back(&ended);
-                    news.push_back(Change::Returned(ended));
+                    pending.push_back(Change::Allocated(allocation.clone()));
+                    allocations.push(allocation);
+                    let ended = allocations.swap_remove(rng.below(allocations.len() as u64) as usize);
+                    truth.release(&ended);
+                    pending.push_back(Change::Released(ended));
                 }
                 None if choices.is_empty() => {
-                    // Somebody else's request may fit.
-                    wanted[scheduler] = None;
+                    // A different request may fit.
+                    current[scheduler] = None;
                     collisions.none += 1;
                 }
                 None => collisions.lost += 1,
@@ -99,17 +107,17 @@ pub fn race(truth: &mut Hosts, policy: &Policy, requests: &[Request], mut held: 
     collisions
 }
 
-/// Something that happened to the truth.
+/// A change to the authoritative state.
 enum Change {
-    Took(Taken),
-    Returned(Taken),
+    Allocated(HostAllocation),
+    Released(HostAllocation),
 }
 
 impl Change {
-    fn happen(&self, view: &mut Hosts) {
+    fn apply(&self, view: &mut Hosts) {
         match self {
-            Change::Took(taken) => view.take_again(taken),
-            Change::Returned(taken) => view.give_back(taken),
+            Change::Allocated(allocation) => view.reapply(allocation),
+            Change::Released(allocation) => view.release(allocation),
         }
     }
 }
@@ -122,23 +130,23 @@ mod tests {
     use crate::cell::Cell;
 
     #[test]
-    fn a_view_that_is_behind_costs_tries_and_no_claim() {
+    fn stale_view_costs_retries_but_loses_no_claim() {
         let resources = BTreeMap::from([("VCPU".to_owned(), 4)]);
         let requests = [Request { resources, ..Request::default() }];
         let collide = |schedulers, lag| {
             let mut truth = Cell::common(50).hosts();
             let amounts = truth.amounts(&requests[0].resources).unwrap();
-            // Full, but for sixteen places on as many hosts.
+            // Full, except for sixteen slots on as many hosts.
             let hosts: Vec<_> = truth.iter().collect();
-            let mut held = Vec::new();
+            let mut allocations = Vec::new();
             for host in &hosts {
-                held.extend(std::iter::from_fn(|| truth.take(*host, &amounts)));
+                allocations.extend(std::iter::from_fn(|| truth.allocate(*host, &amounts)));
             }
             for at in 0..16 {
-                truth.give_back(&held.swap_remove(at * 90));
+                truth.release(&allocations.swap_remove(at * 90));
             }
             let terms = Race { schedulers, lag, claims: 2000, candidates: 4, seed: 1 };
-            let collisions = race(&mut truth, &Policy::default(), &requests, held, &terms);
+            let collisions = race(&mut truth, &Policy::default(), &requests, allocations, &terms);
             assert_eq!(hosts.iter().map(|host| truth.times(*host, &amounts)).sum::<u64>(), 16);
             collisions
         };

@@ -1,16 +1,16 @@
-//! A trace: servers that came and went, as a table of comma-separated values.
+//! A trace: server arrivals and lifetimes, as CSV.
 //!
-//! The first line names the columns, in any order: `arrival_s`, `lifetime_s`, `vcpus`, `memory_mib` and `disk_gib` must be
-//! there; `project` and `image` may be. Times are in seconds, with or without a fraction; a server without a lifetime stays.
-//! Public traces are of this kind, under other names.
+//! The first line names the columns, in any order: `arrival_s`, `lifetime_s`, `vcpus`, `memory_mib` and `disk_gib` are
+//! required; `project` and `image` are optional. Times are in seconds, with an optional fraction; a server without a
+//! lifetime is never deleted. Public traces have this form, with other column names.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// What a server takes.
+/// A server's resources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size {
-    /// Virtual processors.
+    /// vCPUs.
     pub vcpus: u64,
     /// Memory in MiB.
     pub memory_mib: u64,
@@ -18,22 +18,22 @@ pub struct Size {
     pub disk_gib: u64,
 }
 
-/// A server that came.
+/// The arrival of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Arrival {
     /// When, in milliseconds from the beginning.
     pub at_ms: u64,
-    /// How long it stayed; nothing: to the end.
+    /// Its lifetime; `None`: until the end.
     pub lifetime_ms: Option<u64>,
-    /// What it took.
+    /// Its size.
     pub size: Size,
-    /// Whose it was: a number of [`Trace::names`].
+    /// Its project: an index into [`Trace::names`].
     pub project: u32,
-    /// What its disk started from: another.
+    /// Its image: another index.
     pub image: u32,
 }
 
-/// All that came, in order.
+/// All arrivals, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
     /// The servers.
@@ -42,44 +42,46 @@ pub struct Trace {
     pub names: Vec<String>,
 }
 
-/// Why a text is no trace.
+/// A trace parse error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {reason}")]
 pub struct BadTrace {
     /// The line, from 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The problem.
     pub reason: String,
 }
 
 const COLUMNS: [&str; 7] = ["arrival_s", "lifetime_s", "vcpus", "memory_mib", "disk_gib", "project", "image"];
-/// The columns that a trace cannot do without come first.
-const NEEDED: usize = 5;
+/// The required columns come first.
+const REQUIRED_COLUMNS: usize = 5;
 
 impl Trace {
-    /// Reads one.
+    /// Parses a trace.
     ///
     /// # Errors
-    /// Names the first line that makes no sense.
+    /// Names the first invalid line.
     pub fn parse(text: &str) -> Result<Trace, BadTrace> {
         let bad = |line: usize, reason: String| BadTrace { line: line + 1, reason };
         let mut lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
         let (first, head) = lines.next().ok_or_else(|| bad(0, "it is empty".into()))?;
-        let mut places = [None; COLUMNS.len()];
-        for (place, name) in head.split(',').map(str::trim).enumerate() {
+        let mut positions = [None; COLUMNS.len()];
+        for (position, name) in head.split(',').map(str::trim).enumerate() {
             let column = COLUMNS.iter().position(|column| *column == name);
             let column = column.ok_or_else(|| {
                 bad(first, format!("there is no column {name:?}; the first line names some of {}", COLUMNS.join(", ")))
             })?;
-            places[column] = Some(place);
+            positions[column] = Some(position);
         }
-        if let Some(missing) = (0..NEEDED).find(|column| places[*column].is_none()) {
+        if let Some(missing) = (0..REQUIRED_COLUMNS).find(|column| positions[*column].is_none()) {
             return Err(bad(first, format!("the column {} is missing", COLUMNS[missing])));
         }
         let (mut trace, mut numbers) = (Trace::default(), BTreeMap::new());
         for (number, line) in lines {
             let fields: Vec<&str> = line.split(',').map(str::trim).collect();
-            let field = |column: usize| places[column].and_then(|place| fields.get(place)).copied().unwrap_or_default();
+            let field = |column: usize| {
+                positions[column].and_then(|position| fields.get(position)).copied().unwrap_or_default()
+            };
             let wrong = |column: usize| bad(number, format!("{:?} is no {}", field(column), COLUMNS[column]));
             let time = |column: usize| millis(field(column)).ok_or_else(|| wrong(column));
             let amount = |column: usize| field(column).parse::<u64>().map_err(|_| wrong(column));
@@ -94,7 +96,7 @@ impl Trace {
             let (project, image) = (named(field(5)), named(field(6)));
             trace.arrivals.push(Arrival { at_ms: time(0)?, lifetime_ms, size, project, image });
         }
-        // Those that came at the same time stay in their order.
+        // A stable sort: simultaneous arrivals keep their order.
         trace.arrivals.sort_by_key(|arrival| arrival.at_ms);
         Ok(trace)
     }
@@ -133,7 +135,7 @@ fn millis(text: &str) -> Option<u64> {
     if whole.is_empty() || !digits(whole) || !digits(fraction) {
         return None;
     }
-    // Finer than a millisecond is cut off.
+    // Digits finer than a millisecond are truncated.
     let fraction = format!("{fraction:0<3}");
     whole.parse::<u64>().ok()?.checked_mul(1000)?.checked_add(fraction.get(..3)?.parse().ok()?)
 }
@@ -148,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trace_is_read_and_written_and_what_is_wrong_has_a_line() {
+    fn trace_round_trips_and_errors_name_the_line() {
         let text = "vcpus,memory_mib,disk_gib,arrival_s,lifetime_s,project\n\
                     # a remark\n\
                     4,8192,40,3.25,,p2\n\

@@ -8,33 +8,33 @@ pub struct Rule {
     pub method: &'static str,
     /// The roles that may call it.
     pub callers: &'static [Role],
-    /// Whether its answer ends only when one of the processes ends: a process that leaves does not wait for it.
+    /// Whether the response streams until one of the processes exits. A graceful shutdown does not wait for it.
     pub endless: bool,
-    /// Whether callers without a certificate may call it, on their separate port.
-    pub strangers: bool,
+    /// Whether unauthenticated peers may call it, on their separate port.
+    pub unauthenticated: bool,
 }
 
 const fn rule(method: &'static str, callers: &'static [Role]) -> Rule {
-    Rule { method, callers, endless: false, strangers: false }
+    Rule { method, callers, endless: false, unauthenticated: false }
 }
 
 const fn endless(method: &'static str, callers: &'static [Role]) -> Rule {
-    Rule { method, callers, endless: true, strangers: false }
+    Rule { method, callers, endless: true, unauthenticated: false }
 }
 
-/// Only for callers without a certificate.
-const fn for_strangers(method: &'static str) -> Rule {
-    Rule { method, callers: &[], endless: false, strangers: true }
+/// A method only for peers without a certificate.
+const fn for_unauthenticated(method: &'static str) -> Rule {
+    Rule { method, callers: &[], endless: false, unauthenticated: true }
 }
 
-/// Every process that has a session: all roles except those of people.
-const EVERYBODY: &[Role] =
+/// Every process that has a session: all roles except human ones.
+const ALL_PROCESSES: &[Role] =
     &[Role::Store, Role::Api, Role::Coordinator, Role::Scheduler, Role::Liveness, Role::Names, Role::Agent];
 
-/// Operators ask it themselves, or in the console, which API processes serve.
-const SHOWN: &[Role] = &[Role::Operator, Role::Api];
+/// Operators call it directly, or through the console, which API processes serve.
+const OPERATOR_OR_CONSOLE: &[Role] = &[Role::Operator, Role::Api];
 
-/// The table. In the order of services; a test compares it with the descriptors of all services.
+/// The authorization table, grouped by service. A test compares it with the descriptors of all services.
 pub const TABLE: &[Rule] = &[
     rule("/mainstay.agent.v1.AgentService/Perform", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/ApplyNetworks", &[Role::Coordinator]),
@@ -46,7 +46,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.agent.v1.AgentService/DescribeGuest", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/SteerMove", &[Role::Coordinator]),
     rule("/mainstay.agent.v1.AgentService/SetPassword", &[Role::Coordinator]),
-    // The one thing that nodes say to each other. It counts only with the key that a coordinator gave to both.
+    // The only node-to-node call. It requires the key that a coordinator sent to both nodes.
     rule("/mainstay.agent.v1.AgentService/TakeGuest", &[Role::Agent]),
     rule("/mainstay.coordinator.v1.ServersService/SetPassword", &[Role::Api]),
     endless("/mainstay.coordinator.v1.NodesService/Attend", &[Role::Agent]),
@@ -60,7 +60,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.maintenance.v1.MaintenanceService/Drain", &[Role::Operator]),
     rule("/mainstay.maintenance.v1.MaintenanceService/Undrain", &[Role::Operator]),
     rule("/mainstay.maintenance.v1.MaintenanceService/Fence", &[Role::Operator]),
-    rule("/mainstay.upgrade.v1.UpgradeService/GetStatus", SHOWN),
+    rule("/mainstay.upgrade.v1.UpgradeService/GetStatus", OPERATOR_OR_CONSOLE),
     rule("/mainstay.upgrade.v1.UpgradeService/Finish", &[Role::Operator]),
     rule("/mainstay.reservation.v1.ReservationsService/Create", &[Role::Operator]),
     rule("/mainstay.reservation.v1.ReservationsService/List", &[Role::Operator]),
@@ -71,7 +71,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.scheduler.v1.ReasonsService/Simulate", &[Role::Coordinator]),
     rule("/mainstay.scheduler.v1.ReasonsService/ListDecisions", &[Role::Coordinator]),
     rule("/mainstay.scheduler.v1.ReasonsService/GetPolicy", &[Role::Coordinator]),
-    // Programs outside of the cell answer it: it cannot be called here.
+    // Served by programs outside the cell, so it cannot be called here.
     rule("/mainstay.scheduler.policy.v1.PolicyService/Choose", &[]),
     rule("/mainstay.image.v1.BlobsService/Fetch", &[Role::Agent]),
     rule("/mainstay.image.v1.BlobsService/Upload", &[Role::Agent]),
@@ -85,9 +85,9 @@ pub const TABLE: &[Rule] = &[
     endless("/mainstay.store.v1.StoreService/Watch", &[Role::Api, Role::Coordinator, Role::Scheduler]),
     rule("/mainstay.store.v1.StoreService/Snapshot", &[Role::Api, Role::Coordinator, Role::Scheduler]),
     rule("/mainstay.store.v1.StoreService/Commit", &[Role::Api, Role::Coordinator]),
-    endless("/mainstay.liveness.v1.LivenessService/Attend", EVERYBODY),
-    rule("/mainstay.liveness.v1.LivenessService/Tell", EVERYBODY),
-    rule("/mainstay.liveness.v1.LivenessService/Leave", EVERYBODY),
+    endless("/mainstay.liveness.v1.LivenessService/Attend", ALL_PROCESSES),
+    rule("/mainstay.liveness.v1.LivenessService/Tell", ALL_PROCESSES),
+    rule("/mainstay.liveness.v1.LivenessService/Leave", ALL_PROCESSES),
     endless(
         "/mainstay.liveness.v1.LivenessService/Watch",
         &[Role::Operator, Role::Names, Role::Api, Role::Coordinator],
@@ -95,8 +95,8 @@ pub const TABLE: &[Rule] = &[
     endless("/mainstay.liveness.v1.LivenessService/Exchange", &[Role::Liveness]),
     rule("/mainstay.liveness.v1.LivenessService/Reach", &[Role::Liveness]),
     rule("/mainstay.liveness.v1.LivenessService/Publish", &[Role::Store, Role::Coordinator]),
-    for_strangers("/mainstay.join.v1.JoinService/Join"),
-    rule("/mainstay.join.v1.MembersService/Renew", EVERYBODY),
+    for_unauthenticated("/mainstay.join.v1.JoinService/Join"),
+    rule("/mainstay.join.v1.MembersService/Renew", ALL_PROCESSES),
     rule("/mainstay.join.v1.MembersService/FetchKeys", &[Role::Control]),
     rule("/mainstay.join.v1.MembersService/CreateToken", &[Role::Operator]),
     rule("/mainstay.join.v1.MembersService/ListTokens", &[Role::Operator]),
@@ -106,14 +106,14 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.health.v1.HealthService/Check", &[Role::Operator, Role::Coordinator]),
     rule("/mainstay.telemetry.v1.TelemetryService/FindSpans", &[Role::Operator, Role::Coordinator]),
     rule("/mainstay.operator.v1.ConsoleService/CreateLogin", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/GetStatus", SHOWN),
+    rule("/mainstay.operator.v1.OperatorService/GetStatus", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.OperatorService/ListWork", &[Role::Operator, Role::Api, Role::Coordinator]),
-    rule("/mainstay.operator.v1.OperatorService/ShowWork", SHOWN),
+    rule("/mainstay.operator.v1.OperatorService/ShowWork", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.OperatorService/RetryWork", &[Role::Operator, Role::Api, Role::Coordinator]),
     rule("/mainstay.operator.v1.OperatorService/RotateTokenKeys", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/ListNodes", SHOWN),
-    rule("/mainstay.operator.v1.OperatorService/GetTrace", SHOWN),
-    rule("/mainstay.operator.v1.OperatorService/Audit", SHOWN),
+    rule("/mainstay.operator.v1.OperatorService/ListNodes", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.operator.v1.OperatorService/GetTrace", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.operator.v1.OperatorService/Audit", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.OperatorService/VerifyData", &[Role::Operator]),
     rule("/mainstay.operator.v1.OperatorService/GetConfig", &[Role::Operator]),
     rule("/mainstay.operator.v1.OperatorService/SetConfig", &[Role::Operator]),
@@ -123,13 +123,13 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.operator.v1.OperatorService/ExplainConfig", &[Role::Operator]),
     rule("/mainstay.operator.v1.OperatorService/WatchEvents", &[Role::Operator]),
     rule("/mainstay.operator.v1.OperatorService/Backup", &[Role::Operator]),
-    rule("/mainstay.operator.v1.PlacementsService/ExplainPlacement", SHOWN),
+    rule("/mainstay.operator.v1.PlacementsService/ExplainPlacement", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.PlacementsService/ExplainVolume", &[Role::Operator]),
-    rule("/mainstay.operator.v1.PlacementsService/JudgePlacement", SHOWN),
-    rule("/mainstay.operator.v1.PlacementsService/SimulatePlacement", SHOWN),
+    rule("/mainstay.operator.v1.PlacementsService/JudgePlacement", OPERATOR_OR_CONSOLE),
+    rule("/mainstay.operator.v1.PlacementsService/SimulatePlacement", OPERATOR_OR_CONSOLE),
     rule("/mainstay.operator.v1.PlacementsService/ListPolicies", &[Role::Operator]),
     endless("/mainstay.operator.v1.PlacementsService/WatchPlacements", &[Role::Operator]),
-    rule("/mainstay.operator.v1.ReachService/ExplainReach", SHOWN),
+    rule("/mainstay.operator.v1.ReachService/ExplainReach", OPERATOR_OR_CONSOLE),
 ];
 
 /// Whether `role` may call `method`.
@@ -141,11 +141,11 @@ pub fn may(role: Role, method: &str) -> bool {
 }
 
 /// Whether callers without a certificate may call `method`.
-pub(crate) fn strangers_may(method: &str) -> bool {
-    TABLE.iter().any(|rule| rule.method == method && rule.strangers)
+pub(crate) fn allows_unauthenticated(method: &str) -> bool {
+    TABLE.iter().any(|rule| rule.method == method && rule.unauthenticated)
 }
 
-/// Whether the answer to `method` ends only when one of the processes ends.
+/// Whether the response to `method` streams until one of the processes exits.
 pub(crate) fn is_endless(method: &str) -> bool {
     TABLE.iter().any(|rule| rule.method == method && rule.endless)
 }
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unlisted_calls_and_orders_from_nodes_are_refused() {
+    fn unlisted_calls_and_commands_from_nodes_are_denied() {
         assert!(may(Role::Coordinator, "/mainstay.agent.v1.AgentService/Perform"));
         assert!(may(Role::Control, "/mainstay.agent.v1.AgentService/Perform"));
         assert!(!may(Role::Agent, "/mainstay.agent.v1.AgentService/Perform"));
@@ -165,19 +165,19 @@ mod tests {
     }
 
     #[test]
-    fn who_changes_the_configuration_may_hand_it_out() {
+    fn only_config_writers_may_publish() {
         let publish = "/mainstay.liveness.v1.LivenessService/Publish";
         let may_publish: Vec<_> = Role::ALL.into_iter().filter(|role| may(*role, publish)).collect();
         assert_eq!(may_publish, [Role::Control, Role::Store, Role::Coordinator]);
     }
 
     #[test]
-    fn strangers_may_ask_to_join_and_nothing_else() {
-        let open: Vec<_> = TABLE.iter().filter(|rule| rule.strangers).map(|rule| rule.method).collect();
+    fn unauthenticated_peers_may_only_join() {
+        let open: Vec<_> = TABLE.iter().filter(|rule| rule.unauthenticated).map(|rule| rule.method).collect();
         assert_eq!(open, ["/mainstay.join.v1.JoinService/Join"]);
-        assert!(strangers_may(open[0]) && !strangers_may("/mainstay.join.v1.MembersService/Renew"));
+        assert!(allows_unauthenticated(open[0]) && !allows_unauthenticated("/mainstay.join.v1.MembersService/Renew"));
         assert!(Role::ALL.iter().all(|role| !may(*role, open[0])));
-        // The authority's key goes to control hosts only.
+        // Only control hosts receive the CA key.
         let keys = "/mainstay.join.v1.MembersService/FetchKeys";
         assert!(Role::ALL.iter().all(|role| may(*role, keys) == (*role == Role::Control)));
     }

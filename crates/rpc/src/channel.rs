@@ -1,4 +1,4 @@
-//! The caller's side.
+//! The client side.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -14,19 +14,19 @@ use world::BoxFuture;
 use crate::error::Error;
 use crate::{format, headers};
 
-/// Where a call goes: a process by role and name, and where it listens (empty: within this process or simulation).
+/// The destination of a call: a process by role and name, and its endpoint (empty: within this process or simulation).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Target {
     /// The role that the peer must have.
     pub role: Role,
-    /// The name that the peer must have; empty: any process that plays the role.
+    /// The name that the peer must have; empty: any process with the role.
     pub name: String,
     /// `address:port`.
     pub endpoint: String,
 }
 
 impl Target {
-    /// Any process that plays `role`, wherever it is. The [`Peers`] have to know where that may be.
+    /// Any process with `role`. The [`Peers`] must know the candidate endpoints.
     pub fn any(role: Role) -> Target {
         Target { role, name: String::new(), endpoint: String::new() }
     }
@@ -44,8 +44,8 @@ impl std::fmt::Display for Target {
 
 /// Carries requests to one peer: a connection, a function call, or a simulated network.
 pub trait Wire: Send + Sync {
-    /// Does everything that is possible before anything is sent: connects. A caller with several wires learns here that one
-    /// does not work, while the request is still whole.
+    /// Connects without sending anything, so that a caller with several wires can fail over before the request is
+    /// consumed.
     fn ready(&self) -> BoxFuture<'static, Result<(), Status>> {
         Box::pin(std::future::ready(Ok(())))
     }
@@ -60,28 +60,28 @@ pub trait Peers: Send + Sync {
     fn channel(&self, target: &Target, cx: &Cx) -> Channel;
 }
 
-/// Receives the headers of every answer, including refusals.
-pub type See = Arc<dyn Fn(&HeaderMap) + Send + Sync>;
+/// Receives the headers of every response, including errors.
+pub type HeaderObserver = Arc<dyn Fn(&HeaderMap) + Send + Sync>;
 
-/// Peers that pass the headers of answers to a callback, which learns from them, for example, that this process is behind.
-/// Headers from agents are ignored: an agent speaks for its node, not for the cell, and could keep all processes busy with
-/// false news.
-pub struct Seen {
+/// Peers that pass response headers to a callback, which learns from them, for example, that this process is behind.
+/// Headers from agents are ignored: an agent is trusted only for its node, and could keep all processes busy with false
+/// updates.
+pub struct ObservedPeers {
     inner: Arc<dyn Peers>,
-    see: See,
+    observer: HeaderObserver,
 }
 
-impl Seen {
-    /// `inner`, whose answers are passed to `see`.
-    pub fn new(inner: Arc<dyn Peers>, see: See) -> Arc<Seen> {
-        Arc::new(Seen { inner, see })
+impl ObservedPeers {
+    /// Wraps `inner` and passes its response headers to `observer`.
+    pub fn new(inner: Arc<dyn Peers>, observer: HeaderObserver) -> Arc<ObservedPeers> {
+        Arc::new(ObservedPeers { inner, observer })
     }
 }
 
-impl Peers for Seen {
+impl Peers for ObservedPeers {
     fn channel(&self, target: &Target, cx: &Cx) -> Channel {
-        let see = (target.role != Role::Agent).then(|| Arc::clone(&self.see));
-        Channel { see, ..self.inner.channel(target, cx) }
+        let observer = (target.role != Role::Agent).then(|| Arc::clone(&self.observer));
+        Channel { observer, ..self.inner.channel(target, cx) }
     }
 }
 
@@ -90,13 +90,13 @@ impl Peers for Seen {
 pub struct Channel {
     wire: Arc<dyn Wire>,
     cx: Cx,
-    see: Option<See>,
+    observer: Option<HeaderObserver>,
 }
 
 impl Channel {
     /// A channel over `wire` for calls within `cx`.
     pub fn new(wire: Arc<dyn Wire>, cx: &Cx) -> Channel {
-        Channel { wire, cx: cx.clone(), see: None }
+        Channel { wire, cx: cx.clone(), observer: None }
     }
 
     /// The wire that carries its requests, without the context.
@@ -118,15 +118,15 @@ impl Service<Request<Body>> for Channel {
         let cx = self.cx.clone();
         headers::write(request.headers_mut(), &cx);
         format::write(request.headers_mut());
-        let (wire, see) = (Arc::clone(&self.wire), self.see.clone());
+        let (wire, observer) = (Arc::clone(&self.wire), self.observer.clone());
         Box::pin(async move {
             if cx.left().is_zero() {
                 return Err(Error::not_now("the deadline had passed before the call was sent").into());
             }
             match cx.world().timeout_at(cx.deadline(), wire.send(request)).await {
                 Ok(result) => {
-                    if let (Ok(response), Some(see)) = (&result, see) {
-                        see(response.headers());
+                    if let (Ok(response), Some(observer)) = (&result, observer) {
+                        observer(response.headers());
                     }
                     result.and_then(|response| format::missing_method(response.headers()).map_or(Ok(response), Err))
                 }
@@ -146,10 +146,10 @@ mod tests {
 
     use super::*;
 
-    /// Refuses everything, and says something by the way.
-    struct Talkative;
+    /// Refuses every call, with an extra header in the response.
+    struct RefusingWire;
 
-    impl Wire for Talkative {
+    impl Wire for RefusingWire {
         fn send(&self, _request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
             let mut answer = Status::unavailable("busy").into_http();
             answer.headers_mut().insert("said", http::HeaderValue::from(7));
@@ -157,25 +157,26 @@ mod tests {
         }
     }
 
-    struct Everywhere;
+    struct RefusingPeers;
 
-    impl Peers for Everywhere {
+    impl Peers for RefusingPeers {
         fn channel(&self, _target: &Target, cx: &Cx) -> Channel {
-            Channel::new(Arc::new(Talkative), cx)
+            Channel::new(Arc::new(RefusingWire), cx)
         }
     }
 
     #[tokio::test]
-    async fn what_a_node_says_of_the_cell_is_not_seen() {
+    async fn headers_from_agents_are_not_observed() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let cx = Cx::root(&Ring::new(&world, "control/main"), None, world.now() + std::time::Duration::from_secs(5));
         for (role, expected) in [(Role::Store, 1), (Role::Control, 1), (Role::Agent, 0)] {
             let seen = Arc::new(Mutex::new(0));
             let count = Arc::clone(&seen);
-            let see: See = Arc::new(move |headers| *count.lock() += usize::from(headers.contains_key("said")));
-            let peers = Seen::new(Arc::new(Everywhere), see);
+            let observer: HeaderObserver =
+                Arc::new(move |headers| *count.lock() += usize::from(headers.contains_key("said")));
+            let peers = ObservedPeers::new(Arc::new(RefusingPeers), observer);
             let mut client = HealthServiceClient::new(peers.channel(&Target::any(role), &cx));
-            client.check(CheckRequest {}).await.expect_err("it refuses");
+            client.check(CheckRequest {}).await.expect_err("the call is refused");
             assert_eq!(*seen.lock(), expected, "{role}");
         }
     }

@@ -1,4 +1,4 @@
-//! Errors of calls, and what the caller may do about them.
+//! RPC errors, classified by whether the caller may retry.
 
 use std::fmt;
 
@@ -10,14 +10,14 @@ const VERDICT: &str = "mainstay-verdict";
 /// The header of a *not now* that concerns only this process: others of the same role may accept the call.
 const ELSEWHERE: &str = "mainstay-elsewhere";
 
-/// What a failed call means for the caller.
+/// The meaning of a failed call for the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Refused for good: nothing happened, and the same call will be refused again.
+    /// Permanently refused: the call had no effect, and a retry will be refused too.
     No,
-    /// Nothing happened; the same call may succeed later or elsewhere.
+    /// The call had no effect; a retry may succeed later or on another peer.
     NotNow,
-    /// It may have happened, or may still happen.
+    /// The call may have taken effect, or may still do so.
     Unknown,
 }
 
@@ -50,40 +50,40 @@ impl fmt::Display for Verdict {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{verdict}: {reason}")]
 pub struct Error {
-    /// What it means.
+    /// The class of the failure.
     pub verdict: Verdict,
-    /// Why, for people.
+    /// The human-readable cause.
     pub reason: String,
 }
 
 impl Error {
-    /// Refused for good.
+    /// A permanent refusal.
     pub fn no(reason: impl fmt::Display) -> Error {
         Error { verdict: Verdict::No, reason: reason.to_string() }
     }
 
-    /// Nothing happened; it may succeed later.
+    /// A retryable failure: the call had no effect.
     pub fn not_now(reason: impl fmt::Display) -> Error {
         Error { verdict: Verdict::NotNow, reason: reason.to_string() }
     }
 
-    /// It is not known whether it happened.
+    /// A failure with an unknown outcome.
     pub fn unknown(reason: impl fmt::Display) -> Error {
         Error { verdict: Verdict::Unknown, reason: reason.to_string() }
     }
 }
 
-/// *Not now*, because the connection could not be made, or because the process is starting or leaving. Another process of the
-/// same role may be asked at once.
+/// *Not now*, because the connection failed, or because the process is starting or shutting down. The caller may fail
+/// over to another process of the same role at once.
 pub(crate) fn elsewhere(why: &'static str, reason: impl fmt::Display) -> Status {
     let mut status = Status::from(Error::not_now(reason));
     status.metadata_mut().insert(ELSEWHERE, MetadataValue::from_static(why));
     status
 }
 
-/// Whether an answer says that nothing happened and that another process of the same role may be asked at once, by the headers
-/// of a response or the metadata of a [`Status`].
-pub fn may_go_elsewhere(headers: &http::HeaderMap) -> bool {
+/// Whether the headers of a response, or the metadata of a [`Status`], say that the call had no effect and may fail
+/// over to another process of the same role at once.
+pub fn may_fail_over(headers: &http::HeaderMap) -> bool {
     headers.contains_key(ELSEWHERE)
 }
 
@@ -102,8 +102,8 @@ impl From<Error> for Status {
 
 impl From<&Status> for Verdict {
     fn from(status: &Status) -> Verdict {
-        let told = status.metadata().get(VERDICT).and_then(|value| value.to_str().ok()).and_then(Verdict::parse);
-        told.unwrap_or_else(|| match status.code() {
+        let stated = status.metadata().get(VERDICT).and_then(|value| value.to_str().ok()).and_then(Verdict::parse);
+        stated.unwrap_or_else(|| match status.code() {
             Code::InvalidArgument
             | Code::NotFound
             | Code::AlreadyExists

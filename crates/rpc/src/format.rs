@@ -67,7 +67,7 @@ fn too_old(peer: Format, minimum: Format) -> Status {
     Error::not_now(reason).into()
 }
 
-/// The answer to a caller that the authorization table does not allow.
+/// The response to a caller that the authorization table does not allow.
 pub(crate) fn denial(caller: &pki::Identity, method: &str) -> Status {
     let mut status = Status::permission_denied(format!("{caller}{MAY_NOT_CALL}{method}"));
     status.metadata_mut().insert(RELEASE, tonic::metadata::MetadataValue::from_static(release::VERSION));

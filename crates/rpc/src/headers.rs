@@ -12,20 +12,20 @@ const TIMEOUT: &str = "grpc-timeout";
 const TRACE: &str = "traceparent";
 const REQUEST: &str = "x-openstack-request-id";
 const SUBJECT: &str = "mainstay-subject";
-const WORK: &str = "mainstay-work";
+const OPERATION: &str = "mainstay-work";
 /// The longest id that is accepted.
 const ID_BYTES_MAX: usize = 64;
 
 /// Writes `cx` into the headers of a call.
 pub(crate) fn write(headers: &mut HeaderMap, cx: &Cx) {
     let micros = cx.left().as_micros().max(1);
-    // gRPC allows eight digits; beyond that a coarser unit.
+    // gRPC allows eight digits; larger values need a coarser unit.
     let timeout =
         if micros < 100_000_000 { format!("{micros}u") } else { format!("{}m", (micros / 1000).min(99_999_999)) };
     let trace = format!("00-{}-{:016x}-01", cx.trace(), cx.span_id().0);
     insert(headers, TIMEOUT, &timeout);
     insert(headers, TRACE, &trace);
-    let known = [(REQUEST, cx.request().map(|id| &**id)), (SUBJECT, cx.subject()), (WORK, cx.work())];
+    let known = [(REQUEST, cx.request().map(|id| &**id)), (SUBJECT, cx.subject()), (OPERATION, cx.operation())];
     for (name, id) in known {
         if let Some(id) = id {
             insert(headers, name, id);
@@ -41,24 +41,24 @@ fn insert(headers: &mut HeaderMap, name: &'static str, value: &str) {
 
 /// The context that came with a call.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Told {
+pub(crate) struct CallContext {
     pub(crate) timeout: Option<Duration>,
     pub(crate) trace: Option<(TraceId, SpanId)>,
     pub(crate) request: Option<String>,
     pub(crate) subject: Option<String>,
-    pub(crate) work: Option<String>,
+    pub(crate) operation: Option<String>,
 }
 
 /// Reads the context of a call; values that cannot be parsed count as absent.
-pub(crate) fn read(headers: &HeaderMap) -> Told {
+pub(crate) fn read(headers: &HeaderMap) -> CallContext {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let id = |name: &str| text(name).filter(|id| id.len() <= ID_BYTES_MAX).map(str::to_owned);
-    Told {
+    CallContext {
         timeout: text(TIMEOUT).and_then(parse_timeout),
         trace: text(TRACE).and_then(parse_trace),
         request: id(REQUEST),
         subject: id(SUBJECT),
-        work: id(WORK),
+        operation: id(OPERATION),
     }
 }
 
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trace_that_is_none_is_not_told() {
+    fn malformed_traceparent_is_ignored() {
         let good = "00-0000000000000000000000000000002a-0000000000000007-01";
         assert_eq!(parse_trace(good), Some((TraceId(42), SpanId(7))));
         for bad in ["", "00-2a-7-01", "01-0000000000000000000000000000002a-0000000000000007-01"] {

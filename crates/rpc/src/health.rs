@@ -1,4 +1,4 @@
-//! The condition of a process: what it runs, since when, and whether it is ready.
+//! Process health: release, roles, uptime and readiness.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -9,7 +9,7 @@ use proto::health::v1::health_service_server::{HealthService, HealthServiceServe
 use tonic::{Request, Response, Status};
 use world::{Mono, World};
 
-/// What a process reports about itself. Cloning shares it.
+/// The health that a process reports. Cloning shares it.
 #[derive(Clone)]
 pub struct Health(Arc<Inner>);
 
@@ -21,20 +21,20 @@ struct Inner {
     serving: AtomicBool,
     views: OnceLock<Box<dyn Fn() -> Views + Send + Sync>>,
     metrics: OnceLock<String>,
-    troubles: Mutex<Vec<Troubles>>,
+    problems: Mutex<Vec<ProblemSource>>,
 }
 
-/// Returns the present problems of one part of the process.
-type Troubles = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+/// Returns the current problems of one part of the process.
+type ProblemSource = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// How far a process's views of the store are.
+/// The progress of a process's views of the store.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Views {
     /// Whether they are loaded.
     pub loaded: bool,
     /// The revision that they show.
     pub revision: u64,
-    /// Entries that the load has brought so far.
+    /// Entries loaded so far.
     pub entries: u64,
 }
 
@@ -49,31 +49,31 @@ impl Health {
             serving: AtomicBool::new(false),
             views: OnceLock::new(),
             metrics: OnceLock::new(),
-            troubles: Mutex::default(),
+            problems: Mutex::default(),
         }))
     }
 
-    /// It is ready from now on.
+    /// Marks the process as ready.
     pub fn serving(&self) {
         self.0.serving.store(true, Ordering::Relaxed);
     }
 
-    /// It has views of the store; `views` returns how far they are.
+    /// Registers `views`, which returns the progress of the process's views of the store.
     pub fn views(&self, views: impl Fn() -> Views + Send + Sync + 'static) {
         let _first_wins = self.0.views.set(Box::new(views));
     }
 
-    /// It serves metrics at `address`.
+    /// Records that the process serves metrics at `address`.
     pub fn metrics_at(&self, address: String) {
         let _first_wins = self.0.metrics.set(address);
     }
 
-    /// Adds a source of problems: `troubles` returns the present ones, and what to do about them.
-    pub fn troubles(&self, troubles: impl Fn() -> Vec<String> + Send + Sync + 'static) {
-        self.0.troubles.lock().push(Box::new(troubles));
+    /// Adds a source of problems: `problems` returns the current ones, with their fixes.
+    pub fn add_problem_source(&self, problems: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+        self.0.problems.lock().push(Box::new(problems));
     }
 
-    /// The present answer.
+    /// The current health check response.
     pub fn answer(&self) -> wire::CheckResponse {
         let inner = &self.0;
         let status = match inner.serving.load(Ordering::Relaxed) {
@@ -90,7 +90,7 @@ impl Health {
             revision: views.revision,
             view_entries: views.entries,
             metrics: inner.metrics.get().cloned().unwrap_or_default(),
-            troubles: inner.troubles.lock().iter().flat_map(|troubles| troubles()).collect(),
+            problems: inner.problems.lock().iter().flat_map(|problems| problems()).collect(),
         }
     }
 
@@ -122,7 +122,7 @@ mod tests {
     use crate::{Channel, Error, Limits, Server, Verdict};
 
     #[tokio::test]
-    async fn starting_process_says_so_and_refuses_other_calls() {
+    async fn starting_process_serves_only_health_checks() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let (ring, metrics) = (Ring::new(&world, "control/main"), Metrics::default());
         let health = Health::new(&world, "1.2.3", vec!["store".into()]);

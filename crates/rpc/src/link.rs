@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// The connection that a call came over; in the request's extensions, if there is one. Holding it does not hold the
+/// The connection that a call arrived on; in the request's extensions, if there is one. Holding it does not keep the
 /// connection open.
 #[derive(Clone)]
 pub struct Link {
@@ -14,7 +14,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// A connection; `heard` returns what [`Link::heard`] promises.
+    /// A connection; `heard` implements [`Link::heard`].
     pub fn new(heard: impl Fn() -> Option<Duration> + Send + Sync + 'static) -> Link {
         Link { heard: Arc::new(heard), refused: Arc::default() }
     }
@@ -29,8 +29,8 @@ impl Link {
         self.refused.store(true, Ordering::Release);
     }
 
-    /// How long ago the peer's host last showed that it is up: by data, by acknowledging ours, or by answering a keepalive,
-    /// which a kernel does whatever its processes do. While the host can be reached, this stays little above a second. `None`:
+    /// How long ago the peer's host last showed that it is up: by data, an ACK or a keepalive reply, which the kernel
+    /// sends regardless of its processes. While the host is reachable, this stays at little more than a second. `None`:
     /// the connection has ended.
     pub fn heard(&self) -> Option<Duration> {
         (self.heard)()

@@ -18,7 +18,7 @@ use world::{BoxFuture, World};
 
 use crate::channel::Wire;
 
-/// The wire: connected when first needed, and again when it broke.
+/// The wire. It connects on first use and reconnects after a failure.
 pub struct Plain(Arc<Inner>);
 
 struct Inner {
@@ -78,7 +78,7 @@ impl Inner {
         let made = handshake(TokioExecutor::new(), TokioIo::new(socket)).await;
         let (sender, connection) = made.map_err(|error| format!("{} does not speak HTTP/2: {error}", self.address))?;
         self.world.spawn("plain client", async move {
-            // The callers on the connection learn how it ended.
+            // The calls on the connection receive its error.
             let _heard_by_callers = connection.await;
         });
         Ok(sender)

@@ -7,7 +7,7 @@ use world::BoxFuture;
 /// The result of an attempt to connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
-    /// The host accepted the connection. Whether the process behind it answers is another question.
+    /// The host accepted the connection. The process behind it may still be unresponsive.
     Connected,
     /// The host answered that no process listens there.
     Refused,
@@ -17,7 +17,7 @@ pub enum Probe {
     Untried,
 }
 
-/// Tries connections.
+/// Probes endpoints by connecting to them.
 pub trait Prober: Send + Sync {
     /// Tries to connect to `endpoint` (`address:port`), and takes no longer than `within`.
     fn probe(&self, endpoint: &str, within: Duration) -> BoxFuture<'static, Probe>;

@@ -3,7 +3,7 @@
 //! One list in each process, shared by all its connections in both directions. It may change at any time: each handshake checks
 //! it, and open connections end when their peer's key is added.
 //!
-//! Deliberately absent: where the list comes from.
+//! Out of scope: the source of the list.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -12,35 +12,35 @@ use parking_lot::RwLock;
 use pki::KeyHash;
 use tokio::sync::Notify;
 
-/// The list.
+/// The revocation list.
 #[derive(Default)]
-pub struct Revoked {
+pub struct RevokedKeys {
     keys: RwLock<BTreeSet<KeyHash>>,
     changed: Notify,
 }
 
-impl Revoked {
+impl RevokedKeys {
     /// Replaces the list. Connections with these keys end at once.
     pub fn set(&self, keys: BTreeSet<KeyHash>) {
-        let mut held = self.keys.write();
-        if *held != keys {
-            *held = keys;
-            drop(held);
+        let mut current = self.keys.write();
+        if *current != keys {
+            *current = keys;
+            drop(current);
             self.changed.notify_waiters();
         }
     }
 
-    /// Whether `key` is refused now.
-    pub fn holds(&self, key: &KeyHash) -> bool {
+    /// Whether `key` is revoked.
+    pub fn contains(&self, key: &KeyHash) -> bool {
         self.keys.read().contains(key)
     }
 
-    /// Completes when `key` is refused.
-    pub(crate) async fn reached(&self, key: KeyHash) {
+    /// Completes when `key` is revoked.
+    pub(crate) async fn wait_until_revoked(&self, key: KeyHash) {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
-            if self.holds(&key) {
+            if self.contains(&key) {
                 return;
             }
             changed.await;
@@ -48,7 +48,7 @@ impl Revoked {
     }
 }
 
-impl std::fmt::Debug for Revoked {
+impl std::fmt::Debug for RevokedKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(self.keys.read().iter()).finish()
     }

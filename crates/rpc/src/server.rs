@@ -1,4 +1,4 @@
-//! The called side: the guard in front of every service.
+//! The server side: the guard (middleware) in front of every service.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -17,14 +17,14 @@ use tonic::{Code, Status};
 use tower_service::Service;
 use world::BoxFuture;
 
+use crate::body::{end_with, hold_until_end};
 use crate::channel::Wire;
 use crate::error::{Error, Verdict, elsewhere};
-use crate::held::{end_with, hold_until_end};
-use crate::leaving::{Leaving, Stage};
+use crate::shutdown::{Shutdown, Stage};
 use crate::{authz, format, headers};
 
 /// How long connections may take to close after everything on them has been answered.
-const HANG_UP_MAX: Duration = Duration::from_secs(2);
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The deadline of a call that has none.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
 
@@ -32,9 +32,9 @@ const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer(pub Identity);
 
-/// Marks a request from a caller without a certificate, with the address that it came from; in the request's extensions.
+/// Marks a request from an unauthenticated peer, with its source address; in the request's extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stranger(pub std::net::SocketAddr);
+pub struct UnauthenticatedPeer(pub std::net::SocketAddr);
 
 /// Limits of a server.
 #[derive(Clone, Copy, Debug)]
@@ -58,25 +58,25 @@ pub struct Server {
     routes: Arc<OnceLock<Routes>>,
     ring: Arc<Ring>,
     permits: Permits,
-    metrics: Arc<Measures>,
-    leaving: Leaving,
+    metrics: Arc<ServerMetrics>,
+    shutdown: Shutdown,
     stamp: Arc<OnceLock<Stamp>>,
     minimum_format: format::Minimum,
 }
 
-/// Adds headers to the head of every answer.
+/// Adds headers to every response.
 type Stamp = Box<dyn Fn(&mut HeaderMap) + Send + Sync>;
 
-/// What is counted.
-struct Measures {
+/// The server's metrics.
+struct ServerMetrics {
     calls: Histogram,
     refused: Counter,
     open: Gauge,
 }
 
-impl Measures {
-    fn new(metrics: &Metrics) -> Measures {
-        Measures {
+impl ServerMetrics {
+    fn new(metrics: &Metrics) -> ServerMetrics {
+        ServerMetrics {
             calls: metrics.histogram(&table::RPC_SERVED),
             refused: metrics.counter(&table::RPC_REFUSED),
             open: metrics.gauge(&table::RPC_OPEN),
@@ -95,21 +95,21 @@ impl Server {
     /// The server of a process that is starting: it serves `first`, and refuses everything else for now.
     pub fn starting(ring: &Arc<Ring>, metrics: &Metrics, limits: Limits, first: Routes) -> Server {
         let permits = Permits::new(limits.calls);
-        let metrics = Arc::new(Measures::new(metrics));
+        let metrics = Arc::new(ServerMetrics::new(metrics));
         Server {
             first,
             routes: Arc::default(),
             ring: Arc::clone(ring),
             permits,
             metrics,
-            leaving: Leaving::new(),
+            shutdown: Shutdown::new(),
             stamp: Arc::default(),
             minimum_format: format::Minimum::default(),
         }
     }
 
-    /// From now on `stamp` adds headers to the head of every answer, refusals included: news that every caller should get. Only
-    /// the first stamp counts.
+    /// Sets `stamp` to add headers that every caller should see to every response, errors included. Only the first call
+    /// has an effect.
     pub fn stamp(&self, stamp: impl Fn(&mut HeaderMap) + Send + Sync + 'static) {
         let _first_wins = self.stamp.set(Box::new(stamp));
     }
@@ -119,26 +119,26 @@ impl Server {
         self.minimum_format.raise(format);
     }
 
-    /// Accepts no new calls from now on, except those of this very process: they are answered *not now*, in a way that makes
-    /// callers try another process at once. Calls in progress continue, and connections are closed when their calls have ended.
+    /// Begins a graceful shutdown. New calls, except this process's own, are answered *not now*, so that callers fail
+    /// over at once. Calls in progress continue, and connections are closed when their calls have ended.
     ///
-    /// Announce first that this process does not accept calls any more, and wait until the others know it.
-    pub fn leave(&self) {
-        self.leaving.go_to(Stage::Left);
+    /// First announce that this process accepts no more calls, and wait until the others know.
+    pub fn begin_shutdown(&self) {
+        self.shutdown.advance_to(Stage::Draining);
     }
 
-    /// Completes when a process that has left may end: every call in progress has been answered to its last byte. Nothing more
-    /// is accepted then, and endless answers, such as watches, have been ended.
+    /// Completes when a draining process may exit: every response in progress has been sent in full. No connection is
+    /// accepted then, and endless streams, such as watches, have been terminated.
     pub async fn drained(&self) {
-        self.leaving.calls().none().await;
-        self.leaving.go_to(Stage::Closed);
-        // An answer has left this process when its connection has closed. Peers that do not close are not waited for.
-        let _all_or_most = self.ring.world().timeout(HANG_UP_MAX, self.leaving.connections().none()).await;
+        self.shutdown.calls().none().await;
+        self.shutdown.advance_to(Stage::Closed);
+        // A response is known to be sent once its connection has closed. Peers that do not close are not waited for.
+        let _all_or_most = self.ring.world().timeout(CLOSE_WAIT_MAX, self.shutdown.connections().none()).await;
     }
 
-    /// The state of leaving, for listeners.
-    pub(crate) fn leaving(&self) -> &Leaving {
-        &self.leaving
+    /// The shutdown state, for listeners.
+    pub(crate) fn shutdown(&self) -> &Shutdown {
+        &self.shutdown
     }
 
     /// The limit of calls in progress, which may be changed at any time.
@@ -146,41 +146,41 @@ impl Server {
         &self.permits
     }
 
-    /// The process has started: from now on it serves `routes`, which include the services that were available before.
+    /// Marks the process as started: it serves `routes`, which include the services that were available before.
     pub fn started(&self, routes: Routes) {
-        // Called once, by the one place that starts a process.
+        // Called once, at process startup.
         let _first_wins = self.routes.set(routes);
     }
 
     /// A wire that calls these services as `caller` without leaving the process.
     pub fn local(&self, caller: Identity) -> Arc<dyn Wire> {
-        Arc::new(Local { server: self.clone(), caller })
+        Arc::new(LocalWire { server: self.clone(), caller })
     }
 
     /// Answers one request; the peer's identity is in its extensions.
     pub async fn answer(&self, request: Request<Body>) -> Response<Body> {
-        let mut response = self.pass(request).await;
+        let mut response = self.dispatch(request).await;
         if let Some(stamp) = self.stamp.get() {
             stamp(response.headers_mut());
         }
         response
     }
 
-    async fn pass(&self, mut request: Request<Body>) -> Response<Body> {
+    async fn dispatch(&self, mut request: Request<Body>) -> Response<Body> {
         let method = request.uri().path().to_owned();
-        let told = headers::read(request.headers());
+        let context = headers::read(request.headers());
         let world = self.ring.world();
-        let deadline = world.now() + told.timeout.unwrap_or(DEFAULT_DEADLINE);
-        let request_id = told.request.map(Into::into);
-        let mut cx = match told.trace {
+        let deadline = world.now() + context.timeout.unwrap_or(DEFAULT_DEADLINE);
+        let request_id = context.request.map(Into::into);
+        let mut cx = match context.trace {
             Some((trace, parent)) => Cx::continued(&self.ring, trace, parent, request_id, deadline),
             None => Cx::root(&self.ring, request_id, deadline),
         };
-        if let Some(subject) = told.subject {
+        if let Some(subject) = context.subject {
             cx = cx.about(&subject);
         }
-        if let Some(work) = told.work {
-            cx = cx.within(&work);
+        if let Some(operation) = context.operation {
+            cx = cx.within(&operation);
         }
         if let Err(refusal) = permitted(&request, &method) {
             self.metrics.refused.count(&["not allowed"]);
@@ -192,10 +192,10 @@ impl Server {
             self.metrics.refused.count(&["old format"]);
             return refusal.into_http();
         }
-        let under_way = (!authz::is_endless(&method)).then(|| self.leaving.calls().begin());
-        if self.leaving.has_left() && request.extensions().get::<Inside>().is_none() && !is_early(&method) {
+        let in_flight = (!authz::is_endless(&method)).then(|| self.shutdown.calls().begin());
+        if self.shutdown.is_draining() && request.extensions().get::<InProcess>().is_none() && !is_early(&method) {
             self.metrics.refused.count(&["leaving"]);
-            return elsewhere("leaving", "this process is leaving").into_http();
+            return elsewhere("leaving", "this process is shutting down").into_http();
         }
         let Some(permit) = self.permits.try_acquire() else {
             self.metrics.refused.count(&["too many calls"]);
@@ -221,13 +221,13 @@ impl Server {
         let verdict = failed.as_ref().map_or("ok", |status| Verdict::from(status).as_str());
         self.metrics.calls.record(&[authz_name(&method), verdict], world.now().since(start));
         drop((permit, open));
-        match under_way {
-            Some(under_way) => response.map(|body| hold_until_end(body, under_way)),
+        match in_flight {
+            Some(in_flight) => response.map(|body| hold_until_end(body, in_flight)),
             None => {
-                let closed = self.leaving.clone().reached(Stage::Closed);
+                let closed = self.shutdown.clone().reached(Stage::Closed);
                 let end = Box::pin(async move {
                     closed.await;
-                    elsewhere("leaving", "this process has left")
+                    elsewhere("leaving", "this process has shut down")
                 });
                 let response = response.map(|body| end_with(body, end));
                 // Older control processes keep their streams: they exit when their watch of the store shows the new level.
@@ -240,7 +240,7 @@ impl Server {
         }
     }
 
-    /// The services that answer `method`: while the process is starting, only those that report its condition.
+    /// The services that answer `method`: while the process is starting, only those that report its health.
     fn routes_for(&self, method: &str) -> Option<Routes> {
         match self.routes.get() {
             Some(routes) => Some(routes.clone()),
@@ -249,7 +249,7 @@ impl Server {
     }
 }
 
-/// Services that are available also while the process starts and while it leaves.
+/// Services that stay available during startup and shutdown.
 const EARLY: [&str; 3] = [
     "/mainstay.health.v1.HealthService/",
     "/mainstay.telemetry.v1.TelemetryService/",
@@ -262,7 +262,7 @@ fn is_early(method: &str) -> bool {
 
 fn permitted(request: &Request<Body>, method: &str) -> Result<(), Status> {
     let Some(Peer(identity)) = request.extensions().get::<Peer>() else {
-        if request.extensions().get::<Stranger>().is_some() && authz::strangers_may(method) {
+        if request.extensions().get::<UnauthenticatedPeer>().is_some() && authz::allows_unauthenticated(method) {
             return Ok(());
         }
         return Err(Status::unauthenticated("the peer has no identity"));
@@ -290,20 +290,20 @@ impl Service<Request<Body>> for Server {
     }
 }
 
-/// Marks a call of the process itself.
+/// Marks a call from within this process.
 #[derive(Clone, Copy)]
-struct Inside;
+struct InProcess;
 
-struct Local {
+struct LocalWire {
     server: Server,
     caller: Identity,
 }
 
-impl Wire for Local {
+impl Wire for LocalWire {
     fn send(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
         let server = self.server.clone();
         request.extensions_mut().insert(Peer(self.caller.clone()));
-        request.extensions_mut().insert(Inside);
+        request.extensions_mut().insert(InProcess);
         Box::pin(async move { Ok(server.answer(request).await) })
     }
 }

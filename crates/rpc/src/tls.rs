@@ -1,19 +1,19 @@
-//! The real wire: TCP with mutual TLS, both ways verified against the cell's authority.
+//! The real wire: TCP with mutual TLS, verified in both directions against the cell's CA.
 //!
-//! A certificate can be replaced while a process runs: [`Credentials`] are shared by everything that was made from them, and
-//! the next handshake uses the new one. Open connections continue until the certificate with which they were verified expires,
-//! and no TLS session is resumed with another.
+//! A certificate can be replaced at run time: [`Credentials`] are shared by every configuration built from them, and
+//! the next handshake uses the new one. Open connections continue until the certificate they were verified with
+//! expires. TLS sessions are never resumed.
 
 mod client;
 mod clock;
 mod connection;
 mod handshakes;
-mod heard;
 mod pinned;
 mod probe;
 mod server;
 mod socket;
-mod strangers;
+mod tcp_info;
+mod unauthenticated;
 mod verify;
 
 use std::fmt;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use pki::Issued;
+use pki::IssuedCertificate;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -29,15 +29,15 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 
-use crate::revoked::Revoked;
+use crate::revoked::RevokedKeys;
 
 pub use client::TlsPeers;
-pub use pinned::{Pinned, pinned};
+pub use pinned::{PinnedWire, pinned};
 pub use probe::TcpProber;
 pub use server::{ListenError, Listener};
 
-/// How long calls may continue after the certificate of the connection's other end has expired.
-const PAST_END_MAX: Duration = Duration::from_secs(5);
+/// How long calls may continue after the peer's certificate has expired.
+const EXPIRY_GRACE: Duration = Duration::from_secs(5);
 
 /// The limit of calls in progress on a connection.
 const STREAMS_MAX: usize = 1024;
@@ -48,10 +48,10 @@ pub enum TlsError {
     /// A PEM text is damaged.
     #[error("a key or certificate file is damaged: {0}")]
     Pem(String),
-    /// TLS refuses the combination.
+    /// rustls rejects the combination.
     #[error("the certificate, key and authority do not match")]
     Rustls(#[from] rustls::Error),
-    /// The verifier of peers cannot be made.
+    /// The peer verifier cannot be built.
     #[error("the cell's authority cannot be used to verify peers: {0}")]
     Verifier(String),
     /// An endpoint is not an address.
@@ -59,22 +59,22 @@ pub enum TlsError {
     Address(String),
 }
 
-/// A process's certificate and the authority that it trusts. Cloning shares them.
+/// A process's certificate and the CA that it trusts. Cloning shares them.
 #[derive(Clone)]
 pub struct Credentials {
-    own: Arc<Own>,
+    own: Arc<OwnCertificate>,
     authority_pem: String,
-    revoked: Arc<Revoked>,
+    revoked: Arc<RevokedKeys>,
 }
 
 /// A process's key, to sign something outside of a connection. ECDSA on P-256 with SHA-256.
-pub struct Signing {
+pub struct SigningKey {
     /// The certificate, DER.
     pub certificate: Vec<u8>,
     key: Box<dyn rustls::sign::Signer>,
 }
 
-impl Signing {
+impl SigningKey {
     /// The signature of `bytes`, ASN.1; `None`: the key cannot sign.
     pub fn sign(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         self.key.sign(bytes).ok()
@@ -82,36 +82,36 @@ impl Signing {
 }
 
 /// The certificate and key of this process, until they are replaced.
-struct Own(RwLock<Arc<CertifiedKey>>);
+struct OwnCertificate(RwLock<Arc<CertifiedKey>>);
 
-impl Own {
-    fn read(issued: &Issued) -> Result<Arc<CertifiedKey>, TlsError> {
+impl OwnCertificate {
+    fn read(issued: &IssuedCertificate) -> Result<Arc<CertifiedKey>, TlsError> {
         let pem = |error: rustls::pki_types::pem::Error| TlsError::Pem(error.to_string());
         let chain = CertificateDer::pem_slice_iter(issued.certificate_pem.as_bytes()).collect::<Result<_, _>>();
         let key = PrivateKeyDer::from_pem_slice(issued.key_pem.as_bytes()).map_err(pem)?;
         Ok(Arc::new(CertifiedKey::from_der(chain.map_err(pem)?, key, &provider())?))
     }
 
-    fn shown(&self) -> Option<Arc<CertifiedKey>> {
+    fn current(&self) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0.read()))
     }
 }
 
-impl fmt::Debug for Own {
+impl fmt::Debug for OwnCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Own")
     }
 }
 
-impl ResolvesServerCert for Own {
+impl ResolvesServerCert for OwnCertificate {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.shown()
+        self.current()
     }
 }
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for OwnCertificate {
     fn resolve(&self, _roots: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.shown()
+        self.current()
     }
 
     fn has_certs(&self) -> bool {
@@ -127,7 +127,7 @@ fn roots(authority_pem: &str) -> Result<Arc<RootCertStore>, TlsError> {
     Ok(Arc::new(roots))
 }
 
-/// A client that has no certificate and speaks HTTP/1.1: for servers outside of the cell whose certificates are from
+/// An HTTP/1.1 client without a certificate, for servers outside the cell whose certificates are issued by
 /// `authority_pem`.
 pub fn anonymous_client_config(authority_pem: &str) -> Result<ClientConfig, TlsError> {
     let mut config = ClientConfig::builder_with_provider(provider())
@@ -144,31 +144,31 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 
 impl Credentials {
     /// The certificate and key `own`, and the authority (PEM) that peers are verified against.
-    pub fn new(own: &Issued, authority_pem: &str) -> Result<Credentials, TlsError> {
-        let own = Arc::new(Own(RwLock::new(Own::read(own)?)));
+    pub fn new(own: &IssuedCertificate, authority_pem: &str) -> Result<Credentials, TlsError> {
+        let own = Arc::new(OwnCertificate(RwLock::new(OwnCertificate::read(own)?)));
         Ok(Credentials { own, authority_pem: authority_pem.to_owned(), revoked: Arc::default() })
     }
 
     /// Revoked keys, which are refused on every connection that was or will be made with these credentials.
-    pub fn revoked(&self) -> &Arc<Revoked> {
+    pub fn revoked(&self) -> &Arc<RevokedKeys> {
         &self.revoked
     }
 
-    /// Uses `own` from the next handshake on. Returns whether it is another certificate than before.
-    pub fn replace(&self, own: &Issued) -> Result<bool, TlsError> {
-        let own = Own::read(own)?;
-        let mut shown = self.own.0.write();
-        let other = shown.cert != own.cert;
-        *shown = own;
+    /// Uses `own` from the next handshake on. Returns whether the certificate changed.
+    pub fn replace(&self, own: &IssuedCertificate) -> Result<bool, TlsError> {
+        let own = OwnCertificate::read(own)?;
+        let mut current = self.own.0.write();
+        let other = current.cert != own.cert;
+        *current = own;
         Ok(other)
     }
 
-    /// The present key of this process for signatures, with its certificate; `None`: there is none.
-    pub fn signing(&self) -> Option<Signing> {
-        let shown = self.own.shown()?;
-        let certificate = shown.cert.first()?.to_vec();
-        let key = shown.key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256])?;
-        Some(Signing { certificate, key })
+    /// This process's current signing key, with its certificate; `None` if there is none.
+    pub fn signing(&self) -> Option<SigningKey> {
+        let current = self.own.current()?;
+        let certificate = current.cert.first()?.to_vec();
+        let key = current.key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256])?;
+        Some(SigningKey { certificate, key })
     }
 
     /// For outgoing calls: presents this process's certificate, and verifies the peer's.
@@ -176,7 +176,7 @@ impl Credentials {
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(verify::Answerers::new(roots(&self.authority_pem)?, &self.revoked)?)
+            .with_custom_certificate_verifier(verify::ServerVerifier::new(roots(&self.authority_pem)?, &self.revoked)?)
             .with_client_cert_resolver(Arc::clone(&self.own) as Arc<dyn ResolvesClientCert>);
         // A resumed session would keep using the certificates that began it, even if they were replaced or have expired.
         config.resumption = Resumption::disabled();
@@ -186,7 +186,7 @@ impl Credentials {
 
     /// For incoming calls: demands a certificate of the cell from every peer.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
-        let verifier = verify::Callers::new(roots(&self.authority_pem)?, &self.revoked)?;
+        let verifier = verify::ClientVerifier::new(roots(&self.authority_pem)?, &self.revoked)?;
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)
@@ -199,7 +199,7 @@ impl Credentials {
     }
 
     /// A server for callers that have no certificate yet.
-    fn stranger_config(&self) -> Result<ServerConfig, TlsError> {
+    fn unauthenticated_config(&self) -> Result<ServerConfig, TlsError> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_no_client_auth()
@@ -235,13 +235,13 @@ mod tests {
     use crate::{Error, Health, Limits, Peers, Server, Target};
 
     #[tokio::test]
-    async fn a_certificate_that_was_replaced_is_shown_without_a_restart() {
+    async fn replaced_certificate_is_used_without_restart() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
-        let who = |role, name: &str| Identity { cell: "c.mainstay".into(), role, name: name.into() };
+        let identity = |role, name: &str| Identity { cell: "c.mainstay".into(), role, name: name.into() };
         let authority = Authority::create(&world, "c.mainstay").unwrap();
-        // Peers of another authority know nothing of this one: what it issued is as bad as a certificate that has ended.
+        // Peers do not trust this other CA: its certificates are as invalid as expired ones.
         let other = Authority::create(&world, "c.mainstay").unwrap();
-        let (server_id, caller_id) = (who(Role::Scheduler, "s"), who(Role::Operator, "admin"));
+        let (server_id, caller_id) = (identity(Role::Scheduler, "s"), identity(Role::Operator, "admin"));
         let bad = other.issue(&world, &server_id).unwrap();
         let credentials = Credentials::new(&bad, &authority.certificate_pem).unwrap();
         let health = Health::new(&world, "1", Vec::new());
@@ -263,7 +263,10 @@ mod tests {
         let fresh = authority.issue(&world, &server_id).unwrap();
         assert_eq!((credentials.replace(&fresh).unwrap(), credentials.replace(&fresh).unwrap()), (true, false));
         call().await.unwrap();
-        assert!(credentials.replace(&Issued { key_pem: bad.key_pem, ..issued }).is_err(), "key and certificate of two");
+        assert!(
+            credentials.replace(&IssuedCertificate { key_pem: bad.key_pem, ..issued }).is_err(),
+            "mismatched key and certificate"
+        );
         call().await.unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! The decision.
+//! The scheduling decision.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use crate::mix;
 use crate::policy::Policy;
 use crate::request::Request;
 use crate::search::Search;
-use crate::weigh::{Scales, Scores};
+use crate::weigh::{Scorer, Scores};
 
-/// Hosts for a request.
+/// The hosts chosen for a request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Decision {
     /// The best first.
     pub choices: Vec<Choice>,
-    /// How many that fit were weighed.
+    /// The number of eligible hosts that were weighed.
     pub weighed: usize,
 }
 
@@ -33,23 +33,23 @@ pub struct Choice {
     pub scores: Scores,
 }
 
-/// Up to as many hosts as `request` wants that can take it, in the order of `policy`. If there is none,
-/// [`explain`](crate::explain()) says why.
+/// Up to `request.limit` eligible hosts, ranked by `policy`. If there is none, [`explain`](crate::explain()) gives the
+/// reasons.
 pub fn decide(hosts: &Hosts, policy: &Policy, request: &Request) -> Decision {
     let Some(search) = Search::new(hosts, policy, request) else { return Decision::default() };
     let sample = search.sample(policy, request);
-    let scales = Scales::new(hosts, policy, request);
-    let mut best: Vec<Weighed> = Vec::with_capacity(request.limit.min(sample.len()) + 1);
+    let scales = Scorer::new(hosts, policy, request);
+    let mut best: Vec<WeighedHost> = Vec::with_capacity(request.limit.min(sample.len()) + 1);
     for (host, row) in &sample {
         let total = scales.total(policy, *host, *row);
-        let one = Weighed { total, tie: mix(row.place() as u64 ^ request.subject), host: *host, row: *row };
+        let one = WeighedHost { total, tie: mix(row.index() as u64 ^ request.subject), host: *host, row: *row };
         if best.len() < request.limit || best.last().is_some_and(|last| one.is_before(last)) {
             let at = best.partition_point(|other| other.is_before(&one));
             best.insert(at, one);
             best.truncate(request.limit);
         }
     }
-    let choice = |one: Weighed| Choice {
+    let choice = |one: WeighedHost| Choice {
         number: HostNo(one.host),
         host: Arc::clone(hosts.name(HostNo(one.host))),
         total: one.total,
@@ -58,7 +58,7 @@ pub fn decide(hosts: &Hosts, policy: &Policy, request: &Request) -> Decision {
     Decision { choices: best.into_iter().map(choice).collect(), weighed: sample.len() }
 }
 
-struct Weighed {
+struct WeighedHost {
     total: f64,
     /// Different subjects prefer different hosts of equal weight, so that racing requests spread.
     tie: u64,
@@ -66,9 +66,9 @@ struct Weighed {
     row: Row,
 }
 
-impl Weighed {
-    fn is_before(&self, other: &Weighed) -> bool {
-        // No two places have the same tie.
+impl WeighedHost {
+    fn is_before(&self, other: &WeighedHost) -> bool {
+        // No two positions have the same tie-breaker.
         other.total.total_cmp(&self.total).then(self.tie.cmp(&other.tie)).is_lt()
     }
 }

@@ -7,20 +7,20 @@ use crate::hosts::{HostNo, Hosts};
 use crate::policy::Policy;
 use crate::request::Request;
 use crate::search::Search;
-use crate::weigh::{Scales, Scores};
+use crate::weigh::{Scorer, Scores};
 
-/// A sample of hosts that can take a request.
+/// A sample of eligible hosts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Offer {
     /// The hosts.
-    pub hosts: Vec<Offered>,
-    /// For each class that is asked for, what each host has: left, and in all.
+    pub hosts: Vec<OfferedHost>,
+    /// For each requested class, the free and total amount of each host.
     pub columns: Vec<(String, Vec<(u64, u64)>)>,
 }
 
-/// One of them.
+/// A host in an offer.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Offered {
+pub struct OfferedHost {
     /// Its number in the table.
     pub number: HostNo,
     /// Its name.
@@ -31,8 +31,8 @@ pub struct Offered {
     pub scores: Scores,
 }
 
-impl Offered {
-    /// The choice of this one, with the score that the chooser gives it.
+impl OfferedHost {
+    /// This host as a choice, with the chooser's score.
     pub fn chosen(&self, total: f64) -> Choice {
         Choice { number: self.number, host: Arc::clone(&self.host), total, scores: self.scores }
     }
@@ -42,17 +42,17 @@ impl Offered {
 pub fn offer(hosts: &Hosts, policy: &Policy, request: &Request) -> Offer {
     let Some(search) = Search::new(hosts, policy, request) else { return Offer::default() };
     let sample = search.sample(policy, request);
-    let scales = Scales::new(hosts, policy, request);
-    let offered = sample.iter().map(|(host, row)| Offered {
+    let scales = Scorer::new(hosts, policy, request);
+    let offered = sample.iter().map(|(host, row)| OfferedHost {
         number: HostNo(*host),
         host: Arc::clone(hosts.name(HostNo(*host))),
         zone: Arc::clone(hosts.zone_of(*host)),
         scores: scales.scores(*host, *row),
     });
     let column = |class: &String| {
-        let room = |host: u32| hosts.class(class).map(|class| hosts.room(host, class)).unwrap_or_default();
-        let rooms = sample.iter().map(|(host, _)| room(*host)).map(|room| (room.free, room.size));
-        (class.clone(), rooms.collect())
+        let capacity = |host: u32| hosts.class(class).map(|class| hosts.capacity(host, class)).unwrap_or_default();
+        let capacities = sample.iter().map(|(host, _)| capacity(*host)).map(|capacity| (capacity.free, capacity.size));
+        (class.clone(), capacities.collect())
     };
     Offer { hosts: offered.collect(), columns: request.resources.keys().map(column).collect() }
 }

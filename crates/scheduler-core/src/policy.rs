@@ -1,24 +1,24 @@
-//! The criteria for choosing a host, and their weights: data, which may be different for the next decision.
+//! The criteria for choosing a host, and their weights. They are data, and may change between decisions.
 //!
-//! Some criteria always apply: the host has room, accepts new servers, has a live agent, and is where the request says that it
-//! must be: a host, beside or apart from certain servers, in a range of addresses. A policy adds filters, which refuse hosts, and
-//! weighers, which rank the others. The claim checks group policies and traits again, so a filter that is left out costs retries
-//! there, but causes no wrong placement.
+//! Some criteria always apply: the host has capacity, is enabled, has a live agent, and meets the request's explicit
+//! constraints (a named host, `same_host`, `different_host`, an address range). A policy adds filters, which reject
+//! hosts, and weighers, which rank the rest. The claim checks group policies and traits again, so omitting a filter
+//! costs retries but causes no wrong placement.
 
 use std::fmt;
 
-/// Refuses hosts.
+/// A filter that rejects hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filter {
-    /// Those whose aggregates do not say what the flavor asks for.
+    /// Rejects hosts whose aggregates lack the metadata that the flavor requires.
     Aggregates,
-    /// Those that its server group forbids.
+    /// Rejects hosts that the server group forbids.
     Groups,
-    /// Those that are kept for other projects.
+    /// Rejects hosts reserved for other projects.
     Tenants,
-    /// Those that lack a trait, or have one that must not be there.
+    /// Rejects hosts that lack a required trait or have a forbidden one.
     Traits,
-    /// Those of other availability zones than the one that was asked for.
+    /// Rejects hosts outside the requested availability zone.
     Zones,
 }
 
@@ -43,26 +43,26 @@ impl Filter {
     }
 }
 
-/// Orders hosts. Each says something from 0 to 1 of a host, but for `groups`, which counts members.
+/// Ranks hosts. Each scores a host from 0 to 1, except `groups`, which counts members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Weigher {
     /// Prefers hosts with a similar share of each resource free, so that nothing is left over that cannot be used.
     Balance,
-    /// Hosts with members of its group, if that would rather be together; hosts without, if it would rather be apart.
+    /// Prefers hosts with members of a soft-affinity group, and hosts without members of a soft-anti-affinity group.
     Groups,
-    /// Hosts where it takes no room that a larger server would need: a hole for eight of its kind is cut last.
+    /// Avoids fragmenting capacity that a larger server needs: a gap for eight servers of this size is split last.
     Holes,
-    /// Hosts that have its image already.
+    /// Prefers hosts that already have the image.
     Images,
-    /// Hosts that are nearly full.
+    /// Prefers nearly full hosts.
     Pack,
-    /// Hosts of which most stays free.
+    /// Prefers hosts with the largest share free.
     Spread,
-    /// Hosts that only its own project has servers on.
+    /// Prefers hosts that only the same project uses.
     Tenants,
-    /// Hosts that can do little else: special ones are kept for who needs them.
+    /// Prefers hosts with few traits, saving special hosts for servers that need them.
     Traits,
-    /// Hosts in zones of which most is free.
+    /// Prefers hosts in zones with the largest share free.
     Zones,
 }
 
@@ -110,7 +110,7 @@ pub struct Policy {
     pub filters: Vec<Filter>,
     /// Weighers that rank the hosts, each with its weight, which is above 0.
     pub weighers: Vec<(Weigher, f64)>,
-    /// Hosts that fit and are weighed, at most.
+    /// The maximum number of eligible hosts to weigh.
     pub sample: usize,
 }
 
@@ -120,8 +120,8 @@ impl Policy {
         Policy { weighers: weighers.to_vec(), ..Policy::default() }
     }
 
-    /// Whether it heeds `filter`.
-    pub fn heeds(&self, filter: Filter) -> bool {
+    /// Whether `filter` is enabled.
+    pub fn has_filter(&self, filter: Filter) -> bool {
         self.filters.contains(&filter)
     }
 
@@ -132,7 +132,7 @@ impl Policy {
 }
 
 impl Default for Policy {
-    /// Every filter; servers are spread, and groups count for more than that.
+    /// Every filter; spreads servers, and gives groups more weight than spreading.
     fn default() -> Policy {
         let weighers = vec![(Weigher::Groups, 2.0), (Weigher::Spread, 1.0)];
         Policy { filters: Filter::ALL.to_vec(), weighers, sample: 64 }
@@ -144,9 +144,9 @@ impl fmt::Display for Policy {
         let weighers = self.weighers.iter().map(|(weigher, weight)| format!("{}={weight}", weigher.name()));
         let weighers = weighers.collect::<Vec<_>>().join(", ");
         write!(f, "{} of {} hosts", if weighers.is_empty() { "any" } else { &weighers }, self.sample)?;
-        let unheeded = Filter::ALL.into_iter().filter(|filter| !self.heeds(*filter)).map(Filter::name);
-        let unheeded = unheeded.collect::<Vec<_>>().join(", ");
-        if unheeded.is_empty() { Ok(()) } else { write!(f, ", whatever their {unheeded}") }
+        let disabled = Filter::ALL.into_iter().filter(|filter| !self.has_filter(*filter)).map(Filter::name);
+        let disabled = disabled.collect::<Vec<_>>().join(", ");
+        if disabled.is_empty() { Ok(()) } else { write!(f, ", ignoring {disabled}") }
     }
 }
 

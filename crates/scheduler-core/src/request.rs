@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 
-use crate::told::Id;
+use crate::input::Id;
 
 /// The requirements on a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,27 +19,27 @@ pub struct Request {
     pub excluded: Vec<String>,
     /// The server group, if it is in one.
     pub group: Option<Group>,
-    /// Hosts that have a server from which it must be apart.
-    pub apart: Vec<String>,
-    /// If given, only these hosts: each has a server that it must be beside.
-    pub beside: Option<Vec<String>>,
+    /// Hosts to avoid because of the `different_host` hint.
+    pub different_host: Vec<String>,
+    /// If given, only these hosts: those of the servers in the `same_host` hint.
+    pub same_host: Option<Vec<String>>,
     /// If given, only hosts whose address is in this range.
     pub near: Option<IpNet>,
     /// Traits that the host must have.
     pub required: Vec<String>,
     /// Traits that it must not have.
     pub forbidden: Vec<String>,
-    /// Of each of these lists of aggregates, the host is in at least one.
+    /// The host must be in at least one aggregate of each list.
     pub member_of: Vec<Vec<Id>>,
     /// Requirements on the metadata of the host's aggregates, in Nova's syntax: see [`crate::hosts::specs`].
     pub aggregate_specs: BTreeMap<String, String>,
     /// The project of the server.
     pub project: String,
-    /// The content that its disk starts from.
+    /// The content hash of its image.
     pub image: String,
-    /// How many hosts are wanted at most.
+    /// The maximum number of hosts to return.
     pub limit: usize,
-    /// Its subject: draws the point on the ring, and breaks ties.
+    /// Its subject: determines the point on the ring, and breaks ties.
     pub subject: u64,
 }
 
@@ -48,8 +48,8 @@ pub struct Request {
 pub struct Group {
     /// Its policy.
     pub policy: GroupPolicy,
-    /// The hosts of the other members: one that has several may be named as often. Where each must be apart, only hosts that
-    /// may have no further one.
+    /// The hosts of the other members, possibly once per member. For anti-affinity, only the hosts that allow no
+    /// further member.
     pub hosts: Vec<String>,
 }
 
@@ -57,23 +57,23 @@ pub struct Group {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupPolicy {
     /// All on one host.
-    Together,
-    /// No more on a host than the group allows: mostly one.
-    Apart,
-    /// On as few hosts as can be.
-    RatherTogether,
-    /// On as many hosts as can be.
-    RatherApart,
+    Affinity,
+    /// No more on a host than the group allows: usually one.
+    AntiAffinity,
+    /// On as few hosts as possible.
+    SoftAffinity,
+    /// On as many hosts as possible.
+    SoftAntiAffinity,
 }
 
 impl GroupPolicy {
-    /// From Nova's word for it.
+    /// Parses Nova's policy name.
     pub fn named(word: &str) -> Option<GroupPolicy> {
         match word {
-            "affinity" => Some(GroupPolicy::Together),
-            "anti-affinity" => Some(GroupPolicy::Apart),
-            "soft-affinity" => Some(GroupPolicy::RatherTogether),
-            "soft-anti-affinity" => Some(GroupPolicy::RatherApart),
+            "affinity" => Some(GroupPolicy::Affinity),
+            "anti-affinity" => Some(GroupPolicy::AntiAffinity),
+            "soft-affinity" => Some(GroupPolicy::SoftAffinity),
+            "soft-anti-affinity" => Some(GroupPolicy::SoftAntiAffinity),
             _ => None,
         }
     }

@@ -1,8 +1,8 @@
-//! Finds hosts that can take a request: those with the right marks and enough resources, from a point on the ring on.
+//! Finds eligible hosts: those with the right marks and enough resources, starting at a point on the ring.
 
 use std::ops::ControlFlow;
 
-use columns::{Mark, Row, Wanted};
+use columns::{Mark, Row, RowFilter};
 use ipnet::IpNet;
 
 use crate::hosts::{Amounts, HostNo, Hosts, MAIN, image_id};
@@ -10,50 +10,50 @@ use crate::mix;
 use crate::policy::{Filter, Policy, Weigher};
 use crate::request::{GroupPolicy, Request};
 
-/// Of a sample, the part that is kept for hosts which a weigher would like best: where few are such, none might be met by
-/// chance.
-const LIKED_SHARE: usize = 4;
+/// The part of a sample reserved for hosts that a weigher prefers: if they are rare, a random sample might contain
+/// none.
+const PREFERRED_SHARE: usize = 4;
 
-/// A request as one table understands it.
+/// A request resolved against one table.
 pub(crate) struct Search<'a> {
     hosts: &'a Hosts,
-    wanted: Wanted,
-    /// What is to be looked at host by host, if marks do not say it all: of hosts that do not give every amount, everything,
-    /// and of others what is not in columns.
+    wanted: RowFilter,
+    /// The amounts to check per host if marks are insufficient: all of them for hosts with unit constraints, and those
+    /// without columns for other hosts.
     amounts: Option<(Amounts, Amounts)>,
-    /// Hosts that must not be chosen, in order.
+    /// Hosts that must not be chosen, sorted.
     refused: Vec<u32>,
-    /// Only these can be.
+    /// If given, only these hosts are eligible.
     only: Option<Vec<u32>>,
-    /// Only those with an address in this range can be.
+    /// If given, only hosts with an address in this range are eligible.
     near: Option<IpNet>,
-    /// Where it begins.
+    /// The starting position.
     from: usize,
 }
 
 impl<'a> Search<'a> {
-    /// `None`: no host can have what is asked for.
+    /// `None`: no host can satisfy the request.
     pub(crate) fn new(hosts: &'a Hosts, policy: &Policy, request: &Request) -> Option<Search<'a>> {
         let facts = &hosts.facts;
         let amounts = hosts.amounts(&request.resources).ok()?;
-        let mut wanted = Wanted { all: vec![facts.open], ..Wanted::default() };
-        if let Some(zone) = request.zone.as_deref().filter(|_| policy.heeds(Filter::Zones)) {
+        let mut wanted = RowFilter { all: vec![facts.open], ..RowFilter::default() };
+        if let Some(zone) = request.zone.as_deref().filter(|_| policy.has_filter(Filter::Zones)) {
             wanted.all.push(facts.zones.find(zone)?);
         }
-        if policy.heeds(Filter::Traits) {
+        if policy.has_filter(Filter::Traits) {
             for name in &request.required {
                 wanted.all.push(facts.traits.find(name.as_str())?);
             }
             wanted.none.extend(request.forbidden.iter().filter_map(|name| facts.traits.find(name.as_str())));
         }
-        if policy.heeds(Filter::Aggregates) {
+        if policy.has_filter(Filter::Aggregates) {
             let among = request.member_of.iter();
             wanted.any.extend(among.map(|list| list.iter().filter_map(|id| facts.aggregates.find(id)).collect()));
-            let said = request.aggregate_specs.iter();
-            wanted.any.extend(said.map(|(key, value)| hosts.aggregates.saying(key, value)));
+            let specs = request.aggregate_specs.iter();
+            wanted.any.extend(specs.map(|(key, value)| hosts.aggregates.matching(key, value)));
         }
-        if policy.heeds(Filter::Tenants) && hosts.aggregates.keep_any() {
-            let own = hosts.aggregates.admitting(&request.project).iter().copied();
+        if policy.has_filter(Filter::Tenants) && hosts.aggregates.any_reserved() {
+            let own = hosts.aggregates.reserved_for(&request.project).iter().copied();
             wanted.any.push(own.chain([facts.shared]).collect());
         }
         let amounts = match hosts.shape(&amounts) {
@@ -62,9 +62,10 @@ impl<'a> Search<'a> {
                 None
             }
             None => {
-                let main = |class: u32| hosts.rooms.get(class as usize);
-                for (room, amount) in amounts.0.iter().filter_map(|(class, amount)| Some((main(*class)?, *amount))) {
-                    wanted.amounts.extend([(room.free, amount), (room.unit, amount)]);
+                let main = |class: u32| hosts.capacities.get(class as usize);
+                for (capacity, amount) in amounts.0.iter().filter_map(|(class, amount)| Some((main(*class)?, *amount)))
+                {
+                    wanted.amounts.extend([(capacity.free, amount), (capacity.unit, amount)]);
                 }
                 let further = amounts.0.iter().filter(|(class, _)| *class as usize >= MAIN.len()).copied();
                 let further = Amounts(further.collect());
@@ -75,33 +76,33 @@ impl<'a> Search<'a> {
             }
         };
         let numbers = |names: &[String]| names.iter().filter_map(|name| hosts.number(name)).collect::<Vec<_>>();
-        let mut refused = [numbers(&request.excluded), numbers(&request.apart)].concat();
+        let mut refused = [numbers(&request.excluded), numbers(&request.different_host)].concat();
         let mut only: Option<Vec<u32>> = None;
-        let mut keep = |these: Vec<u32>| {
+        let mut restrict = |these: Vec<u32>| {
             only = Some(match only.take() {
                 Some(others) => others.into_iter().filter(|host| these.contains(host)).collect(),
                 None => these,
             });
         };
-        if let Some(group) = request.group.as_ref().filter(|_| policy.heeds(Filter::Groups)) {
+        if let Some(group) = request.group.as_ref().filter(|_| policy.has_filter(Filter::Groups)) {
             match group.policy {
-                GroupPolicy::Apart => refused.extend(numbers(&group.hosts)),
-                GroupPolicy::Together if !group.hosts.is_empty() => keep(numbers(&group.hosts)),
-                GroupPolicy::Together | GroupPolicy::RatherTogether | GroupPolicy::RatherApart => {}
+                GroupPolicy::AntiAffinity => refused.extend(numbers(&group.hosts)),
+                GroupPolicy::Affinity if !group.hosts.is_empty() => restrict(numbers(&group.hosts)),
+                GroupPolicy::Affinity | GroupPolicy::SoftAffinity | GroupPolicy::SoftAntiAffinity => {}
             }
         }
-        if let Some(beside) = &request.beside {
-            keep(numbers(beside));
+        if let Some(beside) = &request.same_host {
+            restrict(numbers(beside));
         }
         if let Some(host) = &request.host {
-            keep(vec![hosts.number(host)?]);
+            restrict(vec![hosts.number(host)?]);
         }
         refused.sort_unstable();
-        let from = hosts.places.home(mix(request.subject));
+        let from = hosts.positions.home(mix(request.subject));
         Some(Search { hosts, wanted, amounts, refused, only, near: request.near, from })
     }
 
-    /// Hosts that fit, each once and with its row: as many as `policy` has weighed, or all if there are fewer.
+    /// Distinct eligible hosts with their rows, up to the sample size of `policy`.
     pub(crate) fn sample(mut self, policy: &Policy, request: &Request) -> Vec<(u32, Row)> {
         if let Some(only) = self.only.take() {
             let rows = only.into_iter().filter_map(|host| Some((host, self.hosts.row(host)?)));
@@ -111,7 +112,7 @@ impl<'a> Search<'a> {
             return found;
         }
         let mut found = Vec::with_capacity(policy.sample);
-        if let Some(group) = request.group.as_ref().filter(|group| group.policy == GroupPolicy::RatherTogether) {
+        if let Some(group) = request.group.as_ref().filter(|group| group.policy == GroupPolicy::SoftAffinity) {
             let rows = group.hosts.iter().filter_map(|name| self.hosts.number(name));
             for (host, row) in rows.filter_map(|host| Some((host, self.hosts.row(host)?))) {
                 if found.len() < policy.sample && !found.contains(&(host, row)) && self.fits(host, row) {
@@ -119,9 +120,9 @@ impl<'a> Search<'a> {
                 }
             }
         }
-        for liked in self.liked(policy, request).into_iter().flatten() {
-            self.wanted.all.push(liked);
-            self.find(&mut found, policy.sample / LIKED_SHARE);
+        for preferred in self.preferred(policy, request).into_iter().flatten() {
+            self.wanted.all.push(preferred);
+            self.find(&mut found, policy.sample / PREFERRED_SHARE);
             self.wanted.all.pop();
         }
         let rest = policy.sample.saturating_sub(found.len());
@@ -129,8 +130,8 @@ impl<'a> Search<'a> {
         found
     }
 
-    /// Marks of hosts that weighers would like best.
-    fn liked(&self, policy: &Policy, request: &Request) -> [Option<Mark>; 2] {
+    /// The marks of hosts that weighers prefer.
+    fn preferred(&self, policy: &Policy, request: &Request) -> [Option<Mark>; 2] {
         let weighs = |weigher| policy.weight(weigher) > 0.0;
         let image = weighs(Weigher::Images).then(|| self.hosts.guests.image(&image_id(&request.image))).flatten();
         [image, weighs(Weigher::Pack).then_some(self.hosts.facts.in_use)]
@@ -143,7 +144,7 @@ impl<'a> Search<'a> {
             return;
         }
         let _enough_or_all = self.hosts.columns.find(&self.wanted, self.from).try_for_each(|row| {
-            let host = self.hosts.places.get(row.place()).expect("only rows of hosts are marked as open");
+            let host = self.hosts.positions.get(row.index()).expect("only rows of hosts are marked as open");
             if self.refused.binary_search(&host).is_err()
                 && self.suffices(host, row)
                 && !found[..known].iter().any(|(other, _)| *other == host)
@@ -161,10 +162,10 @@ impl<'a> Search<'a> {
     }
 
     fn suffices(&self, host: u32, row: Row) -> bool {
-        let has_room = self.amounts.as_ref().is_none_or(|(all, further)| {
-            let is_choosy = self.hosts.columns.has(row, self.hosts.facts.choosy);
-            self.hosts.fits(HostNo(host), if is_choosy { all } else { further })
+        let has_capacity = self.amounts.as_ref().is_none_or(|(all, further)| {
+            let is_constrained = self.hosts.columns.has(row, self.hosts.facts.constrained);
+            self.hosts.fits(HostNo(host), if is_constrained { all } else { further })
         });
-        has_room && self.near.is_none_or(|range| self.hosts.is_near(host, &range))
+        has_capacity && self.near.is_none_or(|range| self.hosts.is_near(host, &range))
     }
 }

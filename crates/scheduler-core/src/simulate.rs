@@ -1,4 +1,4 @@
-//! Whether a number of equal servers would fit, and where: each is decided after the ones before it have got their room.
+//! Simulates whether and where a number of identical servers would fit, allocating each before deciding the next.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,24 +15,24 @@ use crate::request::Request;
 pub struct Fit {
     /// How many would be on each host.
     pub placed: BTreeMap<Arc<str>, u32>,
-    /// Why there is no place for the next one, if not all have one.
+    /// Why the next server does not fit, if not all do.
     pub refusals: Option<Refusals>,
 }
 
 impl Fit {
-    /// How many have a place.
+    /// The number of servers placed.
     pub fn count(&self) -> u32 {
         self.placed.values().sum()
     }
 }
 
-/// Decides a request several times on a table of its own, a part at a time: others may have their turn between.
+/// Decides a request repeatedly on a private table, in batches, so that other tasks can run in between.
 pub struct Simulation {
     hosts: Hosts,
     policy: Policy,
     request: Request,
     subject: u64,
-    /// How many are decided, and how many are to be.
+    /// The number decided so far, and the total.
     decided: u32,
     count: u32,
     fit: Fit,
@@ -46,9 +46,9 @@ impl Simulation {
         Simulation { hosts, policy: policy.clone(), request, subject, decided: 0, count, fit: Fit::default() }
     }
 
-    /// Decides up to `many` more. Returns what would become of all once that is known.
-    pub fn go_on(&mut self, many: u32) -> Option<Fit> {
-        let until = self.count.min(self.decided.saturating_add(many));
+    /// Decides up to `batch` more. Returns the result once it is complete.
+    pub fn resume(&mut self, batch: u32) -> Option<Fit> {
+        let until = self.count.min(self.decided.saturating_add(batch));
         let fits = self.decide_until(until);
         if fits && self.decided < self.count {
             return None;
@@ -58,14 +58,14 @@ impl Simulation {
         Some(fit)
     }
 
-    /// Whether there was a place for all of them.
+    /// Returns whether all of them fit.
     fn decide_until(&mut self, until: u32) -> bool {
         let Ok(amounts) = self.hosts.amounts(&self.request.resources) else { return self.count == 0 };
-        self.hosts.learn(&amounts);
+        self.hosts.add_shape(&amounts);
         while self.decided < until {
             self.request.subject = mix(self.subject ^ mix(u64::from(self.decided)));
             let Some(choice) = decide(&self.hosts, &self.policy, &self.request).choices.pop() else { return false };
-            if self.hosts.take(choice.number, &amounts).is_none() {
+            if self.hosts.allocate(choice.number, &amounts).is_none() {
                 return false;
             }
             if let Some(group) = &mut self.request.group {

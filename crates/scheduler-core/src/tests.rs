@@ -1,4 +1,4 @@
-//! Decisions against looking at each host, and tables against others that came to be in another way.
+//! Checks decisions against a scan of all hosts, and tables against others built in a different order.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,10 @@ fn id(number: u64) -> Id {
     id
 }
 
-fn provider(stocks: &[(&str, u64)]) -> Provider {
-    let stocks = stocks.iter().map(|(class, capacity)| ((*class).to_owned(), Stock::plain(*capacity)));
-    Provider { stocks: stocks.collect(), ..Provider::default() }
+fn provider(inventories: &[(&str, u64)]) -> Provider {
+    let inventories =
+        inventories.iter().map(|(class, capacity)| ((*class).to_owned(), ClassInventory::plain(*capacity)));
+    Provider { inventories: inventories.collect(), ..Provider::default() }
 }
 
 fn node(number: u64) -> Node {
@@ -26,13 +27,13 @@ fn node(number: u64) -> Node {
 /// Three hosts with 4 VCPU each, of which n1 has used 3 and n3 is disabled.
 fn three() -> Hosts {
     let mut hosts = Hosts::default();
-    hosts.change(|told| {
+    hosts.change(|changes| {
         for (number, name) in [(1, "n1"), (2, "n2"), (3, "n3")] {
-            told.provider(id(number), Some(provider(&[("VCPU", 4)])));
+            changes.provider(id(number), Some(provider(&[("VCPU", 4)])));
             let disabled = (name == "n3").then(|| "broken fan".into());
-            told.node(name, Some(Node { disabled, ..node(number) }));
+            changes.node(name, Some(Node { disabled, ..node(number) }));
         }
-        told.used(id(1), "VCPU", 3);
+        changes.used(id(1), "VCPU", 3);
     });
     hosts
 }
@@ -79,29 +80,29 @@ fn emptiest_host_is_first_and_refusals_have_reasons() {
 #[test]
 fn spreading_counts_free_capacity_not_the_largest_claim() {
     let mut hosts = three();
-    hosts.change(|told| {
-        let often = Stock { max_unit: 4, ..Stock::plain(64) };
+    hosts.change(|changes| {
+        let often = ClassInventory { max_unit: 4, ..ClassInventory::plain(64) };
         for number in [1, 2] {
-            let stocks = vec![("VCPU".to_owned(), often)];
-            told.provider(id(number), Some(Provider { stocks, ..Provider::default() }));
+            let inventories = vec![("VCPU".to_owned(), often)];
+            changes.provider(id(number), Some(Provider { inventories, ..Provider::default() }));
         }
     });
     check_in(&hosts, |_| {}, &["n2", "n1"], &["disabled: broken fan"]);
     check_in(&hosts, want(5), &[], &["disabled: broken fan", "too little VCPU"]);
-    hosts.change(|told| told.used(id(2), "VCPU", 4));
+    hosts.change(|changes| changes.used(id(2), "VCPU", 4));
     check_in(&hosts, |_| {}, &["n1", "n2"], &["disabled: broken fan"]);
 }
 
 #[test]
-fn what_liveness_doubts_is_told_apart_from_what_it_knows() {
+fn uncertain_absence_is_counted_separately() {
     let absence = |reason: &str, doubtful| Absence { reason: reason.into(), doubtful };
     let absent = [("n1", absence("unreachable", true)), ("n2", absence("dead", false))];
     let absent = absent.into_iter().map(|(name, absence)| (name.to_owned(), absence)).collect();
     let mut hosts = three();
-    hosts.change(|told| told.absent(&absent));
+    hosts.change(|changes| changes.absent(&absent));
     assert!(decide(&hosts, &Policy::default(), &vcpus(1)).choices.is_empty());
     assert_eq!(explain(&hosts, &Policy::default(), &vcpus(1)).doubted, 1);
-    hosts.change(|told| told.absent(&BTreeMap::new()));
+    hosts.change(|changes| changes.absent(&BTreeMap::new()));
     assert_eq!(names(&decide(&hosts, &Policy::default(), &vcpus(1))), ["n2", "n1"]);
 }
 
@@ -122,15 +123,17 @@ fn hints_bind_and_are_named_in_refusals() {
     let hosts = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     let (apart, beside) =
         ("a server is there that the hint different_host names", "no server is there that the hint same_host names");
-    check(|request| request.apart = hosts(&["n1", "gone"]), &["n2"], &[apart, "disabled: broken fan"]);
-    check(|request| request.beside = Some(hosts(&["n1", "n3"])), &["n1"], &["disabled: broken fan", beside]);
-    check(|request| request.beside = Some(Vec::new()), &[], &["disabled: broken fan", beside]);
-    let both = |request: &mut Request| (request.beside, request.apart) = (Some(hosts(&["n1", "n2"])), hosts(&["n1"]));
+    check(|request| request.different_host = hosts(&["n1", "gone"]), &["n2"], &[apart, "disabled: broken fan"]);
+    check(|request| request.same_host = Some(hosts(&["n1", "n3"])), &["n1"], &["disabled: broken fan", beside]);
+    check(|request| request.same_host = Some(Vec::new()), &[], &["disabled: broken fan", beside]);
+    let both = |request: &mut Request| {
+        (request.same_host, request.different_host) = (Some(hosts(&["n1", "n2"])), hosts(&["n1"]))
+    };
     check(both, &["n2"], &[apart, "disabled: broken fan"]);
     let far = "its address is not in 10.0.0.2/31, as the hint build_near_host_ip requires";
     check(|request| request.near = "10.0.0.2/31".parse().ok(), &["n2"], &["disabled: broken fan", far]);
     let mut unknown = three();
-    unknown.change(|told| told.node("n2", Some(Node { address: None, ..node(2) })));
+    unknown.change(|changes| changes.node("n2", Some(Node { address: None, ..node(2) })));
     check_in(
         &unknown,
         |request| request.near = "0.0.0.0/0".parse().ok(),
@@ -142,11 +145,12 @@ fn hints_bind_and_are_named_in_refusals() {
 #[test]
 fn claim_takes_each_class_from_one_part_of_a_host() {
     let mut hosts = three();
-    hosts.change(|told| {
-        // A card with a cell of its own, told before what it is a part of.
-        let below = |parent, stocks: &[(&str, u64)]| Provider { parent: Some(id(parent)), ..provider(stocks) };
-        told.provider(id(12), Some(Provider { traits: vec!["CUSTOM_FAST".into()], ..below(11, &[("VGPU", 2)]) }));
-        told.provider(id(11), Some(below(2, &[("VCPU", 6)])));
+    hosts.change(|changes| {
+        // A GPU under a NUMA cell, applied before its parent.
+        let below =
+            |parent, inventories: &[(&str, u64)]| Provider { parent: Some(id(parent)), ..provider(inventories) };
+        changes.provider(id(12), Some(Provider { traits: vec!["CUSTOM_FAST".into()], ..below(11, &[("VGPU", 2)]) }));
+        changes.provider(id(11), Some(below(2, &[("VCPU", 6)])));
     });
     let gpu = |request: &mut Request| request.resources.extend([("VGPU".into(), 2)]);
     let others = &["disabled: broken fan", "too little VGPU"];
@@ -158,24 +162,25 @@ fn claim_takes_each_class_from_one_part_of_a_host() {
     let slow = |request: &mut Request| request.forbidden.push("CUSTOM_FAST".into());
     let reason = "it has the forbidden trait CUSTOM_FAST";
     check_in(&hosts, slow, &["n1"], &["disabled: broken fan", reason]);
-    // The card is put into the other host.
-    hosts.change(|told| told.provider(id(12), Some(Provider { parent: Some(id(1)), ..provider(&[("VGPU", 2)]) })));
+    // The GPU moves to the other host.
+    hosts
+        .change(|changes| changes.provider(id(12), Some(Provider { parent: Some(id(1)), ..provider(&[("VGPU", 2)]) })));
     check_in(&hosts, gpu, &["n1"], others);
     let amounts = hosts.amounts(&BTreeMap::from([("VGPU".into(), 2)])).unwrap();
-    let taken = hosts.take(hosts.find("n1").unwrap(), &amounts).unwrap();
+    let taken = hosts.allocate(hosts.find("n1").unwrap(), &amounts).unwrap();
     check_in(&hosts, gpu, &[], others);
-    hosts.give_back(&taken);
+    hosts.release(&taken);
     check_in(&hosts, gpu, &["n1"], others);
-    hosts.change(|told| told.provider(id(12), None));
+    hosts.change(|changes| changes.provider(id(12), None));
     check_in(&hosts, gpu, &[], others);
 }
 
 #[test]
-fn aggregates_say_what_hosts_are_for() {
+fn aggregate_metadata_filters_hosts() {
     let mut hosts = three();
     let metadata = BTreeMap::from([("disk".into(), "ssd, nvme".into()), ("filter_tenant_id_2".into(), "p1".into())]);
     let fast = Aggregate { id: id(90), hosts: vec!["n2".into()], metadata };
-    hosts.change(|told| told.aggregate(1, Some(fast.clone())));
+    hosts.change(|changes| changes.aggregate(1, Some(fast.clone())));
     let of = |project: &'static str| move |request: &mut Request| request.project = project.into();
     check_in(&hosts, of("p1"), &["n2", "n1"], &["disabled: broken fan"]);
     check_in(&hosts, of("p2"), &["n1"], &["disabled: broken fan", "it is reserved for other projects"]);
@@ -194,33 +199,33 @@ fn aggregates_say_what_hosts_are_for() {
     };
     let reason = "it is in none of the requested aggregates";
     check_in(&hosts, member, &["n2"], &["disabled: broken fan", reason]);
-    hosts.change(|told| told.aggregate(1, Some(Aggregate { hosts: vec!["n1".into()], ..fast })));
+    hosts.change(|changes| changes.aggregate(1, Some(Aggregate { hosts: vec!["n1".into()], ..fast })));
     check_in(&hosts, member, &["n1"], &["disabled: broken fan", reason]);
-    hosts.change(|told| told.aggregate(1, None));
+    hosts.change(|changes| changes.aggregate(1, None));
     check_in(&hosts, of("p2"), &["n2", "n1"], &["disabled: broken fan"]);
 }
 
 #[test]
-fn what_few_hosts_have_is_found_among_many() {
+fn rare_matches_are_found_among_many_hosts() {
     let mut hosts = Hosts::default();
-    hosts.change(|told| {
+    hosts.change(|changes| {
         for number in 0..5000 {
-            told.provider(id(number), Some(provider(&[("VCPU", 8)])));
-            told.node(&format!("n{number}"), Some(node(number)));
+            changes.provider(id(number), Some(provider(&[("VCPU", 8)])));
+            changes.node(&format!("n{number}"), Some(node(number)));
             // All but one are full.
-            told.used(id(number), "VCPU", if number == 4321 { 3 } else { 8 });
+            changes.used(id(number), "VCPU", if number == 4321 { 3 } else { 8 });
         }
         let image = "ab".repeat(32);
         let server = Server { node: "n77".into(), project: "p".into(), image };
-        told.server(id(1), Some(&server));
+        changes.server(id(1), Some(&server));
     });
     let one = || names_of(&decide(&hosts, &Policy::default(), &vcpus(5)));
     assert_eq!(one(), ["n4321"]);
     let mut known = hosts.clone();
-    known.learn(&known.amounts(&vcpus(5).resources).unwrap());
+    known.add_shape(&known.amounts(&vcpus(5).resources).unwrap());
     assert_eq!(names_of(&decide(&known, &Policy::default(), &vcpus(5))), ["n4321"]);
-    // And the only one with the image, once all have room.
-    hosts.change(|told| (0..5000).for_each(|number| told.used(id(number), "VCPU", 0)));
+    // Once all have capacity, the only host with the image is found.
+    hosts.change(|changes| (0..5000).for_each(|number| changes.used(id(number), "VCPU", 0)));
     let request = Request { image: "ab".repeat(32), limit: 1, ..vcpus(1) };
     let policy = Policy::weighing(&[(Weigher::Images, 1.0)]);
     assert_eq!(names_of(&decide(&hosts, &policy, &request)), ["n77"]);
@@ -233,10 +238,10 @@ fn names_of(decision: &Decision) -> Vec<String> {
 #[test]
 fn racing_requests_look_at_different_hosts() {
     let mut hosts = Hosts::default();
-    hosts.change(|told| {
+    hosts.change(|changes| {
         for number in 0..1000 {
-            told.provider(id(number), Some(provider(&[("VCPU", 8)])));
-            told.node(&format!("n{number}"), Some(node(number)));
+            changes.provider(id(number), Some(provider(&[("VCPU", 8)])));
+            changes.node(&format!("n{number}"), Some(node(number)));
         }
     });
     let chosen = |subject| names_of(&decide(&hosts, &Policy::default(), &Request { subject, limit: 1, ..vcpus(1) }));
@@ -245,21 +250,21 @@ fn racing_requests_look_at_different_hosts() {
 }
 
 #[test]
-fn so_many_fit_and_no_more() {
+fn simulation_stops_at_capacity() {
     let hosts = three();
-    let fit = Simulation::new(hosts.clone(), &Policy::default(), &vcpus(1), 9).go_on(9).unwrap();
+    let fit = Simulation::new(hosts.clone(), &Policy::default(), &vcpus(1), 9).resume(9).unwrap();
     assert_eq!(fit.placed, BTreeMap::from([("n1".into(), 1), ("n2".into(), 4)]));
     let reasons = fit.refusals.unwrap().by_reason;
     assert_eq!(reasons.keys().collect::<Vec<_>>(), ["disabled: broken fan", "too little VCPU"]);
-    let apart = Request { group: Some(Group { policy: GroupPolicy::Apart, hosts: Vec::new() }), ..vcpus(1) };
+    let apart = Request { group: Some(Group { policy: GroupPolicy::AntiAffinity, hosts: Vec::new() }), ..vcpus(1) };
     let mut simulation = Simulation::new(hosts.clone(), &Policy::default(), &apart, 2);
-    assert_eq!(simulation.go_on(1), None);
-    let fit = simulation.go_on(1).unwrap();
+    assert_eq!(simulation.resume(1), None);
+    let fit = simulation.resume(1).unwrap();
     assert_eq!((fit.count(), fit.refusals), (2, None));
     assert_eq!(decide(&hosts, &Policy::default(), &vcpus(4)).choices.len(), 1, "it was a copy");
 }
 
-/// What may be told, and told otherwise later.
+/// A fact, which a later one may replace.
 #[derive(Clone, Debug)]
 enum Fact {
     Node(u8, Option<(u8, bool)>),
@@ -286,10 +291,10 @@ fn fact() -> impl Strategy<Value = Fact> {
     ]
 }
 
-fn tell(told: &mut hosts::Changes<'_>, fact: &Fact) {
+fn apply_fact(changes: &mut hosts::Changes<'_>, fact: &Fact) {
     let name = |host: &u8| format!("n{host}");
     match fact {
-        Fact::Node(host, node) => told.node(
+        Fact::Node(host, node) => changes.node(
             &name(host),
             node.map(|(zone, disabled)| Node {
                 provider: id(u64::from(*host)),
@@ -300,50 +305,50 @@ fn tell(told: &mut hosts::Changes<'_>, fact: &Fact) {
         ),
         Fact::Provider(host, has) => {
             let has = has.map(|(vcpus, disk, traits)| {
-                // Some are given out several times, and some not in every amount.
-                let memory = Stock {
+                // Some are overcommitted, and some have unit constraints.
+                let memory = ClassInventory {
                     max_unit: 1 + u64::from(traits % 7),
                     min_unit: 1 + u64::from(traits % 2),
                     step_size: 1 + u64::from(disk % 3 / 2),
-                    ..Stock::plain(8)
+                    ..ClassInventory::plain(8)
                 };
                 let mut has = provider(&[("VCPU", vcpus.into()), ("DISK_GB", disk.into())]);
-                has.stocks.push(("MEMORY_MB".into(), memory));
+                has.inventories.push(("MEMORY_MB".into(), memory));
                 has.traits = (0..8).filter(|bit| traits >> bit & 1 == 1).map(|bit| format!("T{bit}")).collect();
                 has
             });
-            told.provider(id(u64::from(*host)), has);
+            changes.provider(id(u64::from(*host)), has);
         }
         Fact::Part(part, has) => {
             let parent = |(host, count): &(u8, u8)| Provider {
                 parent: Some(id(u64::from(*host))),
                 ..provider(&[("CUSTOM_FPGA", u64::from(*count)), ("VCPU", u64::from(*count / 2))])
             };
-            told.provider(id(1000 + u64::from(*part)), has.as_ref().map(parent));
+            changes.provider(id(1000 + u64::from(*part)), has.as_ref().map(parent));
         }
-        Fact::Used(host, used) => told.used(id(u64::from(*host)), "VCPU", u64::from(*used)),
+        Fact::Used(host, used) => changes.used(id(u64::from(*host)), "VCPU", u64::from(*used)),
         Fact::Aggregate(number, hosts) => {
             let metadata = match number {
                 0 => BTreeMap::from([("filter_tenant_id".to_owned(), "p0".to_owned())]),
                 _ => BTreeMap::from([("disk".to_owned(), format!("d{number}"))]),
             };
             let hosts = hosts.as_ref().map(|hosts| hosts.iter().map(name).collect());
-            let held = hosts.map(|hosts| Aggregate { id: id(2000 + u64::from(*number)), hosts, metadata });
-            told.aggregate(u64::from(*number), held);
+            let value = hosts.map(|hosts| Aggregate { id: id(2000 + u64::from(*number)), hosts, metadata });
+            changes.aggregate(u64::from(*number), value);
         }
         Fact::Server(server, host) => {
             let image = format!("{:064x}", server % 5);
-            let held = host.map(|host| Server { node: name(&host), project: format!("p{}", server % 3), image });
-            told.server(id(u64::from(*server)), held.as_ref());
+            let value = host.map(|host| Server { node: name(&host), project: format!("p{}", server % 3), image });
+            changes.server(id(u64::from(*server)), value.as_ref());
         }
         Fact::Absent(hosts) => {
             let absence = Absence { reason: "away".into(), doubtful: false };
-            told.absent(&hosts.iter().map(|host| (name(host), absence.clone())).collect());
+            changes.absent(&hosts.iter().map(|host| (name(host), absence.clone())).collect());
         }
     }
 }
 
-/// What a fact is about: the last that is told of it counts.
+/// The subject of a fact: the last fact about it wins.
 fn about(fact: &Fact) -> (u8, u8) {
     match fact {
         Fact::Node(host, _) => (0, *host),
@@ -379,8 +384,8 @@ fn request() -> impl Strategy<Value = Request> {
             required,
             forbidden,
             excluded,
-            apart,
-            beside,
+            different_host: apart,
+            same_host: beside,
             near: near.and_then(|length| IpNet::new([10, 0, 0, 9].into(), length).ok()),
             group: group.and_then(|(policy, hosts)| Some(Group { policy: GroupPolicy::named(policy)?, hosts })),
             zone: zone.map(|zone| format!("z{zone}")),
@@ -404,19 +409,19 @@ proptest! {
         requests in prop::collection::vec(request(), 1..12),
         sample in 1..30_usize,
     ) {
-        // One table hears everything as it happens, the other only what was so in the end, the other way round.
+        // One table receives every change in order, the other only the final state, in reverse order.
         let (mut grown, mut listed) = (Hosts::default(), Hosts::default());
         let mut rest = &facts[..];
         for cut in cuts {
             let (now, later) = rest.split_at(cut.min(rest.len()));
-            grown.change(|told| now.iter().for_each(|fact| tell(told, fact)));
+            grown.change(|told| now.iter().for_each(|fact| apply_fact(told, fact)));
             rest = later;
         }
         let last: BTreeMap<_, _> = facts.iter().map(|fact| (about(fact), fact)).collect();
-        listed.change(|told| last.values().rev().for_each(|fact| tell(told, fact)));
+        listed.change(|told| last.values().rev().for_each(|fact| apply_fact(told, fact)));
         prop_assert_eq!(grown.len(), listed.len());
         let weighers = Weigher::ALL.map(|weigher| (weigher, 1.0));
-        // The most traits that any host ever had is remembered by one of them only.
+        // The maximum trait count depends on history, so it differs between the tables.
         let weighers: Vec<_> = weighers.into_iter().filter(|(weigher, _)| *weigher != Weigher::Traits).collect();
         let policy = Policy { sample, ..Policy::weighing(&weighers) };
         for request in requests {
@@ -433,9 +438,9 @@ proptest! {
                 let judgement = judge(&grown, &policy, &request, &choice.host).unwrap();
                 prop_assert_eq!((judgement.against, judgement.total), (Vec::new(), choice.total));
             }
-            // That a size has a mark changes nothing.
+            // Marking a size changes no decision.
             if let Ok(amounts) = listed.amounts(&request.resources) {
-                listed.learn(&amounts);
+                listed.add_shape(&amounts);
                 prop_assert_eq!(told(&decision), told(&decide(&listed, &policy, &request)));
             }
         }

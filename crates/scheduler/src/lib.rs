@@ -1,4 +1,4 @@
-//! Chooses hosts for servers, and remembers the reasons.
+//! Chooses hosts for servers, and records the reasons.
 //!
 //! The choice itself is made by `scheduler-core`: a pure function of a table, a policy and a request. Around it, this crate
 //! keeps the table up to date with the store ([`feed`]), the policies with the configuration ([`policies`]), and the last
@@ -21,7 +21,7 @@ mod wire;
 mod tests;
 
 pub use policies::policy_of;
-pub use program::{Adviser, Reach};
-pub use recent::Decided;
+pub use program::{Adviser, ProgramConnector};
+pub use recent::DecisionRecord;
 pub use scheduler::{Context, Scheduler};
 pub use service::{reasons, service};

@@ -1,8 +1,8 @@
 //! An external policy program that chooses hosts instead of the scheduler: in any language, on the same machine.
 //!
-//! It is asked with a deadline, and its answer is checked against what was offered. If it is late, unreachable or wrong, the
-//! scheduler decides itself, and has lost the deadline at most. A program that fails several times in a row is not asked for a
-//! while, longer each time. Then it is asked again beside a decision that does not wait for it, so a dead program costs almost
+//! It is called with a deadline, and its response is validated against the offer. If it is late, unreachable or
+//! invalid, the scheduler decides itself, losing at most the deadline. After several consecutive failures it is skipped
+//! with exponential backoff, then probed alongside a decision that does not wait for it, so a dead program costs almost
 //! nothing.
 
 use std::collections::BTreeMap;
@@ -18,19 +18,19 @@ use scheduler_core::{Choice, HostNo, Hosts, Offer, Policy, Request, Weigher, off
 use telemetry::{Cx, Ring};
 use world::{Mono, World};
 
-/// How a program is reached at an address.
-pub type Reach = Arc<dyn Fn(&str) -> Arc<dyn Wire> + Send + Sync>;
+/// Connects to a program at an address.
+pub type ProgramConnector = Arc<dyn Fn(&str) -> Arc<dyn Wire> + Send + Sync>;
 
-/// Failures in a row after which it is left alone.
+/// The number of consecutive failures that starts the backoff.
 const FAILURES_MAX: u32 = 3;
-/// For how long, at first and at last.
-const REST: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The initial and maximum backoff.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// The length limit of a stored error: a program may return a very long one.
 const REASON_CHARS_MAX: usize = 200;
-/// For how long a failure is among the troubles of the process.
-const TROUBLE_FOR: Duration = Duration::from_secs(600);
+/// How long a failure is reported as a problem of the process.
+const PROBLEM_TTL: Duration = Duration::from_secs(600);
 
-/// The program that is configured, if one is, and how it has done.
+/// The configured program, if any, and its statistics.
 #[derive(Default)]
 pub(crate) struct Program(Mutex<Option<State>>);
 
@@ -42,34 +42,34 @@ struct State {
     failures: BTreeMap<&'static str, u64>,
     last_error: String,
     failed: Option<Mono>,
-    /// Failures since the last answer.
-    in_a_row: u32,
-    /// Until when it is left alone.
-    rests: Option<Mono>,
-    rest: Duration,
+    /// Failures since the last valid response.
+    consecutive_failures: u32,
+    /// The end of the current backoff.
+    backoff_until: Option<Mono>,
+    backoff: Duration,
 }
 
-/// How it has done.
+/// A program's call statistics.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Record {
+pub(crate) struct ProgramStats {
     pub(crate) address: Arc<str>,
     pub(crate) answers: u64,
     pub(crate) failures: BTreeMap<&'static str, u64>,
-    pub(crate) resting: bool,
+    pub(crate) backing_off: bool,
     pub(crate) last_error: String,
 }
 
-/// Why it did not choose.
+/// Why a call failed.
 struct Failure {
     kind: &'static str,
     reason: String,
 }
 
-/// How the program may be asked now.
-enum Turn {
-    /// An answer that is waited for.
+/// How the program may be called at present.
+enum CallMode {
+    /// A call that the decision waits for.
     Ask(Call),
-    /// Only to see whether it works again; the decision does not wait.
+    /// A health probe; the decision does not wait.
     Probe(Call),
 }
 
@@ -80,23 +80,23 @@ struct Call {
 }
 
 impl Program {
-    /// From now on the program at `address` chooses, or none if that is empty.
-    pub(crate) fn configure(&self, reach: Option<&Reach>, address: &str, wait: Duration) {
+    /// Sets the program's address; empty disables it.
+    pub(crate) fn configure(&self, connector: Option<&ProgramConnector>, address: &str, wait: Duration) {
         let mut state = self.0.lock();
         match &mut *state {
             Some(state) if *state.address == *address => state.wait = wait,
             Some(_) | None => {
-                *state = reach.filter(|_| !address.is_empty()).map(|reach| State {
+                *state = connector.filter(|_| !address.is_empty()).map(|connector| State {
                     address: address.into(),
-                    wire: reach(address),
+                    wire: connector(address),
                     wait,
                     answers: 0,
                     failures: BTreeMap::new(),
                     last_error: String::new(),
                     failed: None,
-                    in_a_row: 0,
-                    rests: None,
-                    rest: REST.0,
+                    consecutive_failures: 0,
+                    backoff_until: None,
+                    backoff: BACKOFF.0,
                 });
             }
         }
@@ -106,7 +106,7 @@ impl Program {
         self.0.lock().is_some()
     }
 
-    /// Its choice among the hosts of `offer`, and who it is. Nothing: it has none, and the scheduler decides.
+    /// The program's choice among the hosts of `offer`, and its address. `None`: the scheduler decides.
     pub(crate) async fn choose(
         self: &Arc<Self>,
         cx: &Cx,
@@ -117,36 +117,40 @@ impl Program {
         if offer.hosts.is_empty() {
             return None;
         }
-        match self.turn(cx.world().now())? {
-            Turn::Ask(call) => {
+        match self.next_call(cx.world().now())? {
+            CallMode::Ask(call) => {
                 let answer = call.ask(cx, ask(subject, request, offer)).await;
-                let chosen = answer.and_then(|answer| checked(answer, offer, request.limit));
+                let chosen = answer.and_then(|answer| validate_choices(answer, offer, request.limit));
                 self.note(cx, &call, chosen.as_ref().err());
                 Some((chosen.ok()?, call.address))
             }
-            Turn::Probe(call) => {
-                let (program, cx, asked) = (Arc::clone(self), cx.clone(), ask(subject, request, offer));
+            CallMode::Probe(call) => {
+                let (program, cx, message) = (Arc::clone(self), cx.clone(), ask(subject, request, offer));
                 let (offer, limit) = (offer.clone(), request.limit);
                 cx.world().clone().spawn("policy program", async move {
-                    let answer = call.ask(&cx, asked).await;
-                    program.note(&cx, &call, answer.and_then(|answer| checked(answer, &offer, limit)).err().as_ref());
+                    let answer = call.ask(&cx, message).await;
+                    program.note(
+                        &cx,
+                        &call,
+                        answer.and_then(|answer| validate_choices(answer, &offer, limit)).err().as_ref(),
+                    );
                 });
                 None
             }
         }
     }
 
-    fn turn(&self, now: Mono) -> Option<Turn> {
+    fn next_call(&self, now: Mono) -> Option<CallMode> {
         let mut state = self.0.lock();
         let state = state.as_mut()?;
         let call = Call { address: Arc::clone(&state.address), wire: Arc::clone(&state.wire), wait: state.wait };
-        match state.rests {
-            None => Some(Turn::Ask(call)),
+        match state.backoff_until {
+            None => Some(CallMode::Ask(call)),
             Some(until) if now < until => None,
             Some(_) => {
-                // One at a time finds out whether it is back.
-                state.rests = Some(now + state.wait + state.rest);
-                Some(Turn::Probe(call))
+                // Only one probe runs at a time.
+                state.backoff_until = Some(now + state.wait + state.backoff);
+                Some(CallMode::Probe(call))
             }
         }
     }
@@ -157,43 +161,43 @@ impl Program {
         let Some(state) = state.as_mut().filter(|state| state.address == call.address) else { return };
         let Some(Failure { kind, reason }) = failure else {
             state.answers += 1;
-            (state.in_a_row, state.rests, state.rest) = (0, None, REST.0);
+            (state.consecutive_failures, state.backoff_until, state.backoff) = (0, None, BACKOFF.0);
             return;
         };
         let now = cx.world().now();
         *state.failures.entry(kind).or_default() += 1;
         state.last_error = reason.chars().take(REASON_CHARS_MAX).collect();
         state.failed = Some(now);
-        state.in_a_row += 1;
-        if state.in_a_row == FAILURES_MAX {
+        state.consecutive_failures += 1;
+        if state.consecutive_failures == FAILURES_MAX {
             tracing::warn!(
                 address = &*state.address,
                 reason = state.last_error,
-                "the policy program does not choose hosts; the scheduler decides itself"
+                "the policy program is failing; the scheduler decides itself"
             );
         }
-        if state.in_a_row >= FAILURES_MAX {
-            state.rests = Some(now + state.rest);
-            state.rest = (state.rest * 2).min(REST.1);
+        if state.consecutive_failures >= FAILURES_MAX {
+            state.backoff_until = Some(now + state.backoff);
+            state.backoff = (state.backoff * 2).min(BACKOFF.1);
         }
     }
 
-    /// How it has done, if there is one.
-    pub(crate) fn record(&self) -> Option<Record> {
-        self.0.lock().as_ref().map(|state| Record {
+    /// The program's statistics, if one is configured.
+    pub(crate) fn stats(&self) -> Option<ProgramStats> {
+        self.0.lock().as_ref().map(|state| ProgramStats {
             address: Arc::clone(&state.address),
             answers: state.answers,
             failures: state.failures.clone(),
-            resting: state.rests.is_some(),
+            backing_off: state.backoff_until.is_some(),
             last_error: state.last_error.clone(),
         })
     }
 
-    /// Its present problem, for operators.
-    pub(crate) fn trouble(&self, now: Mono, key: &str) -> Option<String> {
+    /// Its current problem, for operators.
+    pub(crate) fn problem(&self, now: Mono, key: &str) -> Option<String> {
         let state = self.0.lock();
         let state = state.as_ref()?;
-        state.failed.filter(|failed| now.since(*failed) < TROUBLE_FOR)?;
+        state.failed.filter(|failed| now.since(*failed) < PROBLEM_TTL)?;
         let all: u64 = state.failures.values().sum();
         Some(format!(
             "the policy program at {} has failed {all} times ({}), and the scheduler has decided itself: \
@@ -208,14 +212,14 @@ impl Call {
         let world = cx.world();
         let until = cx.until(world.now() + self.wait);
         let mut client = PolicyServiceClient::new(Channel::new(Arc::clone(&self.wire), &until));
-        // A head that comes in time says nothing of what follows it.
+        // The timeout covers the body too: timely headers do not guarantee it.
         let late = |_| Failure { kind: "late", reason: format!("no answer within {} ms", self.wait.as_millis()) };
         let answer = world.timeout_at(until.deadline(), client.choose(request)).await.map_err(late)?;
         if until.left().is_zero() {
             return Err(late(world::Elapsed));
         }
-        let away = |status| Failure { kind: "away", reason: rpc::Error::from(status).reason };
-        Ok(answer.map_err(away)?.into_inner())
+        let unreachable = |status| Failure { kind: "away", reason: rpc::Error::from(status).reason };
+        Ok(answer.map_err(unreachable)?.into_inner())
     }
 }
 
@@ -242,8 +246,8 @@ fn ask(subject: &Bytes, request: &Request, offer: &Offer) -> wire::ChooseRequest
     }
 }
 
-/// The hosts that an answer chooses from `offer`.
-fn checked(answer: wire::ChooseResponse, offer: &Offer, limit: usize) -> Result<Vec<Choice>, Failure> {
+/// Validates a response and returns the hosts that it chooses from `offer`.
+fn validate_choices(answer: wire::ChooseResponse, offer: &Offer, limit: usize) -> Result<Vec<Choice>, Failure> {
     let wrong = |reason: String| Failure { kind: "wrong", reason };
     let wire::ChooseResponse { hosts, scores } = answer;
     if hosts.is_empty() {
@@ -253,43 +257,43 @@ fn checked(answer: wire::ChooseResponse, offer: &Offer, limit: usize) -> Result<
         if scores.iter().any(|score| !score.is_finite()) {
             return Err(wrong("it returned a score that is not a number".into()));
         }
-        let mut order: Vec<_> = offer.hosts.iter().zip(scores).filter(|(_, score)| *score >= 0.0).collect();
-        // Stable, so that equals keep the order in which they were offered.
-        order.sort_by(|(_, one), (_, other)| other.total_cmp(one));
-        if order.is_empty() {
+        let mut ranked: Vec<_> = offer.hosts.iter().zip(scores).filter(|(_, score)| *score >= 0.0).collect();
+        // A stable sort, so that ties keep the order of the offer.
+        ranked.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+        if ranked.is_empty() {
             return Err(wrong("it accepts none of the hosts".into()));
         }
-        return Ok(order.into_iter().take(limit).map(|(host, score)| host.chosen(score)).collect());
+        return Ok(ranked.into_iter().take(limit).map(|(host, score)| host.chosen(score)).collect());
     }
     if hosts.len() > limit {
         return Err(wrong(format!("it named {} hosts, but {limit} are allowed", hosts.len())));
     }
     let mut offered: BTreeMap<&str, _> = offer.hosts.iter().map(|host| (&*host.host, host)).collect();
-    // Named in order, so that the first has the greatest number.
-    let places = (0..hosts.len()).rev().map(|place| place as f64);
-    let chosen = hosts.iter().zip(places).map(|(name, place)| {
+    // The hosts are listed best first, so the first gets the highest score.
+    let ranks = (0..hosts.len()).rev().map(|rank| rank as f64);
+    let chosen = hosts.iter().zip(ranks).map(|(name, rank)| {
         let host = offered.remove(name.as_str());
-        Ok(host.ok_or_else(|| wrong(format!("it named {name:?}, which was not offered, or twice")))?.chosen(place))
+        Ok(host.ok_or_else(|| wrong(format!("it named {name:?}, which was not offered, or twice")))?.chosen(rank))
     });
     chosen.collect()
 }
 
-/// A program that is asked about recorded requests: to test it on a trace.
+/// Calls a program for recorded requests, to test it on a trace.
 pub struct Adviser {
     program: Arc<Program>,
     cx: Cx,
 }
 
 impl Adviser {
-    /// The program at `address`, which may think for `wait`.
-    pub fn new(world: &World, reach: &Reach, address: &str, wait: Duration) -> Adviser {
+    /// The program at `address`, with a timeout of `wait`.
+    pub fn new(world: &World, connector: &ProgramConnector, address: &str, wait: Duration) -> Adviser {
         let program = Arc::new(Program::default());
-        program.configure(Some(reach), address, wait);
+        program.configure(Some(connector), address, wait);
         let cx = Cx::root(&Ring::new(world, "adviser"), None, world.now() + Duration::from_secs(u32::MAX.into()));
         Adviser { program, cx }
     }
 
-    /// The host that it likes best of those that `policy` would weigh; none, if there are none, or if it fails.
+    /// The program's best host among those that `policy` would weigh; `None` if there are none or it fails.
     pub async fn choose(&self, hosts: &Hosts, policy: &Policy, request: &Request) -> Option<HostNo> {
         let subject = Bytes::copy_from_slice(&request.subject.to_be_bytes());
         let (choices, _) = self.program.choose(&self.cx, &subject, request, &offer(hosts, policy, request)).await?;

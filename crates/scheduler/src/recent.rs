@@ -9,32 +9,32 @@ use scheduler_core::{Choice, Refusals};
 use telemetry::TraceId;
 use world::Wall;
 
-use crate::policies::Named;
+use crate::policies::DescribedPolicy;
 
-/// Decisions that are remembered. 4096 × about 1 KiB = 4 MiB.
+/// The number of decisions retained. 4096 × about 1 KiB = 4 MiB.
 const DECISIONS_MAX: usize = 4096;
 
-/// A decision, and what it rests on.
+/// A decision and its inputs.
 #[derive(Debug)]
-pub struct Decided {
+pub struct DecisionRecord {
     /// The hosts, best first.
     pub choices: Vec<Choice>,
-    /// Why others were refused, if that was looked into.
+    /// Why other hosts were rejected, if that was computed.
     pub refusals: Option<Refusals>,
-    /// The store's revision that was decided on.
+    /// The store revision that the decision used.
     pub revision: u64,
     pub(crate) at: Wall,
     pub(crate) trace: TraceId,
     pub(crate) subject: Bytes,
-    pub(crate) policy: Arc<Named>,
+    pub(crate) policy: Arc<DescribedPolicy>,
     /// The program that chose, if one did.
     pub(crate) program: Option<Arc<str>>,
     pub(crate) weighed: usize,
 }
 
-impl Decided {
-    /// The policy or program that chose, for people.
-    pub(crate) fn by(&self) -> String {
+impl DecisionRecord {
+    /// A description of the policy or program that chose.
+    pub(crate) fn decided_by(&self) -> String {
         match &self.program {
             Some(address) => format!("the program at {address}, among those of {}", self.policy.text),
             None => self.policy.text.to_string(),
@@ -43,32 +43,32 @@ impl Decided {
 }
 
 #[derive(Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentDecisions {
     ring: Mutex<Ring>,
 }
 
 #[derive(Default)]
 struct Ring {
-    kept: VecDeque<Arc<Decided>>,
+    entries: VecDeque<Arc<DecisionRecord>>,
     count: u64,
 }
 
-impl Recent {
-    pub(crate) fn note(&self, decided: &Arc<Decided>) {
+impl RecentDecisions {
+    pub(crate) fn note(&self, decided: &Arc<DecisionRecord>) {
         let mut ring = self.ring.lock();
-        if ring.kept.len() == DECISIONS_MAX {
-            ring.kept.pop_front();
+        if ring.entries.len() == DECISIONS_MAX {
+            ring.entries.pop_front();
         }
-        ring.kept.push_back(Arc::clone(decided));
+        ring.entries.push_back(Arc::clone(decided));
         ring.count += 1;
     }
 
-    /// Those about `subject`, the oldest first.
-    pub(crate) fn about(&self, subject: &[u8]) -> Vec<Arc<Decided>> {
-        self.ring.lock().kept.iter().filter(|decided| decided.subject == subject).cloned().collect()
+    /// The decisions about `subject`, oldest first.
+    pub(crate) fn about(&self, subject: &[u8]) -> Vec<Arc<DecisionRecord>> {
+        self.ring.lock().entries.iter().filter(|decided| decided.subject == subject).cloned().collect()
     }
 
-    /// How many there have been.
+    /// The total number of decisions.
     pub(crate) fn count(&self) -> u64 {
         self.ring.lock().count
     }

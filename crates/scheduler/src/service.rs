@@ -12,11 +12,11 @@ use tonic::{Response, Status};
 use crate::scheduler::Scheduler;
 use crate::wire as form;
 
-/// Servers that one simulation places at most: it holds a copy of the table, and the answer is waited for.
+/// The maximum number of servers in a simulation: it holds a copy of the table, and the caller waits.
 const SIMULATED_MAX: u32 = 100_000;
-/// Those of one server group: each looks at all before it.
+/// The same for a server group, where each decision examines all earlier members.
 const GROUPED_MAX: u32 = 1000;
-/// Servers that are placed before others get their turn.
+/// The number of servers placed between two yields.
 const SLICE: u32 = 2000;
 
 struct Service(Arc<Scheduler>);
@@ -26,12 +26,12 @@ pub fn service(scheduler: &Arc<Scheduler>) -> SchedulerServiceServer<impl Schedu
     SchedulerServiceServer::new(Service(Arc::clone(scheduler)))
 }
 
-/// The gRPC service that says why.
+/// The gRPC service that explains decisions.
 pub fn reasons(scheduler: &Arc<Scheduler>) -> ReasonsServiceServer<impl ReasonsService + use<>> {
     ReasonsServiceServer::new(Service(Arc::clone(scheduler)))
 }
 
-fn wanted(request: Option<wire::SelectRequest>) -> Result<Request, Status> {
+fn required_request(request: Option<wire::SelectRequest>) -> Result<Request, Status> {
     request.map(form::request).ok_or_else(|| rpc::Error::no("the request has no description of the server").into())
 }
 
@@ -42,9 +42,9 @@ impl SchedulerService for Service {
         request: tonic::Request<wire::SelectRequest>,
     ) -> Result<Response<wire::SelectResponse>, Status> {
         let cx = rpc::cx_of(&request)?;
-        let wanted = request.into_inner();
-        let (subject, explains) = (wanted.subject.clone(), wanted.explain);
-        let decided = self.0.choose(&cx, &subject, &form::request(wanted), explains).await;
+        let message = request.into_inner();
+        let (subject, explains) = (message.subject.clone(), message.explain);
+        let decided = self.0.choose(&cx, &subject, &form::request(message), explains).await;
         Ok(Response::new(wire::SelectResponse {
             hosts: decided.choices.iter().map(|choice| choice.host.to_string()).collect(),
             refusals: decided.refusals.as_ref().map(form::refusals).unwrap_or_default(),
@@ -61,7 +61,7 @@ impl ReasonsService for Service {
         request: tonic::Request<wire::JudgeRequest>,
     ) -> Result<Response<wire::JudgeResponse>, Status> {
         let wire::JudgeRequest { request, host } = request.into_inner();
-        let request = wanted(request)?;
+        let request = required_request(request)?;
         let named = Arc::clone(self.0.policies.read().get(request.zone.as_deref()));
         let table = self.0.table.read();
         let Some(judgement) = judge(&table.hosts, &named.policy, &request, &host) else {
@@ -84,7 +84,7 @@ impl ReasonsService for Service {
     ) -> Result<Response<wire::SimulateResponse>, Status> {
         let cx = rpc::cx_of(&request)?;
         let wire::SimulateRequest { request, count } = request.into_inner();
-        let request = wanted(request)?;
+        let request = required_request(request)?;
         let (most, of) =
             if request.group.is_some() { (GROUPED_MAX, " of a server group") } else { (SIMULATED_MAX, "") };
         if count > most {
@@ -98,11 +98,11 @@ impl ReasonsService for Service {
         };
         let mut simulation = Simulation::new(hosts, &named.policy, &request, count);
         let fit = loop {
-            if let Some(fit) = simulation.go_on(SLICE) {
+            if let Some(fit) = simulation.resume(SLICE) {
                 break fit;
             }
             if cx.left().is_zero() {
-                return Err(Status::deadline_exceeded("there was no time to place so many servers: ask for fewer"));
+                return Err(Status::deadline_exceeded("the simulation timed out: request fewer servers"));
             }
             cx.world().sleep(Duration::ZERO).await;
         };
@@ -137,7 +137,7 @@ impl ReasonsService for Service {
             decisions: self.0.recent.count(),
             hosts: table.hosts.len() as u64,
             revision: table.revision.as_u64(),
-            program: self.0.program.record().map(form::program),
+            program: self.0.program.stats().map(form::program),
             shadow: self.0.shadow.report().map(form::shadow),
         }))
     }

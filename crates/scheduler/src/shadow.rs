@@ -1,8 +1,8 @@
 //! A policy in shadow mode: it decides on real requests, without effect, and differences from the real decision are recorded.
 //!
-//! A policy that is data decides on the same table as the real one, so each difference comes from the policies. Doing this for
-//! every request of a busy scheduler would double its work, so only a limited number per second is tested; the others are
-//! counted.
+//! A declarative policy decides on the same table as the real one, so every difference comes from the policies. Doing
+//! this for every request of a busy scheduler would double its load, so only a limited number per second is tested; the
+//! others are counted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,20 +13,21 @@ use parking_lot::Mutex;
 use scheduler_core::{Choice, Policy, Weigher};
 use world::{Mono, Wall};
 
-use crate::policies::Named;
+use crate::policies::DescribedPolicy;
 
-/// Decisions that are tried in a second: a hundredth of what a scheduler can decide, and more than most cells ask for.
-const TRIED_A_SECOND: u32 = 1000;
-/// Differences that are remembered.
+/// The maximum number of shadow decisions per second: a hundredth of a scheduler's throughput, and more than most cells
+/// need.
+const TRIALS_PER_SECOND: u32 = 1000;
+/// The number of differences retained.
 const DIFFERENCES_MAX: usize = 32;
 
-/// The policy that is tried, if one is, and how it compares.
+/// The shadow policy, if any, and its comparison results.
 #[derive(Default)]
 pub(crate) struct Shadow(Mutex<Option<Trial>>);
 
 struct Trial {
-    /// Nothing: a program decides.
-    policy: Option<Arc<Named>>,
+    /// `None`: a program decides.
+    policy: Option<Arc<DescribedPolicy>>,
     text: Arc<str>,
     second: Mono,
     tried: u32,
@@ -43,15 +44,15 @@ pub(crate) struct Report {
     pub(crate) among: u64,
     pub(crate) one_sided: u64,
     pub(crate) skipped: u64,
-    /// Sums of how full the chosen hosts are once they have the server: the real ones, and the others.
+    /// Summed utilization of the chosen hosts after placement: for the real policy, and for the shadow.
     pub(crate) fullness: (f64, f64),
     /// (subject, chosen, preferred), the newest first.
     pub(crate) differences: VecDeque<(Bytes, Arc<str>, Arc<str>)>,
 }
 
 /// The policy or program in shadow mode.
-pub(crate) enum Tried {
-    Policy(Arc<Named>),
+pub(crate) enum ShadowTarget {
+    Policy(Arc<DescribedPolicy>),
     Program,
 }
 
@@ -59,7 +60,7 @@ impl Shadow {
     /// Sets the policy, or the program at `address`, that runs in shadow mode; `None`: nothing does. Results of the previous
     /// one are forgotten.
     pub(crate) fn configure(&self, policy: Option<Policy>, address: &str, now: Wall) {
-        let policy = policy.filter(|_| address.is_empty()).map(Named::new);
+        let policy = policy.filter(|_| address.is_empty()).map(DescribedPolicy::new);
         let text: Arc<str> = match &policy {
             Some(named) => Arc::clone(&named.text),
             None if address.is_empty() => return *self.0.lock() = None,
@@ -73,22 +74,22 @@ impl Shadow {
         *trial = Some(Trial { policy, text, second: Mono::START, tried: 0, report });
     }
 
-    /// What to ask in shadow mode about a decision that is made now.
-    pub(crate) fn turn(&self, now: Mono) -> Option<Tried> {
+    /// The shadow policy or program to run for the current decision, within the rate limit.
+    pub(crate) fn next_target(&self, now: Mono) -> Option<ShadowTarget> {
         let mut trial = self.0.lock();
         let trial = trial.as_mut()?;
         if now.since(trial.second) >= Duration::from_secs(1) {
             (trial.second, trial.tried) = (now, 0);
         }
-        if trial.tried >= TRIED_A_SECOND {
+        if trial.tried >= TRIALS_PER_SECOND {
             trial.report.skipped += 1;
             return None;
         }
         trial.tried += 1;
-        Some(trial.policy.as_ref().map_or(Tried::Program, |policy| Tried::Policy(Arc::clone(policy))))
+        Some(trial.policy.as_ref().map_or(ShadowTarget::Program, |policy| ShadowTarget::Policy(Arc::clone(policy))))
     }
 
-    /// Notes what was chosen, and what the other would have.
+    /// Records the real choice and the shadow's choice.
     pub(crate) fn note(&self, subject: &Bytes, chosen: &[Choice], preferred: &[Choice]) {
         let mut trial = self.0.lock();
         let Some(Trial { report, .. }) = &mut *trial else { return };
@@ -111,20 +112,20 @@ impl Shadow {
         }
     }
 
-    /// Notes that the program did not answer.
+    /// Records that the program did not respond.
     pub(crate) fn skip(&self) {
         if let Some(trial) = &mut *self.0.lock() {
             trial.report.skipped += 1;
         }
     }
 
-    /// How they compare, if one is tried.
+    /// The comparison, if a shadow policy is configured.
     pub(crate) fn report(&self) -> Option<Report> {
         self.0.lock().as_ref().map(|trial| trial.report.clone())
     }
 }
 
-/// How full a host is of what is scarcest on it, once it has the server.
+/// The utilization of a host's scarcest resource after placement.
 fn fullness(choice: &Choice) -> f64 {
     let spread = Weigher::ALL.iter().position(|weigher| *weigher == Weigher::Spread);
     1.0 - spread.map_or(0.0, |at| choice.scores[at])

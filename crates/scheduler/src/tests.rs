@@ -1,4 +1,4 @@
-//! A scheduler over a real engine: records in, hosts out; and programs that hang, lie and die.
+//! A scheduler over a real store engine, and policy programs that hang, return invalid results or fail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::{Document, Held, Scope, Settings, Slot};
+use config::{Document, Scope, Settings, Slot, StoredValue};
 use ids::uuid::Uuid;
 use names::Directory;
 use placement::{Inventory, Node, Provider, ProviderId};
@@ -30,7 +30,7 @@ struct Cell {
     world: World,
     view: Arc<View>,
     settings: Arc<Settings>,
-    set: BTreeMap<Slot, Held>,
+    set: BTreeMap<Slot, StoredValue>,
     scheduler: Arc<Scheduler>,
     program: Arc<Stub>,
 }
@@ -38,89 +38,89 @@ struct Cell {
 /// How the program behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
-enum Mood {
+enum Behavior {
     Honest,
     Scores,
     Hangs,
     HangsInTheMiddle,
-    NamesAStranger,
+    NamesUnknownHost,
     NamesOneTwice,
     NamesTooMany,
-    GivesTooFewScores,
-    GivesNoNumbers,
-    WantsNobody,
+    TooFewScores,
+    NanScores,
+    RejectsAll,
     Fails,
 }
 
-const MOODS: [Mood; 11] = [
-    Mood::Honest,
-    Mood::Scores,
-    Mood::Hangs,
-    Mood::HangsInTheMiddle,
-    Mood::NamesAStranger,
-    Mood::NamesOneTwice,
-    Mood::NamesTooMany,
-    Mood::GivesTooFewScores,
-    Mood::GivesNoNumbers,
-    Mood::WantsNobody,
-    Mood::Fails,
+const BEHAVIORS: [Behavior; 11] = [
+    Behavior::Honest,
+    Behavior::Scores,
+    Behavior::Hangs,
+    Behavior::HangsInTheMiddle,
+    Behavior::NamesUnknownHost,
+    Behavior::NamesOneTwice,
+    Behavior::NamesTooMany,
+    Behavior::TooFewScores,
+    Behavior::NanScores,
+    Behavior::RejectsAll,
+    Behavior::Fails,
 ];
 
-/// A program that prefers the last host by name, in its mood.
+/// A program that prefers the last host by name, with a configurable behavior.
 #[derive(Default)]
 struct Stub {
-    mood: AtomicUsize,
+    behavior: AtomicUsize,
 }
 
-struct Served(Arc<Stub>);
+struct StubService(Arc<Stub>);
 
 #[async_trait::async_trait]
-impl PolicyService for Served {
+impl PolicyService for StubService {
     async fn choose(
         &self,
         request: tonic::Request<wire::ChooseRequest>,
     ) -> Result<Response<wire::ChooseResponse>, Status> {
-        let mut asked = request.into_inner();
-        asked.hosts.sort_by(|one, other| other.cmp(one));
-        let (hosts, limit) = (asked.hosts.clone(), asked.limit as usize);
+        let mut message = request.into_inner();
+        message.hosts.sort_by(|one, other| other.cmp(one));
+        let (hosts, limit) = (message.hosts.clone(), message.limit as usize);
         let named = |hosts: Vec<String>| wire::ChooseResponse { hosts, ..wire::ChooseResponse::default() };
         let scored = |scores: Vec<f64>| wire::ChooseResponse { scores, ..wire::ChooseResponse::default() };
-        Ok(Response::new(match MOODS[self.0.mood.load(Ordering::Relaxed)] {
-            Mood::Honest => named(hosts.into_iter().take(limit).collect()),
-            Mood::Scores => {
-                let spread = asked.weighers.iter().find(|weigher| weigher.name == "spread");
+        Ok(Response::new(match BEHAVIORS[self.0.behavior.load(Ordering::Relaxed)] {
+            Behavior::Honest => named(hosts.into_iter().take(limit).collect()),
+            Behavior::Scores => {
+                let spread = message.weighers.iter().find(|weigher| weigher.name == "spread");
                 scored(
                     spread.map(|weigher| weigher.scores.iter().map(|score| 1.0 - score).collect()).unwrap_or_default(),
                 )
             }
-            Mood::Hangs => std::future::pending().await,
-            Mood::HangsInTheMiddle | Mood::NamesAStranger => named(vec!["n99".into()]),
-            Mood::NamesOneTwice => named(vec!["n1".into(), "n1".into()]),
-            Mood::NamesTooMany => named(hosts.iter().cycle().take(limit + 1).cloned().collect()),
-            Mood::GivesTooFewScores => scored(vec![1.0]),
-            Mood::GivesNoNumbers => scored(vec![f64::NAN; hosts.len()]),
-            Mood::WantsNobody => scored(vec![-1.0; hosts.len()]),
-            Mood::Fails => return Err(Status::internal("it is broken")),
+            Behavior::Hangs => std::future::pending().await,
+            Behavior::HangsInTheMiddle | Behavior::NamesUnknownHost => named(vec!["n99".into()]),
+            Behavior::NamesOneTwice => named(vec!["n1".into(), "n1".into()]),
+            Behavior::NamesTooMany => named(hosts.iter().cycle().take(limit + 1).cloned().collect()),
+            Behavior::TooFewScores => scored(vec![1.0]),
+            Behavior::NanScores => scored(vec![f64::NAN; hosts.len()]),
+            Behavior::RejectsAll => scored(vec![-1.0; hosts.len()]),
+            Behavior::Fails => return Err(Status::internal("it is broken")),
         }))
     }
 }
 
-impl Wire for Served {
+impl Wire for StubService {
     fn send(&self, request: http::Request<Body>) -> world::BoxFuture<'static, Result<http::Response<Body>, Status>> {
-        let hangs = MOODS[self.0.mood.load(Ordering::Relaxed)] == Mood::HangsInTheMiddle;
-        let mut server = PolicyServiceServer::new(Served(Arc::clone(&self.0)));
+        let hangs = BEHAVIORS[self.0.behavior.load(Ordering::Relaxed)] == Behavior::HangsInTheMiddle;
+        let mut server = PolicyServiceServer::new(StubService(Arc::clone(&self.0)));
         Box::pin(async move {
             let Ok(answer) = server.call(request).await;
-            // The head is there, and nothing follows.
-            Ok(if hangs { answer.map(|_| Body::new(Silent)) } else { answer })
+            // The headers arrive, but the body never does.
+            Ok(if hangs { answer.map(|_| Body::new(PendingBody)) } else { answer })
         })
     }
 }
 
-/// A body that never comes.
-struct Silent;
+/// A body that never arrives.
+struct PendingBody;
 
-impl http_body::Body for Silent {
+impl http_body::Body for PendingBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -147,22 +147,22 @@ async fn cell() -> Cell {
     view.reach(revision).await.unwrap();
     let (settings, program) = (Settings::defaults(), Arc::new(Stub::default()));
     let stub = Arc::clone(&program);
-    let reach: Reach = Arc::new(move |_| Arc::new(Served(Arc::clone(&stub))));
+    let connector: ProgramConnector = Arc::new(move |_| Arc::new(StubService(Arc::clone(&stub))));
     let scheduler = Scheduler::start(Context {
         world: world.clone(),
         view: Arc::clone(&view),
         directory: Directory::new(),
         settings: Arc::clone(&settings),
-        reach: Some(reach),
+        connector: Some(connector),
     });
     Cell { world, view, settings, set: BTreeMap::new(), scheduler, program }
 }
 
 impl Cell {
-    /// Configures, and waits until the scheduler has heard of it.
+    /// Sets a key, and waits until the scheduler has applied it.
     async fn set(&mut self, key: &str, text: &str) {
         let slot = Slot { key: key.into(), scope: Scope::Cell };
-        self.set.insert(slot, Held { schema: 1, text: text.into() });
+        self.set.insert(slot, StoredValue { schema: 1, text: text.into() });
         let revision = self.settings.revision() + 1;
         self.settings.take(Document { revision, values: self.set.clone(), ..Document::default() });
         for _ in 0..10 {
@@ -183,7 +183,7 @@ impl Cell {
 }
 
 #[tokio::test]
-async fn a_scheduler_follows_the_store_and_remembers_why() {
+async fn scheduler_follows_store_and_records_decisions() {
     let cell = cell().await;
     assert_eq!(cell.choose().await, ["n2", "n1"], "it knows the hosts from the start");
     let mut txn = Txn::new();
@@ -198,8 +198,8 @@ async fn a_scheduler_follows_the_store_and_remembers_why() {
         tokio::task::yield_now().await;
     }
     assert_eq!(cell.choose().await, ["n1", "n3"]);
-    let told = cell.scheduler.recent.about(&SUBJECT);
-    assert_eq!((told.len(), told[1].revision, told[1].weighed), (2, revision.as_u64(), 2));
+    let decisions = cell.scheduler.recent.about(&SUBJECT);
+    assert_eq!((decisions.len(), decisions[1].revision, decisions[1].weighed), (2, revision.as_u64(), 2));
     assert!(cell.scheduler.recent.about(b"another").is_empty());
     let nowhere = Request { host: Some("n9".into()), ..Request::default() };
     let decided = cell.scheduler.choose(&cell.cx(), &SUBJECT, &nowhere, false).await;
@@ -210,50 +210,50 @@ async fn a_scheduler_follows_the_store_and_remembers_why() {
 async fn policy_program_is_ignored_once_it_hangs_or_lies() {
     let mut cell = cell().await;
     cell.set("scheduler.program", "127.0.0.1:7000").await;
-    for mood in MOODS {
-        let hangs = matches!(mood, Mood::Hangs | Mood::HangsInTheMiddle);
+    for behavior in BEHAVIORS {
+        let hangs = matches!(behavior, Behavior::Hangs | Behavior::HangsInTheMiddle);
         cell.set("scheduler.program_wait_ms", if hangs { "10" } else { "1000" }).await;
-        cell.program.mood.store(mood as usize, Ordering::Relaxed);
+        cell.program.behavior.store(behavior as usize, Ordering::Relaxed);
         let begun = cell.world.now();
         let (chosen, took) = (cell.choose().await, cell.world.now().since(begun));
-        // Both prefer the last or the fullest.
-        let expected = match mood {
-            Mood::Honest => ["n3", "n2"],
-            Mood::Scores => ["n3", "n1"],
-            Mood::Hangs | Mood::HangsInTheMiddle | Mood::Fails | Mood::WantsNobody => ["n2", "n1"],
-            Mood::NamesAStranger | Mood::NamesOneTwice | Mood::NamesTooMany => ["n2", "n1"],
-            Mood::GivesTooFewScores | Mood::GivesNoNumbers => ["n2", "n1"],
+        // The working programs prefer the last host by name, or the fullest.
+        let expected = match behavior {
+            Behavior::Honest => ["n3", "n2"],
+            Behavior::Scores => ["n3", "n1"],
+            Behavior::Hangs | Behavior::HangsInTheMiddle | Behavior::Fails | Behavior::RejectsAll => ["n2", "n1"],
+            Behavior::NamesUnknownHost | Behavior::NamesOneTwice | Behavior::NamesTooMany => ["n2", "n1"],
+            Behavior::TooFewScores | Behavior::NanScores => ["n2", "n1"],
         };
-        assert_eq!(chosen, expected, "{mood:?}");
-        assert!(took < Duration::from_secs(5), "{mood:?}: {took:?}");
-        let record = cell.scheduler.program.record().unwrap();
-        let fails = !matches!(mood, Mood::Honest | Mood::Scores);
-        assert_eq!(record.last_error.is_empty(), !fails, "{mood:?}");
-        assert_eq!(cell.scheduler.troubles(&cell.world).is_empty(), !fails, "{mood:?}");
-        // A good answer makes up for it.
+        assert_eq!(chosen, expected, "{behavior:?}");
+        assert!(took < Duration::from_secs(5), "{behavior:?}: {took:?}");
+        let record = cell.scheduler.program.stats().unwrap();
+        let fails = !matches!(behavior, Behavior::Honest | Behavior::Scores);
+        assert_eq!(record.last_error.is_empty(), !fails, "{behavior:?}");
+        assert_eq!(cell.scheduler.problems(&cell.world).is_empty(), !fails, "{behavior:?}");
+        // A valid response resets the failure count.
         cell.set("scheduler.program_wait_ms", "1000").await;
-        cell.program.mood.store(Mood::Honest as usize, Ordering::Relaxed);
-        assert_eq!(cell.choose().await, ["n3", "n2"], "{mood:?}");
+        cell.program.behavior.store(Behavior::Honest as usize, Ordering::Relaxed);
+        assert_eq!(cell.choose().await, ["n3", "n2"], "{behavior:?}");
     }
-    // A dead program is not asked, except now and then while no caller waits.
+    // A dead program is only probed occasionally, in the background.
     cell.set("scheduler.program_wait_ms", "10").await;
-    cell.program.mood.store(Mood::Hangs as usize, Ordering::Relaxed);
-    let failures = |cell: &Cell| cell.scheduler.program.record().unwrap().failures.values().sum::<u64>();
+    cell.program.behavior.store(Behavior::Hangs as usize, Ordering::Relaxed);
+    let failures = |cell: &Cell| cell.scheduler.program.stats().unwrap().failures.values().sum::<u64>();
     let (before, begun) = (failures(&cell), cell.world.now());
     for _ in 0..100 {
         assert_eq!(cell.choose().await, ["n2", "n1"]);
     }
     let (failed, rested) = (failures(&cell) - before, cell.world.now().since(begun).as_secs());
-    assert!((3..=3 + rested).contains(&failed), "{failed} times, and it has rested for {rested} s");
-    assert!(cell.scheduler.program.record().unwrap().resting);
+    assert!((3..=3 + rested).contains(&failed), "{failed} failures during {rested} s of backoff");
+    assert!(cell.scheduler.program.stats().unwrap().backing_off);
     cell.set("scheduler.program_wait_ms", "1000").await;
-    cell.program.mood.store(Mood::Honest as usize, Ordering::Relaxed);
+    cell.program.behavior.store(Behavior::Honest as usize, Ordering::Relaxed);
     while cell.choose().await != ["n3", "n2"] {
         cell.world.sleep(Duration::from_millis(100)).await;
     }
     cell.set("scheduler.program", "").await;
     assert_eq!(cell.choose().await, ["n2", "n1"]);
-    assert!(cell.scheduler.troubles(&cell.world).is_empty());
+    assert!(cell.scheduler.problems(&cell.world).is_empty());
 }
 
 #[tokio::test]
@@ -267,7 +267,7 @@ async fn shadow_policy_changes_nothing_and_is_compared() {
     assert_eq!((report.compared, report.agreed, report.among), (5, 0, 0));
     assert_eq!(report.differences[0], (SUBJECT, "n2".into(), "n3".into()));
     assert!(report.fullness.1 > report.fullness.0);
-    // Another one begins anew.
+    // A new shadow starts with fresh results.
     cell.set("scheduler.shadow", "").await;
     cell.set("scheduler.program_wait_ms", "1000").await;
     cell.set("scheduler.shadow_program", "127.0.0.1:7000").await;

@@ -1,37 +1,37 @@
-//! Requests and answers between processes: the one place that knows both forms.
+//! Converts between wire messages and scheduler types: the only module that knows both.
 
 use bytes::Bytes;
 use proto::scheduler::v1 as wire;
 use scheduler_core::{Choice, Group, GroupPolicy, Id, Policy, Refusals, Request, Scores, Weigher};
 
-use crate::program::Record;
-use crate::recent::Decided;
+use crate::program::ProgramStats;
+use crate::recent::DecisionRecord;
 use crate::shadow::Report;
 
-/// Candidates that one answer holds at most.
+/// The maximum number of candidates in a response.
 const CANDIDATES_MAX: u32 = 16;
 
-pub(crate) fn request(wanted: wire::SelectRequest) -> Request {
+pub(crate) fn request(message: wire::SelectRequest) -> Request {
     let given = |text: String| (!text.is_empty()).then_some(text);
     let aggregate = |id: &Bytes| Id::try_from(id.as_ref()).ok();
     let any = |list: &wire::AnyAggregate| list.aggregates.iter().filter_map(aggregate).collect();
     Request {
-        resources: wanted.resources,
-        zone: given(wanted.availability_zone),
-        host: given(wanted.host),
-        excluded: wanted.excluded,
-        group: GroupPolicy::named(&wanted.group_policy).map(|policy| Group { policy, hosts: wanted.group_hosts }),
-        apart: wanted.apart_hosts,
-        beside: wanted.beside_hosts.map(|hosts| hosts.names),
-        near: wanted.near.parse().ok(),
-        required: wanted.required_traits,
-        forbidden: wanted.forbidden_traits,
-        member_of: wanted.member_of.iter().map(any).collect(),
-        aggregate_specs: wanted.aggregate_specs,
-        project: wanted.project,
-        image: wanted.image_sha256,
-        limit: wanted.limit.clamp(1, CANDIDATES_MAX) as usize,
-        subject: wanted.subject.iter().take(8).fold(0, |sum: u64, byte| sum << 8 | u64::from(*byte)),
+        resources: message.resources,
+        zone: given(message.availability_zone),
+        host: given(message.host),
+        excluded: message.excluded,
+        group: GroupPolicy::named(&message.group_policy).map(|policy| Group { policy, hosts: message.group_hosts }),
+        different_host: message.apart_hosts,
+        same_host: message.beside_hosts.map(|hosts| hosts.names),
+        near: message.near.parse().ok(),
+        required: message.required_traits,
+        forbidden: message.forbidden_traits,
+        member_of: message.member_of.iter().map(any).collect(),
+        aggregate_specs: message.aggregate_specs,
+        project: message.project,
+        image: message.image_sha256,
+        limit: message.limit.clamp(1, CANDIDATES_MAX) as usize,
+        subject: message.subject.iter().take(8).fold(0, |sum: u64, byte| sum << 8 | u64::from(*byte)),
     }
 }
 
@@ -45,24 +45,24 @@ pub(crate) fn refusals(refusals: &Refusals) -> Vec<wire::Refusal> {
 }
 
 pub(crate) fn candidate(policy: &Policy, host: &str, total: f64, scores: &Scores) -> wire::Candidate {
-    let heeded = Weigher::ALL.iter().zip(scores).filter(|(weigher, _)| policy.weight(**weigher) > 0.0);
+    let weighted = Weigher::ALL.iter().zip(scores).filter(|(weigher, _)| policy.weight(**weigher) > 0.0);
     let score = |(weigher, score): (&Weigher, &f64)| wire::Score {
         weigher: weigher.name().to_owned(),
         weight: policy.weight(*weigher),
         score: *score,
     };
-    wire::Candidate { host: host.to_owned(), total, scores: heeded.map(score).collect() }
+    wire::Candidate { host: host.to_owned(), total, scores: weighted.map(score).collect() }
 }
 
 pub(crate) fn candidates(policy: &Policy, choices: &[Choice]) -> Vec<wire::Candidate> {
     choices.iter().map(|choice| candidate(policy, &choice.host, choice.total, &choice.scores)).collect()
 }
 
-pub(crate) fn decision(decided: &Decided, process: &str) -> wire::Decision {
+pub(crate) fn decision(decided: &DecisionRecord, process: &str) -> wire::Decision {
     wire::Decision {
         at_us: decided.at.as_micros(),
         trace: decided.trace.0.to_be_bytes().to_vec().into(),
-        policy: decided.by(),
+        policy: decided.decided_by(),
         revision: decided.revision,
         weighed: u32::try_from(decided.weighed).unwrap_or(u32::MAX),
         candidates: candidates(&decided.policy.policy, &decided.choices),
@@ -71,18 +71,18 @@ pub(crate) fn decision(decided: &Decided, process: &str) -> wire::Decision {
     }
 }
 
-pub(crate) fn program(record: Record) -> wire::Program {
+pub(crate) fn program(record: ProgramStats) -> wire::Program {
     wire::Program {
         address: record.address.to_string(),
         answers: record.answers,
         failures: record.failures.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
-        resting: record.resting,
+        resting: record.backing_off,
         last_error: record.last_error,
     }
 }
 
 pub(crate) fn shadow(report: Report) -> wire::Shadow {
-    // Those in which both chose a host.
+    // The decisions in which both chose a host.
     let both = report.compared.saturating_sub(report.one_sided).max(1) as f64;
     let difference = |(subject, chosen, preferred): (Bytes, std::sync::Arc<str>, std::sync::Arc<str>)| {
         wire::Difference { subject, chosen: chosen.to_string(), preferred: preferred.to_string() }

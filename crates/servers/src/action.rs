@@ -1,4 +1,4 @@
-//! What was asked of a server and what came of it: the durable skeleton of a request's trace.
+//! Instance actions and their results: the durable skeleton of a request's trace.
 
 use bytes::Bytes;
 use coordinator::StepTime;
@@ -7,12 +7,12 @@ use store::{About, Key, KeyRange, Record, WrittenBy};
 use telemetry::{Cx, TraceId};
 use world::Wall;
 
-use crate::fields::{bytes, given, uuid};
+use crate::fields::{bytes, non_empty, uuid};
 use crate::server::{Server, ServerId};
 
 /// Finds actions by request id.
 pub const BY_REQUEST: &str = "action by request";
-/// Steps that an action keeps; of a work that took more, the last ones.
+/// Maximum steps stored per action; of a longer operation, the last ones.
 const STEPS_MAX: usize = 64;
 
 /// A step of an action.
@@ -24,30 +24,30 @@ pub struct ActionStep {
     pub start: Wall,
     /// How long it took, in microseconds.
     pub took_us: u64,
-    /// What it failed with.
+    /// The error, if it failed.
     pub error: Option<String>,
     /// Whether it was being undone.
     pub undo: bool,
 }
 
-/// What was asked of a server.
+/// An action requested on a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Action {
     /// The server.
     pub server: ServerId,
     /// The request.
     pub request_id: String,
-    /// What was asked, named as Nova's actions.
+    /// The action, under Nova's name.
     pub action: String,
-    /// Who asked.
+    /// The requesting user.
     pub user: String,
-    /// For which project.
+    /// The project.
     pub project: String,
     /// When it was accepted.
     pub start: Wall,
     /// When it ended.
     pub finish: Option<Wall>,
-    /// What it failed with.
+    /// The error, if it failed.
     pub message: Option<String>,
     /// The steps.
     pub steps: Vec<ActionStep>,
@@ -56,7 +56,7 @@ pub struct Action {
 }
 
 impl Action {
-    /// What the request behind `cx` asks of `server`, in no user's name.
+    /// The action that the request in `cx` starts on `server`, with no user set.
     pub(crate) fn begun(cx: &Cx, server: &Server, action: &str) -> Action {
         Action {
             server: server.id,
@@ -77,12 +77,12 @@ impl Action {
         KeyRange::prefix(format!("{}{server}/", Action::TABLE).as_bytes())
     }
 
-    /// The key of the action that `request` asked of `server`.
+    /// The key of the action of `request` on `server`.
     pub fn key_for(server: ServerId, request: &str) -> Key {
         Key::from(format!("{}{server}/{request}", Action::TABLE))
     }
 
-    /// Notes the end.
+    /// Records the end of the action.
     pub fn finished(&mut self, now: Wall, failure: Option<&str>, times: &[StepTime]) {
         self.finish = Some(now);
         self.message = failure.map(str::to_owned);
@@ -133,7 +133,7 @@ impl Record for Action {
             name: step.name,
             start: Wall::from_micros(step.start_us),
             took_us: step.took_us,
-            error: given(step.error),
+            error: non_empty(step.error),
             undo: step.undo,
         };
         let trace = <[u8; 16]>::try_from(&stored.trace[..]).map_err(|error| error.to_string())?;
@@ -145,7 +145,7 @@ impl Record for Action {
             project: stored.project,
             start: Wall::from_micros(stored.start_us),
             finish: (stored.finish_us > 0).then(|| Wall::from_micros(stored.finish_us)),
-            message: given(stored.message),
+            message: non_empty(stored.message),
             steps: stored.steps.into_iter().map(step).collect(),
             trace: TraceId(u128::from_be_bytes(trace)),
         })

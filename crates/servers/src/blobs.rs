@@ -1,27 +1,27 @@
-//! Image content for nodes: the gRPC face of the image service, and which node may have and send what.
+//! The image service's gRPC interface for nodes, and the authorization of their downloads and uploads.
 //!
-//! A node reads the images that its own servers started from, and uploads the disks that a snapshot of them awaits. Everything
-//! else is refused, so a node that was taken over learns nothing of other tenants.
+//! A node may download the images of its own servers, and upload the disks that their snapshots wait for. Everything
+//! else is denied, so a compromised node learns nothing about other tenants.
 
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator::Work;
+use coordinator::Operation;
 use futures_util::{Stream, StreamExt};
 use images::{BlobError, ImageError, ImageId, Images, IngestError, Sha256, Viewer};
 use prost::Message;
-use proto::compute::state::v1::ServerWork;
+use proto::compute::state::v1::ServerOperation;
 use proto::image::v1 as wire;
 use proto::image::v1::blobs_service_server::{BlobsService, BlobsServiceServer};
-use proto::volume::state::v1::VolumeWork;
+use proto::volume::state::v1::VolumeOperation;
 use store::{Reader, Record, View};
 use tonic::{Request, Response, Status, Streaming};
 use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, Volume};
 
 use crate::location::{self, BY_NODE};
-use crate::operation::{BOOT, CHANGE, MOVE, SHELVE, SNAPSHOT, VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_UPLOAD};
+use crate::operation::{BOOT, CHANGE, MIGRATE, SHELVE, SNAPSHOT, VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_UPLOAD};
 use crate::server::Server;
 use proto::compute::state::v1 as stored;
 
@@ -30,7 +30,7 @@ struct Service {
     view: Arc<View>,
 }
 
-/// The service over `images`; `view` tells which node may fetch and upload what.
+/// The service over `images`; `view` is used to authorize downloads and uploads.
 pub fn service(images: &Arc<Images>, view: &Arc<View>) -> BlobsServiceServer<impl BlobsService + use<>> {
     BlobsServiceServer::new(Service { images: Arc::clone(images), view: Arc::clone(view) })
 }
@@ -48,12 +48,12 @@ impl BlobsService for Service {
                 "no server that is placed on the node {node} started from {hash}"
             )));
         }
-        let blob = self.images.open_blob(hash, None).await.map_err(|error| Status::from(unread(error)))?;
-        let pieces = blob.bytes.map(|piece| match piece {
+        let blob = self.images.open_blob(hash, None).await.map_err(|error| Status::from(fetch_error(error)))?;
+        let chunks = blob.bytes.map(|chunk| match chunk {
             Ok(data) => Ok(wire::FetchResponse { data }),
             Err(error) => Err(Status::from(rpc::Error::not_now(error))),
         });
-        Ok(Response::new(Box::pin(pieces)))
+        Ok(Response::new(Box::pin(chunks)))
     }
 
     async fn upload(
@@ -61,38 +61,39 @@ impl BlobsService for Service {
         request: Request<Streaming<wire::UploadRequest>>,
     ) -> Result<Response<wire::UploadResponse>, Status> {
         let node = rpc::peer_of(&request)?.name;
-        let mut pieces = request.into_inner();
-        let first = pieces.message().await?.ok_or_else(|| Status::from(rpc::Error::no("an upload without a start")))?;
+        let mut chunks = request.into_inner();
+        let first =
+            chunks.message().await?.ok_or_else(|| Status::from(rpc::Error::no("the upload stream is empty")))?;
         let id = ids::uuid::Uuid::from_slice(&first.image).map_err(|error| Status::from(rpc::Error::no(error)))?;
         let id = ImageId::from_uuid(id);
-        let awaited = self.view.read(|reader| awaited_from(reader, id, &node)).await;
+        let awaited = self.view.read(|reader| may_upload(reader, id, &node)).await;
         if !awaited.map_err(|error| Status::from(rpc::Error::not_now(error)))? {
-            return Err(Status::permission_denied(format!("the image {id} awaits nothing from the node {node}")));
+            return Err(Status::permission_denied(format!("the image {id} expects no upload from the node {node}")));
         }
         let found = self.images.get(&Viewer::CLOUD, id).await.ok();
         if let Some(content) = found.as_ref().and_then(images::Image::content) {
-            // Sent again after a lost answer: the image has its content.
+            // A retry after a lost response: the image has its content.
             return Ok(Response::new(wire::UploadResponse { sha256: content.sha256.to_string() }));
         }
-        let rest = futures_util::stream::unfold(pieces, |mut pieces| async move {
-            match pieces.message().await {
-                Ok(Some(piece)) => Some((Ok::<Bytes, Status>(piece.data), pieces)),
+        let rest = futures_util::stream::unfold(chunks, |mut chunks| async move {
+            match chunks.message().await {
+                Ok(Some(chunk)) => Some((Ok::<Bytes, Status>(chunk.data), chunks)),
                 Ok(None) => None,
-                Err(error) => Some((Err(error), pieces)),
+                Err(error) => Some((Err(error), chunks)),
             }
         });
         let body = futures_util::stream::iter([Ok(first.data)]).chain(rest);
-        // The limits of its project hold for a snapshot.
+        // A snapshot counts against its project's limits.
         let viewer = Viewer { project: found.map(|image| image.owner), ..Viewer::CLOUD };
         let image = self.images.ingest(&viewer, id, None, body).await;
-        let image = image.map_err(|error| Status::from(refusal(error)))?;
+        let image = image.map_err(|error| Status::from(upload_error(error)))?;
         let sha256 = image.content().map(|content| content.sha256.to_string()).unwrap_or_default();
         Ok(Response::new(wire::UploadResponse { sha256 }))
     }
 }
 
-/// Whether `node` may have the content with this hash: a server that started from it is placed there, or is being built there, or a
-/// volume is getting its data there.
+/// Whether `node` may download the content with this hash: a server that uses it is placed or being built there, or a
+/// volume is being populated from it there.
 fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
     let placed = reader.by::<Server>(BY_NODE, node).filter_map(Result::ok);
     if placed
@@ -101,55 +102,57 @@ fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
     {
         return true;
     }
-    // Works are few; servers without a node may be many, and so may volumes.
-    let works = reader.all::<Work>().filter_map(Result::ok);
-    works.into_iter().any(|(work, _)| {
+    // Scan the operations, which are few; there may be many unplaced servers and volumes.
+    let operations = reader.all::<Operation>().filter_map(Result::ok);
+    operations.into_iter().any(|(operation, _)| {
         let starts = |volume: &Volume| volume.image.as_ref().is_some_and(|image| image.sha256 == sha256);
         let starts_here = |volume: &Volume| volume.node.as_deref() == Some(node) && starts(volume);
         let volume = |id: &str| reader.get::<Volume>(&id).ok().flatten().map(|(volume, _)| volume);
-        if work.kind == VOLUME_ATTACH {
-            return volume(&work.subject).is_some_and(|volume| starts_here(&volume));
+        if operation.kind == VOLUME_ATTACH {
+            return volume(&operation.subject).is_some_and(|volume| starts_here(&volume));
         }
-        if work.kind == VOLUME_UPLOAD {
-            return volume(&work.subject).is_some_and(|volume| starts(&volume))
-                && exporter(reader, &work).as_deref() == Some(node);
+        if operation.kind == VOLUME_UPLOAD {
+            return volume(&operation.subject).is_some_and(|volume| starts(&volume))
+                && exporter(reader, &operation).as_deref() == Some(node);
         }
-        let is_it = |content: Option<stored::Content>| content.is_some_and(|content| content.sha256 == sha256);
-        if work.kind == CHANGE {
-            let server = reader.get::<Server>(&work.subject).ok().flatten().and_then(|(server, _)| server.node);
-            return server.as_deref() == Some(node) && ServerWork::decode(work.input).is_ok_and(|it| is_it(it.content));
+        let has_hash = |content: Option<stored::Content>| content.is_some_and(|content| content.sha256 == sha256);
+        if operation.kind == CHANGE {
+            let server = reader.get::<Server>(&operation.subject).ok().flatten().and_then(|(server, _)| server.node);
+            return server.as_deref() == Some(node)
+                && ServerOperation::decode(operation.input).is_ok_and(|it| has_hash(it.content));
         }
-        if work.kind == MOVE
-            && state::<stored::MoveState>(reader, &work).is_some_and(|it| it.to == node && is_it(it.content))
+        if operation.kind == MIGRATE
+            && state::<stored::MigrateOperationState>(reader, &operation)
+                .is_some_and(|it| it.to == node && has_hash(it.content))
         {
             return true;
         }
-        if work.kind != BOOT && work.kind != MOVE {
+        if operation.kind != BOOT && operation.kind != MIGRATE {
             return false;
         }
-        let mut attached = reader.by::<Attachment>(BY_SERVER, &work.subject).filter_map(Result::ok);
+        let mut attached = reader.by::<Attachment>(BY_SERVER, &operation.subject).filter_map(Result::ok);
         if attached.any(|(attachment, _)| volume(&attachment.id()).is_some_and(|volume| starts_here(&volume))) {
             return true;
         }
-        let server = reader.get::<Server>(&work.subject).ok().flatten().map(|(server, _)| server);
+        let server = reader.get::<Server>(&operation.subject).ok().flatten().map(|(server, _)| server);
         server.is_some_and(|server| {
             server.content.sha256 == sha256 && location::node_of(reader, &server).as_deref() == Some(node)
         })
     })
 }
 
-/// The node that was chosen to make the image of a volume without data.
-fn exporter(reader: &Reader<'_>, work: &Work) -> Option<String> {
-    state::<VolumeWork>(reader, work).map(|state| state.node)
+/// The node chosen to create the image of a volume without data.
+fn exporter(reader: &Reader<'_>, operation: &Operation) -> Option<String> {
+    state::<VolumeOperation>(reader, operation).map(|state| state.node)
 }
 
-/// What an operation has journalled last.
-fn state<S: Message + Default>(reader: &Reader<'_>, work: &Work) -> Option<S> {
-    S::decode(coordinator::record::journal(reader, work.id).ok()?.pop()?.state).ok()
+/// The state that an operation last journaled.
+fn state<S: Message + Default>(reader: &Reader<'_>, operation: &Operation) -> Option<S> {
+    S::decode(coordinator::record::journal(reader, operation.id).ok()?.pop()?.state).ok()
 }
 
-/// The node that has the disk which a server boots from.
-fn root_of(reader: &Reader<'_>, server: &str) -> Option<String> {
+/// The node that has a server's root disk.
+fn root_disk_node(reader: &Reader<'_>, server: &str) -> Option<String> {
     let mut attached = reader.by::<Attachment>(BY_SERVER, server).filter_map(Result::ok);
     match attached.find(|(attachment, _)| attachment.is_root) {
         Some((root, _)) => reader.get::<Volume>(&root.volume).ok()??.0.node,
@@ -157,50 +160,50 @@ fn root_of(reader: &Reader<'_>, server: &str) -> Option<String> {
     }
 }
 
-/// Whether `image` awaits the disk of a server that runs on `node`, or a volume that is there: what that node may upload, and
-/// nothing else.
-fn awaited_from(reader: &Reader<'_>, image: ImageId, node: &str) -> bool {
-    let works = reader.all::<Work>().filter_map(Result::ok);
+/// Whether `image` waits for the disk of a server on `node`, or for a volume there. The node may upload nothing else.
+fn may_upload(reader: &Reader<'_>, image: ImageId, node: &str) -> bool {
+    let operations = reader.all::<Operation>().filter_map(Result::ok);
     let data_of = |volume: &str| reader.get::<Volume>(&volume).ok().flatten().and_then(|(volume, _)| volume.node);
-    works.into_iter().any(|(work, _)| {
-        let asked = || VolumeWork::decode(work.input.clone());
-        let (awaiting, place) = match work.kind.as_str() {
-            SNAPSHOT | SHELVE => {
-                (ServerWork::decode(work.input.clone()).map(|asked| asked.image), root_of(reader, &work.subject))
-            }
+    operations.into_iter().any(|(operation, _)| {
+        let input = || VolumeOperation::decode(operation.input.clone());
+        let (awaiting, data_node) = match operation.kind.as_str() {
+            SNAPSHOT | SHELVE => (
+                ServerOperation::decode(operation.input.clone()).map(|input| input.image),
+                root_disk_node(reader, &operation.subject),
+            ),
             VOLUME_UPLOAD => {
-                (asked().map(|asked| asked.image), data_of(&work.subject).or_else(|| exporter(reader, &work)))
+                (input().map(|input| input.image), data_of(&operation.subject).or_else(|| exporter(reader, &operation)))
             }
             VOLUME_BACKUP => {
-                let source = asked().ok().and_then(|asked| ids::uuid::Uuid::from_slice(&asked.source).ok());
-                (asked().map(|asked| asked.image), source.and_then(|source| data_of(&source.to_string())))
+                let source = input().ok().and_then(|input| ids::uuid::Uuid::from_slice(&input.source).ok());
+                (input().map(|input| input.image), source.and_then(|source| data_of(&source.to_string())))
             }
             _ => return false,
         };
         awaiting.is_ok_and(|awaiting| awaiting == image.as_uuid().as_bytes().as_slice())
-            && place.as_deref() == Some(node)
+            && data_node.as_deref() == Some(node)
     })
 }
 
-fn unread(error: BlobError) -> rpc::Error {
+fn fetch_error(error: BlobError) -> rpc::Error {
     match error {
         BlobError::Missing { .. } | BlobError::Range { .. } => rpc::Error::no(error),
-        BlobError::Away { .. } | BlobError::Full | BlobError::Failed(_) => rpc::Error::not_now(error),
+        BlobError::Unreachable { .. } | BlobError::Full | BlobError::Failed(_) => rpc::Error::not_now(error),
     }
 }
 
-/// A node gives up what is refused, and tries again what is not possible now. Nothing here is unknown: an upload that may
-/// have ended well is found out by sending it again.
-fn refusal(error: IngestError) -> rpc::Error {
+/// A node gives up on permanent errors and retries transient ones. No outcome is reported as unknown: a retry reveals
+/// whether an upload succeeded.
+fn upload_error(error: IngestError) -> rpc::Error {
     match error {
         IngestError::Image(ImageError::Unavailable { .. })
-        // An earlier sending is still being taken in, or has just been.
+        // An earlier attempt is still being ingested, or has just finished.
         | IngestError::NotQueued { .. }
         | IngestError::Busy { .. }
         | IngestError::Broken { .. }
         | IngestError::Idle { .. }
         | IngestError::Slow { .. }
-        | IngestError::Blob(BlobError::Failed(_) | BlobError::Missing { .. } | BlobError::Away { .. }) => {
+        | IngestError::Blob(BlobError::Failed(_) | BlobError::Missing { .. } | BlobError::Unreachable { .. }) => {
             rpc::Error::not_now(error)
         }
         IngestError::Image(
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_have_the_images_of_its_own_servers_only() {
+    fn node_may_fetch_only_images_of_its_servers() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(
@@ -261,36 +264,36 @@ mod tests {
             let placed = Server { node: Some("n1".into()), ..server(ServerId::random(&world), "aa") };
             let built = server(ServerId::random(&world), "bb");
             let provider = ProviderId::random(&world);
-            let takes = placement::Takes::from([(provider, BTreeMap::new())]);
-            let taker = placement::TakerId::random(&world);
-            let claim = Claim::of_work(built.id.consumer(), taker, takes, "p".into(), "u".into());
-            let (there, node) = (Provider::new(provider, "n2"), Node::new("n2", provider));
+            let takes = placement::Allocations::from([(provider, BTreeMap::new())]);
+            let taker = placement::HolderId::random(&world);
+            let claim = Claim::of_operation(built.id.consumer(), taker, takes, "p".into(), "u".into());
+            let (node_provider, node) = (Provider::new(provider, "n2"), Node::new("n2", provider));
             let mut txn = Txn::new();
             txn.create(placed.key(), placed.encode()).create(built.key(), built.encode());
-            txn.create(there.key(), there.encode())
+            txn.create(node_provider.key(), node_provider.encode())
                 .create(node.key(), node.encode())
                 .create(claim.key(), claim.encode());
             view.store().commit(txn).await.unwrap();
             let needed =
                 async |node: &str, sha256: &str| view.read(|reader| needed_on(reader, sha256, node)).await.unwrap();
             assert!(needed("n1", "aa").await && !needed("n2", "aa").await);
-            assert!(!needed("n2", "bb").await, "nobody is building it");
+            assert!(!needed("n2", "bb").await, "no operation is building it");
 
             let ring = telemetry::Ring::new(&world, "test");
             let cx = telemetry::Cx::root(&ring, None, world.now() + Duration::from_secs(1));
-            let work = coordinator::Accept {
-                id: coordinator::WorkId::random(&world),
+            let operation = coordinator::NewOperation {
+                id: coordinator::OperationId::random(&world),
                 kind: BOOT,
                 version: VERSION,
                 subject: built.id.to_string(),
                 input: bytes::Bytes::new(),
                 budget: Duration::from_secs(1),
                 owner: "c".into(),
-                life: coordinator::name::Life::default(),
+                incarnation: coordinator::name::Incarnation::default(),
                 generation: store::Generation::FIRST,
             };
             let mut txn = Txn::new();
-            work.begin(&cx, &mut txn);
+            operation.begin(&cx, &mut txn);
             view.store().commit(txn).await.unwrap();
             assert!(needed("n2", "bb").await && !needed("n1", "bb").await && !needed("n2", "aa").await);
         });

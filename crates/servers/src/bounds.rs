@@ -1,8 +1,9 @@
-//! Where a server may be, as its scheduler hints say.
+//! Placement constraints from a server's scheduler hints.
 //!
-//! [`Hints`] name servers, [`Bounds`] the hosts that they mean at a moment. A server that is named and still looks for a host may
-//! come to any, so one that rests on it waits until it has one ([`Hints::awaited`]). Hints bind the server that has them, whenever it
-//! gets a host. They do not bind those that they name, which may move later.
+//! [`Hints`] name servers; [`Bounds`] are the hosts they currently resolve to. A named server that is still being
+//! scheduled may land on any host, so a server that depends on it waits until it is placed ([`Hints::pending_server`]).
+//! Hints constrain their own server each time it is placed. They do not constrain the named servers, which may migrate
+//! later.
 
 use identity::Caller;
 use ipnet::IpNet;
@@ -11,48 +12,48 @@ use proto::scheduler::v1::{HostList, SelectRequest};
 use store::{DecodeError, Reader};
 
 use crate::location;
-use crate::server::hints::{Hints, UNSEEN};
+use crate::server::hints::{Hints, INVISIBLE};
 use crate::server::{Server, ServerId};
 
 impl Hints {
-    /// The same as far as `caller` may say it. To others a server does not exist, so it is nowhere.
-    pub(crate) fn seen_by(&self, reader: &Reader<'_>, caller: &Caller) -> Result<Hints, DecodeError> {
-        let seen = |ids: &[ServerId]| {
-            let mut seen = Vec::new();
+    /// The hints restricted to servers that `caller` may see. Other servers are treated as being on no host.
+    pub(crate) fn visible_to(&self, reader: &Reader<'_>, caller: &Caller) -> Result<Hints, DecodeError> {
+        let visible = |ids: &[ServerId]| {
+            let mut visible = Vec::new();
             for id in ids {
                 let found = reader.get::<Server>(id)?;
-                if found.is_some_and(|(server, _)| caller.may_see(&server.project)) && !seen.contains(id) {
-                    seen.push(*id);
+                if found.is_some_and(|(server, _)| caller.may_see(&server.project)) && !visible.contains(id) {
+                    visible.push(*id);
                 }
             }
-            Ok::<_, DecodeError>(seen)
+            Ok::<_, DecodeError>(visible)
         };
-        let mut beside = seen(&self.beside)?;
+        let mut beside = visible(&self.beside)?;
         if beside.is_empty() && !self.beside.is_empty() {
-            beside.push(UNSEEN);
+            beside.push(INVISIBLE);
         }
-        Ok(Hints { apart_from: seen(&self.apart_from)?, beside, near: self.near })
+        Ok(Hints { apart_from: visible(&self.apart_from)?, beside, near: self.near })
     }
 
-    /// A named server whose host is not settled, if that matters.
-    pub(crate) fn awaited(&self, reader: &Reader<'_>) -> Result<Option<ServerId>, DecodeError> {
-        let coming = |ids: &[ServerId]| {
-            let mut coming = (None, false);
+    /// A named server that is not placed yet, if the result depends on it.
+    pub(crate) fn pending_server(&self, reader: &Reader<'_>) -> Result<Option<ServerId>, DecodeError> {
+        let pending = |ids: &[ServerId]| {
+            let mut pending = (None, false);
             for id in ids {
                 match reader.get::<Server>(id)? {
-                    Some((server, _)) if server.node.is_some() => coming.1 = true,
-                    Some((server, _)) if server.is_coming() => coming.0 = coming.0.or(Some(*id)),
+                    Some((server, _)) if server.node.is_some() => pending.1 = true,
+                    Some((server, _)) if server.awaits_placement() => pending.0 = pending.0.or(Some(*id)),
                     Some(_) | None => {}
                 }
             }
-            Ok::<_, DecodeError>(coming)
+            Ok::<_, DecodeError>(pending)
         };
-        let (apart, (beside, has_one)) = (coming(&self.apart_from)?.0, coming(&self.beside)?);
+        let (apart, (beside, has_one)) = (pending(&self.apart_from)?.0, pending(&self.beside)?);
         Ok(apart.or(beside.filter(|_| !has_one)))
     }
 
-    /// The hosts that they mean now. A server that still looks for a host may leave the one that it has claimed, so nothing can be
-    /// beside it yet.
+    /// The hosts that the hints currently resolve to. A server that is still being scheduled may leave the host that it
+    /// has claimed, so it does not satisfy `same_host` yet.
     pub(crate) fn bounds(&self, reader: &Reader<'_>) -> Result<Bounds, DecodeError> {
         let hosts = |ids: &[ServerId], of: fn(&Reader<'_>, Server) -> Vec<String>| {
             let mut hosts = Vec::new();
@@ -70,7 +71,7 @@ impl Hints {
     }
 }
 
-/// Where a server may be, as its hints say.
+/// The hosts that a server's hints allow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     /// On none of these hosts.
@@ -82,7 +83,7 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Makes a scheduler heed them.
+    /// Adds the constraints to a scheduler request.
     pub(crate) fn bind(self, request: SelectRequest) -> SelectRequest {
         SelectRequest {
             apart_hosts: self.apart,
@@ -92,8 +93,8 @@ impl Bounds {
         }
     }
 
-    /// What stands against a node.
-    pub(crate) fn against(&self, node: &Node) -> Option<String> {
+    /// The constraint that a node violates, if any.
+    pub(crate) fn violation(&self, node: &Node) -> Option<String> {
         let Node { name, .. } = node;
         if self.apart.contains(name) {
             return Some(format!("{name} has a server that the hint different_host names"));

@@ -1,4 +1,5 @@
-//! Consoles of servers: the gRPC service that the API calls for what only nodes know, and by which people speak with servers.
+//! Server consoles: the gRPC service through which the API reads data that only nodes have, and proxies console
+//! sessions.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::unfold;
 use futures_util::{Stream, StreamExt};
 use ids::uuid::Uuid;
-use nodes::Attendance;
+use nodes::NodeSessions;
 use proto::agent::v1 as agent;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::coordinator::v1 as wire;
@@ -18,14 +19,14 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::server::{Server, ServerId};
 
-/// What the service needs.
+/// The service's dependencies.
 #[derive(Clone)]
 pub struct ConsoleContext {
-    /// Everything there is.
+    /// The view of the store.
     pub view: Arc<View>,
-    /// Who attends.
-    pub attendance: Arc<Attendance>,
-    /// How agents are reached.
+    /// The connected nodes.
+    pub sessions: Arc<NodeSessions>,
+    /// The RPC transport to agents.
     pub peers: Arc<dyn Peers>,
 }
 
@@ -36,26 +37,27 @@ pub fn service(context: &ConsoleContext) -> ServersServiceServer<impl ServersSer
     ServersServiceServer::new(Service(context.clone()))
 }
 
-/// What a person says next. One who has gone says nothing more: the node ends the conversation then.
-async fn next_said(
-    mut said: Streaming<wire::ConverseRequest>,
+/// The client's next input. The stream ends when the client disconnects, and the node then closes the console session.
+async fn next_input(
+    mut input: Streaming<wire::ConverseRequest>,
 ) -> Option<(agent::ConverseRequest, Streaming<wire::ConverseRequest>)> {
-    let piece = said.message().await.ok().flatten()?;
-    Some((agent::ConverseRequest { data: piece.data, ..agent::ConverseRequest::default() }, said))
+    let chunk = input.message().await.ok().flatten()?;
+    Some((agent::ConverseRequest { data: chunk.data, ..agent::ConverseRequest::default() }, input))
 }
 
 impl Service {
     /// The guest of a server, and the agent of its node.
-    async fn place(&self, server: &[u8]) -> Result<(Bytes, Target), Status> {
+    async fn locate(&self, server: &[u8]) -> Result<(Bytes, Target), Status> {
         let id = Uuid::from_slice(server).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let id = ServerId::from_uuid(id);
         let found = self.0.view.read(|reader| reader.get::<Server>(&id)).await;
         let found = found.map_err(|error| Status::from(rpc::Error::not_now(error)))?;
         let found = found.map_err(|error| Status::from(rpc::Error::no(error)))?;
-        let (server, _) = found.ok_or_else(|| Status::from(rpc::Error::no("the server is gone")))?;
+        let (server, _) = found.ok_or_else(|| Status::from(rpc::Error::no("the server no longer exists")))?;
         let node = server.node.ok_or_else(|| Status::from(rpc::Error::no("the server is on no node yet")))?;
-        let target = self.0.attendance.target(&node);
-        let target = target.ok_or_else(|| Status::from(rpc::Error::not_now(format!("the node {node} is away"))))?;
+        let target = self.0.sessions.target(&node);
+        let target =
+            target.ok_or_else(|| Status::from(rpc::Error::not_now(format!("the node {node} is unreachable"))))?;
         Ok((crate::fields::bytes(id.as_uuid()), target))
     }
 }
@@ -68,7 +70,7 @@ impl ServersService for Service {
     ) -> Result<Response<wire::ReadConsoleResponse>, Status> {
         let cx = cx_of(&request)?;
         let wire::ReadConsoleRequest { server, bytes_max } = request.into_inner();
-        let (guest, target) = self.place(&server).await?;
+        let (guest, target) = self.locate(&server).await?;
         let mut client = AgentServiceClient::new(self.0.peers.channel(&target, &cx));
         let answer = client.read_console(agent::ReadConsoleRequest { guest, bytes_max }).await?;
         Ok(Response::new(wire::ReadConsoleResponse { text: answer.into_inner().text }))
@@ -80,7 +82,7 @@ impl ServersService for Service {
     ) -> Result<Response<wire::SetPasswordResponse>, Status> {
         let cx = cx_of(&request)?;
         let wire::SetPasswordRequest { server, user, password } = request.into_inner();
-        let (guest, target) = self.place(&server).await?;
+        let (guest, target) = self.locate(&server).await?;
         let mut client = AgentServiceClient::new(self.0.peers.channel(&target, &cx));
         client.set_password(agent::SetPasswordRequest { guest, user, password }).await?;
         Ok(Response::new(wire::SetPasswordResponse {}))
@@ -93,22 +95,25 @@ impl ServersService for Service {
         request: Request<Streaming<wire::ConverseRequest>>,
     ) -> Result<Response<Self::ConverseStream>, Status> {
         let cx = cx_of(&request)?;
-        let mut said = request.into_inner();
-        let first = said.message().await?.ok_or_else(|| Status::from(rpc::Error::no("nobody is named")))?;
-        let (guest, target) = self.place(&first.server).await?;
+        let mut input = request.into_inner();
+        let first = input
+            .message()
+            .await?
+            .ok_or_else(|| Status::from(rpc::Error::no("the console request names no server")))?;
+        let (guest, target) = self.locate(&first.server).await?;
         let opening = agent::ConverseRequest { guest, kind: first.kind, data: first.data };
-        let rest = unfold(said, next_said);
+        let rest = unfold(input, next_input);
         let mut client = AgentServiceClient::new(self.0.peers.channel(&target, &cx));
-        let heard = client.converse(futures_util::stream::iter([opening]).chain(rest)).await?.into_inner();
-        let heard = heard.map(|piece| piece.map(|piece| wire::ConverseResponse { data: piece.data }));
-        Ok(Response::new(Box::pin(heard)))
+        let output = client.converse(futures_util::stream::iter([opening]).chain(rest)).await?.into_inner();
+        let output = output.map(|chunk| chunk.map(|chunk| wire::ConverseResponse { data: chunk.data }));
+        Ok(Response::new(Box::pin(output)))
     }
 
-    /// Processes of this release ask liveness; this is for those of the last.
+    /// Only for processes of the previous release; this release queries liveness.
     async fn list_attendance(
         &self,
         _request: Request<wire::ListAttendanceRequest>,
     ) -> Result<Response<wire::ListAttendanceResponse>, Status> {
-        Ok(Response::new(wire::ListAttendanceResponse { nodes: self.0.attendance.all() }))
+        Ok(Response::new(wire::ListAttendanceResponse { nodes: self.0.sessions.all() }))
     }
 }

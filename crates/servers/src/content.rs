@@ -1,10 +1,10 @@
 //! Whether the data of a volume, a snapshot or a backup still exists, and which operations read it.
 
-use coordinator::Work;
+use coordinator::Operation;
 use images::Image;
 use placement::Node;
 use prost::Message;
-use proto::volume::state::v1::VolumeWork;
+use proto::volume::state::v1::VolumeOperation;
 use store::{Index, Reader, Record};
 use volumes::{Volume, VolumeId};
 
@@ -42,19 +42,20 @@ pub(crate) fn index() -> Index {
 }
 
 /// The running operations that read the data of `source` for another volume.
-pub(crate) fn readers(reader: &Reader<'_>, source: VolumeId) -> Vec<Work> {
-    let reads = |work: &Work| match work.kind.as_str() {
+pub(crate) fn readers(reader: &Reader<'_>, source: VolumeId) -> Vec<Operation> {
+    let reads = |operation: &Operation| match operation.kind.as_str() {
         VOLUME_COPY | VOLUME_BACKUP | VOLUME_RESTORE | VOLUME_REVERT => {
-            VolumeWork::decode(work.input.clone()).is_ok_and(|it| it.source == source.as_uuid().as_bytes().as_slice())
+            VolumeOperation::decode(operation.input.clone())
+                .is_ok_and(|it| it.source == source.as_uuid().as_bytes().as_slice())
         }
         BOOT => {
             let mut attached =
-                reader.by::<volumes::Attachment>(volumes::attachment::BY_SERVER, &work.subject).flatten();
+                reader.by::<volumes::Attachment>(volumes::attachment::BY_SERVER, &operation.subject).flatten();
             attached.any(
-                |(it, _)| matches!(reader.get::<Volume>(&it.volume), Ok(Some((it, _))) if it.awaits == Some(source)),
+                |(it, _)| matches!(reader.get::<Volume>(&it.volume), Ok(Some((it, _))) if it.pending_snapshot == Some(source)),
             )
         }
         _ => false,
     };
-    reader.all::<Work>().flatten().map(|(work, _)| work).filter(reads).collect()
+    reader.all::<Operation>().flatten().map(|(operation, _)| operation).filter(reads).collect()
 }

@@ -1,8 +1,8 @@
-//! Deleted servers: what the API shows of each, for a while. Accounting and mirrors ask for them.
+//! Tombstones of deleted servers, which the API shows for a while to accounting and mirroring clients.
 //!
-//! The commit that removes a server writes this record. It also removes a few records that are too old, or too many for their
-//! project: more than it adds, so nothing has to look for them later. Readers leave out what is too old, whether it is still there
-//! or not.
+//! The commit that deletes a server writes this record. It also prunes a few records that are expired or over their
+//! project's limit. It prunes more than it adds, so no background sweep is needed. Readers skip expired records that
+//! are still stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,21 +16,21 @@ use crate::flavor::Flavor;
 use crate::list;
 use crate::server::{Content, Hints, Server};
 
-/// How long a deleted server is remembered: all of last month's are there until the end of this one.
-pub const REMEMBERED_SPAN: Duration = Duration::from_secs(62 * 24 * 60 * 60);
-/// Deleted servers that are remembered: of one project, and of all.
-const REMEMBERED_MAX: [usize; 2] = [10_000, 50_000];
-/// Records that go with one that comes.
-const FORGOTTEN_AT_ONCE: usize = 2;
-/// The most bytes of a record. Metadata, tags and extra specs are left out of one that is larger.
+/// How long a tombstone is retained: all of last month's are available until the end of this month.
+pub const RETENTION: Duration = Duration::from_secs(62 * 24 * 60 * 60);
+/// Maximum number of tombstones: per project, and in total.
+const RETAINED_MAX: [usize; 2] = [10_000, 50_000];
+/// Records pruned for each one that is added.
+const PRUNED_PER_DELETE: usize = 2;
+/// Maximum size of a record. A larger one omits metadata, tags and extra specs.
 const RECORD_BYTES_MAX: usize = 4 * 1024;
 
 /// Deleted servers by the time of their deletion, for each project and for all.
-const BY_END: &str = "deleted server by end";
+const BY_DELETION_TIME: &str = "deleted server by end";
 /// Deleted servers of each project and all, by number.
 const COUNTED: &str = "deleted server";
 
-/// What is remembered of a deleted server. It is charged to nobody.
+/// The tombstone of a deleted server. It counts against no quota.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeletedServer(pub Server);
 
@@ -56,7 +56,7 @@ impl Record for DeletedServer {
 pub(crate) fn indexes() -> [Index; 3] {
     [
         Index::new(list::DELETED_BY_AGE, DeletedServer::TABLE, list::deleted_terms),
-        Index::new(BY_END, DeletedServer::TABLE, |_, bytes| {
+        Index::new(BY_DELETION_TIME, DeletedServer::TABLE, |_, bytes| {
             let Ok(DeletedServer(server)) = DeletedServer::decode(bytes) else { return Vec::new() };
             let end = server.terminated.map_or(0, Wall::as_micros);
             vec![format!("{}/{end:016x}", server.project), format!("{}/{end:016x}", list::ALL)]
@@ -69,50 +69,50 @@ pub(crate) fn indexes() -> [Index; 3] {
     ]
 }
 
-/// Adds to `txn`, which removes `server`, that it is remembered as deleted at `now`.
-pub(crate) fn remember(reader: &Reader<'_>, server: &Server, now: Wall, txn: &mut Txn) {
-    let record = DeletedServer(remains(server, now));
+/// Adds a tombstone dated `now` to `txn`, which deletes `server`.
+pub(crate) fn record_deletion(reader: &Reader<'_>, server: &Server, now: Wall, txn: &mut Txn) {
+    let record = DeletedServer(tombstone(server, now));
     txn.put(record.key(), record.encode());
-    // A process that has not loaded all leaves that to others.
+    // A process with a partial view leaves pruning to others.
     if reader.is_complete() {
-        for key in forgettable(reader, |whose| oldest(reader, whose), server.project.as_str(), now, REMEMBERED_MAX) {
+        for key in prunable(reader, |scope| oldest(reader, scope), server.project.as_str(), now, RETAINED_MAX) {
             txn.delete(key);
         }
     }
 }
 
-/// Since when deleted servers are told of.
+/// The earliest deletion time that is still reported.
 pub(crate) fn horizon(now: Wall) -> Wall {
-    let span = u64::try_from(REMEMBERED_SPAN.as_micros()).unwrap_or(u64::MAX);
+    let span = u64::try_from(RETENTION.as_micros()).unwrap_or(u64::MAX);
     Wall::from_micros(now.as_micros().saturating_sub(span))
 }
 
 /// The records of a project, or of all, by the time of the deletion.
-fn oldest<'r>(reader: &'r Reader<'_>, whose: &str) -> impl Iterator<Item = (&'r str, &'r Key)> + use<'r> {
-    reader.terms_under(BY_END, &format!("{whose}/"), (None, None))
+fn oldest<'r>(reader: &'r Reader<'_>, scope: &str) -> impl Iterator<Item = (&'r str, &'r Key)> + use<'r> {
+    reader.terms_under(BY_DELETION_TIME, &format!("{scope}/"), (None, None))
 }
 
-/// A few records that are too old, or too many for their project or for all; `oldest` reads those of one or the other.
-fn forgettable<'r, I: Iterator<Item = (&'r str, &'r Key)>>(
+/// A few records that are expired, or over the per-project or total limit; `oldest` iterates over either scope.
+fn prunable<'r, I: Iterator<Item = (&'r str, &'r Key)>>(
     reader: &Reader<'_>,
     oldest: impl Fn(&str) -> I,
     project: &str,
     now: Wall,
     [of_project, of_all]: [usize; 2],
 ) -> BTreeSet<Key> {
-    let surplus = |whose: &str, most: usize| {
-        // One more is coming.
-        let is_full = reader.keys_from(COUNTED, whose, most - 1).next().is_some();
-        is_full.then(|| oldest(whose)).into_iter().flatten()
+    let surplus = |scope: &str, most: usize| {
+        // One more is about to be added.
+        let is_full = reader.keys_from(COUNTED, scope, most - 1).next().is_some();
+        is_full.then(|| oldest(scope)).into_iter().flatten()
     };
     let horizon = format!("{}/{:016x}", list::ALL, horizon(now).as_micros());
     let expired = oldest(list::ALL).take_while(|(term, _)| *term < horizon.as_str());
     let all = surplus(project, of_project).chain(surplus(list::ALL, of_all)).chain(expired);
-    all.map(|(_, key)| key.clone()).take(FORGOTTEN_AT_ONCE).collect()
+    all.map(|(_, key)| key.clone()).take(PRUNED_PER_DELETE).collect()
 }
 
-/// What the API shows of a server that is no more.
-fn remains(server: &Server, now: Wall) -> Server {
+/// The fields that the API shows of a deleted server.
+fn tombstone(server: &Server, now: Wall) -> Server {
     let content = Content {
         image: server.content.image.clone(),
         sha256: String::new(),
@@ -131,10 +131,10 @@ fn remains(server: &Server, now: Wall) -> Server {
         task: None,
         is_off: false,
         rescue: None,
-        shelf: None,
+        shelved_image: None,
         key: server.key.as_ref().map(|(name, _)| (name.clone(), String::new())),
         security_groups: Vec::new(),
-        cards: Vec::new(),
+        nics: Vec::new(),
         ports: Vec::new(),
         stalled: None,
         has_user_data: false,
@@ -160,7 +160,7 @@ mod tests {
 
     use super::*;
     use crate::fields::bytes;
-    use crate::list::{Which, Whose, in_order};
+    use crate::list::{Existence, ListScope, in_order};
     use crate::server::ServerId;
 
     fn server(world: &world::World, project: &str, name: &str) -> Server {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_servers_are_remembered_within_bounds() {
+    fn deleted_servers_are_retained_within_bounds() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
@@ -180,16 +180,16 @@ mod tests {
             let delete = async |project: &str, name: &str, now: Wall| {
                 let txn = view.read(|reader| {
                     let mut txn = Txn::new();
-                    // As the removal of the server does, this keeps it from happening twice.
+                    // Like the server's deletion, this prevents the commit from being applied twice.
                     txn.create(Key::from(format!("x/{name}")), "");
-                    remember(reader, &server(&world, project, name), now, &mut txn);
+                    record_deletion(reader, &server(&world, project, name), now, &mut txn);
                     txn
                 });
                 view.store().commit(txn.await.unwrap()).await.unwrap();
             };
-            let told = async |project: &str, now: Wall| {
+            let listed = async |project: &str, now: Wall| {
                 let names = view.read(|reader| {
-                    let all = in_order(reader, Which::All, Whose::Project(project), None, now, |_| true);
+                    let all = in_order(reader, Existence::All, ListScope::Project(project), None, now, |_| true);
                     all.map(|found| found.unwrap().name).collect::<Vec<_>>()
                 });
                 names.await.unwrap()
@@ -197,26 +197,26 @@ mod tests {
             for (project, name, end) in [("p", "a", 100), ("p", "b", 101), ("q", "c", 102), ("p", "d", 103)] {
                 delete(project, name, day(end)).await;
             }
-            let forgotten = async |now: Wall, bounds: [usize; 2]| {
+            let pruned = async |now: Wall, bounds: [usize; 2]| {
                 let keys = view.read(|reader| {
-                    let keys = forgettable(reader, |whose| oldest(reader, whose), "p", now, bounds);
+                    let keys = prunable(reader, |scope| oldest(reader, scope), "p", now, bounds);
                     let server = |key: &Key| DeletedServer::decode_entry(reader.entry(key).unwrap()).unwrap().0.0.name;
                     keys.iter().map(server).collect::<BTreeSet<_>>().into_iter().collect::<String>()
                 });
                 keys.await.unwrap()
             };
-            assert_eq!(forgotten(day(104), [4, 5]).await, "", "there is room for one more");
-            assert_eq!(forgotten(day(104), [3, 5]).await, "ab", "the oldest of the project");
-            assert_eq!(forgotten(day(104), [9, 4]).await, "ab", "the oldest of all");
-            assert_eq!(forgotten(day(163), [9, 9]).await, "a", "what is too old");
-            assert_eq!(told("p", day(163)).await.len(), 2, "nobody is told of it any more, though it is there");
+            assert_eq!(pruned(day(104), [4, 5]).await, "", "one more record fits");
+            assert_eq!(pruned(day(104), [3, 5]).await, "ab", "the oldest of the project");
+            assert_eq!(pruned(day(104), [9, 4]).await, "ab", "the oldest of all");
+            assert_eq!(pruned(day(163), [9, 9]).await, "a", "the expired record");
+            assert_eq!(listed("p", day(163)).await.len(), 2, "an expired record is not listed, though still stored");
             delete("q", "e", day(164)).await;
-            assert_eq!(told("p", day(104)).await, ["d"], "a deletion takes old ones along");
+            assert_eq!(listed("p", day(104)).await, ["d"], "a deletion prunes old records");
         });
     }
 
     #[test]
-    fn deletion_does_not_pass_what_stays_remembered() {
+    fn deletion_does_not_scan_retained_records() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
@@ -227,15 +227,15 @@ mod tests {
                 txn.create(record.key(), record.encode());
             }
             view.store().commit(txn).await.unwrap();
-            for (bounds, forgotten) in [([41, 41], 0), ([40, 41], 2), ([41, 40], 2)] {
+            for (bounds, pruned) in [([41, 41], 0), ([40, 41], 2), ([41, 40], 2)] {
                 let counted = view.read(|reader| {
-                    let passed = std::cell::Cell::new(0);
-                    let oldest = |whose: &str| oldest(reader, whose).inspect(|_| passed.set(passed.get() + 1));
-                    (forgettable(reader, oldest, "p", now, bounds).len(), passed.get())
+                    let scanned = std::cell::Cell::new(0);
+                    let oldest = |scope: &str| oldest(reader, scope).inspect(|_| scanned.set(scanned.get() + 1));
+                    (prunable(reader, oldest, "p", now, bounds).len(), scanned.get())
                 });
-                let (found, passed) = counted.await.unwrap();
-                assert_eq!(found, forgotten);
-                assert!(passed <= FORGOTTEN_AT_ONCE, "{passed} were passed");
+                let (found, scanned) = counted.await.unwrap();
+                assert_eq!(found, pruned);
+                assert!(scanned <= PRUNED_PER_DELETE, "{scanned} records were scanned");
             }
         });
     }

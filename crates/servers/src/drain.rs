@@ -1,9 +1,9 @@
-//! The plan for the volumes and snapshots on the disk of a node that is drained. Pure, like that for its servers.
+//! Plans the volumes and snapshots on the local disk of a draining node. Pure, like the plan for its servers.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use coordinator::Work;
+use coordinator::Operation;
 use coordinator::record::running;
 use placement::claim::Manifest;
 use placement::provider::{DISK_GB, used_key};
@@ -15,10 +15,10 @@ use store::{DecodeError, Reader, Revision};
 use volumes::volume::{BY_HOST, BY_ORIGINAL};
 use volumes::{Attachment, Phase, Volume};
 
-use crate::migration::{BY_REMAINS, Migration};
+use crate::migration::{BY_STALE_COPY, Migration};
 use crate::operation::VOLUME_MIGRATE;
 use crate::server::Server;
-use crate::{content, room};
+use crate::{content, volume_claim};
 
 /// The plan for one volume or snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +46,8 @@ pub fn plan(reader: &Reader<'_>, node: &str, since: u64) -> Result<Vec<(Volume, 
 }
 
 fn plan_for(reader: &Reader<'_>, volume: &Volume, others: &[Node], since: u64) -> Result<VolumePlan, DecodeError> {
-    if let Some((work, _)) = running(reader, &volume.id.to_string()) {
-        return Ok(VolumePlan::Busy(work.kind));
+    if let Some((operation, _)) = running(reader, &volume.id.to_string()) {
+        return Ok(VolumePlan::Busy(operation.kind));
     }
     if let Some((attachment, _)) = reader.get::<Attachment>(&volume.id)? {
         return attached(reader, volume, &attachment);
@@ -66,12 +66,12 @@ fn plan_for(reader: &Reader<'_>, volume: &Volume, others: &[Node], since: u64) -
     if let Some(original) = volume.snapshot_of {
         let server = reader.get::<Attachment>(&original)?.map(|(it, _)| it.server.to_string());
         let mut subjects = [original.to_string()].into_iter().chain(server);
-        if let Some((work, _)) = subjects.find_map(|subject| running(reader, &subject)) {
-            return Ok(VolumePlan::Busy(format!("{} of {}", work.kind, work.subject)));
+        if let Some((operation, _)) = subjects.find_map(|subject| running(reader, &subject)) {
+            return Ok(VolumePlan::Busy(format!("{} of {}", operation.kind, operation.subject)));
         }
     }
-    let room = Manifest::new(reader);
-    if others.iter().any(|node| room::claim(&room, volume, node).is_ok()) {
+    let manifest = Manifest::new(reader);
+    if others.iter().any(|node| volume_claim::claim(&manifest, volume, node).is_ok()) {
         return Ok(VolumePlan::Migrates);
     }
     stays(&format!("no other enabled node has {} GiB of free disk", volume.gib))
@@ -84,7 +84,9 @@ fn attached(reader: &Reader<'_>, volume: &Volume, attachment: &Attachment) -> Re
     let (id, host) = (server.id, volume.node.as_deref().unwrap_or_default());
     Ok(match (&server.node, attachment.is_root) {
         _ if let Some(task) = server.task => VolumePlan::Busy(format!("its server is {}", task.as_str())),
-        (Some(node), _) if node == host && attachment.phase == Phase::There => VolumePlan::WithServer(id.to_string()),
+        (Some(node), _) if node == host && attachment.phase == Phase::Attached => {
+            VolumePlan::WithServer(id.to_string())
+        }
         (None, true) => VolumePlan::Stays(format!(
             "it is the root volume of the shelved server {id}: undrain {host}, unshelve the server there, and drain again"
         )),
@@ -108,12 +110,12 @@ fn candidates(reader: &Reader<'_>, source: &str) -> Result<Vec<Node>, DecodeErro
 
 /// The volumes that are migrating, each with its destination.
 pub fn in_flight(reader: &Reader<'_>) -> Vec<(Volume, String)> {
-    let works = reader.all::<Work>().flatten().filter(|(work, _)| work.kind == VOLUME_MIGRATE);
-    let migration = |(work, _): (Work, Revision)| {
-        let (volume, _) = reader.get::<Volume>(&work.subject).ok()??;
-        Some((volume, VolumeMigration::decode(work.input).ok()?.destination))
+    let operations = reader.all::<Operation>().flatten().filter(|(operation, _)| operation.kind == VOLUME_MIGRATE);
+    let migration = |(operation, _): (Operation, Revision)| {
+        let (volume, _) = reader.get::<Volume>(&operation.subject).ok()??;
+        Some((volume, VolumeMigration::decode(operation.input).ok()?.destination))
     };
-    works.filter_map(migration).collect()
+    operations.filter_map(migration).collect()
 }
 
 /// The best destination for `volume`. `None`: there is none until other operations have ended.
@@ -127,18 +129,18 @@ pub(crate) fn destination(
 ) -> Result<Option<String>, DecodeError> {
     let source = volume.node.as_deref().unwrap_or_default();
     let mut nodes = candidates(reader, source)?;
-    let mut room = Manifest::new(reader);
+    let mut manifest = Manifest::new(reader);
     for (other, to) in in_flight(reader).iter().filter(|(other, to)| other.node.as_ref() != Some(to)) {
         if let Some(node) = nodes.iter().find(|node| node.name == *to) {
-            let _it_may_not_fit_any_more = room::take(&mut room, other, node);
+            let _it_may_not_fit_any_more = volume_claim::take(&mut manifest, other, node);
         }
     }
     // The clean-up of an earlier migration would erase the new copy.
-    let is_cleared = |node: &Node| {
-        let mut left = reader.by::<Migration>(BY_REMAINS, &node.name).flatten().filter_map(|(it, _)| it.remains);
+    let has_pending_cleanup = |node: &Node| {
+        let mut left = reader.by::<Migration>(BY_STALE_COPY, &node.name).flatten().filter_map(|(it, _)| it.stale_copy);
         left.any(|remains| remains.volumes.contains(&volume.id))
     };
-    nodes.retain(|node| room::claim(&room, volume, node).is_ok() && !is_cleared(node));
+    nodes.retain(|node| volume_claim::claim(&manifest, volume, node).is_ok() && !has_pending_cleanup(node));
     let related = related_hosts(reader, volume)?;
     let zone = reader.get::<Node>(&source)?.map(|(node, _)| node.zone);
     let rank = |node: &Node| {

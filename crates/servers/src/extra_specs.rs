@@ -1,12 +1,12 @@
-//! The extra specs of flavors that Nova documents, and what each can say.
+//! The flavor extra specs that Nova documents, and their value formats.
 //!
-//! Since microversion 2.86 a name in one of Nova's own namespaces has to be one of these, and its value has to have the right
-//! form: so a typo is found when it is made. Whether a server can have what is said is another question, which is answered when
-//! one is created ([`crate::hardware`], [`crate::needs`]). Names in other namespaces are everybody's.
+//! Since microversion 2.86, a key in one of Nova's namespaces must be one of these and its value must be well-formed,
+//! which catches typos early. Whether a spec can be satisfied is checked when a server is created ([`crate::hardware`],
+//! [`crate::needs`]). Keys in other namespaces are unrestricted.
 
 use node_spec::Hardware;
-use node_spec::hardware::Words;
-use placement::catalog::{CUSTOM, Kind};
+use node_spec::hardware::Properties;
+use placement::catalog::{CUSTOM, CatalogKind};
 
 /// The namespaces that are Nova's own.
 const NAMESPACES: [&str; 13] = [
@@ -25,35 +25,35 @@ const NAMESPACES: [&str; 13] = [
     "vmware",
 ];
 
-/// What a value looks like.
+/// The format of a value.
 #[derive(Clone, Copy)]
-enum Form {
+enum ValueFormat {
     /// Any text.
     Text,
-    /// Yes or no, in one of the words for it.
-    Truth,
-    /// A whole number between these.
+    /// A boolean, in any accepted spelling.
+    Boolean,
+    /// An integer in this inclusive range.
     Number(i64, i64),
     /// One of these.
-    Word(&'static [&'static str]),
-    /// Processors, such as `0-3,^1`.
-    Processors,
-    /// A size of memory pages.
-    Pages,
-    /// Names with commas between.
+    OneOf(&'static [&'static str]),
+    /// A CPU set, such as `0-3,^1`.
+    CpuSet,
+    /// A memory page size.
+    PageSize,
+    /// Comma-separated names.
     Names,
-    /// Devices with their numbers, such as `gpu:1,nic:2`.
+    /// Devices with counts, such as `gpu:1,nic:2`.
     Devices,
-    /// A number with a point.
-    Fraction,
+    /// A decimal number.
+    Decimal,
 }
 
-const ANY_NUMBER: Form = Form::Number(i64::MIN, i64::MAX);
-const FROM_0: Form = Form::Number(0, i64::MAX);
-const FROM_1: Form = Form::Number(1, i64::MAX);
-const TRUTHS: [&str; 12] = ["1", "t", "true", "on", "y", "yes", "0", "f", "false", "off", "n", "no"];
+const ANY_NUMBER: ValueFormat = ValueFormat::Number(i64::MIN, i64::MAX);
+const FROM_0: ValueFormat = ValueFormat::Number(0, i64::MAX);
+const FROM_1: ValueFormat = ValueFormat::Number(1, i64::MAX);
+const BOOLEANS: [&str; 12] = ["1", "t", "true", "on", "y", "yes", "0", "f", "false", "off", "n", "no"];
 
-/// What hosts say of themselves as one value, and in parts.
+/// Host capabilities with a scalar value; the nested ones follow.
 const CAPABILITIES: &[&str] = &[
     "aggregates",
     "cell_uuid",
@@ -90,7 +90,7 @@ const CAPABILITIES: &[&str] = &[
     "vcpus_total",
     "vcpus_used",
 ];
-const CAPABILITIES_IN_PARTS: &[&str] = &[
+const NESTED_CAPABILITIES: &[&str] = &[
     "cpu_info",
     "instances",
     "limits",
@@ -104,48 +104,50 @@ const CAPABILITIES_IN_PARTS: &[&str] = &[
     "supported_instances",
 ];
 
-/// What stands against an extra spec by its name or its form; nothing, if it is one of Nova's, one that this cloud has beside
-/// them, or none of Nova's business.
-pub fn refusal(key: &str, value: &str) -> Option<String> {
+/// Why an extra spec's key or value is invalid. `None` for a valid Nova spec, a valid Mainstay extension, or a key
+/// outside Nova's namespaces.
+pub fn validation_error(key: &str, value: &str) -> Option<String> {
     let (namespace, name) = match key.split_once(':') {
         Some((namespace, name)) if NAMESPACES.contains(&namespace) => (namespace, name),
         None if key == "hide_hypervisor_id" => ("", key),
         Some(_) | None => return None,
     };
     if let Some(form) = form(namespace, name) {
-        return form.refuses(value).map(|wanted| format!("{key} takes {wanted}, not '{value}'"));
+        return form.mismatch(value).map(|expected| format!("{key} takes {expected}, not '{value}'"));
     }
     let own = format!("hw_{name}");
     if namespace == "hw" && Hardware::PROPERTIES.contains(&&*own) {
-        return Hardware::from_words(&Words::from([(own, value.to_owned())])).err();
+        return Hardware::from_properties(&Properties::from([(own, value.to_owned())])).err();
     }
-    Some(format!("{key} is no extra spec: names that begin with '{namespace}:' are those that Nova documents"))
+    Some(format!(
+        "{key} is not a valid extra spec: names that begin with '{namespace}:' must be ones that Nova documents"
+    ))
 }
 
-fn form(namespace: &str, name: &str) -> Option<Form> {
+fn form(namespace: &str, name: &str) -> Option<ValueFormat> {
     match namespace {
-        "accel" => (name == "device_profile").then_some(Form::Text),
-        "aggregate_instance_extra_specs" => (!name.is_empty()).then_some(Form::Text),
-        "capabilities" => is_capability(name).then_some(Form::Text),
+        "accel" => (name == "device_profile").then_some(ValueFormat::Text),
+        "aggregate_instance_extra_specs" => (!name.is_empty()).then_some(ValueFormat::Text),
+        "capabilities" => is_capability(name).then_some(ValueFormat::Text),
         "hw" => hardware(name),
         "hw_rng" => match name {
-            "allowed" => Some(Form::Truth),
+            "allowed" => Some(ValueFormat::Boolean),
             "rate_bytes" | "rate_period" => Some(FROM_0),
             _ => None,
         },
         "hw_video" => (name == "ram_max_mb").then_some(FROM_0),
-        "os" => (name == "secure_boot").then_some(Form::Word(&["disabled", "required"])),
-        "pci_passthrough" => (name == "alias").then_some(Form::Devices),
-        "powervm" => power(name),
+        "os" => (name == "secure_boot").then_some(ValueFormat::OneOf(&["disabled", "required"])),
+        "pci_passthrough" => (name == "alias").then_some(ValueFormat::Devices),
+        "powervm" => powervm(name),
         "quota" => quota(name),
-        "resources" => is_of(Kind::Class, name).then_some(FROM_0),
-        "trait" => is_of(Kind::Trait, name).then_some(Form::Word(&["required", "forbidden"])),
-        "vmware" => ["hw_version", "storage_policy", "evc_mode"].contains(&name).then_some(Form::Text),
-        _ => (name == "hide_hypervisor_id").then_some(Form::Truth),
+        "resources" => is_of(CatalogKind::Class, name).then_some(FROM_0),
+        "trait" => is_of(CatalogKind::Trait, name).then_some(ValueFormat::OneOf(&["required", "forbidden"])),
+        "vmware" => ["hw_version", "storage_policy", "evc_mode"].contains(&name).then_some(ValueFormat::Text),
+        _ => (name == "hide_hypervisor_id").then_some(ValueFormat::Boolean),
     }
 }
 
-fn hardware(name: &str) -> Option<Form> {
+fn hardware(name: &str) -> Option<ValueFormat> {
     let numbered = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit());
     Some(match name {
         "boot_menu"
@@ -156,39 +158,39 @@ fn hardware(name: &str) -> Option<Form> {
         | "mem_encryption"
         | "pmu"
         | "vif_multiqueue_enabled"
-        | "virtio_packed_ring" => Form::Truth,
+        | "virtio_packed_ring" => ValueFormat::Boolean,
         "cpu_cores" | "cpu_sockets" | "cpu_threads" | "cpu_max_cores" | "cpu_max_sockets" | "cpu_max_threads"
         | "numa_nodes" => FROM_1,
-        "cpu_dedicated_mask" | "cpu_realtime_mask" => Form::Processors,
-        "cpu_policy" => Form::Word(&["dedicated", "shared", "mixed"]),
-        "cpu_thread_policy" => Form::Word(&["prefer", "isolate", "require"]),
-        "emulator_threads_policy" => Form::Word(&["isolate", "share"]),
-        "ephemeral_encryption_format" => Form::Word(&["plain", "luks", "luksv2"]),
-        "mem_encryption_model" => Form::Word(&["amd-sev", "amd-sev-es", "amd-sev-snp"]),
-        "mem_page_size" => Form::Pages,
-        "pci_numa_affinity_policy" => Form::Word(&["required", "preferred", "legacy", "socket"]),
-        "pmem" => Form::Names,
-        "redirected_usb_ports" => Form::Number(0, 15),
+        "cpu_dedicated_mask" | "cpu_realtime_mask" => ValueFormat::CpuSet,
+        "cpu_policy" => ValueFormat::OneOf(&["dedicated", "shared", "mixed"]),
+        "cpu_thread_policy" => ValueFormat::OneOf(&["prefer", "isolate", "require"]),
+        "emulator_threads_policy" => ValueFormat::OneOf(&["isolate", "share"]),
+        "ephemeral_encryption_format" => ValueFormat::OneOf(&["plain", "luks", "luksv2"]),
+        "mem_encryption_model" => ValueFormat::OneOf(&["amd-sev", "amd-sev-es", "amd-sev-snp"]),
+        "mem_page_size" => ValueFormat::PageSize,
+        "pci_numa_affinity_policy" => ValueFormat::OneOf(&["required", "preferred", "legacy", "socket"]),
+        "pmem" => ValueFormat::Names,
+        "redirected_usb_ports" => ValueFormat::Number(0, 15),
         "serial_port_count" => FROM_0,
-        "sound_model" => Form::Word(&["sb16", "es1370", "pcspk", "ac97", "ich6", "ich9", "usb", "virtio"]),
-        "tpm_model" => Form::Word(&["tpm-tis", "tpm-crb"]),
-        "tpm_secret_security" => Form::Word(&["user", "host", "deployment"]),
-        "tpm_version" => Form::Word(&["1.2", "2.0"]),
-        "usb_model" => Form::Word(&["none", "nec-xhci", "qemu-xhci"]),
-        "viommu_model" => Form::Word(&["intel", "smmuv3", "virtio", "auto"]),
-        "watchdog_action" => Form::Word(&["none", "pause", "poweroff", "reset", "disabled"]),
-        _ if name.strip_prefix("numa_cpus.").is_some_and(numbered) => Form::Processors,
+        "sound_model" => ValueFormat::OneOf(&["sb16", "es1370", "pcspk", "ac97", "ich6", "ich9", "usb", "virtio"]),
+        "tpm_model" => ValueFormat::OneOf(&["tpm-tis", "tpm-crb"]),
+        "tpm_secret_security" => ValueFormat::OneOf(&["user", "host", "deployment"]),
+        "tpm_version" => ValueFormat::OneOf(&["1.2", "2.0"]),
+        "usb_model" => ValueFormat::OneOf(&["none", "nec-xhci", "qemu-xhci"]),
+        "viommu_model" => ValueFormat::OneOf(&["intel", "smmuv3", "virtio", "auto"]),
+        "watchdog_action" => ValueFormat::OneOf(&["none", "pause", "poweroff", "reset", "disabled"]),
+        _ if name.strip_prefix("numa_cpus.").is_some_and(numbered) => ValueFormat::CpuSet,
         _ if name.strip_prefix("numa_mem.").is_some_and(numbered) => FROM_1,
         _ => return None,
     })
 }
 
-fn quota(name: &str) -> Option<Form> {
-    let of_vmware = ["cpu_", "memory_", "disk_io_", "vif_"].iter().find_map(|what| name.strip_prefix(what));
+fn quota(name: &str) -> Option<ValueFormat> {
+    let of_vmware = ["cpu_", "memory_", "disk_io_", "vif_"].iter().find_map(|prefix| name.strip_prefix(prefix));
     match of_vmware {
         Some("limit" | "shares_share") => return Some(FROM_0),
         Some("reservation") => return Some(ANY_NUMBER),
-        Some("shares_level") => return Some(Form::Word(&["custom", "high", "normal", "low"])),
+        Some("shares_level") => return Some(ValueFormat::OneOf(&["custom", "high", "normal", "low"])),
         Some(_) | None => {}
     }
     match name {
@@ -211,20 +213,29 @@ fn quota(name: &str) -> Option<Form> {
     }
 }
 
-fn power(name: &str) -> Option<Form> {
+fn powervm(name: &str) -> Option<ValueFormat> {
     Some(match name {
-        "availability_priority" | "shared_weight" => Form::Number(0, 255),
-        "dedicated_proc" | "srr_capability" | "uncapped" => Form::Truth,
-        "dedicated_sharing_mode" => {
-            Form::Word(&["share_idle_procs", "keep_idle_procs", "share_idle_procs_active", "share_idle_procs_always"])
-        }
-        "max_mem" | "min_mem" => Form::Number(256, i64::MAX),
-        "max_proc_units" | "min_proc_units" | "proc_units" => Form::Fraction,
+        "availability_priority" | "shared_weight" => ValueFormat::Number(0, 255),
+        "dedicated_proc" | "srr_capability" | "uncapped" => ValueFormat::Boolean,
+        "dedicated_sharing_mode" => ValueFormat::OneOf(&[
+            "share_idle_procs",
+            "keep_idle_procs",
+            "share_idle_procs_active",
+            "share_idle_procs_always",
+        ]),
+        "max_mem" | "min_mem" => ValueFormat::Number(256, i64::MAX),
+        "max_proc_units" | "min_proc_units" | "proc_units" => ValueFormat::Decimal,
         "max_vcpu" | "min_vcpu" => FROM_1,
-        "processor_compatibility" => {
-            Form::Word(&["default", "POWER6", "POWER6+", "POWER6_Enhanced", "POWER6+_Enhanced", "POWER7", "POWER8"])
-        }
-        "shared_proc_pool_name" => Form::Text,
+        "processor_compatibility" => ValueFormat::OneOf(&[
+            "default",
+            "POWER6",
+            "POWER6+",
+            "POWER6_Enhanced",
+            "POWER6+_Enhanced",
+            "POWER7",
+            "POWER8",
+        ]),
+        "shared_proc_pool_name" => ValueFormat::Text,
         _ => return None,
     })
 }
@@ -232,27 +243,28 @@ fn power(name: &str) -> Option<Form> {
 fn is_capability(name: &str) -> bool {
     let word = |part: &str| !part.is_empty() && part.chars().all(|char| char.is_alphanumeric() || char == '_');
     let (first, rest) = name.split_once(':').map_or((name, None), |(first, rest)| (first, Some(rest)));
-    CAPABILITIES_IN_PARTS.contains(&first) && rest.is_none_or(|rest| rest.split(':').all(word))
+    NESTED_CAPABILITIES.contains(&first) && rest.is_none_or(|rest| rest.split(':').all(word))
         || CAPABILITIES.contains(&name)
 }
 
 /// Whether it is a standard name, or could be a custom one.
-fn is_of(kind: Kind, name: &str) -> bool {
+fn is_of(kind: CatalogKind, name: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
     let custom = name.strip_prefix(CUSTOM).is_some_and(|rest| !rest.is_empty() && rest.bytes().all(plain));
     custom || kind.is_standard(name)
 }
 
-impl Form {
-    /// What would have the form, if `value` does not: in any letter case, and with spaces around it, as it is read later.
-    fn refuses(self, value: &str) -> Option<String> {
+impl ValueFormat {
+    /// The expected format, if `value` does not match it. Case and surrounding spaces are ignored, as when the value is
+    /// parsed later.
+    fn mismatch(self, value: &str) -> Option<String> {
         let value = value.trim();
         let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let is_word = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(value));
-        let (fits, wanted) = match self {
-            Form::Text => return None,
-            Form::Truth => (is_word(&TRUTHS), "true or false".to_owned()),
-            Form::Number(least, most) => {
+        let (fits, expected) = match self {
+            ValueFormat::Text => return None,
+            ValueFormat::Boolean => (is_word(&BOOLEANS), "true or false".to_owned()),
+            ValueFormat::Number(least, most) => {
                 let bounds = match (least, most) {
                     (i64::MIN, _) => String::new(),
                     (least, i64::MAX) => format!(" from {least} on"),
@@ -261,39 +273,39 @@ impl Form {
                 let fits = value.parse::<i64>().is_ok_and(|number| (least..=most).contains(&number));
                 (fits, format!("a whole number{bounds}"))
             }
-            Form::Word(words) => (is_word(words), format!("one of {}", words.join(", "))),
-            Form::Processors => {
+            ValueFormat::OneOf(words) => (is_word(words), format!("one of {}", words.join(", "))),
+            ValueFormat::CpuSet => {
                 let part = |part: &str| {
                     let part = part.trim();
                     let part = part.strip_prefix('^').unwrap_or(part);
                     part.split_once('-').map_or_else(|| digits(part), |(first, last)| digits(first) && digits(last))
                 };
-                (value.split(',').all(part), "processors such as 0-3,^1".to_owned())
+                (value.split(',').all(part), "a CPU set such as 0-3,^1".to_owned())
             }
-            Form::Pages => {
+            ValueFormat::PageSize => {
                 let unit = value.trim_start_matches(|char: char| char.is_ascii_digit()).to_ascii_lowercase();
                 let unit = unit.strip_suffix("bit").or_else(|| unit.strip_suffix('b')).unwrap_or(&unit);
                 let is_size = value.starts_with(|char: char| char.is_ascii_digit())
                     && ["", "k", "m", "g", "t", "ki", "mi", "gi", "ti"].contains(&unit);
                 (is_size || is_word(&["small", "large", "any"]), "small, large, any or a size such as 2MB".to_owned())
             }
-            Form::Names => {
+            ValueFormat::Names => {
                 let name = |name: &str| name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_');
                 let names = value.strip_suffix(',').unwrap_or(value);
-                (names.split(',').all(|one| !one.is_empty() && name(one)), "names with commas between".to_owned())
+                (names.split(',').all(|one| !one.is_empty() && name(one)), "comma-separated names".to_owned())
             }
-            Form::Devices => {
+            ValueFormat::Devices => {
                 let device = |one: &str| {
                     one.split_once(':').is_some_and(|(name, number)| !name.is_empty() && digits(number.trim()))
                 };
-                (value.split(',').all(device), "devices with their numbers such as gpu:1".to_owned())
+                (value.split(',').all(device), "devices with counts such as gpu:1".to_owned())
             }
-            Form::Fraction => {
+            ValueFormat::Decimal => {
                 let fits = value.split_once('.').is_some_and(|(whole, rest)| digits(whole) && digits(rest));
-                (fits, "a number with a point such as 0.5".to_owned())
+                (fits, "a decimal number such as 0.5".to_owned())
             }
         };
-        (!fits).then_some(wanted)
+        (!fits).then_some(expected)
     }
 }
 
@@ -332,7 +344,7 @@ mod tests {
             ("my:own", "text"),
             ("plain", ""),
         ] {
-            assert_eq!(refusal(key, value), None, "{key}={value}");
+            assert_eq!(validation_error(key, value), None, "{key}={value}");
         }
         for (key, value) in [
             ("hw:nope", "1"),
@@ -353,13 +365,13 @@ mod tests {
             ("trait:HW_CPU_X86_AVX99", "required"),
             ("aggregate_instance_extra_specs:", "x"),
         ] {
-            let said = refusal(key, value).unwrap_or_else(|| panic!("{key}={value}"));
+            let error = validation_error(key, value).unwrap_or_else(|| panic!("{key}={value}"));
             let name = key.strip_prefix("hw:").unwrap_or(key);
-            assert!(said.contains(name), "{said}");
+            assert!(error.contains(name), "{error}");
         }
     }
 
-    /// What the cloud itself offers for flavors can be set.
+    /// Every flavor spec in the built-in metadata definitions is accepted.
     #[test]
     fn specs_that_are_offered_pass() {
         let offered = built_in::all().iter().find(|namespace| namespace.name == built_in::FLAVORS).unwrap();
@@ -367,7 +379,7 @@ mod tests {
             let definition: serde_json::Value = serde_json::from_str(&part.definition).unwrap();
             let choices = definition["enum"].as_array().cloned().unwrap_or_default();
             for choice in choices {
-                assert_eq!(refusal(name, choice.as_str().unwrap()), None, "{name}={choice}");
+                assert_eq!(validation_error(name, choice.as_str().unwrap()), None, "{name}={choice}");
             }
         }
     }

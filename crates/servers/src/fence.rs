@@ -1,6 +1,7 @@
-//! A node that is known to be off: its power was cut, or a person has said so. Only then may its servers start elsewhere.
+//! Fencing: a node is known to be off because its power was cut or an operator confirmed it. Only then may its servers
+//! start elsewhere.
 //!
-//! Liveness says nothing of guests, and a timer is no fence. A fence ends when the node's agent attends again.
+//! Liveness says nothing about guests, and a timeout is not a fence. A fence ends when the node's agent reconnects.
 
 use async_trait::async_trait;
 use placement::Node;
@@ -8,31 +9,31 @@ use proto::compute::state::v1 as stored;
 use store::{About, DecodeError, Reader, Record, Revision, WrittenBy};
 use world::Wall;
 
-/// A node is off.
+/// The record that a node is powered off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fence {
     /// The node.
     pub node: String,
-    /// The last life of its agent before that.
-    pub life: u64,
-    /// Who has said so.
+    /// The last incarnation of its agent before the fence.
+    pub incarnation: u64,
+    /// The operator or program that confirmed it.
     pub by: String,
-    /// When.
+    /// The time of the fence.
     pub at: Wall,
 }
 
 impl Fence {
-    /// The fence of `node`, if it has not been back since.
+    /// The fence of `node`, unless it has reconnected since.
     pub fn of(reader: &Reader<'_>, node: &str) -> Result<Option<(Fence, Revision)>, DecodeError> {
-        let life = reader.get::<Node>(&node)?.map(|(node, _)| node.life);
-        Ok(reader.get::<Fence>(&node)?.filter(|(fence, _)| Some(fence.life) == life))
+        let incarnation = reader.get::<Node>(&node)?.map(|(node, _)| node.incarnation);
+        Ok(reader.get::<Fence>(&node)?.filter(|(fence, _)| Some(fence.incarnation) == incarnation))
     }
 }
 
 /// Cuts the power of nodes.
 #[async_trait]
 pub trait Fencer: Send + Sync {
-    /// When this has returned without an error, the node is off. May be called again.
+    /// On success, the node is off. Idempotent.
     async fn power_off(&self, node: &str) -> Result<(), String>;
 }
 
@@ -46,10 +47,20 @@ impl Record for Fence {
     }
 
     fn to_stored(&self) -> stored::Fence {
-        stored::Fence { node: self.node.clone(), life: self.life, by: self.by.clone(), at_us: self.at.as_micros() }
+        stored::Fence {
+            node: self.node.clone(),
+            incarnation: self.incarnation,
+            by: self.by.clone(),
+            at_us: self.at.as_micros(),
+        }
     }
 
     fn from_stored(stored: stored::Fence) -> Result<Fence, String> {
-        Ok(Fence { node: stored.node, life: stored.life, by: stored.by, at: Wall::from_micros(stored.at_us) })
+        Ok(Fence {
+            node: stored.node,
+            incarnation: stored.incarnation,
+            by: stored.by,
+            at: Wall::from_micros(stored.at_us),
+        })
     }
 }

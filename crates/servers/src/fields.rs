@@ -1,4 +1,4 @@
-//! How ids and texts that may be lacking stand in stored messages.
+//! Conversions for ids and optional strings in stored messages.
 
 use bytes::Bytes;
 use ids::uuid::Uuid;
@@ -11,8 +11,8 @@ pub(crate) fn uuid(bytes: &Bytes) -> Result<Uuid, String> {
     Uuid::from_slice(bytes).map_err(|error| error.to_string())
 }
 
-/// A text that is empty where there is none.
-pub(crate) fn given(text: String) -> Option<String> {
+/// Maps the empty string to `None`.
+pub(crate) fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 

@@ -1,4 +1,4 @@
-//! Flavors: sizes of servers. A server keeps a copy of its flavor, so changing or removing one touches no server.
+//! Flavors. A server embeds a copy of its flavor, so updating or deleting a flavor affects no server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,24 +8,24 @@ use store::{About, Record, WrittenBy};
 
 use crate::fields::parsed;
 
-/// A size of servers.
+/// A server size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Flavor {
     /// Its id.
     pub id: String,
     /// Its name, unique.
     pub name: String,
-    /// Virtual processors.
+    /// vCPUs.
     pub vcpus: u32,
     /// Memory in MiB.
     pub ram_mib: u64,
     /// Root disk in GiB; 0: as large as the image.
     pub disk_gib: u64,
-    /// Further disk in GiB.
+    /// Ephemeral disk in GiB.
     pub ephemeral_gib: u64,
     /// Swap in MiB.
     pub swap_mib: u64,
-    /// Network factor in thousandths.
+    /// RX/TX factor in thousandths.
     pub rxtx_milli: u32,
     /// Whether all projects may use it.
     pub public: bool,
@@ -40,7 +40,7 @@ pub struct Flavor {
 }
 
 impl Flavor {
-    /// A public flavor with nothing special about it.
+    /// A public flavor with default settings.
     pub fn plain(id: &str, name: &str, vcpus: u32, ram_mib: u64, disk_gib: u64) -> Flavor {
         Flavor {
             id: id.to_owned(),

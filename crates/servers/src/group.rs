@@ -1,4 +1,4 @@
-//! Server groups: which servers shall be kept together or apart.
+//! Server groups: affinity and anti-affinity between servers.
 
 use identity::{ProjectId, UserId};
 use placement::quota;
@@ -19,16 +19,16 @@ pub struct ServerGroup {
     pub id: ServerGroupId,
     /// The project.
     pub project: ProjectId,
-    /// Who made it.
+    /// The user that created it.
     pub user: UserId,
     /// Its name.
     pub name: String,
     /// `affinity`, `anti-affinity`, `soft-affinity` or `soft-anti-affinity`.
     pub policy: String,
-    /// For anti-affinity: how many of its members one node may have, if that was said. Otherwise one.
+    /// For anti-affinity: the maximum number of members per node. Defaults to one.
     pub max_per_host: Option<u32>,
-    /// For affinity: the node that the last member went to. It binds as long as a member is there. Members whose room was held
-    /// before may have it on several nodes; this says which of them counts.
+    /// For affinity: the node of the last placed member. It is binding while a member is there. Members with reserved
+    /// capacity may have claims on several nodes; this decides which one counts.
     pub home: String,
 }
 
@@ -67,7 +67,7 @@ impl Record for ServerGroup {
         })
     }
 
-    /// The first release writes the group anew with each member that it places, without the rule.
+    /// The first release rewrites the group for each member that it places, and would drop the rule.
     fn version(&self) -> u8 {
         if self.max_per_host.is_some() { 2 } else { 1 }
     }

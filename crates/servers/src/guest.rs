@@ -1,4 +1,4 @@
-//! A server as its node must see it: from records to the order on the wire.
+//! Translates a server's records into the command sent to its node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use images::DiskFormat;
 use networks::node::Describer;
 use networks::{NetworkId, Port};
-use node_spec::{Documents, GuestSpec, ImageFormat, ImageRef, Nic, Stand};
+use node_spec::{Documents, GuestSpec, ImageFormat, ImageRef, MigrationState, Nic};
 use nodes::description;
 use planted::Bug;
 use proto::agent::v1 as wire;
@@ -14,15 +14,15 @@ use store::{Reader, Record};
 use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, Volume, VolumeId, qos};
 
-use crate::metadata::{self, GuestMetadata, Surroundings};
+use crate::metadata::{self, GuestMetadata, GuestNetworks};
 use crate::server::{Content, Server, ServerId};
 use crate::user_data::UserData;
 
 /// A server's guest cannot be described.
 #[derive(Debug, thiserror::Error)]
 pub enum GuestError {
-    /// The server is gone.
-    #[error("the server {0} is gone")]
+    /// The server no longer exists.
+    #[error("the server {0} no longer exists")]
     Gone(ServerId),
     /// Its ports or networks cannot be read.
     #[error(transparent)]
@@ -32,30 +32,30 @@ pub enum GuestError {
     Damaged(#[from] store::DecodeError),
 }
 
-/// The order to build the server: it brings along what the node must know of its networks and its own ports.
+/// The command to build the server, including the descriptions of its networks and ports.
 ///
-/// `admin_password`, if there is one, is told on the config drive alone: the metadata service would tell it to every process of
-/// the guest, for as long as it lives.
+/// `admin_password`, if set, goes only on the config drive: the metadata service would expose it to every process in
+/// the guest for the guest's lifetime.
 pub fn build(reader: &Reader<'_>, id: ServerId, admin_password: &str) -> Result<wire::Build, GuestError> {
     let (server, _) = reader.get::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
     build_as(reader, server, admin_password)
 }
 
-/// The same for a server as it is to be.
+/// The same for a server record that is not committed yet.
 pub(crate) fn build_as(reader: &Reader<'_>, server: Server, admin_password: &str) -> Result<wire::Build, GuestError> {
     let ports = ports_of(reader, server.id)?;
-    let kept = kept_for(reader, &server)?;
-    let around = Surroundings::of(reader, &ports)?;
-    let data = GuestMetadata::of(&server, &ports, &kept.files, &around);
-    let documents = metadata::documents(&server, &ports, &data, &kept);
-    // Guests put files where they belong only if these are on the drive.
-    let config_drive = server.config_drive || server.has_files || !around.find_metadata(&ports);
-    let meta_data = metadata::drive_data(metadata::meta_data(&server, &ports, &kept.files), admin_password);
+    let user_data = user_data_of(reader, &server)?;
+    let surroundings = GuestNetworks::of(reader, &ports)?;
+    let data = GuestMetadata::of(&server, &ports, &user_data.files, &surroundings);
+    let documents = metadata::documents(&server, &ports, &data, &user_data);
+    // Guests install injected files only from the config drive.
+    let config_drive = server.config_drive || server.has_files || !surroundings.reaches_metadata_service(&ports);
+    let meta_data = metadata::drive_data(metadata::meta_data(&server, &ports, &user_data.files), admin_password);
     let data = GuestMetadata { meta_data: meta_data.to_string(), ..data };
-    let spec = GuestSpec { config_drive, ..spec(reader, &server, &ports, data, kept)? };
+    let spec = GuestSpec { config_drive, ..spec(reader, &server, &ports, data, user_data)? };
     let mut describer = Describer::new(reader);
-    let places: BTreeSet<NetworkId> = ports.iter().map(|port| port.network).collect();
-    let networks = places.into_iter().map(|network| description::network(reader, &mut describer, network));
+    let network_ids: BTreeSet<NetworkId> = ports.iter().map(|port| port.network).collect();
+    let networks = network_ids.into_iter().map(|network| description::network(reader, &mut describer, network));
     let networks = networks.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     let mut described = Vec::with_capacity(ports.len());
     for port in &ports {
@@ -69,30 +69,30 @@ pub fn ports_of(reader: &Reader<'_>, id: ServerId) -> Result<Vec<Port>, GuestErr
     Ok(networks::ports_of(reader, id.guest())?.into_iter().map(|(port, _)| port).collect())
 }
 
-/// What the metadata service serves to the server behind `port`.
+/// The documents that the metadata service serves to the server behind `port`.
 pub fn documents_of(reader: &Reader<'_>, port: &Port) -> Documents {
     let Some(guest) = port.server() else { return Documents::default() };
     let id = ServerId::from_uuid(*guest.as_uuid());
     let found = || -> Result<Documents, GuestError> {
         let (server, _) = reader.get::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
         let ports = ports_of(reader, id)?;
-        let kept = kept_for(reader, &server)?;
-        let data = GuestMetadata::of(&server, &ports, &kept.files, &Surroundings::of(reader, &ports)?);
-        Ok(metadata::documents(&server, &ports, &data, &kept))
+        let user_data = user_data_of(reader, &server)?;
+        let data = GuestMetadata::of(&server, &ports, &user_data.files, &GuestNetworks::of(reader, &ports)?);
+        Ok(metadata::documents(&server, &ports, &data, &user_data))
     };
-    // A port without its server has nothing to tell; the reason shows where the server is read.
+    // A port without its server has no metadata; the error is reported where the server is read.
     found().unwrap_or_default()
 }
 
 /// User data and files of a server.
-fn kept_for(reader: &Reader<'_>, server: &Server) -> Result<UserData, GuestError> {
-    let is_there = server.has_user_data || server.has_files;
-    let entry = is_there.then(|| reader.entry(&UserData::key_of(&server.id))).flatten();
+fn user_data_of(reader: &Reader<'_>, server: &Server) -> Result<UserData, GuestError> {
+    let is_stored = server.has_user_data || server.has_files;
+    let entry = is_stored.then(|| reader.entry(&UserData::key_of(&server.id))).flatten();
     let found = entry.map(UserData::decode_entry).transpose()?.map(|(data, _)| data);
     Ok(found.unwrap_or_else(|| UserData { server: server.id, content: Bytes::new(), files: Vec::new() }))
 }
 
-/// The same format, as nodes name it.
+/// The node's name for a disk format.
 fn format(format: DiskFormat) -> ImageFormat {
     match format {
         DiskFormat::Raw => ImageFormat::Raw,
@@ -105,7 +105,7 @@ fn format(format: DiskFormat) -> ImageFormat {
     }
 }
 
-/// The same on the wire.
+/// The wire representation of a disk format.
 pub(crate) fn format_on_node(of: DiskFormat) -> wire::ImageFormat {
     format(of).into()
 }
@@ -115,7 +115,7 @@ fn spec(
     server: &Server,
     ports: &[Port],
     data: GuestMetadata,
-    kept: UserData,
+    user_data: UserData,
 ) -> Result<GuestSpec, GuestError> {
     let nics = ports.iter().map(|port| nic(reader, port)).collect::<Result<_, _>>()?;
     Ok(GuestSpec {
@@ -128,19 +128,19 @@ fn spec(
         nics,
         meta_data: data.meta_data,
         network_data: data.network_data,
-        user_data: kept.content.into(),
-        contents: kept.files.into_iter().map(|file| file.content.into()).collect(),
+        user_data: user_data.content.into(),
+        contents: user_data.files.into_iter().map(|file| file.content.into()).collect(),
         config_drive: server.config_drive,
         hardware: server.content.hardware.clone(),
         volumes: disks(reader, server)?,
-        seat: 0,
-        stand: Stand::Here,
+        placement_epoch: 0,
+        migration_state: MigrationState::Resident,
         rescue: server.rescue.as_ref().map(image),
         is_flat: server.content.is_flat,
     })
 }
 
-/// What a disk starts from, as nodes are told of it.
+/// The reference to a disk's base image, as sent to nodes.
 pub(crate) fn image(content: &Content) -> ImageRef {
     ImageRef {
         sha256: content.sha256.clone(),
@@ -151,7 +151,7 @@ pub(crate) fn image(content: &Content) -> ImageRef {
     }
 }
 
-/// The card behind which a port is.
+/// The NIC of a port.
 fn nic(reader: &Reader<'_>, port: &Port) -> Result<Nic, GuestError> {
     let network = reader.get::<networks::Network>(&port.network)?;
     Ok(Nic {
@@ -162,7 +162,7 @@ fn nic(reader: &Reader<'_>, port: &Port) -> Result<Nic, GuestError> {
     })
 }
 
-/// The order to give the server's guest the card of `port`, with what the node must know of that and its network.
+/// The command to hot-plug the NIC of `port`, including the descriptions of the port and its network.
 pub(crate) fn plug(reader: &Reader<'_>, port: &Port) -> Result<wire::Plug, GuestError> {
     let mut describer = Describer::new(reader);
     let networks = description::network(reader, &mut describer, port.network)?;
@@ -174,7 +174,7 @@ pub(crate) fn plug(reader: &Reader<'_>, port: &Port) -> Result<wire::Plug, Guest
     })
 }
 
-/// Its volumes: the one that it boots from first.
+/// The server's volumes, boot volume first.
 fn disks(reader: &Reader<'_>, server: &Server) -> Result<Vec<node_spec::Volume>, GuestError> {
     let id = server.id.to_string();
     let attached = reader.by::<Attachment>(BY_SERVER, &id);
@@ -185,29 +185,29 @@ fn disks(reader: &Reader<'_>, server: &Server) -> Result<Vec<node_spec::Volume>,
         let found = reader.get::<Volume>(&attachment.volume)?;
         if let Some((volume, _)) = found {
             let limits = qos::limits_of(reader, &volume)?;
-            let turn = turn(reader, volume.id);
-            disks.push(disk(&volume, limits, attachment.is_fresh, (attachment.is_root, turn)));
+            let attachment_epoch = attachment_epoch(reader, volume.id);
+            disks.push(disk(&volume, limits, attachment.is_fresh, (attachment.is_root, attachment_epoch)));
         }
     }
     Ok(disks)
 }
 
-/// The number of a volume's present attachment, which rises with each: the revision at which its record came into being, or at which its server
-/// was last started elsewhere without its node.
-pub(crate) fn turn(reader: &Reader<'_>, volume: VolumeId) -> u64 {
-    if planted::is(Bug::AllTurnsAreOne) {
+/// A volume's attachment epoch, which increases with each attachment: the revision at which the attachment record was
+/// created, or at which its server was last evacuated.
+pub(crate) fn attachment_epoch(reader: &Reader<'_>, volume: VolumeId) -> u64 {
+    if planted::is(Bug::ReusesAttachmentEpoch) {
         return 1;
     }
-    let raised = |entry| Attachment::decode_entry(entry).map_or(0, |(attachment, _)| attachment.turn);
+    let raised = |entry| Attachment::decode_entry(entry).map_or(0, |(attachment, _)| attachment.attachment_epoch);
     reader.entry(&Attachment::key_of(&volume)).map_or(0, |entry| entry.created.as_u64().max(raised(entry)))
 }
 
-/// A volume as its node is told of it, with the limits of its type. `fresh`: it has no data yet.
+/// A volume as sent to its node, with its type's I/O limits. `fresh` means that it has no data yet.
 pub(crate) fn disk(
     volume: &Volume,
     limits: BTreeMap<String, u64>,
     fresh: bool,
-    (is_root, turn): (bool, u64),
+    (is_root, attachment_epoch): (bool, u64),
 ) -> node_spec::Volume {
     let image = volume.image.as_ref().map(|image| ImageRef {
         sha256: image.sha256.clone(),
@@ -217,9 +217,10 @@ pub(crate) fn disk(
         packed: image.packed,
     });
     let pool = volume.pool.clone();
-    let copy_of = volume.awaits.filter(|_| fresh);
-    let encryption = volume.sealed.as_ref();
-    let encryption = encryption.map(|how| node_spec::Encryption { bits: how.bits, seals: fresh && how.is_new });
+    let copy_of = volume.pending_snapshot.filter(|_| fresh);
+    let encryption = volume.encryption.as_ref();
+    let encryption = encryption
+        .map(|settings| node_spec::Encryption { bits: settings.bits, encrypts_source: fresh && settings.is_new });
     node_spec::Volume {
         id: volume.id,
         gib: volume.gib,
@@ -228,9 +229,9 @@ pub(crate) fn disk(
         is_root,
         limits,
         pool,
-        turn,
+        attachment_epoch,
         copy_of,
-        lender: None,
+        exporter: None,
         encryption,
         is_read_only: volume.is_read_only == Some(true),
     }

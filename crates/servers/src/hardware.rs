@@ -1,13 +1,13 @@
-//! What images and flavors say of a server's hardware, in Nova's words: obeyed, or refused by name.
+//! Hardware-related image properties and flavor extra specs, under Nova's names: each is applied, or rejected by name.
 //!
-//! Nova acts on a fixed list of image properties and extra specs. Each of them that says something is passed on to the node
-//! ([`node_spec::Hardware`]), or says what every server has anyway, or is refused when a server is created: a server never runs
-//! without what was asked for. Whatever is not on that list is text that is kept and shown.
+//! Nova acts on a fixed list of image properties and extra specs. Each is passed to the node ([`node_spec::Hardware`]),
+//! matches the hardware of every server, or is rejected when a server is created: a server never runs without a
+//! requested feature. Keys that are not on that list are only stored and shown.
 
 use std::collections::BTreeMap;
 
 use node_spec::Hardware;
-use node_spec::hardware::{Bus, Firmware, NicModel, Screen, Words, is_true};
+use node_spec::hardware::{Bus, Firmware, NicModel, Properties, Screen, is_true};
 
 /// Older names of properties, and the names of those that only flavors have.
 const ALIASES: &[(&str, &str)] = &[
@@ -21,8 +21,8 @@ const ALIASES: &[(&str, &str)] = &[
     ("vm_mode", "hw_vm_mode"),
 ];
 
-/// Properties with the values that describe what every server has.
-const SAME: &[(&str, &[&str])] = &[
+/// Properties that are accepted only with values that describe every server.
+const FIXED_VALUES: &[(&str, &[&str])] = &[
     ("hw_architecture", &["x86_64", "amd64", "i686", "i386"]),
     ("hw_cpu_policy", &["shared"]),
     ("hw_cpu_thread_policy", &["prefer"]),
@@ -38,8 +38,8 @@ const SAME: &[(&str, &[&str])] = &[
     ("os_secure_boot", &["disabled", "optional"]),
 ];
 
-/// Features that no server has: they may be declined, but not asked for.
-const ABSENT: &[&str] = &[
+/// Unsupported features: they may be disabled, but not enabled.
+const UNSUPPORTED_FEATURES: &[&str] = &[
     "hw_boot_menu",
     "hw_cpu_realtime",
     "hw_ephemeral_encryption",
@@ -53,7 +53,7 @@ const ABSENT: &[&str] = &[
     "os_require_quiesce",
 ];
 
-/// What is refused whatever it says.
+/// Properties that are rejected with any value.
 const REFUSED: &[&str] = &[
     "accel:device_profile",
     "hw_cpu_cores",
@@ -85,54 +85,54 @@ const REFUSED: &[&str] = &[
 ];
 const REFUSED_PREFIXES: &[&str] = &["capabilities:", "hw_numa_cpus.", "hw_numa_mem.", "quota:"];
 
-/// Extra specs that Nova knows beside these, all of which begin so. Of an image they would be plain text.
-const OF_FLAVORS: &[&str] =
+/// Prefixes of the extra specs that Nova acts on. On an image, such keys have no effect.
+const FLAVOR_PREFIXES: &[&str] =
     &["accel:", "capabilities:", "hide_hypervisor_id", "hw:", "hw_rng:", "os:", "pci_passthrough:", "quota:"];
 
-/// The hardware of a server whose image and flavor say this.
+/// The hardware of a server with these image properties and extra specs.
 ///
 /// # Errors
-/// A text that names what cannot be had.
-pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, String>) -> Result<Words, String> {
-    let mut words = Words::new();
+/// A message that names the unsupported property.
+pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, String>) -> Result<Properties, String> {
+    let mut words = Properties::new();
     let images = properties.iter().filter(|(key, _)| !key.contains(':'));
-    let flavors = extra_specs.iter().filter(|(key, _)| OF_FLAVORS.iter().any(|scope| key.starts_with(scope)));
+    let flavors = extra_specs.iter().filter(|(key, _)| FLAVOR_PREFIXES.iter().any(|scope| key.starts_with(scope)));
     for (of, (key, value)) in images.map(|one| ("image property", one)).chain(flavors.map(|one| ("extra spec", one))) {
         one(key, value, &mut words).map_err(|why| format!("The {of} {key}={value} cannot be met: {why}."))?;
     }
-    let hardware = Hardware::from_words(&words).map_err(|why| format!("The image cannot be started: {why}."))?;
-    Ok(hardware.words())
+    let hardware = Hardware::from_properties(&words).map_err(|why| format!("The image cannot be started: {why}."))?;
+    Ok(hardware.properties())
 }
 
-fn one(key: &str, value: &str, words: &mut Words) -> Result<(), String> {
+fn one(key: &str, value: &str, words: &mut Properties) -> Result<(), String> {
     let known = key.strip_prefix("hw:").map_or_else(|| key.to_owned(), |name| format!("hw_{name}"));
     let alias = ALIASES.iter().find(|(other, _)| *other == known).map(|(_, name)| (*name).to_owned());
     let known = &*alias.unwrap_or(known);
     let plain = value.trim().to_ascii_lowercase();
     if Hardware::PROPERTIES.contains(&known) {
-        let own = Words::from([(known.to_owned(), plain)]);
-        Hardware::from_words(&own)?;
+        let own = Properties::from([(known.to_owned(), plain)]);
+        Hardware::from_properties(&own)?;
         words.extend(own);
         return Ok(());
     }
-    if let Some((_, same)) = SAME.iter().find(|(name, _)| *name == known) {
+    if let Some((_, same)) = FIXED_VALUES.iter().find(|(name, _)| *name == known) {
         let fits = same.contains(&&*plain);
         return if fits { Ok(()) } else { Err(format!("servers of this cloud have {}", same.join(" or "))) };
     }
     if known == "hw_rng:allowed" && !is_true(value) {
-        return Err("every server has a source of random numbers".to_owned());
+        return Err("every server has a random number generator".to_owned());
     }
-    let absent = ABSENT.contains(&known) && is_true(value);
+    let absent = UNSUPPORTED_FEATURES.contains(&known) && is_true(value);
     if absent || REFUSED.contains(&known) || REFUSED_PREFIXES.iter().any(|prefix| known.starts_with(prefix)) {
-        return Err("this cloud does not have it".to_owned());
+        return Err("this cloud does not support it".to_owned());
     }
     Ok(())
 }
 
-/// What a host must be able to do for a server with this hardware, in the words of os-traits. Hosts of earlier releases do not
-/// say so, and would not heed it.
-pub fn traits(words: &Words) -> Vec<String> {
-    let Ok(wanted) = Hardware::from_words(words) else { return Vec::new() };
+/// The os-traits that a host needs for a server with this hardware. Hosts of earlier releases do not report them, and
+/// would ignore the properties.
+pub fn traits(words: &Properties) -> Vec<String> {
+    let Ok(wanted) = Hardware::from_properties(words) else { return Vec::new() };
     let usual = Hardware::default();
     let mut traits = Vec::new();
     if wanted.firmware == Firmware::Uefi {
@@ -189,9 +189,9 @@ mod tests {
         assert_eq!(traits(&words), ["COMPUTE_FIRMWARE_UEFI", "COMPUTE_STORAGE_BUS_SCSI"]);
     }
 
-    /// What every cell offers to people as properties of images and flavors.
+    /// Covers the image and flavor properties in the built-in metadata definitions.
     #[test]
-    fn what_is_offered_has_an_effect() {
+    fn every_offered_property_has_an_effect() {
         let effect = |is_image: bool, specs: BTreeMap<String, String>| {
             let none = BTreeMap::new();
             let words = if is_image { of(&specs, &none) } else { of(&none, &specs) };
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_server_has_is_refused_by_name() {
+    fn unsupported_property_is_rejected_by_name() {
         let none = BTreeMap::new();
         for (key, value) in [
             ("hw_disk_bus", "nvme"),
@@ -227,8 +227,8 @@ mod tests {
             ("hw_numa_nodes", "2"),
             ("hw_tpm_version", "2.0"),
         ] {
-            let said = of(&texts(&[(key, value)]), &none).unwrap_err();
-            assert!(said.starts_with(&format!("The image property {key}={value} cannot be met")), "{said}");
+            let error = of(&texts(&[(key, value)]), &none).unwrap_err();
+            assert!(error.starts_with(&format!("The image property {key}={value} cannot be met")), "{error}");
         }
         for (key, value) in [
             ("hw:cpu_policy", "dedicated"),
@@ -239,8 +239,8 @@ mod tests {
             ("capabilities:cpu_info:features", "aes"),
             ("quota:disk_read_iops_sec", "100"),
         ] {
-            let said = of(&none, &texts(&[(key, value)])).unwrap_err();
-            assert!(said.starts_with(&format!("The extra spec {key}={value} cannot be met")), "{said}");
+            let error = of(&none, &texts(&[(key, value)])).unwrap_err();
+            assert!(error.starts_with(&format!("The extra spec {key}={value} cannot be met")), "{error}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Key pairs: SSH public keys and X.509 certificates by user and name. A private key that Mainstay made is shown once and never
-//! kept.
+//! Key pairs: SSH public keys and X.509 certificates by user and name. A generated private key is shown once and never
+//! stored.
 
 mod openssh;
 mod pkcs12;
@@ -18,23 +18,24 @@ use crate::fields::parsed;
 
 /// The quota of key pairs, of a user.
 pub const KEY_PAIRS: &str = "key_pairs";
-/// What a removal of key pairs needs beside one operation for each: counter and limits, with their preconditions.
-const OPERATIONS_BESIDE: usize = 4;
+/// Transaction operations needed besides one per deleted key pair: the counter and the limits, with their
+/// preconditions.
+const OVERHEAD_OPS: usize = 4;
 
-/// Bytes of a long name that stand in its key as hexadecimal digits.
+/// How many bytes of a long name are hex-encoded in its key.
 const LONG_NAME_HEX_BYTES: usize = 170;
 
-/// What a key pair is for.
+/// The type of a key pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyKind {
     /// Logins by SSH.
     Ssh,
-    /// Logins by certificate, as Windows has them.
+    /// Logins by certificate, as on Windows.
     X509,
 }
 
 impl KeyKind {
-    /// The word that the API uses and the store keeps.
+    /// The name used in the API and in the store.
     pub const fn as_str(self) -> &'static str {
         match self {
             KeyKind::Ssh => "ssh",
@@ -42,12 +43,12 @@ impl KeyKind {
         }
     }
 
-    /// The kind with this word.
+    /// The kind with this name.
     pub fn named(word: &str) -> Option<KeyKind> {
         [KeyKind::Ssh, KeyKind::X509].into_iter().find(|kind| kind.as_str() == word)
     }
 
-    /// The kind that a kept public key is of.
+    /// The kind of a stored public key.
     pub fn of(public_key: &str) -> KeyKind {
         if public_key.trim_start().starts_with("-----BEGIN") { KeyKind::X509 } else { KeyKind::Ssh }
     }
@@ -60,17 +61,17 @@ pub struct KeyPair {
     pub user: UserId,
     /// Its name, unique for the user.
     pub name: String,
-    /// The public key in OpenSSH's form, or a certificate as PEM: as it came, with what is around it.
+    /// The OpenSSH public key or PEM certificate, verbatim, including surrounding text.
     pub public_key: String,
     /// Its fingerprint as Nova shows it: MD5 of a key, SHA-1 of a certificate.
     pub fingerprint: String,
-    /// When it was made.
+    /// When it was created.
     pub created: Wall,
 }
 
 impl KeyPair {
-    /// The id of the record: the user, and the name with what could be mistaken for a separator written as hex. A name that is too
-    /// long for that is so from its beginning on, and its rest as it is: names are of ASCII, and their keys keep their order.
+    /// The record id: the user and the name, hex-encoded so that it contains no separator. If that is too long, only
+    /// the start of the name is encoded and the rest is appended as is. Names are ASCII, and their keys sort like them.
     pub fn record_id(user: &UserId, name: &str) -> String {
         let id = format!("{user}/{}", hex::encode(name));
         match name.split_at_checked(LONG_NAME_HEX_BYTES) {
@@ -81,18 +82,18 @@ impl KeyPair {
         }
     }
 
-    /// What the pair is for.
+    /// The type of the key pair.
     pub fn kind(&self) -> KeyKind {
         KeyKind::of(&self.public_key)
     }
 
-    /// Of a public key or certificate that a user brings; `None`: the text is none.
+    /// Imports a user's public key or certificate; `None` if the text is invalid.
     pub(crate) fn import(user: &UserId, name: &str, kind: KeyKind, text: &str, now: Wall) -> Option<KeyPair> {
         let fingerprint = match kind {
             KeyKind::Ssh => openssh::fingerprint(&openssh::blob(text)?),
             KeyKind::X509 => fingerprint_of_certificate(text)?,
         };
-        // As it came: clients compare it with their file, which ends with a newline.
+        // Stored verbatim: clients compare it with their file, which ends with a newline.
         let (user, name, public_key) = (user.clone(), name.to_owned(), text.to_owned());
         Some(KeyPair { user, name, public_key, fingerprint, created: now })
     }
@@ -153,29 +154,29 @@ impl Record for KeyPair {
     }
 }
 
-/// A new key pair whose private half was made here.
+/// A newly generated key pair.
 #[derive(Clone, Debug)]
 pub struct NewKeyPair {
-    /// What is kept.
+    /// The stored part.
     pub pair: KeyPair,
-    /// The private key as PEM, or with its certificate as PKCS12: shown once, kept nowhere.
+    /// The private key as PEM, or with its certificate as PKCS12: shown once, never stored.
     pub private_key: String,
 }
 
-/// Removes key pairs of `user`, and behind the last one what is counted and allowed of them, in a transaction of at most
-/// `room` operations; `None`: nothing is left. For whoever removes the user.
-pub fn remove_of_user(reader: &Reader<'_>, user: &UserId, room: usize) -> Option<Txn> {
+/// For user deletion: a transaction of at most `ops_max` operations that deletes key pairs of `user`, and with the last
+/// one the user's counter and limits. `None` if nothing is left.
+pub fn remove_of_user(reader: &Reader<'_>, user: &UserId, ops_max: usize) -> Option<Txn> {
     let prefix = format!("{}{user}/", KeyPair::TABLE);
     let pairs: Vec<_> = reader.range(KeyRange::prefix(prefix.as_bytes())).collect();
     let (counter, limits) = (quota::used_key(user.as_str(), KEY_PAIRS), quota::Limits::key_of(user));
     let mut txn = Txn::new();
-    // Whoever makes or removes a pair meanwhile moves the counter.
+    // A concurrent create or delete of a key pair changes the counter.
     if let Some(entry) = reader.entry(&counter) {
         txn.unchanged(counter.clone(), entry.modified);
     }
-    let last = pairs.len() + OPERATIONS_BESIDE <= room;
-    let gone = if last { pairs.len() } else { room.saturating_sub(OPERATIONS_BESIDE) };
-    for (key, _) in &pairs[..gone] {
+    let last = pairs.len() + OVERHEAD_OPS <= ops_max;
+    let removed = if last { pairs.len() } else { ops_max.saturating_sub(OVERHEAD_OPS) };
+    for (key, _) in &pairs[..removed] {
         txn.delete((*key).clone());
     }
     if last {
@@ -186,7 +187,7 @@ pub fn remove_of_user(reader: &Reader<'_>, user: &UserId, room: usize) -> Option
             txn.remove(limits, entry.modified);
         }
     } else {
-        quota::refund(user.as_str(), KEY_PAIRS, gone as u64, &mut txn);
+        quota::refund(user.as_str(), KEY_PAIRS, removed as u64, &mut txn);
     }
     (!txn.ops.is_empty()).then_some(txn)
 }
@@ -199,18 +200,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_long_names_fit_and_keep_their_order() {
+    fn keys_of_long_names_fit_and_stay_sorted() {
         let user: UserId = "u".repeat(64).parse().unwrap();
         let key = |name: &str| KeyPair::key_of(&KeyPair::record_id(&user, name));
         let released = format!("srv/keypair/{user}/{}", hex::encode("a".repeat(217)));
-        assert_eq!(key(&"a".repeat(217)).to_text(), released, "it is found where an earlier release has put it");
+        assert_eq!(key(&"a".repeat(217)).to_text(), released, "the key is the same as in earlier releases");
         let long = ["a".repeat(169), "a".repeat(170), "a".repeat(255), "a".repeat(254) + "b", "b".repeat(255)];
         let keys: Vec<_> = long.iter().map(|name| key(name)).collect();
         assert!(keys.is_sorted_by(|one, next| one < next), "{keys:?}");
         assert!(keys.iter().all(|key| key.as_bytes().len() <= LIMITS.key_bytes), "{keys:?}");
     }
     #[test]
-    fn certificate_is_kept_as_it_came_and_nothing_else_is_one() {
+    fn import_stores_certificate_verbatim_and_rejects_junk() {
         let user: UserId = "u".parse().unwrap();
         let import = |kind: KeyKind, text: &str| KeyPair::import(&user, "k", kind, text, Wall::from_micros(1));
         let pair = import(KeyKind::X509, CERTIFICATE).unwrap();
@@ -228,14 +229,14 @@ mod tests {
     fn new_certificate_names_its_user_and_comes_with_its_key() {
         world_sim::run(async {
             let user: UserId = "anna".parse().unwrap();
-            let made = KeyPair::generate(&world_sim::world(), &user, "k", KeyKind::X509).unwrap();
-            assert_eq!(made.pair.kind(), KeyKind::X509);
-            let (_, pem) = x509_parser::pem::parse_x509_pem(made.pair.public_key.as_bytes()).unwrap();
+            let generated = KeyPair::generate(&world_sim::world(), &user, "k", KeyKind::X509).unwrap();
+            assert_eq!(generated.pair.kind(), KeyKind::X509);
+            let (_, pem) = x509_parser::pem::parse_x509_pem(generated.pair.public_key.as_bytes()).unwrap();
             let certificate = pem.parse_x509().unwrap();
             assert_eq!(certificate.subject().to_string(), "CN=anna");
             let extensions = format!("{:?}", certificate.subject_alternative_name().unwrap());
             assert!(extensions.contains("OtherName"), "{extensions}");
-            let file = STANDARD.decode(&made.private_key).unwrap();
+            let file = STANDARD.decode(&generated.private_key).unwrap();
             assert!(file.windows(pem.contents.len()).any(|part| part == pem.contents), "the file has the certificate");
         });
     }

@@ -1,11 +1,11 @@
-//! The quotas of compute as limits that identity shows: [`Ledger`] gives them the names of unified limits.
+//! Exposes compute quotas to identity: [`Ledger`] maps them to the names of unified limits.
 
 use identity::ledger::{Amounts, Changes};
 use identity::{Ledger, ProjectId};
 use placement::quota::{self, Limits};
 use store::{DecodeError, Key, Reader, Record, Txn};
 
-/// The names of unified limits, and those of quotas.
+/// Pairs of a unified limit's name and the quota's name.
 const NAMES: [(&str, &str); 10] = [
     ("servers", "instances"),
     ("class:VCPU", "cores"),
@@ -19,7 +19,7 @@ const NAMES: [(&str, &str); 10] = [
     ("server_group_members", "server_group_members"),
 ];
 
-/// The first names of these.
+/// The unified limit names from `NAMES`.
 const RESOURCES: [&str; NAMES.len()] = {
     let mut names = [""; NAMES.len()];
     let mut at = 0;
@@ -34,7 +34,7 @@ fn quota_of(resource: &str) -> &'static str {
     NAMES.iter().find(|(name, _)| *name == resource).map_or("", |(_, quota)| quota)
 }
 
-/// The quotas of compute.
+/// The compute quotas.
 #[derive(Clone, Copy, Debug)]
 pub struct ComputeQuotas;
 
@@ -56,7 +56,7 @@ impl Ledger for ComputeQuotas {
     }
 
     fn limits(&self, reader: &Reader<'_>, project: &ProjectId) -> Result<Amounts, DecodeError> {
-        let found = quota::in_force(reader, project.as_str())?;
+        let found = quota::effective_limits(reader, project.as_str())?;
         let own = |(name, quota): &(&'static str, &str)| Some((*name, *found.own().limits.get(*quota)?));
         Ok(NAMES.iter().filter_map(own).collect())
     }
@@ -70,13 +70,13 @@ impl Ledger for ComputeQuotas {
     ) -> Result<(), DecodeError> {
         let changes = changes.iter().map(|(resource, limit)| (quota_of(resource).to_owned(), *limit)).collect();
         match project {
-            Some(project) => quota::change_own(reader, project.as_str(), &changes, txn),
+            Some(project) => quota::change_project_limits(reader, project.as_str(), &changes, txn),
             None => quota::change_defaults(reader, &changes, txn).map(drop),
         }
     }
 
     fn projects(&self, reader: &Reader<'_>) -> Result<Vec<ProjectId>, DecodeError> {
-        // Users have limits here as well, of key pairs: their ids look alike.
+        // This table also has users' key pair limits, and user ids look like project ids.
         let all = reader.all::<Limits>().map(|found| Ok(found?.0.project.parse().ok()));
         all.filter_map(Result::transpose).collect()
     }
@@ -109,7 +109,9 @@ mod tests {
                 view.store().commit(txn.await.unwrap().unwrap()).await.unwrap();
             };
             let quota = async |name: &str| {
-                view.read(|reader| quota::in_force(reader, project.as_str()).unwrap().limit(name)).await.unwrap()
+                view.read(|reader| quota::effective_limits(reader, project.as_str()).unwrap().limit(name))
+                    .await
+                    .unwrap()
             };
             let own = async || view.read(|reader| ComputeQuotas.limits(reader, &project).unwrap()).await.unwrap();
 
@@ -120,13 +122,17 @@ mod tests {
             );
             assert_eq!(own().await, Amounts::from([("class:VCPU", 4), ("servers", -1)]));
             change(None, &[("class:VCPU", Some(1)), ("class:MEMORY_MB", Some(2))]).await;
-            assert_eq!((quota("cores").await, quota("ram").await), (Some(4), Some(2)), "its own limit comes first");
+            assert_eq!(
+                (quota("cores").await, quota("ram").await),
+                (Some(4), Some(2)),
+                "the project's own limit takes precedence"
+            );
             let default = view.read(|reader| ComputeQuotas.default(reader, "class:VCPU").unwrap());
             assert_eq!(default.await.unwrap(), 1);
             change(Some(&project), &[("class:VCPU", None), ("servers", None)]).await;
             assert_eq!((quota("cores").await, own().await), (Some(1), Amounts::new()));
             let is_gone = view.read(|reader| reader.entry(&ComputeQuotas.key(&project)).is_none());
-            assert!(is_gone.await.unwrap(), "no record is left of no limits");
+            assert!(is_gone.await.unwrap(), "the record is deleted with its last limit");
         });
     }
 }

@@ -1,21 +1,21 @@
-//! Servers: what they are, what may be asked of them, and the workflows that do it.
+//! Servers: their records, the requests on them, and the workflows that execute those requests.
 //!
-//! In this order; a module uses only those before it:
+//! The layers, in order; a module uses only those before it:
 //!
 //! 1. Records, each with its stored form: [`flavor`], [`server`], `user_data`, [`action`], [`keypair`], [`group`],
 //!    [`reservation`], [`migration`], [`fence`].
-//! 2. Rules over them. [`location`]: where servers are; [`bounds`]: where one may be. [`hardware`], [`needs`]: what a server
-//!    needs of its host; [`extra_specs`]: what its flavor can say of that. [`list`]: servers in the order of lists.
-//!    [`deleted`]: what is remembered of those that were deleted. [`metadata`]: the documents that a guest reads about
-//!    itself. [`guest`]: a server as its node must see it. [`operation`]: names, versions and budgets of what is done to
-//!    servers.
-//! 3. [`accept`]: what a tenant asks becomes a record, a claim on quota and an operation, in one commit.
-//!    [`emptying`]: the same for all servers of a node; [`drain`]: for its volumes. [`content`]: whether data still exists.
-//! 4. [`workflow`]: boot, delete, power, snapshot, changes and moves: lists of steps for the coordinator.
-//! 5. For nodes: [`password`]: what a guest posts. [`reports`]: what nodes tell of guests. [`blobs`]: image content for the
-//!    nodes of servers. [`reconcile`]: records that follow a node's inventory. For the API: [`console`]: what a guest prints; [`VolumeStatus`]. For identity: [`ComputeQuotas`]: quotas as limits.
+//! 2. Rules over them. [`location`]: where servers are; [`bounds`]: where one may be placed. [`hardware`], [`needs`]: a
+//!    server's host requirements; [`extra_specs`]: validation of flavor extra specs. [`list`]: sorted listings.
+//!    [`deleted`]: tombstones. [`metadata`]: the documents that a guest reads about itself. [`guest`]: a server's
+//!    specification for its node. [`operation`]: names, versions and time budgets of operations.
+//! 3. [`accept`]: a tenant's request becomes a record, a quota charge and an operation, in one commit. [`node_plan`]:
+//!    the same for all servers of a node; [`drain`]: for its volumes. [`content`]: whether data still exists.
+//! 4. [`workflow`]: boot, delete, power, snapshot, changes and migrations: lists of steps for the coordinator.
+//! 5. For nodes: [`password`]: passwords that guests post. [`reports`]: guest state reports. [`blobs`]: image content
+//!    for the nodes of servers. [`reconcile`]: correcting records from a node's inventory. For the API: [`console`]:
+//!    guest consoles; [`VolumeStatus`]. For identity: [`ComputeQuotas`]: quotas as limits.
 //!
-//! Deliberately absent: HTTP and its words for errors; which nodes there are (`nodes`); how a guest is run.
+//! Out of scope: HTTP and its error formats; node membership (`nodes`); running guests.
 
 pub mod accept;
 pub mod action;
@@ -25,7 +25,6 @@ pub mod console;
 pub mod content;
 pub mod deleted;
 pub mod drain;
-pub mod emptying;
 pub mod extra_specs;
 pub mod fence;
 mod fields;
@@ -40,21 +39,22 @@ pub mod location;
 pub mod metadata;
 pub mod migration;
 pub mod needs;
+pub mod node_plan;
 pub mod operation;
 pub mod password;
 pub mod reach;
 pub mod reconcile;
 pub mod reports;
 pub mod reservation;
-mod room;
 pub mod server;
 mod ticket;
 mod user_data;
+mod volume_claim;
 mod volume_status;
 pub mod workflow;
 
 pub use accept::flavors::bootstrap;
-pub use accept::{AcceptError, Hold, NewServer, Owners, Servers};
+pub use accept::{AcceptError, NewReservation, NewServer, Owners, Servers};
 pub use action::{Action, ActionStep, BY_REQUEST};
 pub use deleted::DeletedServer;
 pub use fence::Fence;
@@ -66,8 +66,8 @@ pub use location::{BY_GROUP, BY_NODE};
 pub use migration::Migration;
 pub use needs::Needs;
 pub use reservation::{Reservation, ReservationId};
-pub use server::{Access, Card, Content, Fault, Hints, Server, ServerId, Stall, Task, VmState, ports_of};
-pub use ticket::{ConsoleTicket, Seat};
+pub use server::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState, ports_of};
+pub use ticket::{ConsoleTicket, ConsoleType};
 pub use user_data::{File, UserData};
 pub use volume_status::VolumeStatus;
 
@@ -98,12 +98,12 @@ pub fn indexes() -> Vec<Index> {
     fn stall(_: &Key, bytes: &Bytes) -> Vec<String> {
         server(bytes, |server| server.stall().map(str::to_owned))
     }
-    fn shelf(_: &Key, bytes: &Bytes) -> Vec<String> {
-        server(bytes, |server| server.shelf.map(|image| image.to_string()))
+    fn shelved_image(_: &Key, bytes: &Bytes) -> Vec<String> {
+        server(bytes, |server| server.shelved_image.map(|image| image.to_string()))
     }
     let present = [
-        Index::new(images::needed::NEEDED, Server::TABLE, shelf),
-        Index::new(migration::BY_REMAINS, Migration::TABLE, migration::remains),
+        Index::new(images::needed::NEEDED, Server::TABLE, shelved_image),
+        Index::new(migration::BY_STALE_COPY, Migration::TABLE, migration::stale_copy_terms),
         Index::new(migration::BY_SOURCE, Migration::TABLE, migration::sources),
         Index::new(reports::BY_STALL, Server::TABLE, stall),
         Index::new(needs::BY_TRAIT, Server::TABLE, traits),

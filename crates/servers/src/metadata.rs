@@ -11,18 +11,18 @@ use node_spec::hardware::Bus;
 use node_spec::{Documents, Hardware, content_path};
 use serde_json::{Value, json};
 
-pub use network::{Surroundings, network_data};
+pub use network::{GuestNetworks, network_data};
 
 use crate::keypair::KeyKind;
 use crate::server::Server;
 use crate::user_data::{File, UserData};
 
-/// The document `vendor_data.json`: an operator has nothing to add.
+/// The document `vendor_data.json`, which is empty.
 const VENDOR_DATA: &str = "{}";
-/// The same as `vendor_data2.json`, where each source has a part of its own.
+/// The same for `vendor_data2.json`, which has a section per source.
 const VENDOR_DATA_2: &str = r#"{"static": {}}"#;
 
-/// What a server's guest is told of itself.
+/// The metadata documents of a server's guest.
 pub struct GuestMetadata {
     /// The document `meta_data.json`.
     pub meta_data: String,
@@ -31,18 +31,18 @@ pub struct GuestMetadata {
 }
 
 impl GuestMetadata {
-    /// What `server` with these ports and files is told.
-    pub fn of(server: &Server, ports: &[Port], files: &[File], around: &Surroundings) -> GuestMetadata {
+    /// The metadata of `server` with these ports and files.
+    pub fn of(server: &Server, ports: &[Port], files: &[File], surroundings: &GuestNetworks) -> GuestMetadata {
         GuestMetadata {
             meta_data: meta_data(server, ports, files).to_string(),
-            network_data: network_data(ports, around).to_string(),
+            network_data: network_data(ports, surroundings).to_string(),
         }
     }
 }
 
-/// What the metadata service serves.
-pub fn documents(server: &Server, ports: &[Port], data: &GuestMetadata, kept: &UserData) -> Documents {
-    let contents: Vec<String> = (0..kept.files.len()).map(|at| format!("openstack{}", content_path(at))).collect();
+/// The documents that the metadata service serves.
+pub fn documents(server: &Server, ports: &[Port], data: &GuestMetadata, user_data: &UserData) -> Documents {
+    let contents: Vec<String> = (0..user_data.files.len()).map(|at| format!("openstack{}", content_path(at))).collect();
     let mut out: Vec<(&str, Cow<'_, [u8]>)> = vec![
         ("openstack/latest/meta_data.json", data.meta_data.as_bytes().into()),
         ("openstack/latest/network_data.json", data.network_data.as_bytes().into()),
@@ -56,9 +56,9 @@ pub fn documents(server: &Server, ports: &[Port], data: &GuestMetadata, kept: &U
         ("latest/meta-data/instance-type", server.flavor.name.as_bytes().into()),
     ];
     if server.has_user_data {
-        out.extend(["openstack/latest/user_data", "latest/user-data"].map(|path| (path, (&*kept.content).into())));
+        out.extend(["openstack/latest/user_data", "latest/user-data"].map(|path| (path, (&*user_data.content).into())));
     }
-    out.extend(contents.iter().zip(&kept.files).map(|(path, file)| (&**path, (&*file.content).into())));
+    out.extend(contents.iter().zip(&user_data.files).map(|(path, file)| (&**path, (&*file.content).into())));
     let zone = server.zone.as_deref().unwrap_or(nodes::DEFAULT_ZONE);
     out.push(("latest/meta-data/placement/availability-zone", zone.as_bytes().into()));
     let v4 = ports.iter().flat_map(|port| &port.fixed_ips).find(|fixed| fixed.address.is_ipv4());
@@ -77,8 +77,8 @@ fn ec2_id(server: &Server) -> String {
     format!("i-{:08x}", bits >> 96)
 }
 
-/// The document `meta_data.json` of a config drive, made of the one that the metadata service has. It alone says the
-/// administrator's password, if there is one.
+/// The config drive's `meta_data.json`, derived from the metadata service's. Only this one contains the administrator's
+/// password, if there is one.
 pub fn drive_data(mut data: Value, admin_password: &str) -> Value {
     if !admin_password.is_empty() {
         data["admin_pass"] = json!(admin_password);
@@ -109,8 +109,8 @@ pub fn meta_data(server: &Server, ports: &[Port], files: &[File]) -> Value {
     out
 }
 
-/// Those of its devices that have a tag. Where each is on its bus is known on the node alone, so that is left out: a card is found
-/// by its hardware address, and there is one disk.
+/// The server's tagged devices. Bus addresses are known only on the node and are omitted: a NIC is identified by its
+/// MAC address, and there is one disk.
 fn devices(server: &Server, ports: &[Port]) -> Vec<Value> {
     let nic = |(at, port): (usize, &Port)| {
         let tag = server.tag_of(at, port)?;
@@ -118,8 +118,8 @@ fn devices(server: &Server, ports: &[Port]) -> Vec<Value> {
     };
     let nics = ports.iter().enumerate().filter_map(nic);
     let disk = server.disk_tag.as_ref().map(|tag| {
-        let bus = Hardware::from_words(&server.content.hardware).unwrap_or_default().disk_bus;
-        // As Nova names them: it knows no bus of SATA disks.
+        let bus = Hardware::from_properties(&server.content.hardware).unwrap_or_default().disk_bus;
+        // Nova's bus names; it has none for SATA.
         let bus = match bus {
             Bus::Virtio => "pci",
             Bus::Scsi => "scsi",
@@ -169,18 +169,18 @@ mod tests {
     }
 
     #[test]
-    fn config_drive_tells_the_admin_password() {
+    fn config_drive_has_the_admin_password() {
         let data = || meta_data(&server(|_| {}), &[], &[]);
         assert_eq!(drive_data(data(), "secret")["admin_pass"], "secret");
         assert_eq!(drive_data(data(), ""), data());
     }
 
     #[test]
-    fn tagged_devices_are_told_with_their_tags() {
-        let card = |tag: &str| stored::Card { port: vec![7; 16].into(), tag: tag.into(), ..stored::Card::default() };
+    fn tagged_devices_are_listed_with_their_tags() {
+        let nic = |tag: &str| stored::Nic { port: vec![7; 16].into(), tag: tag.into(), ..stored::Nic::default() };
         let tagged = |ports: Vec<Port>| {
             let server = server(|server| {
-                server.cards = vec![card(""), card("dmz")];
+                server.nics = vec![nic(""), nic("dmz")];
                 server.ports = ports.iter().map(|port| port.id.as_uuid().as_bytes().to_vec().into()).collect();
                 server.disk_tag = "root".into();
                 let hardware = [("hw_disk_bus".to_owned(), "scsi".to_owned())].into();
@@ -190,7 +190,7 @@ mod tests {
         };
         let nic = |mac: &str| json!({ "type": "nic", "bus": "pci", "mac": mac, "vf_trusted": false, "tags": ["dmz"] });
         let disk = json!({ "type": "disk", "bus": "scsi", "tags": ["root"] });
-        // Before its ports are recorded, and after; and when the first one is gone.
+        // Before its ports are recorded, after that, and after the first one is detached.
         assert_eq!(tagged(Vec::new()), json!([nic("fa:16:3e:00:00:02"), disk]));
         assert_eq!(tagged(vec![port(1), port(2)]), json!([nic("fa:16:3e:00:00:02"), disk]));
         assert_eq!(tagged(vec![port(3), port(1)]), json!([nic("fa:16:3e:00:00:01"), disk]));
@@ -198,19 +198,19 @@ mod tests {
     }
 
     #[test]
-    fn files_lie_where_the_document_says() {
+    fn files_are_served_at_their_content_paths() {
         let file = |path: &str, content: &'static [u8]| File { path: path.into(), content: content.into() };
         let server = server(|server| server.has_files = true);
         let files = vec![file("/etc/motd", b"hello"), file("/etc/none", b"")];
-        let data = GuestMetadata::of(&server, &[], &files, &Surroundings::default());
-        let kept = UserData { server: server.id, content: Vec::new().into(), files };
-        let documents = documents(&server, &[], &data, &kept);
-        let told: Value = serde_json::from_str(&data.meta_data).unwrap();
+        let data = GuestMetadata::of(&server, &[], &files, &GuestNetworks::default());
+        let user_data = UserData { server: server.id, content: Vec::new().into(), files };
+        let documents = documents(&server, &[], &data, &user_data);
+        let document: Value = serde_json::from_str(&data.meta_data).unwrap();
         let listed = json!([
             { "path": "/etc/motd", "content_path": "/content/0000" },
             { "path": "/etc/none", "content_path": "/content/0001" },
         ]);
-        assert_eq!(told["files"], listed);
+        assert_eq!(document["files"], listed);
         let found = |path: &str| documents.iter().find(|(name, _)| *name == path).map(|(_, content)| content.to_vec());
         assert_eq!(found("openstack/content/0000"), Some(b"hello".to_vec()));
         assert_eq!(found("openstack/content/0001"), Some(Vec::new()));

@@ -1,13 +1,14 @@
-//! A server goes to another node, or gets another size: what is kept of that.
+//! The record of a server's migration or resize.
 //!
-//! A migration holds what the server has on the node where it is *not*: first at the destination, then at the source. That, and the quota
-//! by which its two sizes differ, go back when the migration is over and no copy of the server is left there.
+//! A migration holds the server's claims on the node where the server is *not*: first the destination, then the source.
+//! Those claims, and the quota difference between its two flavors, are released when the migration is over and no copy
+//! of the server is left there.
 
 mod stored;
 
 use ::bytes::Bytes;
 use identity::ProjectId;
-use node_spec::{Progress, VolumeId, Wish};
+use node_spec::{MigrationControl, Progress, VolumeId};
 use placement::{ConsumerId, quota};
 use store::{DecodeError, Key, KeyRange, Reader, Record, Revision, Txn};
 use world::Wall;
@@ -16,138 +17,152 @@ use crate::flavor::Flavor;
 use crate::server::ServerId;
 
 ids::uuid_id! {
-    /// A migration; the same bits name its claim.
+    /// A migration's id, which is also the consumer id of its claim.
     pub struct MigrationId;
 }
 
-/// Finds the migrations that have left a copy on a node.
-pub const BY_REMAINS: &str = "migration by remains";
-/// Finds those whose source a node is.
+/// Finds the migrations that have left a stale copy on a node.
+pub const BY_STALE_COPY: &str = "migration by remains";
+/// Finds migrations by source node.
 pub const BY_SOURCE: &str = "migration by source";
-/// What OpenStack's clients see as the type of who holds its claims.
+/// The consumer type of its claims in the placement API.
 pub const CONSUMER: &str = "MIGRATION";
 
-/// How a server gets to where it goes.
+/// The type of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
-    /// With its memory, while it runs.
+pub enum MigrationType {
+    /// While the server runs, with its memory.
     Live,
-    /// Stopped, with its disks.
+    /// While the server is stopped, with its disks.
     Cold,
-    /// The same with another size, and perhaps on the node where it is.
+    /// Cold, with another flavor, and possibly on the same node.
     Resize,
-    /// Without anything of its node, which is fenced.
+    /// Without any data from the source node, which is fenced.
     Evacuation,
-    /// From the shelf.
+    /// From the shelved state.
     Unshelve,
 }
 
-impl Way {
-    const ALL: [Way; 5] = [Way::Live, Way::Cold, Way::Resize, Way::Evacuation, Way::Unshelve];
+impl MigrationType {
+    const ALL: [MigrationType; 5] = [
+        MigrationType::Live,
+        MigrationType::Cold,
+        MigrationType::Resize,
+        MigrationType::Evacuation,
+        MigrationType::Unshelve,
+    ];
 
-    /// The word that the API uses and the store keeps.
-    pub const fn word(self) -> &'static str {
+    /// The name used in the API and in the store.
+    pub const fn as_str(self) -> &'static str {
         match self {
-            Way::Live => "live-migration",
-            Way::Cold => "migration",
-            Way::Resize => "resize",
-            Way::Evacuation => "evacuation",
-            Way::Unshelve => "unshelve",
+            MigrationType::Live => "live-migration",
+            MigrationType::Cold => "migration",
+            MigrationType::Resize => "resize",
+            MigrationType::Evacuation => "evacuation",
+            MigrationType::Unshelve => "unshelve",
         }
     }
 
     /// Nova's name of the action.
     pub const fn action(self) -> &'static str {
         match self {
-            Way::Live => "live-migration",
-            Way::Cold => "migrate",
-            Way::Resize => "resize",
-            Way::Evacuation => "evacuate",
-            Way::Unshelve => "unshelve",
+            MigrationType::Live => "live-migration",
+            MigrationType::Cold => "migrate",
+            MigrationType::Resize => "resize",
+            MigrationType::Evacuation => "evacuate",
+            MigrationType::Unshelve => "unshelve",
         }
     }
 
     /// Whether the source takes part.
     pub const fn has_source(self) -> bool {
         match self {
-            Way::Live | Way::Cold | Way::Resize => true,
-            Way::Evacuation | Way::Unshelve => false,
+            MigrationType::Live | MigrationType::Cold | MigrationType::Resize => true,
+            MigrationType::Evacuation | MigrationType::Unshelve => false,
         }
     }
 }
 
-/// How far a migration is.
+/// The status of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
-    /// A destination is being looked for and made ready.
+pub enum MigrationStage {
+    /// A destination is being chosen and prepared.
     Accepted,
-    /// The server is on its way.
+    /// The server is being transferred.
     Running,
-    /// It has arrived, and its owner confirms or reverts that.
+    /// The server is on the destination, and awaits its owner's confirm or revert.
     Finished,
-    /// It is on its way back.
+    /// The server is being transferred back.
     Reverting,
-    /// It has arrived.
+    /// The server is on the destination.
     Completed,
-    /// Its owner has confirmed that.
+    /// The owner has confirmed the migration.
     Confirmed,
-    /// It is back.
+    /// The server is back on the source.
     Reverted,
-    /// It was aborted, and is where it was.
+    /// The migration was aborted; the server is on the source.
     Cancelled,
-    /// It could not be moved, and is where it was.
+    /// The migration failed; the server is on the source.
     Failed,
 }
 
-impl Stage {
-    const ALL: [Stage; 9] = [
-        Stage::Accepted,
-        Stage::Running,
-        Stage::Finished,
-        Stage::Reverting,
-        Stage::Completed,
-        Stage::Confirmed,
-        Stage::Reverted,
-        Stage::Cancelled,
-        Stage::Failed,
+impl MigrationStage {
+    const ALL: [MigrationStage; 9] = [
+        MigrationStage::Accepted,
+        MigrationStage::Running,
+        MigrationStage::Finished,
+        MigrationStage::Reverting,
+        MigrationStage::Completed,
+        MigrationStage::Confirmed,
+        MigrationStage::Reverted,
+        MigrationStage::Cancelled,
+        MigrationStage::Failed,
     ];
 
-    /// The word that the API uses and the store keeps.
-    pub const fn word(self) -> &'static str {
+    /// The name used in the API and in the store.
+    pub const fn as_str(self) -> &'static str {
         match self {
-            Stage::Accepted => "accepted",
-            Stage::Running => "running",
-            Stage::Finished => "finished",
-            Stage::Reverting => "reverting",
-            Stage::Completed => "completed",
-            Stage::Confirmed => "confirmed",
-            Stage::Reverted => "reverted",
-            Stage::Cancelled => "cancelled",
-            Stage::Failed => "error",
+            MigrationStage::Accepted => "accepted",
+            MigrationStage::Running => "running",
+            MigrationStage::Finished => "finished",
+            MigrationStage::Reverting => "reverting",
+            MigrationStage::Completed => "completed",
+            MigrationStage::Confirmed => "confirmed",
+            MigrationStage::Reverted => "reverted",
+            MigrationStage::Cancelled => "cancelled",
+            MigrationStage::Failed => "error",
         }
     }
 
-    /// Whether nothing comes after it.
+    /// Whether the stage is final.
     pub const fn is_over(self) -> bool {
         match self {
-            Stage::Accepted | Stage::Running | Stage::Finished | Stage::Reverting => false,
-            Stage::Completed | Stage::Confirmed | Stage::Reverted | Stage::Cancelled | Stage::Failed => true,
+            MigrationStage::Accepted
+            | MigrationStage::Running
+            | MigrationStage::Finished
+            | MigrationStage::Reverting => false,
+            MigrationStage::Completed
+            | MigrationStage::Confirmed
+            | MigrationStage::Reverted
+            | MigrationStage::Cancelled
+            | MigrationStage::Failed => true,
         }
     }
 }
 
-/// A copy of a server that has no seat. Its node starts it no more, and is told to remove it.
+/// A copy of a server with an outdated placement epoch. Its node no longer starts it, and is sent a command to delete
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remains {
-    /// Where it is.
+pub struct StaleCopy {
+    /// The node that has it.
     pub node: String,
-    /// Its seat is lower than this.
+    /// Its placement epoch is lower than this.
     pub below: u64,
-    /// The volumes whose data goes with it.
+    /// The volumes whose data is deleted with it.
     pub volumes: Vec<VolumeId>,
 }
 
-/// A server goes to another node, or gets another size.
+/// A migration or resize of a server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Migration {
     /// Its id.
@@ -158,37 +173,37 @@ pub struct Migration {
     pub number: u64,
     /// The server's project.
     pub project: ProjectId,
-    /// Who asked for it; empty: an operator, or the cell.
+    /// The requesting user; empty for an operator or the cell itself.
     pub user: String,
-    /// How the server gets there.
-    pub way: Way,
-    /// How far it is.
-    pub stage: Stage,
+    /// Its type.
+    pub migration_type: MigrationType,
+    /// Its status.
+    pub stage: MigrationStage,
     /// The node that the server was on.
     pub source: Option<String>,
     /// The node that was chosen.
     pub destination: Option<String>,
-    /// The node that was asked for.
-    pub wanted: Option<String>,
-    /// The revision at which the node was chosen that the server is going to.
-    pub seat: u64,
-    /// The server's size before.
+    /// The requested destination.
+    pub requested_host: Option<String>,
+    /// The placement epoch: the revision at which the server's target node was chosen.
+    pub placement_epoch: u64,
+    /// The server's flavor before.
     pub old_flavor: Flavor,
-    /// Its size afterwards.
+    /// Its flavor afterwards.
     pub new_flavor: Flavor,
     /// Whether its owner confirms or reverts it.
     pub awaits_confirmation: bool,
     /// The consumers of the claims that it holds.
     pub claims: Vec<ConsumerId>,
-    /// A copy of the server that is still to be removed.
-    pub remains: Option<Remains>,
-    /// Cores and MiB of memory that the project is charged for beside those of the server.
+    /// A stale copy of the server that is still to be deleted.
+    pub stale_copy: Option<StaleCopy>,
+    /// Cores and MiB of memory charged to the project in addition to the server's.
     pub extra: (u64, u64),
-    /// How far the guest is sent.
-    pub sent: Progress,
-    /// What is wished while it is.
-    pub wish: Wish,
-    /// The last run at the destination that ended by itself before the server was there on record.
+    /// The progress of the transfer.
+    pub progress: Progress,
+    /// Abort and force-complete requests for the transfer.
+    pub options: MigrationControl,
+    /// The last run on the destination that ended by itself before the record named that node.
     pub ended_run: u64,
     /// Why it has failed.
     pub reason: Option<String>,
@@ -199,18 +214,18 @@ pub struct Migration {
 }
 
 /// Cores and memory by which `other` is larger than `own`.
-pub(crate) fn beyond(own: &Flavor, other: &Flavor) -> (u64, u64) {
+pub(crate) fn quota_increase(own: &Flavor, other: &Flavor) -> (u64, u64) {
     (other.vcpus.saturating_sub(own.vcpus).into(), other.ram_mib.saturating_sub(own.ram_mib))
 }
 
 impl Migration {
-    /// All of `server`, the oldest first.
+    /// All migrations of `server`, oldest first.
     pub fn of(reader: &Reader<'_>, server: ServerId) -> Result<Vec<(Migration, Revision)>, DecodeError> {
         let range = KeyRange::prefix(format!("{}{server}/", Migration::TABLE).as_bytes());
         reader.range(range).map(|(_, entry)| Migration::decode_entry(entry)).collect()
     }
 
-    /// The one of `server` that is not over.
+    /// The unfinished migration of `server`.
     pub fn open(reader: &Reader<'_>, server: ServerId) -> Result<Option<(Migration, Revision)>, DecodeError> {
         Ok(Migration::of(reader, server)?.pop().filter(|(last, _)| !last.stage.is_over()))
     }
@@ -224,46 +239,50 @@ impl Migration {
         reader.get::<Migration>(&stored::id(server, number))
     }
 
-    /// The node on which the server is not, and may soon be.
+    /// The other node on which the server may soon be.
     pub fn other_node(&self) -> Option<&str> {
         match self.stage {
-            Stage::Accepted | Stage::Running => self.destination.as_deref(),
-            Stage::Finished | Stage::Reverting => self.source.as_deref(),
-            Stage::Completed | Stage::Confirmed | Stage::Reverted | Stage::Cancelled | Stage::Failed => None,
+            MigrationStage::Accepted | MigrationStage::Running => self.destination.as_deref(),
+            MigrationStage::Finished | MigrationStage::Reverting => self.source.as_deref(),
+            MigrationStage::Completed
+            | MigrationStage::Confirmed
+            | MigrationStage::Reverted
+            | MigrationStage::Cancelled
+            | MigrationStage::Failed => None,
         }
     }
 
-    /// Who holds what the server has on that node.
+    /// The consumer that holds the server's claim on that node.
     pub(crate) fn consumer(&self) -> ConsumerId {
         ConsumerId::from_uuid(*self.id.as_uuid())
     }
 
-    /// The same for a volume that goes with it.
+    /// The same for a volume that migrates with it.
     pub(crate) fn consumer_for(&self, volume: VolumeId) -> ConsumerId {
         ConsumerId::from_uuid(ids::uuid::Uuid::from_u128(self.id.as_uuid().as_u128() ^ volume.as_uuid().as_u128()))
     }
 
-    /// What its project is charged for it: (resource, amount).
+    /// Its quota charges: (resource, amount).
     pub(crate) fn charges(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         [("cores", self.extra.0), ("ram", self.extra.1)].into_iter().filter(|(_, amount)| *amount > 0)
     }
 
-    /// Adds to `txn` that its claims are returned.
+    /// Adds the release of its claims to `txn`.
     pub(crate) fn release(&mut self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError> {
         self.claims.drain(..).try_for_each(|claim| placement::claim::release_guarded(reader, claim, txn))
     }
 
-    /// Adds to `txn` that what it does not need any more is returned.
+    /// Adds to `txn` the release of the quota and claims that it no longer needs.
     pub(crate) fn settle(&mut self, reader: &Reader<'_>, txn: &mut Txn) -> Result<(), DecodeError> {
         if !self.stage.is_over() {
             return Ok(());
         }
         self.charges().for_each(|(resource, amount)| quota::refund(self.project.as_str(), resource, amount, txn));
         self.extra = (0, 0);
-        if self.remains.is_none() { self.release(reader, txn) } else { Ok(()) }
+        if self.stale_copy.is_none() { self.release(reader, txn) } else { Ok(()) }
     }
 
-    /// The same, and that it is as it is now.
+    /// The same, and writes the record.
     pub(crate) fn write(
         mut self,
         reader: &Reader<'_>,
@@ -277,8 +296,13 @@ impl Migration {
     }
 }
 
-pub(crate) fn remains(_: &Key, bytes: &Bytes) -> Vec<String> {
-    Migration::decode(bytes).ok().and_then(|it| it.remains).map(|remains| remains.node).into_iter().collect()
+pub(crate) fn stale_copy_terms(_: &Key, bytes: &Bytes) -> Vec<String> {
+    Migration::decode(bytes)
+        .ok()
+        .and_then(|it| it.stale_copy)
+        .map(|stale_copy_terms| stale_copy_terms.node)
+        .into_iter()
+        .collect()
 }
 
 pub(crate) fn sources(_: &Key, bytes: &Bytes) -> Vec<String> {

@@ -1,9 +1,9 @@
-//! What a server needs of its host, read off its flavor and its image in Nova's words.
+//! A server's host requirements, derived from its flavor and image with Nova's syntax.
 //!
-//! A flavor takes processors, memory and disk. Its extra specs say more: `resources:CLASS=n` takes so much of a class, also in
-//! place of what the flavor says (0: nothing); `trait:NAME=required` and `=forbidden` say what the host must be able to do, or
-//! must not; `aggregate_instance_extra_specs:KEY=VALUE` says what the metadata of the host's aggregates says. An image may
-//! require traits with the property `trait:NAME=required`.
+//! A flavor requires vCPUs, memory and disk. Extra specs add to that: `resources:CLASS=n` requires that amount of a
+//! class, overriding the flavor's own (0 for none); `trait:NAME=required` and `=forbidden` constrain the host's traits;
+//! `aggregate_instance_extra_specs:KEY=VALUE` must match the metadata of the host's aggregates. An image may require
+//! traits with the property `trait:NAME=required`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +16,14 @@ use volumes::{Attachment, Volume};
 
 use crate::flavor::Flavor;
 use crate::hardware;
-use crate::location::Neighbours;
+use crate::location::GroupPlacement;
 use crate::server::Server;
 
 const RESOURCES: &str = "resources:";
 const TRAIT: &str = "trait:";
 const AGGREGATES: &str = "aggregate_instance_extra_specs:";
 
-/// What a server needs of its host.
+/// A server's host requirements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// Amounts by resource class, none of them 0.
@@ -32,12 +32,12 @@ pub struct Needs {
     pub required: BTreeSet<String>,
     /// Traits that it must not have.
     pub forbidden: BTreeSet<String>,
-    /// What the metadata of its aggregates must say.
+    /// Required metadata of the host's aggregates.
     pub aggregate_specs: BTreeMap<String, String>,
 }
 
 impl Needs {
-    /// Of a server of this size whose image requires these traits.
+    /// The requirements of a server with this flavor and an image that requires these traits.
     pub fn of(flavor: &Flavor, image: &[String]) -> Needs {
         let disk = flavor.disk_gib + flavor.ephemeral_gib + flavor.swap_mib.div_ceil(1024);
         let own = [(VCPU, u64::from(flavor.vcpus)), (MEMORY_MB, flavor.ram_mib), (DISK_GB, disk)];
@@ -48,20 +48,20 @@ impl Needs {
         };
         for (key, value) in &flavor.extra_specs {
             if let Some(class) = key.strip_prefix(RESOURCES) {
-                // What is no number was set before numbers were asked for.
+                // A non-numeric value predates validation, and is ignored.
                 needs.resources.extend(value.parse().ok().map(|amount| (class.to_owned(), amount)));
             } else if let Some(name) = key.strip_prefix(TRAIT) {
                 let traits = if value == "forbidden" { &mut needs.forbidden } else { &mut needs.required };
                 traits.insert(name.to_owned());
-            } else if let Some(said) = key.strip_prefix(AGGREGATES) {
-                needs.aggregate_specs.insert(said.to_owned(), value.clone());
+            } else if let Some(spec) = key.strip_prefix(AGGREGATES) {
+                needs.aggregate_specs.insert(spec.to_owned(), value.clone());
             }
         }
         needs.resources.retain(|_, amount| *amount > 0);
         needs
     }
 
-    /// What a scheduler is asked for.
+    /// The scheduler request for these requirements.
     pub fn request(self) -> SelectRequest {
         SelectRequest {
             resources: self.resources,
@@ -73,9 +73,8 @@ impl Needs {
     }
 }
 
-/// What stands against an extra spec that asks something of hosts; nothing, if it is understood or means nothing to a
-/// scheduler.
-pub fn refusal(key: &str, value: &str) -> Option<String> {
+/// Why a scheduling extra spec is invalid; `None` if it is valid or irrelevant to the scheduler.
+pub fn validation_error(key: &str, value: &str) -> Option<String> {
     if key.starts_with(RESOURCES) && value.parse::<u64>().is_err() {
         return Some(format!("{key} takes a whole number, not {value:?}"));
     }
@@ -89,39 +88,40 @@ pub fn refusal(key: &str, value: &str) -> Option<String> {
     };
     (numbered(RESOURCES) || numbered(TRAIT) || key == "group_policy").then(|| {
         format!(
-            "{key}: this cloud has no groups of resources; ask with resources:CLASS and trait:NAME for the whole host"
+            "{key}: this cloud has no groups of resources; use resources:CLASS and trait:NAME, which apply to \
+             the whole host"
         )
     })
 }
 
-/// What the host of a server must be able to do that starts from an image with these properties.
+/// The host traits that an image with these properties requires.
 pub fn traits_by(properties: &BTreeMap<String, String>) -> Vec<String> {
     let required = properties.iter().filter(|(_, value)| *value == "required");
     let required = required.filter_map(|(name, _)| Some(name.strip_prefix(TRAIT)?.to_owned()));
-    // What cannot be had is refused elsewhere, by name.
+    // Unsupported properties are rejected elsewhere, by name.
     let hardware = hardware::of(properties, &BTreeMap::new()).unwrap_or_default();
     required.chain(hardware::traits(&hardware)).collect()
 }
 
 impl Server {
-    /// What it needs of its host.
+    /// Its host requirements.
     pub fn needs(&self) -> Needs {
         if !self.boots_from_volume() {
             return Needs::of(&self.flavor, &self.content.traits);
         }
-        // Volumes take their room themselves.
+        // Volumes have their own disk claims.
         Needs::of(&Flavor { disk_gib: 0, ..self.flavor.clone() }, &self.content.traits)
     }
 
-    /// What it takes from its node.
+    /// The resources that it claims on its node.
     pub fn resources(&self) -> BTreeMap<String, u64> {
         self.needs().resources
     }
 
-    /// What a scheduler is asked for, but for how many hosts, and which were tried.
+    /// Its scheduler request, without the candidate limit and the excluded hosts.
     pub fn request(&self, reader: &Reader<'_>) -> SelectRequest {
-        let neighbours = Neighbours::of_server(reader, self);
-        // What cannot be read is found by the claim, which says so.
+        let neighbours = GroupPlacement::of_server(reader, self);
+        // An unreadable record is reported by the claim step.
         let bounds = self.hints.bounds(reader).unwrap_or_default();
         let mut needs = self.needs();
         let gib = volumes_to_place(reader, self);
@@ -130,7 +130,7 @@ impl Server {
         }
         bounds.bind(SelectRequest {
             availability_zone: self.zone.clone().unwrap_or_default(),
-            host: self.wanted_host.clone().unwrap_or_default(),
+            host: self.requested_host.clone().unwrap_or_default(),
             group_hosts: neighbours.hosts(),
             group_policy: neighbours.policy,
             subject: crate::fields::bytes(self.id.as_uuid()),
@@ -141,7 +141,7 @@ impl Server {
     }
 }
 
-/// GiB of the volumes that find their place with the server.
+/// GiB of the volumes that are placed together with the server.
 fn volumes_to_place(reader: &Reader<'_>, server: &Server) -> u64 {
     let id = server.id.to_string();
     let attached = reader.by::<Attachment>(BY_SERVER, &id).filter_map(Result::ok);
@@ -152,8 +152,8 @@ fn volumes_to_place(reader: &Reader<'_>, server: &Server) -> u64 {
 /// Finds servers by the traits that they require.
 pub const BY_TRAIT: &str = "server by required trait";
 
-/// What servers rely on and their nodes do not have any more: how many, by node and trait. They run on; what becomes of them is
-/// for a person to decide.
+/// Counts, by node and trait, the servers that require a trait which their node has lost. They keep running; the
+/// operator decides how to proceed.
 pub fn unmet(reader: &Reader<'_>) -> Result<BTreeMap<(String, String), usize>, DecodeError> {
     let mut unmet = BTreeMap::new();
     let mut nodes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -175,11 +175,11 @@ pub fn unmet(reader: &Reader<'_>) -> Result<BTreeMap<(String, String), usize>, D
     Ok(unmet)
 }
 
-/// What a node and its parts can do.
+/// The traits of a node and its child providers.
 pub(crate) fn traits_of(reader: &Reader<'_>, node: &str) -> Result<BTreeSet<String>, DecodeError> {
     let Some((node, _)) = reader.get::<Node>(&node)? else { return Ok(BTreeSet::new()) };
     let own = reader.get::<Provider>(&node.provider)?;
-    let all = own.into_iter().chain(placement::tree::below(reader, node.provider)?);
+    let all = own.into_iter().chain(placement::tree::descendants(reader, node.provider)?);
     Ok(all.flat_map(|(provider, _)| provider.traits).collect())
 }
 
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flavor_says_in_novas_words_what_it_takes_and_where() {
+    fn extra_specs_set_resources_traits_and_aggregates() {
         let specs = [
             ("resources:VCPU", "0"),
             ("resources:CUSTOM_FPGA", "2"),
@@ -205,9 +205,9 @@ mod tests {
         assert_eq!(needs.required, ["CUSTOM_FAST".to_owned(), "HW_CPU_X86_AVX2".to_owned()].into());
         assert_eq!(needs.forbidden, ["CUSTOM_OLD".to_owned()].into());
         assert_eq!(needs.aggregate_specs, [("disk".to_owned(), "<or> ssd <or> nvme".to_owned())].into());
-        assert!(specs.iter().all(|(key, value)| refusal(key, value).is_none()));
+        assert!(specs.iter().all(|(key, value)| validation_error(key, value).is_none()));
         let refused =
             [("resources:VCPU", "many"), ("trait:X", "maybe"), ("resources1:VGPU", "1"), ("trait_GPU:X", "required")];
-        assert!(refused.iter().all(|(key, value)| refusal(key, value).is_some()));
+        assert!(refused.iter().all(|(key, value)| validation_error(key, value).is_some()));
     }
 }

@@ -1,4 +1,5 @@
-//! The operations over servers: names, versions and budgets. Requests start them, workflows run them, audits read them.
+//! The operations on servers: names, versions and time budgets. Requests start them, workflows run them, audits read
+//! them.
 
 use std::time::Duration;
 
@@ -19,105 +20,105 @@ pub const SNAPSHOT: &str = "server.snapshot";
 
 /// Rebuilds, rescues, suspends or resumes a server, or confirms its resize.
 pub const CHANGE: &str = "server.change";
-/// Keeps a server's disk as an image, and takes it off its host.
+/// Stores a server's disk as an image, and removes the server from its host.
 pub const SHELVE: &str = "server.shelve";
-/// Brings a server to another host, or gives it another size.
-pub const MOVE: &str = "server.move";
-/// Removes the copy of a server that a move has left behind.
+/// Migrates or resizes a server.
+pub const MIGRATE: &str = "server.move";
+/// Deletes the stale copy of a server that a migration has left behind.
 pub const CLEAR: &str = "server.clear";
 
-/// Moves the servers of a node to others, or back.
+/// Migrates the servers of a node to other nodes, or back.
 pub const NODE_DRAIN: &str = "node.drain";
-/// Sees to it that a node is off, and starts its servers elsewhere.
+/// Ensures that a node is off, and evacuates its servers.
 pub const NODE_FENCE: &str = "node.fence";
 
-/// The subject of an operation of this kind about a node: one of each kind can be under way.
+/// The subject of an operation of this kind on a node: one of each kind can run at a time.
 pub fn on_node(kind: &str, node: &str) -> String {
     format!("{kind}:{node}")
 }
 
-/// Brings a volume to a server.
+/// Attaches a volume to a server.
 pub const VOLUME_ATTACH: &str = "volume.attach";
-/// Has a server let go of a volume.
+/// Detaches a volume from a server.
 pub const VOLUME_DETACH: &str = "volume.detach";
-/// Makes a volume larger.
+/// Extends a volume.
 pub const VOLUME_EXTEND: &str = "volume.extend";
-/// Makes a volume or a snapshot as a copy of another.
+/// Creates a volume or a snapshot as a copy of another.
 pub const VOLUME_COPY: &str = "volume.copy";
 /// Uploads a volume as an image.
 pub const VOLUME_UPLOAD: &str = "volume.upload";
-/// Makes a backup of a volume or a snapshot.
+/// Creates a backup of a volume or a snapshot.
 pub const VOLUME_BACKUP: &str = "volume.backup";
-/// Gives a volume the data of a backup in place of its own.
+/// Overwrites a volume with the data of a backup.
 pub const VOLUME_RESTORE: &str = "volume.restore";
-/// Gives a volume the data of one of its snapshots back.
+/// Reverts a volume to one of its snapshots.
 pub const VOLUME_REVERT: &str = "volume.revert";
-/// Brings a volume to other storage.
-pub const VOLUME_MOVE: &str = "volume.move";
+/// Migrates a volume to the backend of its new type.
+pub const VOLUME_RETYPE: &str = "volume.move";
 /// Migrates a detached volume or a snapshot from the disk of one node to that of another.
 pub const VOLUME_MIGRATE: &str = "volume.migrate";
-/// Tells nodes that an attachment has ended.
+/// Notifies nodes that an attachment has ended.
 pub const VOLUME_FORGET: &str = "volume.forget";
 /// Deletes a volume or a snapshot with its data.
 pub const VOLUME_DELETE: &str = "volume.delete";
 
-/// Brings a network card to a server.
+/// Attaches a NIC to a server.
 pub const PORT_ATTACH: &str = "port.attach";
-/// Has a server let go of a network card.
+/// Detaches a NIC from a server.
 pub const PORT_DETACH: &str = "port.detach";
 
-/// The version of all of them, but for some boots; raised when the meaning of a step or of the state changes.
+/// The default version of all operations; raised when the meaning of a step or of the state changes.
 pub const VERSION: u32 = 1;
-/// The version of boots that claim in parts. Coordinators of a release that knows only [`VERSION`] would begin anew what
-/// another has claimed in part, and leave these alone.
+/// The version of boots that claim in several commits. Coordinators of a release that knows only [`VERSION`] would
+/// restart a partial claim, so they must skip these.
 pub(crate) const BOOT_IN_PARTS: u32 = 2;
-/// The version of boots that keep to hints and to rules of groups, and tell guests of files and tags. Coordinators of earlier
-/// releases would leave all that out.
-pub(crate) const BOOT_BOUND: u32 = 3;
-/// The version of boots of servers that come with volumes.
+/// The version of boots with scheduler hints, group rules, injected files or device tags. Coordinators of earlier
+/// releases would ignore those.
+pub(crate) const BOOT_WITH_HINTS: u32 = 3;
+/// The version of boots of servers with volumes.
 pub(crate) const BOOT_WITH_VOLUMES: u32 = 4;
 /// The version of restores that verify the backup before they erase the volume.
 pub(crate) const RESTORE_VERIFIED: u32 = 2;
-/// Cards that always fit into one transaction, whatever subnets and groups they have.
-const CARDS_AT_ONCE: usize = 2;
+/// The number of NICs that always fit in one transaction, regardless of their subnets and security groups.
+const NICS_PER_TXN: usize = 2;
 
-/// The budget of an operation that is never given up.
-pub(crate) const FOR_EVER: Duration = Duration::from_secs(u32::MAX as u64);
-/// How long a boot may take before it is given up: so long, and a second for each so many bytes of its image, which its node
-/// may have to fetch and to convert first.
+/// The budget of an operation that never times out.
+pub(crate) const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
+/// The base timeout of a boot. Time proportional to the image's size is added, because the node may have to fetch and
+/// convert it first.
 const BOOT_BUDGET: Duration = Duration::from_secs(600);
 const IMAGE_BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// The version of the operation `kind` on `server`, which is in `group`.
 pub(crate) fn version(kind: &str, server: &Server, group: Option<&ServerGroup>) -> u32 {
-    let has_tags = server.disk_tag.is_some() || server.cards.iter().any(|card| card.tag.is_some());
+    let has_tags = server.disk_tag.is_some() || server.nics.iter().any(|nic| nic.tag.is_some());
     let has_rules = group.is_some_and(|group| group.max_per_host.is_some());
     match kind {
-        BOOT if has_tags || has_rules || server.has_files || server.hints != Hints::default() => BOOT_BOUND,
-        BOOT if server.cards.len() > CARDS_AT_ONCE => BOOT_IN_PARTS,
+        BOOT if has_tags || has_rules || server.has_files || server.hints != Hints::default() => BOOT_WITH_HINTS,
+        BOOT if server.nics.len() > NICS_PER_TXN => BOOT_IN_PARTS,
         _ => VERSION,
     }
 }
 
-/// How long a node may take to make the server.
+/// How long a node may take to build the server.
 pub(crate) fn own_boot_budget(server: &Server) -> Duration {
     let Content { size_bytes, virtual_bytes, packed, .. } = server.content;
     let unpacked = if packed { virtual_bytes } else { 0 };
     BOOT_BUDGET + Duration::from_secs(size_bytes.saturating_add(unpacked) / IMAGE_BYTES_PER_SECOND)
 }
 
-/// How long the boot of a server may take that is accepted at `now`. While it waits for servers that its hints name, it uses
-/// their time and not its own.
+/// The time budget of a boot accepted at `now`. Time spent waiting for the servers that its hints name is added to its
+/// own.
 pub(crate) fn boot_budget(reader: &Reader<'_>, server: &Server, now: Wall) -> Result<Duration, DecodeError> {
     let own = own_boot_budget(server);
-    if server.hints.awaited(reader)?.is_none() {
+    if server.hints.pending_server(reader)?.is_none() {
         return Ok(own);
     }
     let named = server.hints.apart_from.iter().chain(&server.hints.beside);
     let boots = named.filter_map(|id| coordinator::record::running(reader, &id.to_string()));
-    let left = boots.filter(|(work, _)| work.kind == BOOT).map(|(work, _)| {
-        let spent = now.as_micros().saturating_sub(work.accepted.as_micros());
-        Duration::from_millis(work.budget_ms).saturating_sub(Duration::from_micros(spent))
+    let left = boots.filter(|(operation, _)| operation.kind == BOOT).map(|(operation, _)| {
+        let spent = now.as_micros().saturating_sub(operation.accepted.as_micros());
+        Duration::from_millis(operation.budget_ms).saturating_sub(Duration::from_micros(spent))
     });
     Ok(own.saturating_add(left.max().unwrap_or_default()))
 }
@@ -126,7 +127,7 @@ pub(crate) fn boot_budget(reader: &Reader<'_>, server: &Server, now: Wall) -> Re
 mod tests {
     use std::sync::Arc;
 
-    use coordinator::{Accept, WorkId};
+    use coordinator::{NewOperation, OperationId};
     use proto::compute::state::v1 as stored;
     use store::{Record, Txn, View};
     use telemetry::{Cx, Ring};
@@ -136,7 +137,7 @@ mod tests {
     use crate::server::ServerId;
 
     #[test]
-    fn boot_has_its_own_time_after_those_it_waits_for() {
+    fn boot_budget_includes_the_boots_it_waits_for() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
@@ -150,15 +151,15 @@ mod tests {
                 let now = world.wall();
                 let found = view.read(|reader| boot_budget(reader, &last, now)).await.unwrap().unwrap();
                 assert_eq!(found, Duration::from_secs(budget));
-                let boot = Accept {
-                    id: WorkId::random(&world),
+                let boot = NewOperation {
+                    id: OperationId::random(&world),
                     kind: BOOT,
-                    version: BOOT_BOUND,
+                    version: BOOT_WITH_HINTS,
                     subject: last.id.to_string(),
                     input: bytes::Bytes::new(),
                     budget: found,
                     owner: "c".into(),
-                    life: <_>::default(),
+                    incarnation: <_>::default(),
                     generation: view.revision().generation(),
                 };
                 let mut txn = Txn::new();

@@ -1,34 +1,35 @@
-//! Which nodes reach a pool in which volumes are, and which understand an order.
+//! Which nodes can reach a volume pool, and which support a command.
 
-use config::{Place, pools};
+use config::{ConfigLocation, pools};
 use node_spec::CEPH;
-use node_spec::orders::Level;
+use node_spec::commands::Level;
 use pki::Role;
 use placement::Node;
 use store::{DecodeError, Reader};
 
-/// Why `node` cannot have volumes that are in `pool`, if it cannot.
-pub(crate) fn lacking(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<String> {
-    let place = Place { zone: Some(node.zone.clone()), roles: [Role::Agent].into(), node: Some(node.name.clone()) };
-    if !pools::at(reader, &place).has(pool) {
-        return Some(format!("{} does not reach the pool {pool}, as volume.pools says", node.name));
+/// Why `node` cannot use volumes in `pool`, if it cannot.
+pub(crate) fn pool_obstacle(reader: &Reader<'_>, node: &Node, pool: &str) -> Option<String> {
+    let scope =
+        ConfigLocation { zone: Some(node.zone.clone()), roles: [Role::Agent].into(), node: Some(node.name.clone()) };
+    if !pools::at(reader, &scope).has(pool) {
+        return Some(format!("{} does not reach the pool {pool}, according to volume.pools", node.name));
     }
     let has_programs = node.facts.contains_key(CEPH);
     (!has_programs).then(|| {
-        format!("{} cannot have volumes in pools: it needs the packages ceph-common and qemu-block-extra", node.name)
+        format!("{} cannot use volumes in pools: it needs the packages ceph-common and qemu-block-extra", node.name)
     })
 }
 
-/// The nodes that can have volumes in `pool`.
+/// The nodes that can use volumes in `pool`.
 pub(crate) fn nodes(reader: &Reader<'_>, pool: &str) -> Result<Vec<String>, DecodeError> {
-    let mut able = Vec::new();
+    let mut capable = Vec::new();
     for found in reader.all::<Node>() {
         let (node, _) = found?;
-        if !node.is_retired() && lacking(reader, &node, pool).is_none() {
-            able.push(node.name);
+        if !node.is_retired() && pool_obstacle(reader, &node, pool).is_none() {
+            capable.push(node.name);
         }
     }
-    Ok(able)
+    Ok(capable)
 }
 
 /// All pools, each with these nodes.
@@ -37,11 +38,11 @@ pub fn pools(reader: &Reader<'_>) -> Vec<(String, Vec<String>)> {
     pools::known(reader).into_iter().map(with_nodes).collect()
 }
 
-/// Refuses a node whose agent would misunderstand orders of this level.
-pub(crate) fn understands(reader: &Reader<'_>, node: &str, level: Level) -> Result<(), String> {
+/// Rejects a node whose agent does not support commands of this level.
+pub(crate) fn require_level(reader: &Reader<'_>, node: &str, level: Level) -> Result<(), String> {
     let found = reader.get::<Node>(&node).map_err(|error| error.to_string())?;
-    match found.is_some_and(|(node, _)| level.is_in(&node.facts)) {
+    match found.is_some_and(|(node, _)| level.is_supported_by(&node.facts)) {
         true => Ok(()),
-        false => Err(format!("the agent of {node} is of an earlier release, which cannot do that")),
+        false => Err(format!("the agent of {node} is of an earlier release, which does not support this operation")),
     }
 }

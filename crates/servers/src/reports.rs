@@ -1,6 +1,6 @@
-//! What nodes tell of guests, into the servers' records.
+//! Applies nodes' guest reports to server records.
 //!
-//! Reports change a server's record if they are about its newest run; a report that changes nothing writes nothing.
+//! A report changes a server's record only if it is about the latest run; a report that changes nothing writes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use world::{Wall, World};
 
 use crate::action::Action;
 use crate::fence::Fence;
-use crate::migration::{BY_REMAINS, Migration};
+use crate::migration::{BY_STALE_COPY, Migration};
 use crate::server::{Server, ServerId, Stall, VmState};
 use crate::{location, password};
 
-/// Finds servers by why they stand still.
+/// Finds stalled servers by reason.
 pub(crate) const BY_STALL: &str = "server by stall";
 
-/// The servers that stand still although they are to run, by their node and the reason.
+/// The servers that should be running but are stalled, by node and reason.
 pub fn stalled(reader: &Reader<'_>) -> BTreeMap<(String, String), Vec<ServerId>> {
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let entries = reader.terms_under(BY_STALL, "", (None, None)).filter_map(|(_, key)| reader.entry(key));
@@ -34,7 +34,7 @@ pub fn stalled(reader: &Reader<'_>) -> BTreeMap<(String, String), Vec<ServerId>>
     all
 }
 
-/// Keeps what nodes tell of guests in the records of their servers.
+/// Stores nodes' guest reports in the server records.
 pub struct GuestRecords {
     world: World,
     view: Arc<View>,
@@ -53,18 +53,19 @@ impl Guests for GuestRecords {
         record(&self.world, &self.view, node, reports).await
     }
 
-    async fn elsewhere(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<GuestId>, String> {
+    async fn running_elsewhere(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<GuestId>, String> {
         let unfenced = self.view.decide(|reader, txn| {
-            // It is back: from here on no server leaves it without being sent.
+            // The node is back: lift the fence, so that no more servers are evacuated from it.
             if let Some(entry) = reader.entry(&Fence::key_of(&node)) {
                 txn.remove(Fence::key_of(&node), entry.modified);
             }
             Ok::<_, String>(())
         });
         unfenced.await?;
-        // A read of its own: a server that leaves does not write the fence, so the commit above cannot see that one came first.
+        // A separate read: an evacuation does not write the fence, so the commit above cannot detect one that committed
+        // first.
         let found = self.view.read(|reader| {
-            let left = reader.by::<Migration>(BY_REMAINS, node).map(|found| found.map(|(it, _)| it.server.guest()));
+            let left = reader.by::<Migration>(BY_STALE_COPY, node).map(|found| found.map(|(it, _)| it.server.guest()));
             left.collect::<Result<Vec<_>, _>>()
         });
         let mut left = found.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
@@ -72,8 +73,8 @@ impl Guests for GuestRecords {
         Ok(left)
     }
 
-    async fn keep_password(&self, node: &str, guest: GuestId, password: &str) -> Result<PasswordOutcome, String> {
-        password::keep(&self.view, node, ServerId::from_uuid(*guest.as_uuid()), password).await
+    async fn store_password(&self, node: &str, guest: GuestId, password: &str) -> Result<PasswordOutcome, String> {
+        password::store_password(&self.view, node, ServerId::from_uuid(*guest.as_uuid()), password).await
     }
 }
 
@@ -82,7 +83,7 @@ async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport])
     for report in reports {
         let id = ids::uuid::Uuid::from_slice(&report.guest).map_err(|error| error.to_string())?;
         let id = ServerId::from_uuid(id);
-        if !one(world, view, node, id, report).await? {
+        if !record_one(world, view, node, id, report).await? {
             unknown.push(UnknownGuest {
                 guest: id.to_string(),
                 state: report.state().as_str_name().to_owned(),
@@ -93,8 +94,14 @@ async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport])
     Ok(unknown)
 }
 
-/// `false`: the cell has nothing that belongs to this guest.
-async fn one(world: &World, view: &View, node: &str, id: ServerId, report: &GuestReport) -> Result<bool, String> {
+/// Returns `false` if the cell has no record that belongs to this guest.
+async fn record_one(
+    world: &World,
+    view: &View,
+    node: &str,
+    id: ServerId,
+    report: &GuestReport,
+) -> Result<bool, String> {
     let recorded = view.decide(|reader, txn| {
         let Ok((server, has_claim)) = known(reader, id) else {
             // The node's other guests do not depend on this record. The node reports again when it reconnects.
@@ -104,17 +111,17 @@ async fn one(world: &World, view: &View, node: &str, id: ServerId, report: &Gues
         let Some((server, revision, placed)) = server else { return Ok(has_claim) };
 
         if placed.as_deref() != Some(node) {
-            let moving = Migration::open(reader, id).map_err(|error| error.to_string())?;
-            if let Some((migration, revision)) = moving.filter(|(it, _)| it.other_node() == Some(node))
+            let open_migration = Migration::open(reader, id).map_err(|error| error.to_string())?;
+            if let Some((migration, revision)) = open_migration.filter(|(it, _)| it.other_node() == Some(node))
                 && !report.cause.is_empty()
                 && report.run > migration.ended_run
             {
-                // It is about to be there on record, and must not be shown as running then.
+                // The record is about to name this node, and must not show the server as running then.
                 let ended = Migration { ended_run: report.run, ..migration };
                 txn.replace(ended.key(), revision, ended.encode());
             }
-            // News of a server that is not placed on this node is not this node's to bring. That it is here at all is for a
-            // person to see: after a restore the cell may not know that it was built here.
+            // Ignore reports from a node that the server is not placed on. An unexpected guest is shown to the
+            // operator: after a restore, the cell may not know that it was built here.
             return Ok(has_claim || report.state() == GuestState::Absent);
         }
         let Some(changed) = changed(&server, report, world.wall()) else { return Ok(true) };
@@ -126,28 +133,28 @@ async fn one(world: &World, view: &View, node: &str, id: ServerId, report: &Gues
             _ => None,
         };
         if let Some((name, message)) = action {
-            let action = own_act(world, &changed, name, message);
+            let action = unrequested_action(world, &changed, name, message);
             txn.create(action.key(), action.encode());
         }
         Ok::<_, String>(true)
     });
     let recorded = recorded.await?;
     if recorded.revision.is_some() {
-        tracing::info!(server = %id, node, state = report.state().as_str_name(), run = report.run, "a guest changed by itself");
+        tracing::info!(server = %id, node, state = report.state().as_str_name(), run = report.run, "a guest changed state by itself");
     }
     Ok(recorded.value)
 }
 
 type ServerAndClaim = (Option<(Server, Revision, Option<String>)>, bool);
 
-/// The server with the node that it is placed on (while it is being built: by its claim), and whether anything of it is claimed
-/// (a server that vanished for its tenant is still known).
+/// The server with the node that it is placed on (by its claim while it is being built), and whether anything is still
+/// claimed for it (a server that its tenant no longer sees is still known).
 fn known(reader: &Reader<'_>, id: ServerId) -> Result<ServerAndClaim, store::DecodeError> {
-    // What a work has in hand is seen to by that work.
-    let in_hand = reader.entry(&busy_key(&id.to_string())).is_some();
+    // A running operation is responsible for its server.
+    let is_busy = reader.entry(&busy_key(&id.to_string())).is_some();
     let has_left_a_copy =
-        || Ok::<_, store::DecodeError>(Migration::of(reader, id)?.iter().any(|(it, _)| it.remains.is_some()));
-    let claimed = in_hand || has_left_a_copy()? || reader.entry(&placement::Claim::key_of(&id.consumer())).is_some();
+        || Ok::<_, store::DecodeError>(Migration::of(reader, id)?.iter().any(|(it, _)| it.stale_copy.is_some()));
+    let claimed = is_busy || has_left_a_copy()? || reader.entry(&placement::Claim::key_of(&id.consumer())).is_some();
     let server = reader.get::<Server>(&id)?.map(|(server, revision)| {
         let placed = location::node_of(reader, &server);
         (server, revision, placed)
@@ -155,9 +162,8 @@ fn known(reader: &Reader<'_>, id: ServerId) -> Result<ServerAndClaim, store::Dec
     Ok((server, claimed))
 }
 
-/// What a guest did without having been asked to, as an action: how a tenant learns why. Nobody asked for it, so its request
-/// is one of its own.
-fn own_act(world: &World, server: &Server, action: &str, message: Option<&str>) -> Action {
+/// Records an unrequested state change as an action, so that the tenant can see the cause. It gets its own request id.
+fn unrequested_action(world: &World, server: &Server, action: &str, message: Option<&str>) -> Action {
     let now = world.wall();
     Action {
         server: server.id,
@@ -173,7 +179,7 @@ fn own_act(world: &World, server: &Server, action: &str, message: Option<&str>) 
     }
 }
 
-/// The server as the report makes it; `None` if the report changes nothing or is about an older run.
+/// The server after applying the report; `None` if the report changes nothing or is about an older run.
 fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
     if report.run < server.run {
         return None;
@@ -184,8 +190,8 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
         GuestState::Stopped => VmState::Stopped,
         GuestState::Absent | GuestState::Unspecified => return None,
     };
-    // A guest that does not run because its next run is only about to begin has not ended: an end has a cause. What is said
-    // of it then may come when that run has long begun and its order was answered.
+    // A stopped guest without a cause has not ended: its next run is about to begin. Such a report may arrive long
+    // after that run has begun and its command was answered.
     if state == VmState::Stopped && report.cause.is_empty() && server.state != VmState::Error {
         return None;
     }
@@ -194,14 +200,14 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
         let same = server.stall() == stalled.as_ref().map(|stalled| &*stalled.reason);
         return (!same).then(|| Server { stalled, updated: now, ..server.clone() });
     }
-    // Within one run only its end is news otherwise: a run that has ended never runs again, and it is paused by orders alone,
-    // whose answers tell. Whatever else is said of it was on its way for too long.
+    // Otherwise only the end of a run is new information: an ended run never resumes, and only commands pause a guest,
+    // which their responses report. Any other report about this run is stale.
     if state != VmState::Stopped && report.run == server.run && server.state != VmState::Error {
         return None;
     }
     let mut changed = server.clone();
     match server.state {
-        // The boot that is under way says when it runs; that it has ended by itself is news even so.
+        // The boot operation records when the server runs; a guest that ended by itself is still recorded here.
         VmState::Building => {
             if state != VmState::Stopped || report.run == 0 {
                 return None;
@@ -210,12 +216,12 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
         }
         VmState::Error if server.node.is_none() => return None,
         VmState::Shelved => return None,
-        // Its memory is on the disk, unless it has gone on from there.
+        // Its memory is saved on disk, unless it has resumed from there.
         VmState::Suspended if state == VmState::Stopped && report.run == server.run => return None,
         VmState::Resized | VmState::Rescued => (changed.run, changed.is_off) = (report.run, state == VmState::Stopped),
         VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error | VmState::Suspended => {
             (changed.run, changed.state) = (report.run, state);
-            // A server that is not in error has no fault; why it stopped is told as an action.
+            // A server that is not in error has no fault; the cause of a stop is recorded as an action.
             changed.fault = None;
         }
     }
@@ -226,19 +232,19 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
 
 #[cfg(test)]
 mod tests {
-    use placement::{Claim, Node, Provider, ProviderId, TakerId};
+    use placement::{Claim, HolderId, Node, Provider, ProviderId};
     use proto::compute::state::v1 as stored;
     use store::Txn;
 
     use super::*;
-    use crate::migration::{Stage, Way};
+    use crate::migration::{MigrationStage, MigrationType};
 
     #[test]
-    fn node_that_returns_hears_of_the_last_server_to_leave() {
+    fn returning_node_learns_of_a_racing_evacuation() {
         world_sim::run(async {
             let world = world_sim::world();
             let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
-            let fence = Fence { node: "n1".into(), life: 1, by: "a person".into(), at: Wall::default() };
+            let fence = Fence { node: "n1".into(), incarnation: 1, by: "a person".into(), at: Wall::default() };
             let mut fences = Txn::new();
             fences.create(fence.key(), fence.encode());
             let fenced = view.store().commit(fences).await.unwrap();
@@ -247,25 +253,25 @@ mod tests {
                 id: id.clone(),
                 server: id.clone(),
                 project: "p".into(),
-                kind: Way::Evacuation.word().into(),
-                status: Stage::Running.word().into(),
-                remains: Some(stored::Remains { node: "n1".into(), ..stored::Remains::default() }),
+                kind: MigrationType::Evacuation.as_str().into(),
+                status: MigrationStage::Running.as_str().into(),
+                stale_copy: Some(stored::StaleCopy { node: "n1".into(), ..stored::StaleCopy::default() }),
                 ..stored::Migration::default()
             })
             .unwrap();
             let mut leaves = Txn::new();
             leaves.unchanged(fence.key(), fenced).create(evacuation.key(), evacuation.encode());
             let (records, has) = (GuestRecords::new(&world, &view), [GuestReport { guest: id, ..<_>::default() }]);
-            // The server's commit is on its way when the node is back.
-            let (left, told) =
-                futures_util::future::join(view.store().commit(leaves), records.elsewhere("n1", &has)).await;
-            assert_eq!((left.is_ok(), told), (true, Ok(vec![evacuation.server.guest()])));
+            // The evacuation's commit is in flight when the node reconnects.
+            let (left, reported) =
+                futures_util::future::join(view.store().commit(leaves), records.running_elsewhere("n1", &has)).await;
+            assert_eq!((left.is_ok(), reported), (true, Ok(vec![evacuation.server.guest()])));
         });
     }
 
     #[test]
-    fn what_was_said_before_a_run_began_does_not_end_it() {
-        let said = |run, cause: &str| GuestReport {
+    fn stale_report_does_not_end_the_current_run() {
+        let stopped_report = |run, cause: &str| GuestReport {
             guest: bytes::Bytes::new(),
             state: GuestState::Stopped.into(),
             run,
@@ -278,15 +284,15 @@ mod tests {
         active.id = vec![1; 16].into();
         active.set_state(stored::VmState::Active);
         let active = Server::from_stored(active).unwrap();
-        for report in [said(1, "killed"), said(2, ""), said(3, "")] {
+        for report in [stopped_report(1, "killed"), stopped_report(2, ""), stopped_report(3, "")] {
             assert_eq!(changed(&active, &report, Wall::default()), None, "{report:?}");
         }
-        let ended = changed(&active, &said(2, "killed"), Wall::default());
+        let ended = changed(&active, &stopped_report(2, "killed"), Wall::default());
         assert_eq!(ended.map(|server| server.state), Some(VmState::Stopped));
     }
 
     #[test]
-    fn server_without_room_shows_as_active_and_paused() {
+    fn stalled_server_shows_as_active_and_paused() {
         let report = |run, stalled: &str| GuestReport {
             state: GuestState::Running.into(),
             run,
@@ -298,17 +304,20 @@ mod tests {
         active.set_state(stored::VmState::Active);
         let active = Server::from_stored(active).unwrap();
         assert_eq!(changed(&active, &report(2, ""), Wall::default()), None);
-        let held = changed(&active, &report(2, "no room"), Wall::default()).unwrap();
-        assert_eq!((held.status(), held.power_state(), held.stall()), ("ACTIVE", 3, Some("no room")));
-        assert_eq!(changed(&held, &report(2, "no room"), Wall::default()), None);
-        let on = changed(&held, &report(2, ""), Wall::default()).unwrap();
+        let stalled_server = changed(&active, &report(2, "no room"), Wall::default()).unwrap();
+        assert_eq!(
+            (stalled_server.status(), stalled_server.power_state(), stalled_server.stall()),
+            ("ACTIVE", 3, Some("no room"))
+        );
+        assert_eq!(changed(&stalled_server, &report(2, "no room"), Wall::default()), None);
+        let on = changed(&stalled_server, &report(2, ""), Wall::default()).unwrap();
         assert_eq!((on.power_state(), on.stall()), (1, None));
-        let again = Server { run: 3, ..held };
-        assert_eq!(again.power_state(), 1, "it is said of the run before");
+        let again = Server { run: 3, ..stalled_server };
+        assert_eq!(again.power_state(), 1, "the stall belongs to the previous run");
     }
 
     #[test]
-    fn only_the_node_that_a_server_is_placed_on_brings_news_of_it() {
+    fn reports_from_other_nodes_are_ignored() {
         world_sim::run(async {
             let world = world_sim::world();
             let store = Arc::new(store::memory::open(&world));
@@ -319,8 +328,8 @@ mod tests {
             building.set_state(stored::VmState::Building);
             let server = Server::from_stored(building).unwrap();
             let node = ProviderId::random(&world);
-            let takes = placement::Takes::from([(node, BTreeMap::new())]);
-            let claim = Claim::of_work(id.consumer(), TakerId::random(&world), takes, "p".into(), "u".into());
+            let takes = placement::Allocations::from([(node, BTreeMap::new())]);
+            let claim = Claim::of_operation(id.consumer(), HolderId::random(&world), takes, "p".into(), "u".into());
             let (provider, node) = (Provider::new(node, "n1"), Node::new("n1", node));
             let mut txn = Txn::new();
             txn.create(server.key(), server.encode());
@@ -342,13 +351,13 @@ mod tests {
                 let shown = view.read(|reader| reader.get::<Server>(&id)).await.unwrap().unwrap().unwrap().0;
                 assert_eq!(shown.state, want, "after a report of {from}");
             }
-            // Sent again it changes nothing more; and why it ended can be read.
+            // A repeated report changes nothing, and the cause of the stop is recorded.
             assert_eq!(record(&world, &view, "n1", std::slice::from_ref(&died)).await, Ok(Vec::new()));
-            let told = view.read(|reader| {
+            let reported = view.read(|reader| {
                 let all = reader.range(Action::of(id)).filter_map(|(_, entry)| Action::decode_entry(entry).ok());
                 all.map(|(action, _)| (action.action, action.message)).collect::<Vec<_>>()
             });
-            assert_eq!(told.await, Ok(vec![("stop".to_owned(), Some("killed".to_owned()))]));
+            assert_eq!(reported.await, Ok(vec![("stop".to_owned(), Some("killed".to_owned()))]));
         });
     }
 }

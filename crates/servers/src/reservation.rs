@@ -1,4 +1,4 @@
-//! Reservations: capacity that is held for servers to come.
+//! Reservations: capacity reserved for future servers.
 
 use bytes::Bytes;
 use identity::ProjectId;
@@ -14,26 +14,26 @@ ids::uuid_id! {
     pub struct ReservationId;
 }
 
-/// What OpenStack's clients see as the type of who holds a place.
+/// The consumer type of a slot in the placement API.
 pub const CONSUMER: &str = "RESERVATION";
 
-/// Capacity that is held for servers to come.
+/// Capacity reserved for future servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reservation {
     /// Its id.
     pub id: ReservationId,
-    /// Whose servers may have it.
+    /// The project whose servers may use it.
     pub project: ProjectId,
-    /// What it is for, for people.
+    /// A human-readable name.
     pub name: String,
-    /// The id of the flavor that it was made for.
+    /// The id of the flavor that it was created for.
     pub flavor: String,
-    /// When it ends.
+    /// When it expires.
     pub expires: Wall,
-    /// When it was made.
+    /// When it was created.
     pub created: Wall,
-    /// A place for each server that has not come yet.
-    pub places: Vec<ConsumerId>,
+    /// One slot for each server that has not been created yet.
+    pub slots: Vec<ConsumerId>,
 }
 
 impl Record for Reservation {
@@ -53,12 +53,12 @@ impl Record for Reservation {
             flavor: self.flavor.clone(),
             expires_us: self.expires.as_micros(),
             created_us: self.created.as_micros(),
-            places: self.places.iter().map(|place| bytes(place.as_uuid())).collect(),
+            slots: self.slots.iter().map(|slot| bytes(slot.as_uuid())).collect(),
         }
     }
 
     fn from_stored(stored: stored::Reservation) -> Result<Reservation, String> {
-        let place = |bytes: &Bytes| uuid(bytes).map(ConsumerId::from_uuid);
+        let slot = |bytes: &Bytes| uuid(bytes).map(ConsumerId::from_uuid);
         Ok(Reservation {
             id: ReservationId::from_uuid(uuid(&stored.id)?),
             project: parsed(&stored.project)?,
@@ -66,7 +66,7 @@ impl Record for Reservation {
             flavor: stored.flavor,
             expires: Wall::from_micros(stored.expires_us),
             created: Wall::from_micros(stored.created_us),
-            places: stored.places.iter().map(place).collect::<Result<_, _>>()?,
+            slots: stored.slots.iter().map(slot).collect::<Result<_, _>>()?,
         })
     }
 }

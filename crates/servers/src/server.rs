@@ -1,4 +1,4 @@
-//! A server: what is kept of it, and where it stands.
+//! A server's record and its states.
 
 pub mod hints;
 mod stored;
@@ -9,7 +9,7 @@ use identity::{ProjectId, UserId};
 use images::{Image, ImageId};
 use networks::{NetError, Port, PortId, PortRequest};
 use node_spec::NO_HASH;
-use node_spec::hardware::Words;
+use node_spec::hardware::Properties;
 use store::{DecodeError, Reader};
 use world::Wall;
 
@@ -17,47 +17,47 @@ use crate::flavor::Flavor;
 pub use hints::Hints;
 
 ids::uuid_id! {
-    /// A server; the same bits name its guest and its claim.
+    /// A server's id, which is also the id of its guest and of its claim's consumer.
     pub struct ServerId;
 }
 
 impl ServerId {
-    /// The same thing, as its node sees it.
+    /// The id of its guest on the node.
     pub fn guest(self) -> node_spec::GuestId {
         node_spec::GuestId::from_uuid(*self.as_uuid())
     }
 
-    /// The same thing, as placement sees it.
+    /// Its consumer id in placement.
     pub fn consumer(self) -> placement::ConsumerId {
         placement::ConsumerId::from_uuid(*self.as_uuid())
     }
 }
 
-/// Where a server stands; Nova's `vm_state`.
+/// A server's state; Nova's `vm_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VmState {
     /// Being built.
     Building,
-    /// Runs.
+    /// Running.
     Active,
-    /// Does not run.
+    /// Powered off.
     Stopped,
-    /// Is held.
+    /// Paused.
     Paused,
     /// Could not be built, or has failed.
     Error,
-    /// Has another size or host, which its owner confirms or reverts.
+    /// Resized or cold-migrated, and awaiting its owner's confirm or revert.
     Resized,
-    /// Started from another image, with its own disk beside that.
+    /// Booted from a rescue image, with its own disk attached too.
     Rescued,
-    /// Its memory is on its host's disk.
+    /// Its memory is saved on its host's disk.
     Suspended,
-    /// Is on no host; its disk is kept as an image.
+    /// On no host; its disk is stored as an image.
     Shelved,
 }
 
 impl VmState {
-    /// Those in which a server has a guest.
+    /// The states in which a server has a guest.
     pub const ON_A_HOST: [VmState; 7] = [
         VmState::Active,
         VmState::Stopped,
@@ -69,7 +69,7 @@ impl VmState {
     ];
 
     /// Whether the first releases know it.
-    pub const fn is_plain(self) -> bool {
+    pub const fn is_in_first_releases(self) -> bool {
         match self {
             VmState::Building | VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error => true,
             VmState::Resized | VmState::Rescued | VmState::Suspended | VmState::Shelved => false,
@@ -77,48 +77,48 @@ impl VmState {
     }
 }
 
-/// What is being done to a server; Nova's `task_state`.
+/// The task in progress on a server; Nova's `task_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// A host is being looked for and the guest built.
+    /// It is being scheduled and built.
     Spawning,
     /// It is being stopped.
     PoweringOff,
     /// It is being started.
     PoweringOn,
-    /// It is being restarted, its system asked first.
+    /// It is being rebooted gracefully.
     Rebooting,
-    /// It is being restarted without asking.
+    /// It is being hard-rebooted.
     RebootingHard,
-    /// It is being held.
+    /// It is being paused.
     Pausing,
-    /// It is being released.
+    /// It is being unpaused.
     Unpausing,
     /// Its disk is being uploaded as an image.
     Snapshotting,
     /// It is being deleted.
     Deleting,
-    /// It moves while it runs.
+    /// It is being live-migrated.
     Migrating,
-    /// It moves while it does not, or gets another size.
+    /// It is being cold-migrated or resized.
     Resizing,
-    /// That is being confirmed.
+    /// A resize is being confirmed.
     Confirming,
-    /// That is being reverted.
+    /// A resize is being reverted.
     Reverting,
-    /// It begins anew, here or on another host.
+    /// It is being rebuilt or evacuated.
     Rebuilding,
-    /// It is being started from another image.
+    /// It is being booted from a rescue image.
     Rescuing,
     /// It is being started from its own disk again.
     Unrescuing,
-    /// Its memory is being written.
+    /// Its memory is being saved to disk.
     Suspending,
-    /// It is being read.
+    /// Its memory is being restored from disk.
     Resuming,
-    /// It is leaving its host.
+    /// It is being shelved.
     Shelving,
-    /// It is getting one again.
+    /// It is being unshelved.
     Unshelving,
 }
 
@@ -150,7 +150,7 @@ impl Task {
         Task::Unshelving,
     ];
 
-    /// The word that the API uses and the store keeps.
+    /// The name used in the API and in the store.
     pub const fn as_str(self) -> &'static str {
         match self {
             Task::Spawning => "spawning",
@@ -176,7 +176,7 @@ impl Task {
         }
     }
 
-    /// The task with this word.
+    /// The task with this name.
     pub fn named(word: &str) -> Option<Task> {
         Task::PLAIN.into_iter().chain(Task::CHANGING).find(|task| task.as_str() == word)
     }
@@ -187,62 +187,62 @@ impl Task {
 pub struct Fault {
     /// As an HTTP status.
     pub code: u16,
-    /// What happened.
+    /// The error message.
     pub message: String,
-    /// When.
+    /// When it occurred.
     pub at: Wall,
 }
 
-/// A server that its node holds without having been asked to: the node's disk is full.
+/// An unrequested pause of a server, because its node's disk is full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stall {
-    /// In which of its runs; said of an earlier one it means nothing.
+    /// The run that stalled; a stall of an earlier run is ignored.
     pub run: u64,
-    /// Why, for people.
+    /// A human-readable reason.
     pub reason: String,
 }
 
-/// A network card as requested.
+/// A NIC as requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Card {
-    /// The port behind it: one that exists, or one to be made.
+pub struct Nic {
+    /// Its port: an existing one, or one to be created.
     pub port: PortRequest,
-    /// By which the guest finds it.
+    /// The device tag by which the guest identifies the NIC.
     pub tag: Option<String>,
 }
 
-impl Card {
-    /// One without a tag.
-    pub fn plain(port: PortRequest) -> Card {
-        Card { port, tag: None }
+impl Nic {
+    /// A NIC without a tag.
+    pub fn plain(port: PortRequest) -> Nic {
+        Nic { port, tag: None }
     }
 }
 
-/// An image's content, as the server starts from it: later changes of the image do not matter.
+/// The image content that a server was created from; later changes to the image do not affect it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
     /// The image's id, for the API.
     pub image: String,
     /// SHA-256, lower-case hexadecimal.
     pub sha256: String,
-    /// What the file is.
+    /// The file's format.
     pub format: images::DiskFormat,
     /// Whether the disk is packed in it: compressed, or in an archive.
     pub packed: bool,
-    /// Bytes of the file.
+    /// Size of the file in bytes.
     pub size_bytes: u64,
-    /// Bytes of the disk.
+    /// Virtual size of the disk in bytes.
     pub virtual_bytes: u64,
-    /// What its host must be able to do.
+    /// The traits that its host must have.
     pub traits: Vec<String>,
     /// The hardware that its image and flavor ask for ([`crate::hardware`]).
-    pub hardware: Words,
-    /// Whether the server's disk stands alone: it has moved since its image has gone.
+    pub hardware: Properties,
+    /// Whether the server's disk has no backing image: it was migrated after its image was deleted.
     pub is_flat: bool,
 }
 
 impl Content {
-    /// The same with the data that `image` has; nothing if it has none.
+    /// The same with the data of `image`; `None` if it has none.
     pub(crate) fn with_data_of(&self, image: &Image) -> Option<Content> {
         let (content, format) = (image.content()?, image.disk_format?);
         Some(Content {
@@ -256,12 +256,12 @@ impl Content {
         })
     }
 
-    /// What a disk would start from that begins anew; nothing if the image is gone.
-    pub(crate) fn anew(&self, reader: &Reader<'_>) -> Result<Option<Content>, DecodeError> {
+    /// The content for rebuilding the disk; `None` if the image was deleted.
+    pub(crate) fn for_rebuild(&self, reader: &Reader<'_>) -> Result<Option<Content>, DecodeError> {
         Ok(reader.get::<Image>(&self.image)?.and_then(|(image, _)| self.with_data_of(&image)))
     }
 
-    /// Of a server that boots from a volume: it has no disk of its own.
+    /// The content of a server that boots from a volume, and has no disk of its own.
     pub(crate) fn of_volume() -> Content {
         Content {
             image: String::new(),
@@ -271,7 +271,7 @@ impl Content {
             size_bytes: 0,
             virtual_bytes: 0,
             traits: Vec::new(),
-            hardware: Words::new(),
+            hardware: Properties::new(),
             is_flat: false,
         }
     }
@@ -284,19 +284,19 @@ pub struct Server {
     pub id: ServerId,
     /// The project that owns it.
     pub project: ProjectId,
-    /// Who made it.
+    /// The user that created it.
     pub user: UserId,
     /// Its name.
     pub name: String,
     /// Its description.
     pub description: Option<String>,
-    /// Where it stands.
+    /// Its state.
     pub state: VmState,
-    /// What is being done to it.
+    /// The task in progress.
     pub task: Option<Task>,
-    /// Its size, as it was when the server was made.
+    /// A copy of its flavor, taken when the server was created.
     pub flavor: Flavor,
-    /// What its disk started from.
+    /// The image content that its disk was created from.
     pub content: Content,
     /// Name and public key of its key pair.
     pub key: Option<(String, String)>,
@@ -304,38 +304,38 @@ pub struct Server {
     pub metadata: BTreeMap<String, String>,
     /// Security groups as requested: (id, name).
     pub security_groups: Vec<(String, String)>,
-    /// Network cards as requested.
-    pub cards: Vec<Card>,
-    /// The ports behind them, in their order, from the commit on that hands over what was built. (None before, and none
-    /// where an earlier release built it: see [`crate::ports_of`].)
+    /// NICs as requested.
+    pub nics: Vec<Nic>,
+    /// The NICs' ports in the same order, set by the commit that completes the boot. Empty before that, and if an
+    /// earlier release built the server: see [`crate::ports_of`].
     pub ports: Vec<PortId>,
     /// The node that it is on.
     pub node: Option<String>,
     /// The number of its last run.
     pub run: u64,
-    /// Why its node holds it without having been asked to.
+    /// Why its node has paused it unrequested.
     pub stalled: Option<Stall>,
-    /// Whether its guest does not run, while it is resized or rescued: those states do not say it.
+    /// Whether its guest is powered off while resized or rescued, which those states do not show.
     pub is_off: bool,
-    /// What it starts from while it is rescued.
+    /// The image that it boots from while rescued.
     pub rescue: Option<Content>,
     /// The image that has its disk while it is shelved.
-    pub shelf: Option<ImageId>,
-    /// Whether it has user data (kept beside it).
+    pub shelved_image: Option<ImageId>,
+    /// Whether it has user data (stored in a separate record).
     pub has_user_data: bool,
-    /// Whether it has files that were given for it (kept beside it, too).
+    /// Whether it has injected files (stored with the user data).
     pub has_files: bool,
     /// Whether it gets a config drive.
     pub config_drive: bool,
     /// The host name in the guest.
     pub host_name: String,
-    /// The availability zone that was asked for.
+    /// The requested availability zone.
     pub zone: Option<String>,
-    /// The host that was asked for.
-    pub wanted_host: Option<String>,
-    /// What else was said of its host.
+    /// The requested host.
+    pub requested_host: Option<String>,
+    /// Its scheduler hints.
     pub hints: Hints,
-    /// By which its guest finds its disk.
+    /// The device tag by which the guest identifies its disk.
     pub disk_tag: Option<String>,
     /// Its server group's id.
     pub group: Option<String>,
@@ -343,48 +343,48 @@ pub struct Server {
     pub counted_in_group: bool,
     /// Why it is in error.
     pub fault: Option<Fault>,
-    /// When it was made.
+    /// When it was created.
     pub created: Wall,
     /// When it was last changed.
     pub updated: Wall,
     /// When it first ran.
     pub launched: Option<Wall>,
-    /// When it was deleted: only what is remembered of a deleted server has it ([`crate::DeletedServer`]).
+    /// When it was deleted; set only in a tombstone ([`crate::DeletedServer`]).
     pub terminated: Option<Wall>,
-    /// Its place among servers made by one request.
+    /// Its index among the servers of one request.
     pub launch_index: u32,
-    /// The request that made it and others.
+    /// The id shared by all servers of its create request.
     pub reservation: String,
-    /// The id of the reservation that its capacity was held by before it came, if one was.
-    pub held_before: Option<String>,
+    /// The id of the reservation that supplied its capacity, if any.
+    pub capacity_reservation: Option<String>,
     /// Tags.
     pub tags: Vec<String>,
     /// Whether it is locked, and why.
     pub locked: Option<String>,
-    /// Whether somebody of another project has locked it: then its owner cannot unlock it.
+    /// Whether a user of another project locked it, in which case its owner cannot unlock it.
     pub locked_by_admin: bool,
-    /// The addresses that its owner says it is reached by; nothing is derived from them.
+    /// The access addresses set by the owner; nothing is derived from them.
     pub access: Access,
-    /// Whether its owner wants the disk's partition to be grown to the disk; kept and shown.
+    /// Whether to grow the partition to fill the disk; only stored and shown.
     pub auto_disk_config: bool,
-    /// The password that its guest has posted, encrypted; empty: none.
+    /// The encrypted password that its guest has posted; empty if none.
     pub password: String,
 }
 
-/// The ports of a server, in the order of its cards: by their ids where the server names them, which a view can do that is
-/// not loaded yet; else as the index of ports has them.
+/// The ports of a server in NIC order. They are read by id if the record lists them, which works before the view is
+/// fully loaded; otherwise from the port index.
 pub fn ports_of(reader: &Reader<'_>, server: &Server) -> Result<Vec<Port>, NetError> {
     let guest = server.id.guest();
-    if server.ports.is_empty() && !server.cards.is_empty() {
+    if server.ports.is_empty() && !server.nics.is_empty() {
         return Ok(networks::ports_of(reader, guest)?.into_iter().map(|(port, _)| port).collect());
     }
     let named = server.ports.iter().filter_map(|port| reader.get::<Port>(port).transpose());
     let named = named.map(|found| Ok(found?.0)).collect::<Result<Vec<_>, NetError>>()?;
-    // One that it had may be somebody else's by now.
+    // A former port may belong to another server by now.
     Ok(named.into_iter().filter(|port| port.server() == Some(guest)).collect())
 }
 
-/// Addresses that a server's owner says it is reached by.
+/// The access addresses that a server's owner sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
     /// IPv4.
@@ -418,14 +418,14 @@ impl Server {
         }
     }
 
-    /// Whether it is moving or becoming another, or may soon move back.
+    /// Whether a migration or another change such as a rebuild is in progress, or a resize may still be reverted.
     pub fn is_changing(&self) -> bool {
         self.state == VmState::Resized || self.task.is_some_and(|task| Task::CHANGING.contains(&task))
     }
 
-    /// The same with another size.
-    pub(crate) fn sized(&self, flavor: &Flavor) -> Server {
-        // What the flavor asks for was checked when it was accepted.
+    /// The same server with another flavor.
+    pub(crate) fn with_flavor(&self, flavor: &Flavor) -> Server {
+        // The flavor's extra specs were validated when the request was accepted.
         let hardware = crate::hardware::of(&self.content.hardware, &flavor.extra_specs);
         let content =
             Content { hardware: hardware.unwrap_or_else(|_| self.content.hardware.clone()), ..self.content.clone() };
@@ -453,7 +453,7 @@ impl Server {
         }
     }
 
-    /// Why it stands still although it is to run.
+    /// Why it is stalled although it should be running.
     pub fn stall(&self) -> Option<&str> {
         let stalled = self.stalled.as_ref().filter(|stalled| stalled.run == self.run && self.state == VmState::Active);
         stalled.map(|stalled| &*stalled.reason)
@@ -473,21 +473,21 @@ impl Server {
         }
     }
 
-    /// What its project is charged for it, ports aside: (resource, amount).
+    /// Its quota charges, except for ports: (resource, amount).
     pub fn charges(&self) -> [(&'static str, u64); 3] {
         [("instances", 1), ("cores", u64::from(self.flavor.vcpus)), ("ram", self.flavor.ram_mib)]
     }
 
-    /// Whether it has no host yet and will have one, if all goes well.
-    pub fn is_coming(&self) -> bool {
+    /// Whether it is still waiting to be placed on a host.
+    pub fn awaits_placement(&self) -> bool {
         self.state == VmState::Building && self.node.is_none() && self.task != Some(Task::Deleting)
     }
 
-    /// The tag of the card that `port` is behind; `at`: its place among the ports that the server has now.
+    /// The tag of the NIC of `port`; `at` is the port's index among the server's current ports.
     pub fn tag_of(&self, at: usize, port: &Port) -> Option<&str> {
         let named = || self.ports.iter().position(|id| *id == port.id);
-        let card = if self.ports.is_empty() { Some(at) } else { named() };
-        self.cards.get(card?)?.tag.as_deref()
+        let nic = if self.ports.is_empty() { Some(at) } else { named() };
+        self.nics.get(nic?)?.tag.as_deref()
     }
 
     /// The server group that counts it among its members.
@@ -495,8 +495,9 @@ impl Server {
         self.group.as_deref().filter(|_| self.counted_in_group)
     }
 
-    /// How many ports are made for it. Their quota is charged from the commit that accepts it, before they are there.
-    pub fn made_ports(&self) -> u64 {
-        self.cards.iter().filter(|card| matches!(card.port, PortRequest::Network { .. })).count() as u64
+    /// How many ports are created for it. Their quota is charged by the commit that accepts the server, before they
+    /// exist.
+    pub fn created_ports(&self) -> u64 {
+        self.nics.iter().filter(|nic| matches!(nic.port, PortRequest::Network { .. })).count() as u64
     }
 }

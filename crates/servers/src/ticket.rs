@@ -1,6 +1,6 @@
-//! Tickets for consoles: whoever knows one may use a server's console, once and for a few minutes.
+//! Console tickets: bearer tokens for a server's console, valid once and for a few minutes.
 //!
-//! The cell keeps only a digest: who reads its store, or a backup of that, has no console by it.
+//! The cell stores only a digest, so reading the store or a backup of it grants no console access.
 
 use proto::agent::v1 as wire;
 use proto::compute::state::v1 as stored;
@@ -10,39 +10,39 @@ use world::Wall;
 use crate::fields::{bytes, uuid};
 use crate::server::ServerId;
 
-/// Where a person sits before a server.
+/// The type of a console.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seat {
-    /// At its screen, with keyboard and mouse.
+pub enum ConsoleType {
+    /// The graphical console, with keyboard and mouse.
     Screen,
-    /// At its serial port.
+    /// The serial console.
     Serial,
 }
 
-impl Seat {
-    /// The same in calls.
-    pub fn on_the_wire(self) -> wire::ConsoleKind {
+impl ConsoleType {
+    /// The RPC representation.
+    pub fn to_wire(self) -> wire::ConsoleKind {
         match self {
-            Seat::Screen => wire::ConsoleKind::Screen,
-            Seat::Serial => wire::ConsoleKind::Serial,
+            ConsoleType::Screen => wire::ConsoleKind::Screen,
+            ConsoleType::Serial => wire::ConsoleKind::Serial,
         }
     }
 }
 
-/// Leave to use a server's console, once.
+/// A single-use permission to open a server's console.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsoleTicket {
     /// The digest of its secret.
     pub digest: String,
     /// The server.
     pub server: ServerId,
-    /// Where.
-    pub seat: Seat,
-    /// When it ends.
+    /// The type of console.
+    pub console_type: ConsoleType,
+    /// When it expires.
     pub expires: Wall,
 }
 
-/// What is kept of a secret.
+/// The stored digest of a secret.
 pub(crate) fn digest(secret: &str) -> String {
     hex::encode(ring::digest::digest(&ring::digest::SHA256, secret.as_bytes()))
 }
@@ -60,7 +60,7 @@ impl Record for ConsoleTicket {
         stored::ConsoleTicket {
             digest: self.digest.clone(),
             server: bytes(self.server.as_uuid()),
-            serial: self.seat == Seat::Serial,
+            serial: self.console_type == ConsoleType::Serial,
             expires_us: self.expires.as_micros(),
         }
     }
@@ -69,7 +69,7 @@ impl Record for ConsoleTicket {
         Ok(ConsoleTicket {
             digest: stored.digest,
             server: ServerId::from_uuid(uuid(&stored.server)?),
-            seat: if stored.serial { Seat::Serial } else { Seat::Screen },
+            console_type: if stored.serial { ConsoleType::Serial } else { ConsoleType::Screen },
             expires: Wall::from_micros(stored.expires_us),
         })
     }

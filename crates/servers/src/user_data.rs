@@ -1,4 +1,4 @@
-//! User data of servers, and files that were given for them: kept beside them, since lists of servers do not need it.
+//! User data and injected files, stored apart from the server's record because listings do not need them.
 
 use bytes::Bytes;
 use ids::uuid::Uuid;
@@ -12,18 +12,18 @@ use crate::server::ServerId;
 pub struct UserData {
     /// The server.
     pub server: ServerId,
-    /// As given, decoded.
+    /// The decoded user data.
     pub content: Bytes,
-    /// Files that were given for it.
+    /// The injected files.
     pub files: Vec<File>,
 }
 
-/// A file that a guest finds in its metadata, and puts where it belongs.
+/// An injected file, which the guest reads from its metadata and installs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
-    /// Where.
+    /// Its path in the guest.
     pub path: String,
-    /// What is in it.
+    /// Its content.
     pub content: Bytes,
 }
 

@@ -1,51 +1,51 @@
-//! How a volume is, as its owner sees it.
+//! A volume's status, as its owner sees it.
 //!
-//! `attaching` and the like are not stored: they are what a running operation looks like.
+//! `attaching` and similar statuses are not stored: they are derived from the running operation.
 
 use store::{Reader, Record};
 use volumes::{Attachment, Phase, Transfer, Volume};
 
 use crate::operation::{
     VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_DETACH, VOLUME_EXTEND, VOLUME_MIGRATE,
-    VOLUME_MOVE, VOLUME_RESTORE, VOLUME_REVERT, VOLUME_UPLOAD,
+    VOLUME_RESTORE, VOLUME_RETYPE, VOLUME_REVERT, VOLUME_UPLOAD,
 };
 
-/// How a volume is.
+/// A volume's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumeStatus {
-    /// Its data is being made.
+    /// Its data is being created.
     Creating,
-    /// An image is being made of it.
+    /// It is being uploaded as an image.
     Uploading,
-    /// Servers can have it.
+    /// It can be attached.
     Available,
-    /// A server is getting it.
+    /// It is being attached.
     Attaching,
-    /// A server has it.
+    /// It is attached.
     InUse,
-    /// A server is letting go of it.
+    /// It is being detached.
     Detaching,
-    /// It is offered to another project.
-    Offered,
-    /// It is growing.
+    /// It awaits a transfer to another project.
+    AwaitingTransfer,
+    /// It is being extended.
     Extending,
-    /// It is getting the data of a backup.
+    /// It is being restored from a backup.
     Restoring,
-    /// It is getting the data of a snapshot back.
+    /// It is being reverted to a snapshot.
     Reverting,
-    /// It is on its way to other storage.
-    Moving,
+    /// It is migrating to the backend of its new type.
+    Retyping,
     /// It is migrating to another host.
     Migrating,
-    /// It is going.
+    /// It is being deleted.
     Deleting,
     /// Its last operation has failed, or its data is lost.
     Error,
 }
 
 impl VolumeStatus {
-    /// Cinder's word for it.
-    pub fn word(self) -> &'static str {
+    /// Cinder's name for it.
+    pub fn as_str(self) -> &'static str {
         match self {
             VolumeStatus::Creating => "creating",
             VolumeStatus::Uploading => "uploading",
@@ -53,26 +53,26 @@ impl VolumeStatus {
             VolumeStatus::Attaching => "attaching",
             VolumeStatus::InUse => "in-use",
             VolumeStatus::Detaching => "detaching",
-            VolumeStatus::Offered => "awaiting-transfer",
+            VolumeStatus::AwaitingTransfer => "awaiting-transfer",
             VolumeStatus::Extending => "extending",
             VolumeStatus::Restoring => "restoring-backup",
             VolumeStatus::Reverting => "reverting",
-            VolumeStatus::Moving => "retyping",
+            VolumeStatus::Retyping => "retyping",
             VolumeStatus::Migrating => "maintenance",
             VolumeStatus::Deleting => "deleting",
             VolumeStatus::Error => "error",
         }
     }
 
-    /// Of a volume, a snapshot or a backup, which has this attachment.
+    /// The status of a volume, snapshot or backup with this attachment.
     pub fn of(reader: &Reader<'_>, volume: &Volume, attachment: Option<&Attachment>) -> VolumeStatus {
-        let running = coordinator::record::running(reader, &volume.id.to_string()).map(|(work, _)| work.kind);
+        let running = coordinator::record::running(reader, &volume.id.to_string()).map(|(operation, _)| operation.kind);
         match running.as_deref() {
             Some(VOLUME_ATTACH) => return VolumeStatus::Attaching,
             Some(VOLUME_DETACH) => return VolumeStatus::Detaching,
             Some(VOLUME_EXTEND) => return VolumeStatus::Extending,
             Some(VOLUME_DELETE) => return VolumeStatus::Deleting,
-            Some(VOLUME_MOVE) => return VolumeStatus::Moving,
+            Some(VOLUME_RETYPE) => return VolumeStatus::Retyping,
             Some(VOLUME_RESTORE) => return VolumeStatus::Restoring,
             Some(VOLUME_REVERT) => return VolumeStatus::Reverting,
             Some(VOLUME_COPY | VOLUME_BACKUP) => return VolumeStatus::Creating,
@@ -85,10 +85,10 @@ impl VolumeStatus {
             return VolumeStatus::Error;
         }
         match (attachment.map(|attachment| attachment.phase), &volume.fault) {
-            (Some(Phase::Coming), _) => VolumeStatus::Attaching,
-            (Some(Phase::There), _) => VolumeStatus::InUse,
-            (Some(Phase::Leaving), _) => VolumeStatus::Detaching,
-            (None, _) if reader.entry(&Transfer::key_of(&volume.id)).is_some() => VolumeStatus::Offered,
+            (Some(Phase::Attaching), _) => VolumeStatus::Attaching,
+            (Some(Phase::Attached), _) => VolumeStatus::InUse,
+            (Some(Phase::Detaching), _) => VolumeStatus::Detaching,
+            (None, _) if reader.entry(&Transfer::key_of(&volume.id)).is_some() => VolumeStatus::AwaitingTransfer,
             (None, Some(_)) => VolumeStatus::Error,
             (None, None) => VolumeStatus::Available,
         }

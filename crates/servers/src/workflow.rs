@@ -1,20 +1,21 @@
-//! The workflows over servers.
+//! The workflows on servers.
 //!
-//! - `server.boot`: claim all, then build, then hand over. - `server.delete`: destroy, then return all.
+//! - `server.boot`: claim, build, activate. - `server.delete`: destroy, then release all resources.
 //! - `server.power`: start, stop, reboot, pause, unpause. - `server.snapshot`: upload the disk as an image.
-//! - `server.change`: rebuild, rescue, suspend, and their like. - `server.shelve`: off its host, into an image.
-//! - `server.move`: to another host or size. - `server.clear`: what that has left behind. - `node.drain`, `.fence`: many of these.
+//! - `server.change`: rebuild, rescue, suspend and similar. - `server.shelve`: off its host, into an image.
+//! - `server.move`: migrate or resize. - `server.clear`: delete the stale copy. - `node.drain`, `.fence`: many
+//!   migrations.
 //! - `volume.attach`, `.detach`, `.extend`, `.copy`, `.upload`, `.backup`, `.restore`, `.delete`: the same for disks that outlive
 //!   servers.
-//! - `port.attach`, `.detach`: network cards that come to servers and leave them.
+//! - `port.attach`, `.detach`: attach and detach NICs.
 
 mod boot;
 mod change;
 mod clear;
 mod common;
 mod delete;
-mod empty;
-mod moving;
+mod drain_node;
+mod migrate;
 mod port;
 mod power;
 mod shelve;
@@ -26,30 +27,30 @@ use std::time::Duration;
 
 use coordinator::Workflow;
 use identity::Vault;
-use nodes::Attendance;
+use nodes::NodeSessions;
 use rpc::Target;
 
 use crate::fence::Fencer;
 
-/// How long a guest's system may take to shut down when asked.
+/// How long a graceful guest shutdown may take.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(60);
 
-/// What the steps need beside the store and the peers.
+/// The steps' dependencies besides the store and the peers.
 #[derive(Clone)]
 pub struct Context {
-    /// Which nodes attend this coordinator.
-    pub attendance: Arc<Attendance>,
+    /// The nodes connected to this coordinator.
+    pub sessions: Arc<NodeSessions>,
     /// The scheduler.
     pub scheduler: Target,
     /// Addresses chosen by this process and not yet committed.
     pub picks: networks::Picks,
-    /// What opens the keys of encrypted volumes.
+    /// Decrypts the keys of encrypted volumes.
     pub vault: Vault,
-    /// What cuts the power of nodes.
+    /// Powers off nodes.
     pub fencer: Arc<dyn Fencer>,
 }
 
-/// All workflows over servers.
+/// All workflows on servers.
 pub fn all(context: &Context) -> Vec<Workflow> {
     let others = [delete::workflow(context), power::workflow(context), snapshot::workflow(context)];
     boot::workflows(context)
@@ -58,10 +59,10 @@ pub fn all(context: &Context) -> Vec<Workflow> {
         .chain([
             change::workflow(context),
             shelve::workflow(context),
-            moving::workflow(context),
+            migrate::workflow(context),
             clear::workflow(context),
         ])
-        .chain(empty::workflows(context))
+        .chain(drain_node::workflows(context))
         .chain(volume::workflows(context))
         .chain(port::workflows(context))
         .collect()

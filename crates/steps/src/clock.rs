@@ -1,17 +1,17 @@
-//! The real clock; it is asked for here and nowhere else in this crate.
+//! The real clock. No other module of this crate reads it.
 
 use std::time::{Duration, Instant};
 
-/// What time it is.
-#[expect(clippy::disallowed_methods, reason = "a person's command measures real time")]
+/// The current time.
+#[expect(clippy::disallowed_methods, reason = "an interactive command measures real time")]
 pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Asks `probe` until it has something, at most for `bound`.
+/// Polls `probe` until it returns a value, for at most `bound`.
 ///
 /// # Errors
-/// If `probe` fails, or has nothing in time: then with what it last said is wrong.
+/// If `probe` fails, or on timeout, with the last problem that it reported.
 pub fn wait_for<T>(
     what: &str,
     bound: Duration,
@@ -22,14 +22,14 @@ pub fn wait_for<T>(
         match probe()? {
             Ok(found) => return Ok(found),
             Err(instead) if start.elapsed() >= bound => {
-                anyhow::bail!("waited {} s for {what}; at last: {instead}", bound.as_secs())
+                anyhow::bail!("waited {} s for {what}; last result: {instead}", bound.as_secs())
             }
             Err(_) => pause(Duration::from_millis(200)),
         }
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "between two questions to another process there is nothing to wait on")]
+#[expect(clippy::disallowed_methods, reason = "polling another process offers no event to wait on")]
 fn pause(time: Duration) {
     std::thread::sleep(time);
 }

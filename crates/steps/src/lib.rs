@@ -1,7 +1,6 @@
-//! What commands for people are made of: stages that say what they do and how long it took, waiting for other programs, and
-//! logging in to guests.
+//! Building blocks for interactive commands: timed stages, waiting for other programs, and logging in to guests.
 //!
-//! The clock is the real one, and everything blocks: a person waits for these commands at a terminal.
+//! The clock is the real one, and everything blocks: these commands run at a terminal.
 
 mod clock;
 mod ssh;

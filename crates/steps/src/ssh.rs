@@ -8,42 +8,42 @@ use anyhow::{Context, bail};
 
 use crate::clock;
 
-/// Under emulation a guest boots for half a minute and more, and its first key exchange takes its seconds.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(300);
+/// Under emulation a guest takes half a minute or more to boot, and its first key exchange takes seconds.
+const SSH_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What `ssh` ends with if it is ssh that failed, and not the command.
+/// The exit status of `ssh` when it fails itself, rather than the remote command.
 const SSH_FAILED: i32 = 255;
 
-/// Who to log in as, and where.
+/// The SSH key and address of a guest.
 pub struct Login<'a> {
-    /// The private half.
+    /// The private key.
     pub key: &'a Path,
-    /// The guest's.
+    /// The guest's address.
     pub address: &'a str,
-    /// Guests come and go and their addresses are used again, so their keys are kept apart from the person's own list.
+    /// Guest addresses are reused, so their host keys are stored apart from the user's own list.
     pub known_hosts: &'a Path,
 }
 
 impl Login<'_> {
-    /// Runs a command in the guest, again until its SSH server lets us in.
+    /// Runs a command in the guest, retrying until its SSH server accepts the login.
     ///
     /// # Errors
-    /// If it does not in time, or the command itself fails.
+    /// On timeout, or if the command itself fails.
     pub fn wait_for(&self, command: &str) -> anyhow::Result<String> {
-        clock::wait_for("the guest's SSH server", ANSWERS_WITHIN, || {
+        clock::wait_for("the guest's SSH server", SSH_TIMEOUT, || {
             let mut ssh = Command::new("ssh");
             ssh.args(self.options()).args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "-o", "LogLevel=ERROR"]);
             let output = ssh.arg(self.target()).arg(command).stdin(Stdio::null()).output().context("cannot run ssh")?;
-            let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
             match output.status.code() {
-                Some(0) => Ok(Ok(said(&output.stdout))),
-                Some(SSH_FAILED) | None => Ok(Err(said(&output.stderr))),
-                Some(code) => bail!("in the guest, `{command}` ended with {code}: {}", said(&output.stderr)),
+                Some(0) => Ok(Ok(text(&output.stdout))),
+                Some(SSH_FAILED) | None => Ok(Err(text(&output.stderr))),
+                Some(code) => bail!("in the guest, `{command}` exited with {code}: {}", text(&output.stderr)),
             }
         })
     }
 
-    /// What a person types.
+    /// The equivalent command line, for the user.
     pub fn line(&self) -> String {
         format!("ssh {} {}", self.options().join(" "), self.target())
     }

@@ -1,4 +1,4 @@
-//! A command's stages: each says what it is, and how long it took.
+//! A command's stages, each printed with its name and duration.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -14,22 +14,22 @@ pub struct Stages {
 }
 
 impl Stages {
-    /// None yet; the clock runs.
+    /// No stages yet; starts the clock.
     #[expect(clippy::new_without_default, reason = "it starts a clock")]
     pub fn new() -> Stages {
         Stages { begun: clock::now(), done: Vec::new() }
     }
 
-    /// Runs one.
+    /// Runs one stage.
     ///
     /// # Errors
-    /// Those of the stage, with its name around them.
+    /// The stage's error, with its name as context.
     pub fn run<T>(&mut self, name: &str, stage: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
         println!("=== {name}");
         let begun = clock::now();
         let result = stage();
         let took = begun.elapsed();
-        // Stages run programs that write for themselves; ours must not come after theirs.
+        // Stages run programs that write to the same output; ours must not appear after theirs.
         let verdict = if result.is_ok() { "ok" } else { "FAILED" };
         println!("=== {name}: {verdict} after {:.1} s", took.as_secs_f64());
         std::io::stdout().flush()?;
@@ -37,7 +37,7 @@ impl Stages {
         result.with_context(|| format!("stage `{name}` failed"))
     }
 
-    /// A table of all stages and the sum.
+    /// Prints a table of all stages and the total.
     pub fn print(&self) {
         let width = self.done.iter().map(|(name, _)| name.len()).max().unwrap_or_default().max("in all".len());
         println!();

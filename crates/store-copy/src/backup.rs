@@ -1,9 +1,8 @@
 //! The format of a backup file.
 //!
-//! It begins with eight bytes that identify the format. Frames follow, each with a kind, a length and a CRC-32: a header, pages
-//! of entries in the order of their keys, and a trailer with their number and a SHA-256 of everything before it. A file without
-//! its trailer is not a valid backup. [`Writer`] produces the bytes and [`Reader`] parses them; files are the caller's
-//! business.
+//! It begins with eight magic bytes. Frames follow, each with a kind, a length and a CRC-32: a header, pages of entries
+//! in key order, and a trailer with the entry count and a SHA-256 of everything before it. A file without its trailer
+//! is not a valid backup. [`Writer`] produces the bytes and [`Reader`] parses them; file I/O is left to the caller.
 
 use std::io::Read;
 
@@ -17,7 +16,7 @@ use store::port::Snapshot;
 use store::{Entry, Key, ReadError, Revision, Value};
 use world::Wall;
 
-/// What every backup begins with.
+/// The magic bytes of a backup.
 const MAGIC: &[u8; 8] = b"MSBACKUP";
 /// The version of the file format that states the cell's format level: the newest that this release reads.
 const FORMAT: u32 = 2;
@@ -32,16 +31,16 @@ const HEADER: u8 = 1;
 const PAGE: u8 = 2;
 const TRAILER: u8 = 3;
 
-/// What a backup is of.
+/// The metadata of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The cell's name.
     pub cell: String,
-    /// The state that it holds; its generation is the revision's.
+    /// The revision of the state, which also determines its generation.
     pub revision: Revision,
-    /// When it was made.
+    /// When it was created.
     pub at: Wall,
-    /// The release that made it.
+    /// The release that created it.
     pub release: String,
     /// The format level of the cell.
     pub cell_format: Format,
@@ -50,10 +49,10 @@ pub struct Header {
 /// A backup cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// It is something else.
+    /// The file is not a backup.
     #[error("this is not a backup of a cell")]
     NotABackup,
-    /// A newer release made it.
+    /// A newer release created it.
     #[error("the backup has format {found}, and this release reads format {FORMAT}: use the release that made it")]
     Newer {
         /// Its format.
@@ -62,16 +61,16 @@ pub enum BackupError {
     /// It holds a cell of a newer release.
     #[error("the backup holds a cell of format {0}, which this release does not support: use the release that made it")]
     NewerCell(Format),
-    /// It ends too early.
+    /// The file is truncated.
     #[error("the backup is incomplete: it ends in the middle, because making it was interrupted")]
-    Cut,
-    /// It is not what was written.
+    Truncated,
+    /// The content is corrupt.
     #[error("the backup is damaged: {what}; use another one")]
     Damaged {
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
-    /// The disk does not give it.
+    /// An I/O error.
     #[error("the backup cannot be read")]
     Io(#[source] std::io::Error),
 }
@@ -80,14 +79,14 @@ fn damaged(what: impl Into<String>) -> BackupError {
     BackupError::Damaged { what: what.into() }
 }
 
-/// Makes the bytes of a backup, piece by piece; all of them in their order are the file.
+/// Encodes a backup in chunks; their concatenation is the file.
 pub struct Writer {
     digest: Context,
     entries: u64,
 }
 
 impl Writer {
-    /// The first piece.
+    /// The first chunk.
     pub fn begin(header: &Header) -> (Writer, Bytes) {
         let mut writer = Writer { digest: Context::new(&SHA256), entries: 0 };
         let header = stored::Header {
@@ -104,16 +103,16 @@ impl Writer {
         (writer, out.into())
     }
 
-    /// The next entries, in the order of their keys.
+    /// The next entries, in key order.
     pub fn page(&mut self, entries: &[(Key, Entry)]) -> Bytes {
         self.entries += entries.len() as u64;
-        let page = stored::Page { entries: entries.iter().map(|(key, entry)| put(key, entry)).collect() };
+        let page = stored::Page { entries: entries.iter().map(|(key, entry)| to_stored(key, entry)).collect() };
         let out = frame(PAGE, &page.encode_to_vec());
         self.digest.update(&out);
         out.into()
     }
 
-    /// The last piece.
+    /// The last chunk.
     pub fn end(self) -> Bytes {
         let sha256 = Bytes::copy_from_slice(self.digest.finish().as_ref());
         frame(TRAILER, &stored::Trailer { entries: self.entries, sha256 }.encode_to_vec()).into()
@@ -121,8 +120,8 @@ impl Writer {
 }
 
 fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
-    // A page is what one answer of a store brings, and is bounded there.
-    let length = u32::try_from(payload.len()).expect("a page of 4 GiB is never made");
+    // A page is one response of a store, which bounds its size.
+    let length = u32::try_from(payload.len()).expect("a page is smaller than 4 GiB");
     let mut out = Vec::with_capacity(HEAD_BYTES + payload.len());
     out.push(kind);
     out.extend(length.to_le_bytes());
@@ -131,7 +130,7 @@ fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-fn put(key: &Key, entry: &Entry) -> stored::Entry {
+fn to_stored(key: &Key, entry: &Entry) -> stored::Entry {
     let value = match &entry.value {
         Value::Record(bytes) => stored::entry::Value::Record(bytes.clone()),
         Value::Counter(number) => stored::entry::Value::Counter(*number),
@@ -144,7 +143,7 @@ fn put(key: &Key, entry: &Entry) -> stored::Entry {
     }
 }
 
-fn take(entry: stored::Entry) -> Result<(Key, Entry), BackupError> {
+fn from_stored(entry: stored::Entry) -> Result<(Key, Entry), BackupError> {
     let value = match entry.value.ok_or_else(|| damaged("an entry without a value"))? {
         stored::entry::Value::Record(bytes) => Value::Record(bytes),
         stored::entry::Value::Counter(number) => Value::Counter(number),
@@ -153,14 +152,14 @@ fn take(entry: stored::Entry) -> Result<(Key, Entry), BackupError> {
     Ok((Key::new(entry.key), Entry { value, created, modified }))
 }
 
-/// Takes a backup apart, from its start to its end.
+/// Parses a backup sequentially.
 pub struct Reader<R> {
     from: R,
     digest: Context,
     entries: u64,
     last: Option<Key>,
     ended: bool,
-    /// What it is of.
+    /// The backup's metadata.
     pub header: Header,
 }
 
@@ -199,10 +198,10 @@ impl<R: Read> Reader<R> {
         Ok(Reader { from, digest, entries: 0, last: None, ended: false, header })
     }
 
-    /// The next entries; nothing at the end, which says that all before it was whole.
+    /// The next entries. An empty page marks the end, and confirms that the whole backup was intact.
     ///
     /// # Errors
-    /// If it is not.
+    /// If the backup is damaged or truncated.
     pub fn page(&mut self) -> Result<Vec<(Key, Entry)>, BackupError> {
         while !self.ended {
             let sum = self.digest.clone().finish();
@@ -210,7 +209,7 @@ impl<R: Read> Reader<R> {
             match kind {
                 PAGE => {
                     let page = stored::Page::decode(payload).map_err(|error| damaged(error.to_string()))?;
-                    let entries = page.entries.into_iter().map(take).collect::<Result<Vec<_>, _>>()?;
+                    let entries = page.entries.into_iter().map(from_stored).collect::<Result<Vec<_>, _>>()?;
                     self.in_order(&entries)?;
                     self.entries += entries.len() as u64;
                     if !entries.is_empty() {
@@ -227,7 +226,7 @@ impl<R: Read> Reader<R> {
     fn in_order(&mut self, entries: &[(Key, Entry)]) -> Result<(), BackupError> {
         for (key, _) in entries {
             if self.last.as_ref().is_some_and(|last| last >= key) {
-                return Err(damaged(format!("{key} does not stand in its place")));
+                return Err(damaged(format!("{key} is out of order")));
             }
             self.last = Some(key.clone());
         }
@@ -237,14 +236,14 @@ impl<R: Read> Reader<R> {
     fn check(&mut self, payload: Bytes, sum: &[u8]) -> Result<(), BackupError> {
         let trailer = stored::Trailer::decode(payload).map_err(|error| damaged(error.to_string()))?;
         if trailer.sha256 != sum {
-            return Err(damaged("its checksum is another"));
+            return Err(damaged("its checksum does not match"));
         }
         if trailer.entries != self.entries {
             return Err(damaged(format!("{} entries of {}", self.entries, trailer.entries)));
         }
         let mut more = [0];
         if self.from.read(&mut more).map_err(BackupError::Io)? > 0 {
-            return Err(damaged("something follows behind its end"));
+            return Err(damaged("data follows behind its end"));
         }
         self.ended = true;
         Ok(())
@@ -262,7 +261,7 @@ fn next_frame(from: &mut impl Read, digest: &mut Context) -> Result<(u8, Bytes),
     let mut payload = vec![0; length as usize];
     read(from, &mut payload)?;
     if crc32fast::hash(&payload) != crc {
-        return Err(damaged("the checksum of a frame is another"));
+        return Err(damaged("the checksum of a frame does not match"));
     }
     digest.update(&head);
     digest.update(&payload);
@@ -271,7 +270,7 @@ fn next_frame(from: &mut impl Read, digest: &mut Context) -> Result<(u8, Bytes),
 
 fn read(from: &mut impl Read, into: &mut [u8]) -> Result<(), BackupError> {
     from.read_exact(into).map_err(|error| {
-        if error.kind() == std::io::ErrorKind::UnexpectedEof { BackupError::Cut } else { BackupError::Io(error) }
+        if error.kind() == std::io::ErrorKind::UnexpectedEof { BackupError::Truncated } else { BackupError::Io(error) }
     })
 }
 

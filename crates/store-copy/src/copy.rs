@@ -1,49 +1,55 @@
 //! Copies a cell from one store into another, and abandons the old one.
 //!
-//! The steps happen in this order, each durable before the next. After a crash between two, the stores are in the state
-//! between:
+//! The steps happen in this order, each durable before the next. A crash leaves the stores in the state after the last
+//! completed step:
 //!
 //! | step | the source | the target |
 //! | --- | --- | --- |
-//! | nothing yet | is the cell | is empty |
-//! | the target says that it is being filled | is the cell | is no cell |
-//! | it is filled, and compared | is the cell | is no cell |
-//! | the source says that it is left | starts no more | is no cell |
-//! | the target says that it is complete | starts no more | is the cell |
+//! | nothing yet | active | empty |
+//! | mark the target as being filled | active | not usable |
+//! | fill and compare the target | active | not usable |
+//! | mark the source as abandoned | refuses to start | not usable |
+//! | mark the target as complete | refuses to start | active |
 //!
-//! So there is never a moment with two cells. Run again, it continues: a source that was abandoned for this same target cannot
-//! have changed, and is copied again. Between the fourth and the fifth step no cell can start until the copy is run again; the
-//! other order would permit two of them.
+//! So two active cells never exist. A rerun resumes: a source that was abandoned for the same target cannot have
+//! changed, and is copied again. Between the fourth and the fifth step no cell can start until the copy is rerun; the
+//! opposite order would permit two.
 //!
-//! A source that is held by one process alone does not change while the copy holds it. Any other source may change until it
-//! says that it is abandoned. So that is committed as the very next commit after the copied state; otherwise the copy is
-//! refused and must be run again, with the processes of the cell stopped.
+//! A source that only one process can open does not change during the copy. Any other source may change until it is
+//! marked as abandoned. So that mark must be the very next commit after the copied state; otherwise the copy is refused
+//! and must be rerun with the cell's processes stopped.
 
 use release::Format;
 use store::{CommitError, KeyRange, Record, Revision, Store, Txn};
 use store_format::{Mark, NotACell, State};
 use world::Wall;
 
-use crate::fill::{self, Carry, CopyError, Filled};
+use crate::fill::{self, CopyError, FillSummary, Transform};
 
-/// The two ends, for people and for the marks: the same words at each run.
+/// The names of both stores, for messages and marks. They must be the same in each run.
 #[derive(Clone, Debug)]
-pub struct Ends {
+pub struct StoreNames {
     /// The source, as the target records it.
     pub from: String,
     /// The target, as the source records it.
     pub to: String,
-    /// Now.
+    /// The current time.
     pub at: Wall,
 }
 
-/// Copies all of `source` to `target`, which must be empty, or a part of an earlier run, and of the generation after the
-/// source's or a later one. May be run again after a crash at any point. Once it returns, the cell is in `target`.
+/// Copies all of `source` to `target`, which must be empty or partly filled by an earlier run, and of a later
+/// generation than the source. May be rerun after a crash at any point. Once it returns, the cell is in `target`.
 ///
 /// # Errors
-/// See [`CopyError`]. The source is the cell then, unless it says itself that it is left: then only running this again helps.
-pub async fn copy(source: &dyn Store, target: &dyn Store, ends: &Ends, carry: Carry<'_>) -> Result<Filled, CopyError> {
-    let left = leaves(source, ends).await?;
+/// See [`CopyError`]. The source stays the active cell, unless it is already marked as abandoned: then the copy must be
+/// rerun.
+pub async fn copy(
+    source: &dyn Store,
+    target: &dyn Store,
+    ends: &StoreNames,
+    carry: Transform<'_>,
+) -> Result<FillSummary, CopyError> {
+    let left = abandoned_at(source, ends).await?;
     let (before, generation) = (source.head().await?.generation(), target.head().await?.generation());
     if generation <= before {
         let wanted = before.next().unwrap_or(before);
@@ -53,38 +59,38 @@ pub async fn copy(source: &dyn Store, target: &dyn Store, ends: &Ends, carry: Ca
     if format > Format::CURRENT {
         return Err(NotACell::TooNew { format, supported: Format::CURRENT }.into());
     }
-    let arriving = Mark { state: State::Arriving, place: ends.from.clone(), generation, at: ends.at, format };
-    let here = |mark: &Mark| mark.state == State::Here && mark.place == ends.from;
+    let arriving = Mark { state: State::Filling, location: ends.from.clone(), generation, at: ends.at, format };
+    let here = |mark: &Mark| mark.state == State::Complete && mark.location == ends.from;
     if let Some(revision) = left
         && let Some((mark, at)) = Mark::of(target).await?
         && here(&mark)
     {
-        // The last commit of an earlier run, whose answer was lost.
-        return Ok(Filled { entries: 0, revision, mark: at });
+        // An earlier run made the last commit, but its response was lost.
+        return Ok(FillSummary { entries: 0, revision, mark: at });
     }
-    let filled = fill::arrive(source, target, &arriving, carry).await?;
+    let filled = fill::fill_and_compare(source, target, &arriving, carry).await?;
     if left.is_none() {
-        leave(source, ends, &arriving, filled.revision).await?;
+        abandon(source, ends, &arriving, filled.revision).await?;
     }
     fill::complete(target, &arriving, &filled).await?;
     Ok(filled)
 }
 
-/// Whether an earlier run has left the source for this target already, and when.
-async fn leaves(source: &dyn Store, ends: &Ends) -> Result<Option<Revision>, CopyError> {
+/// The revision at which an earlier run abandoned the source for this target, if one did.
+async fn abandoned_at(source: &dyn Store, ends: &StoreNames) -> Result<Option<Revision>, CopyError> {
     match Mark::of(source).await? {
-        None | Some((Mark { state: State::Here, .. }, _)) => Ok(None),
-        Some((Mark { state: State::Left, place, .. }, at)) if place == ends.to => Ok(Some(at)),
-        Some((Mark { state: State::Left, place: to, generation, .. }, _)) => {
-            Err(NotACell::Left { to, generation }.into())
+        None | Some((Mark { state: State::Complete, .. }, _)) => Ok(None),
+        Some((Mark { state: State::Abandoned, location: place, .. }, at)) if place == ends.to => Ok(Some(at)),
+        Some((Mark { state: State::Abandoned, location: to, generation, .. }, _)) => {
+            Err(NotACell::Abandoned { to, generation }.into())
         }
-        Some((Mark { state: State::Arriving, place: from, .. }, _)) => Err(NotACell::Half { from }.into()),
+        Some((Mark { state: State::Filling, location: from, .. }, _)) => Err(NotACell::Incomplete { from }.into()),
     }
 }
 
-/// Lets the source say that the cell has left it, right after the state `copied`.
-async fn leave(source: &dyn Store, ends: &Ends, arriving: &Mark, copied: Revision) -> Result<(), CopyError> {
-    let left = Mark { state: State::Left, place: ends.to.clone(), ..arriving.clone() };
+/// Marks the source as abandoned, in the commit right after `copied`.
+async fn abandon(source: &dyn Store, ends: &StoreNames, arriving: &Mark, copied: Revision) -> Result<(), CopyError> {
+    let left = Mark { state: State::Abandoned, location: ends.to.clone(), ..arriving.clone() };
     let before = Mark::of(source).await?;
     if source.head().await? != copied {
         return Err(CopyError::StillWritten);
@@ -100,13 +106,13 @@ async fn leave(source: &dyn Store, ends: &Ends, arriving: &Mark, copied: Revisio
     }
     match Mark::of(source).await? {
         Some((found, at)) if found == left && first_after(source, copied).await == Some(at) => Ok(()),
-        // Left, but not at once after what was copied; or others have written the mark.
+        // Abandoned, but not directly after the copied state; or another writer set the mark.
         Some(_) | None => Err(CopyError::StillWritten),
     }
 }
 
-/// The first commit after `revision`, if there is one. The revision alone does not tell, because some engines skip numbers.
-/// `None`: that history is not kept any more.
+/// The first commit after `revision`, if there is one. It cannot be computed, because some engines skip revisions.
+/// `None`: that history has been compacted.
 async fn first_after(source: &dyn Store, revision: Revision) -> Option<Revision> {
     let mut watch = source.watch(&KeyRange::all(), revision).await.ok()?;
     watch.next().await.ok()?.first().map(|batch| batch.revision)

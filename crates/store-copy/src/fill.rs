@@ -1,11 +1,11 @@
 //! Fills an empty store from a source.
 //!
-//! After a crash, the store says [`State::Arriving`] and is not a cell. The next run removes its content and begins again: half
-//! a copy is worthless, and the source may have changed. Every batch has the mark of its own run as a precondition, so if two
-//! runs fill one store, only the later one succeeds.
+//! After a crash, the store is marked as being filled and is not a cell. The next run clears it and starts over: a
+//! partial copy is worthless, and the source may have changed. Every batch has the mark of its own run as a
+//! precondition, so if two runs fill one store, only the later one succeeds.
 //!
-//! Revisions are the store's own: an entry is created and modified when it is written here. If its users need the old ones,
-//! they put them into the record (the [`Carry`]).
+//! Revisions are local to a store: an entry gets new ones when it is written here. Code that needs the old ones stores
+//! them in the record (see [`Transform`]).
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use store::port::{LIMITS, Snapshot};
 use store::{CommitError, Entry, Generation, Key, KeyRange, Op, ReadError, Record, Revision, Store, Txn, Value};
 use store_format::{Mark, NotACell, State};
 
-/// Times that a commit with an unknown outcome is sent again.
+/// How often a commit with an unknown outcome is retried.
 const TRIES_MAX: usize = 16;
 /// Operations in one batch: the limit without its two preconditions.
 const BATCH_OPS: usize = LIMITS.operations - 2;
@@ -22,13 +22,13 @@ const BATCH_BYTES: usize = LIMITS.bytes - LIMITS.value_bytes - 4 * LIMITS.key_by
 /// Entries that are removed at a time.
 const PAGE: usize = BATCH_OPS;
 
-/// The record under a key as the new store must have it; `None`: as it is.
-pub type Carry<'a> = &'a (dyn Fn(&Key, &Entry) -> Result<Option<Bytes>, String> + Sync);
+/// Rewrites a record for the new store; `None`: copy it unchanged.
+pub type Transform<'a> = &'a (dyn Fn(&Key, &Entry) -> Result<Option<Bytes>, String> + Sync);
 
 /// A source that can be read from its start repeatedly, with the same content each time.
 #[async_trait]
 pub trait Source: Sync {
-    /// All of it.
+    /// Opens a snapshot of the whole source.
     async fn open(&self) -> Result<Box<dyn Snapshot>, ReadError>;
 }
 
@@ -45,46 +45,46 @@ pub enum CopyError {
     /// The target holds something else.
     #[error("the target is not empty ({found}): use an empty one")]
     NotEmpty {
-        /// What is there.
+        /// A description of its content.
         found: String,
     },
-    /// The target counts in another generation than was agreed.
+    /// The target has another generation than expected.
     #[error("the target has generation {found}, and must have {wanted}: use an empty one")]
     Generation {
-        /// Its own.
+        /// The target's generation.
         found: Generation,
-        /// The one that is to be.
+        /// The required generation.
         wanted: Generation,
     },
-    /// One of both stores is no cell.
+    /// One of the two stores is not a usable cell.
     #[error(transparent)]
     NotACell(#[from] NotACell),
-    /// Something writes to the source while it is copied.
+    /// The source was written to during the copy.
     #[error("the source was written to while it was copied: stop every process of the cell, then run this again")]
     StillWritten,
     /// Another copy fills the same store.
     #[error("another copy into the same store has begun: run only one of them")]
-    Overtaken,
-    /// A record cannot go to another store.
+    Superseded,
+    /// A record cannot be transformed for the new store.
     #[error("{0}")]
-    Carry(String),
+    Transform(String),
     /// The target differs from the source.
     #[error("{key} differs between the target and the source: run this again, and check the target's disk")]
     Differs {
         /// The first key that differs.
         key: Key,
     },
-    /// It could not be read.
+    /// A read failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// It could not be written.
+    /// A write failed.
     #[error("cannot write to the target")]
     Commit(#[source] CommitError),
 }
 
-/// What was filled.
+/// The result of a fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Filled {
+pub struct FillSummary {
     /// Entries of the source.
     pub entries: u64,
     /// The revision of the source's state.
@@ -93,29 +93,29 @@ pub struct Filled {
     pub(crate) mark: Revision,
 }
 
-/// Fills `target` from `source`, reads it back and declares it complete: for a source that need not be left. `arriving`
-/// names the source, and the generation that the target is of. May be run again after a crash.
+/// Fills `target` from `source`, reads it back and marks it complete: for a source that need not be abandoned.
+/// `arriving` names the source and the target's generation. May be rerun after a crash.
 ///
 /// # Errors
-/// See [`CopyError`]; the target is no cell then, or was none of this copy's.
+/// See [`CopyError`]; the target is then not a cell, or does not belong to this copy.
 pub async fn fill<S: Source + ?Sized>(
     source: &S,
     target: &dyn Store,
     arriving: &Mark,
-    carry: Carry<'_>,
-) -> Result<Filled, CopyError> {
-    let filled = arrive(source, target, arriving, carry).await?;
+    transform: Transform<'_>,
+) -> Result<FillSummary, CopyError> {
+    let filled = fill_and_compare(source, target, arriving, transform).await?;
     complete(target, arriving, &filled).await?;
     Ok(filled)
 }
 
 /// All of [`fill`] but the last step.
-pub(crate) async fn arrive<S: Source + ?Sized>(
+pub(crate) async fn fill_and_compare<S: Source + ?Sized>(
     source: &S,
     target: &dyn Store,
     arriving: &Mark,
-    carry: Carry<'_>,
-) -> Result<Filled, CopyError> {
+    transform: Transform<'_>,
+) -> Result<FillSummary, CopyError> {
     let mark = begin(target, arriving).await?;
     let found = mark.generation();
     if found != arriving.generation {
@@ -130,7 +130,7 @@ pub(crate) async fn arrive<S: Source + ?Sized>(
         if page.is_empty() {
             break;
         }
-        for (key, value) in carried(page, carry)? {
+        for (key, value) in transformed(page, transform)? {
             entries += 1;
             if batch.put(key, value) {
                 std::mem::replace(&mut batch, Batch::new(mark)).commit(target).await?;
@@ -138,27 +138,27 @@ pub(crate) async fn arrive<S: Source + ?Sized>(
         }
     }
     batch.commit(target).await?;
-    compare(source, revision, target, carry).await?;
-    Ok(Filled { entries, revision, mark })
+    compare(source, revision, target, transform).await?;
+    Ok(FillSummary { entries, revision, mark })
 }
 
 /// Declares `target` complete: the commit that makes it a cell.
-pub(crate) async fn complete(target: &dyn Store, arriving: &Mark, filled: &Filled) -> Result<(), CopyError> {
-    let here = Mark { state: State::Here, ..arriving.clone() };
+pub(crate) async fn complete(target: &dyn Store, arriving: &Mark, filled: &FillSummary) -> Result<(), CopyError> {
+    let here = Mark { state: State::Complete, ..arriving.clone() };
     let mut txn = Txn::new();
     txn.replace(Mark::KEY, filled.mark, here.encode());
     match commit(target, txn).await {
         Ok(_) => Ok(()),
-        // Its own, with an unknown outcome, or another run's.
+        // The conflict is with this run's own commit of unknown outcome, or with another run.
         Err(CommitError::Conflict { .. }) => match Mark::of(target).await? {
             Some((found, _)) if found == here => Ok(()),
-            Some(_) | None => Err(CopyError::Overtaken),
+            Some(_) | None => Err(CopyError::Superseded),
         },
         Err(error) => Err(CopyError::Commit(error)),
     }
 }
 
-/// Makes the target this run's: from here on it is no cell until it is complete.
+/// Claims the target for this run: it is not a cell until it is complete.
 async fn begin(target: &dyn Store, arriving: &Mark) -> Result<Revision, CopyError> {
     let mut txn = Txn::new();
     match Mark::of(target).await? {
@@ -168,20 +168,20 @@ async fn begin(target: &dyn Store, arriving: &Mark) -> Result<Revision, CopyErro
             }
             txn.create(Mark::KEY, arriving.encode());
         }
-        Some((Mark { state: State::Arriving, .. }, revision)) => {
+        Some((Mark { state: State::Filling, .. }, revision)) => {
             txn.replace(Mark::KEY, revision, arriving.encode());
         }
-        // The cell comes back from where it went: what is here is what it was before.
-        Some((Mark { state: State::Left, place, .. }, revision)) if place == arriving.place => {
+        // The cell returns from the store that it was copied to: the content here is its old state.
+        Some((Mark { state: State::Abandoned, location: place, .. }, revision)) if place == arriving.location => {
             txn.replace(Mark::KEY, revision, arriving.encode());
         }
-        Some((Mark { state: State::Here, place, .. }, _)) if place.is_empty() => {
+        Some((Mark { state: State::Complete, location: place, .. }, _)) if place.is_empty() => {
             return Err(CopyError::NotEmpty { found: "it is a cell".into() });
         }
-        Some((Mark { state: State::Here, place, .. }, _)) => {
+        Some((Mark { state: State::Complete, location: place, .. }, _)) => {
             return Err(CopyError::NotEmpty { found: format!("it is a cell, which came from {place}") });
         }
-        Some((Mark { state: State::Left, place, .. }, _)) => {
+        Some((Mark { state: State::Abandoned, location: place, .. }, _)) => {
             return Err(CopyError::NotEmpty { found: format!("it held a cell, which is in {place} now") });
         }
     }
@@ -189,13 +189,13 @@ async fn begin(target: &dyn Store, arriving: &Mark) -> Result<Revision, CopyErro
         Ok(revision) => Ok(revision),
         Err(CommitError::Conflict { .. }) => match Mark::of(target).await? {
             Some((found, revision)) if found == *arriving => Ok(revision),
-            Some(_) | None => Err(CopyError::Overtaken),
+            Some(_) | None => Err(CopyError::Superseded),
         },
         Err(error) => Err(CopyError::Commit(error)),
     }
 }
 
-/// Removes what an earlier run has left.
+/// Removes the leftovers of an earlier run.
 async fn clear(target: &dyn Store, mark: Revision) -> Result<(), CopyError> {
     let mut rest = KeyRange::all();
     loop {
@@ -209,11 +209,11 @@ async fn clear(target: &dyn Store, mark: Revision) -> Result<(), CopyError> {
         for key in keys {
             txn.delete(key);
         }
-        settle(target, txn, &first).await?;
+        commit_once(target, txn, &first).await?;
     }
 }
 
-/// What is put in one transaction.
+/// The entries of one transaction.
 struct Batch {
     txn: Txn,
     first: Option<Key>,
@@ -227,7 +227,7 @@ impl Batch {
         Batch { txn, first: None, bytes: 0 }
     }
 
-    /// Whether it is full now.
+    /// Adds an entry. Returns whether the batch is full.
     fn put(&mut self, key: Key, value: Value) -> bool {
         if self.first.is_none() {
             self.txn.absent(key.clone());
@@ -240,7 +240,7 @@ impl Batch {
                 self.txn.put(key, bytes);
             }
             Value::Counter(number) => {
-                // A counter holds at most what an `i64` does: every engine sees to it.
+                // Every engine limits counters to the range of an `i64`.
                 let delta = i64::try_from(number).unwrap_or(i64::MAX);
                 self.txn.ops.push(Op::Add { key, delta, limit: None });
             }
@@ -250,21 +250,21 @@ impl Batch {
 
     async fn commit(self, target: &dyn Store) -> Result<(), CopyError> {
         let Some(first) = self.first else { return Ok(()) };
-        settle(target, self.txn, &first).await
+        commit_once(target, self.txn, &first).await
     }
 }
 
-/// Commits `txn`, which conflicts on `first` with itself alone: then it has happened.
-async fn settle(target: &dyn Store, txn: Txn, first: &Key) -> Result<(), CopyError> {
+/// Commits `txn`. A conflict on `first` can only be with an earlier attempt of `txn`, so it counts as success.
+async fn commit_once(target: &dyn Store, txn: Txn, first: &Key) -> Result<(), CopyError> {
     match commit(target, txn).await {
         Ok(_) => Ok(()),
         Err(CommitError::Conflict { key, .. }) if key == *first => Ok(()),
-        Err(CommitError::Conflict { .. }) => Err(CopyError::Overtaken),
+        Err(CommitError::Conflict { .. }) => Err(CopyError::Superseded),
         Err(error) => Err(CopyError::Commit(error)),
     }
 }
 
-/// Commits `txn`, sent again while its outcome is unknown: a conflict may then be with itself.
+/// Commits `txn`, retrying while its outcome is unknown. A conflict may then be with an earlier attempt.
 pub(crate) async fn commit(store: &dyn Store, txn: Txn) -> Result<Revision, CommitError> {
     let mut tries = 0;
     loop {
@@ -276,39 +276,39 @@ pub(crate) async fn commit(store: &dyn Store, txn: Txn) -> Result<Revision, Comm
     }
 }
 
-/// The entries of a page as the target must have them: all but the source's own mark.
-fn carried(page: Vec<(Key, Entry)>, carry: Carry<'_>) -> Result<Vec<(Key, Value)>, CopyError> {
+/// The transformed entries of a page, without the source's own mark.
+fn transformed(page: Vec<(Key, Entry)>, transform: Transform<'_>) -> Result<Vec<(Key, Value)>, CopyError> {
     let entries = page.into_iter().filter(|(key, _)| *key != Mark::KEY);
-    let carry = |(key, entry): (Key, Entry)| match carry(&key, &entry).map_err(CopyError::Carry)? {
+    let transform = |(key, entry): (Key, Entry)| match transform(&key, &entry).map_err(CopyError::Transform)? {
         Some(changed) => Ok((key, Value::Record(changed))),
         None => Ok((key, entry.value)),
     };
-    entries.map(carry).collect()
+    entries.map(transform).collect()
 }
 
-/// Reads `target` back beside `source`, which must be at `revision` still.
+/// Compares `target` with `source`, which must still be at `revision`.
 async fn compare<S: Source + ?Sized>(
     source: &S,
     revision: Revision,
     target: &dyn Store,
-    carry: Carry<'_>,
+    transform: Transform<'_>,
 ) -> Result<(), CopyError> {
     let (mut expected, mut found) = (source.open().await?, target.snapshot().await?);
     if expected.revision() != revision {
         return Err(CopyError::StillWritten);
     }
-    let mut there = Vec::new().into_iter();
+    let mut buffered = Vec::new().into_iter();
     loop {
         let page = expected.next().await?;
         let ended = page.is_empty();
-        for wanted in carried(page, carry)? {
-            let found = next(&mut *found, &mut there).await?;
+        for wanted in transformed(page, transform)? {
+            let found = next(&mut *found, &mut buffered).await?;
             if found.as_ref() != Some(&wanted) {
                 return Err(CopyError::Differs { key: wanted.0 });
             }
         }
         if ended {
-            return match next(&mut *found, &mut there).await? {
+            return match next(&mut *found, &mut buffered).await? {
                 Some((key, _)) => Err(CopyError::Differs { key }),
                 None => Ok(()),
             };
@@ -316,7 +316,7 @@ async fn compare<S: Source + ?Sized>(
     }
 }
 
-/// The next entry of `snapshot` beside the mark; `ready` holds what was read already.
+/// The next entry of `snapshot` other than the mark; `ready` buffers entries that were already read.
 async fn next(
     snapshot: &mut dyn Snapshot,
     ready: &mut std::vec::IntoIter<(Key, Entry)>,

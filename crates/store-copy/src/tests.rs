@@ -5,29 +5,29 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use store::double::Forgetful;
+use store::double::ForgetfulStore;
 use store::port::Snapshot;
 use store::{CommitError, Entry, Generation, Key, KeyRange, ReadError, Revision, Store, Txn, Value, View, memory};
-use store_format::mark::{Mark, NotACell, State, check, left};
+use store_format::mark::{Mark, NotACell, State, check, wait_until_unusable};
 use world::{Wall, World};
 
 use crate::backup::{BackupError, Header, Reader, Writer};
-use crate::copy::Ends;
+use crate::copy::StoreNames;
 use crate::{CopyError, copy, fill};
 
 fn world() -> World {
     world_sim::world()
 }
 
-/// A store whose process dies at the commit of this number: before it happens, or after.
-struct Mortal {
+/// A store whose process crashes at the n-th commit, before or after it is applied.
+struct CrashingStore {
     inner: Arc<dyn Store>,
     left: Arc<AtomicUsize>,
     after: bool,
 }
 
 #[async_trait]
-impl store::double::Double for Mortal {
+impl store::double::Double for CrashingStore {
     fn real(&self) -> &dyn Store {
         &*self.inner
     }
@@ -40,7 +40,7 @@ impl store::double::Double for Mortal {
                 Err(dead())
             }
             1 if self.after => {
-                self.inner.commit(txn).await.expect("it happens");
+                self.inner.commit(txn).await.expect("the commit succeeds");
                 Err(dead())
             }
             _ => self.inner.commit(txn).await,
@@ -54,7 +54,7 @@ async fn put(store: &dyn Store, name: &str, value: &str) {
     store.commit(txn).await.unwrap();
 }
 
-/// Records and counters, more than one batch holds, and one too large to share its batch.
+/// A cell with more records and counters than fit in one batch, and one record too large to share its batch.
 async fn cell(world: &World) -> Arc<dyn Store> {
     let store: Arc<dyn Store> = Arc::new(memory::open(world));
     for number in 0..150 {
@@ -67,23 +67,23 @@ async fn cell(world: &World) -> Arc<dyn Store> {
     store
 }
 
-fn ends() -> Ends {
-    Ends { from: "embedded:/a".into(), to: "embedded:/b".into(), at: Wall::from_micros(1) }
+fn ends() -> StoreNames {
+    StoreNames { from: "embedded:/a".into(), to: "embedded:/b".into(), at: Wall::from_micros(1) }
 }
 
-/// Marks what was carried.
-fn carry(key: &Key, entry: &Entry) -> Result<Option<Bytes>, String> {
+/// Transforms one record, so that tests can recognize it.
+fn transform(key: &Key, entry: &Entry) -> Result<Option<Bytes>, String> {
     let changed = *key == Key::from("key/001");
     Ok(changed.then(|| format!("was created at {}", entry.created).into()))
 }
 
-async fn held(store: &dyn Store) -> Vec<(Key, Value)> {
+async fn contents(store: &dyn Store) -> Vec<(Key, Value)> {
     let all = store.range(&KeyRange::all(), usize::MAX).await.unwrap().entries;
     all.into_iter().filter(|(key, _)| *key != Mark::KEY).map(|(key, entry)| (key, entry.value)).collect()
 }
 
 async fn is_cell(store: &dyn Store) -> bool {
-    check(store).await.is_ok() && !held(store).await.is_empty()
+    check(store).await.is_ok() && !contents(store).await.is_empty()
 }
 
 #[test]
@@ -96,23 +96,23 @@ fn killed_copy_leaves_at_most_one_cell_and_is_repeatable() {
                 let source = cell(&world).await;
                 let target: Arc<dyn Store> = Arc::new(memory::open_at(&world, Generation::new(1).unwrap()));
                 let left = Arc::new(AtomicUsize::new(commits + usize::from(after)));
-                let mortal =
-                    |inner: &Arc<dyn Store>| Mortal { inner: Arc::clone(inner), left: Arc::clone(&left), after };
-                let died = copy(&mortal(&source), &mortal(&target), &ends(), &carry).await.is_err();
+                let crashing =
+                    |inner: &Arc<dyn Store>| CrashingStore { inner: Arc::clone(inner), left: Arc::clone(&left), after };
+                let died = copy(&crashing(&source), &crashing(&target), &ends(), &transform).await.is_err();
                 let both = (is_cell(&*source).await, is_cell(&*target).await);
                 assert_ne!(both, (true, true), "after {commits} commits there are two cells");
-                // Where the cell has not been left it may go on, and what it did meanwhile is not lost.
+                // A source that is not abandoned stays usable, and its writes in the meantime are not lost.
                 if both.0 {
                     put(&*source, "meanwhile", "").await;
                 }
-                let copied = copy(&*source, &*target, &ends(), &carry).await;
+                let copied = copy(&*source, &*target, &ends(), &transform).await;
                 copied.unwrap_or_else(|error| panic!("after {commits} commits, run again: {error}"));
                 assert_eq!((is_cell(&*source).await, is_cell(&*target).await), (false, true));
-                let mut wanted = held(&*source).await;
+                let mut wanted = contents(&*source).await;
                 wanted.iter_mut().filter(|(key, _)| *key == Key::from("key/001")).for_each(|(_, value)| {
                     *value = Value::Record("was created at 2".into());
                 });
-                assert!(held(&*target).await == wanted, "after {commits} commits");
+                assert!(contents(&*target).await == wanted, "after {commits} commits");
                 assert_eq!(target.head().await.unwrap().generation(), Generation::new(1).unwrap());
                 if !died {
                     break;
@@ -125,7 +125,7 @@ fn killed_copy_leaves_at_most_one_cell_and_is_repeatable() {
 }
 
 #[test]
-fn who_would_overwrite_or_fork_a_cell_is_refused() {
+fn copy_refuses_to_overwrite_or_fork_a_cell() {
     world_sim::run(async {
         let world = world();
         let source = cell(&world).await;
@@ -133,61 +133,61 @@ fn who_would_overwrite_or_fork_a_cell_is_refused() {
 
         let other = later(1);
         put(&other, "something", "").await;
-        let refused = copy(&*source, &other, &ends(), &carry).await;
+        let refused = copy(&*source, &other, &ends(), &transform).await;
         assert!(matches!(refused, Err(CopyError::NotEmpty { .. })), "{refused:?}");
-        let refused = copy(&*source, &later(0), &ends(), &carry).await;
+        let refused = copy(&*source, &later(0), &ends(), &transform).await;
         assert!(matches!(refused, Err(CopyError::Generation { .. })), "{refused:?}");
 
         let target = later(1);
-        copy(&*source, &target, &ends(), &carry).await.unwrap();
+        copy(&*source, &target, &ends(), &transform).await.unwrap();
         let left = check(&*source).await.unwrap_err();
         assert!(left.to_string().contains("since generation 1 it is in embedded:/b"), "{left}");
-        let elsewhere = Ends { to: "embedded:/c".into(), ..ends() };
-        let refused = copy(&*source, &later(2), &elsewhere, &carry).await;
-        assert!(matches!(refused, Err(CopyError::NotACell(NotACell::Left { .. }))), "{refused:?}");
-        // It can be copied on, and back into an emptied place.
-        let back = Ends { from: "embedded:/b".into(), to: "embedded:/a".into(), ..ends() };
+        let elsewhere = StoreNames { to: "embedded:/c".into(), ..ends() };
+        let refused = copy(&*source, &later(2), &elsewhere, &transform).await;
+        assert!(matches!(refused, Err(CopyError::NotACell(NotACell::Abandoned { .. }))), "{refused:?}");
+        // The cell can be copied again, also back into an emptied location.
+        let back = StoreNames { from: "embedded:/b".into(), to: "embedded:/a".into(), ..ends() };
         let home = later(2);
-        copy(&target, &home, &back, &carry).await.unwrap();
+        copy(&target, &home, &back, &transform).await.unwrap();
         assert!(is_cell(&home).await && !is_cell(&target).await);
     });
 }
 
 #[test]
-fn unknown_outcomes_are_no_obstacle_and_a_writer_is() {
+fn copy_survives_unknown_outcomes_but_not_writers() {
     world_sim::run(async {
         let world = world();
         let source = cell(&world).await;
         let target: Arc<dyn Store> = Arc::new(memory::open_at(&world, Generation::new(1).unwrap()));
-        let forgetful = Forgetful::new(Arc::clone(&target));
-        copy(&Forgetful::new(Arc::clone(&source)), &forgetful, &ends(), &carry).await.unwrap();
-        assert_eq!(held(&*source).await.len(), held(&*target).await.len());
+        let forgetful = ForgetfulStore::new(Arc::clone(&target));
+        copy(&ForgetfulStore::new(Arc::clone(&source)), &forgetful, &ends(), &transform).await.unwrap();
+        assert_eq!(contents(&*source).await.len(), contents(&*target).await.len());
 
         let (source, target) = (cell(&world).await, memory::open_at(&world, Generation::new(1).unwrap()));
-        let refused = copy(&Busy(Arc::clone(&source)), &target, &ends(), &carry).await;
+        let refused = copy(&BusyStore(Arc::clone(&source)), &target, &ends(), &transform).await;
         assert!(matches!(refused, Err(CopyError::StillWritten)), "{refused:?}");
         assert!(is_cell(&*source).await && !is_cell(&target).await);
     });
 }
 
 #[test]
-fn who_still_follows_a_store_is_told_that_the_cell_has_left_it() {
+fn view_learns_that_its_store_was_abandoned() {
     world_sim::run(async {
         let world = world();
         let (source, target) = (cell(&world).await, memory::open_at(&world, Generation::new(1).unwrap()));
         let view = View::open(&world, Arc::clone(&source), Vec::new()).await.unwrap();
         let ends = ends();
-        let (why, copied) = tokio::join!(left(&view), copy(&*source, &target, &ends, &carry));
+        let (why, copied) = tokio::join!(wait_until_unusable(&view), copy(&*source, &target, &ends, &transform));
         copied.unwrap();
-        assert!(matches!(why, NotACell::Left { .. }), "{why}");
+        assert!(matches!(why, NotACell::Abandoned { .. }), "{why}");
     });
 }
 
-/// A store that others write to whenever it is read.
-struct Busy(Arc<dyn Store>);
+/// A store that is written to whenever it is read.
+struct BusyStore(Arc<dyn Store>);
 
 #[async_trait]
-impl store::double::Double for Busy {
+impl store::double::Double for BusyStore {
     fn real(&self) -> &dyn Store {
         &*self.0
     }
@@ -271,18 +271,21 @@ fn complete_restore_starts_the_next_generation() {
         let generation = Generation::new(4).unwrap();
         let target = memory::open_at(&world(), generation);
         let arriving = Mark {
-            state: State::Arriving,
-            place: "b".into(),
+            state: State::Filling,
+            location: "b".into(),
             generation,
             at: Wall::from_micros(1),
             format: release::Format::CURRENT,
         };
         let cut = File(file[..file.len() - 1].to_vec());
-        fill(&cut, &target, &arriving, &carry).await.unwrap_err();
-        assert!(matches!(check(&target).await, Err(NotACell::Half { .. })));
-        fill(&File(file), &target, &arriving, &carry).await.unwrap();
+        fill(&cut, &target, &arriving, &transform).await.unwrap_err();
+        assert!(matches!(check(&target).await, Err(NotACell::Incomplete { .. })));
+        fill(&File(file), &target, &arriving, &transform).await.unwrap();
         check(&target).await.unwrap();
-        assert_eq!(held(&target).await, entries.into_iter().map(|(key, entry)| (key, entry.value)).collect::<Vec<_>>());
+        assert_eq!(
+            contents(&target).await,
+            entries.into_iter().map(|(key, entry)| (key, entry.value)).collect::<Vec<_>>()
+        );
         assert_eq!(target.head().await.unwrap().generation(), generation);
     });
 }

@@ -1,12 +1,11 @@
 //! One group of commits is one SQLite transaction.
 //!
-//! Only the state after the group is written: a counter that a hundred commits of the group moved is one row, written once. It
-//! is appended to the recent rows, and some older rows are moved to their places with it: see [`crate::recent`]. The commits
-//! themselves are history, which this engine keeps in memory only.
+//! Only the state after the group is written: a counter that a hundred commits of the group changed is one row, written
+//! once. It is appended to the recent rows, and some older rows are folded into the main table with it: see
+//! [`crate::recent`]. The commits themselves are history, which this engine keeps in memory only.
 //!
-//! After a crash before `COMMIT` returns, the file has the state before the group or after it, as SQLite's log decides when it
-//! is opened; later it has the state after it. A checkpoint only copies the content of the log, and can be interrupted
-//! anywhere.
+//! After a crash before `COMMIT` returns, the file has the state before or after the group, as WAL recovery decides;
+//! after that it has the state after the group. A checkpoint only copies the WAL, and can be interrupted anywhere.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -21,19 +20,19 @@ use store::{Entry, Key, Revision, Value};
 
 use crate::lock::Lock;
 use crate::open::Observer;
-use crate::recent::{Recent, Said, Slice};
-use crate::schema::{COUNTER, GONE, IN_PLACE, RECORD};
+use crate::recent::{RecentRow, RecentRows, Slice};
+use crate::schema::{COUNTER, IN_PLACE, RECORD, TOMBSTONE};
 
-/// Pages of 4 KiB in the log after which it is copied into the file. More: longer to open; fewer: more often written twice.
+/// WAL pages of 4 KiB that trigger a checkpoint. More: slower to open; fewer: more pages written twice.
 const CHECKPOINT_PAGES: u32 = 4096;
 
 /// The SQLite file of an open store.
 pub(crate) struct SqliteJournal {
     connection: Connection,
-    recent: Recent,
-    /// Pages in the log, as of the last commit.
+    recent: RecentRows,
+    /// Pages in the WAL, as of the last commit.
     log_pages: Arc<AtomicU32>,
-    /// The last group found no space.
+    /// The last group failed for lack of space.
     full: bool,
     observer: Box<dyn Observer>,
     /// Released after the connection is closed: fields are dropped in this order.
@@ -43,7 +42,7 @@ pub(crate) struct SqliteJournal {
 impl SqliteJournal {
     pub(crate) fn new(
         mut connection: Connection,
-        recent: Recent,
+        recent: RecentRows,
         lock: Lock,
         observer: Box<dyn Observer>,
     ) -> rusqlite::Result<SqliteJournal> {
@@ -57,9 +56,9 @@ impl SqliteJournal {
         Ok(SqliteJournal { connection, recent, log_pages, full: false, observer, _lock: lock })
     }
 
-    /// Copies the log into the file once it is long, or when space is short, since a copied log is written again from its
-    /// start. It fails like a commit does, and must be heeded like one: after a failed sync the kernel may call the next
-    /// one a success.
+    /// Checkpoints once the WAL is long, or when space is short, since a checkpointed WAL is reused from its start. A
+    /// failure must be treated like that of a commit: after a failed sync the kernel may report the next one as
+    /// successful.
     fn checkpoint_if_due(&mut self) -> Result<(), AppendError> {
         if !self.full && self.log_pages.load(Ordering::Relaxed) < CHECKPOINT_PAGES {
             return Ok(());
@@ -69,13 +68,13 @@ impl SqliteJournal {
                 self.log_pages.store(0, Ordering::Relaxed);
                 Ok(())
             }
-            // No page that the log cannot bring again was lost, and the log itself may still have room.
+            // Every page can still be recovered from the WAL, which may itself still have free space.
             Err(error) if self.is_full(&error) => Ok(()),
-            Err(error) => Err(AppendError::Unknown(format!("copying the log: {error}"))),
+            Err(error) => Err(AppendError::Unknown(format!("WAL checkpoint: {error}"))),
         }
     }
 
-    /// From the next commit on, SQLite reports each one as failed although it happened.
+    /// Makes SQLite report each later commit as failed although it was applied.
     #[cfg(test)]
     pub(crate) fn fail_after_commit(&mut self) {
         let fail = |_: &mut Wal, _: std::ffi::c_int| Err(rusqlite::Error::InvalidQuery);
@@ -88,19 +87,19 @@ impl SqliteJournal {
              ON CONFLICT (key) DO UPDATE SET value = ?3, kind = ?2, created = ?4, modified = ?5",
         )?;
         let mut delete = self.connection.prepare_cached("DELETE FROM entry WHERE key = ?1")?;
-        let mut place = |key: &Key, entry: Option<&Entry>| match entry {
+        let mut write_main = |key: &Key, entry: Option<&Entry>| match entry {
             Some(entry) => write_entry(&mut put, key, entry),
             None => delete.execute([key.as_bytes()]).map(drop),
         };
-        // Older rows first: the group may have a newer value for the same place.
-        self.recent.folds(slice).try_for_each(|(key, entry)| place(key, entry))?;
+        // Older rows first: the group may have a newer value for the same key.
+        self.recent.folds(slice).try_for_each(|(key, entry)| write_main(key, entry))?;
         for (key, entry, _) in group.iter().filter(|(.., at_once)| *at_once) {
-            place(key, *entry)?;
+            write_main(key, *entry)?;
         }
         if let Some(emptied) = slice.empties {
             self.connection.prepare_cached(&format!("DELETE FROM {}", emptied.name()))?.execute([])?;
         }
-        // Last, because what goes at once may have made the room that rows need.
+        // Last, because immediate deletes may have freed the space that the rows need.
         let mut append = self.connection.prepare_cached(&format!(
             "INSERT INTO {} (n, key, kind, value, created, modified) VALUES (?1, ?2, ?3, ?4, ?5, ?6)",
             self.recent.table().name()
@@ -113,7 +112,7 @@ impl SqliteJournal {
         Ok(())
     }
 
-    /// Whether there is no space, or the owner's quota is used up, which SQLite reports as a failure of the disk.
+    /// Whether the disk is full or the owner's quota is used up, which SQLite reports as an I/O error.
     fn is_full(&self, error: &rusqlite::Error) -> bool {
         #[expect(unsafe_code, reason = "rusqlite has no safe form for the system's own error number")]
         // SAFETY: the connection is open for as long as `self` lives, and the call only reads a number from it.
@@ -148,8 +147,8 @@ impl SqliteJournal {
     fn write_group(&mut self, group: &Pending) -> Result<(), AppendError> {
         self.checkpoint_if_due()?;
         let Some(revision) = group.revision() else { return Ok(()) };
-        // Without space what goes makes room at once, and folding waits.
-        let at_once = |entry: Option<&Entry>| self.full || Recent::at_once(entry);
+        // On a full disk, deletes are applied at once to free space, and folding is postponed.
+        let at_once = |entry: Option<&Entry>| self.full || RecentRows::at_once(entry);
         let changes: Vec<_> = group.changes().map(|(key, entry)| (key, entry, at_once(entry))).collect();
         let slice = if self.full { Slice::default() } else { self.recent.slice(changes.len()) };
         let written = self
@@ -157,13 +156,13 @@ impl SqliteJournal {
             .and_then(|()| self.write(&changes, revision, &slice))
             .and_then(|()| self.run("COMMIT"));
         let Err(error) = written else {
-            let said = changes.into_iter().map(|(key, entry, at_once)| (key.clone(), Said::of(entry, at_once)));
-            self.recent.done(said.collect(), &slice);
+            let changed = changes.into_iter().map(|(key, entry, at_once)| (key.clone(), RecentRow::of(entry, at_once)));
+            self.recent.done(changed.collect(), &slice);
             self.full = false;
             return Ok(());
         };
-        // Without space SQLite cannot write the frame that makes a transaction count, and so nothing happened. It takes
-        // the transaction back by itself in most cases; in the others it is told to.
+        // Without space SQLite cannot write the commit frame, so nothing was applied. It usually rolls back by itself;
+        // otherwise it is done here.
         let full = self.is_full(&error);
         let undone = self.connection.is_autocommit() || self.run("ROLLBACK").is_ok();
         if full && undone {
@@ -177,9 +176,9 @@ impl SqliteJournal {
 
 impl Drop for SqliteJournal {
     fn drop(&mut self) {
-        // Only to leave one tidy file. Closing the connection does the same, but would keep a failure to itself.
+        // Only to leave a single file. Closing the connection does the same, but hides failures.
         if let Err(error) = self.connection.wal_checkpoint_v2(None::<&str>, CheckpointMode::TRUNCATE) {
-            tracing::info!(error = %error, "the store was closed without copying its log; the next open does that");
+            tracing::info!(error = %error, "the store was closed without a WAL checkpoint; the next open recovers the WAL");
         }
     }
 }
@@ -199,7 +198,7 @@ fn append_row(
     let (kind, value) = match entry {
         Some(_) if at_once => (IN_PLACE, ToSqlOutput::Borrowed(ValueRef::Null)),
         Some(entry) => columns(entry),
-        None => (GONE, ToSqlOutput::Borrowed(ValueRef::Null)),
+        None => (TOMBSTONE, ToSqlOutput::Borrowed(ValueRef::Null)),
     };
     let (created, modified) = entry.map_or((0, 0), |entry| (signed(entry.created), signed(entry.modified)));
     append.execute(params![number, key.as_bytes(), kind, value, created, modified]).map(drop)
@@ -213,7 +212,7 @@ fn columns(entry: &Entry) -> (i64, ToSqlOutput<'_>) {
     (kind, ToSqlOutput::Borrowed(value))
 }
 
-/// SQLite's integers have a sign; no cell lives long enough to need it.
+/// SQLite's integers are signed; no cell lives long enough to reach the sign bit.
 fn signed(revision: Revision) -> i64 {
     revision.as_u64().cast_signed()
 }

@@ -1,4 +1,4 @@
-//! One store, one process: a lock that the kernel releases when its holder dies, for whatever reason.
+//! One process per store: a lock that the kernel releases when its holder dies.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read, Seek, Write};
@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 
 use crate::OpenError;
 
-/// Held while the store is open. Dropping it lets the next one in.
+/// Held while the store is open; released on drop.
 #[derive(Debug)]
 pub(crate) struct Lock {
     _file: File,
 }
 
 impl Lock {
-    /// Takes the lock of the store at `store`, in a file beside it that names the holder.
-    pub(crate) fn take(store: &Path) -> Result<Lock, OpenError> {
+    /// Acquires the lock of the store at `store`, in an adjacent file that names the holder.
+    pub(crate) fn acquire(store: &Path) -> Result<Lock, OpenError> {
         let path = path_of(store);
         let failed = |source| OpenError::Io { path: path.clone(), source };
         let mut options = OpenOptions::new();
@@ -27,7 +27,7 @@ impl Lock {
             Err(TryLockError::Error(source)) => return Err(failed(source)),
             Err(TryLockError::WouldBlock) => {
                 let mut holder = String::new();
-                // The text only helps a person; an unreadable one changes nothing.
+                // The text is only informational, so a read error is ignored.
                 let _unreadable = file.read_to_string(&mut holder);
                 let holder = if holder.trim().is_empty() { "unknown" } else { holder.trim() }.to_owned();
                 return Err(OpenError::InUse { store: store.to_path_buf(), lock: path, holder });

@@ -17,7 +17,7 @@ use crate::schema;
 /// A store cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process has it.
+    /// Another process has the store open.
     #[error("{store:?} is in use by {holder} (it holds {lock:?}): stop that process first")]
     InUse {
         /// The store's file.
@@ -34,24 +34,24 @@ pub enum OpenError {
         path: PathBuf,
         /// Its version.
         found: i32,
-        /// The one version known here.
+        /// The version that this release reads.
         known: i32,
     },
-    /// The file is an SQLite database, but of something else.
+    /// The file is another program's SQLite database.
     #[error("{path:?} is the database of another program, not a store")]
     NotAStore {
         /// The file.
         path: PathBuf,
     },
-    /// The file holds what no store ever writes.
+    /// The file has content that a store never writes.
     #[error("{path:?} is damaged: {what}; restore it from a backup")]
     Damaged {
         /// The store's file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
-    /// The store is of a later generation than was asked for.
+    /// The store has a later generation than requested.
     #[error(
         "{path:?} is of generation {found} already, after {wanted}: a cell never goes back to an earlier generation"
     )]
@@ -60,7 +60,7 @@ pub enum OpenError {
         path: PathBuf,
         /// Its generation.
         found: Generation,
-        /// What it was to be opened at.
+        /// The requested generation.
         wanted: Generation,
     },
     /// SQLite failed.
@@ -68,7 +68,7 @@ pub enum OpenError {
     Sqlite {
         /// The store's file.
         path: PathBuf,
-        /// What it said.
+        /// SQLite's error.
         #[source]
         source: rusqlite::Error,
     },
@@ -77,56 +77,55 @@ pub enum OpenError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What it said.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
 }
 
-/// Is told, from the committer's thread, of every group of commits that is written.
+/// Is notified, from the committer's thread, of every group of commits that is written.
 pub trait Observer: Send {
     /// A group is about to be written.
     fn begins(&mut self);
-    /// It was written and synced, or refused: so many commits, and bytes of keys and values.
+    /// The group was written and synced, or refused. `bytes` counts keys and values.
     fn ended(&mut self, commits: usize, bytes: usize);
 }
 
-/// How a store is kept.
+/// Tuning of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Changes that are appended to one table of recent rows before the other one is begun. More: fewer bytes written;
-    /// fewer: less memory, and quicker to open. Any number is right.
+    /// Changes that are appended to one table of recent rows before switching to the other. More: fewer bytes written;
+    /// fewer: less memory, and faster to open. Any value is safe.
     pub recent_rows_max: u64,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
-        // Some seconds of a busy cell, and a tenth of a second when it is opened.
+        // A few seconds of a busy cell, and a tenth of a second to load.
         Settings { recent_rows_max: 65_536 }
     }
 }
 
-/// Takes no note.
+/// An observer that does nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Unobserved;
+pub struct NoObserver;
 
-impl Observer for Unobserved {
+impl Observer for NoObserver {
     fn begins(&mut self) {}
     fn ended(&mut self, _commits: usize, _bytes: usize) {}
 }
 
 /// Opens the store in the file `path`, or creates it there; its directory must exist.
 ///
-/// `on_broken` is called, at most once and from the committer's thread, when a write failed in a way that leaves open what
-/// is on the disk. The engine refuses everything from then on; the process must end and open the store again.
+/// `on_broken` is called, at most once and from the committer's thread, when a failed write leaves the state of the
+/// disk unknown. The engine refuses everything from then on; the process must exit and open the store again.
 ///
 /// The engine ends, and the file is released, when [`Engine::close`] returns, or some time after the last handle is gone.
 pub fn open(path: &Path, on_broken: impl FnOnce(String) + Send + 'static) -> Result<Engine, OpenError> {
-    open_with(path, on_broken, Unobserved, Settings::default())
+    open_with(path, on_broken, NoObserver, Settings::default())
 }
 
-/// As [`open`]; `observer` is told of every group that is written, and the store is kept as `settings` say. They may be
-/// others each time.
+/// As [`open`], with `settings`, and with an `observer` of every group that is written. Both may differ between opens.
 pub fn open_with(
     path: &Path,
     on_broken: impl FnOnce(String) + Send + 'static,
@@ -136,8 +135,8 @@ pub fn open_with(
     open_from(path, Generation::FIRST, on_broken, observer, settings)
 }
 
-/// As [`open`], in this generation: the next commit is the first of it, and entries keep the revisions that they have. A
-/// store of that generation is only opened.
+/// As [`open`], in this generation: the next commit is its first, and existing entries keep their revisions. A store
+/// that is already in that generation is only opened.
 ///
 /// # Errors
 /// As [`open`], and if the store is of a later generation.
@@ -146,7 +145,7 @@ pub fn open_at(
     generation: Generation,
     on_broken: impl FnOnce(String) + Send + 'static,
 ) -> Result<Engine, OpenError> {
-    open_from(path, generation, on_broken, Unobserved, Settings::default())
+    open_from(path, generation, on_broken, NoObserver, Settings::default())
 }
 
 fn open_from(
@@ -156,7 +155,7 @@ fn open_from(
     observer: impl Observer + 'static,
     settings: Settings,
 ) -> Result<Engine, OpenError> {
-    let lock = Lock::take(path)?;
+    let lock = Lock::acquire(path)?;
     let mut connection = connect(path)?;
     schema::prepare(&mut connection, path)?;
     if generation > Generation::FIRST {
@@ -195,17 +194,17 @@ pub(crate) fn connect(path: &Path) -> Result<Connection, OpenError> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags).map_err(sqlite)?;
     let set = |name, value: &dyn rusqlite::ToSql| connection.pragma_update(None, name, value).map_err(sqlite);
-    // Before the log is first touched: its index then lives in memory, and no other program can write behind our back.
+    // Before the WAL is first used: its index then lives in memory, and no other program can write to the file.
     set("locking_mode", &"EXCLUSIVE")?;
     set("journal_mode", &"WAL")?;
-    // FULL: every commit syncs the log before it returns.
+    // FULL: every commit syncs the WAL before it returns.
     set("synchronous", &"FULL")?;
-    // The journal checkpoints by itself, where it can tell a failure.
+    // The journal checkpoints explicitly, so that it can detect failures.
     set("wal_autocheckpoint", &0)?;
     set("temp_store", &"MEMORY")?;
     // KiB. Only upserts read pages; the state itself is in memory already.
     set("cache_size", &-8192)?;
-    // The names of new files must be as durable as what is in them.
+    // The directory entries of new files must be as durable as their content.
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(io)?;
     Ok(connection)

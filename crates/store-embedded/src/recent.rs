@@ -1,13 +1,13 @@
-//! Changes that are in the file but not yet in their place: they make a group of commits cheap.
+//! Changes that are in the file but not yet in the main table. They make a group commit cheap.
 //!
-//! Keys are scattered, so writing each change at its key's place in the table costs a page of 4 KiB for a hundred bytes.
-//! Changes are therefore appended to a table of recent rows, which fills page after page. When enough have gathered,
-//! the next changes go to a second such table, and the first one is folded: its newest values are brought to their
-//! places in the order of the keys, a slice with each group of commits. Neighbours share a page then, and what changed
-//! often is written once. When all are in their places the table is emptied.
+//! Keys are scattered, so writing each change into the main table costs a 4 KiB page for a hundred bytes. Changes are
+//! therefore appended to a table of recent rows, which fills pages sequentially. When it is large enough, changes go to
+//! a second such table, and the first one is folded: its newest values are written to the main table in key order, one
+//! slice with each group of commits. Neighbouring keys then share a page, and a frequently changed key is written once.
+//! A fully folded table is emptied.
 //!
-//! Rows are numbered through both tables, so which one is older needs no record: the numbers say it, and reading the
-//! places, then the older rows, then the younger ones always gives the newest state, wherever folding was cut off.
+//! Rows are numbered across both tables, which shows which table is older. Reading the main table, then the older rows,
+//! then the newer ones always yields the newest state, wherever folding was interrupted.
 //!
 //! This module only keeps track and decides; `journal` runs the statements.
 
@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 
 use store::{Entry, Key};
 
-/// Values of at least this many bytes are written to their places at once: they fill pages of their own anyway.
+/// Values of at least this many bytes are written to the main table at once: they fill pages of their own anyway.
 const LARGE_BYTES: usize = 2048;
-/// Keys brought to their places with a group, beside twice as many as the group has changes: folding is done before
-/// the other table is full.
+/// Keys folded with each group, plus twice the number of its changes, so that folding finishes before the other table
+/// is full.
 const FOLD_KEYS_MIN: usize = 16;
 
 /// One of the two tables.
@@ -47,55 +47,55 @@ impl Table {
     }
 }
 
-/// What the newest row of a key says.
+/// The state of a key according to its newest row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum RecentRow {
     /// The key has this value.
-    Is(Entry),
-    /// The key is gone.
-    Gone,
-    /// The key's value is in its place already.
+    Value(Entry),
+    /// The key is deleted.
+    Deleted,
+    /// The key's value is already in the main table.
     InPlace,
 }
 
-impl Said {
-    /// What the row of a change says. `at_once`: the change was made in its place too.
-    pub(crate) fn of(entry: Option<&Entry>, at_once: bool) -> Said {
+impl RecentRow {
+    /// The row for a change. `at_once`: the change was also written to the main table.
+    pub(crate) fn of(entry: Option<&Entry>, at_once: bool) -> RecentRow {
         match entry {
-            Some(_) if at_once => Said::InPlace,
-            Some(entry) => Said::Is(entry.clone()),
-            None => Said::Gone,
+            Some(_) if at_once => RecentRow::InPlace,
+            Some(entry) => RecentRow::Value(entry.clone()),
+            None => RecentRow::Deleted,
         }
     }
 }
 
-/// The rows that are not in their places, newest for each key.
+/// The newest unfolded row of each key.
 #[derive(Debug)]
-pub(crate) struct Recent {
-    /// Rows after which the next table is begun.
+pub(crate) struct RecentRows {
+    /// The row count at which the tables are switched.
     rows_max: u64,
     table: Table,
     rows: u64,
     next_row: i64,
-    changes: BTreeMap<Key, Said>,
-    /// The older table's, in the order of the keys, and how many of them are in their places.
-    folding: Vec<(Key, Said)>,
+    changes: BTreeMap<Key, RecentRow>,
+    /// The rows of the older table in key order, and how many of them are folded.
+    folding: Vec<(Key, RecentRow)>,
     folded: usize,
 }
 
-/// What is to be done for one group beside its rows.
+/// The folding to do along with one group.
 #[derive(Debug, Default)]
 pub(crate) struct Slice {
-    /// To be brought to their places: [`Said::InPlace`] never occurs.
+    /// The keys to fold; [`RecentRow::InPlace`] is never written.
     pub(crate) keys: std::ops::Range<usize>,
-    /// This table is empty of news then.
+    /// The table that is fully folded afterwards.
     pub(crate) empties: Option<Table>,
 }
 
-impl Recent {
-    /// What a file holds: the rows of both tables, the older ones in `folding`.
-    pub(crate) fn load(rows_max: u64, table: Table, last_row: i64, young: Rows, folding: Rows) -> Recent {
-        Recent {
+impl RecentRows {
+    /// The state of a file: the rows of both tables, the older ones in `folding`.
+    pub(crate) fn load(rows_max: u64, table: Table, last_row: i64, young: Rows, folding: Rows) -> RecentRows {
+        RecentRows {
             rows_max,
             table,
             rows: young.count,
@@ -106,13 +106,13 @@ impl Recent {
         }
     }
 
-    /// What the newest row of each key says.
-    pub(crate) fn newest(&self) -> impl Iterator<Item = (&Key, &Said)> {
+    /// The newest row of each key.
+    pub(crate) fn newest(&self) -> impl Iterator<Item = (&Key, &RecentRow)> {
         let older = self.folding.iter().filter(|(key, _)| !self.changes.contains_key(key));
-        older.map(|(key, said)| (key, said)).chain(&self.changes)
+        older.map(|(key, row)| (key, row)).chain(&self.changes)
     }
 
-    /// The table that rows go to.
+    /// The table that rows are appended to.
     pub(crate) fn table(&self) -> Table {
         self.table
     }
@@ -122,12 +122,12 @@ impl Recent {
         self.next_row
     }
 
-    /// Whether a change goes to its place at once.
+    /// Whether a change is written to the main table at once.
     pub(crate) fn at_once(entry: Option<&Entry>) -> bool {
         entry.and_then(Entry::record).is_some_and(|bytes| bytes.len() >= LARGE_BYTES)
     }
 
-    /// What a group of so many changes folds.
+    /// The slice to fold with a group of this many changes.
     pub(crate) fn slice(&self, changes: usize) -> Slice {
         if self.folding.is_empty() {
             return Slice::default();
@@ -137,19 +137,19 @@ impl Recent {
         Slice { keys: self.folded..end, empties }
     }
 
-    /// What the keys of a slice are to become in their places; those of which newer rows say more are left out.
+    /// The values to write to the main table for a slice, except for keys that have newer rows.
     pub(crate) fn folds(&self, slice: &Slice) -> impl Iterator<Item = (&Key, Option<&Entry>)> {
         let due = self.folding.get(slice.keys.clone()).unwrap_or_default();
         let still = due.iter().filter(|(key, _)| !self.changes.contains_key(key));
-        still.filter_map(|(key, said)| match said {
-            Said::Is(entry) => Some((key, Some(entry))),
-            Said::Gone => Some((key, None)),
-            Said::InPlace => None,
+        still.filter_map(|(key, row)| match row {
+            RecentRow::Value(entry) => Some((key, Some(entry))),
+            RecentRow::Deleted => Some((key, None)),
+            RecentRow::InPlace => None,
         })
     }
 
-    /// A group and its slice are durable.
-    pub(crate) fn done(&mut self, group: Vec<(Key, Said)>, slice: &Slice) {
+    /// Records that a group and its slice are durable.
+    pub(crate) fn done(&mut self, group: Vec<(Key, RecentRow)>, slice: &Slice) {
         if slice.empties.is_some() {
             (self.folding, self.folded) = (Vec::new(), 0);
         } else {
@@ -168,10 +168,10 @@ impl Recent {
 /// The rows of one table.
 #[derive(Debug, Default)]
 pub(crate) struct Rows {
-    /// How many there are.
+    /// The row count.
     pub(crate) count: u64,
     /// The number of the last one; 0: there is none.
     pub(crate) last: i64,
-    /// What the newest of each key says.
-    pub(crate) newest: BTreeMap<Key, Said>,
+    /// The newest row of each key.
+    pub(crate) newest: BTreeMap<Key, RecentRow>,
 }

@@ -1,10 +1,10 @@
 //! The schema of the file, and reading all of it.
 //!
-//! `entry` has a row for each key, its place: `kind` 0 is a record (its value is bytes), 1 is a counter (its value is a
-//! number). What `recent_a` and `recent_b` say of a key is newer, and the row with the highest `n` is the newest: `kind` 2
-//! says that the key is gone, 3 that its place is right. `meta` holds the revision of the newest commit. The view
-//! `readable` puts all this together, with keys as text, for people: `sqlite3 store.db 'SELECT * FROM readable'`, on a copy
-//! or while no process has the store open.
+//! `entry` is the main table, with a row for each key: `kind` 0 is a record (its value is bytes), 1 is a counter (its
+//! value is a number). Rows in `recent_a` and `recent_b` are newer, and the row with the highest `n` is the newest:
+//! `kind` 2 is a tombstone, 3 means that the main table is current. `meta` holds the revision of the newest commit. The
+//! view `readable` combines all this, with keys as text, for inspection: `sqlite3 store.db 'SELECT * FROM readable'`,
+//! on a copy or while no process has the store open.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,22 +15,22 @@ use store::core::Core;
 use store::{Entry, Generation, Key, Revision, Value};
 
 use crate::OpenError;
-use crate::recent::{Recent, Rows, Said, Table};
+use crate::recent::{RecentRow, RecentRows, Rows, Table};
 
 /// `PRAGMA application_id` of our files: "MsSt".
 const APPLICATION: i32 = 0x4d73_5374;
 /// `PRAGMA user_version`: the layout below. Raised with each change of it.
 const VERSION: i32 = 2;
-/// The layout before, without recent rows.
+/// The previous layout, without recent rows.
 const WITHOUT_RECENT: i32 = 1;
 
 /// `kind` of a record.
 pub(crate) const RECORD: i64 = 0;
 /// `kind` of a counter.
 pub(crate) const COUNTER: i64 = 1;
-/// `kind` of a recent row: the key is gone.
-pub(crate) const GONE: i64 = 2;
-/// `kind` of a recent row: the place says what the key is.
+/// `kind` of a recent row: a tombstone.
+pub(crate) const TOMBSTONE: i64 = 2;
+/// `kind` of a recent row: the main table has the current value.
 pub(crate) const IN_PLACE: i64 = 3;
 
 const LAYOUT: &str = "
@@ -104,7 +104,7 @@ pub(crate) fn prepare(connection: &mut Connection, path: &Path) -> Result<(), Op
     }
 }
 
-/// Lets revisions go on from the first of `generation`, unless they are of it already.
+/// Advances the revision to the first of `generation`, unless it is already in it.
 pub(crate) fn raise(connection: &Connection, path: &Path, generation: Generation) -> Result<(), OpenError> {
     let sqlite = |source| OpenError::Sqlite { path: path.to_path_buf(), source };
     let newest = revision(connection).map_err(sqlite)?;
@@ -122,8 +122,8 @@ fn revision(connection: &Connection) -> rusqlite::Result<Revision> {
     Ok(Revision::from_u64(found.cast_unsigned()))
 }
 
-/// Reads the whole state, and what of it is not in its place.
-pub(crate) fn load(connection: &Connection, path: &Path, rows_max: u64) -> Result<(Core, Recent), OpenError> {
+/// Reads the whole state, and the rows that are not folded yet.
+pub(crate) fn load(connection: &Connection, path: &Path, rows_max: u64) -> Result<(Core, RecentRows), OpenError> {
     let sqlite = |source| OpenError::Sqlite { path: path.to_path_buf(), source };
     let damaged = |what| OpenError::Damaged { path: path.to_path_buf(), what };
     let revision = revision(connection).map_err(sqlite)?;
@@ -133,39 +133,39 @@ pub(crate) fn load(connection: &Connection, path: &Path, rows_max: u64) -> Resul
         let mut statement = connection.prepare(&select).map_err(sqlite)?;
         let mut found = statement.query([]).map_err(sqlite)?;
         while let Some(row) = found.next().map_err(sqlite)? {
-            let (key, said) = said(row, revision).map_err(damaged)?;
-            rows.newest.insert(key, said);
+            let (key, recent_row) = recent_row(row, revision).map_err(damaged)?;
+            rows.newest.insert(key, recent_row);
             (rows.count, rows.last) = (rows.count + 1, row.get(5).map_err(sqlite)?);
         }
     }
-    // The numbers rise through both tables: the one that was begun later has the last row.
+    // Row numbers rise across both tables: the newer table has the last row.
     let [mut young, mut old] = tables;
     if old.1.last > young.1.last {
         std::mem::swap(&mut young, &mut old);
     }
     let last_row = young.1.last;
-    let recent = Recent::load(rows_max, young.0, last_row, young.1, old.1);
+    let recent = RecentRows::load(rows_max, young.0, last_row, young.1, old.1);
 
-    // In the order of the keys, which is the order of the file and what makes building the map cheap.
+    // In key order, which is the order of the file and makes building the map cheap.
     let mut statement =
         connection.prepare("SELECT key, kind, value, created, modified FROM entry ORDER BY key").map_err(sqlite)?;
     let mut rows = statement.query([]).map_err(sqlite)?;
-    let mut places = Vec::new();
+    let mut main_rows = Vec::new();
     while let Some(row) = rows.next().map_err(sqlite)? {
-        places.push(entry(row, revision).map_err(damaged)?);
+        main_rows.push(entry(row, revision).map_err(damaged)?);
     }
-    let mut state: BTreeMap<Key, Entry> = places.into_iter().collect();
-    for (key, said) in recent.newest() {
-        match said {
-            Said::Is(entry) => drop(state.insert(key.clone(), entry.clone())),
-            Said::Gone => drop(state.remove(key)),
-            Said::InPlace => {}
+    let mut state: BTreeMap<Key, Entry> = main_rows.into_iter().collect();
+    for (key, recent_row) in recent.newest() {
+        match recent_row {
+            RecentRow::Value(entry) => drop(state.insert(key.clone(), entry.clone())),
+            RecentRow::Deleted => drop(state.remove(key)),
+            RecentRow::InPlace => {}
         }
     }
     Ok((Core::open(state, revision), recent))
 }
 
-fn said(row: &Row<'_>, newest: Revision) -> Result<(Key, Said), String> {
+fn recent_row(row: &Row<'_>, newest: Revision) -> Result<(Key, RecentRow), String> {
     let kind: i64 = row.get(1).map_err(|error| error.to_string())?;
     let key = || {
         let ValueRef::Blob(key) = row.get_ref(0).map_err(|error| error.to_string())? else {
@@ -174,9 +174,9 @@ fn said(row: &Row<'_>, newest: Revision) -> Result<(Key, Said), String> {
         Ok(Key::new(Bytes::copy_from_slice(key)))
     };
     match kind {
-        GONE => Ok((key()?, Said::Gone)),
-        IN_PLACE => Ok((key()?, Said::InPlace)),
-        _ => entry(row, newest).map(|(key, entry)| (key, Said::Is(entry))),
+        TOMBSTONE => Ok((key()?, RecentRow::Deleted)),
+        IN_PLACE => Ok((key()?, RecentRow::InPlace)),
+        _ => entry(row, newest).map(|(key, entry)| (key, RecentRow::Value(entry))),
     }
 }
 

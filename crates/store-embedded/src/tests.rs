@@ -1,4 +1,4 @@
-//! The embedded engine in one process: the conformance suite, what the file holds, and disks that are full or foreign.
+//! The embedded engine in one process: the conformance suite, the file's content, full disks and foreign files.
 //!
 //! Kills are in `tests/kill.rs`, which needs processes.
 
@@ -16,7 +16,7 @@ use world::World;
 
 use crate::journal::SqliteJournal;
 use crate::open::{connect, open_with, start};
-use crate::{OpenError, Settings, Unobserved, lock::Lock, open, open_at, schema};
+use crate::{NoObserver, OpenError, Settings, lock::Lock, open, open_at, schema};
 
 fn open_in(dir: &Path) -> Engine {
     open(&dir.join("store.db"), |reason| panic!("broken: {reason}")).unwrap()
@@ -33,13 +33,13 @@ async fn everything(store: &Engine) -> (Vec<(Key, Entry)>, Revision) {
     (page.entries, page.revision)
 }
 
-struct Embedded {
+struct EmbeddedSubject {
     dir: TempDir,
     opened: std::sync::atomic::AtomicUsize,
 }
 
 #[async_trait]
-impl Subject for Embedded {
+impl Subject for EmbeddedSubject {
     fn world(&self) -> World {
         world::os::OsHost::world(tokio::runtime::Handle::current(), self.dir.path())
     }
@@ -53,11 +53,11 @@ impl Subject for Embedded {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conforms() {
-    conformance::run(&Embedded { dir: TempDir::new().unwrap(), opened: Default::default() }).await;
+    conformance::run(&EmbeddedSubject { dir: TempDir::new().unwrap(), opened: Default::default() }).await;
 }
 
 #[tokio::test]
-async fn everything_is_there_when_it_is_opened_again() {
+async fn state_survives_reopening() {
     let dir = TempDir::new().unwrap();
     let store = open_in(dir.path());
     let mut first = create("a/record", vec![0, 159, 146, 150]);
@@ -72,9 +72,9 @@ async fn everything_is_there_when_it_is_opened_again() {
 
     let store = open_in(dir.path());
     assert_eq!(everything(&store).await, before);
-    // The history is not kept: who was away lists again.
+    // History is not persisted: a watcher that was disconnected must list again.
     assert!(store.watch(&KeyRange::all(), Revision::ZERO).await.is_err());
-    assert_eq!(store.commit(create("c", vec![])).await, Ok(before.1.next()), "revisions go on where they were");
+    assert_eq!(store.commit(create("c", vec![])).await, Ok(before.1.next()), "revisions continue after reopening");
     let mut only_deletes = Txn::new();
     only_deletes.remove(Key::from("c"), before.1.next());
     let last = store.commit(only_deletes).await.unwrap();
@@ -96,7 +96,7 @@ async fn store_continues_only_in_a_later_generation() {
 
     let store = opened(3).unwrap();
     assert_eq!(everything(&store).await.0, before, "entries keep their revisions");
-    assert!(store.watch(&KeyRange::all(), before[0].1.modified).await.is_err(), "who watched before lists again");
+    assert!(store.watch(&KeyRange::all(), before[0].1.modified).await.is_err(), "earlier watchers must list again");
     let next = store.commit(create("b", vec![])).await.unwrap();
     assert_eq!(next, Revision::from_u64((3 << 40) + 1));
     store.close().await;
@@ -108,13 +108,13 @@ async fn store_continues_only_in_a_later_generation() {
             store.close().await;
         }
     }
-    assert_eq!(open_in(dir.path()).head().await, Ok(next), "who does not ask for one finds it");
-    assert_eq!(Generation::new(8192), None, "revisions are numbers of JSON");
+    assert_eq!(open_in(dir.path()).head().await, Ok(next), "a plain open keeps the generation");
+    assert_eq!(Generation::new(8192), None, "revisions must fit in JSON numbers");
     assert!(Revision::first_of(Generation::MAX).as_u64() + ((1 << 40) - 1) < 1 << 53);
 }
 
 #[tokio::test]
-async fn one_process_at_a_time_and_for_nobody_else_to_read() {
+async fn store_is_exclusive_and_private() {
     let dir = TempDir::new().unwrap();
     let store = open_in(dir.path());
     store.commit(create("a", vec![])).await.unwrap();
@@ -154,7 +154,7 @@ fn refusal(path: &Path) -> String {
 }
 
 #[tokio::test]
-async fn foreign_newer_and_damaged_files_are_refused_and_not_touched() {
+async fn foreign_newer_and_damaged_files_are_refused() {
     let dir = TempDir::new().unwrap();
     let path: PathBuf = dir.path().join("store.db");
     std::fs::write(&path, "this is no database, only a file of some length".repeat(100)).unwrap();
@@ -180,7 +180,7 @@ async fn foreign_newer_and_damaged_files_are_refused_and_not_touched() {
 }
 
 #[tokio::test]
-async fn a_file_of_the_layout_before_is_taken_over() {
+async fn previous_layout_is_upgraded() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("store.db");
     let file = Connection::open(&path).unwrap();
@@ -210,10 +210,10 @@ async fn found_in(dir: &Path) -> (Vec<(Key, Entry)>, Revision) {
     found
 }
 
-/// Small tables, so that many generations pass; large and small values, deletions and counters; opened again and again,
-/// orderly and as a crash leaves it.
+/// Small tables, so that they are switched often; large and small values, deletions and counters; reopened repeatedly,
+/// after a clean close and after a crash.
 #[tokio::test]
-async fn whatever_is_folded_when_the_state_is_the_same() {
+async fn folding_never_changes_the_state() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("store.db");
     let mut seed = 7_u64;
@@ -225,7 +225,7 @@ async fn whatever_is_folded_when_the_state_is_the_same() {
     for round in 0..60 {
         let settings = Settings { recent_rows_max: 1 + draw(50) };
         let broken = |reason| panic!("broken: {reason}");
-        let store = open_with(&path, broken, Unobserved, settings).unwrap();
+        let store = open_with(&path, broken, NoObserver, settings).unwrap();
         for commit in 0..draw(40) {
             let mut txn = create(&format!("once/{round:03}/{commit:03}"), vec![1; 10]);
             for _ in 0..draw(6) {
@@ -237,26 +237,26 @@ async fn whatever_is_folded_when_the_state_is_the_same() {
                 };
             }
             txn.add(Key::from("count"), 1, None);
-            // A key that is named twice in one transaction is refused: nothing is so.
+            // A transaction that names a key twice is refused and has no effect.
             let _refused = store.commit(txn).await;
         }
         let before = everything(&store).await;
         if draw(2) == 0 {
-            // What a kill leaves: the files as they are.
+            // A kill leaves the files as they are.
             let copy = dir.path().join(format!("copy-{copies}"));
             std::fs::create_dir(&copy).unwrap();
             for name in ["store.db", "store.db-wal"] {
                 std::fs::copy(dir.path().join(name), copy.join(name)).unwrap();
             }
             copies += 1;
-            assert!(found_in(&copy).await == before, "round {round}: another state after a kill");
+            assert!(found_in(&copy).await == before, "round {round}: the state differs after a kill");
         }
         store.close().await;
         let file = Connection::open(&path).unwrap();
         let shown: i64 = file.query_row("SELECT count(*) FROM readable", [], |row| row.get(0)).unwrap();
         assert_eq!(usize::try_from(shown).unwrap(), before.0.len(), "round {round}");
         drop(file);
-        assert!(found_in(dir.path()).await == before, "round {round}: another state when opened again");
+        assert!(found_in(dir.path()).await == before, "round {round}: the state differs after reopening");
     }
     assert!(copies > 10);
 }
@@ -265,15 +265,15 @@ async fn whatever_is_folded_when_the_state_is_the_same() {
 async fn without_space_commits_are_refused_until_there_is_some() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("store.db");
-    let lock = Lock::take(&path).unwrap();
+    let lock = Lock::acquire(&path).unwrap();
     let mut connection = connect(&path).unwrap();
     schema::prepare(&mut connection, &path).unwrap();
-    // SQLite then answers as it does when the disk has no more room for the file.
+    // SQLite then behaves as on a full disk.
     connection.pragma_update(None, "max_page_count", 60).unwrap();
     let (core, recent) = schema::load(&connection, &path, 40).unwrap();
     let store = start(
         core,
-        SqliteJournal::new(connection, recent, lock, Box::new(crate::open::Unobserved)).unwrap(),
+        SqliteJournal::new(connection, recent, lock, Box::new(crate::open::NoObserver)).unwrap(),
         |reason| panic!("broken: {reason}"),
     )
     .unwrap();
@@ -288,11 +288,11 @@ async fn without_space_commits_are_refused_until_there_is_some() {
     assert!(matches!(refused, CommitError::NotNow { .. }), "{refused:?}");
     assert!(accepted.len() > 10);
     let before = everything(&store).await;
-    assert_eq!(before.0.len(), accepted.len(), "reads go on, and show what was accepted");
+    assert_eq!(before.0.len(), accepted.len(), "reads continue, and show the accepted commits");
     let mut delete = Txn::new();
     delete.remove(Key::from("key/0000"), accepted[0]);
-    store.commit(delete).await.expect("there is room for making room");
-    store.commit(create("late", vec![7; 5_000])).await.expect("and then for something new");
+    store.commit(delete).await.expect("a delete succeeds on a full disk");
+    store.commit(create("late", vec![7; 5_000])).await.expect("the freed space is usable");
     let before = everything(&store).await;
     store.close().await;
     assert_eq!(everything(&open_in(dir.path())).await, before);
@@ -302,31 +302,31 @@ async fn without_space_commits_are_refused_until_there_is_some() {
 async fn write_with_unknown_outcome_ends_the_engine() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("store.db");
-    let lock = Lock::take(&path).unwrap();
+    let lock = Lock::acquire(&path).unwrap();
     let mut connection = connect(&path).unwrap();
     schema::prepare(&mut connection, &path).unwrap();
     let (core, recent) = schema::load(&connection, &path, 40).unwrap();
     // A commit that SQLite reports as failed although it happened.
-    let mut journal = SqliteJournal::new(connection, recent, lock, Box::new(crate::open::Unobserved)).unwrap();
+    let mut journal = SqliteJournal::new(connection, recent, lock, Box::new(crate::open::NoObserver)).unwrap();
     journal.fail_after_commit();
     let (sender, broken) = mpsc::channel();
     let store = start(core, journal, move |reason| sender.send(reason).unwrap()).unwrap();
     let unknown = store.commit(create("a", vec![])).await;
     assert!(matches!(unknown, Err(CommitError::Unknown { .. })), "{unknown:?}");
-    broken.recv_timeout(std::time::Duration::from_secs(20)).expect("the owner is told");
-    store.get(&Key::from("a")).await.expect_err("nobody knows whether it is there");
+    broken.recv_timeout(std::time::Duration::from_secs(20)).expect("the owner is notified");
+    store.get(&Key::from("a")).await.expect_err("the state of the key is unknown");
     let store = open_in(dir.path());
-    assert!(store.get(&Key::from("a")).await.unwrap().is_some(), "opening again tells");
+    assert!(store.get(&Key::from("a")).await.unwrap().is_some(), "reopening shows the outcome");
 }
 
 #[tokio::test]
-async fn the_log_is_copied_into_the_file_and_stays_short() {
+async fn checkpoints_keep_the_wal_short() {
     let dir = TempDir::new().unwrap();
     let store = open_in(dir.path());
     let (mut last, mut bytes) = (Revision::ZERO, 0);
     for number in 0..120_u64 {
         let mut txn = create(&format!("once/{number}"), vec![]);
-        // The same two keys again and again: the state stays small, what is written does not.
+        // The same two keys repeatedly: the state stays small, the bytes written do not.
         txn.put(Key::from("large/1"), vec![1; 250 * 1024]).put(Key::from("large/2"), vec![2; 250 * 1024]);
         bytes += 500 * 1024;
         last = store.commit(txn).await.unwrap();

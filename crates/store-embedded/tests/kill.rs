@@ -1,7 +1,7 @@
-//! Real processes, real kills: whatever was acknowledged is there, and nothing is there by half.
+//! Real processes, real kills: every acknowledged commit survives, and none is applied partially.
 //!
-//! The parent starts this same test binary as its child; a child commits in a loop from several tasks and prints what was
-//! acknowledged. It is killed with SIGKILL at some moment, and the store is opened again.
+//! The parent starts this same test binary as its child; the child commits in a loop from several tasks and prints each
+//! acknowledgement. It is killed with SIGKILL at some moment, and the store is reopened.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,23 +12,22 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
 use store::{CommitError, Key, KeyRange, Revision, Store, Txn};
-use store_embedded::{Settings, Unobserved, open, open_with};
+use store_embedded::{NoObserver, Settings, open, open_with};
 
-/// Names the store's directory to a child; without it, the child's test has nothing to do.
+/// Passes the store's directory to a child; without it, the child's test does nothing.
 const CHILD_DIR: &str = "MAINSTAY_TEST_STORE_DIR";
-/// Where the child's names begin, so that those of two children differ.
+/// The first record number of a child, so that two children use different keys.
 const CHILD_FIRST: &str = "MAINSTAY_TEST_STORE_FIRST";
 const KILLS: u64 = 25;
 const WRITERS: u64 = 16;
-/// What each commit of the killed child writes besides: about 270 commits then fill SQLite's log, so that kills also meet
-/// the copying of a long log into the file.
+/// Extra bytes in each commit of the child: about 270 commits then fill the WAL, so that kills also hit checkpoints.
 const BULK_BYTES: usize = 60_000;
 
 fn record(number: u64) -> Key {
     Key::from(format!("record/{number:08}"))
 }
 
-/// A record and the counter that counts all records, moved at once; every third one takes the record before away.
+/// Writes a record and updates the record counter atomically; every third commit deletes the previous record.
 fn commit_number(number: u64) -> Txn {
     let mut txn = Txn::new();
     txn.create(record(number), vec![7; 300]);
@@ -59,10 +58,10 @@ fn child_dir() -> Option<PathBuf> {
 async fn child_that_commits() {
     let Some(dir) = child_dir() else { return };
     let first: u64 = std::env::var(CHILD_FIRST).unwrap().parse().unwrap();
-    // Small, so that kills also meet the folding of recent rows.
+    // Small, so that kills also hit the folding of recent rows.
     let settings = Settings { recent_rows_max: 100 };
     let broken = |reason| panic!("broken: {reason}");
-    let store = Arc::new(open_with(&dir.join("store.db"), broken, Unobserved, settings).unwrap());
+    let store = Arc::new(open_with(&dir.join("store.db"), broken, NoObserver, settings).unwrap());
     let writer = |writer: u64| {
         let store = Arc::clone(&store);
         async move {
@@ -72,7 +71,7 @@ async fn child_that_commits() {
                     let mut txn = commit_number(number);
                     txn.put(Key::from(format!("bulk/{}", number % 64)), vec![7; BULK_BYTES]);
                     let revision = store.commit(txn).await.unwrap();
-                    // One write a line: the kill may cut the last line only.
+                    // One write per line: the kill can truncate only the last line.
                     std::io::stdout().write_all(format!("acked {number} {revision}\n").as_bytes()).unwrap();
                 }
             }
@@ -89,9 +88,9 @@ async fn check(dir: &Path, acked: &BTreeSet<(u64, u64)>) -> u64 {
     let found: BTreeSet<Key> = page.entries.into_iter().map(|(key, _)| key).collect();
     for (number, revision) in acked {
         assert!(Revision::from_u64(*revision) <= page.revision, "revision {revision} was acknowledged");
-        let taken_away = number % 3 == 1 && !found.contains(&record(*number));
+        let deleted = number % 3 == 1 && !found.contains(&record(*number));
         assert!(
-            found.contains(&record(*number)) || (taken_away && found.contains(&record(number + 1))),
+            found.contains(&record(*number)) || (deleted && found.contains(&record(number + 1))),
             "record {number}, acknowledged at revision {revision}, is gone"
         );
         if number % 3 == 2 {
@@ -103,7 +102,7 @@ async fn check(dir: &Path, acked: &BTreeSet<(u64, u64)>) -> u64 {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_survives_kill_9() {
+async fn acknowledged_commits_survive_sigkill() {
     if child_dir().is_some() {
         return;
     }
@@ -114,10 +113,10 @@ async fn what_was_acknowledged_survives_kill_9() {
         let before = acked.len();
         let mut child = start("child_that_commits", dir.path(), kill * 3_000_000);
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        // At a moment that differs from kill to kill, and never before the first reply. What the child wrote until it
-        // died stays in the pipe and counts as acknowledged too.
+        // Kill at a different moment each time, and never before the first reply. Lines that the child wrote before it
+        // died stay in the pipe and count as acknowledged too.
         while (acked.len() - before) as u64 <= (kill * 37) % 400 {
-            parse(&lines.next().expect("the child goes on until it is killed").unwrap(), &mut acked);
+            parse(&lines.next().expect("the child runs until it is killed").unwrap(), &mut acked);
         }
         child.kill().unwrap();
         child.wait().unwrap();
@@ -127,7 +126,7 @@ async fn what_was_acknowledged_survives_kill_9() {
     println!("{KILLS} kills, {} acknowledged transactions, {records} records", acked.len());
 }
 
-/// Adds an acknowledgement; other lines are the test runner's, and a last one may be cut.
+/// Adds an acknowledgement; other lines are the test runner's, and the last one may be truncated.
 fn parse(line: &str, acked: &mut BTreeSet<(u64, u64)>) {
     if let Some(numbers) = line.split("acked ").nth(1)
         && let Some((number, revision)) = numbers.split_once(' ')
@@ -137,13 +136,13 @@ fn parse(line: &str, acked: &mut BTreeSet<(u64, u64)>) {
     }
 }
 
-/// The child: fills its disk, says so, frees space when it is told to, and goes on.
+/// The child: fills its disk, checks the refusal, frees space and continues.
 #[tokio::test]
 async fn child_on_a_small_disk() {
     let Some(dir) = child_dir() else { return };
-    // This process is in a mount namespace of its own, so nobody else sees the small disk and it ends with us.
+    // This process has its own mount namespace, so the small disk is private and disappears with it.
     let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=4m", "none"]).arg(&dir).status().unwrap();
-    assert!(mounted.success(), "no small disk could be made");
+    assert!(mounted.success(), "cannot mount the small disk");
     let ballast = dir.join("ballast");
     std::fs::write(&ballast, vec![0; 1 << 20]).unwrap();
     let store = open(&dir.join("store.db"), |reason| panic!("broken: {reason}")).unwrap();
@@ -160,7 +159,7 @@ async fn child_on_a_small_disk() {
     for _ in 0..3 {
         assert!(matches!(store.commit(commit_number(number)).await, Err(CommitError::NotNow { .. })), "still full");
     }
-    assert!(store.get(&record(number - 1)).await.unwrap().is_some(), "reads go on");
+    assert!(store.get(&record(number - 1)).await.unwrap().is_some(), "reads continue");
     std::fs::remove_file(&ballast).unwrap();
     while number < full_at + 30 {
         store.commit(commit_number(number)).await.expect("there is space again");
@@ -181,7 +180,7 @@ async fn a_full_disk_refuses_and_recovers() {
     let may = Command::new("unshare").args(["--user", "--map-root-user", "--mount", "true"]).status();
     if !may.is_ok_and(|status| status.success()) {
         // `without_space_commits_are_refused_until_there_is_some` covers the engine's part everywhere.
-        println!("this machine lets us have no mount namespace: skipped");
+        println!("mount namespaces are not available on this machine: skipped");
         return;
     }
     let output = Command::new("unshare")

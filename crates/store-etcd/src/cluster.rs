@@ -1,8 +1,8 @@
-//! Calls to any member of etcd that can answer.
+//! Calls to etcd, with failover between its members.
 //!
-//! The member that answered last is asked first. A member that fails is asked after the others, for a pause that doubles while
-//! it keeps failing. A read continues with the next member until its time is over. A change continues only if it certainly did
-//! not happen; otherwise its caller has to find out.
+//! The member that answered last is tried first. A failing member is tried last, with exponential backoff. A read fails
+//! over until its timeout. A write fails over only if it certainly was not applied; otherwise its caller must determine
+//! the outcome.
 //!
 //! A process may have two identities. The one that etcd accepted last is used first, and a denied call is repeated with the other.
 
@@ -17,41 +17,40 @@ use tonic::{Code, Request, Status, Streaming};
 use world::{BoxFuture, Mono, World};
 
 use crate::User;
-use crate::connection::{Line, is_unsent, unsent};
+use crate::connection::{Connection, is_unsent, unsent};
 use crate::endpoint::Endpoint;
 use crate::wire::pb;
 use crate::wire::pb::auth_client::AuthClient;
 use crate::wire::pb::kv_client::KvClient;
 use crate::wire::pb::watch_client::WatchClient;
 
-/// Connecting takes no longer.
+/// The connect timeout.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
-/// An answer takes no longer; etcd finds a new leader within a second or two.
+/// The call timeout; etcd elects a new leader within a second or two.
 const CALL_WAIT_MAX: Duration = Duration::from_millis(2500);
-/// Harmless calls are given up after this time if no member answers.
-const PATIENCE: Duration = Duration::from_secs(6);
+/// Idempotent calls are retried for this long if no member answers.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(6);
 /// Between two rounds in which no member answered.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
-/// How long a member that failed is asked last: at first, and at most.
-const AVOID_FIRST: Duration = Duration::from_millis(250);
-const AVOID_MAX: Duration = Duration::from_secs(16);
+/// The initial and the maximum backoff of a failed member.
+const BACKOFF_FIRST: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(16);
 
 const NO_SPACE: &str = "etcd is out of space: compact its history (etcdctl compact), defragment each member (etcdctl defrag), \
      then disarm the alarm (etcdctl alarm disarm), all of it as etcd's root; or give it more (--quota-backend-bytes)";
 
-/// A call came to nothing.
+/// A call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CallError {
-    /// Nothing was done: no member could be reached, or they have no leader.
+    /// The call had no effect: no member was reachable, or there is no leader.
     NotSent(String),
-    /// etcd refuses, and would again.
+    /// etcd refused the call, and would again.
     Refused(String),
-    /// It may have been done.
+    /// The outcome is unknown.
     Lost(String),
-    /// The revision that was asked for is gone.
+    /// The requested revision is compacted.
     Compacted,
-    /// etcd is out of space. Calls that get this answer have mostly not been carried out; but the change that filled it has
-    /// been.
+    /// etcd is out of space. Most calls with this error were not applied, but the write that filled etcd was.
     Full,
 }
 
@@ -72,7 +71,7 @@ impl std::fmt::Display for CallError {
     }
 }
 
-/// etcd.
+/// A client of an etcd cluster.
 pub(crate) struct Cluster {
     world: World,
     /// The members, with separate connections for each identity.
@@ -88,13 +87,13 @@ pub(crate) struct Cluster {
 struct Member {
     endpoint: Endpoint,
     calls: Slot,
-    /// Apart from calls: a watcher that does not read must not hold up what is answered at once.
+    /// Separate from calls: a watcher that does not read must not block unary responses.
     watches: Slot,
-    avoid: Mutex<Avoid>,
+    backoff: Mutex<Backoff>,
 }
 
-/// A connection, once it is made.
-type Slot = tokio::sync::Mutex<Option<Line>>;
+/// A connection, once it is established.
+type Slot = tokio::sync::Mutex<Option<Connection>>;
 
 /// The purpose of a connection.
 #[derive(Clone, Copy)]
@@ -104,7 +103,7 @@ enum Purpose {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Avoid {
+struct Backoff {
     pause: Duration,
     until: Mono,
 }
@@ -112,8 +111,8 @@ struct Avoid {
 impl Cluster {
     pub(crate) fn new(world: &World, by_identity: Vec<Vec<Endpoint>>, user: Option<User>) -> Cluster {
         let member =
-            |endpoint| Member { endpoint, calls: Slot::default(), watches: Slot::default(), avoid: Mutex::default() };
-        // Not all processes of a cell shall begin with the same member.
+            |endpoint| Member { endpoint, calls: Slot::default(), watches: Slot::default(), backoff: Mutex::default() };
+        // Spreads the processes of a cell over the members.
         let first = usize::try_from(world.random_below(by_identity.first().map_or(1, Vec::len) as u64)).unwrap_or(0);
         Cluster {
             world: world.clone(),
@@ -132,30 +131,30 @@ impl Cluster {
 
     /// A transaction that only reads.
     pub(crate) async fn read(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
-        self.patiently(Purpose::Calls, &|call| txn(call, request.clone())).await
+        self.with_retries(Purpose::Calls, &|call| txn(call, request.clone())).await
     }
 
-    /// Makes etcd forget what was before `revision`.
+    /// Compacts the history before `revision`.
     pub(crate) async fn compact(&self, revision: u64) -> Result<(), CallError> {
         let request = pb::CompactionRequest { revision: revision.cast_signed() };
         let compact = |call: Call| {
-            let mut client = KvClient::new(call.line.clone());
+            let mut client = KvClient::new(call.connection.clone());
             async move { client.compact(call.with(request)?).await.map(drop) }.boxed()
         };
-        self.again(&compact).await
+        self.run_idempotent(&compact).await
     }
 
-    /// A question to any member.
-    pub(crate) async fn ask<T: Send>(&self, act: &Act<'_, T>) -> Result<T, CallError> {
-        self.patiently(Purpose::Calls, act).await
+    /// An idempotent query to any member.
+    pub(crate) async fn query<T: Send>(&self, call_fn: &CallFn<'_, T>) -> Result<T, CallError> {
+        self.with_retries(Purpose::Calls, call_fn).await
     }
 
-    /// Something that may be done twice.
-    pub(crate) async fn again(&self, act: &Act<'_, ()>) -> Result<(), CallError> {
-        self.patiently(Purpose::Calls, act).await
+    /// An idempotent call without a result.
+    pub(crate) async fn run_idempotent(&self, call_fn: &CallFn<'_, ()>) -> Result<(), CallError> {
+        self.with_retries(Purpose::Calls, call_fn).await
     }
 
-    /// A stream of what `create` asks for, from any member that has a leader.
+    /// Opens the watch `create` on any member that has a leader.
     pub(crate) async fn watch(
         &self,
         create: pb::WatchCreateRequest,
@@ -163,19 +162,19 @@ impl Cluster {
         let watch = |call: Call| {
             let request = pb::watch_request::RequestUnion::CreateRequest(create.clone());
             let create = pb::WatchRequest { request_union: Some(request) };
-            // The stream of requests stays open: its end would be the end of the watch.
+            // The request stream stays open: closing it would end the watch.
             let requests = stream::iter([create]).chain(stream::pending());
-            let mut client = WatchClient::new(call.line.clone()).max_decoding_message_size(usize::MAX);
+            let mut client = WatchClient::new(call.connection.clone()).max_decoding_message_size(usize::MAX);
             async move { created(client.watch(call.with(requests)?).await?.into_inner()).await }.boxed()
         };
-        self.patiently(Purpose::Watches, &watch).await
+        self.with_retries(Purpose::Watches, &watch).await
     }
 
-    /// Repeats a harmless call until a member answers or the time is over.
-    async fn patiently<T: Send>(&self, purpose: Purpose, act: &Act<'_, T>) -> Result<T, CallError> {
-        let until = self.world.now() + PATIENCE;
+    /// Retries an idempotent call until a member answers or the timeout expires.
+    async fn with_retries<T: Send>(&self, purpose: Purpose, call_fn: &CallFn<'_, T>) -> Result<T, CallError> {
+        let until = self.world.now() + RETRY_TIMEOUT;
         loop {
-            match self.round(purpose, act, true).await {
+            match self.round(purpose, call_fn, true).await {
                 Err(CallError::NotSent(_) | CallError::Lost(_)) if self.world.now() < until => {}
                 answer => return answer,
             }
@@ -190,18 +189,23 @@ impl Cluster {
     }
 
     /// Asks the members with one identity, and with the other if etcd denies the call.
-    async fn round<T: Send>(&self, purpose: Purpose, act: &Act<'_, T>, harmless: bool) -> Result<T, CallError> {
+    async fn round<T: Send>(
+        &self,
+        purpose: Purpose,
+        call_fn: &CallFn<'_, T>,
+        idempotent: bool,
+    ) -> Result<T, CallError> {
         let first = self.identity.load(Ordering::Relaxed);
         let other = (first + 1) % self.by_identity.len();
         let mut identity = first;
         loop {
             let members = &self.by_identity[identity];
-            let answer = self.round_as(members, purpose, act, harmless).await;
+            let answer = self.round_as(members, purpose, call_fn, idempotent).await;
             let is_denied = answer.as_ref().is_err_and(CallError::is_denial);
             if is_denied && other != first {
                 // The certificate may be replaced before the next attempt. Calls in progress keep their connection.
                 for member in members {
-                    drop(member.slot(purpose).try_lock().map(|mut line| line.take()));
+                    drop(member.slot(purpose).try_lock().map(|mut connection| connection.take()));
                 }
             }
             if !is_denied || identity == other {
@@ -214,20 +218,20 @@ impl Cluster {
         }
     }
 
-    /// Asks one member after the other, each once. A call that may have been carried out is repeated only if it is `harmless`.
+    /// Tries each member once. A call with an unknown outcome is retried only if it is `idempotent`.
     async fn round_as<T: Send>(
         &self,
         members: &[Member],
         purpose: Purpose,
-        act: &Act<'_, T>,
-        harmless: bool,
+        call_fn: &CallFn<'_, T>,
+        idempotent: bool,
     ) -> Result<T, CallError> {
         let mut last = CallError::NotSent("there is no member to ask".into());
-        for index in self.order(members) {
+        for index in self.ranking(members) {
             let member = &members[index];
-            let error = match self.try_one(member, purpose, act).await {
+            let error = match self.try_one(member, purpose, call_fn).await {
                 Ok(done) => {
-                    *member.avoid.lock() = Avoid::default();
+                    *member.backoff.lock() = Backoff::default();
                     self.first.store(index, Ordering::Relaxed);
                     return Ok(done);
                 }
@@ -235,10 +239,10 @@ impl Cluster {
             };
             match error {
                 CallError::Refused(_) | CallError::Compacted | CallError::Full => return Err(error),
-                CallError::NotSent(_) => member.avoid(self.world.now()),
+                CallError::NotSent(_) => member.backoff(self.world.now()),
                 CallError::Lost(_) => {
-                    member.avoid(self.world.now());
-                    if !harmless {
+                    member.backoff(self.world.now());
+                    if !idempotent {
                         return Err(error);
                     }
                 }
@@ -248,25 +252,25 @@ impl Cluster {
         Err(last)
     }
 
-    /// The members in the order in which they should be asked.
-    fn order(&self, members: &[Member]) -> Vec<usize> {
+    /// The members in the order in which to try them.
+    fn ranking(&self, members: &[Member]) -> Vec<usize> {
         let (now, first, count) = (self.world.now(), self.first.load(Ordering::Relaxed), members.len());
-        let mut order: Vec<usize> = (0..count).map(|step| (first + step) % count).collect();
-        order.sort_by_key(|index| Some(members[*index].avoid.lock().until).filter(|until| *until > now));
-        order
+        let mut ranking: Vec<usize> = (0..count).map(|step| (first + step) % count).collect();
+        ranking.sort_by_key(|index| Some(members[*index].backoff.lock().until).filter(|until| *until > now));
+        ranking
     }
 
-    async fn try_one<T: Send>(&self, member: &Member, purpose: Purpose, act: &Act<'_, T>) -> Result<T, Status> {
-        let connecting = self.world.timeout(CONNECT_WAIT_MAX, member.line(&self.world, purpose)).await;
+    async fn try_one<T: Send>(&self, member: &Member, purpose: Purpose, call_fn: &CallFn<'_, T>) -> Result<T, Status> {
+        let connecting = self.world.timeout(CONNECT_WAIT_MAX, member.connection(&self.world, purpose)).await;
         let late = |_| unsent(format!("cannot connect to {} in time", member.endpoint));
-        let line = connecting.map_err(late)??;
-        let token = self.token(&line).await?;
-        let call = Call { line: line.clone(), token };
-        match self.world.timeout(CALL_WAIT_MAX, act(call)).await {
+        let connection = connecting.map_err(late)??;
+        let token = self.token(&connection).await?;
+        let call = Call { connection: connection.clone(), token };
+        match self.world.timeout(CALL_WAIT_MAX, call_fn(call)).await {
             Ok(answer) => answer,
             Err(_) => {
-                // Other calls to this member will not be answered either, and a watch does not notice.
-                member.cut(&line).await;
+                // Other calls to this member will not be answered either, and a watch would not notice.
+                member.abort(&connection).await;
                 Err(Status::deadline_exceeded(format!("{} did not answer in time", member.endpoint)))
             }
         }
@@ -277,15 +281,15 @@ impl Cluster {
         *self.token.lock() = Some(token.to_owned());
     }
 
-    async fn token(&self, line: &Line) -> Result<Option<String>, Status> {
+    async fn token(&self, connection: &Connection) -> Result<Option<String>, Status> {
         let Some(user) = &self.user else { return Ok(None) };
         if let Some(token) = self.token.lock().clone() {
             return Ok(Some(token));
         }
         let request = pb::AuthenticateRequest { name: user.name.clone(), password: user.password.clone() };
-        let mut client = AuthClient::new(line.clone());
+        let mut client = AuthClient::new(connection.clone());
         let answer = self.world.timeout(CALL_WAIT_MAX, client.authenticate(request)).await;
-        let answer = answer.map_err(|_| unsent("etcd did not let us log in in time".into()))?;
+        let answer = answer.map_err(|_| unsent("the login to etcd timed out".into()))?;
         let token = answer.map_err(|status| {
             let refused = status.message().starts_with("etcdserver:");
             if refused { status } else { unsent(status.message().to_owned()) }
@@ -295,7 +299,7 @@ impl Cluster {
         Ok(Some(token))
     }
 
-    /// The meaning of a failed call. Only explicit errors of etcd itself count as a refusal.
+    /// Classifies a failed call. Only explicit errors of etcd itself count as a refusal.
     fn verdict(&self, endpoint: &Endpoint, status: &Status) -> CallError {
         let text = format!("{endpoint}: {}", status.message());
         let message = status.message();
@@ -306,7 +310,7 @@ impl Cluster {
             return CallError::Lost(text);
         }
         let old_token = message.contains("invalid auth token") || message.contains("revision of auth store is old");
-        // A member that is being added answers only once it has caught up; others do.
+        // A learner answers only once it has caught up; other members can.
         let learner = message.contains("learner");
         if old_token || learner || message == "etcdserver: no leader" || message == "etcdserver: too many requests" {
             if old_token {
@@ -336,22 +340,22 @@ impl Cluster {
 }
 
 /// A call that can be made on any member.
-pub(crate) type Act<'a, T> = dyn Fn(Call) -> BoxFuture<'static, Result<T, Status>> + Send + Sync + 'a;
+pub(crate) type CallFn<'a, T> = dyn Fn(Call) -> BoxFuture<'static, Result<T, Status>> + Send + Sync + 'a;
 
 /// Everything that a call needs.
 pub(crate) struct Call {
-    pub(crate) line: Line,
+    pub(crate) connection: Connection,
     token: Option<String>,
 }
 
 impl Call {
-    /// A request with what etcd wants to know beside it. A member without a leader shall say so at once, instead of hoping.
+    /// A request with etcd's metadata. A member without a leader must fail it at once instead of waiting.
     pub(crate) fn with<T>(&self, message: T) -> Result<Request<T>, Status> {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
         metadata.insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
         if let Some(token) = &self.token {
-            let value = token.parse().map_err(|_| unsent("etcd's token is no text".into()))?;
+            let value = token.parse().map_err(|_| unsent("etcd's token is not valid header text".into()))?;
             metadata.insert("token", value);
         }
         Ok(request)
@@ -359,7 +363,7 @@ impl Call {
 }
 
 fn txn(call: Call, request: pb::TxnRequest) -> BoxFuture<'static, Result<pb::TxnResponse, Status>> {
-    let mut client = KvClient::new(call.line.clone()).max_decoding_message_size(usize::MAX);
+    let mut client = KvClient::new(call.connection.clone()).max_decoding_message_size(usize::MAX);
     async move { Ok(client.txn(call.with(request)?).await?.into_inner()) }.boxed()
 }
 
@@ -381,33 +385,33 @@ impl Member {
         }
     }
 
-    async fn line(&self, world: &World, purpose: Purpose) -> Result<Line, Status> {
-        // Callers that come meanwhile wait for the same attempt.
+    async fn connection(&self, world: &World, purpose: Purpose) -> Result<Connection, Status> {
+        // Concurrent callers wait for the same attempt.
         let mut slot = self.slot(purpose).lock().await;
-        if let Some(line) = slot.as_ref().filter(|line| !line.is_closed()) {
-            return Ok(line.clone());
+        if let Some(connection) = slot.as_ref().filter(|connection| !connection.is_closed()) {
+            return Ok(connection.clone());
         }
         // Boxed: a handshake is large, and most calls find a connection.
-        let line = Box::pin(Line::connect(world, &self.endpoint)).await?;
-        *slot = Some(line.clone());
-        Ok(line)
+        let connection = Box::pin(Connection::connect(world, &self.endpoint)).await?;
+        *slot = Some(connection.clone());
+        Ok(connection)
     }
 
-    /// Breaks `line`, and the watches too if that was not done yet.
-    async fn cut(&self, line: &Line) {
-        line.cut();
-        let first = self.calls.lock().await.take_if(|there| there.is(line)).is_some();
+    /// Aborts `connection`, and the watch connection too unless that was already done.
+    async fn abort(&self, connection: &Connection) {
+        connection.abort();
+        let first = self.calls.lock().await.take_if(|current| current.is(connection)).is_some();
         if first && let Some(watches) = self.watches.lock().await.take() {
-            watches.cut();
+            watches.abort();
         }
     }
 
-    fn avoid(&self, now: Mono) {
-        let mut avoid = self.avoid.lock();
-        avoid.pause = (avoid.pause * 2).clamp(AVOID_FIRST, AVOID_MAX);
-        avoid.until = now + avoid.pause;
+    fn backoff(&self, now: Mono) {
+        let mut backoff = self.backoff.lock();
+        backoff.pause = (backoff.pause * 2).clamp(BACKOFF_FIRST, BACKOFF_MAX);
+        backoff.until = now + backoff.pause;
     }
 }
 
-/// Shared by all who use it.
+/// A shared client.
 pub(crate) type Etcd = Arc<Cluster>;

@@ -1,9 +1,9 @@
 //! The committer: sends the transactions that [`crate::merge`] decides on, and answers the callers.
 //!
-//! After a crash at any moment, etcd has the whole commits so far, and some callers have no answer. Nothing has to be cleaned
-//! up except the fence, a key of some hundred bytes. A committer that ends normally removes its own. If it is killed, a
-//! committer that registers later removes fences that were not written for [`FENCE_REVISIONS`]. If that hits a live committer,
-//! no harm is done: its next commit finds the fence missing, has not happened, and creates a new one.
+//! After a crash at any moment, etcd has only whole commits, and some callers have no answer. Only the fence, a key of
+//! some hundred bytes, needs cleanup. A committer that ends normally removes its own. If it is killed, a committer that
+//! registers later removes fences that were not written for [`FENCE_REVISIONS`]. Removing a live committer's fence is
+//! safe: its next commit finds the fence missing, is not applied, and creates a new one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,27 +18,27 @@ use world::{Mono, World};
 use crate::cluster::CallError;
 use crate::compaction::Compactor;
 use crate::keys;
-use crate::merge::{Answer, Heard, Lane, Next, Reply};
+use crate::merge::{Answer, Lane, NextRequest, Outcome, Reply};
 use crate::read::Reader;
 use crate::wire::{self, pb};
 
-/// How long a commit may wait for etcd before its caller is told that it did not happen, or may have.
+/// How long a commit may wait for etcd before it fails as not applied, or with an unknown outcome.
 pub(crate) const COMMIT_WAIT_MAX: Duration = Duration::from_secs(6);
-/// Transactions that are taken out of the queue: more than go into one commit would only be looked at in vain.
-const TAKEN_MAX: usize = 512;
-/// Before etcd is asked again after it could not be had; up to twice that.
-const TROUBLE_PAUSE: Duration = Duration::from_millis(50);
-/// A committer that has lost two races in a row lets the others make up to this many commits before it tries again, but waits
-/// no longer than the next limit.
+/// The most transactions dequeued at a time: examining more than fit in one commit is wasted effort.
+const DEQUEUED_MAX: usize = 512;
+/// The pause before retrying while etcd is unavailable; jitter may double it.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// After losing two races in a row, a committer backs off for up to this many commit durations, capped by the next
+/// limit.
 const RACE_PAUSE_COMMITS: u32 = 2;
 const RACE_PAUSE_MAX: Duration = Duration::from_millis(100);
-/// A fence that was not written for so many revisions is cleared away.
+/// A fence that was not written for this many revisions is removed.
 const FENCE_REVISIONS: u64 = 100_000;
-/// Fences that are looked at, and of those cleared away at a time.
+/// How many fences are listed, and how many of them are removed at a time.
 const FENCES_SEEN_MAX: i64 = 1000;
 const FENCES_CLEARED_MAX: usize = 100;
 
-/// A transaction that waits, and who waits for it.
+/// A queued transaction, and the channel for its result.
 pub(crate) struct Request {
     pub(crate) txn: Txn,
     pub(crate) bytes: usize,
@@ -51,7 +51,7 @@ struct Caller {
     reply: oneshot::Sender<Result<Revision, CommitError>>,
 }
 
-/// The one task of a store that commits.
+/// The single task that commits for a store.
 pub(crate) struct Committer {
     world: World,
     reader: Reader,
@@ -88,7 +88,7 @@ impl Committer {
         }
     }
 
-    /// Commits until every handle of the store is gone.
+    /// Commits until every handle of the store is dropped.
     pub(crate) async fn run(mut self) {
         while self.gather().await {
             let late = self.lane.expire(self.world.now());
@@ -96,15 +96,17 @@ impl Committer {
             let (next, refused) = self.lane.next();
             self.answer(refused);
             let begun = self.world.now();
-            let heard = self.send(&next).await;
-            let heard = self.believe(heard);
+            let outcome = self.send(&next).await;
+            let outcome = self.check_revision(outcome);
             let took = self.world.now() - begun;
-            let pause = self.pause(&next, &heard);
-            let done = match &heard {
-                Heard::Reply(reply) if reply.held && matches!(next, Next::Commit { .. }) => Some(reply.revision),
-                Heard::Reply(_) | Heard::NotSent(_) | Heard::Refused(_) | Heard::Lost(_) => None,
+            let pause = self.pause(&next, &outcome);
+            let done = match &outcome {
+                Outcome::Reply(reply) if reply.succeeded && matches!(next, NextRequest::Commit { .. }) => {
+                    Some(reply.revision)
+                }
+                Outcome::Reply(_) | Outcome::NotSent(_) | Outcome::Refused(_) | Outcome::Lost(_) => None,
             };
-            let answers = self.lane.hear(&next, heard);
+            let answers = self.lane.handle(&next, outcome);
             self.answer(answers);
             if let Some(revision) = done {
                 self.compact(revision);
@@ -112,33 +114,33 @@ impl Committer {
             if let Some(pause) = pause {
                 self.world.sleep(pause).await;
             }
-            if self.lane.loses() {
+            if self.lane.should_back_off() {
                 self.world.sleep(self.race_pause(took)).await;
-                self.lane.doubt();
+                self.lane.invalidate_counters();
             }
         }
-        self.leave().await;
+        self.remove_fence().await;
     }
 
-    /// Takes the waiting transactions; if there are none, waits for one. False when no more can come.
+    /// Dequeues the waiting transactions; if there are none, waits for one. False when the queue is closed.
     async fn gather(&mut self) -> bool {
         if self.lane.is_idle() {
             let Some(request) = self.queue.recv().await else { return false };
-            self.take(request);
+            self.accept(request);
         }
-        while self.callers.len() < TAKEN_MAX {
+        while self.callers.len() < DEQUEUED_MAX {
             let Ok(request) = self.queue.try_recv() else { break };
-            self.take(request);
+            self.accept(request);
         }
         true
     }
 
-    fn take(&mut self, request: Request) {
+    fn accept(&mut self, request: Request) {
         self.tickets += 1;
         self.callers.insert(self.tickets, Caller { bytes: request.bytes, reply: request.reply });
         if request.until <= self.world.now() {
-            // It has waited in the queue for those before it; what kept them keeps it.
-            let reason = "etcd does not keep up: the time for this commit is over before it was sent".into();
+            // It timed out in the queue, behind slow predecessors.
+            let reason = "etcd does not keep up: this commit timed out before it was sent".into();
             return self.answer(vec![(self.tickets, Err(CommitError::NotNow { reason }))]);
         }
         self.lane.arrive(self.tickets, request.txn, request.bytes, request.until);
@@ -153,62 +155,65 @@ impl Committer {
         }
     }
 
-    async fn send(&self, next: &Next) -> Heard {
+    async fn send(&self, next: &NextRequest) -> Outcome {
         let fence = self.fence();
         let Some(mut question) = wire::question(next, self.lane.plan(), &self.reader.keys, &fence) else {
-            return Heard::NotSent("nothing is asked".into());
+            return Outcome::NotSent("there is no request to send".into());
         };
-        if matches!(next, Next::Register(_)) {
+        if matches!(next, NextRequest::Register(_)) {
             match self.old_fences().await {
                 Ok(old) => question.request.success.extend(old.into_iter().map(wire::delete)),
-                Err(error) => return heard(error),
+                Err(error) => return outcome(error),
             }
         }
         match self.reader.etcd.change(question.request.clone()).await {
             Ok(response) => match wire::reply(&question, response) {
-                Ok(reply) => Heard::Reply(reply),
-                // It may have been done all the same: what was damaged is only what was read beside it.
-                Err(damaged) => Heard::Lost(damaged.to_string()),
+                Ok(reply) => Outcome::Reply(reply),
+                // It may have been applied all the same: only the data read along with it was damaged.
+                Err(damaged) => Outcome::Lost(damaged.to_string()),
             },
-            Err(CallError::Full) if let Next::Commit { write, .. } = next => self.though_full(*write, fence).await,
-            Err(error) => heard(error),
+            Err(CallError::Full) if let NextRequest::Commit { write, .. } = next => {
+                self.resolve_when_full(*write, fence).await
+            }
+            Err(error) => outcome(error),
         }
     }
 
-    /// Whether etcd, which says that it is out of space, has done the commit `write` nevertheless. It has answered, so that
-    /// cannot happen any more if it has not happened yet.
-    async fn though_full(&self, write: u64, fence: Bytes) -> Heard {
+    /// Whether etcd applied the commit `write` although it reported being out of space. It has answered, so the commit
+    /// cannot be applied later.
+    async fn resolve_when_full(&self, write: u64, fence: Bytes) -> Outcome {
         let request = pb::TxnRequest { success: vec![wire::read(wire::range(fence))], ..pb::TxnRequest::default() };
         match self.reader.etcd.read(request).await.map(|response| wire::fence(&mut wire::ranges(response.responses))) {
             Ok(Some((number, revision))) if number == write => {
-                Heard::Reply(Reply { held: true, revision, seen: Vec::new(), fence: None })
+                Outcome::Reply(Reply { succeeded: true, revision, seen: Vec::new(), fence: None })
             }
-            Ok(_) => Heard::Refused(CallError::Full.to_string()),
-            Err(error) => Heard::Lost(error.to_string()),
+            Ok(_) => Outcome::Refused(CallError::Full.to_string()),
+            Err(error) => Outcome::Lost(error.to_string()),
         }
     }
 
-    /// An etcd that is behind its last answer says nothing of the cell: not that something is absent, nor that it was done.
-    fn believe(&mut self, heard: Heard) -> Heard {
-        match heard {
-            Heard::Reply(Reply { revision, .. }) if revision < self.newest => Heard::Lost(format!(
+    /// If etcd is behind its last response, its answers prove nothing: neither that a key is absent, nor that a commit
+    /// was applied.
+    fn check_revision(&mut self, outcome: Outcome) -> Outcome {
+        match outcome {
+            Outcome::Reply(Reply { revision, .. }) if revision < self.newest => Outcome::Lost(format!(
                 "etcd is at revision {revision}, and was at {} before: it was emptied or set back. Stop all processes of the \
                  cell, and restore it from a backup",
                 self.newest
             )),
-            Heard::Reply(reply) => {
+            Outcome::Reply(reply) => {
                 self.newest = reply.revision;
-                Heard::Reply(reply)
+                Outcome::Reply(reply)
             }
-            Heard::NotSent(_) | Heard::Refused(_) | Heard::Lost(_) => heard,
+            Outcome::NotSent(_) | Outcome::Refused(_) | Outcome::Lost(_) => outcome,
         }
     }
 
     fn fence(&self) -> Bytes {
-        self.reader.keys.fence(&self.id, self.lane.life())
+        self.reader.keys.fence(&self.id, self.lane.incarnation())
     }
 
-    /// Fences of committers that are long gone.
+    /// Fences of committers that ended long ago.
     async fn old_fences(&self) -> Result<Vec<Bytes>, CallError> {
         let (key, range_end) = self.reader.keys.fences();
         let all = pb::RangeRequest { range_end, keys_only: true, limit: FENCES_SEEN_MAX, ..wire::range(key) };
@@ -216,20 +221,20 @@ impl Committer {
         let response = self.reader.etcd.read(request).await?;
         let now = keys::number(response.header.map_or(0, |header| header.revision));
         let fences = wire::ranges(response.responses).flat_map(|range| range.kvs);
-        let old = fences.filter(|there| keys::number(there.mod_revision) + FENCE_REVISIONS < now);
-        Ok(old.map(|there| there.key).take(FENCES_CLEARED_MAX).collect())
+        let old = fences.filter(|kv| keys::number(kv.mod_revision) + FENCE_REVISIONS < now);
+        Ok(old.map(|kv| kv.key).take(FENCES_CLEARED_MAX).collect())
     }
 
-    /// How long to wait before the next question, if at all.
-    fn pause(&self, next: &Next, heard: &Heard) -> Option<Duration> {
-        match (next, heard) {
-            // The callers that wait would cause the same question again and again.
-            (Next::Settle { .. }, Heard::Refused(_)) => Some(self.reader.etcd.jitter(TROUBLE_PAUSE)),
-            (Next::Idle, _) | (_, Heard::Refused(_)) => None,
-            // The outcome of a lost commit is found out at once; if that answer is lost too, etcd is in trouble.
-            (Next::Commit { .. }, Heard::Lost(_)) => None,
-            (_, Heard::NotSent(_) | Heard::Lost(_)) => Some(self.reader.etcd.jitter(TROUBLE_PAUSE)),
-            (_, Heard::Reply(_)) => None,
+    /// How long to wait before the next request, if at all.
+    fn pause(&self, next: &NextRequest, outcome: &Outcome) -> Option<Duration> {
+        match (next, outcome) {
+            // The waiting callers would otherwise repeat the same request in a tight loop.
+            (NextRequest::Settle { .. }, Outcome::Refused(_)) => Some(self.reader.etcd.jitter(RETRY_PAUSE)),
+            (NextRequest::Idle, _) | (_, Outcome::Refused(_)) => None,
+            // The outcome of a lost commit is resolved at once; back off only if that response is lost too.
+            (NextRequest::Commit { .. }, Outcome::Lost(_)) => None,
+            (_, Outcome::NotSent(_) | Outcome::Lost(_)) => Some(self.reader.etcd.jitter(RETRY_PAUSE)),
+            (_, Outcome::Reply(_)) => None,
         }
     }
 
@@ -245,17 +250,21 @@ impl Committer {
             match etcd.compact(before).await {
                 // Another committer was quicker.
                 Ok(()) | Err(CallError::Compacted) => {}
-                // Newer releases let only their root do it, and have to be told to do it by themselves.
+                // Newer etcd releases let only root compact, so auto-compaction must be configured.
                 Err(CallError::Refused(why)) => {
-                    tracing::info!("etcd lets only itself compact its history (--auto-compaction-retention): {why}")
+                    tracing::info!(
+                        "etcd denies compaction to this user; configure auto-compaction \
+                     (--auto-compaction-retention): {why}"
+                    )
                 }
                 Err(error) => tracing::warn!("etcd's history before {before} was not compacted: {error}"),
             }
         });
     }
 
-    /// The fence goes, if nothing is in doubt: commits compare its number, so nothing late can happen without it.
-    async fn leave(&self) {
+    /// Deletes the fence if no commit is in doubt: commits compare its number, so no late one can be applied without
+    /// it.
+    async fn remove_fence(&self) {
         if self.lane.fence().is_some() {
             let request = pb::TxnRequest { success: vec![wire::delete(self.fence())], ..pb::TxnRequest::default() };
             // If it stays, another committer removes it later.
@@ -264,11 +273,11 @@ impl Committer {
     }
 }
 
-fn heard(error: CallError) -> Heard {
+fn outcome(error: CallError) -> Outcome {
     match error {
-        CallError::NotSent(why) => Heard::NotSent(why),
-        CallError::Refused(why) => Heard::Refused(why),
-        CallError::Lost(why) => Heard::Lost(why),
-        CallError::Compacted | CallError::Full => Heard::Refused(error.to_string()),
+        CallError::NotSent(why) => Outcome::NotSent(why),
+        CallError::Refused(why) => Outcome::Refused(why),
+        CallError::Lost(why) => Outcome::Lost(why),
+        CallError::Compacted | CallError::Full => Outcome::Refused(error.to_string()),
     }
 }

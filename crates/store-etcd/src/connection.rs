@@ -1,7 +1,7 @@
 //! One connection to one member of etcd: HTTP/2 over TCP, with mutual TLS unless plain text was asked for.
 //!
-//! A broken connection is not repaired; callers make a new one. An error from before any part of a request was sent says so,
-//! because then nothing happened.
+//! A broken connection is not repaired; callers open a new one. An error from before any part of a request was sent is
+//! marked as such, because the call then had no effect.
 
 use std::error::Error;
 use std::pin::pin;
@@ -26,53 +26,53 @@ use world::{BoxFuture, World};
 
 use crate::endpoint::Endpoint;
 
-/// etcd takes more frequent probes for an attack and hangs up.
+/// etcd treats more frequent pings as an attack and closes the connection.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(6);
 const KEEPALIVE_WAIT: Duration = Duration::from_secs(3);
-/// A host that is gone is noticed by the kernel, when something is on its way to it.
+/// The TCP user timeout: the kernel detects a dead host when data to it stays unacknowledged.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// In the metadata of a status: nothing was sent.
 const UNSENT: &str = "unsent";
 
-/// The status of a call of which nothing has left.
+/// The status of a call of which nothing was sent.
 pub(crate) fn unsent(why: String) -> Status {
     let mut status = Status::unavailable(why);
     status.metadata_mut().insert(UNSENT, tonic::metadata::MetadataValue::from_static("1"));
     status
 }
 
-/// Whether nothing of the call has left.
+/// Whether nothing of the call was sent.
 pub(crate) fn is_unsent(status: &Status) -> bool {
     status.metadata().contains_key(UNSENT)
 }
 
 /// A connection. Cloning shares it.
 #[derive(Clone)]
-pub(crate) struct Line {
+pub(crate) struct Connection {
     sender: SendRequest<Body>,
     endpoint: Endpoint,
-    cut: Arc<Notify>,
+    abort: Arc<Notify>,
 }
 
-impl Line {
+impl Connection {
     /// Connects to `endpoint`.
-    pub(crate) async fn connect(world: &World, endpoint: &Endpoint) -> Result<Line, Status> {
+    pub(crate) async fn connect(world: &World, endpoint: &Endpoint) -> Result<Connection, Status> {
         let failed = |why: &dyn Error| unsent(format!("cannot connect to {endpoint}: {}", chain(why)));
         let socket = TcpStream::connect(endpoint.address()).await.map_err(|error| failed(&error))?;
         let tuned =
             socket.set_nodelay(true).and_then(|()| SockRef::from(&socket).set_tcp_user_timeout(Some(SILENCE_MAX)));
         tuned.map_err(|error| failed(&error))?;
         match endpoint.tls() {
-            None => Line::over(world, endpoint, TokioIo::new(socket)).await,
+            None => Connection::over(world, endpoint, TokioIo::new(socket)).await,
             Some((connector, name)) => {
                 let stream = connector.connect(name, socket).await.map_err(|error| failed(&error))?;
-                Line::over(world, endpoint, TokioIo::new(stream)).await
+                Connection::over(world, endpoint, TokioIo::new(stream)).await
             }
         }
     }
 
-    async fn over<T>(world: &World, endpoint: &Endpoint, stream: T) -> Result<Line, Status>
+    async fn over<T>(world: &World, endpoint: &Endpoint, stream: T) -> Result<Connection, Status>
     where
         T: Read + Write + Unpin + Send + 'static,
     {
@@ -80,17 +80,17 @@ impl Line {
         http.timer(TokioTimer::new())
             .keep_alive_interval(KEEPALIVE_EVERY)
             .keep_alive_timeout(KEEPALIVE_WAIT)
-            // etcd takes probes of a connection without calls for an attack, too.
+            // etcd also treats pings on an idle connection as an attack.
             .keep_alive_while_idle(false);
-        let shaken = http.handshake(stream).await;
-        let (sender, connection) = shaken.map_err(|error| unsent(format!("{endpoint}: {}", chain(&error))))?;
-        let cut = Arc::new(Notify::new());
-        let cutting = Arc::clone(&cut);
+        let handshake = http.handshake(stream).await;
+        let (sender, connection) = handshake.map_err(|error| unsent(format!("{endpoint}: {}", chain(&error))))?;
+        let abort = Arc::new(Notify::new());
+        let aborted = Arc::clone(&abort);
         world.spawn("etcd connection", async move {
-            // How it ends, those hear who have calls on it.
-            let _ended_or_cut = select(pin!(connection), pin!(cutting.notified())).await;
+            // The calls on the connection receive its error.
+            let _ended_or_cut = select(pin!(connection), pin!(aborted.notified())).await;
         });
-        Ok(Line { sender, endpoint: endpoint.clone(), cut })
+        Ok(Connection { sender, endpoint: endpoint.clone(), abort })
     }
 
     /// Whether it has broken.
@@ -99,17 +99,17 @@ impl Line {
     }
 
     /// Whether both are the same connection.
-    pub(crate) fn is(&self, other: &Line) -> bool {
-        Arc::ptr_eq(&self.cut, &other.cut)
+    pub(crate) fn is(&self, other: &Connection) -> bool {
+        Arc::ptr_eq(&self.abort, &other.abort)
     }
 
-    /// Breaks it, with everything that is on it.
-    pub(crate) fn cut(&self) {
-        self.cut.notify_one();
+    /// Aborts the connection and all calls on it.
+    pub(crate) fn abort(&self) {
+        self.abort.notify_one();
     }
 }
 
-impl Service<Request<Body>> for Line {
+impl Service<Request<Body>> for Connection {
     type Response = Response<Incoming>;
     type Error = Status;
     type Future = BoxFuture<'static, Result<Response<Incoming>, Status>>;
@@ -136,7 +136,7 @@ impl Service<Request<Body>> for Line {
     }
 }
 
-/// An error with what is behind it.
+/// An error with its causes.
 fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -19,7 +19,7 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// `https://HOST:PORT`, or `http://HOST:PORT` for a connection that anybody may read.
+    /// `https://HOST:PORT`, or `http://HOST:PORT` for an unencrypted connection.
     pub(crate) fn parse(text: &str, tls: Option<&Arc<ClientConfig>>) -> Result<Endpoint, OpenError> {
         let bad = || OpenError::Endpoint(text.to_owned());
         let uri: Uri = text.parse().map_err(|_| bad())?;
@@ -33,7 +33,7 @@ impl Endpoint {
             (Some("https"), None) => return Err(OpenError::NoCertificate(text.to_owned())),
             (Some("http"), _) => {
                 tracing::warn!(
-                    "etcd at {text} is used in PLAIN TEXT: anybody on the network can read and change the cell"
+                    "etcd at {text} is used in PLAIN TEXT: any host on the network can read and change the cell"
                 );
                 None
             }

@@ -14,7 +14,7 @@ pub enum GenerationError {
     /// The settings cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// etcd does not answer; it may be repeated.
+    /// etcd does not answer; the call may be retried.
     #[error(transparent)]
     Read(#[from] ReadError),
     /// The key does not contain a generation.
@@ -28,14 +28,14 @@ pub async fn generation(world: &World, settings: Settings) -> Result<Generation,
     read(&cluster, &keys).await
 }
 
-/// Raises the generation to that of `settings`, for who is about to fill the store. Returns the one that it is of then: a
-/// later one stays. May be repeated.
+/// Raises the generation to that of `settings`, before the store is filled. Returns the resulting generation: a later
+/// one is not lowered. Idempotent.
 pub async fn raise(world: &World, settings: Settings) -> Result<Generation, GenerationError> {
     let wanted = Generation::new(u64::from(settings.generation)).unwrap_or(Generation::MAX);
     let (cluster, keys) = open::cluster(world, settings)?;
-    let there = read(&cluster, &keys).await?;
-    if there >= wanted {
-        return Ok(there);
+    let stored = read(&cluster, &keys).await?;
+    if stored >= wanted {
+        return Ok(stored);
     }
     let put = wire::put(keys.generation(), wanted.to_string().into_bytes().into());
     let request = pb::TxnRequest { success: vec![put], ..pb::TxnRequest::default() };
@@ -47,10 +47,10 @@ async fn read(cluster: &Cluster, keys: &Keys) -> Result<Generation, GenerationEr
     let question = wire::read(wire::range(keys.generation()));
     let request = pb::TxnRequest { success: vec![question], ..pb::TxnRequest::default() };
     let answer = cluster.read(request).await.map_err(unreadable)?;
-    let Some(there) = wire::ranges(answer.responses).flat_map(|range| range.kvs).next() else {
+    let Some(stored) = wire::ranges(answer.responses).flat_map(|range| range.kvs).next() else {
         return Ok(Generation::FIRST);
     };
-    let text = String::from_utf8_lossy(&there.value).into_owned();
+    let text = String::from_utf8_lossy(&stored.value).into_owned();
     text.parse().ok().and_then(Generation::new).ok_or(GenerationError::Damaged(text))
 }
 

@@ -1,8 +1,8 @@
 //! The keys and values of a cell in etcd.
 //!
-//! All keys of a cell begin with its prefix, so that cells, and others, can share an etcd. Behind it stand
-//! `committer/ID/LIFE`, the fences; `data/KEY`, what the port shows; and `head`, which every commit writes. In that order,
-//! so that data and head are one range, which a watch follows.
+//! All keys of a cell begin with its prefix, so that cells and other applications can share an etcd. Below it are
+//! `committer/ID/INCARNATION`, the fences; `data/KEY`, the port's entries; and `head`, which every commit writes. They
+//! sort in that order, so that data and head form one range for a watch.
 //!
 //! The first byte of a value in `data/` is its kind, so that records and counters do not mix and etcd can compare kinds.
 
@@ -21,10 +21,10 @@ const COMMITTER: &[u8] = b"committer/";
 /// Values of records are below this, values of counters are not.
 pub(crate) const ABOVE_RECORDS: &[u8] = &[COUNTER];
 
-/// A value in etcd is none of this store's.
+/// A value in etcd was not written by this store.
 #[derive(Debug, thiserror::Error)]
 #[error("etcd holds something under {0} that this store did not write; is the prefix shared with something else?")]
-pub(crate) struct Damaged(String);
+pub(crate) struct ForeignValue(String);
 
 /// The names of one cell's keys.
 #[derive(Clone, Debug)]
@@ -53,21 +53,21 @@ impl Keys {
         self.join(HEAD, b"")
     }
 
-    /// Before all that a watch follows.
+    /// Sorts before the watched range.
     pub(crate) fn generation(&self) -> Bytes {
         self.join(b"cell/generation", b"")
     }
 
-    pub(crate) fn fence(&self, committer: &str, life: u64) -> Bytes {
-        self.join(COMMITTER, format!("{committer}/{life}").as_bytes())
+    pub(crate) fn fence(&self, committer: &str, incarnation: u64) -> Bytes {
+        self.join(COMMITTER, format!("{committer}/{incarnation}").as_bytes())
     }
 
-    /// All fences: the first key, and the first behind them.
+    /// The range of all fences, with an exclusive end.
     pub(crate) fn fences(&self) -> (Bytes, Bytes) {
         (self.join(COMMITTER, b""), self.join(b"committer0", b""))
     }
 
-    /// `range` in etcd: the first key, and the first behind it; `None`: nothing can be in it.
+    /// `range` in etcd, with an exclusive end; `None` if it is empty.
     pub(crate) fn range(&self, range: &KeyRange) -> Option<(Bytes, Bytes)> {
         let start = self.data(&range.start);
         // `0` follows `/`.
@@ -89,7 +89,7 @@ impl Keys {
         (self.join(DATA, b""), self.join(HEAD, b"\0"))
     }
 
-    /// The port's name of a key in etcd; `None`: it is none of the port's.
+    /// The port's key for a key in etcd; `None` if it is not a data key.
     pub(crate) fn of_data(&self, key: &Bytes) -> Option<Key> {
         let skip = self.prefix.len() + DATA.len();
         (key.starts_with(&self.prefix) && key[self.prefix.len()..].starts_with(DATA))
@@ -115,20 +115,20 @@ pub(crate) fn fence_number(value: &[u8]) -> Option<u64> {
     value.try_into().ok().map(u64::from_be_bytes)
 }
 
-pub(crate) fn value(key: &[u8], value: &Bytes) -> Result<Value, Damaged> {
+pub(crate) fn value(key: &[u8], value: &Bytes) -> Result<Value, ForeignValue> {
     match value.split_first() {
         Some((&RECORD, _)) => Ok(Value::Record(value.slice(1..))),
         Some((&COUNTER, number)) if number.len() == 8 => Ok(Value::Counter(fence_number(number).unwrap_or(0))),
-        Some(_) | None => Err(Damaged(String::from_utf8_lossy(key).into_owned())),
+        Some(_) | None => Err(ForeignValue(String::from_utf8_lossy(key).into_owned())),
     }
 }
 
-/// An entry of the port's.
-pub(crate) fn entry(there: &KeyValue, generation: Generation) -> Result<Entry, Damaged> {
+/// Converts an etcd key-value pair to an entry of the port.
+pub(crate) fn entry(kv: &KeyValue, generation: Generation) -> Result<Entry, ForeignValue> {
     Ok(Entry {
-        value: value(&there.key, &there.value)?,
-        created: generation.revision(number(there.create_revision)),
-        modified: generation.revision(number(there.mod_revision)),
+        value: value(&kv.key, &kv.value)?,
+        created: generation.revision(number(kv.create_revision)),
+        modified: generation.revision(number(kv.mod_revision)),
     })
 }
 

@@ -5,12 +5,13 @@
 //! values are compared.
 //!
 //! - `keys`, `revision`: how keys, values and revisions of the port look in etcd.
-//! - `merge`: the committer's decisions, pure: which waiting transactions can share one of etcd's, and what its answer means.
-//! - `commit`: the shell around it. `read`, `walk`, `watch`: the rest of the port. `compaction`: when history is removed.
-//! - `cluster`, `connection`, `endpoint`: calls to any member that can answer. `wire`: etcd's messages.
+//! - `merge`: the committer's pure logic: which waiting transactions can share an etcd transaction, and how to
+//!   interpret its response.
+//! - `commit`: the I/O around it. `read`, `walk`, `watch`: the rest of the port. `compaction`: when history is removed.
+//! - `cluster`, `connection`, `endpoint`: calls with failover between members. `wire`: etcd's messages.
 //! - [`users`]: permissions. `generation`: the generation of the cell.
 //!
-//! Deliberately absent: leases and locks of etcd's, and its own notices of progress: the port needs none of them.
+//! Not used: etcd's leases, locks and progress notifications. The port needs none of them.
 
 mod cluster;
 mod commit;

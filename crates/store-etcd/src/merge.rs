@@ -1,9 +1,9 @@
-//! Merges the transactions of many callers into a few of etcd's: pure decisions, without a server.
+//! Merges the transactions of many callers into a few etcd transactions. Pure logic, without I/O.
 //!
-//! - `facts`: what is known about keys.
-//! - `decide`: decides on one transaction with that knowledge.
-//! - `plan`: an etcd transaction that is being put together.
-//! - `lane`: the committer's state; what to send, and what an answer means.
+//! - `facts`: the cached state of keys.
+//! - `decide`: evaluates one transaction against that cache.
+//! - `plan`: an etcd transaction under construction.
+//! - `lane`: the committer's state machine: chooses requests and interprets responses.
 
 mod decide;
 mod facts;
@@ -13,6 +13,6 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use facts::{Kind, Seen};
-pub(crate) use lane::{Answer, Heard, Lane, Next, Reply};
-pub(crate) use plan::{Change, Must, Plan};
+pub(crate) use facts::{KeyState, ValueKind};
+pub(crate) use lane::{Answer, Lane, NextRequest, Outcome, Reply};
+pub(crate) use plan::{Change, Comparison, Plan};

@@ -21,12 +21,12 @@ use crate::revision::{GENERATION_MAX, Generation};
 use crate::tls::Tls;
 use crate::watch;
 
-/// What a cell's store on etcd is opened with.
+/// The settings of a cell's store on etcd.
 #[derive(Clone)]
 pub struct Settings {
-    /// etcd's members: `https://HOST:PORT` each. With `http://` everything goes in plain text.
+    /// etcd's members: `https://HOST:PORT` each. With `http://` all traffic is in plain text.
     pub endpoints: Vec<String>,
-    /// What TLS needs; without it only `http://` is possible.
+    /// The TLS certificates; without them only `http://` is possible.
     pub tls: Option<Tls>,
     /// The prefix of all keys of the cell, such as `/mainstay/CELL/`. Nothing else may write there.
     pub prefix: String,
@@ -37,7 +37,7 @@ pub struct Settings {
     pub user: Option<User>,
 }
 
-/// A user of etcd's.
+/// An etcd user.
 #[derive(Clone)]
 pub struct User {
     /// The name.
@@ -52,10 +52,10 @@ pub enum OpenError {
     /// No endpoint is named.
     #[error("no etcd endpoint is configured; at least one is needed")]
     NoEndpoint,
-    /// An endpoint is none.
+    /// An endpoint is malformed.
     #[error("{0:?} is not an etcd endpoint: use https://HOST:PORT")]
     Endpoint(String),
-    /// An endpoint wants TLS, and there is no certificate to show.
+    /// An endpoint requires TLS, but no certificate is configured.
     #[error("{0} is reached by TLS, which needs an authority, a certificate and its key; none are given")]
     NoCertificate(String),
     /// Key, certificate or authority cannot be used.
@@ -79,7 +79,7 @@ pub struct EtcdStore {
     waiting_bytes: Arc<AtomicUsize>,
 }
 
-/// The members that `settings` name, and how the cell's keys are named there.
+/// The client for the members in `settings`, and the cell's key names.
 pub(crate) fn cluster(world: &World, settings: Settings) -> Result<(Cluster, Keys), OpenError> {
     if !settings.prefix.ends_with('/') {
         return Err(OpenError::Prefix(settings.prefix));
@@ -99,7 +99,7 @@ pub(crate) fn cluster(world: &World, settings: Settings) -> Result<(Cluster, Key
     Ok((Cluster::new(world, by_identity, settings.user), Keys::new(&settings.prefix)))
 }
 
-/// Opens the store. Connects with the first call; until a member can be reached, calls say so.
+/// Opens the store. Connects on the first call; calls fail until a member is reachable.
 pub fn open(world: &World, settings: Settings) -> Result<EtcdStore, OpenError> {
     let generation = Generation(settings.generation);
     let (cluster, keys) = cluster(world, settings)?;
@@ -123,7 +123,7 @@ impl EtcdStore {
                 Err(mpsc::error::TrySendError::Full(_)) => {
                     format!("{WAITING_COMMITS_MAX} transactions are already queued")
                 }
-                Err(mpsc::error::TrySendError::Closed(_)) => "this process is ending".into(),
+                Err(mpsc::error::TrySendError::Closed(_)) => "this process is exiting".into(),
             }
         };
         self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);

@@ -20,7 +20,7 @@ const PAGE_MAX: usize = 4096;
 /// Bytes that a page should have.
 const PAGE_BYTES: usize = 1024 * 1024;
 
-/// What reads one cell.
+/// Reads one cell.
 #[derive(Clone)]
 pub(crate) struct Reader {
     pub(crate) etcd: Etcd,
@@ -28,10 +28,10 @@ pub(crate) struct Reader {
     pub(crate) generation: Generation,
 }
 
-/// A range of keys that is read page by page at one revision of etcd's.
+/// A range of keys that is read page by page at one etcd revision.
 struct Pages {
     reader: Reader,
-    /// What is still to be read, and at which revision of etcd's.
+    /// The remaining range, and the etcd revision to read it at.
     rest: Option<Walk>,
     at: u64,
     size: usize,
@@ -42,33 +42,33 @@ struct Pages {
 impl Reader {
     pub(crate) async fn get(&self, key: &Key) -> Result<Option<Entry>, ReadError> {
         if *key == Key::HEAD {
-            let there = self.ask(vec![wire::range(self.keys.head())]).await?.1.pop().and_then(one);
-            return Ok(there.map(|there| Entry {
+            let kv = self.ask(vec![wire::range(self.keys.head())]).await?.1.pop().and_then(one);
+            return Ok(kv.map(|kv| Entry {
                 value: Value::Record(Bytes::new()),
-                created: self.revision(there.create_revision),
-                modified: self.revision(there.mod_revision),
+                created: self.revision(kv.create_revision),
+                modified: self.revision(kv.mod_revision),
             }));
         }
-        let there = self.ask(vec![wire::range(self.keys.data(key))]).await?.1.pop().and_then(one);
-        there.map(|there| keys::entry(&there, self.generation).map_err(damaged)).transpose()
+        let kv = self.ask(vec![wire::range(self.keys.data(key))]).await?.1.pop().and_then(one);
+        kv.map(|kv| keys::entry(&kv, self.generation).map_err(damaged)).transpose()
     }
 
     pub(crate) async fn head(&self) -> Result<Revision, ReadError> {
-        // Before the first commit a store is of its generation already.
+        // A store has its generation even before the first commit.
         Ok(self.get(&Key::HEAD).await?.map_or(self.revision(0), |entry| entry.modified))
     }
 
-    /// When the cell was last written to before or at `revision`, both numbers of etcd's; 0: never.
-    pub(crate) async fn written_as_of(&self, revision: u64) -> Result<u64, ReadError> {
+    /// The etcd revision of the cell's last write at or before `revision`; 0 if there was none.
+    pub(crate) async fn last_write_as_of(&self, revision: u64) -> Result<u64, ReadError> {
         let head = pb::RangeRequest { revision: revision.cast_signed(), ..wire::range(self.keys.head()) };
-        let there = self.ask(vec![head]).await?.1.pop().and_then(one);
-        Ok(there.map_or(0, |head| keys::number(head.mod_revision)))
+        let kv = self.ask(vec![head]).await?.1.pop().and_then(one);
+        Ok(kv.map_or(0, |head| keys::number(head.mod_revision)))
     }
 
     pub(crate) async fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, ReadError> {
         let mut pages = Pages::new(self, self.keys.range(range));
         let mut entries: Vec<(Key, Entry)> = Vec::new();
-        // One more than there is room for says that there are more.
+        // Reading one entry past the limit shows whether there are more.
         loop {
             let wanted = limit.saturating_add(1) - entries.len();
             entries.extend(pages.next(wanted).await?);
@@ -91,7 +91,7 @@ impl Reader {
         self.generation.revision(keys::number(number))
     }
 
-    /// Several ranges of one state, and that state's revision of etcd's.
+    /// Reads several ranges of one state, and returns that state's etcd revision.
     async fn ask(&self, ranges: Vec<pb::RangeRequest>) -> Result<(u64, Vec<pb::RangeResponse>), ReadError> {
         let success = ranges.into_iter().map(wire::read).collect();
         let response =
@@ -109,7 +109,7 @@ impl Pages {
     /// The next entries, at most `limit`. Nothing is left when `rest` is empty.
     async fn next(&mut self, limit: usize) -> Result<Vec<(Key, Entry)>, ReadError> {
         let (at, mut found) = match self.ask(limit).await {
-            // It may have been too much for the time that an answer has.
+            // The page may have been too large for the call timeout.
             Err(_) if self.size > PAGE_FIRST => {
                 self.size = PAGE_FIRST;
                 self.ask(limit).await?
@@ -142,21 +142,21 @@ impl Pages {
     fn take(&mut self, page: pb::RangeResponse) -> Result<Vec<(Key, Entry)>, ReadError> {
         let mut entries = Vec::with_capacity(page.kvs.len());
         let mut bytes = 0;
-        for there in &page.kvs {
-            bytes += there.key.len() + there.value.len();
-            if let Some(key) = self.reader.keys.of_data(&there.key) {
-                entries.push((key, keys::entry(there, self.reader.generation).map_err(damaged)?));
+        for kv in &page.kvs {
+            bytes += kv.key.len() + kv.value.len();
+            if let Some(key) = self.reader.keys.of_data(&kv.key) {
+                entries.push((key, keys::entry(kv, self.reader.generation).map_err(damaged)?));
             }
         }
         self.size = size_after(page.kvs.len(), bytes);
         let ends = page.kvs.first().zip(page.kvs.last()).map(|(first, last)| (&first.key[..], &last.key[..]));
-        self.rest = self.rest.take().and_then(|rest| rest.behind(ends, page.more));
+        self.rest = self.rest.take().and_then(|rest| rest.advance(ends, page.more));
         Ok(entries)
     }
 }
 
-/// How many entries to ask for after a page that had so many. Twice as many at most: what comes next may weigh more, and a page
-/// of few says little of it, an empty one nothing.
+/// The size of the next page, given the last one. It at most doubles: later entries may be larger, and a short or empty
+/// page is a poor sample.
 fn size_after(entries: usize, bytes: usize) -> usize {
     let average = bytes / entries.max(1);
     (PAGE_BYTES / average.max(1)).clamp(1, (2 * entries).clamp(PAGE_FIRST, PAGE_MAX))
@@ -187,7 +187,7 @@ fn one(range: pb::RangeResponse) -> Option<mvccpb::KeyValue> {
     range.kvs.into_iter().next()
 }
 
-fn damaged(what: keys::Damaged) -> ReadError {
+fn damaged(what: keys::ForeignValue) -> ReadError {
     ReadError { reason: what.to_string() }
 }
 

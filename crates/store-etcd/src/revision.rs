@@ -1,9 +1,9 @@
 //! Converts between our revisions and etcd's.
 //!
-//! A revision's upper 24 bits are the generation of the cell, which is raised when the cell is restored from a backup, and its
-//! lower 40 bits are etcd's number. So old revisions are never mistaken for present ones after etcd's own numbers have been set
-//! back, and a watch from an old one gets the answer to list again. At 10,000 commits a second, 40 bits last three and a half
-//! years in one generation; a restored cell begins the next.
+//! A revision's upper 24 bits are the generation of the cell, which is raised when the cell is restored from a backup,
+//! and its lower 40 bits are etcd's revision. So old revisions are never mistaken for current ones after etcd's own
+//! were reset, and a watch from an old one fails as compacted. At 10,000 commits a second, 40 bits last three and a
+//! half years in one generation; a restored cell begins the next.
 
 use store::Revision;
 
@@ -13,17 +13,17 @@ const NUMBER_MAX: u64 = (1 << NUMBER_BITS) - 1;
 /// The greatest generation that fits.
 pub(crate) const GENERATION_MAX: u32 = (1 << (u64::BITS - NUMBER_BITS)) - 1;
 
-/// How often the cell has been brought back from a backup.
+/// How often the cell has been restored from a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Generation(pub(crate) u32);
 
 impl Generation {
-    /// The revision of what etcd did at `number`.
+    /// Our revision for the etcd revision `number`.
     pub(crate) fn revision(self, number: u64) -> Revision {
         Revision::from_u64((u64::from(self.0) << NUMBER_BITS) | number.min(NUMBER_MAX))
     }
 
-    /// The number at which etcd did what we call `revision`, if that was in this generation.
+    /// The etcd revision for `revision`, if that is in this generation.
     pub(crate) fn of_etcd(self, revision: Revision) -> Option<u64> {
         let number = revision.as_u64() & NUMBER_MAX;
         (revision.as_u64() >> NUMBER_BITS == u64::from(self.0) && number > 0).then_some(number)
@@ -45,11 +45,11 @@ impl Generation {
 /// Where a watch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resume {
-    /// At this number of etcd's.
+    /// At this etcd revision.
     From(u64),
     /// In a generation of which etcd has no history.
     Past,
-    /// In a generation that is still to come.
+    /// In a future generation.
     Future,
 }
 
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_generation_begins_above_all_that_came_before_it() {
+    fn later_generation_has_higher_revisions() {
         let (old, new) = (Generation(1), Generation(2));
         assert!(old.revision(NUMBER_MAX) < new.revision(1));
         assert_eq!(new.of_etcd(new.revision(7)), Some(7));

@@ -9,24 +9,24 @@ use crate::open::EtcdStore;
 use crate::wire::pb::maintenance_client::MaintenanceClient;
 use crate::wire::pb::{StatusRequest, StatusResponse};
 
-/// After how many bytes etcd takes nothing more, unless it was told another bound. Releases before 3.6 do not say theirs.
+/// etcd's default space quota. Releases before 3.6 do not report theirs.
 const QUOTA_BYTES: i64 = 2 << 30;
-/// In per cent of that bound: a healthy cell uses a fifth.
+/// The warning threshold, in per cent of the quota: a healthy cell uses a fifth.
 const LOW_PERCENT: i64 = 60;
 
 impl EtcdStore {
-    /// A warning about etcd's space for operators, with what to do. `None` also if etcd cannot be asked: some releases answer
-    /// only to root.
-    pub async fn concern(&self) -> Option<String> {
+    /// A warning for operators about etcd's space, with the fix. `None` also if etcd cannot be queried: some releases
+    /// answer only root.
+    pub async fn space_warning(&self) -> Option<String> {
         let ask = |call: Call| -> BoxFuture<'static, Result<StatusResponse, Status>> {
-            let mut client = MaintenanceClient::new(call.line.clone());
+            let mut client = MaintenanceClient::new(call.connection.clone());
             async move { Ok(client.status(call.with(StatusRequest {})?).await?.into_inner()) }.boxed()
         };
-        concern(&self.reader.etcd.ask(&ask).await.ok()?)
+        space_warning(&self.reader.etcd.query(&ask).await.ok()?)
     }
 }
 
-fn concern(status: &StatusResponse) -> Option<String> {
+fn space_warning(status: &StatusResponse) -> Option<String> {
     let quota = if status.db_size_quota > 0 { status.db_size_quota } else { QUOTA_BYTES };
     let alarms = status.errors.join("; ");
     let mebibytes = |bytes: i64| bytes >> 20;
@@ -48,14 +48,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn low_room_and_alarms_are_concerns() {
-        let says = |db_size, db_size_quota, errors: &[&str]| {
+    fn low_space_and_alarms_cause_warnings() {
+        let warning = |db_size, db_size_quota, errors: &[&str]| {
             let errors = errors.iter().map(|error| (*error).to_owned()).collect();
-            concern(&StatusResponse { db_size, db_size_quota, errors })
+            space_warning(&StatusResponse { db_size, db_size_quota, errors })
         };
-        assert_eq!(says(400 << 20, 0, &[]), None);
-        assert!(says(1300 << 20, 0, &[]).unwrap().contains("1300 of 2048 MiB"));
-        assert_eq!(says(1300 << 20, 8 << 30, &[]), None, "it has been given more");
-        assert!(says(1 << 20, 0, &["alarm:NOSPACE"]).unwrap().contains("NOSPACE"));
+        assert_eq!(warning(400 << 20, 0, &[]), None);
+        assert!(warning(1300 << 20, 0, &[]).unwrap().contains("1300 of 2048 MiB"));
+        assert_eq!(warning(1300 << 20, 8 << 30, &[]), None, "the quota was raised");
+        assert!(warning(1 << 20, 0, &["alarm:NOSPACE"]).unwrap().contains("NOSPACE"));
     }
 }

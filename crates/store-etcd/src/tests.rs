@@ -1,4 +1,4 @@
-//! The engine against real etcd, and its decisions without one.
+//! The engine against real etcd, and its logic without one.
 
 mod conforms;
 mod members;

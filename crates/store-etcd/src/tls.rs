@@ -16,19 +16,18 @@ use crate::OpenError;
 #[derive(Clone)]
 pub struct Tls {
     roots: Arc<RootCertStore>,
-    own: Arc<Own>,
+    own: Arc<OwnCertificate>,
     fallback: Option<Arc<Tls>>,
 }
 
 impl Tls {
-    /// From PEM texts: of the authority that vouches for etcd's members, and of the certificate that etcd knows us by and
-    /// its key.
+    /// From PEM texts: the CA of etcd's members, and this client's certificate and key.
     pub fn new(authority_pem: &str, certificate_pem: &str, key_pem: &str) -> Result<Tls, OpenError> {
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(authority_pem.as_bytes()) {
             roots.add(certificate.map_err(damaged)?).map_err(impossible)?;
         }
-        let own = Own(RwLock::new(certified(certificate_pem, key_pem)?));
+        let own = OwnCertificate(RwLock::new(certified(certificate_pem, key_pem)?));
         Ok(Tls { roots: Arc::new(roots), own: Arc::new(own), fallback: None })
     }
 
@@ -44,17 +43,17 @@ impl Tls {
         self.fallback.as_deref()
     }
 
-    /// From the next connection on, shows another certificate. Connections that stand are not touched. `false`: it is the
-    /// one that is shown already.
+    /// Presents another certificate from the next connection on. Open connections are unaffected. `false`: the
+    /// certificate is unchanged.
     pub fn replace(&self, certificate_pem: &str, key_pem: &str) -> Result<bool, OpenError> {
         let fresh = certified(certificate_pem, key_pem)?;
-        let mut shown = self.own.0.write();
-        let differs = shown.cert != fresh.cert;
-        *shown = fresh;
+        let mut current = self.own.0.write();
+        let differs = current.cert != fresh.cert;
+        *current = fresh;
         Ok(differs)
     }
 
-    /// How connections are made. A session is never resumed: it would show what was shown when it began.
+    /// The client configuration. Sessions are never resumed, because they would keep the old certificate.
     pub(crate) fn config(&self) -> Result<Arc<ClientConfig>, OpenError> {
         let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
@@ -82,16 +81,16 @@ fn certified(certificate_pem: &str, key_pem: &str) -> Result<Arc<CertifiedKey>, 
     Ok(Arc::new(CertifiedKey::from_der(chain.map_err(damaged)?, key, &provider).map_err(impossible)?))
 }
 
-/// The certificate that is shown.
-struct Own(RwLock<Arc<CertifiedKey>>);
+/// The client certificate.
+struct OwnCertificate(RwLock<Arc<CertifiedKey>>);
 
-impl fmt::Debug for Own {
+impl fmt::Debug for OwnCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Own")
     }
 }
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for OwnCertificate {
     fn resolve(&self, _roots: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0.read()))
     }

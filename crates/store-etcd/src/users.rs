@@ -15,45 +15,45 @@ use crate::wire::authpb::{Permission, UserAddOptions};
 use crate::wire::pb::auth_client::AuthClient;
 use crate::wire::pb::{self, AuthUserAddRequest};
 
-/// The user that etcd must have before it asks others who they are; settings here are that user's.
+/// The user that must exist before etcd enables authentication. The settings passed to this module are this user's.
 pub const ROOT: &str = "root";
 
-/// A user, and what it may do in the cell.
+/// A user and its permissions in the cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rights {
-    /// The name, as its certificates say it.
+    /// The name in its certificates.
     pub user: String,
     /// The keys that it may change, in the port's names. It can read all keys in any case, because a watch follows the whole
     /// cell.
     pub writes: Vec<KeyRange>,
 }
 
-/// The users could not be made.
+/// The users could not be created or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum UsersError {
     /// The settings cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// etcd did not do it; what was done is done again by another attempt.
+    /// etcd failed the request; a retry safely repeats the completed steps.
     #[error("etcd did not change its users: {0}")]
     Etcd(String),
 }
 
-/// Makes users and their rights, and has etcd ask everybody who they are from then on. May be repeated.
+/// Creates users and their rights, and enables authentication in etcd. Idempotent.
 ///
-/// `settings` are those of [`ROOT`], whose certificate must be one that etcd takes before as well.
+/// `settings` are those of [`ROOT`], whose certificate etcd must also accept before authentication is enabled.
 pub async fn establish(world: &World, settings: Settings, all: &[Rights]) -> Result<(), UsersError> {
     create(world, settings.clone(), all).await?;
     let (cluster, _) = open::cluster(world, settings)?;
     user(&cluster, ROOT).await?;
     let enable = |call: Call| -> BoxFuture<'static, Result<(), Status>> {
-        let mut client = AuthClient::new(call.line.clone());
+        let mut client = AuthClient::new(call.connection.clone());
         async move { client.auth_enable(call.with(pb::AuthEnableRequest {})?).await.map(drop) }.boxed()
     };
-    done(cluster.again(&enable).await)
+    done(cluster.run_idempotent(&enable).await)
 }
 
-/// Creates users and grants their rights, as [`ROOT`]. May be repeated.
+/// Creates users and grants their rights, as [`ROOT`]. Idempotent.
 pub async fn create(world: &World, settings: Settings, all: &[Rights]) -> Result<(), UsersError> {
     let (cluster, keys) = open::cluster(world, settings)?;
     for rights in all {
@@ -65,14 +65,14 @@ pub async fn create(world: &World, settings: Settings, all: &[Rights]) -> Result
     Ok(())
 }
 
-/// Revokes all rights of `user` to write the cell's keys, as [`ROOT`]. The user can still read. May be repeated.
+/// Revokes all rights of `user` to write the cell's keys, as [`ROOT`]. The user can still read. Idempotent.
 pub async fn revoke_writes(world: &World, settings: Settings, user: &str) -> Result<(), UsersError> {
     let (cluster, keys) = open::cluster(world, settings)?;
     let list = |call: Call| -> BoxFuture<'static, Result<Vec<Permission>, Status>> {
-        let (mut client, role) = (AuthClient::new(call.line.clone()), user.to_owned());
+        let (mut client, role) = (AuthClient::new(call.connection.clone()), user.to_owned());
         async move { Ok(client.role_get(call.with(pb::AuthRoleGetRequest { role })?).await?.into_inner().perm) }.boxed()
     };
-    let mut writes = match cluster.ask(&list).await {
+    let mut writes = match cluster.query(&list).await {
         Ok(all) => all,
         Err(CallError::Refused(why)) if why.contains("role name not found") => return Ok(()),
         Err(error) => return Err(UsersError::Etcd(error.to_string())),
@@ -84,10 +84,10 @@ pub async fn revoke_writes(world: &World, settings: Settings, user: &str) -> Res
     for Permission { key, range_end, .. } in writes {
         let request = pb::AuthRoleRevokePermissionRequest { role: user.to_owned(), key, range_end };
         let revoke = |call: Call| -> BoxFuture<'static, Result<(), Status>> {
-            let (mut client, request) = (AuthClient::new(call.line.clone()), request.clone());
+            let (mut client, request) = (AuthClient::new(call.connection.clone()), request.clone());
             async move { client.role_revoke_permission(call.with(request)?).await.map(drop) }.boxed()
         };
-        match cluster.again(&revoke).await {
+        match cluster.run_idempotent(&revoke).await {
             Err(CallError::Refused(why)) if why.contains("not granted") => {}
             result => done(result)?,
         }
@@ -107,38 +107,38 @@ pub async fn may_commit(world: &World, settings: Settings) -> Result<bool, Users
     }
 }
 
-/// A user with a role of its own name.
+/// Creates a user with a role of the same name.
 async fn user(cluster: &Cluster, name: &str) -> Result<(), UsersError> {
     let role = |call: Call| -> BoxFuture<'static, Result<(), Status>> {
-        let (mut client, name) = (AuthClient::new(call.line.clone()), name.to_owned());
+        let (mut client, name) = (AuthClient::new(call.connection.clone()), name.to_owned());
         async move { client.role_add(call.with(pb::AuthRoleAddRequest { name })?).await.map(drop) }.boxed()
     };
-    done(cluster.again(&role).await)?;
+    done(cluster.run_idempotent(&role).await)?;
     let user = |call: Call| -> BoxFuture<'static, Result<(), Status>> {
-        let (mut client, name) = (AuthClient::new(call.line.clone()), name.to_owned());
+        let (mut client, name) = (AuthClient::new(call.connection.clone()), name.to_owned());
         let options = Some(UserAddOptions { no_password: true });
         let request = AuthUserAddRequest { name, options, ..AuthUserAddRequest::default() };
         async move { client.user_add(call.with(request)?).await.map(drop) }.boxed()
     };
-    done(cluster.again(&user).await)?;
+    done(cluster.run_idempotent(&user).await)?;
     let both = |call: Call| -> BoxFuture<'static, Result<(), Status>> {
-        let (mut client, name) = (AuthClient::new(call.line.clone()), name.to_owned());
+        let (mut client, name) = (AuthClient::new(call.connection.clone()), name.to_owned());
         let request = pb::AuthUserGrantRoleRequest { user: name.clone(), role: name };
         async move { client.user_grant_role(call.with(request)?).await.map(drop) }.boxed()
     };
-    done(cluster.again(&both).await)
+    done(cluster.run_idempotent(&both).await)
 }
 
 async fn grant(cluster: &Cluster, role: &str, permission: Permission) -> Result<(), UsersError> {
     let grant = |call: Call| -> BoxFuture<'static, Result<(), Status>> {
-        let (mut client, name) = (AuthClient::new(call.line.clone()), role.to_owned());
+        let (mut client, name) = (AuthClient::new(call.connection.clone()), role.to_owned());
         let request = pb::AuthRoleGrantPermissionRequest { name, perm: Some(permission.clone()) };
         async move { client.role_grant_permission(call.with(request)?).await.map(drop) }.boxed()
     };
-    done(cluster.again(&grant).await)
+    done(cluster.run_idempotent(&grant).await)
 }
 
-/// Users and roles that exist already are correct.
+/// Treats existing users and roles as success.
 fn done(result: Result<(), CallError>) -> Result<(), UsersError> {
     match result {
         Ok(()) => Ok(()),

@@ -1,39 +1,40 @@
-//! How far a page of a range may reach.
+//! Bounds the key range of each page of a range read.
 //!
-//! etcd goes through all keys between the two ends of a requested range, however few it may return, and holds up writes
-//! meanwhile. If a large cell were read in pages that all reach to its end, the cost would be the square of its size. So a page
-//! goes no further than the keys with the common prefix of the page before. Where these end, the next goes a little further,
-//! then twice as much. Pure.
+//! etcd scans all keys between the ends of a requested range, however few it returns, and delays writes meanwhile.
+//! Reading a large cell in pages that all extend to its end would take quadratic time. So a page is limited to the
+//! common key prefix of the previous page. When that is exhausted, the prefix is shortened by an exponentially growing
+//! amount. Pure logic.
 
 use bytes::Bytes;
 use store::KeyRange;
 
-/// What is still to be read of a range.
+/// The unread part of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Walk {
     start: Bytes,
     end: Bytes,
-    /// The next page holds keys that begin with this; all keys do that begin with nothing.
+    /// The key prefix of the next page; empty for no limit.
     common: Bytes,
-    /// How much of that is given up where the page ends before it is full.
+    /// The bytes to drop from that prefix if the page is not full.
     wider: usize,
 }
 
 impl Walk {
-    /// All from `start` to before `end`.
+    /// The range from `start` to the exclusive `end`.
     pub(crate) fn new((start, end): (Bytes, Bytes)) -> Walk {
         Walk { start, end, common: Bytes::new(), wider: 1 }
     }
 
-    /// Where the next page begins, and what it ends before.
+    /// The start and the exclusive end of the next page.
     pub(crate) fn page(&self) -> (Bytes, Bytes) {
         let behind = KeyRange::prefix(&self.common).end.map(|key| Bytes::copy_from_slice(key.as_bytes()));
         let near = behind.filter(|behind| self.start < *behind && *behind < self.end);
         (self.start.clone(), near.unwrap_or_else(|| self.end.clone()))
     }
 
-    /// What is left behind that page, which held keys from `first` to `last`; `full`: not all of them.
-    pub(crate) fn behind(self, ends: Option<(&[u8], &[u8])>, full: bool) -> Option<Walk> {
+    /// The remainder after that page, which held keys from `first` to `last`; `full`: the page was cut short by its
+    /// limit.
+    pub(crate) fn advance(self, ends: Option<(&[u8], &[u8])>, full: bool) -> Option<Walk> {
         if let Some((first, last)) = ends.filter(|_| full) {
             let same = first.iter().zip(last).take_while(|(one, other)| one == other).count();
             let (start, common) = ([last, b"\0"].concat().into(), Bytes::copy_from_slice(&last[..same]));
@@ -53,26 +54,26 @@ mod tests {
 
     const PAGE: usize = 100;
 
-    /// Reads `keys` as etcd gives them: what was read, how many pages that took, and how many keys etcd went through.
+    /// Reads `keys` as etcd would. Returns the keys read, the number of pages, and the number of keys scanned.
     fn read(keys: &BTreeSet<Bytes>) -> (Vec<Bytes>, usize, usize) {
         let mut rest = Some(Walk::new((Bytes::from("/cell/data/"), Bytes::from("/cell/data0"))));
-        let (mut read, mut pages, mut gone_through) = (Vec::new(), 0, 0);
+        let (mut read, mut pages, mut scanned) = (Vec::new(), 0, 0);
         while let Some(walk) = rest {
             let (start, end) = walk.page();
             assert!(start < end, "{walk:?}");
             let there: Vec<&Bytes> = keys.range(start..end).collect();
-            gone_through += there.len();
+            scanned += there.len();
             pages += 1;
             let page = &there[..there.len().min(PAGE)];
             read.extend(page.iter().copied().cloned());
             let ends = page.first().zip(page.last()).map(|(first, last)| (&first[..], &last[..]));
-            rest = walk.behind(ends, there.len() > PAGE);
+            rest = walk.advance(ends, there.len() > PAGE);
         }
-        (read, pages, gone_through)
+        (read, pages, scanned)
     }
 
     #[test]
-    fn every_key_is_read_once_and_etcd_goes_through_few_in_vain() {
+    fn every_key_is_read_once_with_little_scanning() {
         let mut keys = BTreeSet::new();
         for table in ["a/", "port/", "srv/action/", "srv/server/"] {
             for number in 0..20_000u64 {
@@ -81,10 +82,10 @@ mod tests {
             }
         }
         keys.extend((0..50).map(|table| Bytes::from(format!("/cell/data/table-{table}/one"))));
-        let (read, pages, gone_through) = self::read(&keys);
+        let (read, pages, scanned) = self::read(&keys);
         assert!(read.iter().eq(&keys));
         assert!(pages < 2 * keys.len() / PAGE, "{pages} pages");
-        assert!(gone_through < 20 * keys.len(), "{gone_through} for {}", keys.len());
+        assert!(scanned < 20 * keys.len(), "{scanned} for {}", keys.len());
     }
 
     #[test]

@@ -1,12 +1,12 @@
-//! Watches through any member that can answer, with each change once and in order.
+//! Watches with failover between members. Each change is delivered once and in order.
 //!
 //! A watch follows the whole cell, including the head, and filters its range here. A quiet range therefore costs the traffic of
 //! a busy cell, but the position advances with every commit: after the loss of a member the watch continues from there, while a
 //! watch of the range alone would find that the history after its last event is compacted. (etcd could send progress
 //! notifications instead, but some of its releases send them too early.) Nearly every watch of a cell covers everything anyway.
 //!
-//! Large answers come in pieces, and a piece may end within a revision: the last revision of a piece is held back until
-//! something shows that it is whole.
+//! Large responses are fragmented, possibly within a revision: the last revision of a fragment is buffered until it is
+//! known to be complete.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +24,12 @@ use crate::read::Reader;
 use crate::revision::{Generation, Resume};
 use crate::wire::{mvccpb, pb};
 
-/// Answers of etcd that wait for the watcher. When there are more, etcd itself has to wait, and keeps the position.
+/// etcd responses buffered for the watcher. Past that, backpressure makes etcd wait, and it keeps the position.
 const AHEAD_MAX: usize = 16;
-/// Before another member is asked.
-const AGAIN_PAUSE: Duration = Duration::from_millis(20);
+/// The pause before failing over to another member.
+const FAILOVER_PAUSE: Duration = Duration::from_millis(20);
 
-type Told = Result<Vec<Arc<Batch>>, WatchError>;
+type WatchResult = Result<Vec<Arc<Batch>>, WatchError>;
 
 pub(crate) fn open(
     world: &World,
@@ -45,49 +45,49 @@ pub(crate) fn open(
             return Err(WatchError::Closed { reason });
         }
     };
-    let (tell, told) = mpsc::channel(AHEAD_MAX);
-    let place = Place { generation: reader.generation, range: range.clone(), start, after, partial: None };
-    world.spawn("etcd watch", follow(world.clone(), reader.clone(), place, tell));
-    Ok(Box::new(EtcdWatch { told }))
+    let (sender, received) = mpsc::channel(AHEAD_MAX);
+    let position = WatchPosition { generation: reader.generation, range: range.clone(), start, after, partial: None };
+    world.spawn("etcd watch", follow(world.clone(), reader.clone(), position, sender));
+    Ok(Box::new(EtcdWatch { received }))
 }
 
 struct EtcdWatch {
-    told: mpsc::Receiver<Told>,
+    received: mpsc::Receiver<WatchResult>,
 }
 
 #[async_trait]
 impl Watch for EtcdWatch {
-    async fn next(&mut self) -> Told {
-        let ended = || Err(WatchError::Closed { reason: "this process is ending".into() });
-        self.told.recv().await.unwrap_or_else(ended)
+    async fn next(&mut self) -> WatchResult {
+        let ended = || Err(WatchError::Closed { reason: "this process is exiting".into() });
+        self.received.recv().await.unwrap_or_else(ended)
     }
 }
 
-/// Where a watch stands.
-struct Place {
+/// The position of a watch.
+struct WatchPosition {
     generation: Generation,
     range: KeyRange,
-    /// The first of etcd's revisions that is still to come.
+    /// The next etcd revision to receive.
     start: u64,
-    /// The last revision that was told.
+    /// The last revision that was delivered.
     after: Revision,
-    /// A revision of which there may be more.
-    partial: Option<Partial>,
+    /// A revision that may be incomplete.
+    partial: Option<PartialRevision>,
 }
 
-struct Partial {
+struct PartialRevision {
     number: u64,
     events: Vec<Event>,
 }
 
-impl Place {
-    /// Takes one answer; what is whole now.
-    fn take(&mut self, reader: &Reader, response: pb::WatchResponse) -> Result<Vec<Arc<Batch>>, keys::Damaged> {
+impl WatchPosition {
+    /// Processes one response, and returns the completed batches.
+    fn take(&mut self, reader: &Reader, response: pb::WatchResponse) -> Result<Vec<Arc<Batch>>, keys::ForeignValue> {
         let mut whole = Vec::new();
         for event in response.events {
             let kind = event.r#type();
-            let Some(there) = event.kv else { continue };
-            let number = keys::number(there.mod_revision);
+            let Some(kv) = event.kv else { continue };
+            let number = keys::number(kv.mod_revision);
             // Some releases repeat old events after a member has caught up by a snapshot.
             if number < self.start {
                 continue;
@@ -95,11 +95,11 @@ impl Place {
             if self.partial.as_ref().is_some_and(|partial| partial.number != number) {
                 whole.extend(self.finish());
             }
-            // A member that is asked again begins with a revision, never within one.
-            let partial = self.partial.get_or_insert_with(|| Partial { number, events: Vec::new() });
-            let Some(key) = reader.keys.of_data(&there.key).filter(|key| self.range.contains(key)) else { continue };
+            // A resumed watch begins at the start of a revision, never within one.
+            let partial = self.partial.get_or_insert_with(|| PartialRevision { number, events: Vec::new() });
+            let Some(key) = reader.keys.of_data(&kv.key).filter(|key| self.range.contains(key)) else { continue };
             let entry = match kind {
-                mvccpb::event::EventType::Put => Some(keys::entry(&there, self.generation)?),
+                mvccpb::event::EventType::Put => Some(keys::entry(&kv, self.generation)?),
                 mvccpb::event::EventType::Delete => None,
             };
             partial.events.push(Event { key, entry });
@@ -110,9 +110,9 @@ impl Place {
         Ok(whole)
     }
 
-    /// The revision at hand is whole.
+    /// Completes the current revision.
     fn finish(&mut self) -> Option<Arc<Batch>> {
-        let Partial { number, events } = self.partial.take()?;
+        let PartialRevision { number, events } = self.partial.take()?;
         self.start = number + 1;
         let revision = self.generation.revision(number);
         (!events.is_empty()).then(|| Arc::new(Batch { revision, events }))
@@ -120,85 +120,85 @@ impl Place {
 }
 
 /// How a stream ended.
-enum End {
+enum StreamEnd {
     /// The watcher has been dropped.
     Unwatched,
-    /// The history is gone, or makes no sense.
-    For(WatchError),
-    /// Another member may go on.
+    /// The history is compacted or invalid.
+    Failed(WatchError),
+    /// The watch can resume on another member.
     Broken,
 }
 
-async fn follow(world: World, reader: Reader, mut place: Place, tell: mpsc::Sender<Told>) {
+async fn follow(world: World, reader: Reader, mut position: WatchPosition, sender: mpsc::Sender<WatchResult>) {
     loop {
         let (key, range_end) = reader.keys.watched();
-        let start_revision = place.start.cast_signed();
+        let start_revision = position.start.cast_signed();
         let create = pb::WatchCreateRequest { key, range_end, start_revision, fragment: true };
         let opening = std::pin::pin!(reader.etcd.watch(create));
-        let opened = match select(opening, std::pin::pin!(tell.closed())).await {
+        let opened = match select(opening, std::pin::pin!(sender.closed())).await {
             Either::Left((opened, _)) => opened,
             Either::Right(_) => return,
         };
         let end = match opened {
-            Ok(stream) => listen(&reader, &mut place, stream, &tell).await,
-            Err(CallError::Compacted) => End::For(WatchError::Compacted { after: place.after }),
-            Err(error) => End::For(WatchError::Closed { reason: error.to_string() }),
+            Ok(stream) => listen(&reader, &mut position, stream, &sender).await,
+            Err(CallError::Compacted) => StreamEnd::Failed(WatchError::Compacted { after: position.after }),
+            Err(error) => StreamEnd::Failed(WatchError::Closed { reason: error.to_string() }),
         };
         match end {
-            End::Unwatched => return,
-            End::For(error) => {
-                let _unwatched = tell.send(Err(error)).await;
+            StreamEnd::Unwatched => return,
+            StreamEnd::Failed(error) => {
+                let _unwatched = sender.send(Err(error)).await;
                 return;
             }
             // A partly received revision is sent again.
-            End::Broken => place.partial = None,
+            StreamEnd::Broken => position.partial = None,
         }
-        world.sleep(reader.etcd.jitter(AGAIN_PAUSE)).await;
+        world.sleep(reader.etcd.jitter(FAILOVER_PAUSE)).await;
     }
 }
 
 /// Continues after compacted history if nothing of it belonged to the cell, because others write to the same etcd. Otherwise
 /// the watcher would list an unchanged cell, and fail at the same history again.
-async fn pass(reader: &Reader, place: &mut Place, forgotten: u64) -> End {
-    match reader.written_as_of(forgotten).await {
-        Ok(written) if written < place.start => {
-            place.start = forgotten + 1;
-            End::Broken
+async fn skip_compacted(reader: &Reader, position: &mut WatchPosition, compacted: u64) -> StreamEnd {
+    match reader.last_write_as_of(compacted).await {
+        Ok(written) if written < position.start => {
+            position.start = compacted + 1;
+            StreamEnd::Broken
         }
-        Ok(_) => End::For(WatchError::Compacted { after: place.after }),
-        Err(error) => End::For(WatchError::Closed { reason: error.reason }),
+        Ok(_) => StreamEnd::Failed(WatchError::Compacted { after: position.after }),
+        Err(error) => StreamEnd::Failed(WatchError::Closed { reason: error.reason }),
     }
 }
 
 async fn listen(
     reader: &Reader,
-    place: &mut Place,
+    position: &mut WatchPosition,
     mut stream: Streaming<pb::WatchResponse>,
-    tell: &mpsc::Sender<Told>,
-) -> End {
+    sender: &mpsc::Sender<WatchResult>,
+) -> StreamEnd {
     loop {
-        let message = match select(std::pin::pin!(stream.message()), std::pin::pin!(tell.closed())).await {
+        let message = match select(std::pin::pin!(stream.message()), std::pin::pin!(sender.closed())).await {
             Either::Left((message, _)) => message,
-            Either::Right(_) => return End::Unwatched,
+            Either::Right(_) => return StreamEnd::Unwatched,
         };
-        let Ok(Some(response)) = message else { return End::Broken };
+        let Ok(Some(response)) = message else { return StreamEnd::Broken };
         if response.compact_revision > 0 {
-            return pass(reader, place, keys::number(response.compact_revision)).await;
+            return skip_compacted(reader, position, keys::number(response.compact_revision)).await;
         }
         if response.canceled {
-            return End::For(WatchError::Closed {
+            return StreamEnd::Failed(WatchError::Closed {
                 reason: format!("etcd ended the watch: {}", response.cancel_reason),
             });
         }
-        match place.take(reader, response) {
+        match position.take(reader, response) {
             Ok(whole) if whole.is_empty() => {}
             Ok(whole) => {
-                place.after = whole.last().map_or(place.after, |last| last.revision);
-                if tell.send(Ok(whole)).await.is_err() {
-                    return End::Unwatched;
+                position.after = whole.last().map_or(position.after, |last| last.revision);
+                if sender.send(Ok(whole)).await.is_err() {
+                    return StreamEnd::Unwatched;
                 }
             }
-            Err(damaged) => return End::For(WatchError::Closed { reason: damaged.to_string() }),
+            Err(damaged) => return StreamEnd::Failed(WatchError::Closed { reason: damaged.to_string() }),
         }
     }
 }
@@ -212,13 +212,13 @@ mod tests {
     use crate::open::{self, Settings};
 
     #[tokio::test]
-    async fn old_events_are_not_told_again() {
+    async fn old_events_are_not_delivered_again() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let endpoints = vec!["http://127.0.0.1:1".to_owned()];
         let settings = Settings { endpoints, tls: None, prefix: "/old/".into(), generation: 0, user: None };
-        // Nobody is called.
+        // No call is made.
         let reader = open::open(&world, settings).unwrap().reader.clone();
-        let mut place = Place {
+        let mut position = WatchPosition {
             generation: reader.generation,
             range: KeyRange::all(),
             start: 5,
@@ -236,7 +236,7 @@ mod tests {
             }],
             ..Default::default()
         };
-        let mut told = |revision| place.take(&reader, removed(revision)).unwrap().len();
-        assert_eq!([told(4), told(5), told(5), told(6)], [0, 1, 0, 1]);
+        let mut received = |revision| position.take(&reader, removed(revision)).unwrap().len();
+        assert_eq!([received(4), received(5), received(5), received(6)], [0, 1, 0, 1]);
     }
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use store::{Key, Value};
 
-use crate::keys::{self, Damaged, Keys};
-use crate::merge::{Change, Kind, Must, Next, Plan, Reply, Seen};
+use crate::keys::{self, ForeignValue, Keys};
+use crate::merge::{Change, Comparison, KeyState, NextRequest, Plan, Reply, ValueKind};
 
 #[expect(unreachable_pub, clippy::all, reason = "generated code; the .proto files are documented")]
 mod generated {
@@ -18,12 +18,12 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
 
-/// A transaction for etcd, and what its answer will show of which keys.
-pub(crate) struct Question {
+/// A transaction for etcd, with the keys that its response will contain.
+pub(crate) struct EtcdTxn {
     pub(crate) request: pb::TxnRequest,
-    /// What is read if the comparisons hold, and if they do not; the fence, if at all, is the last.
-    held: Vec<(Key, bool)>,
-    failed: Vec<(Key, bool)>,
+    /// The keys read on success, and on failure. The fence, if it is read, comes last.
+    on_success: Vec<(Key, bool)>,
+    on_failure: Vec<(Key, bool)>,
 }
 
 pub(crate) fn range(key: Bytes) -> pb::RangeRequest {
@@ -50,24 +50,24 @@ fn is_value(key: Bytes, value: Bytes) -> pb::Compare {
     compare(key, CompareResult::Equal, CompareTarget::Value, TargetUnion::Value(value))
 }
 
-/// There is no such key.
+/// Compares that the key does not exist.
 fn is_absent(key: Bytes) -> pb::Compare {
     compare(key, CompareResult::Equal, CompareTarget::Version, TargetUnion::Version(0))
 }
 
-fn must(key: Bytes, must: Must) -> pb::Compare {
-    match must {
-        Must::Absent => is_absent(key),
-        Must::Exist => compare(key, CompareResult::Greater, CompareTarget::Version, TargetUnion::Version(0)),
-        Must::Record => {
+fn comparison(key: Bytes, comparison: Comparison) -> pb::Compare {
+    match comparison {
+        Comparison::Absent => is_absent(key),
+        Comparison::Exist => compare(key, CompareResult::Greater, CompareTarget::Version, TargetUnion::Version(0)),
+        Comparison::Record => {
             let above = Bytes::from_static(keys::ABOVE_RECORDS);
             compare(key, CompareResult::Less, CompareTarget::Value, TargetUnion::Value(above))
         }
-        Must::Modified(number) => {
+        Comparison::Modified(number) => {
             let number = TargetUnion::ModRevision(number.cast_signed());
             compare(key, CompareResult::Equal, CompareTarget::Mod, number)
         }
-        Must::Counter(number) => is_value(key, keys::counter(number)),
+        Comparison::Counter(number) => is_value(key, keys::counter(number)),
     }
 }
 
@@ -75,35 +75,35 @@ fn number(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
-/// A range of one key of the port's, which names it by its place in the answer.
+/// Reads one key of the port, which is identified by its position in the response.
 fn ask(keys: &Keys, (key, value): &(Key, bool)) -> pb::RequestOp {
     read(pb::RangeRequest { keys_only: !value, ..range(keys.data(key)) })
 }
 
-/// What `next` sends; `fence` is the committer's key. `None`: nothing.
-pub(crate) fn question(next: &Next, plan: &Plan, keys: &Keys, fence: &Bytes) -> Option<Question> {
+/// The transaction for `next`, if any; `fence` is the committer's key.
+pub(crate) fn question(next: &NextRequest, plan: &Plan, keys: &Keys, fence: &Bytes) -> Option<EtcdTxn> {
     let mut request = pb::TxnRequest::default();
     let (mut held, mut failed) = (Vec::new(), Vec::new());
     match next {
-        Next::Idle => return None,
-        Next::Register(write) => {
+        NextRequest::Idle => return None,
+        NextRequest::Register(write) => {
             request.compare.push(is_absent(fence.clone()));
             request.success.push(put(fence.clone(), number(*write)));
             request.failure.push(read(range(fence.clone())));
         }
-        Next::Settle { expect, write } => {
+        NextRequest::Settle { expect, write } => {
             request.compare.push(is_value(fence.clone(), number(*expect)));
             request.success.push(put(fence.clone(), number(*write)));
             request.failure.push(read(range(fence.clone())));
         }
-        Next::Ask => {
+        NextRequest::Ask => {
             held = plan.asks().map(|(key, value)| (key.clone(), value)).collect();
             request.success = held.iter().map(|asked| ask(keys, asked)).collect();
         }
-        Next::Commit { expect, write } => {
+        NextRequest::Commit { expect, write } => {
             held = plan.asks().map(|(key, value)| (key.clone(), value)).collect();
             failed = plan.reads().into_iter().map(|(key, value)| (key.clone(), value)).collect();
-            request.compare = plan.musts().map(|(key, what)| must(keys.data(key), what)).collect();
+            request.compare = plan.comparisons().map(|(key, what)| comparison(keys.data(key), what)).collect();
             request.compare.push(is_value(fence.clone(), number(*expect)));
             request.success = held.iter().map(|asked| ask(keys, asked)).collect();
             request.success.extend(plan.changes().map(|(key, change)| match change {
@@ -117,10 +117,10 @@ pub(crate) fn question(next: &Next, plan: &Plan, keys: &Keys, fence: &Bytes) -> 
             request.failure.push(read(range(fence.clone())));
         }
     }
-    Some(Question { request, held, failed })
+    Some(EtcdTxn { request, on_success: held, on_failure: failed })
 }
 
-/// The keys and values of each range in an answer, in the order of the questions.
+/// The range responses of a transaction, in the order of the requests.
 pub(crate) fn ranges(responses: Vec<pb::ResponseOp>) -> impl Iterator<Item = pb::RangeResponse> {
     responses.into_iter().filter_map(|response| match response.response {
         Some(Response::ResponseRange(range)) => Some(range),
@@ -128,34 +128,34 @@ pub(crate) fn ranges(responses: Vec<pb::ResponseOp>) -> impl Iterator<Item = pb:
     })
 }
 
-/// What the answer to `question` says.
-pub(crate) fn reply(question: &Question, response: pb::TxnResponse) -> Result<Reply, Damaged> {
+/// Decodes the response to `question`.
+pub(crate) fn reply(question: &EtcdTxn, response: pb::TxnResponse) -> Result<Reply, ForeignValue> {
     let held = response.succeeded;
     let revision = keys::number(response.header.map_or(0, |header| header.revision));
-    let asked = if held { &question.held } else { &question.failed };
+    let asked = if held { &question.on_success } else { &question.on_failure };
     let mut found = ranges(response.responses);
     let mut seen = Vec::with_capacity(asked.len());
     for (key, value) in asked {
-        let there = found.next().and_then(|range| range.kvs.into_iter().next());
-        seen.push((key.clone(), there.map_or(Ok(Seen::Absent), |there| saw(&there, *value))?));
+        let kv = found.next().and_then(|range| range.kvs.into_iter().next());
+        seen.push((key.clone(), kv.map_or(Ok(KeyState::Absent), |kv| key_state(&kv, *value))?));
     }
-    Ok(Reply { held, revision, seen, fence: fence(&mut found) })
+    Ok(Reply { succeeded: held, revision, seen, fence: fence(&mut found) })
 }
 
 /// The fence's number and the revision that wrote it, if the next range has it.
 pub(crate) fn fence(found: &mut impl Iterator<Item = pb::RangeResponse>) -> Option<(u64, u64)> {
-    let there = found.next()?.kvs.into_iter().next()?;
-    Some((keys::fence_number(&there.value)?, keys::number(there.mod_revision)))
+    let kv = found.next()?.kvs.into_iter().next()?;
+    Some((keys::fence_number(&kv.value)?, keys::number(kv.mod_revision)))
 }
 
-fn saw(there: &mvccpb::KeyValue, value: bool) -> Result<Seen, Damaged> {
-    let modified = keys::number(there.mod_revision);
+fn key_state(kv: &mvccpb::KeyValue, value: bool) -> Result<KeyState, ForeignValue> {
+    let modified = keys::number(kv.mod_revision);
     if !value {
-        return Ok(Seen::There { modified, kind: Kind::Unasked });
+        return Ok(KeyState::Present { modified, kind: ValueKind::NotRead });
     }
-    let kind = match keys::value(&there.key, &there.value)? {
-        Value::Record(_) => Kind::Record,
-        Value::Counter(number) => Kind::Counter(number),
+    let kind = match keys::value(&kv.key, &kv.value)? {
+        Value::Record(_) => ValueKind::Record,
+        Value::Counter(number) => ValueKind::Counter(number),
     };
-    Ok(Seen::There { modified, kind })
+    Ok(KeyState::Present { modified, kind })
 }

@@ -4,7 +4,7 @@
 //! - [`Guard`]: the store as a process of the cell uses it. It refuses records that the cell's level does not allow, and commits
 //!   nothing once the level is too new for this release.
 //!
-//! Deliberately absent: the level that a record needs (`records`), and whether the level may be raised (`upgrade`).
+//! Out of scope: the level that a record needs (`records`), and whether the level may be raised (`upgrade`).
 
 mod guard;
 pub mod mark;

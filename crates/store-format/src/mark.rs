@@ -14,27 +14,27 @@ use store::{
 };
 use world::Wall;
 
-/// How a store stands.
+/// The state of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It is being filled: a part of a cell is here, and no cell yet.
-    Arriving,
-    /// All of the cell is here.
-    Here,
-    /// The cell goes on elsewhere: what is here is what it was before.
-    Left,
+    /// It is being filled, and holds only a part of a cell.
+    Filling,
+    /// It holds the whole cell.
+    Complete,
+    /// The cell was copied to another store; this one holds its old state.
+    Abandoned,
 }
 
-/// The record.
+/// The store's record about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// How the store stands.
+    /// The state of the store.
     pub state: State,
-    /// Where it came from, or where the cell went; for people.
-    pub place: String,
-    /// The generation of the store that the cell goes on in.
+    /// The source of the copy, or its destination; informational.
+    pub location: String,
+    /// The generation of the store in which the cell continues.
     pub generation: Generation,
-    /// When it was written, by the clock of the writer; for people.
+    /// When it was written, by the writer's clock; informational.
     pub at: Wall,
     /// The format level of the cell.
     pub format: Format,
@@ -53,7 +53,7 @@ impl Mark {
 
     /// The mark of a cell of the current format that was created in its store.
     pub fn of_new_cell(generation: Generation, at: Wall) -> Mark {
-        Mark { state: State::Here, place: String::new(), generation, at, format: Format::CURRENT }
+        Mark { state: State::Complete, location: String::new(), generation, at, format: Format::CURRENT }
     }
 }
 
@@ -73,13 +73,13 @@ impl Record for Mark {
 
     fn to_stored(&self) -> stored::Mark {
         let state = match self.state {
-            State::Arriving => stored::State::Arriving,
-            State::Here => stored::State::Here,
-            State::Left => stored::State::Left,
+            State::Filling => stored::State::Arriving,
+            State::Complete => stored::State::Here,
+            State::Abandoned => stored::State::Left,
         };
         stored::Mark {
             state: state.into(),
-            place: self.place.clone(),
+            location: self.location.clone(),
             generation: self.generation.as_u64(),
             at_us: self.at.as_micros(),
             format: self.format.to_field(),
@@ -88,35 +88,35 @@ impl Record for Mark {
 
     fn from_stored(stored: stored::Mark) -> Result<Mark, String> {
         let state = match stored.state() {
-            stored::State::Arriving => State::Arriving,
-            stored::State::Here => State::Here,
-            stored::State::Left => State::Left,
+            stored::State::Arriving => State::Filling,
+            stored::State::Here => State::Complete,
+            stored::State::Left => State::Abandoned,
             stored::State::Unspecified => return Err(format!("no such state: {}", stored.state)),
         };
         let generation = Generation::new(stored.generation).ok_or("no such generation")?;
         let (at, format) = (Wall::from_micros(stored.at_us), Format::new(stored.format));
-        Ok(Mark { state, place: stored.place, generation, at, format })
+        Ok(Mark { state, location: stored.location, generation, at, format })
     }
 }
 
-/// No cell can run on a store.
+/// Why no cell can run on a store.
 #[derive(Debug, thiserror::Error)]
 pub enum NotACell {
-    /// The cell goes on elsewhere.
+    /// The cell was copied to another store.
     #[error(
         "the cell has left this store: since generation {generation} it is in {to}. Start it from there; the data here is as \
          it was then"
     )]
-    Left {
-        /// Where.
+    Abandoned {
+        /// The other store.
         to: String,
-        /// Since when.
+        /// The generation of the other store.
         generation: Generation,
     },
-    /// It holds a part of a cell.
+    /// The store holds only a part of a cell.
     #[error("this store holds only a part of {from}: the copy or restore that began it has not ended; run that again")]
-    Half {
-        /// Where the rest is.
+    Incomplete {
+        /// The source of the unfinished copy.
         from: String,
     },
     /// Its format level is newer than this process supports.
@@ -129,20 +129,20 @@ pub enum NotACell {
         /// The newest level of the process.
         supported: Format,
     },
-    /// It cannot be asked now.
+    /// The store cannot be read at the moment.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// It says what this release does not understand.
+    /// This release cannot decode the mark.
     #[error("this release does not understand the state of the store: start the release that wrote it")]
     Damaged(#[from] DecodeError),
 }
 
-/// Whether a cell may run on `store`. Asked before anything is read or written there.
+/// Checks that a cell may run on `store`. Call it before any other read or write.
 ///
 /// # Errors
-/// Says why not, and what to do about it.
+/// The reason why not, with the fix.
 pub async fn check(store: &dyn Store) -> Result<(), NotACell> {
-    judge(Mark::of(store).await?.as_ref(), Format::CURRENT).map(drop)
+    check_mark(Mark::of(store).await?.as_ref(), Format::CURRENT).map(drop)
 }
 
 /// The precondition for the commits of a process that supports formats up to `supported`, and the level of the cell.
@@ -151,7 +151,7 @@ pub async fn check(store: &dyn Store) -> Result<(), NotACell> {
 /// If that process must not commit.
 pub async fn precondition(store: &dyn Store, supported: Format) -> Result<(Precondition, Format), NotACell> {
     let mark = Mark::of(store).await?;
-    let format = judge(mark.as_ref(), supported)?;
+    let format = check_mark(mark.as_ref(), supported)?;
     let unchanged = match mark {
         Some((_, revision)) => Precondition::RevisionIs(Mark::KEY, revision),
         None => Precondition::Absent(Mark::KEY),
@@ -163,12 +163,12 @@ pub async fn precondition(store: &dyn Store, supported: Format) -> Result<(Preco
 pub fn level(reader: &Reader<'_>) -> (Format, Revision) {
     match reader.get::<Mark>(&Mark::ID) {
         Ok(Some((mark, revision))) if mark.format > Format::PREVIOUS => (mark.format, revision),
-        // A process exits if it cannot read the mark: see `left`.
+        // A process exits if it cannot read the mark: see `wait_until_unusable`.
         Ok(_) | Err(_) => (Format::PREVIOUS, Revision::ZERO),
     }
 }
 
-/// Adds to `txn` that the cell has the current format from now on. Adds nothing if it has that already.
+/// Adds to `txn` the change that raises the cell to the current format. Adds nothing if it is already there.
 pub fn raise(reader: &Reader<'_>, txn: &mut Txn, now: Wall) -> Result<(), DecodeError> {
     match reader.get::<Mark>(&Mark::ID)? {
         Some((mark, _)) if mark.format >= Format::CURRENT => {}
@@ -182,12 +182,12 @@ pub fn raise(reader: &Reader<'_>, txn: &mut Txn, now: Wall) -> Result<(), Decode
     Ok(())
 }
 
-/// Completes once no cell may run any more on the store that `view` follows, and says why: for a process that was forgotten
-/// when the cell was stopped to go elsewhere, or was upgraded.
-pub async fn left(view: &View) -> NotACell {
+/// Completes with the reason once the store that `view` follows may no longer be used. This stops a process that was
+/// left running during a copy or an upgrade.
+pub async fn wait_until_unusable(view: &View) -> NotACell {
     loop {
         let (seen, mark) = view.peek(|reader| (reader.revision(), reader.get::<Mark>(&Mark::ID)));
-        if let Err(why) = mark.map_err(NotACell::from).and_then(|mark| judge(mark.as_ref(), Format::CURRENT)) {
+        if let Err(why) = mark.map_err(NotACell::from).and_then(|mark| check_mark(mark.as_ref(), Format::CURRENT)) {
             return why;
         }
         view.advanced(seen).await;
@@ -195,12 +195,12 @@ pub async fn left(view: &View) -> NotACell {
 }
 
 /// The level of the cell, if a process that supports formats up to `supported` may use the store.
-fn judge(mark: Option<&(Mark, Revision)>, supported: Format) -> Result<Format, NotACell> {
+fn check_mark(mark: Option<&(Mark, Revision)>, supported: Format) -> Result<Format, NotACell> {
     let Some((mark, _)) = mark else { return Ok(Format::PREVIOUS) };
     match mark.state {
-        State::Here if mark.format > supported => Err(NotACell::TooNew { format: mark.format, supported }),
-        State::Here => Ok(mark.format),
-        State::Left => Err(NotACell::Left { to: mark.place.clone(), generation: mark.generation }),
-        State::Arriving => Err(NotACell::Half { from: mark.place.clone() }),
+        State::Complete if mark.format > supported => Err(NotACell::TooNew { format: mark.format, supported }),
+        State::Complete => Ok(mark.format),
+        State::Abandoned => Err(NotACell::Abandoned { to: mark.location.clone(), generation: mark.generation }),
+        State::Filling => Err(NotACell::Incomplete { from: mark.location.clone() }),
     }
 }

@@ -16,12 +16,12 @@ use telemetry::{Cx, Ring};
 use tonic::{Status, Streaming};
 
 use crate::convert;
-use crate::fence::{Place, Queue};
+use crate::fence::{Queue, RequestSequence};
 
-/// How long an answer may take to begin. Streams may then take as long as they like.
+/// The timeout for the start of a response. Streams have no limit after that.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// A store that another process holds. Cloning shares it.
+/// A store that another process has open. Cloning shares it.
 #[derive(Clone)]
 pub struct RemoteStore {
     remote: Remote,
@@ -54,11 +54,11 @@ impl Remote {
     async fn get(&self, key: &Key) -> Result<Option<Entry>, ReadError> {
         let request = wire::GetRequest { key: key.to_bytes() };
         let response = self.client().get(request).await.map_err(unreadable)?.into_inner();
-        let entry = response.entry.map(convert::entry_from_wire).transpose().map_err(nonsense)?;
+        let entry = response.entry.map(convert::entry_from_wire).transpose().map_err(invalid_response)?;
         Ok(entry.map(|(_, entry)| entry))
     }
 
-    async fn commit(&self, txn: Txn, place: Place) -> Result<wire::CommitResponse, CommitError> {
+    async fn commit(&self, txn: Txn, place: RequestSequence) -> Result<wire::CommitResponse, CommitError> {
         match self.client().commit(convert::txn_to_wire(txn, place)).await {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => {
@@ -85,16 +85,16 @@ impl Store for RemoteStore {
     async fn range(&self, range: &KeyRange, limit: usize) -> Result<Page, ReadError> {
         let limit = u64::try_from(limit).unwrap_or(u64::MAX);
         let request = wire::RangeRequest { range: Some(convert::range_to_wire(range)), limit };
-        let mut pieces = self.remote.client().range(request).await.map_err(unreadable)?.into_inner();
+        let mut chunks = self.remote.client().range(request).await.map_err(unreadable)?.into_inner();
         let mut page: Option<Page> = None;
-        while let Some(piece) = pieces.message().await.map_err(unreadable)? {
-            let entries = convert::entries_from_wire(piece.entries).map_err(nonsense)?;
-            let revision = Revision::from_u64(piece.revision);
-            page.get_or_insert_with(|| Page { entries: Vec::new(), more: piece.more, revision })
+        while let Some(chunk) = chunks.message().await.map_err(unreadable)? {
+            let entries = convert::entries_from_wire(chunk.entries).map_err(invalid_response)?;
+            let revision = Revision::from_u64(chunk.revision);
+            page.get_or_insert_with(|| Page { entries: Vec::new(), more: chunk.more, revision })
                 .entries
                 .extend(entries);
         }
-        page.ok_or_else(|| nonsense("a page without any piece".into()))
+        page.ok_or_else(|| invalid_response("a page without any chunk".into()))
     }
 
     async fn watch(&self, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
@@ -107,19 +107,21 @@ impl Store for RemoteStore {
         let mut stream =
             self.remote.client().snapshot(wire::SnapshotRequest {}).await.map_err(unreadable)?.into_inner();
         let first = stream.message().await.map_err(unreadable)?;
-        let first = first.ok_or_else(|| nonsense("a snapshot without any piece".into()))?;
-        let ready = convert::entries_from_wire(first.entries).map_err(nonsense)?;
+        let first = first.ok_or_else(|| invalid_response("a snapshot without any chunk".into()))?;
+        let ready = convert::entries_from_wire(first.entries).map_err(invalid_response)?;
         Ok(Box::new(RemoteSnapshot { revision: Revision::from_u64(first.revision), ready, stream }))
     }
 
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
         txn.check().map_err(CommitError::Invalid)?;
-        let turn = self.queue.turn();
-        let answer = self.remote.commit(txn.clone(), turn.place()).await?;
-        let Some(Outcome::OtherLife(life)) = answer.outcome else { return convert::outcome_from_wire(answer) };
-        // The first commit of this process, or of this life of the store: nothing has happened.
-        self.queue.in_life(life);
-        convert::outcome_from_wire(self.remote.commit(txn, turn.place()).await?)
+        let pending = self.queue.begin();
+        let answer = self.remote.commit(txn.clone(), pending.sequence()).await?;
+        let Some(Outcome::OtherIncarnation(incarnation)) = answer.outcome else {
+            return convert::outcome_from_wire(answer);
+        };
+        // The first commit of this process, or to this incarnation of the store: it was not applied.
+        self.queue.set_incarnation(incarnation);
+        convert::outcome_from_wire(self.remote.commit(txn, pending.sequence()).await?)
     }
 
     async fn head(&self) -> Result<Revision, ReadError> {
@@ -135,14 +137,14 @@ struct RemoteWatch {
 #[async_trait]
 impl Watch for RemoteWatch {
     async fn next(&mut self) -> Result<Vec<Arc<Batch>>, WatchError> {
-        // The only wait; what has arrived is never held across it, so dropping this loses nothing.
-        let told = self.stream.message().await.map_err(closed)?;
+        // The only await, and no received data is held across it, so this is cancel-safe.
+        let response = self.stream.message().await.map_err(closed)?;
         let broken = |reason: &str| WatchError::Closed { reason: reason.to_owned() };
-        let Some(told) = told else { return Err(broken("the store ended the watch")) };
-        if let Some(compacted) = told.compacted {
+        let Some(response) = response else { return Err(broken("the store ended the watch")) };
+        if let Some(compacted) = response.compacted {
             return Err(WatchError::Compacted { after: Revision::from_u64(compacted.after) });
         }
-        let batches = told.batches.into_iter().map(|batch| convert::batch_from_wire(batch).map(Arc::new));
+        let batches = response.batches.into_iter().map(|batch| convert::batch_from_wire(batch).map(Arc::new));
         batches.collect::<Result<_, _>>().map_err(|what| broken(&what))
     }
 }
@@ -164,8 +166,8 @@ impl Snapshot for RemoteSnapshot {
         let mut entries = std::mem::take(&mut self.ready);
         while entries.is_empty() {
             // Only the end of the stream is the end of the state: a broken one is an error.
-            let Some(piece) = self.stream.message().await.map_err(unreadable)? else { break };
-            entries = convert::entries_from_wire(piece.entries).map_err(nonsense)?;
+            let Some(chunk) = self.stream.message().await.map_err(unreadable)? else { break };
+            entries = convert::entries_from_wire(chunk.entries).map_err(invalid_response)?;
         }
         Ok(entries)
     }
@@ -179,6 +181,6 @@ fn closed(status: Status) -> WatchError {
     WatchError::Closed { reason: rpc::Error::from(status).to_string() }
 }
 
-fn nonsense(what: convert::Nonsense) -> ReadError {
+fn invalid_response(what: convert::InvalidMessage) -> ReadError {
     ReadError { reason: format!("the store sent an invalid answer: {what}") }
 }

@@ -7,10 +7,10 @@ use wire::commit_response::Outcome;
 use wire::operation::Change;
 use wire::precondition::Condition;
 
-use crate::fence::{Kept, Place};
+use crate::fence::{Rejection, RequestSequence};
 
-/// A message that makes no sense here.
-pub(crate) type Nonsense = String;
+/// The reason why a message is invalid.
+pub(crate) type InvalidMessage = String;
 
 pub(crate) fn entry_to_wire(key: &Key, entry: &Entry) -> wire::Entry {
     let value = match &entry.value {
@@ -25,7 +25,7 @@ pub(crate) fn entry_to_wire(key: &Key, entry: &Entry) -> wire::Entry {
     }
 }
 
-pub(crate) fn entry_from_wire(entry: wire::Entry) -> Result<(Key, Entry), Nonsense> {
+pub(crate) fn entry_from_wire(entry: wire::Entry) -> Result<(Key, Entry), InvalidMessage> {
     let value = match entry.value {
         Some(wire::entry::Value::Record(bytes)) => Value::Record(bytes),
         Some(wire::entry::Value::Counter(number)) => Value::Counter(number),
@@ -35,7 +35,7 @@ pub(crate) fn entry_from_wire(entry: wire::Entry) -> Result<(Key, Entry), Nonsen
     Ok((Key::new(entry.key), Entry { value, created, modified }))
 }
 
-pub(crate) fn entries_from_wire(entries: Vec<wire::Entry>) -> Result<Vec<(Key, Entry)>, Nonsense> {
+pub(crate) fn entries_from_wire(entries: Vec<wire::Entry>) -> Result<Vec<(Key, Entry)>, InvalidMessage> {
     entries.into_iter().map(entry_from_wire).collect()
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn range_to_wire(range: &KeyRange) -> wire::KeyRange {
     wire::KeyRange { start: range.start.to_bytes(), end: range.end.as_ref().map(Key::to_bytes) }
 }
 
-pub(crate) fn range_from_wire(range: Option<wire::KeyRange>) -> Result<KeyRange, Nonsense> {
+pub(crate) fn range_from_wire(range: Option<wire::KeyRange>) -> Result<KeyRange, InvalidMessage> {
     let range = range.ok_or("a range is missing")?;
     Ok(KeyRange { start: Key::new(range.start), end: range.end.map(Key::new) })
 }
@@ -56,21 +56,21 @@ pub(crate) fn batch_to_wire(batch: &Batch) -> wire::Batch {
     wire::Batch { revision: batch.revision.as_u64(), events: batch.events.iter().map(event).collect() }
 }
 
-pub(crate) fn batch_from_wire(batch: wire::Batch) -> Result<Batch, Nonsense> {
+pub(crate) fn batch_from_wire(batch: wire::Batch) -> Result<Batch, InvalidMessage> {
     let event = |event: wire::Event| match event.entry {
         Some(entry) => entry_from_wire(entry).map(|(key, entry)| Event { key, entry: Some(entry) }),
         None => Ok(Event { key: Key::new(event.deleted), entry: None }),
     };
-    let events = batch.events.into_iter().map(event).collect::<Result<_, Nonsense>>()?;
+    let events = batch.events.into_iter().map(event).collect::<Result<_, InvalidMessage>>()?;
     Ok(Batch { revision: Revision::from_u64(batch.revision), events })
 }
 
-pub(crate) fn txn_to_wire(txn: Txn, place: Place) -> wire::CommitRequest {
+pub(crate) fn txn_to_wire(txn: Txn, sequence: RequestSequence) -> wire::CommitRequest {
     let precondition = |precondition: Precondition| {
         let key = precondition.key().to_bytes();
         let condition = match precondition {
-            Precondition::Absent(_) => Condition::Absent(wire::Absent {}),
-            Precondition::Exists(_) => Condition::Exists(wire::Exists {}),
+            Precondition::Absent(_) => Condition::Absent(wire::KeyAbsent {}),
+            Precondition::Exists(_) => Condition::Exists(wire::KeyExists {}),
             Precondition::RevisionIs(_, revision) => Condition::RevisionIs(revision.as_u64()),
             Precondition::CounterIs(_, number) => Condition::CounterIs(number),
         };
@@ -88,30 +88,35 @@ pub(crate) fn txn_to_wire(txn: Txn, place: Place) -> wire::CommitRequest {
     wire::CommitRequest {
         preconditions: txn.preconditions.into_iter().map(precondition).collect(),
         operations: txn.ops.into_iter().map(operation).collect(),
-        place: Some(wire::Place {
-            life: place.life,
-            client: place.client,
-            number: place.number,
-            waits_from: place.waits_from,
+        position: Some(wire::RequestPosition {
+            incarnation: sequence.incarnation,
+            client: sequence.client,
+            number: sequence.number,
+            waits_from: sequence.waits_from,
         }),
     }
 }
 
-/// A request without a place is not valid for any incarnation of a store.
-pub(crate) fn place_from_wire(place: Option<&wire::Place>) -> Place {
-    let place = place.copied().unwrap_or_default();
-    Place { life: place.life, client: place.client, number: place.number, waits_from: place.waits_from }
+/// A request without a sequence is not valid for any incarnation of a store.
+pub(crate) fn sequence_from_wire(sequence: Option<&wire::RequestPosition>) -> RequestSequence {
+    let sequence = sequence.copied().unwrap_or_default();
+    RequestSequence {
+        incarnation: sequence.incarnation,
+        client: sequence.client,
+        number: sequence.number,
+        waits_from: sequence.waits_from,
+    }
 }
 
-pub(crate) fn kept_to_wire(kept: Kept) -> wire::CommitResponse {
-    let outcome = match kept {
-        Kept::OtherLife(life) => Outcome::OtherLife(life),
-        Kept::Overtaken => Outcome::NotNow("this request came too late, or is a copy".into()),
+pub(crate) fn rejection_to_wire(rejection: Rejection) -> wire::CommitResponse {
+    let outcome = match rejection {
+        Rejection::OtherIncarnation(life) => Outcome::OtherIncarnation(life),
+        Rejection::Stale => Outcome::NotNow("this request arrived too late, or is a duplicate".into()),
     };
     wire::CommitResponse { outcome: Some(outcome) }
 }
 
-pub(crate) fn txn_from_wire(request: wire::CommitRequest) -> Result<Txn, Nonsense> {
+pub(crate) fn txn_from_wire(request: wire::CommitRequest) -> Result<Txn, InvalidMessage> {
     let precondition = |precondition: wire::Precondition| {
         let key = Key::new(precondition.key);
         match precondition.condition {
@@ -132,8 +137,8 @@ pub(crate) fn txn_from_wire(request: wire::CommitRequest) -> Result<Txn, Nonsens
         }
     };
     Ok(Txn {
-        preconditions: request.preconditions.into_iter().map(precondition).collect::<Result<_, Nonsense>>()?,
-        ops: request.operations.into_iter().map(op).collect::<Result<_, Nonsense>>()?,
+        preconditions: request.preconditions.into_iter().map(precondition).collect::<Result<_, InvalidMessage>>()?,
+        ops: request.operations.into_iter().map(op).collect::<Result<_, InvalidMessage>>()?,
     })
 }
 
@@ -153,7 +158,7 @@ pub(crate) fn outcome_to_wire(result: Result<Revision, CommitError>) -> wire::Co
     wire::CommitResponse { outcome: Some(outcome) }
 }
 
-/// An outcome that makes no sense here is an unknown one: something may have happened.
+/// An unrecognized outcome counts as unknown: the commit may have been applied.
 pub(crate) fn outcome_from_wire(response: wire::CommitResponse) -> Result<Revision, CommitError> {
     let unknown = |reason: &str| CommitError::Unknown { reason: reason.to_owned() };
     Err(match response.outcome {
@@ -169,11 +174,11 @@ pub(crate) fn outcome_from_wire(response: wire::CommitResponse) -> Result<Revisi
             limit: over.limit,
         },
         Some(Outcome::NotNow(reason)) => CommitError::NotNow { reason },
-        Some(Outcome::OtherLife(_)) => CommitError::NotNow { reason: "the store was restarted".into() },
+        Some(Outcome::OtherIncarnation(_)) => CommitError::NotNow { reason: "the store was restarted".into() },
         Some(Outcome::Unknown(reason)) => CommitError::Unknown { reason },
         Some(Outcome::Invalid(invalid)) => match invalid_from_wire(invalid) {
             Some(error) => CommitError::Invalid(error),
-            // Refused for a reason of a newer release: nothing happened.
+            // Refused for a reason that only a newer release knows: it was not applied.
             None => {
                 CommitError::NotNow { reason: "the store refused it by a rule that this release does not know".into() }
             }
@@ -182,7 +187,7 @@ pub(crate) fn outcome_from_wire(response: wire::CommitResponse) -> Result<Revisi
     })
 }
 
-fn invalid_to_wire(error: TxnError) -> wire::Invalid {
+fn invalid_to_wire(error: TxnError) -> wire::InvalidTransaction {
     use wire::InvalidReason as Reason;
     let number = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     let (reason, key, number) = match error {
@@ -196,10 +201,14 @@ fn invalid_to_wire(error: TxnError) -> wire::Invalid {
         // Each process checks the format of its own commits, so an engine never answers this.
         TxnError::NeedsFormat { key, .. } => (Reason::BadKey, Some(key), 0),
     };
-    wire::Invalid { reason: reason.into(), key: key.map_or_else(Default::default, |key| key.to_bytes()), number }
+    wire::InvalidTransaction {
+        reason: reason.into(),
+        key: key.map_or_else(Default::default, |key| key.to_bytes()),
+        number,
+    }
 }
 
-fn invalid_from_wire(invalid: wire::Invalid) -> Option<TxnError> {
+fn invalid_from_wire(invalid: wire::InvalidTransaction) -> Option<TxnError> {
     use wire::InvalidReason as Reason;
     let (key, number) = (Key::new(invalid.key), usize::try_from(invalid.number).unwrap_or(usize::MAX));
     Some(match Reason::try_from(invalid.reason).ok()? {

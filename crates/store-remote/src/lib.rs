@@ -7,10 +7,10 @@
 //! - [`service`]: a store as a gRPC service.
 //! - [`RemoteStore`]: that service as a store.
 //! - `convert`: the one place where wire types and the port's types meet.
-//! - `fence`: keeps late commits out.
+//! - `fence`: rejects late commits.
 //!
-//! Deliberately absent: retries and resumption. A commit whose connection broke is `Unknown`, a watch whose connection
-//! broke is `Closed`; the caller has the transaction or the last revision, and can decide what to do.
+//! Out of scope: retries and resumption. A commit whose connection broke is `Unknown`, a watch whose connection broke
+//! is `Closed`; the caller has the transaction or the last revision, and decides how to continue.
 
 mod client;
 mod convert;

@@ -1,4 +1,4 @@
-//! A store as a gRPC service: decode, one call, encode; long answers in pieces.
+//! A store as a gRPC service: decode, one call, encode. Long responses are streamed in chunks.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -16,13 +16,13 @@ use world::World;
 use crate::convert;
 use crate::fence::Gate;
 
-/// Bytes after which a piece is sent. One more entry or commit may still be in it, so a message stays far below the 4 MiB
-/// that every receiver takes.
-const PIECE_BYTES: usize = 1024 * 1024;
-/// What an entry costs beside its key and value, at most.
+/// The size at which a chunk is sent. One more entry or commit may still be in it, so a message stays far below the 4
+/// MiB that every receiver accepts.
+const CHUNK_BYTES: usize = 1024 * 1024;
+/// The maximum overhead of an entry, in addition to its key and value.
 const OVERHEAD_BYTES: usize = 64;
 
-type Pieces<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type Chunks<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The service.
 pub struct Service {
@@ -37,9 +37,9 @@ pub fn service(world: &World, store: Arc<dyn Store>) -> StoreServiceServer<Servi
 
 #[tonic::async_trait]
 impl StoreService for Service {
-    type RangeStream = Pieces<wire::RangeResponse>;
-    type WatchStream = Pieces<wire::WatchResponse>;
-    type SnapshotStream = Pieces<wire::SnapshotResponse>;
+    type RangeStream = Chunks<wire::RangeResponse>;
+    type WatchStream = Chunks<wire::WatchResponse>;
+    type SnapshotStream = Chunks<wire::SnapshotResponse>;
 
     async fn get(&self, request: Request<wire::GetRequest>) -> Result<Response<wire::GetResponse>, Status> {
         let key = Key::new(request.into_inner().key);
@@ -49,109 +49,110 @@ impl StoreService for Service {
 
     async fn range(&self, request: Request<wire::RangeRequest>) -> Result<Response<Self::RangeStream>, Status> {
         let request = request.into_inner();
-        let range = convert::range_from_wire(request.range).map_err(nonsense)?;
+        let range = convert::range_from_wire(request.range).map_err(invalid_request)?;
         let limit = usize::try_from(request.limit).unwrap_or(usize::MAX);
         let page = self.store.range(&range, limit).await.map_err(unreadable)?;
         let (more, revision) = (page.more, page.revision.as_u64());
-        // Encoded one after the other, as the receiver takes them.
-        let pieces = pieces(page.entries, entry_bytes)
+        // Encoded lazily, as the receiver reads them.
+        let chunks = chunks(page.entries, entry_bytes)
             .into_iter()
             .map(move |entries| Ok(wire::RangeResponse { entries: entries_to_wire(&entries), more, revision }));
-        Ok(Response::new(Box::pin(stream::iter(pieces))))
+        Ok(Response::new(Box::pin(stream::iter(chunks))))
     }
 
     async fn watch(&self, request: Request<wire::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let request = request.into_inner();
-        let range = convert::range_from_wire(request.range).map_err(nonsense)?;
+        let range = convert::range_from_wire(request.range).map_err(invalid_request)?;
         let after = Revision::from_u64(request.after);
         let watching = match self.store.watch(&range, after).await {
-            Ok(watch) => Watching::Following { watch, ready: VecDeque::new() },
-            Err(compacted @ WatchError::Compacted { .. }) => Watching::Refused(compacted),
+            Ok(watch) => WatchState::Following { watch, ready: VecDeque::new() },
+            Err(compacted @ WatchError::Compacted { .. }) => WatchState::Refused(compacted),
             Err(WatchError::Closed { reason }) => return Err(rpc::Error::not_now(reason).into()),
         };
-        Ok(Response::new(Box::pin(stream::unfold(watching, Watching::next))))
+        Ok(Response::new(Box::pin(stream::unfold(watching, WatchState::next))))
     }
 
     async fn snapshot(&self, _: Request<wire::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let snapshot = self.store.snapshot().await.map_err(unreadable)?;
-        // The first piece is empty: it tells the revision at once.
-        let reading = Reading::Going { snapshot, ready: VecDeque::from([Vec::new()]) };
-        Ok(Response::new(Box::pin(stream::unfold(reading, Reading::next))))
+        // The first chunk is empty: it reports the revision at once.
+        let reading = SnapshotState::Going { snapshot, ready: VecDeque::from([Vec::new()]) };
+        Ok(Response::new(Box::pin(stream::unfold(reading, SnapshotState::next))))
     }
 
     async fn commit(&self, request: Request<wire::CommitRequest>) -> Result<Response<wire::CommitResponse>, Status> {
         let peer_format = rpc::format_of(&request);
         let request = request.into_inner();
-        let place = convert::place_from_wire(request.place.as_ref());
-        let mut txn = convert::txn_from_wire(request).map_err(nonsense)?;
+        let sequence = convert::sequence_from_wire(request.position.as_ref());
+        let mut txn = convert::txn_from_wire(request).map_err(invalid_request)?;
         if peer_format < Format::CURRENT {
             // The previous release does not make the format level a precondition of its commits.
             let guard = store_format::mark::precondition(&*self.store, peer_format).await;
             txn.require(guard.map_err(rpc::Error::not_now)?.0);
         }
-        Ok(Response::new(match self.gate.admit(place) {
+        Ok(Response::new(match self.gate.admit(sequence) {
             Ok(()) => convert::outcome_to_wire(self.store.commit(txn).await),
-            Err(kept) => convert::kept_to_wire(kept),
+            Err(rejection) => convert::rejection_to_wire(rejection),
         }))
     }
 }
 
-/// Where the answer to a watch stands.
-enum Watching {
+/// The state of a watch's response stream.
+enum WatchState {
     Following { watch: Box<dyn Watch>, ready: VecDeque<Vec<Arc<Batch>>> },
     Refused(WatchError),
     Ended,
 }
 
-impl Watching {
-    async fn next(self) -> Option<(Result<wire::WatchResponse, Status>, Watching)> {
+impl WatchState {
+    async fn next(self) -> Option<(Result<wire::WatchResponse, Status>, WatchState)> {
         match self {
-            Watching::Following { mut watch, mut ready } => {
+            WatchState::Following { mut watch, mut ready } => {
                 if ready.is_empty() {
                     match watch.next().await {
-                        Ok(batches) => ready.extend(pieces(batches, batch_bytes)),
-                        Err(error) => return Some((last_words(error), Watching::Ended)),
+                        Ok(batches) => ready.extend(chunks(batches, batch_bytes)),
+                        Err(error) => return Some((final_response(error), WatchState::Ended)),
                     }
                 }
                 let batches = ready.pop_front().unwrap_or_default();
                 let batches = batches.iter().map(|batch| convert::batch_to_wire(batch)).collect();
-                let told = wire::WatchResponse { batches, compacted: None };
-                Some((Ok(told), Watching::Following { watch, ready }))
+                let response = wire::WatchResponse { batches, compacted: None };
+                Some((Ok(response), WatchState::Following { watch, ready }))
             }
-            Watching::Refused(error) => Some((last_words(error), Watching::Ended)),
-            Watching::Ended => None,
+            WatchState::Refused(error) => Some((final_response(error), WatchState::Ended)),
+            WatchState::Ended => None,
         }
     }
 }
 
-fn last_words(error: WatchError) -> Result<wire::WatchResponse, Status> {
+fn final_response(error: WatchError) -> Result<wire::WatchResponse, Status> {
     match error {
-        WatchError::Compacted { after } => {
-            Ok(wire::WatchResponse { batches: Vec::new(), compacted: Some(wire::Compacted { after: after.as_u64() }) })
-        }
+        WatchError::Compacted { after } => Ok(wire::WatchResponse {
+            batches: Vec::new(),
+            compacted: Some(wire::CompactionNotice { after: after.as_u64() }),
+        }),
         WatchError::Closed { reason } => Err(rpc::Error::not_now(reason).into()),
     }
 }
 
-/// Where the answer to a snapshot stands.
-enum Reading {
+/// The state of a snapshot's response stream.
+enum SnapshotState {
     Going { snapshot: Box<dyn Snapshot>, ready: VecDeque<Vec<(Key, Entry)>> },
     Ended,
 }
 
-impl Reading {
-    async fn next(self) -> Option<(Result<wire::SnapshotResponse, Status>, Reading)> {
-        let Reading::Going { mut snapshot, mut ready } = self else { return None };
+impl SnapshotState {
+    async fn next(self) -> Option<(Result<wire::SnapshotResponse, Status>, SnapshotState)> {
+        let SnapshotState::Going { mut snapshot, mut ready } = self else { return None };
         if ready.is_empty() {
             match snapshot.next().await {
                 Ok(page) if page.is_empty() => return None,
-                Ok(page) => ready.extend(pieces(page, entry_bytes)),
-                Err(error) => return Some((Err(unreadable(error)), Reading::Ended)),
+                Ok(page) => ready.extend(chunks(page, entry_bytes)),
+                Err(error) => return Some((Err(unreadable(error)), SnapshotState::Ended)),
             }
         }
         let entries = entries_to_wire(&ready.pop_front().unwrap_or_default());
-        let told = wire::SnapshotResponse { revision: snapshot.revision().as_u64(), entries };
-        Some((Ok(told), Reading::Going { snapshot, ready }))
+        let response = wire::SnapshotResponse { revision: snapshot.revision().as_u64(), entries };
+        Some((Ok(response), SnapshotState::Going { snapshot, ready }))
     }
 }
 
@@ -159,21 +160,21 @@ fn entries_to_wire(entries: &[(Key, Entry)]) -> Vec<wire::Entry> {
     entries.iter().map(|(key, entry)| convert::entry_to_wire(key, entry)).collect()
 }
 
-/// `all` cut into pieces of about [`PIECE_BYTES`], in order; one empty piece if there is nothing.
-fn pieces<T>(all: Vec<T>, bytes: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
-    let (mut pieces, mut piece, mut size) = (Vec::new(), Vec::new(), 0);
+/// `all` split into chunks of about [`CHUNK_BYTES`], in order; one empty chunk if `all` is empty.
+fn chunks<T>(all: Vec<T>, bytes: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let (mut chunks, mut chunk, mut size) = (Vec::new(), Vec::new(), 0);
     for item in all {
         size += bytes(&item);
-        piece.push(item);
-        if size >= PIECE_BYTES {
-            pieces.push(std::mem::take(&mut piece));
+        chunk.push(item);
+        if size >= CHUNK_BYTES {
+            chunks.push(std::mem::take(&mut chunk));
             size = 0;
         }
     }
-    if pieces.is_empty() || !piece.is_empty() {
-        pieces.push(piece);
+    if chunks.is_empty() || !chunk.is_empty() {
+        chunks.push(chunk);
     }
-    pieces
+    chunks
 }
 
 fn entry_bytes((key, entry): &(Key, Entry)) -> usize {
@@ -192,6 +193,6 @@ fn unreadable(error: ReadError) -> Status {
     rpc::Error::not_now(error.reason).into()
 }
 
-fn nonsense(what: convert::Nonsense) -> Status {
+fn invalid_request(what: convert::InvalidMessage) -> Status {
     rpc::Error::no(what).into()
 }

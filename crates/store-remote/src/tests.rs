@@ -1,4 +1,4 @@
-//! The remote store without a socket: the conformance suite, questions that are shared, connections that break.
+//! The remote store without a socket: the conformance suite, shared requests, and broken connections.
 
 mod tls;
 
@@ -28,20 +28,20 @@ fn world() -> World {
     world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"))
 }
 
-/// The way to one server, which can be cut, and counts what goes over it.
-struct Line {
+/// A wire to one server, which counts requests and can drop responses.
+struct TestWire {
     server: Arc<dyn Wire>,
     sent: AtomicUsize,
-    /// The request arrives, the answer does not.
+    /// The request arrives, but the response is lost.
     cut: AtomicBool,
 }
 
-impl Wire for Line {
+impl Wire for TestWire {
     fn send(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
         self.sent.fetch_add(1, Ordering::Relaxed);
         let (answer, cut) = (self.server.send(request), self.cut.load(Ordering::Relaxed));
         Box::pin(async move {
-            // A real line never answers before other tasks have run, however often it is polled.
+            // A real connection never answers before other tasks have run, however often it is polled.
             let (arrives, arrived) = tokio::sync::oneshot::channel::<()>();
             world().spawn("line", async move { drop(arrives) });
             let _closed = arrived.await;
@@ -51,24 +51,24 @@ impl Wire for Line {
     }
 }
 
-struct OneLine(Arc<Line>);
+struct SinglePeer(Arc<TestWire>);
 
-impl Peers for OneLine {
+impl Peers for SinglePeer {
     fn channel(&self, _: &Target, cx: &Cx) -> Channel {
         Channel::new(Arc::clone(&self.0) as Arc<dyn Wire>, cx)
     }
 }
 
-fn remote_as(role: Role, store: Arc<dyn Store>) -> (RemoteStore, Arc<Line>) {
+fn remote_as(role: Role, store: Arc<dyn Store>) -> (RemoteStore, Arc<TestWire>) {
     let world = world();
     let ring = Ring::new(&world, "test");
     let routes = Routes::new(service(&world, store));
     let server = Server::new(&ring, &Metrics::default(), Limits::default(), routes);
     let caller = Identity { cell: "c".into(), role, name: "caller".into() };
-    let line = Line { server: server.local(caller), sent: AtomicUsize::new(0), cut: AtomicBool::new(false) };
+    let line = TestWire { server: server.local(caller), sent: AtomicUsize::new(0), cut: AtomicBool::new(false) };
     let line = Arc::new(line);
     let target = Target { role: Role::Store, name: "store".into(), endpoint: String::new() };
-    (RemoteStore::new(Arc::new(OneLine(Arc::clone(&line))), target, &ring), line)
+    (RemoteStore::new(Arc::new(SinglePeer(Arc::clone(&line))), target, &ring), line)
 }
 
 fn create(name: &str) -> Txn {
@@ -79,10 +79,10 @@ fn create(name: &str) -> Txn {
 
 /// A journal that fails on request.
 #[derive(Clone, Default)]
-struct Failing(Arc<parking_lot::Mutex<Option<Fault>>>);
+struct FailingJournal(Arc<parking_lot::Mutex<Option<Fault>>>);
 
 #[async_trait]
-impl Journal for Failing {
+impl Journal for FailingJournal {
     async fn append(&mut self, _: &Pending) -> Result<(), AppendError> {
         match self.0.lock().take() {
             None => Ok(()),
@@ -92,16 +92,16 @@ impl Journal for Failing {
     }
 }
 
-impl Faults for Failing {
+impl Faults for FailingJournal {
     fn fail_next(&self, fault: Fault) {
         *self.0.lock() = Some(fault);
     }
 }
 
-struct Remote;
+struct RemoteSubject;
 
 #[async_trait]
-impl Subject for Remote {
+impl Subject for RemoteSubject {
     fn world(&self) -> World {
         world()
     }
@@ -111,7 +111,7 @@ impl Subject for Remote {
     }
 
     async fn open_faulty(&self) -> Option<(Arc<dyn Store>, Arc<dyn Faults>)> {
-        let failing = Failing::default();
+        let failing = FailingJournal::default();
         let (engine, committer) = Engine::new(Core::default(), failing.clone());
         world().spawn("committer", async move { drop(committer.run().await) });
         Some((Arc::new(remote_as(Role::Coordinator, Arc::new(engine)).0), Arc::new(failing)))
@@ -120,19 +120,19 @@ impl Subject for Remote {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conforms() {
-    conformance::run(&Remote).await;
+    conformance::run(&RemoteSubject).await;
 }
 
 #[tokio::test]
-async fn waiting_readers_share_only_a_new_enough_question() {
+async fn readers_share_only_a_new_enough_head_request() {
     let (store, line) = remote_as(Role::Api, Arc::new(memory::open(&world())));
     let first = store.commit(create("a")).await.unwrap();
     let sent = line.sent.load(Ordering::Relaxed);
     let heads = join_all((0..100).map(|_| store.head())).await;
     assert!(heads.iter().all(|head| *head == Ok(first)));
-    assert!(line.sent.load(Ordering::Relaxed) - sent <= 2, "a hundred questions went out one by one");
+    assert!(line.sent.load(Ordering::Relaxed) - sent <= 2, "a hundred requests were sent one by one");
 
-    // One who gives up does not keep the others from an answer, and what was committed meanwhile is in it.
+    // A cancelled caller does not block the others, and their answer includes the commits made meanwhile.
     let mut dropped = Box::pin(store.head());
     assert!(dropped.as_mut().now_or_never().is_none());
     let waiting = store.head();
@@ -147,16 +147,20 @@ async fn waiting_readers_share_only_a_new_enough_question() {
 async fn commit_without_an_answer_is_unknown_and_repeatable() {
     let engine = memory::open(&world());
     let (store, line) = remote_as(Role::Coordinator, Arc::new(engine.clone()));
-    // From here on the store's life is known: the first request only asks for it.
+    // The first request only learns the store's incarnation; from here on it is known.
     store.commit(create("before")).await.unwrap();
     line.cut.store(true, Ordering::Relaxed);
     let lost = store.commit(create("a")).await;
     assert!(matches!(lost, Err(CommitError::Unknown { .. })), "{lost:?}");
-    assert!(engine.get(&Key::from("a")).await.unwrap().is_some(), "it had happened");
+    assert!(engine.get(&Key::from("a")).await.unwrap().is_some(), "the commit was applied");
     store.head().await.expect_err("a read has no answer either");
     line.cut.store(false, Ordering::Relaxed);
     let again = store.commit(create("a")).await;
-    assert_eq!(again, Err(CommitError::Conflict { index: 0, key: Key::from("a") }), "which tells that it had");
+    assert_eq!(
+        again,
+        Err(CommitError::Conflict { index: 0, key: Key::from("a") }),
+        "the conflict shows that it was applied"
+    );
 }
 
 #[tokio::test]
@@ -183,9 +187,9 @@ async fn an_agent_has_no_access() {
     assert!(store.snapshot().await.is_err());
 }
 
-/// Values as large as they may be: answers of many megabytes come in pieces that everybody takes.
+/// With values of the maximum size, responses of many megabytes arrive in chunks that every receiver accepts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_answers_come_in_pieces() {
+async fn large_answers_come_in_chunks() {
     let (store, _) = remote_as(Role::Coordinator, Arc::new(memory::open(&world())));
     for number in 0..40 {
         let mut txn = create(&format!("{number}"));

@@ -1,79 +1,79 @@
-//! What the rest of a cell has to know of a table. Each record says it once, beside its declaration; events, audits and rights in etcd
-//! follow from it.
+//! Table metadata for the rest of the cell. Each record declares it once; events, audits and etcd permissions are
+//! derived from it.
 
 use crate::port::{Entry, Key};
 use crate::table::Record;
 
-/// Which processes write a table. Where the store can tell them apart, the others may not.
+/// Which processes write a table. Where the store can distinguish them, others are denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WrittenBy {
     /// API processes and coordinators.
     Both,
-    /// API processes alone: who people are, and what they may do.
+    /// Only API processes: identities and their permissions.
     Api,
-    /// Not API processes: what keeps the cell running.
+    /// Not API processes: the cell's internal state.
     Cell,
 }
 
-/// Counters, and how much of each.
+/// Counters, each with an amount.
 pub type Counts = Vec<(Key, u64)>;
 
-/// What a record says of its table: see [`Record::ABOUT`].
+/// The metadata that a record declares for its table: see [`Record::ABOUT`].
 pub struct About<R: 'static> {
-    /// What one is called, for people: `security group`.
+    /// The human-readable name of one record: `security group`.
     pub name: &'static str,
     /// Which processes write it.
     pub written_by: WrittenBy,
-    /// The events that its changes are.
+    /// The events that its changes emit.
     pub events: Option<Events<R>>,
-    /// The counters in which one is counted, and with how much, for as long as it exists.
+    /// The counters that a record contributes to while it exists, with the amounts.
     pub counted: Option<fn(&R) -> Counts>,
 }
 
-/// What an event says of a record: names and values, some of which it does not have.
+/// The payload of an event: names and optional values.
 pub type Facts = Vec<(&'static str, Option<String>)>;
 
-/// One of these: its name, and how it is read off a record.
+/// One payload field: its name, and the function that reads it from a record.
 pub type Fact<R> = (&'static str, fn(&R) -> Option<String>);
 
-/// How changes of a table are told: OpenStack's names of notifications.
+/// The events of a table, named like OpenStack's notifications.
 pub struct Events<R: 'static> {
-    /// What stands before the word: `network`.
+    /// The prefix of the event type: `network`.
     pub kind: &'static str,
-    /// The words for something that was made, changed and removed.
-    pub words: [&'static str; 3],
-    /// What an event says of one.
+    /// The suffixes for creation, update and deletion.
+    pub suffixes: [&'static str; 3],
+    /// The payload fields.
     pub data: &'static [Fact<R>],
 }
 
 impl<R: 'static> About<R> {
-    /// A table of which no events tell, and in which nothing is counted.
+    /// A table without events or counters.
     pub const fn new(name: &'static str, written_by: WrittenBy) -> About<R> {
         About { name, written_by, events: None, counted: None }
     }
 
-    /// Its changes are events.
+    /// Makes its changes emit `events`.
     #[must_use]
-    pub const fn told(self, events: Events<R>) -> About<R> {
+    pub const fn with_events(self, events: Events<R>) -> About<R> {
         About { name: self.name, written_by: self.written_by, events: Some(events), counted: self.counted }
     }
 
-    /// Each is counted so.
+    /// Sets the counters that each record contributes to.
     #[must_use]
     pub const fn counted(self, counted: fn(&R) -> Counts) -> About<R> {
         About { name: self.name, written_by: self.written_by, events: self.events, counted: Some(counted) }
     }
 }
 
-/// A table, whatever its records are.
+/// The type-erased metadata of a table.
 pub struct Table {
-    /// What its keys begin with.
+    /// The prefix of its keys.
     pub prefix: &'static str,
-    /// What one is called, for people.
+    /// The human-readable name of one record.
     pub name: &'static str,
     /// Which processes write it.
     pub written_by: WrittenBy,
-    /// The events that its changes are: what stands before the word, and the words.
+    /// The prefix and the suffixes of its event types.
     pub events: Option<(&'static str, [&'static str; 3])>,
     /// The newest version of its records that this release reads.
     pub version: u8,
@@ -81,16 +81,16 @@ pub struct Table {
     pub message: Option<(&'static str, &'static str)>,
     /// Why a stored record cannot be read, if it cannot.
     pub damage: fn(&Entry) -> Option<String>,
-    /// The names of what its events say of a record.
+    /// The names of its events' payload fields.
     pub members: fn() -> Vec<&'static str>,
-    /// What an event says of a stored record.
+    /// The event payload for a stored record.
     pub data: fn(&[u8]) -> Facts,
     /// The counters in which a stored record is counted.
     pub counted: Option<fn(&[u8]) -> Counts>,
 }
 
 impl Table {
-    /// Keys whose values are no records: claims of what can be had once.
+    /// A table of keys whose values are not records, such as claims on unique names.
     pub const fn of_keys(prefix: &'static str, name: &'static str, written_by: WrittenBy) -> Table {
         Table {
             prefix,
@@ -106,14 +106,14 @@ impl Table {
         }
     }
 
-    /// That of `R`.
+    /// The table of `R`.
     pub const fn of<R: Record>() -> Table {
         Table {
             prefix: R::TABLE,
             name: R::ABOUT.name,
             written_by: R::ABOUT.written_by,
             events: match R::ABOUT.events {
-                Some(Events { kind, words, .. }) => Some((kind, words)),
+                Some(Events { kind, suffixes, .. }) => Some((kind, suffixes)),
                 None => None,
             },
             version: R::VERSION,
@@ -138,7 +138,7 @@ fn counted<R: Record>(bytes: &[u8]) -> Counts {
     record.zip(R::ABOUT.counted).map(|(record, counted)| counted(&record)).unwrap_or_default()
 }
 
-/// Only what stands in a list of [`tables!`](crate::tables) is one: so no table is forgotten there.
+/// Implemented only by [`tables!`](crate::tables), so that no table can be missing from its list.
 pub trait Listed {}
 
 /// Lists all tables of a crate.

@@ -1,8 +1,8 @@
 //! The tests that every engine of the store must pass.
 //!
-//! Each scenario gets an empty store and uses only the port, so one suite serves engines in this process, behind a network and
-//! in the simulator. An engine's crate has one test that calls [`run`]. Whatever needs more than the port (a crash, a full
-//! disk) is tested by each engine itself.
+//! Each scenario gets an empty store and uses only the port, so one suite serves engines in this process, behind a
+//! network and in the simulator. An engine's crate has one test that calls [`run`]. Each engine tests the cases that
+//! need more than the port (a crash, a full disk) itself.
 
 #![expect(clippy::unwrap_used, reason = "this is test code: a panic is its way to fail")]
 
@@ -27,7 +27,7 @@ use crate::port::{Batch, CommitError, Entry, Key, KeyRange, LIMITS, Revision, St
 
 pub use faults::{Fault, Faults};
 
-/// A scenario that takes longer hangs. Generous: the slowest is bound by thousands of commits on a slow disk.
+/// A scenario that takes longer counts as hung. Generous: the slowest makes thousands of commits on a slow disk.
 const SCENARIO_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// An engine under test.
@@ -44,7 +44,7 @@ pub trait Subject: Send + Sync {
         None
     }
 
-    /// Makes `store` forget its present history, so that a watch from the present revision is `Compacted`.
+    /// Compacts the history of `store`, so that a watch from the current revision is `Compacted`.
     async fn forget_history(&self, store: &Arc<dyn Store>) {
         fill_history(store).await;
     }
@@ -56,7 +56,7 @@ pub(crate) async fn fill_history(store: &Arc<dyn Store>) {
     let value = bytes::Bytes::from(vec![0; LIMITS.value_bytes]);
     let large = |number| once(&format!("history/{number}"), |txn| txn.put(key("history"), value.clone()));
     let commits = (0..=HISTORY_BYTES_MAX / LIMITS.value_bytes).map(|number| store.commit(large(number)));
-    assert!(join_all(commits).await.iter().all(Result::is_ok), "the history is made of commits");
+    assert!(join_all(commits).await.iter().all(Result::is_ok), "the commits that fill the history succeed");
 }
 
 type Scenario = fn(Arc<dyn Store>) -> BoxFuture<'static, ()>;
@@ -69,13 +69,13 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("kinds do not mix", |store| Box::pin(transactions::kinds(store))),
     ("bounds", |store| Box::pin(counters::bounds(store))),
     ("bounded adds that race", |store| Box::pin(counters::race(store))),
-    ("moves of one counter are summed", |store| Box::pin(counters::summed(store))),
+    ("adds to one counter are summed", |store| Box::pin(counters::summed(store))),
     ("sizes", |store| Box::pin(limits::sizes(store))),
     ("keys", |store| Box::pin(limits::keys(store))),
     ("repeatable transactions", |store| Box::pin(limits::repeatable(store))),
     ("pages", |store| Box::pin(ranges::pages(store))),
     ("prefixes", |store| Box::pin(ranges::prefixes(store))),
-    ("a watch tells everything once and in order", |store| Box::pin(watches::everything_once(store))),
+    ("a watch delivers everything once and in order", |store| Box::pin(watches::everything_once(store))),
     ("a watch of a part", |store| Box::pin(watches::filtered(store))),
     ("many watchers", |store| Box::pin(watches::many(store))),
     ("a dropped wait loses nothing", |store| Box::pin(watches::dropped_waits(store))),
@@ -92,8 +92,8 @@ pub async fn run(subject: &dyn Subject) {
         let store = subject.open_empty().await;
         assert!(world.timeout(SCENARIO_TIME_MAX, scenario(store)).await.is_ok(), "{name:?} hangs");
     }
-    let forgotten = world.timeout(SCENARIO_TIME_MAX, watches::forgotten(subject)).await;
-    assert!(forgotten.is_ok(), "a watch of forgotten history hangs");
+    let forgotten = world.timeout(SCENARIO_TIME_MAX, watches::compacted(subject)).await;
+    assert!(forgotten.is_ok(), "a watch of compacted history hangs");
     let faults = world.timeout(SCENARIO_TIME_MAX, faults::run(subject)).await;
     assert!(faults.is_ok(), "a store whose writes fail hangs");
 }
@@ -130,15 +130,15 @@ async fn contents(store: &Arc<dyn Store>) -> BTreeMap<Key, Entry> {
     page.entries.into_iter().collect()
 }
 
-/// What `watch` reports up to `until`, which must be the revision of a change that it reports.
-async fn told(watch: &mut Box<dyn Watch>, until: Revision) -> Vec<Arc<Batch>> {
+/// The batches that `watch` reports up to `until`, which must be the revision of one of them.
+async fn receive_until(watch: &mut Box<dyn Watch>, until: Revision) -> Vec<Arc<Batch>> {
     let mut all: Vec<Arc<Batch>> = Vec::new();
     while all.last().is_none_or(|last| last.revision < until) {
         let some = watch.next().await.unwrap();
-        assert!(!some.is_empty(), "a watch returned without anything to tell");
+        assert!(!some.is_empty(), "a watch returned no batches");
         all.extend(some);
     }
-    assert_eq!(all.last().unwrap().revision, until, "the watch told of a commit that was not made");
+    assert_eq!(all.last().unwrap().revision, until, "the watch reported a commit that was not made");
     all
 }
 

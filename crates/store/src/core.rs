@@ -1,9 +1,9 @@
 //! The rules of the store as one pure state machine.
 //!
-//! [`Core`] holds the newest state in memory and the most recent commits. A transaction is first *prepared* against the state
-//! plus whatever was prepared before it and is not yet durable ([`Pending`]). When the engine has made the prepared batches
-//! durable, they are *applied*. Readers and watchers see applied batches only, so they never see a change that a crash could
-//! undo.
+//! [`Core`] holds the newest state in memory and the most recent commits. A transaction is first *prepared* against the
+//! state plus the earlier prepared batches that are not yet durable ([`Pending`]). When the engine has made the
+//! prepared batches durable, they are *applied*. Readers and watchers see applied batches only, so they never see a
+//! change that a crash could undo.
 //!
 //! State, history, watchers and views share the bytes of their values, so a value is in memory only once.
 
@@ -18,14 +18,14 @@ use crate::port::{
     Value,
 };
 
-/// Commits that are kept for watchers. A watcher that is further behind must list again.
+/// Commits that are retained for watchers. A watcher that is further behind must list again.
 ///
-/// Some seconds of a full-speed cell.
+/// A few seconds of a cell at full speed.
 pub const HISTORY_COMMITS_MAX: usize = 8_192;
-/// Bytes of kept commits. Most of them belong to the current state too and are shared with it, so a cell with small records
-/// reaches the number of commits first.
+/// Bytes of retained commits. Most of them are shared with the current state, so a cell with small records reaches the
+/// commit limit first.
 pub const HISTORY_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// What an event costs beside its key and value: the structures that hold it.
+/// The memory overhead of an event, in addition to its key and value.
 const EVENT_BYTES: usize = 128;
 
 /// The newest state and the recent commits.
@@ -37,7 +37,7 @@ pub struct Core {
     history_bytes: usize,
 }
 
-/// Prepared batches that are not applied yet, and the state that they lead to.
+/// Prepared batches that are not applied yet, and the resulting state.
 #[derive(Clone, Debug, Default)]
 pub struct Pending {
     overlay: BTreeMap<Key, Option<Entry>>,
@@ -122,8 +122,7 @@ impl Core {
         Some(self.history.iter().skip(skip).take(limit).cloned().collect())
     }
 
-    /// Decides `txn`, which has passed [`Txn::check`], against the state as `pending` will leave it, and adds its batch
-    /// there.
+    /// Evaluates `txn`, which has passed [`Txn::check`], against the state after `pending`, and adds its batch there.
     pub fn prepare(&self, pending: &mut Pending, txn: &Txn) -> Result<Revision, CommitError> {
         for (index, precondition) in txn.preconditions.iter().enumerate() {
             if !self.holds(pending, precondition) {
@@ -195,16 +194,16 @@ impl Core {
             (Op::Put(..), Some(Value::Counter(_))) | (Op::Add { .. }, Some(Value::Record(_))) => {
                 return Err(wrong_kind());
             }
-            (Op::Add { delta, limit, .. }, None) => Value::Counter(moved(&key, 0, *delta, *limit)?),
+            (Op::Add { delta, limit, .. }, None) => Value::Counter(bounded_add(&key, 0, *delta, *limit)?),
             (Op::Add { delta, limit, .. }, Some(Value::Counter(current))) => {
-                Value::Counter(moved(&key, *current, *delta, *limit)?)
+                Value::Counter(bounded_add(&key, *current, *delta, *limit)?)
             }
         };
         Ok(Some(Event { key, entry: Some(Entry { value, created, modified: revision }) }))
     }
 }
 
-/// The memory that keeping `batch` needs, in bytes.
+/// The memory needed to retain `batch`, in bytes.
 pub(crate) fn weight(batch: &Batch) -> usize {
     let of = |event: &Event| {
         let value = event.entry.as_ref().and_then(Entry::record).map_or(0, bytes::Bytes::len);
@@ -214,7 +213,7 @@ pub(crate) fn weight(batch: &Batch) -> usize {
 }
 
 /// The value of a counter that holds `current` after adding `delta`, if its bounds permit that.
-pub fn moved(key: &Key, current: u64, delta: i64, limit: Option<u64>) -> Result<u64, CommitError> {
+pub fn bounded_add(key: &Key, current: u64, delta: i64, limit: Option<u64>) -> Result<u64, CommitError> {
     let limit = if delta > 0 { limit.map_or(COUNTER_MAX, |limit| limit.min(COUNTER_MAX)) } else { u64::MAX };
     match current.checked_add_signed(delta) {
         Some(sum) if sum <= limit || planted::is(Bug::AddsKnowNoLimit) => Ok(sum),

@@ -1,7 +1,7 @@
-//! Stores that behave as another one, except in what they change. For tests of code that uses a store.
+//! Test doubles: stores that delegate to another store, except for the methods that they override.
 //!
-//! A double implements [`Double`], by this path and without importing it, because a [`Store`] has methods of the same names. It
-//! writes only the methods that it changes.
+//! A double implements [`Double`], by this path and without importing it, because a [`Store`] has methods of the same
+//! names. It defines only the methods that it overrides.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,10 +13,10 @@ use crate::port::{
     CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Snapshot, Store, Txn, Watch, WatchError,
 };
 
-/// A store that asks another one for everything that it does not change.
+/// A store that delegates every method that it does not override.
 #[async_trait]
 pub trait Double: Send + Sync {
-    /// The other one.
+    /// The underlying store.
     fn real(&self) -> &dyn Store;
 
     /// In place of [`Store::get`].
@@ -77,21 +77,21 @@ impl<D: Double> Store for D {
     }
 }
 
-/// A store that reports an unknown outcome for every other commit, although it has done it.
-pub struct Forgetful {
+/// A store that reports an unknown outcome for every other commit, although it was applied.
+pub struct ForgetfulStore {
     inner: Arc<dyn Store>,
     commits: AtomicUsize,
 }
 
-impl Forgetful {
-    /// `inner`, forgetful from the first commit on.
-    pub fn new(inner: Arc<dyn Store>) -> Forgetful {
-        Forgetful { inner, commits: AtomicUsize::new(0) }
+impl ForgetfulStore {
+    /// Wraps `inner`; the first commit already has an unknown outcome.
+    pub fn new(inner: Arc<dyn Store>) -> ForgetfulStore {
+        ForgetfulStore { inner, commits: AtomicUsize::new(0) }
     }
 }
 
 #[async_trait]
-impl Double for Forgetful {
+impl Double for ForgetfulStore {
     fn real(&self) -> &dyn Store {
         &*self.inner
     }

@@ -1,10 +1,10 @@
 //! Turns a [`Journal`] into a whole [`Store`]: one committer merges waiting transactions into one durable write.
 //!
-//! Group commit: while one group is being made durable, transactions queue, and all of them share the next write. Transactions
-//! are decided one after the other in the order of their arrival. No decision, not even a refusal, is reported before
-//! everything that it rests on is durable.
+//! Group commit: while one group is being made durable, transactions queue, and all of them share the next write.
+//! Transactions are decided sequentially in arrival order. No decision, not even a refusal, is reported before
+//! everything that it depends on is durable.
 //!
-//! Deliberately absent: threads, files, retries. The creator of an engine runs its [`Committer`] where it likes.
+//! Out of scope: threads, files, retries. The creator of an engine chooses where its [`Committer`] runs.
 
 mod committer;
 mod watch;
@@ -36,8 +36,8 @@ const SNAPSHOT_PAGE_ENTRIES: usize = 1024;
 /// Makes groups of commits durable, in order.
 #[async_trait]
 pub trait Journal: Send {
-    /// Returns when all of `group`, which is not empty, is durable. After a crash a commit is there as a whole or not at all,
-    /// and only if all earlier ones are there.
+    /// Returns when all of `group`, which is not empty, is durable. After a crash a commit exists entirely or not at
+    /// all, and only if all earlier ones exist.
     async fn append(&mut self, group: &Pending) -> Result<(), AppendError>;
 }
 
@@ -47,7 +47,7 @@ pub enum AppendError {
     /// Nothing was written (no space): the engine continues, and refuses these transactions for now.
     #[error("refused: {0}")]
     Refused(String),
-    /// The state of the disk is unknown. The engine ends, because only opening the disk again can tell.
+    /// The state of the disk is unknown. The engine ends, because only reopening can determine it.
     #[error("outcome unknown: {0}")]
     Unknown(String),
 }
@@ -93,8 +93,8 @@ impl Engine {
         (Engine { shared: Arc::clone(&shared), queue: sender }, Committer::new(shared, queue, journal))
     }
 
-    /// Commits what is queued, ends the engine, and returns when its journal is closed. Later transactions are refused, and
-    /// watches end. Safety does not depend on it: the process can be killed at any moment.
+    /// Commits the queued transactions, ends the engine, and returns when its journal is closed. Later transactions are
+    /// refused, and watches end. Safety does not depend on it: the process can be killed at any moment.
     pub async fn close(&self) {
         let (reply, closed) = oneshot::channel();
         if self.queue.send(Request::Close(reply)).await.is_ok() {

@@ -17,20 +17,20 @@ type Request = BoxFuture<'static, Answer>;
 /// Shares requests; all handles of one store have one of these.
 #[derive(Default)]
 pub struct Heads {
-    newest: Arc<Mutex<Newest>>,
+    newest: Arc<Mutex<LatestRequest>>,
 }
 
 /// The request that was made last.
 #[derive(Default)]
-struct Newest {
-    /// It ends when nobody waits for it or behind it.
+struct LatestRequest {
+    /// It is dropped when no caller or later request waits for it.
     request: Option<WeakShared<Request>>,
     is_sent: bool,
 }
 
 impl Heads {
-    /// The answer to a request that is sent after this call; `ask` sends one. May be dropped while it waits, or put aside and never
-    /// polled again: the other callers carry the request on.
+    /// The answer to a request that is sent after this call; `ask` sends one. The future may be dropped, or never
+    /// polled again: the other callers drive the request.
     pub async fn ask(&self, ask: impl FnOnce() -> Request + Send + 'static) -> Answer {
         self.next(ask).await
     }
@@ -43,7 +43,7 @@ impl Heads {
         };
         let state = Arc::clone(&self.newest);
         let request = async move {
-            // No lock: if its holder were put aside, every read of this process would wait for ever.
+            // No lock: if its holder were never polled again, every read of this process would wait for ever.
             if let Some(before) = before {
                 let _too_old = before.await;
             }
@@ -52,7 +52,7 @@ impl Heads {
             ask().await
         };
         let request = request.boxed().shared();
-        *newest = Newest { request: request.downgrade(), is_sent: false };
+        *newest = LatestRequest { request: request.downgrade(), is_sent: false };
         request
     }
 }
@@ -66,17 +66,17 @@ mod tests {
 
     use super::*;
 
-    /// A store that answers each request with its number, when it may.
-    struct Asked {
+    /// A store that answers each request with its number, once it has a permit.
+    struct CountingStore {
         requests: AtomicU64,
         answers: Semaphore,
     }
 
-    fn store() -> Arc<Asked> {
-        Arc::new(Asked { requests: AtomicU64::new(0), answers: Semaphore::new(0) })
+    fn store() -> Arc<CountingStore> {
+        Arc::new(CountingStore { requests: AtomicU64::new(0), answers: Semaphore::new(0) })
     }
 
-    async fn head(heads: &Heads, store: &Arc<Asked>) -> u64 {
+    async fn head(heads: &Heads, store: &Arc<CountingStore>) -> u64 {
         let store = Arc::clone(store);
         let request = async move {
             let number = store.requests.fetch_add(1, Ordering::Relaxed) + 1;
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn caller_that_is_put_aside_holds_nobody_up() {
+    fn unpolled_caller_does_not_block_others() {
         let (heads, store) = (Heads::default(), store());
         let mut aside = pin!(head(&heads, &store));
         assert_eq!(aside.as_mut().now_or_never(), None);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn request_that_nobody_waits_for_is_not_waited_out() {
+    fn abandoned_request_is_not_awaited() {
         let (heads, store) = (Heads::default(), store());
         assert_eq!(head(&heads, &store).now_or_never(), None);
         store.answers.add_permits(1);

@@ -9,10 +9,10 @@ use crate::{Generation, Revision};
 
 /// A journal that writes nothing; the state is only in the engine's memory.
 #[derive(Debug, Default)]
-pub struct Nowhere;
+pub struct NullJournal;
 
 #[async_trait]
-impl Journal for Nowhere {
+impl Journal for NullJournal {
     async fn append(&mut self, _group: &Pending) -> Result<(), AppendError> {
         Ok(())
     }
@@ -25,7 +25,7 @@ pub fn open(world: &World) -> Engine {
 
 /// The same, of this generation.
 pub fn open_at(world: &World, generation: Generation) -> Engine {
-    let (engine, committer) = Engine::new(Core::open([], Revision::first_of(generation)), Nowhere);
+    let (engine, committer) = Engine::new(Core::open([], Revision::first_of(generation)), NullJournal);
     world.spawn("store committer", async move {
         // A journal that keeps nothing cannot fail.
         let _never = committer.run().await;

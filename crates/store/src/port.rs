@@ -87,15 +87,15 @@ impl fmt::Display for Key {
     }
 }
 
-/// How often the cell moved into another store, by a restore or a copy. It makes up the top 24 bits of every [`Revision`], so
-/// that everything written since the last restore is newer than everything written before.
+/// How often the cell was transferred to another store, by a restore or a copy. It makes up the top 24 bits of every
+/// [`Revision`], so that everything written since the last restore is newer than everything written before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation(u32);
 
 impl Generation {
     /// A cell that was never restored or copied.
     pub const FIRST: Generation = Generation(0);
-    /// The last one: revisions stay below 2^53, so that they survive as numbers of JSON.
+    /// The highest generation: revisions stay below 2^53, so that they fit in JSON numbers.
     pub const MAX: Generation = Generation(8191);
 
     /// The generation of this number; `None` above [`Generation::MAX`].
@@ -169,16 +169,16 @@ impl fmt::Display for Revision {
     }
 }
 
-/// What a key holds. A key never changes between the two kinds while it exists.
+/// The value of a key. A key never changes between the two kinds while it exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// Bytes that the store does not look into.
+    /// Bytes that are opaque to the store.
     Record(Bytes),
-    /// A number that [`Op::Add`] moves.
+    /// A number that [`Op::Add`] changes.
     Counter(u64),
 }
 
-/// A value with the revisions that made it.
+/// A value with its revisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The value.
@@ -198,7 +198,7 @@ impl Entry {
         }
     }
 
-    /// The number of a counter; zero for a record, and for a counter that was never moved.
+    /// The value of a counter; zero for a record.
     pub fn counter(&self) -> u64 {
         match &self.value {
             Value::Record(_) => 0,
@@ -212,7 +212,7 @@ impl Entry {
 pub struct KeyRange {
     /// The first key that may be in it.
     pub start: Key,
-    /// The first key behind it; `None`: no bound.
+    /// The exclusive end; `None`: no bound.
     pub end: Option<Key>,
 }
 
@@ -242,12 +242,12 @@ impl KeyRange {
         KeyRange { start: key.clone(), end: Some(key.next()) }
     }
 
-    /// The keys of this range behind `key`: for the next page.
+    /// The keys of this range after `key`: for the next page.
     pub fn after(&self, key: &Key) -> KeyRange {
         KeyRange { start: key.next(), end: self.end.clone() }
     }
 
-    /// The keys of this range between two others, of which neither is told.
+    /// The keys of this range strictly between `after` and `before`.
     pub fn between(self, after: Option<&Key>, before: Option<&Key>) -> KeyRange {
         let start = after.map(Key::next).into_iter().fold(self.start, Ord::max);
         KeyRange { start, end: self.end.into_iter().chain(before.cloned()).min() }
@@ -264,7 +264,7 @@ impl KeyRange {
 pub struct Page {
     /// Entries in the order of their keys.
     pub entries: Vec<(Key, Entry)>,
-    /// Whether entries follow behind the last one.
+    /// Whether more entries follow the last one.
     pub more: bool,
     /// The state that this page shows.
     pub revision: Revision,
@@ -275,7 +275,7 @@ pub struct Page {
 pub struct Event {
     /// The key.
     pub key: Key,
-    /// What it holds now; `None`: it was deleted.
+    /// Its new entry; `None`: it was deleted.
     pub entry: Option<Entry>,
 }
 
@@ -304,14 +304,15 @@ pub enum CommitError {
     OverLimit {
         /// The counter.
         key: Key,
-        /// What it holds.
+        /// Its current value.
         current: u64,
-        /// What was to be added.
+        /// The requested change.
         delta: i64,
         /// The limit that was in force (for a decrease: none, shown as the greatest number).
         limit: u64,
     },
-    /// The store cannot take it now (overload, no space, no quorum). Nothing happened; it may be sent again.
+    /// The store cannot accept it at the moment (overload, no space, no quorum). It was not applied, and may be
+    /// retried.
     #[error("the store cannot commit now: {reason}")]
     NotNow {
         /// Why.
@@ -406,10 +407,10 @@ pub trait Store: Send + Sync {
     /// Every commit after `after` that touches `range`, from now on. `after` may be in the future.
     async fn watch(&self, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError>;
 
-    /// One consistent state of the whole store, with its revision, in pages that the caller takes at its own pace.
+    /// One consistent state of the whole store, with its revision, in pages that the caller reads at its own pace.
     async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError>;
 
-    /// Does all of `txn`, or nothing.
+    /// Applies `txn` atomically.
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError>;
 
     /// The revision of the newest commit. A view that has applied it may answer reads that began before this call.
@@ -418,7 +419,7 @@ pub trait Store: Send + Sync {
     }
 }
 
-/// A consistent state, handed out in pages.
+/// A consistent state, read in pages.
 #[async_trait]
 pub trait Snapshot: Send {
     /// The revision of the state.

@@ -1,4 +1,4 @@
-//! Typed records: what a crate declares to keep something in the store.
+//! Typed records: the declarations with which a crate persists data in the store.
 //!
 //! A stored value is one version byte and then the protobuf message of that version. Only code that knows a record's version
 //! may rewrite it: decoding a newer one is an error, never a guess.
@@ -13,7 +13,7 @@ use prost::Message;
 use crate::about::{About, Listed};
 use crate::port::{Entry, Key, KeyRange, Revision};
 
-/// Stored bytes cannot be understood.
+/// Stored bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// A newer release wrote it.
@@ -31,30 +31,30 @@ pub enum DecodeError {
     Damaged {
         /// The table.
         table: &'static str,
-        /// What is wrong.
+        /// A description of the damage.
         reason: String,
     },
 }
 
 /// A domain type that has a table.
 ///
-/// The key is `TABLE` + `id`, so `TABLE` ends with `/` and no table's name begins another's.
-/// Each is in its crate's list of [`tables!`](crate::tables).
+/// The key is `TABLE` + `id`, so `TABLE` ends with `/` and is not a prefix of another table's name. Each table is in
+/// its crate's list of [`tables!`](crate::tables).
 pub trait Record: Listed + Sized + 'static {
     /// The prefix of its keys, with the `/` at the end. Persisted: never reused for something else.
     const TABLE: &'static str;
-    /// What the rest of the cell has to know of the table.
+    /// The table's metadata for the rest of the cell.
     const ABOUT: About<Self>;
     /// The newest version that is read.
     const VERSION: u8 = 1;
     /// The protobuf message of the newest version.
     type Stored: Message + prost::Name + Default;
 
-    /// What stands behind the prefix in the key.
+    /// The part of the key after the prefix.
     fn id(&self) -> String;
     /// To the stored form.
     fn to_stored(&self) -> Self::Stored;
-    /// From the stored form; the reason if it makes no sense.
+    /// From the stored form, or the reason why it is invalid.
     fn from_stored(stored: Self::Stored) -> Result<Self, String>;
 
     /// The version that is written: the oldest one that has everything that this record uses.
@@ -111,22 +111,22 @@ mod tests {
     use super::*;
     use crate::about::WrittenBy;
 
-    /// A record as a release knows it that has only names.
+    /// A record as an older release knows it: only a name.
     #[derive(Debug, PartialEq)]
-    struct Before(String);
+    struct OldRecord(String);
 
-    /// The same record as a later release knows it: what follows the first word must not be lost.
+    /// The same record in a later release: the text after the first word must not be lost.
     #[derive(Debug, PartialEq)]
-    struct Later(String);
+    struct NewRecord(String);
 
     crate::tables! {
         /// The table, as both know it.
-        _TABLES: Before, Later
+        _TABLES: OldRecord, NewRecord
     }
 
-    impl Record for Before {
+    impl Record for OldRecord {
         const TABLE: &'static str = "thing/";
-        const ABOUT: About<Before> = About::new("thing", WrittenBy::Both);
+        const ABOUT: About<OldRecord> = About::new("thing", WrittenBy::Both);
         type Stored = String;
 
         fn id(&self) -> String {
@@ -135,14 +135,14 @@ mod tests {
         fn to_stored(&self) -> String {
             self.0.clone()
         }
-        fn from_stored(stored: String) -> Result<Before, String> {
-            Ok(Before(stored.split(' ').next().unwrap_or_default().to_owned()))
+        fn from_stored(stored: String) -> Result<OldRecord, String> {
+            Ok(OldRecord(stored.split(' ').next().unwrap_or_default().to_owned()))
         }
     }
 
-    impl Record for Later {
+    impl Record for NewRecord {
         const TABLE: &'static str = "thing/";
-        const ABOUT: About<Later> = About::new("thing", WrittenBy::Both);
+        const ABOUT: About<NewRecord> = About::new("thing", WrittenBy::Both);
         const VERSION: u8 = 2;
         type Stored = String;
 
@@ -152,8 +152,8 @@ mod tests {
         fn to_stored(&self) -> String {
             self.0.clone()
         }
-        fn from_stored(stored: String) -> Result<Later, String> {
-            Ok(Later(stored))
+        fn from_stored(stored: String) -> Result<NewRecord, String> {
+            Ok(NewRecord(stored))
         }
         fn version(&self) -> u8 {
             if self.0.contains(' ') { 2 } else { 1 }
@@ -161,13 +161,13 @@ mod tests {
     }
 
     #[test]
-    fn earlier_release_refuses_only_what_it_would_damage() {
-        let (plain, more) = (Later("a".into()), Later("a b".into()));
-        assert_eq!(Before::decode(&plain.encode()), Ok(Before("a".into())));
-        assert_eq!(Before::decode(&more.encode()), Err(DecodeError::TooNew { table: "thing/", found: 2, known: 1 }));
+    fn older_release_refuses_only_newer_records() {
+        let (plain, more) = (NewRecord("a".into()), NewRecord("a b".into()));
+        assert_eq!(OldRecord::decode(&plain.encode()), Ok(OldRecord("a".into())));
+        assert_eq!(OldRecord::decode(&more.encode()), Err(DecodeError::TooNew { table: "thing/", found: 2, known: 1 }));
         for record in [plain, more] {
-            assert_eq!(Later::decode(&record.encode()).as_ref(), Ok(&record));
+            assert_eq!(NewRecord::decode(&record.encode()).as_ref(), Ok(&record));
         }
-        assert_eq!(Later::decode(&Before("a".into()).encode()), Ok(Later("a".into())));
+        assert_eq!(NewRecord::decode(&OldRecord("a".into()).encode()), Ok(NewRecord("a".into())));
     }
 }

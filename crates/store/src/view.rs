@@ -1,13 +1,13 @@
 //! All records of a process in memory: one watch feeds it, indexes find records by other fields, reads are linearizable.
 //!
-//! A read asks the store for its newest revision and waits until this view has applied it; then it uses only the view. So a
-//! list does not scan the store, and every process sees what another one wrote.
+//! A read asks the store for its newest revision and waits until this view has applied it; then it uses only the view.
+//! So a list does not scan the store, and every process sees the writes of the others.
 //!
 //! The view applies whole commits in order, so a reader never sees half a transaction. When the store no longer has the history
 //! that the view needs next, the view lists everything again and replaces its state at once.
 //!
-//! A view can be read before it is loaded: it then fetches what the read asks for, and the result is as correct as any other
-//! ([`pages`]). Only reads that would have to look through a large table wait for the load.
+//! A view can be read before it is loaded: it then fetches the keys that the read needs, and the result is as correct
+//! as any other ([`pages`]). Only reads that would scan a large table wait for the load.
 //!
 //! Data that neither keys nor terms find quickly enough may be kept in a form of its own beside the entries ([`Derived`]).
 //!
@@ -33,12 +33,12 @@ use planted::Bug;
 use tokio::sync::Notify;
 use world::{Mono, Wall, World};
 
+use crate::commit_hook::{CommitObserver, ObservedStore};
 use crate::port::{Batch, ReadError, Revision, Store};
-use crate::ride::{Witness, Witnessed};
 
-pub use decide::{Decided, PATIENCE, Undecided, Writer};
+pub use decide::{DECIDE_TIMEOUT, DecideError, DecideOutcome, Writer};
 pub(crate) use relay::{Relay, watch};
-pub use state::{Derived, Index, Joined, Reader, State};
+pub use state::{Derived, Index, IndexJoin, Reader, State};
 pub use unreadable::TableOf;
 pub use walk::{Source, merged};
 
@@ -55,24 +55,24 @@ pub struct View {
     /// The store, for the view's own reads.
     plain: Arc<dyn Store>,
     /// The store, for other callers.
-    witnessed: Arc<Witnessed>,
+    observed: Arc<ObservedStore>,
     indexes: Arc<[Index]>,
     inner: RwLock<State>,
     relay: Arc<Relay>,
     advanced: Notify,
     /// Notified when a caller waits for the load.
-    wanted: Arc<Notify>,
-    /// Entries that the load has brought so far.
-    brought: AtomicUsize,
+    load_requested: Arc<Notify>,
+    /// Entries loaded so far.
+    loaded_entries: AtomicUsize,
     /// When a read last fetched something.
     fetched: Mutex<Option<Mono>>,
-    /// When the view was last known to be as new as the store, in microseconds of the wall clock.
+    /// When the view was last known to be current, in microseconds of the wall clock.
     confirmed: AtomicU64,
 }
 
 /// Why an answer may be outdated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stale {
+pub struct Staleness {
     /// When its state was last known to be the newest.
     pub as_of: Wall,
     /// Why the newest state was not available.
@@ -104,19 +104,20 @@ impl View {
         indexes: Vec<Index>,
     ) -> Arc<View> {
         let relay = Arc::new(Relay::default());
-        let witnessed = Witnessed { store: Arc::clone(&store), relay: Arc::clone(&relay), witness: OnceLock::new() };
-        let witnessed = Arc::new(witnessed);
+        let observed =
+            ObservedStore { store: Arc::clone(&store), relay: Arc::clone(&relay), observer: OnceLock::new() };
+        let observed = Arc::new(observed);
         Arc::new(View {
             world: world.clone(),
-            store: Arc::clone(&witnessed) as Arc<dyn Store>,
-            witnessed,
+            store: Arc::clone(&observed) as Arc<dyn Store>,
+            observed,
             plain: store,
             indexes: indexes.clone().into(),
             inner: RwLock::new(state(indexes)),
             relay,
             advanced: Notify::new(),
-            wanted: Arc::default(),
-            brought: AtomicUsize::new(0),
+            load_requested: Arc::default(),
+            loaded_entries: AtomicUsize::new(0),
             fetched: Mutex::default(),
             confirmed: AtomicU64::new(0),
         })
@@ -127,14 +128,14 @@ impl View {
         self.inner.read().pages().is_none()
     }
 
-    /// How many entries the load has brought so far. (The total is known only at its end.)
-    pub fn brought(&self) -> usize {
-        self.brought.load(Ordering::Relaxed)
+    /// How many entries have been loaded so far. (The total is known only at the end.)
+    pub fn loaded_entries(&self) -> usize {
+        self.loaded_entries.load(Ordering::Relaxed)
     }
 
     /// Completes when everything is loaded.
     pub async fn complete(&self) {
-        self.wanted.notify_one();
+        self.load_requested.notify_one();
         loop {
             let mut advanced = std::pin::pin!(self.advanced.notified());
             advanced.as_mut().enable();
@@ -147,8 +148,8 @@ impl View {
 
     /// Runs `read` on a state that is at least as new as this call.
     ///
-    /// Before the view is loaded, `read` may run several times on states that lack what it asks for; those results are dropped.
-    /// A read of too much waits some seconds for the load, and then fails with that reason.
+    /// Before the view is loaded, `read` may run several times on states that lack keys it needs; those results are
+    /// dropped. A read that needs too much waits some seconds for the load, and then fails with that reason.
     ///
     /// It also fails if `read` has met a record that this process cannot decode, unless it calls [`Reader::skip_unreadable`].
     pub async fn read<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
@@ -156,7 +157,7 @@ impl View {
         if !planted::is(Bug::ReadsDoNotWait) {
             self.reach(head).await?;
         }
-        let found = self.look(&read).await?;
+        let found = self.read_fetching(&read).await?;
         self.confirm();
         Ok(found)
     }
@@ -169,11 +170,11 @@ impl View {
     /// As [`View::read_skipping_unreadable`]. If the store does not answer within a second, it runs on the state that the view has, and returns how
     /// old that may be. For code that must continue without the store, and can report old data as such. (Before it is loaded, a
     /// view has the state before the first commit.)
-    pub async fn read_or_peek<T>(&self, read: impl Fn(&Reader<'_>) -> T + Sync) -> (T, Option<Stale>) {
+    pub async fn read_or_peek<T>(&self, read: impl Fn(&Reader<'_>) -> T + Sync) -> (T, Option<Staleness>) {
         let newest = async {
             let head = self.head().await?;
             self.reach(head).await?;
-            self.look(&skipping_unreadable(&read)).await
+            self.read_fetching(&skipping_unreadable(&read)).await
         };
         let reason = match self.world.timeout(ANY_STATE_WAIT_MAX, newest).await {
             Ok(Ok(found)) => {
@@ -184,14 +185,14 @@ impl View {
             Err(_) => format!("the store has not answered within {} s", ANY_STATE_WAIT_MAX.as_secs()),
         };
         let as_of = Wall::from_micros(self.confirmed.load(Ordering::Relaxed));
-        (self.peek(read), Some(Stale { as_of, reason }))
+        (self.peek(read), Some(Staleness { as_of, reason }))
     }
 
     fn confirm(&self) {
         self.confirmed.store(self.world.wall().as_micros(), Ordering::Relaxed);
     }
 
-    /// Runs `read` on the state that the view has now (before it is loaded, the one before the first commit): for decisions
+    /// Runs `read` on the view's current state (before it is loaded, the one before the first commit): for decisions
     /// that a commit checks again.
     ///
     /// `read` runs under the view's lock, here and in [`View::read`]. It must be short, and must use the view only through its
@@ -251,9 +252,10 @@ impl View {
         &self.store
     }
 
-    /// Shows `witness` every transaction that is committed through this view from now on. Only the first witness is accepted.
-    pub fn witnessed_by(&self, witness: Arc<dyn Witness>) {
-        let _first_stays = self.witnessed.witness.set(witness);
+    /// Passes every later transaction that is committed through this view to `observer`. Only the first observer is
+    /// accepted.
+    pub fn set_commit_observer(&self, observer: Arc<dyn CommitObserver>) {
+        let _first_stays = self.observed.observer.set(observer);
     }
 
     /// The newest revision of the store, which must not be behind this view.
@@ -261,7 +263,7 @@ impl View {
         // Before the request: the view may advance while it is in progress.
         let seen = self.revision();
         let head = self.plain.head().await?;
-        goes_on(seen, head)?;
+        check_continuity(seen, head)?;
         Ok(head)
     }
 
@@ -270,7 +272,7 @@ impl View {
         batches.iter().for_each(|batch| inner.follow(batch));
         drop(inner);
         self.confirm();
-        self.relay.tell(batches);
+        self.relay.publish(batches);
         self.advanced.notify_waiters();
     }
 }
@@ -282,15 +284,17 @@ fn skipping_unreadable<T>(read: impl Fn(&Reader<'_>) -> T) -> impl Fn(&Reader<'_
     }
 }
 
-/// Whether a store at revision `now` can be the one that a view has followed up to `seen`. If not, nothing of it may be used.
-fn goes_on(seen: Revision, now: Revision) -> Result<(), ReadError> {
+/// Checks that a store at revision `now` can be the one that a view has followed up to `seen`. Otherwise none of its
+/// data may be used.
+fn check_continuity(seen: Revision, now: Revision) -> Result<(), ReadError> {
     let (before, generation) = (seen.generation(), now.generation());
     let reason = if now >= seen {
         return Ok(());
     } else if generation < before {
         format!(
-            "the store is of generation {generation}, and this process has seen generation {before} of the cell: this is an \
-             old store that the cell has abandoned. Start this process with the cell's present store"
+            "the store is of generation {generation}, and this process has seen generation {before} of the \
+             cell: this is an old store that the cell has abandoned. Start this process with the cell's \
+             current store"
         )
     } else {
         format!(

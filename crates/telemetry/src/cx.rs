@@ -39,7 +39,7 @@ pub struct Cx {
     span: SpanId,
     request: Option<RequestId>,
     subject: Option<Arc<str>>,
-    work: Option<Arc<str>>,
+    operation: Option<Arc<str>>,
     deadline: Mono,
 }
 
@@ -47,7 +47,7 @@ impl Cx {
     /// The start of a trace in this process, with nothing above it.
     pub fn root(ring: &Arc<Ring>, request: Option<RequestId>, deadline: Mono) -> Cx {
         let trace = TraceId(u128::from_le_bytes(ring.world().random()));
-        Cx { ring: Arc::clone(ring), trace, span: SpanId(0), request, subject: None, work: None, deadline }
+        Cx { ring: Arc::clone(ring), trace, span: SpanId(0), request, subject: None, operation: None, deadline }
     }
 
     /// A trace that began elsewhere.
@@ -58,24 +58,24 @@ impl Cx {
         request: Option<RequestId>,
         deadline: Mono,
     ) -> Cx {
-        Cx { ring: Arc::clone(ring), trace, span: parent, request, subject: None, work: None, deadline }
+        Cx { ring: Arc::clone(ring), trace, span: parent, request, subject: None, operation: None, deadline }
     }
 
-    /// The same context about a particular thing: its spans are found by the thing's id.
+    /// The same context for a particular resource: its spans are found by the resource's id.
     #[must_use]
     pub fn about(&self, subject: &impl fmt::Display) -> Cx {
         Cx { subject: Some(subject.to_string().into()), ..self.clone() }
     }
 
-    /// The same context within a durable work: its spans name it.
+    /// The same context within an operation: its spans name it.
     #[must_use]
-    pub fn within(&self, work: &impl fmt::Display) -> Cx {
-        Cx { work: Some(work.to_string().into()), ..self.clone() }
+    pub fn within(&self, operation: &impl fmt::Display) -> Cx {
+        Cx { operation: Some(operation.to_string().into()), ..self.clone() }
     }
 
-    /// The same context with so much time from now on: for a call of something that may last for hours.
+    /// The same context with a new deadline, `time` from now: for a call from an operation that may last for hours.
     #[must_use]
-    pub fn anew(&self, time: Duration) -> Cx {
+    pub fn with_timeout(&self, time: Duration) -> Cx {
         Cx { deadline: self.world().now() + time, ..self.clone() }
     }
 
@@ -116,22 +116,22 @@ impl Cx {
         self.request.as_ref()
     }
 
-    /// The id of what this is about, if it is known.
+    /// The id of the resource concerned, if it is known.
     pub fn subject(&self) -> Option<&str> {
         self.subject.as_deref()
     }
 
     /// The id of the operation that this belongs to, if it is known.
-    pub fn work(&self) -> Option<&str> {
-        self.work.as_deref()
+    pub fn operation(&self) -> Option<&str> {
+        self.operation.as_deref()
     }
 
-    /// Until when an answer is of use.
+    /// The deadline of the request.
     pub fn deadline(&self) -> Mono {
         self.deadline
     }
 
-    /// What is left until the deadline.
+    /// The time left until the deadline.
     pub fn left(&self) -> Duration {
         self.deadline.since(self.world().now())
     }
@@ -165,17 +165,17 @@ pub struct Span {
 }
 
 impl Span {
-    /// Notes that the span's work failed.
+    /// Marks the span as failed.
     pub fn failed(&mut self, error: &impl fmt::Display) {
         self.error = Some(error.to_string());
     }
 
-    /// Notes something that is worth knowing of the work.
-    pub fn tell(&mut self, name: &'static str, value: &impl fmt::Display) {
+    /// Adds an attribute to the span.
+    pub fn set_attribute(&mut self, name: &'static str, value: &impl fmt::Display) {
         self.facts.push((name, value.to_string()));
     }
 
-    /// Notes the error of `result`, if it is one, and passes it on.
+    /// Records the error of `result`, if any, and returns `result`.
     pub fn note<T, E: fmt::Display>(&mut self, result: Result<T, E>) -> Result<T, E> {
         result.inspect_err(|error| self.failed(error))
     }
@@ -194,7 +194,7 @@ impl Drop for Span {
             took,
             request: self.cx.request.clone(),
             subject: self.cx.subject.clone(),
-            work: self.cx.work.clone(),
+            operation: self.cx.operation.clone(),
             error: self.error.take(),
             facts: std::mem::take(&mut self.facts),
         });

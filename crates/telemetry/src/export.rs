@@ -1,10 +1,11 @@
 //! Exports the spans of a process to a collector.
 //!
-//! The process never waits for the collector. A span is offered to a bounded queue; without room it is counted and dropped. One
-//! task takes the queued spans, encodes them and sends them. A batch that is not accepted is retried with growing pauses, and
-//! finally given up. So a collector that is slow, unreachable or broken costs spans but never time.
+//! The process never waits for the collector. A span is offered to a bounded queue; if that is full, the span is
+//! counted and dropped. One task encodes and sends the queued spans. A batch that is not accepted is retried with
+//! exponential backoff, and finally dropped. So a collector that is slow, unreachable or broken costs spans but never
+//! time.
 //!
-//! Deliberately absent: sockets. The creator of an [`Exporter`] provides the [`Collector`].
+//! Out of scope: sockets. The creator of an [`Exporter`] provides the [`Collector`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,39 +21,39 @@ use crate::ring::Record;
 const QUEUE_SPANS_MAX: usize = 16_384;
 /// Spans that are sent together.
 const BATCH_SPANS_MAX: usize = 1024;
-/// How long a batch gathers after its first span.
+/// How long a batch collects spans after its first one.
 const GATHER: Duration = Duration::from_secs(1);
-/// Waits between attempts double from the first to the last of these.
+/// The initial and the maximum backoff between attempts.
 const BACKOFF_FIRST: Duration = Duration::from_millis(500);
 const BACKOFF_LAST: Duration = Duration::from_secs(30);
-/// After so many attempts, about two minutes, a batch is given up.
+/// After this many attempts, about two minutes, a batch is dropped.
 const ATTEMPTS_MAX: u32 = 10;
-/// However long a collector asks for.
+/// The cap on a pause that a collector requests.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// Why a collector did not take a batch.
+/// Why a collector did not accept a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It may take it later.
+    /// A retry may succeed.
     #[error("{0}")]
     Later(String),
-    /// It asks for a pause.
+    /// The collector requests a pause before the retry.
     #[error("{0}")]
     After(String, Duration),
-    /// It never will.
+    /// A permanent failure.
     #[error("{0}")]
     Never(String),
 }
 
-/// Takes encoded batches (`ExportTraceServiceRequest` of OTLP) to where they are collected.
+/// Receives encoded batches (`ExportTraceServiceRequest` of OTLP).
 pub trait Collector: Send + Sync {
-    /// Sends one batch; returns when it was taken. It must end by itself, within seconds.
+    /// Sends one batch, and returns when it was accepted. It must time out by itself, within seconds.
     fn send(&self, batch: Vec<u8>) -> BoxFuture<'_, Result<(), Refusal>>;
 }
 
 enum Post {
     Span(Record),
-    /// Send what was posted before, then say so.
+    /// Send all earlier spans, then signal completion.
     Flush(oneshot::Sender<()>),
 }
 
@@ -65,7 +66,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Starts the task that sends to `collector`; `release` is said with every batch.
+    /// Starts the task that sends to `collector`; every batch includes `release`.
     pub fn start(world: &World, metrics: &Metrics, release: &'static str, collector: Arc<dyn Collector>) -> Outbox {
         let spans = metrics.counter(&table::OTLP_SPANS);
         let (queue, posts) = mpsc::channel(QUEUE_SPANS_MAX);
@@ -77,8 +78,8 @@ impl Outbox {
     /// Queues a copy of `record`, or drops it. Never waits.
     pub(crate) fn offer(&self, record: &Record) {
         // Checked first: without a collector, not even the copy is made.
-        let place = self.queue.try_reserve().map(|place| place.send(Post::Span(record.clone())));
-        if place.is_err() {
+        let queued = self.queue.try_reserve().map(|queued| queued.send(Post::Span(record.clone())));
+        if queued.is_err() {
             self.spans.count(&["dropped"]);
         }
     }
@@ -148,7 +149,7 @@ impl Exporter {
         }
     }
 
-    /// Whether the collector took `batch` in the end. Says once that it does not, and once that it does again.
+    /// Whether the collector eventually accepted `batch`. Logs once when it starts failing, and once when it recovers.
     async fn deliver(&self, batch: &[Record], failing: &mut bool) -> bool {
         let encoded = otlp::encode(self.release, batch);
         let mut backoff = BACKOFF_FIRST;
@@ -163,12 +164,12 @@ impl Exporter {
                 Err(refusal) => refusal,
             };
             if !std::mem::replace(failing, true) {
-                tracing::warn!(reason = %refusal, "the collector of traces takes no spans; they are kept for a while");
+                tracing::warn!(reason = %refusal, "the trace collector accepts no spans; they are buffered for a while");
             }
             match refusal {
                 Refusal::Never(_) => return false,
                 Refusal::After(_, pause) => self.world.sleep(pause.min(PAUSE_MAX)).await,
-                // Processes that were refused together do not come back together.
+                // Jitter keeps processes that were refused together from retrying together.
                 Refusal::Later(_) => self.world.sleep(self.jitter(backoff)).await,
             }
             backoff = (backoff * 2).min(BACKOFF_LAST);
@@ -185,13 +186,13 @@ mod tests {
     use super::*;
     use crate::{Cx, Ring};
 
-    /// Refuses as often as it is told to, then takes everything.
-    struct Fickle {
+    /// Refuses a configured number of times, then accepts everything.
+    struct FlakyCollector {
         refusals: Mutex<Vec<Refusal>>,
         taken: Mutex<Vec<Vec<u8>>>,
     }
 
-    impl Collector for Fickle {
+    impl Collector for FlakyCollector {
         fn send(&self, batch: Vec<u8>) -> BoxFuture<'_, Result<(), Refusal>> {
             Box::pin(async move {
                 match self.refusals.lock().pop() {
@@ -205,10 +206,10 @@ mod tests {
         }
     }
 
-    /// A collector that answers nothing, ever.
-    struct Silent;
+    /// A collector that never answers.
+    struct SilentCollector;
 
-    impl Collector for Silent {
+    impl Collector for SilentCollector {
         fn send(&self, _batch: Vec<u8>) -> BoxFuture<'_, Result<(), Refusal>> {
             Box::pin(std::future::pending())
         }
@@ -224,16 +225,16 @@ mod tests {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let metrics = Metrics::default();
         let refusals = Mutex::new(vec![Refusal::Later("busy".into())]);
-        let fickle = Arc::new(Fickle { refusals, taken: Mutex::default() });
-        let outbox = Outbox::start(&world, &metrics, "1", Arc::clone(&fickle) as Arc<dyn Collector>);
+        let flaky = Arc::new(FlakyCollector { refusals, taken: Mutex::default() });
+        let outbox = Outbox::start(&world, &metrics, "1", Arc::clone(&flaky) as Arc<dyn Collector>);
         let ring = Ring::new(&world, "api/one");
         ring.export(outbox.clone());
         spans(&ring, 3);
         outbox.flush(Duration::from_secs(30)).await;
-        assert_eq!(fickle.taken.lock().len(), 1, "one batch");
+        assert_eq!(flaky.taken.lock().len(), 1, "one batch");
         assert!(metrics.render().contains("mainstay_otlp_spans_total{outcome=\"sent\"} 3\n"), "{}", metrics.render());
 
-        fickle.refusals.lock().push(Refusal::Never("no".into()));
+        flaky.refusals.lock().push(Refusal::Never("no".into()));
         spans(&ring, 2);
         outbox.flush(Duration::from_secs(30)).await;
         assert!(metrics.render().contains("{outcome=\"given up\"} 2\n"), "{}", metrics.render());
@@ -243,7 +244,7 @@ mod tests {
     async fn a_collector_that_is_silent_costs_spans_and_no_time() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let metrics = Metrics::default();
-        let outbox = Outbox::start(&world, &metrics, "1", Arc::new(Silent));
+        let outbox = Outbox::start(&world, &metrics, "1", Arc::new(SilentCollector));
         let ring = Ring::new(&world, "api/one");
         ring.export(outbox.clone());
         // Nothing here waits: the only task runs, on this one thread, when this one does.

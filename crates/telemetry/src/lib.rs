@@ -6,7 +6,7 @@
 //!
 //! If a collector is configured, it gets copies ([`export`]); nothing here ever waits for it.
 //!
-//! Deliberately absent: sampling, and thread-local context. A span belongs to the `Cx` that it was made from.
+//! Out of scope: sampling, and thread-local context. A span belongs to the `Cx` that it was created from.
 
 mod cx;
 pub mod export;

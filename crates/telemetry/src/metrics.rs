@@ -1,9 +1,9 @@
 //! Counts, amounts and durations of a process, in Prometheus' text format.
 //!
-//! Every metric is declared in one [`table`], from which the manual's page is made. Its family is created once and kept by the
-//! code that counts; reading renders all families. Numbers that are known elsewhere already (such as the operations in flight)
-//! are read on request, by [`Metrics::read`]. Names follow Prometheus' rules: base units (seconds, bytes) and a `_total` suffix
-//! for counters. The values of a label must come from a small fixed set.
+//! Every metric is declared in one [`table`], from which the manual's page is generated. Its family is created once and
+//! held by the code that counts; reading renders all families. Numbers that are already known elsewhere (such as the
+//! operations in flight) are read on request, by [`Metrics::read`]. Names follow Prometheus' rules: base units
+//! (seconds, bytes) and a `_total` suffix for counters. The values of a label must come from a small fixed set.
 
 pub mod table;
 
@@ -18,10 +18,10 @@ use parking_lot::RwLock;
 /// Upper bounds of the buckets of a duration, in microseconds: powers of four from 64 µs to about 67 s.
 const BUCKETS_US: [u64; BUCKETS] =
     [64, 256, 1_024, 4_096, 16_384, 65_536, 262_144, 1_048_576, 4_194_304, 16_777_216, 67_108_864];
-/// Upper bounds of the buckets of a number of things: powers of two.
+/// Upper bounds of the buckets of a size: powers of two.
 const BUCKETS_COUNT: [u64; BUCKETS] = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024];
 const BUCKETS: usize = 11;
-/// Between the values of a series' labels in its key; in none of them.
+/// Separates the label values in a series' key, and occurs in none of them.
 const SEPARATOR: char = '\u{1f}';
 
 #[derive(Default)]
@@ -32,50 +32,50 @@ struct Series {
     buckets: [AtomicU64; BUCKETS],
 }
 
-/// What a family's numbers mean.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricKind {
     /// Only rises.
     Counter,
     /// Rises and falls.
     Gauge,
-    /// Durations.
+    /// A histogram of durations.
     Seconds,
-    /// Numbers of things.
+    /// A histogram of sizes.
     Sizes,
 }
 
-impl Kind {
-    /// Prometheus' word for it.
-    pub fn word(self) -> &'static str {
+impl MetricKind {
+    /// The Prometheus type name.
+    pub fn type_name(self) -> &'static str {
         match self {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Seconds | Kind::Sizes => "histogram",
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
+            MetricKind::Seconds | MetricKind::Sizes => "histogram",
         }
     }
 }
 
-/// What is counted, and how it is shown. Only the [`table`] can declare one.
+/// The declaration of a metric. Only the [`table`] can declare one.
 #[derive(Debug)]
 pub struct Metric {
     /// Its name.
     pub name: &'static str,
-    /// What its numbers mean.
-    pub kind: Kind,
+    /// Its type.
+    pub kind: MetricKind,
     /// The names of its labels.
     pub labels: &'static [&'static str],
     doc: &'static str,
 }
 
 impl Metric {
-    /// What it counts, for people.
+    /// Its help text.
     pub fn help(&self) -> &'static str {
         self.doc.trim()
     }
 }
 
-/// Label values and a number, read when somebody asks.
+/// Label values and a number, read at scrape time.
 pub type Sample = (Vec<String>, f64);
 type ReadFn = Box<dyn Fn() -> Vec<Sample> + Send + Sync>;
 
@@ -103,32 +103,32 @@ pub struct Gauge(Arc<Series>);
 #[derive(Clone)]
 pub struct Histogram(Arc<Family>);
 
-/// Holds a [`Gauge`] one higher until it is dropped.
-pub struct Held(Arc<Series>);
+/// Keeps a [`Gauge`] incremented until it is dropped.
+pub struct GaugeGuard(Arc<Series>);
 
 impl Metrics {
-    /// A counter, made at the first call.
+    /// A counter, created on the first call.
     pub fn counter(&self, metric: &'static Metric) -> Counter {
-        Counter(self.family(metric, &[Kind::Counter], None))
+        Counter(self.family(metric, &[MetricKind::Counter], None))
     }
 
-    /// A gauge without labels, made at the first call.
+    /// A gauge without labels, created on the first call.
     pub fn gauge(&self, metric: &'static Metric) -> Gauge {
-        Gauge(self.family(metric, &[Kind::Gauge], None).series(&[]))
+        Gauge(self.family(metric, &[MetricKind::Gauge], None).series(&[]))
     }
 
-    /// A histogram of durations or of numbers of things, made at the first call.
+    /// A histogram of durations or sizes, created on the first call.
     pub fn histogram(&self, metric: &'static Metric) -> Histogram {
-        Histogram(self.family(metric, &[Kind::Seconds, Kind::Sizes], None))
+        Histogram(self.family(metric, &[MetricKind::Seconds, MetricKind::Sizes], None))
     }
 
-    /// A counter or gauge whose numbers are read by `read` whenever somebody asks.
+    /// A counter or gauge whose values `read` returns at each scrape.
     pub fn read(&self, metric: &'static Metric, read: impl Fn() -> Vec<Sample> + Send + Sync + 'static) {
-        drop(self.family(metric, &[Kind::Counter, Kind::Gauge], Some(Box::new(read))));
+        drop(self.family(metric, &[MetricKind::Counter, MetricKind::Gauge], Some(Box::new(read))));
     }
 
-    fn family(&self, metric: &'static Metric, kinds: &[Kind], read: Option<ReadFn>) -> Arc<Family> {
-        debug_assert!(kinds.contains(&metric.kind), "{} is a {}", metric.name, metric.kind.word());
+    fn family(&self, metric: &'static Metric, kinds: &[MetricKind], read: Option<ReadFn>) -> Arc<Family> {
+        debug_assert!(kinds.contains(&metric.kind), "{} is a {}", metric.name, metric.kind.type_name());
         let mut families = self.families.write();
         let make = || Arc::new(Family { metric, series: RwLock::default(), read });
         Arc::clone(families.entry(metric.name).or_insert_with(make))
@@ -136,12 +136,13 @@ impl Metrics {
 
     /// Everything in Prometheus' text exposition format, version 0.0.4.
     pub fn render(&self) -> String {
-        // Copied out: what is read meanwhile may itself make a family.
+        // Copied out, because a read callback may itself create a family.
         let families: Vec<_> = self.families.read().values().cloned().collect();
         let mut out = String::new();
         for family in families {
             let Metric { name, kind, labels: names, .. } = family.metric;
-            let _infallible = writeln!(out, "# HELP {name} {}\n# TYPE {name} {}", family.metric.help(), kind.word());
+            let _infallible =
+                writeln!(out, "# HELP {name} {}\n# TYPE {name} {}", family.metric.help(), kind.type_name());
             for (values, number) in family.read.iter().flat_map(|read| read()) {
                 let labels = label_text(names, values.iter().map(String::as_str));
                 let _infallible = writeln!(out, "{name}{} {number}", braces(&labels, None));
@@ -174,19 +175,19 @@ fn braces(labels: &str, le: Option<&str>) -> String {
     }
 }
 
-fn render_series(out: &mut String, name: &str, kind: Kind, labels: &str, series: &Series) {
+fn render_series(out: &mut String, name: &str, kind: MetricKind, labels: &str, series: &Series) {
     let unit = |number: u64| match kind {
-        Kind::Seconds => Duration::from_micros(number).as_secs_f64().to_string(),
-        Kind::Counter | Kind::Gauge | Kind::Sizes => number.to_string(),
+        MetricKind::Seconds => Duration::from_micros(number).as_secs_f64().to_string(),
+        MetricKind::Counter | MetricKind::Gauge | MetricKind::Sizes => number.to_string(),
     };
     let bounds = match kind {
-        Kind::Counter | Kind::Gauge => {
+        MetricKind::Counter | MetricKind::Gauge => {
             let count = series.count.load(Ordering::Relaxed);
             let _infallible = writeln!(out, "{name}{} {count}", braces(labels, None));
             return;
         }
-        Kind::Seconds => BUCKETS_US,
-        Kind::Sizes => BUCKETS_COUNT,
+        MetricKind::Seconds => BUCKETS_US,
+        MetricKind::Sizes => BUCKETS_COUNT,
     };
     let mut below = 0;
     for (bound, bucket) in bounds.iter().zip(&series.buckets) {
@@ -222,21 +223,21 @@ impl Counter {
         self.add(values, 1);
     }
 
-    /// Several more.
+    /// Adds `more` events.
     pub fn add(&self, values: &[&str], more: u64) {
         self.0.series(values).count.fetch_add(more, Ordering::Relaxed);
     }
 }
 
 impl Gauge {
-    /// One higher, until what is returned is dropped.
-    pub fn hold(&self) -> Held {
+    /// Increments the gauge until the returned guard is dropped.
+    pub fn hold(&self) -> GaugeGuard {
         self.0.count.fetch_add(1, Ordering::Relaxed);
-        Held(Arc::clone(&self.0))
+        GaugeGuard(Arc::clone(&self.0))
     }
 }
 
-impl Drop for Held {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.count.fetch_sub(1, Ordering::Relaxed);
     }
@@ -267,13 +268,13 @@ impl Histogram {
 mod tests {
     use super::*;
 
-    const fn metric(name: &'static str, kind: Kind, labels: &'static [&'static str]) -> Metric {
+    const fn metric(name: &'static str, kind: MetricKind, labels: &'static [&'static str]) -> Metric {
         Metric { name, kind, labels, doc: " For tests." }
     }
 
     #[test]
     fn buckets_are_cumulative_and_labels_are_escaped() {
-        static CALLS: Metric = metric("calls_seconds", Kind::Seconds, &["method", "verdict"]);
+        static CALLS: Metric = metric("calls_seconds", MetricKind::Seconds, &["method", "verdict"]);
         let metrics = Metrics::default();
         let calls = metrics.histogram(&CALLS);
         calls.record(&["a\"b", "ok"], Duration::from_micros(100));
@@ -287,14 +288,14 @@ mod tests {
     }
 
     #[test]
-    fn levels_fall_again_and_what_is_read_is_read_anew() {
-        static OPEN: Metric = metric("open", Kind::Gauge, &[]);
-        static WORKS: Metric = metric("works", Kind::Gauge, &["kind"]);
+    fn gauges_fall_and_callbacks_run_at_each_scrape() {
+        static OPEN: Metric = metric("open", MetricKind::Gauge, &[]);
+        static OPERATIONS: Metric = metric("works", MetricKind::Gauge, &["kind"]);
         let metrics = Metrics::default();
         let open = metrics.gauge(&OPEN);
         let held = open.hold();
         let asked = AtomicU64::new(0);
-        metrics.read(&WORKS, move || vec![(vec!["boot".into()], asked.fetch_add(1, Ordering::Relaxed) as f64)]);
+        metrics.read(&OPERATIONS, move || vec![(vec!["boot".into()], asked.fetch_add(1, Ordering::Relaxed) as f64)]);
         let text = metrics.render();
         assert!(text.contains("# HELP open For tests.\n# TYPE open gauge\nopen 1\n"), "{text}");
         assert!(text.contains("works{kind=\"boot\"} 0\n"), "{text}");

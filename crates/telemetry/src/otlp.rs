@@ -1,7 +1,7 @@
 //! Spans as the OpenTelemetry protocol has them (`ExportTraceServiceRequest`, version 1).
 //!
-//! Only the handful of messages that carry a span, declared by hand: their numbers are frozen by that protocol, and the
-//! crates that bring all of it bring an SDK with it.
+//! Only the few messages that carry a span, declared by hand: their numbers are frozen by that protocol, and the crates
+//! with the full protocol also pull in an SDK.
 
 use prost::Message;
 
@@ -90,11 +90,11 @@ struct AnyValue {
 /// `SpanKind`: within a process, or the called side of a call.
 const INTERNAL: i32 = 1;
 const SERVER: i32 = 2;
-/// `StatusCode`: unset is how a span says that it went well.
+/// `StatusCode`: a successful span leaves it unset.
 const UNSET: i32 = 0;
 const ERROR: i32 = 2;
 
-/// `spans` as one request; those of one process stand together, in their order.
+/// Encodes `spans` as one request, grouped by process and in order.
 pub(crate) fn encode(release: &str, spans: &[Record]) -> Vec<u8> {
     let mut groups: Vec<(&str, Vec<Span>)> = Vec::new();
     for record in spans {
@@ -130,7 +130,7 @@ fn span(record: &Record) -> Span {
     let known = [
         ("mainstay.request.id", record.request.as_deref()),
         ("mainstay.server.id", record.subject.as_deref()),
-        ("mainstay.work.id", record.work.as_deref()),
+        ("mainstay.work.id", record.operation.as_deref()),
     ];
     let known = known.into_iter().filter_map(|(key, value)| value.map(|value| pair(key, value)));
     let facts = record.facts.iter().map(|(name, value)| pair(&format!("mainstay.{name}"), value));
@@ -168,7 +168,7 @@ mod tests {
     use crate::{SpanId, TraceId};
 
     #[test]
-    fn a_span_says_what_a_collector_needs() {
+    fn encoded_span_has_the_required_fields() {
         let record = |process: &str, id: u64, parent: u64, error: Option<&str>| Record {
             process: process.into(),
             trace: TraceId(0x0102),
@@ -179,13 +179,13 @@ mod tests {
             took: Duration::from_micros(7),
             request: Some("req-1".into()),
             subject: None,
-            work: Some("w1".into()),
+            operation: Some("w1".into()),
             error: error.map(str::to_owned),
             facts: if id == 1 { vec![("host", "n1".to_owned())] } else { Vec::new() },
         };
         let spans = [record("api/a", 1, 0, None), record("agent/n", 2, 1, Some("full")), record("api/a", 3, 1, None)];
         let request = Request::decode(&encode("0.1", &spans)[..]).unwrap();
-        assert_eq!(request.resource_spans.len(), 2, "one group a process");
+        assert_eq!(request.resource_spans.len(), 2, "one group per process");
         let api = &request.resource_spans[0];
         let attributes = &api.resource.as_ref().unwrap().attributes;
         assert!(

@@ -17,7 +17,7 @@ const SPANS_MAX: usize = 32_768;
 /// A span that has ended.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// Who did it: role/name.
+    /// The process that recorded it: role/name.
     pub process: Arc<str>,
     /// The trace.
     pub trace: TraceId,
@@ -25,7 +25,7 @@ pub struct Record {
     pub id: SpanId,
     /// The span that it is part of; 0: none.
     pub parent: SpanId,
-    /// What was done.
+    /// The span's name.
     pub name: &'static str,
     /// When it began.
     pub start: Wall,
@@ -33,24 +33,24 @@ pub struct Record {
     pub took: Duration,
     /// The request id, if known.
     pub request: Option<RequestId>,
-    /// What it was about, if known.
+    /// The id of the resource concerned, if known.
     pub subject: Option<Arc<str>>,
-    /// The durable work that it belongs to, if known.
-    pub work: Option<Arc<str>>,
+    /// The operation that it belongs to, if known.
+    pub operation: Option<Arc<str>>,
     /// The error that it ended with.
     pub error: Option<String>,
-    /// What else was noted, by name.
+    /// Further attributes, by name.
     pub facts: Vec<(&'static str, String)>,
 }
 
-/// Which spans are wanted: those that match any field that is given.
+/// Selects the spans that match any field that is set.
 #[derive(Clone, Debug, Default)]
 pub struct Query {
     /// A trace.
     pub trace: Option<TraceId>,
     /// A request id.
     pub request: Option<String>,
-    /// The id of what it was about.
+    /// The id of the resource concerned.
     pub subject: Option<String>,
 }
 
@@ -62,17 +62,17 @@ impl Query {
     }
 }
 
-/// What all rings of one process share.
+/// The state that all rings of one process share.
 #[derive(Default)]
 struct Spans {
-    kept: Mutex<VecDeque<Record>>,
-    /// Where copies go, once somebody collects them.
+    records: Mutex<VecDeque<Record>>,
+    /// Receives copies, once export is enabled.
     outbox: OnceLock<Outbox>,
-    /// How long spans take, once somebody counts them.
+    /// Span durations, once metrics are enabled.
     seconds: OnceLock<Histogram>,
 }
 
-/// The ring of one process, seen by one of the parts it plays: most play one, a process of many nodes one for each.
+/// A named handle to the ring of one process. Most processes have one; a process with many nodes has one per node.
 pub struct Ring {
     world: World,
     process: Arc<str>,
@@ -86,18 +86,19 @@ impl Ring {
         Arc::new(Ring { world: world.clone(), process: process.into(), spans: Arc::default() })
     }
 
-    /// The same memory under another name: a thousand nodes in one process remember no more than one.
+    /// The same buffer under another name: a thousand nodes in one process retain no more spans than one.
     pub fn beside(&self, process: impl Into<String>) -> Arc<Ring> {
         let process: String = process.into();
         Arc::new(Ring { world: self.world.clone(), process: process.into(), spans: Arc::clone(&self.spans) })
     }
 
-    /// From now on a copy of each span goes to `outbox`, from all rings that share this memory. The first one stays.
+    /// Sends a copy of each later span to `outbox`, from all rings that share this buffer. Only the first call has an
+    /// effect.
     pub fn export(&self, outbox: Outbox) {
         let _first_wins = self.spans.outbox.set(outbox);
     }
 
-    /// From now on spans are counted and timed by name in `metrics`, from all rings that share this memory.
+    /// Counts and times later spans by name in `metrics`, from all rings that share this buffer.
     pub fn measure(&self, metrics: &Metrics) {
         let _first_wins = self.spans.seconds.set(metrics.histogram(&table::SPANS));
     }
@@ -124,18 +125,18 @@ impl Ring {
         if let Some(outbox) = self.spans.outbox.get() {
             outbox.offer(&record);
         }
-        let mut kept = self.spans.kept.lock();
-        if kept.len() == SPANS_MAX {
-            kept.pop_front();
+        let mut records = self.spans.records.lock();
+        if records.len() == SPANS_MAX {
+            records.pop_front();
         }
-        kept.push_back(record);
+        records.push_back(record);
     }
 
     /// The spans that match, oldest first. A match by request or subject brings all spans of its traces.
     pub fn find(&self, query: &Query) -> Vec<Record> {
-        let kept = self.spans.kept.lock();
+        let records = self.spans.records.lock();
         let traces: BTreeSet<TraceId> =
-            kept.iter().filter(|record| query.matches(record)).map(|record| record.trace).collect();
-        kept.iter().filter(|record| traces.contains(&record.trace)).cloned().collect()
+            records.iter().filter(|record| query.matches(record)).map(|record| record.trace).collect();
+        records.iter().filter(|record| traces.contains(&record.trace)).cloned().collect()
     }
 }

@@ -31,7 +31,7 @@ impl TelemetryService for Service {
     }
 }
 
-/// A span as it travels.
+/// Converts a span to its wire form.
 pub fn to_wire(record: Record) -> wire::Span {
     wire::Span {
         trace: record.trace.0.to_be_bytes().to_vec().into(),
@@ -44,7 +44,7 @@ pub fn to_wire(record: Record) -> wire::Span {
         request_id: record.request.map(|request| request.to_string()).unwrap_or_default(),
         subject: record.subject.map(|subject| subject.to_string()).unwrap_or_default(),
         error: record.error.unwrap_or_default(),
-        work: record.work.map(|work| work.to_string()).unwrap_or_default(),
+        work: record.operation.map(|operation| operation.to_string()).unwrap_or_default(),
         facts: record.facts.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
     }
 }

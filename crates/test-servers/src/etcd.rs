@@ -1,6 +1,6 @@
 //! etcd, one member or several.
 //!
-//! Members are named by their place: 0, 1, 2. They sync to disk as in production; a test that is slow because of that is
+//! Members are identified by index: 0, 1, 2. They sync to disk as in production; a test that is slow because of that is
 //! slow in production.
 
 use std::io::{Read as _, Write as _};
@@ -8,37 +8,37 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use pki::{Authority, Identity, Issued, PkiError, Role};
+use pki::{Authority, Identity, IssuedCertificate, PkiError, Role};
 use tempfile::TempDir;
 use world::World;
 
 use crate::process::{Process, free_port};
 use crate::wait::until;
 
-/// A busy machine's disk takes its time over an election.
+/// An election can be slow on a busy machine's disk.
 const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
-/// Ports that somebody else has taken meanwhile are a reason to start again, with others.
+/// If another process takes a port meanwhile, the start is retried with other ports.
 const STARTS_MAX: usize = 5;
-/// One look at a member's own figures.
-const LOOK_WITHIN: Duration = Duration::from_secs(1);
+/// The timeout for reading a member's metrics.
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Defragmenting a member takes a moment.
 const ADMINISTERED_WITHIN: Duration = Duration::from_secs(20);
 
 /// How etcd is started.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where each member listens; so many members there are.
+    /// The listen address of each member, one per member.
     pub hosts: Vec<IpAddr>,
-    /// Whether clients must show a certificate, and the members show one.
+    /// Whether to use mutual TLS.
     pub tls: bool,
-    /// After how many bytes etcd takes nothing more; `None`: its default.
+    /// etcd's space quota; `None`: its default.
     pub quota_bytes: Option<u64>,
-    /// More arguments of every member.
+    /// Extra arguments for every member.
     pub more: Vec<String>,
 }
 
 impl Options {
-    /// So many members on loopback, with mutual TLS.
+    /// `count` members on loopback, with mutual TLS.
     pub fn members(count: usize) -> Options {
         let hosts = vec![IpAddr::V4(Ipv4Addr::LOCALHOST); count];
         Options { hosts, tls: true, quota_bytes: None, more: Vec::new() }
@@ -50,7 +50,7 @@ impl Options {
         Options { tls: false, ..self }
     }
 
-    /// With a bound for its database.
+    /// Sets the space quota.
     #[must_use]
     pub fn quota_bytes(self, bytes: u64) -> Options {
         Options { quota_bytes: Some(bytes), ..self }
@@ -72,14 +72,14 @@ struct Member {
     metrics: SocketAddr,
 }
 
-struct Place {
+struct MemberAddresses {
     client: SocketAddr,
     peer: SocketAddr,
     metrics: SocketAddr,
 }
 
 impl Etcd {
-    /// Starts it with a fresh directory, and waits until it takes writes.
+    /// Starts it with a fresh directory, and waits until it accepts writes.
     ///
     /// # Panics
     /// If it does not start, or does not get healthy.
@@ -90,32 +90,36 @@ impl Etcd {
                 return etcd;
             }
         }
-        panic!("etcd ends as soon as it is started; its last words are above");
+        panic!("etcd exits as soon as it is started; its log is above");
     }
 
     fn start_once(world: &World, options: &Options) -> Etcd {
         let dir = tempfile::tempdir().unwrap_or_else(|error| panic!("no directory for etcd: {error}"));
-        let authority = made(Authority::create(world, "servers.test"));
+        let authority = expect_issued(Authority::create(world, "servers.test"));
         if options.tls {
             let hosts: Vec<String> = options.hosts.iter().map(IpAddr::to_string).collect();
-            let shown = made(authority.issue_public(world, &hosts));
-            let files = [("ca", &authority.certificate_pem), ("own", &shown.certificate_pem), ("key", &shown.key_pem)];
+            let certificate = expect_issued(authority.issue_public(world, &hosts));
+            let files = [
+                ("ca", &authority.certificate_pem),
+                ("own", &certificate.certificate_pem),
+                ("key", &certificate.key_pem),
+            ];
             for (name, text) in files {
                 let written = std::fs::write(dir.path().join(name), text);
                 written.unwrap_or_else(|error| panic!("{name} cannot be written: {error}"));
             }
         }
-        let place = |host: &IpAddr| {
+        let addresses = |host: &IpAddr| {
             let free = || SocketAddr::new(*host, free_port(*host));
-            Place { client: free(), peer: free(), metrics: free() }
+            MemberAddresses { client: free(), peer: free(), metrics: free() }
         };
-        let places: Vec<Place> = options.hosts.iter().map(place).collect();
+        let members_addresses: Vec<MemberAddresses> = options.hosts.iter().map(addresses).collect();
         let start = |index: usize| {
-            let arguments = arguments(options, dir.path(), &places, index);
+            let arguments = arguments(options, dir.path(), &members_addresses, index);
             let process = Process::start("etcd", arguments, &dir.path().join(format!("{index}.log")));
-            Member { process, client: places[index].client, metrics: places[index].metrics }
+            Member { process, client: members_addresses[index].client, metrics: members_addresses[index].metrics }
         };
-        let members = (0..places.len()).map(start).collect();
+        let members = (0..members_addresses.len()).map(start).collect();
         Etcd { members, authority, tls: options.tls, dir }
     }
 
@@ -129,62 +133,62 @@ impl Etcd {
         self.members.iter().filter_map(|member| member.process.id()).collect()
     }
 
-    /// What a client is told of where it is, one a member.
+    /// The client URL of each member.
     pub fn endpoints(&self) -> Vec<String> {
         let scheme = if self.tls { "https" } else { "http" };
         self.members.iter().map(|member| format!("{scheme}://{}", member.client)).collect()
     }
 
-    /// The certificate of the authority that vouches for members and clients.
+    /// The certificate of the CA for members and clients.
     pub fn authority_pem(&self) -> &str {
         &self.authority.certificate_pem
     }
 
-    /// A certificate that etcd takes from a client.
+    /// A client certificate that etcd accepts.
     ///
     /// # Panics
-    /// If none can be made.
-    pub fn client_certificate(&self, world: &World) -> Issued {
+    /// If it cannot be issued.
+    pub fn client_certificate(&self, world: &World) -> IssuedCertificate {
         let client = Identity { cell: "servers.test".into(), role: Role::Store, name: "client".into() };
-        made(self.authority.issue(world, &client))
+        expect_issued(self.authority.issue(world, &client))
     }
 
-    /// The same of a client that etcd knows as `name`.
+    /// The same for the etcd user `name`.
     ///
     /// # Panics
-    /// If none can be made.
-    pub fn certificate_named(&self, world: &World, name: &str) -> Issued {
-        made(self.authority.issue_named(world, name, &[]))
+    /// If it cannot be issued.
+    pub fn certificate_named(&self, world: &World, name: &str) -> IssuedCertificate {
+        expect_issued(self.authority.issue_named(world, name, &[]))
     }
 
-    /// The process of a member: to kill it, hold it, start it again.
+    /// The process of a member: to kill, pause or restart it.
     pub fn member(&mut self, index: usize) -> &mut Process {
         &mut self.members[index].process
     }
 
-    /// The member that leads, as far as one says of itself.
+    /// The member that reports itself as the leader.
     pub fn leader(&self) -> Option<usize> {
-        self.members.iter().position(|member| is(member.metrics, "etcd_server_is_leader 1"))
+        self.members.iter().position(|member| has_metric(member.metrics, "etcd_server_is_leader 1"))
     }
 
-    /// Calls a method of etcd's by its JSON gateway, such as `/v3/auth/enable`, at a member in plain text; what it answers. For
-    /// what an administrator does to etcd, and the product does not.
+    /// Calls a method of etcd's JSON gateway, such as `/v3/auth/enable`, on a plain-text member, and returns the
+    /// response. For administrative actions that the product does not perform.
     ///
     /// # Panics
-    /// If that is not answered with success.
+    /// If the call does not succeed.
     pub fn administer(&self, path: &str, json: &str) -> String {
         let address = self.members[0].client;
         let length = json.len();
         let head = format!("POST {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n{json}");
-        let answer = talk(address, &head, ADMINISTERED_WITHIN).unwrap_or_default();
+        let answer = http_request(address, &head, ADMINISTERED_WITHIN).unwrap_or_default();
         assert!(answer.starts_with("HTTP/1.0 200") || answer.starts_with("HTTP/1.1 200"), "{path}: {answer}");
         answer
     }
 
-    /// Waits until some member leads, and returns it.
+    /// Waits until a member is the leader, and returns it.
     ///
     /// # Panics
-    /// If none does.
+    /// If none becomes the leader.
     pub fn await_leader(&self) -> usize {
         until("a leader", HEALTHY_WITHIN, || self.leader())
     }
@@ -194,7 +198,7 @@ impl Etcd {
     /// # Panics
     /// If one has ended, or does not find a leader.
     pub fn healthy(&mut self) {
-        assert!(self.find_leader(), "a member has ended; its last words are above");
+        assert!(self.find_leader(), "a member has exited; its log is above");
     }
 
     /// The same; false if a member has ended.
@@ -205,33 +209,37 @@ impl Etcd {
                     eprintln!("--- etcd has ended:\n{}", member.process.log_end());
                     return Some(false);
                 }
-                let leads = is(member.metrics, "etcd_server_has_leader 1");
-                (leads && get(member.metrics, "/health").contains("\"true\"")).then_some(true)
+                let has_leader = has_metric(member.metrics, "etcd_server_has_leader 1");
+                (has_leader && get(member.metrics, "/health").contains("\"true\"")).then_some(true)
             })
         })
     }
 }
 
-fn made<T>(result: Result<T, PkiError>) -> T {
+fn expect_issued<T>(result: Result<T, PkiError>) -> T {
     result.unwrap_or_else(|error| panic!("no certificate for etcd: {error}"))
 }
 
-fn arguments(options: &Options, dir: &Path, places: &[Place], index: usize) -> Vec<String> {
+fn arguments(options: &Options, dir: &Path, members_addresses: &[MemberAddresses], index: usize) -> Vec<String> {
     let scheme = if options.tls { "https" } else { "http" };
-    let place = &places[index];
-    let cluster: Vec<String> =
-        places.iter().enumerate().map(|(other, place)| format!("m{other}=http://{}", place.peer)).collect();
+    let addresses = &members_addresses[index];
+    let cluster: Vec<String> = members_addresses
+        .iter()
+        .enumerate()
+        .map(|(other, addresses)| format!("m{other}=http://{}", addresses.peer))
+        .collect();
     let mut pairs = vec![
         ("name", format!("m{index}")),
         ("data-dir", dir.join(format!("m{index}")).display().to_string()),
-        ("listen-client-urls", format!("{scheme}://{}", place.client)),
-        ("advertise-client-urls", format!("{scheme}://{}", place.client)),
-        ("listen-peer-urls", format!("http://{}", place.peer)),
-        ("initial-advertise-peer-urls", format!("http://{}", place.peer)),
-        ("listen-metrics-urls", format!("http://{}", place.metrics)),
+        ("listen-client-urls", format!("{scheme}://{}", addresses.client)),
+        ("advertise-client-urls", format!("{scheme}://{}", addresses.client)),
+        ("listen-peer-urls", format!("http://{}", addresses.peer)),
+        ("initial-advertise-peer-urls", format!("http://{}", addresses.peer)),
+        ("listen-metrics-urls", format!("http://{}", addresses.metrics)),
         ("initial-cluster", cluster.join(",")),
         ("initial-cluster-state", "new".to_owned()),
-        // Its log is kept by entries, which a cell makes large: at the default of 100,000 it grows to gigabytes.
+        // The Raft log is truncated by entry count, and a cell's entries are large: at the default of 100,000 it grows
+        // to gigabytes.
         ("snapshot-count", "5000".to_owned()),
         ("logger", "zap".to_owned()),
         ("log-level", "warn".to_owned()),
@@ -249,17 +257,17 @@ fn arguments(options: &Options, dir: &Path, places: &[Place], index: usize) -> V
     own.chain(options.more.iter().cloned()).collect()
 }
 
-fn is(metrics: SocketAddr, line: &str) -> bool {
+fn has_metric(metrics: SocketAddr, line: &str) -> bool {
     get(metrics, "/metrics").lines().any(|there| there == line)
 }
 
-/// What a member says of itself, in plain HTTP; nothing if it does not answer.
+/// A member's response to a plain HTTP GET; empty if it does not answer.
 fn get(address: SocketAddr, path: &str) -> String {
-    talk(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n"), LOOK_WITHIN).unwrap_or_default()
+    http_request(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n"), POLL_TIMEOUT).unwrap_or_default()
 }
 
-fn talk(address: SocketAddr, request: &str, within: Duration) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, LOOK_WITHIN)?;
+fn http_request(address: SocketAddr, request: &str, within: Duration) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address, POLL_TIMEOUT)?;
     stream.set_read_timeout(Some(within))?;
     stream.write_all(request.as_bytes())?;
     let mut answer = String::new();

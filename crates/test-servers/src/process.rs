@@ -1,4 +1,4 @@
-//! One process of somebody else's program, and ports for it.
+//! A process of a third-party program, and ports for it.
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Below those that the kernel gives to connections by itself.
+/// Below the kernel's ephemeral port range.
 const PORTS: Range<u16> = 10_000..30_000;
 
 /// A process that can be started again; killed when it is dropped.
@@ -25,7 +25,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts `program`; what it writes goes to the file `log`.
+    /// Starts `program`, with its output in the file `log`.
     ///
     /// # Panics
     /// If it cannot be started: it is a Debian package that is not installed.
@@ -35,7 +35,7 @@ impl Process {
         process
     }
 
-    /// Starts it again as it was started at first, after it has ended.
+    /// Restarts it with the same arguments.
     ///
     /// # Panics
     /// As [`Process::start`].
@@ -54,26 +54,26 @@ impl Process {
     /// `kill -9`, and waits until it is gone.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself: that is as gone.
+            // It may already have exited.
             let _gone = child.kill();
             let _status = child.wait();
         }
     }
 
-    /// Holds it where it stands: it neither runs nor ends, and its connections stay.
-    pub fn hold(&self) {
+    /// Pauses it with `SIGSTOP`. Its connections stay open.
+    pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Lets it go on.
-    pub fn release(&self) {
+    /// Resumes it.
+    pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
     fn signal(&self, signal: Signal) {
         let id = self.child.as_ref().and_then(|child| i32::try_from(child.id()).ok());
         if let Some(pid) = id.and_then(Pid::from_raw) {
-            // One that is gone already is no error.
+            // It may already have exited.
             let _gone = kill_process(pid, signal);
         }
     }
@@ -88,7 +88,7 @@ impl Process {
         self.child.as_mut().is_none_or(|child| !matches!(child.try_wait(), Ok(None)))
     }
 
-    /// The last of what it wrote.
+    /// The tail of its log.
     pub fn log_end(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -100,19 +100,18 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
         if std::thread::panicking() {
-            eprintln!("--- the last of {}:\n{}", self.log.display(), self.log_end());
+            eprintln!("--- the tail of {}:\n{}", self.log.display(), self.log_end());
         }
     }
 }
 
-/// A port of `host` on which nobody listens. Nobody else is given it while this process lives, so a server that starts again
-/// gets it again.
+/// A free port of `host`. It stays reserved while this process lives, so a restarted server can reuse it.
 ///
 /// # Panics
 /// If there is none.
 pub fn free_port(host: IpAddr) -> u16 {
     static NEXT: OnceLock<AtomicU32> = OnceLock::new();
-    // Each process begins somewhere else, and goes on from there.
+    // Each process starts at a different port, and counts up from there.
     let next = NEXT.get_or_init(|| {
         let nanos = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.subsec_nanos());
         AtomicU32::new(std::process::id() * 79 + nanos / 1000)
@@ -123,12 +122,12 @@ pub fn free_port(host: IpAddr) -> u16 {
     port.unwrap_or_else(|| panic!("no port of {host} is free"))
 }
 
-/// Takes the port's name, which the kernel gives to one process at a time and takes back at its end.
+/// Reserves the port by binding an abstract socket name, which is exclusive and is released when the process exits.
 fn reserve(host: IpAddr, port: u16) -> bool {
-    static HELD: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
+    static RESERVED: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
     let name = unix::SocketAddr::from_abstract_name(format!("mainstay/{host}/{port}"));
     let Ok(taken) = name.and_then(|name| UnixListener::bind_addr(&name)) else { return false };
-    HELD.lock().unwrap_or_else(PoisonError::into_inner).push(taken);
+    RESERVED.lock().unwrap_or_else(PoisonError::into_inner).push(taken);
     true
 }
 
@@ -139,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_given_a_port_twice() {
+    fn port_is_never_assigned_twice() {
         let host = Ipv4Addr::LOCALHOST.into();
         let port = free_port(host);
         assert!(!reserve(host, port));

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Asks until there is an answer.
+/// Polls until there is a result.
 ///
 /// # Panics
 /// If that takes longer than `bound`.

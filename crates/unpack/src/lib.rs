@@ -1,25 +1,26 @@
 //! Unpacks a file: one that is compressed, or the one disk in an OVA archive.
 //!
-//! The first bytes say how a file is packed. Its content is not guessed: the caller knows the format and checks it afterwards.
-//! The output is sparse, so a small file that unpacks to many zeros takes no space on the disk, and it never grows beyond the
-//! limit that the caller sets.
+//! The first bytes identify the packing. The content's format is not guessed: the caller knows it and checks it
+//! afterwards. The output is sparse, so a small file that unpacks to many zeros takes no disk space, and it never
+//! exceeds the caller's limit.
 //!
 //! The decoders are Rust code and need at most [`MEMORY_BYTES_MAX`] of memory.
 //!
-//! Absent: threads. [`unpack`] blocks for as long as it takes.
+//! No threads are used: [`unpack`] blocks until it is done.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 
-/// Memory for the window of a decoder: what the highest ordinary levels of `xz` and `zstd` need, and their `--long` modes.
+/// The memory limit for a decoder's window: enough for the highest ordinary levels of `xz` and `zstd`, and their
+/// `--long` modes.
 pub const MEMORY_BYTES_MAX: u32 = 128 << 20;
-/// Bytes at the start of a file by which [`Packing::of`] knows it.
+/// Bytes at the start of a file that [`Packing::of`] needs.
 pub const HEAD_BYTES: usize = 512;
 
-/// Zeros are left out of the output in pieces of this size.
+/// Zeros are omitted from the output in chunks of this size.
 const HOLE_BYTES: usize = 64 << 10;
-/// Endings of the names of disks in an OVA.
+/// File extensions of disks in an OVA.
 const DISKS: [&str; 6] = [".vmdk", ".vhd", ".vhdx", ".vdi", ".img", ".qcow2"];
 
 /// How a file is packed.
@@ -52,7 +53,7 @@ impl Packing {
         }
     }
 
-    /// For people.
+    /// Its human-readable name.
     pub fn name(self) -> &'static str {
         match self {
             Packing::Gzip => "gzip",
@@ -71,7 +72,7 @@ pub enum UnpackError {
     #[error("the file is not compressed with gzip, xz, zstd or bzip2, and is not an OVA archive")]
     NotPacked,
     /// It ends too early.
-    #[error("the file is cut off: its compressed data ({}) does not end", packing.name())]
+    #[error("the file is truncated: its compressed data ({}) does not end", packing.name())]
     Truncated {
         /// How it is packed.
         packing: Packing,
@@ -81,7 +82,7 @@ pub enum UnpackError {
     Damaged {
         /// How it is packed.
         packing: Packing,
-        /// What the decoder says.
+        /// The decoder's error.
         reason: String,
     },
     /// An archive must hold one disk.
@@ -92,33 +93,33 @@ pub enum UnpackError {
         /// How many it has.
         disks: usize,
     },
-    /// More comes out than the caller allows.
+    /// The output exceeds the caller's limit.
     #[error("the file unpacks to more than {max_bytes} bytes, which is the limit of this cell")]
     TooLarge {
         /// The limit.
         max_bytes: u64,
     },
-    /// More would be written than there is room for.
+    /// The output exceeds the free space.
     #[error("no space is left to unpack the file")]
-    NoRoom,
+    NoSpace,
     /// The output cannot be written, or the input cannot be read.
     #[error("the file cannot be unpacked: {0}")]
     Io(#[source] io::Error),
 }
 
-/// Writes the content of `from` to the empty file `into`: at most `max_bytes`, of which at most `room_bytes` are no holes.
-/// Returns the number of bytes.
+/// Writes the content of `from` to the empty file `into`: at most `max_bytes`, of which at most `free_bytes` are
+/// allocated. Returns the number of bytes.
 ///
 /// Blocks until all is unpacked. After an error `into` holds a part.
-pub fn unpack(from: &File, into: &File, max_bytes: u64, room_bytes: u64) -> Result<u64, UnpackError> {
+pub fn unpack(from: &File, into: &File, max_bytes: u64, free_bytes: u64) -> Result<u64, UnpackError> {
     let mut input = BufReader::with_capacity(HOLE_BYTES, from);
     input.seek(SeekFrom::Start(0)).map_err(UnpackError::Io)?;
     let packing = next(&mut input, from)?.ok_or(UnpackError::NotPacked)?;
-    let mut output = Output { into, at: 0, max_bytes, room_bytes };
+    let mut output = Output { into, at: 0, max_bytes, free_bytes };
     if packing == Packing::Tar {
         disk_of(from, &mut output)?;
     } else {
-        // A compressed file may consist of several parts in a row. What follows them is ignored, as the tools do.
+        // A compressed file may consist of several concatenated parts. Trailing data is ignored, as the tools do.
         while next(&mut input, from)? == Some(packing) {
             part(packing, &mut input, &mut output)?;
         }
@@ -154,7 +155,7 @@ fn part(packing: Packing, input: &mut BufReader<&File>, output: &mut Output<'_>)
 fn zstd_frame(input: &mut BufReader<&File>, output: &mut Output<'_>) -> Result<(), UnpackError> {
     let head = input.fill_buf().map_err(UnpackError::Io)?;
     if head.first() != Some(&0x28) {
-        // A skippable frame: its mark, its length, and that many bytes of somebody's own.
+        // A skippable frame: its magic number, its length, and that many bytes of user data.
         let mut head = [0; 8];
         let cut = |_| UnpackError::Truncated { packing: Packing::Zstd };
         input.read_exact(&mut head).map_err(cut)?;
@@ -205,17 +206,17 @@ struct Output<'a> {
     into: &'a File,
     at: u64,
     max_bytes: u64,
-    room_bytes: u64,
+    free_bytes: u64,
 }
 
 impl Output<'_> {
-    /// Writes all that the decoder gives, except zeros.
+    /// Writes the decoder's output, skipping zeros.
     fn copy(&mut self, packing: Packing, mut decoder: impl Read) -> Result<(), UnpackError> {
-        let mut piece = vec![0; HOLE_BYTES];
+        let mut buffer = vec![0; HOLE_BYTES];
         loop {
             let mut filled = 0;
-            while filled < piece.len() {
-                match decoder.read(&mut piece[filled..]) {
+            while filled < buffer.len() {
+                match decoder.read(&mut buffer[filled..]) {
                     Ok(0) => break,
                     Ok(count) => filled += count,
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -228,9 +229,9 @@ impl Output<'_> {
             if self.at + filled as u64 > self.max_bytes {
                 return Err(UnpackError::TooLarge { max_bytes: self.max_bytes });
             }
-            if piece[..filled].iter().any(|byte| *byte != 0) {
-                self.room_bytes = self.room_bytes.checked_sub(filled as u64).ok_or(UnpackError::NoRoom)?;
-                self.into.write_all_at(&piece[..filled], self.at).map_err(UnpackError::Io)?;
+            if buffer[..filled].iter().any(|byte| *byte != 0) {
+                self.free_bytes = self.free_bytes.checked_sub(filled as u64).ok_or(UnpackError::NoSpace)?;
+                self.into.write_all_at(&buffer[..filled], self.at).map_err(UnpackError::Io)?;
             }
             self.at += filled as u64;
         }
@@ -238,7 +239,7 @@ impl Output<'_> {
 }
 
 fn broken(packing: Packing, error: &io::Error) -> UnpackError {
-    // The decoder of zstd hides the end of its input in the text.
+    // The zstd decoder reports the end of its input only in the error text.
     let text = error.to_string();
     if error.kind() == io::ErrorKind::UnexpectedEof || text.contains("failed to fill whole buffer") {
         return UnpackError::Truncated { packing };

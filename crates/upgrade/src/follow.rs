@@ -58,7 +58,8 @@ fn plan(reader: &Reader<'_>, directory: &Directory) -> Result<Txn, DecodeError> 
     let mut txn = Txn::new();
     let listed = Role::PARTS.into_iter().flat_map(|role| directory.of(role));
     let alive = listed.filter(|listing| listing.status == names::Status::Alive);
-    let mut alive: BTreeMap<String, Arc<Listing>> = alive.map(|listing| (listing.who.to_string(), listing)).collect();
+    let mut alive: BTreeMap<String, Arc<Listing>> =
+        alive.map(|listing| (listing.identity.to_string(), listing)).collect();
     for identity in removed(reader)? {
         alive.remove(&identity);
         let key = ProcessRelease::key_of(&identity);

@@ -5,7 +5,7 @@
 //! - [`Status`]: all known processes, connected or not, and which of them block the upgrade.
 //! - [`finish`] and [`service()`]: raise the level.
 //!
-//! Deliberately absent: enforcement of the level (`store-format`, `rpc`, the agent's log) and etcd's users (the binary).
+//! Out of scope: enforcement of the level (`store-format`, `rpc`, the agent's log) and etcd's users (the binary).
 
 mod follow;
 mod record;

@@ -49,15 +49,16 @@ pub(crate) const COORDINATOR_ROLES: [Role; 2] = [Role::Control, Role::Coordinato
 pub(crate) fn incarnation(reader: &Reader<'_>, identity: &str) -> Result<String, DecodeError> {
     let name = COORDINATOR_ROLES.iter().find_map(|role| identity.strip_prefix(role.as_str())?.strip_prefix('/'));
     let owner = name.map(|name| reader.get::<Owner>(&name)).transpose()?.flatten();
-    let life = owner.map(|(owner, _)| hex::encode(owner.life)).unwrap_or_default();
+    let owner_incarnation = owner.map(|(owner, _)| hex::encode(owner.incarnation)).unwrap_or_default();
     let run = reader.get::<Holder>(&identity)?.map(|(holder, _)| holder.run).unwrap_or_default();
-    Ok(format!("{life}/{run}"))
+    Ok(format!("{owner_incarnation}/{run}"))
 }
 
 /// The identities of members that were removed and have not joined again.
 pub(crate) fn removed(reader: &Reader<'_>) -> Result<Vec<String>, DecodeError> {
-    let all =
-        reader.all::<members::Removed>().map(|found| found.map(|(it, _)| members::Member::id_of(it.role, &it.name)));
+    let all = reader
+        .all::<members::RemovedMember>()
+        .map(|found| found.map(|(it, _)| members::Member::id_of(it.role, &it.name)));
     let mut all = all.collect::<Result<Vec<_>, _>>()?;
     all.retain(|identity| reader.entry(&members::Member::key_of(identity)).is_none());
     Ok(all)

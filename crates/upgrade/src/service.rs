@@ -6,7 +6,7 @@ use names::Directory;
 use proto::upgrade::v1 as wire;
 use proto::upgrade::v1::upgrade_service_server::{UpgradeService, UpgradeServiceServer};
 use release::Format;
-use store::{DecodeError, Undecided, View};
+use store::{DecideError, DecodeError, View};
 use tonic::{Request, Response};
 use world::World;
 
@@ -23,7 +23,7 @@ pub enum FinishError {
     Unreadable(#[from] DecodeError),
     /// The commit did not happen, or its outcome is unknown.
     #[error(transparent)]
-    Undecided(#[from] Undecided),
+    Undecided(#[from] DecideError),
 }
 
 /// Raises the cell to the current format level in one commit, unless a process blocks that. Safe to repeat.
@@ -92,7 +92,7 @@ impl UpgradeService for Service {
         let error = match finish(&self.world, &self.view, &self.directory, &request.into_inner().ignore).await {
             Ok(()) => return Ok(Response::new(wire::FinishResponse {})),
             Err(error @ (FinishError::Blocked(_) | FinishError::Unreadable(_))) => rpc::Error::no(error),
-            Err(error @ FinishError::Undecided(Undecided::Unknown(_))) => rpc::Error::unknown(error),
+            Err(error @ FinishError::Undecided(DecideError::Unknown(_))) => rpc::Error::unknown(error),
             Err(error @ FinishError::Undecided(_)) => rpc::Error::not_now(error),
         };
         Err(error.into())

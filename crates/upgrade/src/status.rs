@@ -56,7 +56,7 @@ impl Status {
                 format: Some(Format::new(listing.speaks.most)),
                 enforced_format: is_connected.then(|| Format::new(listing.speaks.least)),
             };
-            let process = processes.entry(listing.who.to_string()).or_insert_with(|| listed.clone());
+            let process = processes.entry(listing.identity.to_string()).or_insert_with(|| listed.clone());
             // Of two sources about an offline process, the older release counts.
             if is_connected || listed.is_old() {
                 *process = listed;
@@ -130,7 +130,7 @@ fn recorded(reader: &Reader<'_>) -> Result<BTreeMap<String, Process>, DecodeErro
     for node in reader.all::<Node>() {
         let (node, _) = node?;
         if !node.is_retired() {
-            let format = node_spec::orders::format_in(&node.facts);
+            let format = node_spec::commands::format_in(&node.facts);
             processes.insert(Member::id_of(Role::Agent, &node.name), offline(node.release, format));
         }
     }
@@ -143,7 +143,8 @@ fn recorded(reader: &Reader<'_>) -> Result<BTreeMap<String, Process>, DecodeErro
     Ok(processes)
 }
 
-/// Adds the processes of the home that created the cell. They are no members, and release 0.1.0 leaves only these traces of them.
+/// Adds the processes of the home that created the cell. They are not members, and release 0.1.0 leaves only these
+/// traces of them.
 fn add_unrecorded(reader: &Reader<'_>, processes: &mut BTreeMap<String, Process>) -> Result<(), DecodeError> {
     for holder in reader.all::<Holder>() {
         processes.entry(holder?.0.name).or_default();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use coordinator::name::Owner;
 use members::{Member, TokenHash};
-use names::{Directory, Listing, Speaks, Version};
+use names::{Directory, FormatRange, Listing, Version};
 use pki::{Identity, KeyHash, Role};
 use placement::{Node, ProviderId};
 use release::Format;
@@ -19,13 +19,13 @@ struct Cell {
 }
 
 fn new(role: Role, name: &str) -> Listing {
-    let who = Identity { cell: "c".into(), role, name: name.into() };
+    let identity = Identity { cell: "c".into(), role, name: name.into() };
     let plays = if role == Role::Control { Role::Coordinator } else { role };
-    Listing { release: "0.2.0".into(), ..Listing::new(who, [plays], "here") }
+    Listing { release: "0.2.0".into(), ..Listing::new(identity, [plays], "here") }
 }
 
 fn old(role: Role, name: &str) -> Listing {
-    Listing { release: "0.1.0".into(), speaks: Speaks { least: 1, most: 1 }, ..new(role, name) }
+    Listing { release: "0.1.0".into(), speaks: FormatRange { least: 1, most: 1 }, ..new(role, name) }
 }
 
 impl Cell {
@@ -53,7 +53,7 @@ impl Cell {
     }
 
     async fn coordinator_starts(&self, name: &str) {
-        self.put(&Owner { name: name.into(), life: world_sim::world().random(), runs: Vec::new() }).await;
+        self.put(&Owner { name: name.into(), incarnation: world_sim::world().random(), runs: Vec::new() }).await;
     }
 
     async fn finish(&self, ignore: &[&str]) -> Vec<String> {
@@ -91,7 +91,7 @@ fn offline_processes_block_unless_recorded_as_new() {
         cell.coordinator_starts("founder").await;
         let node = |name| Node { endpoint: "there".into(), ..Node::new(name, ProviderId::random(&world_sim::world())) };
         cell.put(&Node { release: "0.1.0".into(), ..node("n1") }).await;
-        cell.put(&Node { facts: node_spec::orders::own_facts().into(), ..node("n2") }).await;
+        cell.put(&Node { facts: node_spec::commands::own_facts().into(), ..node("n2") }).await;
         cell.connected([new(Role::Control, "c1"), new(Role::Scheduler, "s1"), old(Role::Scheduler, "s2")]).await;
         cell.connected([new(Role::Control, "c1")]).await;
         let expected = [

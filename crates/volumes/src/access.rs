@@ -1,29 +1,29 @@
-//! Who may see a volume, and who may change it. To others it does not exist.
+//! Access control for volumes. A volume that the caller may not see is reported as missing.
 
 use identity::{Caller, ProjectId};
 use node_spec::VolumeId;
 use store::{DecodeError, Reader, Revision};
 
 use crate::error::VolumeError;
-use crate::volume::{Shelf, Volume};
+use crate::volume::{ResourceKind, Volume};
 
 /// The volume with this id, if the caller may see it.
 pub fn visible(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<Option<(Volume, Revision)>, DecodeError> {
-    visible_in(reader, caller, (Shelf::Volumes, id))
+    visible_in(reader, caller, (ResourceKind::Volumes, id))
 }
 
 /// The volume or snapshot with this id, if the caller may see it.
 pub fn visible_in(
     reader: &Reader<'_>,
     caller: &Caller,
-    (shelf, id): (Shelf, &str),
+    (resource_kind, id): (ResourceKind, &str),
 ) -> Result<Option<(Volume, Revision)>, DecodeError> {
     let Ok(id) = id.parse::<VolumeId>() else { return Ok(None) };
     let found = reader.get::<Volume>(&id)?;
-    Ok(found.filter(|(volume, _)| volume.shelf() == shelf && caller.may_see(&volume.project)))
+    Ok(found.filter(|(volume, _)| volume.resource_kind() == resource_kind && caller.may_see(&volume.project)))
 }
 
-/// Refuses a caller who may only look at what belongs to `project`.
+/// Rejects a caller that has only read access to `project`.
 pub(crate) fn permit(caller: &Caller, project: &ProjectId) -> Result<(), VolumeError> {
     if caller.may_change(project) {
         Ok(())

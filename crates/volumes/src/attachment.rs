@@ -1,4 +1,4 @@
-//! Which server has a volume, and how far that is.
+//! Attachments of volumes to servers.
 
 use ::bytes::Bytes;
 use node_spec::{GuestId, VolumeId};
@@ -6,7 +6,7 @@ use proto::volume::state::v1 as stored;
 use store::{About, Key, Record, WrittenBy};
 use world::Wall;
 
-use crate::fields::{bytes, given, uuid};
+use crate::fields::{bytes, non_empty, uuid};
 
 ids::uuid_id! {
     /// An attachment.
@@ -16,18 +16,18 @@ ids::uuid_id! {
 /// Finds attachments by the server's id.
 pub const BY_SERVER: &str = "attachment by server";
 
-/// How far an attachment is.
+/// The state of an attachment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// The server does not have the volume yet.
-    Coming,
-    /// It has it.
-    There,
-    /// It is asked to let go of it.
-    Leaving,
+    /// The volume is being attached.
+    Attaching,
+    /// The volume is attached.
+    Attached,
+    /// The volume is being detached.
+    Detaching,
 }
 
-/// The one server that may write to a volume. Its key is the volume's: a second one cannot be.
+/// The one server that may write to a volume. It is keyed by the volume, so there cannot be a second one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attachment {
     /// The volume.
@@ -36,34 +36,35 @@ pub struct Attachment {
     pub id: AttachmentId,
     /// The server.
     pub server: GuestId,
-    /// How far it is.
+    /// Its state.
     pub phase: Phase,
-    /// Whether the volume goes with the server.
-    pub goes_with_server: bool,
-    /// By which the guest finds it.
+    /// Whether the volume is deleted with the server.
+    pub delete_on_termination: bool,
+    /// The device tag by which the guest identifies the volume.
     pub tag: Option<String>,
-    /// What the API shows as its device: `/dev/vdb`.
+    /// The device name that the API shows, such as `/dev/vdb`.
     pub device: String,
     /// Whether the server boots from it.
     pub is_root: bool,
-    /// Since when.
+    /// When it was created.
     pub since: Wall,
-    /// Whether the volume was made by the request for the server.
+    /// Whether the volume was created by the server's create request.
     pub is_new: bool,
-    /// Whether the volume got its place for this server, which does not have it yet: it has no data from before.
+    /// Whether the volume was allocated for this attachment, which is not complete yet: it has no earlier data.
     pub is_fresh: bool,
-    /// By what the server has a volume that is on the disk of another node.
-    pub loan: Option<Borrowed>,
-    /// Its number, if its server has started on another node since it was made; else 0, and the revision that made it is.
-    pub turn: u64,
+    /// The export through which the server uses a volume on another node's disk.
+    pub export: Option<VolumeExport>,
+    /// The attachment epoch, if the server has started on another node since the attachment was created. If 0, the
+    /// epoch is the record's creation revision.
+    pub attachment_epoch: u64,
 }
 
-/// A volume is lent to the node of its server.
+/// The NBD export of a volume to its server's node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Borrowed {
-    /// That node.
-    pub by: String,
-    /// The key that it has, hexadecimal. Whoever lends the volume lets nobody else write.
+pub struct VolumeExport {
+    /// The server's node.
+    pub importer: String,
+    /// The export's key, hexadecimal. The exporter accepts writes only with this key.
     pub key: String,
 }
 
@@ -81,47 +82,47 @@ impl Record for Attachment {
             volume: bytes(self.volume.as_uuid()),
             id: bytes(self.id.as_uuid()),
             server: bytes(self.server.as_uuid()),
-            goes_with_server: self.goes_with_server,
+            delete_on_termination: self.delete_on_termination,
             tag: self.tag.clone().unwrap_or_default(),
             device: self.device.clone(),
             is_root: self.is_root,
             since_us: self.since.as_micros(),
             is_new: self.is_new,
             is_fresh: self.is_fresh,
-            turn: self.turn,
-            borrower: self.loan.as_ref().map(|loan| loan.by.clone()).unwrap_or_default(),
-            key: self.loan.as_ref().map(|loan| loan.key.clone()).unwrap_or_default(),
+            attachment_epoch: self.attachment_epoch,
+            importer: self.export.as_ref().map(|export| export.importer.clone()).unwrap_or_default(),
+            key: self.export.as_ref().map(|export| export.key.clone()).unwrap_or_default(),
             ..stored::Attachment::default()
         };
         stored.set_phase(match self.phase {
-            Phase::Coming => stored::Phase::Coming,
-            Phase::There => stored::Phase::There,
-            Phase::Leaving => stored::Phase::Leaving,
+            Phase::Attaching => stored::Phase::Attaching,
+            Phase::Attached => stored::Phase::Attached,
+            Phase::Detaching => stored::Phase::Detaching,
         });
         stored
     }
 
     fn from_stored(stored: stored::Attachment) -> Result<Attachment, String> {
         let phase = match stored.phase() {
-            stored::Phase::Coming => Phase::Coming,
-            stored::Phase::There => Phase::There,
-            stored::Phase::Leaving => Phase::Leaving,
-            stored::Phase::Unspecified => return Err("an attachment that does not say how far it is".to_owned()),
+            stored::Phase::Attaching => Phase::Attaching,
+            stored::Phase::Attached => Phase::Attached,
+            stored::Phase::Detaching => Phase::Detaching,
+            stored::Phase::Unspecified => return Err("an attachment without a phase".to_owned()),
         };
         Ok(Attachment {
             volume: VolumeId::from_uuid(uuid(&stored.volume)?),
             id: AttachmentId::from_uuid(uuid(&stored.id)?),
             server: GuestId::from_uuid(uuid(&stored.server)?),
             phase,
-            goes_with_server: stored.goes_with_server,
-            tag: given(stored.tag),
+            delete_on_termination: stored.delete_on_termination,
+            tag: non_empty(stored.tag),
             device: stored.device,
             is_root: stored.is_root,
             since: Wall::from_micros(stored.since_us),
             is_new: stored.is_new,
             is_fresh: stored.is_fresh,
-            turn: stored.turn,
-            loan: given(stored.borrower).map(|by| Borrowed { by, key: stored.key }),
+            attachment_epoch: stored.attachment_epoch,
+            export: non_empty(stored.importer).map(|by| VolumeExport { importer: by, key: stored.key }),
         })
     }
 }

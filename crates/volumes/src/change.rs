@@ -1,14 +1,14 @@
-//! What people say of a volume, and may say anew at any time: its data has no part in it.
+//! The editable attributes of a volume. Changing them does not touch its data.
 
 use std::collections::BTreeMap;
 
 use crate::error::VolumeError;
 use crate::volume::Volume;
 
-/// Items of metadata of one volume.
+/// Maximum number of metadata items per volume.
 pub const METADATA_MAX: usize = 128;
 
-/// What is to be changed; `None` leaves it.
+/// The attributes to change; `None` leaves one unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
     /// Its name.
@@ -19,17 +19,17 @@ pub struct Change {
     pub metadata: Option<BTreeMap<String, String>>,
     /// Whether servers may boot from it.
     pub bootable: Option<bool>,
-    /// Whether the next server that has it can only read it.
+    /// Whether the next attachment is read-only.
     pub is_read_only: Option<bool>,
-    /// All that is said of the system on it.
+    /// All of its image metadata.
     pub properties: Option<BTreeMap<String, String>>,
-    /// Whether the reason is forgotten for which the last thing that was done to it has failed.
-    pub is_well: bool,
+    /// Whether to clear the fault of its last operation.
+    pub clears_fault: bool,
 }
 
 impl Change {
     /// The volume with the change.
-    pub(crate) fn of(self, volume: &Volume) -> Result<Volume, VolumeError> {
+    pub(crate) fn apply(self, volume: &Volume) -> Result<Volume, VolumeError> {
         let mut next = volume.clone();
         if let Some(name) = self.name {
             next.name = name;
@@ -46,13 +46,13 @@ impl Change {
         }
         next.is_read_only = self.is_read_only.or(next.is_read_only);
         if let Some(properties) = self.properties {
-            // An image may have brought more than an owner may add.
-            if properties.len() > volume.system().len() {
+            // An image may have supplied more items than an owner may add.
+            if properties.len() > volume.image_metadata().len() {
                 check_metadata(&properties)?;
             }
             next.properties = Some(properties);
         }
-        if self.is_well {
+        if self.clears_fault {
             next.fault = None;
         }
         Ok(next)

@@ -1,4 +1,4 @@
-//! A new volume: one commit of its record and its quotas. Nothing else is there until a server has it for the first time.
+//! Creating a volume: one commit of its record and its quota charges. It has no data until it is first attached.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use world::Wall;
 use crate::access::permit;
 use crate::change::check_metadata;
 use crate::error::VolumeError;
-use crate::kind::{self, KindId};
-use crate::volume::{GIB_MAX, Origin, PER_VOLUME, Shelf, Volume};
+use crate::volume::{GIB_MAX, Origin, PER_VOLUME, ResourceKind, Volume};
+use crate::volume_type::{self, VolumeTypeId};
 
 const GIB: u64 = 1 << 30;
 
@@ -27,18 +27,18 @@ pub struct NewVolume {
     pub description: Option<String>,
     /// Its size in GiB.
     pub gib: u64,
-    /// The id of the image that it starts from; nothing: it is empty.
+    /// The id of the source image; `None` for an empty volume.
     pub image: Option<String>,
-    /// The availability zone; nothing: the default one.
+    /// The availability zone; `None` for the default one.
     pub zone: Option<String>,
-    /// The id or name of its type; nothing: the one that every cell has.
-    pub kind: Option<String>,
+    /// The id or name of its type; `None` for the built-in type.
+    pub volume_type: Option<String>,
     /// Metadata.
     pub metadata: BTreeMap<String, String>,
 }
 
-/// Adds to `txn` a volume with this id, for the project that the caller's token is for.
-pub fn make(
+/// Adds to `txn` a volume with this id, in the project that the caller's token is scoped to.
+pub fn new_volume(
     reader: &Reader<'_>,
     txn: &mut Txn,
     caller: &Caller,
@@ -65,7 +65,7 @@ pub fn make(
         }
         None => None,
     };
-    let Storage { kind, pool } = storage(reader, txn, caller, new.kind.as_deref())?;
+    let Storage { volume_type, pool } = storage(reader, txn, caller, new.volume_type.as_deref())?;
     let volume = Volume {
         id,
         project,
@@ -82,26 +82,26 @@ pub fn make(
         fault: None,
         snapshot_of: None,
         backup_of: None,
-        kept_metadata: BTreeMap::new(),
+        source_metadata: BTreeMap::new(),
         copy_of: None,
-        awaits: None,
-        is_void: false,
-        kind,
-        sealed: None,
+        pending_snapshot: None,
+        is_failed_copy: false,
+        volume_type,
+        encryption: None,
         is_read_only: None,
         properties: None,
         failed_migration: None,
         created: now,
         updated: now,
     };
-    enter(reader, txn, &volume)?;
+    insert(reader, txn, &volume)?;
     Ok(volume)
 }
 
-/// Adds to `txn` the record of a volume or a snapshot, and that its project is charged for it.
-pub fn enter(reader: &Reader<'_>, txn: &mut Txn, volume: &Volume) -> Result<(), VolumeError> {
-    let limits = quota::in_force(reader, volume.project.as_str())?;
-    if volume.shelf() == Shelf::Volumes {
+/// Adds to `txn` the record of a volume or a snapshot, and its quota charges.
+pub fn insert(reader: &Reader<'_>, txn: &mut Txn, volume: &Volume) -> Result<(), VolumeError> {
+    let limits = quota::effective_limits(reader, volume.project.as_str())?;
+    if volume.resource_kind() == ResourceKind::Volumes {
         check_size(&limits, volume.gib)?;
     }
     for (resource, amount) in volume.charges() {
@@ -111,43 +111,46 @@ pub fn enter(reader: &Reader<'_>, txn: &mut Txn, volume: &Volume) -> Result<(), 
     Ok(())
 }
 
-/// The type of a volume, and where its volumes are.
+/// A volume's type and backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Storage {
-    /// The type; nothing: the one that every cell has.
-    pub kind: Option<KindId>,
-    /// The pool; nothing: the disks of hosts.
+    /// The type; `None` for the built-in type.
+    pub volume_type: Option<VolumeTypeId>,
+    /// The pool; `None` for the hosts' local disks.
     pub pool: Option<String>,
 }
 
-/// The type that the caller has named for a new volume, if that can be had, or the usual one.
+/// Resolves the type that the caller named for a new volume, or else the built-in type, to a backend.
 pub fn storage(
     reader: &Reader<'_>,
     txn: &mut Txn,
     caller: &Caller,
     named: Option<&str>,
 ) -> Result<Storage, VolumeError> {
-    let Some(named) = named else { return Ok(Storage { kind: None, pool: pools::usual(reader) }) };
-    let found = kind::find(reader, named)?.filter(|(kind, _)| kind.usable_by(caller));
-    let missing = || VolumeError::Missing { what: "Volume type", id: named.chars().take(64).collect() };
-    let (kind, revision) = found.ok_or_else(missing)?;
-    let pool = kind.storage(pools::usual(reader), pools::known(reader)).map_err(|unmet| {
-        VolumeError::Invalid(format!("No storage here is as the volume type {} says: {unmet}.", kind.name))
+    let Some(named) = named else { return Ok(Storage { volume_type: None, pool: pools::default_pool(reader) }) };
+    let found = volume_type::find(reader, named)?.filter(|(volume_type, _)| volume_type.usable_by(caller));
+    let missing = || VolumeError::Missing { resource: "Volume type", id: named.chars().take(64).collect() };
+    let (volume_type, revision) = found.ok_or_else(missing)?;
+    let pool = volume_type.storage(pools::default_pool(reader), pools::known(reader)).map_err(|unmet| {
+        VolumeError::Invalid(format!(
+            "Volume type {} requires {unmet}, which no backend supports. Choose another type.",
+            volume_type.name
+        ))
     })?;
-    let Some(revision) = revision else { return Ok(Storage { kind: None, pool }) };
-    txn.unchanged(kind.key(), revision);
-    Ok(Storage { kind: Some(kind.id), pool })
+    let Some(revision) = revision else { return Ok(Storage { volume_type: None, pool }) };
+    txn.unchanged(volume_type.key(), revision);
+    Ok(Storage { volume_type: Some(volume_type.id), pool })
 }
 
-/// Refuses a volume that is larger than a single one may be.
-pub fn check_size(limits: &quota::InForce, gib: u64) -> Result<(), VolumeError> {
+/// Rejects a volume that exceeds the per-volume size quota.
+pub fn check_size(limits: &quota::EffectiveLimits, gib: u64) -> Result<(), VolumeError> {
     match limits.limit(PER_VOLUME).filter(|limit| gib > *limit) {
         Some(limit) => Err(VolumeError::OverQuota { resource: PER_VOLUME.to_owned(), wanted: gib, used: 0, limit }),
         None => Ok(()),
     }
 }
 
-/// An image whose data the caller may have.
+/// An image whose data the caller may use.
 fn usable(
     reader: &Reader<'_>,
     caller: &Caller,
@@ -162,12 +165,12 @@ fn usable(
     found.ok_or_else(missing)
 }
 
-/// What is kept of the image that a volume of `gib` GiB starts from.
+/// The stored reference to the source image of a volume of `gib` GiB.
 fn origin(image: &Image, gib: u64) -> Result<Origin, VolumeError> {
     let id = image.id;
     let content = match &image.status {
         Status::Active(content) => content,
-        Status::Queued | Status::Saving(_) | Status::Staged(_) | Status::Deactivated(_) => {
+        Status::Queued | Status::Saving(_) | Status::StagedData(_) | Status::Deactivated(_) => {
             return Err(VolumeError::Invalid(format!("Image {id} is not active.")));
         }
     };
@@ -176,11 +179,11 @@ fn origin(image: &Image, gib: u64) -> Result<Origin, VolumeError> {
     if gib < needed {
         return Err(VolumeError::Invalid(format!("Image {id} needs a volume of at least {needed} GiB, not {gib}.")));
     }
-    Ok(Origin::of(id, format, content, shown(image, content)))
+    Ok(Origin::of(id, format, content, image_metadata(image, content)))
 }
 
-/// What Cinder shows of an image as the volume's own, under the names that it has there.
-fn shown(image: &Image, content: &images::Content) -> BTreeMap<String, String> {
+/// The image's attributes as Cinder's volume image metadata, under Cinder's names.
+fn image_metadata(image: &Image, content: &images::Content) -> BTreeMap<String, String> {
     let container = image.container_format.map_or("", images::ContainerFormat::name);
     let own = [
         ("image_id", image.id.to_string()),
@@ -192,7 +195,7 @@ fn shown(image: &Image, content: &images::Content) -> BTreeMap<String, String> {
         ("min_ram", image.min_ram_mib.to_string()),
         ("size", content.size_bytes.to_string()),
     ];
-    // Its own members win: no property can pass for one.
+    // The image's attributes override properties of the same name.
     let properties = image.properties.iter().map(|(name, value)| (name.clone(), value.clone()));
     properties.chain(own.map(|(name, value)| (name.to_owned(), value))).collect()
 }

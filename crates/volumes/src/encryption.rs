@@ -1,80 +1,80 @@
-//! Volumes whose data is encrypted: how their type says so, and what is kept of each.
+//! Encrypted volumes: the settings of a type, and the stored state of each volume.
 //!
-//! A volume gets its key with its first place, and every copy of it has the same one. The cell keeps keys encrypted; only the QEMU of the server
-//! that has a volume knows its key while it runs.
+//! A volume gets its key when it is first allocated, and all copies share it. The cell stores keys encrypted; only the
+//! QEMU of the attached server knows the key while it runs.
 
 use proto::volume::state::v1 as stored;
 
 use crate::error::VolumeError;
 
-/// What encrypts volumes, as clients name it.
+/// The accepted provider names.
 const PROVIDERS: [&str; 3] = ["luks", "luksencryptor", "nova.volume.encryptors.luks.luksencryptor"];
 /// The only cipher.
 pub const CIPHER: &str = "aes-xts-plain64";
-/// Bits of a key, where nothing is said of that.
+/// The default key size in bits.
 const BITS: u32 = 256;
 
 /// How volumes of a type are encrypted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KindEncryption {
-    /// What does it, as it was said.
+pub struct VolumeTypeEncryption {
+    /// The provider, as the client named it.
     pub provider: String,
     /// The cipher.
     pub cipher: String,
-    /// Bits of the key.
+    /// The key size in bits.
     pub bits: u32,
 }
 
-impl KindEncryption {
-    /// What was asked for, if it can be had.
-    pub fn new(provider: &str, cipher: Option<&str>, bits: Option<u32>) -> Result<KindEncryption, VolumeError> {
+impl VolumeTypeEncryption {
+    /// Validates the requested settings.
+    pub fn new(provider: &str, cipher: Option<&str>, bits: Option<u32>) -> Result<VolumeTypeEncryption, VolumeError> {
         let refused = |text: String| Err(VolumeError::Invalid(text));
         if !PROVIDERS.contains(&provider.to_lowercase().as_str()) {
-            return refused(format!("The encryption provider {provider:.64} is not available: luks is."));
+            return refused(format!("The encryption provider {provider:.64} is not available: use luks."));
         }
         let cipher = cipher.unwrap_or(CIPHER);
         if !cipher.eq_ignore_ascii_case(CIPHER) {
-            return refused(format!("The cipher {cipher:.64} is not available: {CIPHER} is."));
+            return refused(format!("The cipher {cipher:.64} is not available: use {CIPHER}."));
         }
         let bits = bits.unwrap_or(BITS);
         if ![256, 512].contains(&bits) {
             return refused(format!("A key of {CIPHER} has 256 or 512 bits, not {bits}."));
         }
-        Ok(KindEncryption { provider: provider.to_owned(), cipher: CIPHER.to_owned(), bits })
+        Ok(VolumeTypeEncryption { provider: provider.to_owned(), cipher: CIPHER.to_owned(), bits })
     }
 }
 
-impl From<&KindEncryption> for stored::KindEncryption {
-    fn from(how: &KindEncryption) -> stored::KindEncryption {
-        stored::KindEncryption { provider: how.provider.clone(), cipher: how.cipher.clone(), bits: how.bits }
+impl From<&VolumeTypeEncryption> for stored::VolumeTypeEncryption {
+    fn from(spec: &VolumeTypeEncryption) -> stored::VolumeTypeEncryption {
+        stored::VolumeTypeEncryption { provider: spec.provider.clone(), cipher: spec.cipher.clone(), bits: spec.bits }
     }
 }
 
-impl From<stored::KindEncryption> for KindEncryption {
-    fn from(how: stored::KindEncryption) -> KindEncryption {
-        KindEncryption { provider: how.provider, cipher: how.cipher, bits: how.bits }
+impl From<stored::VolumeTypeEncryption> for VolumeTypeEncryption {
+    fn from(spec: stored::VolumeTypeEncryption) -> VolumeTypeEncryption {
+        VolumeTypeEncryption { provider: spec.provider, cipher: spec.cipher, bits: spec.bits }
     }
 }
 
 /// How the data of a volume is encrypted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sealed {
+pub struct VolumeEncryption {
     /// Its key, which is encrypted itself.
     pub key: String,
-    /// Bits of the key of the cipher.
+    /// The cipher's key size in bits.
     pub bits: u32,
-    /// Whether what the volume starts from is not encrypted yet. It is once there is data.
+    /// Whether the volume's source is unencrypted, so that the data is encrypted when it is created.
     pub is_new: bool,
 }
 
-impl From<&Sealed> for stored::Sealed {
-    fn from(how: &Sealed) -> stored::Sealed {
-        stored::Sealed { key: how.key.clone(), bits: how.bits, is_new: how.is_new }
+impl From<&VolumeEncryption> for stored::VolumeEncryption {
+    fn from(spec: &VolumeEncryption) -> stored::VolumeEncryption {
+        stored::VolumeEncryption { key: spec.key.clone(), bits: spec.bits, is_new: spec.is_new }
     }
 }
 
-impl From<stored::Sealed> for Sealed {
-    fn from(how: stored::Sealed) -> Sealed {
-        Sealed { key: how.key, bits: how.bits, is_new: how.is_new }
+impl From<stored::VolumeEncryption> for VolumeEncryption {
+    fn from(spec: stored::VolumeEncryption) -> VolumeEncryption {
+        VolumeEncryption { key: spec.key, bits: spec.bits, is_new: spec.is_new }
     }
 }

@@ -1,7 +1,7 @@
-//! Why something is not done to a volume, in words for the tenant.
+//! Errors for volume requests, worded for the tenant.
 
 use placement::quota;
-use store::{CommitError, DecodeError, ReadError, Undecided};
+use store::{CommitError, DecideError, DecodeError, ReadError};
 
 /// Why a request is refused.
 #[derive(Debug, thiserror::Error)]
@@ -9,61 +9,61 @@ pub enum VolumeError {
     /// There is no such volume, or the caller may not see it.
     #[error("Volume {0} could not be found.")]
     NotFound(String),
-    /// There is no such thing beside volumes.
-    #[error("{what} {id} could not be found.")]
+    /// A resource other than a volume does not exist.
+    #[error("{resource} {id} could not be found.")]
     Missing {
-        /// What it is.
-        what: &'static str,
+        /// The kind of resource.
+        resource: &'static str,
         /// Its id or name.
         id: String,
     },
-    /// Its name is another one's.
+    /// The name is already in use.
     #[error("{0}")]
     Taken(String),
-    /// It makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The caller may not.
+    /// The caller lacks permission.
     #[error("{0}")]
     Forbidden(String),
-    /// The caller has read something that is no longer so.
+    /// The volume has changed since the caller read it.
     #[error("The volume has changed since it was read.")]
     Changed,
-    /// The project has as much as it may have.
+    /// The project's quota would be exceeded.
     #[error("Quota exceeded: the project may have {limit} {resource}, has {used}, and {wanted} more are asked for.")]
     OverQuota {
-        /// Of what.
+        /// The resource.
         resource: String,
-        /// How much was asked for.
+        /// The requested amount.
         wanted: u64,
-        /// How much it has.
+        /// The amount in use.
         used: u64,
-        /// How much it may have.
+        /// The limit.
         limit: u64,
     },
     /// A record cannot be read.
     #[error(transparent)]
     Damaged(#[from] DecodeError),
-    /// Not now; the same may be asked again.
+    /// A transient failure; the request can be retried.
     #[error("{0}")]
     Busy(String),
 }
 
-impl From<Undecided> for VolumeError {
-    fn from(undecided: Undecided) -> VolumeError {
+impl From<DecideError> for VolumeError {
+    fn from(undecided: DecideError) -> VolumeError {
         match undecided {
-            Undecided::Unreadable(error) => error.into(),
-            Undecided::Contended(_) => VolumeError::Busy(store::CONTENDED.into()),
-            Undecided::Refused(CommitError::OverLimit { key, current, delta, limit }) => {
+            DecideError::Unreadable(error) => error.into(),
+            DecideError::Contended(_) => VolumeError::Busy(store::CONTENDED.into()),
+            DecideError::Refused(CommitError::OverLimit { key, current, delta, limit }) => {
                 let resource = quota::parse_used_key(&key).map_or_else(|| key.to_string(), |(_, resource)| resource);
                 VolumeError::OverQuota { resource, wanted: delta.unsigned_abs(), used: current, limit }
             }
-            Undecided::Refused(CommitError::Invalid(error)) => VolumeError::Invalid(error.refusal()),
-            Undecided::Refused(error) => {
+            DecideError::Refused(CommitError::Invalid(error)) => VolumeError::Invalid(error.refusal()),
+            DecideError::Refused(error) => {
                 tracing::warn!(%error, "a change of a volume could not be committed");
                 VolumeError::Busy(store::UNWRITABLE.into())
             }
-            Undecided::Unknown(reason) => {
+            DecideError::Unknown(reason) => {
                 tracing::warn!(reason, "a change of a volume could not be decided");
                 VolumeError::Busy(store::UNDECIDED.into())
             }

@@ -1,4 +1,4 @@
-//! How ids and texts that may be lacking stand in stored messages.
+//! Conversions for ids and optional strings in stored messages.
 
 use bytes::Bytes;
 use ids::uuid::Uuid;
@@ -11,12 +11,12 @@ pub(crate) fn uuid(bytes: &Bytes) -> Result<Uuid, String> {
     Uuid::from_slice(bytes).map_err(|error| error.to_string())
 }
 
-/// An id that may be lacking.
-pub(crate) fn uuid_if_given(bytes: &Bytes) -> Result<Option<Uuid>, String> {
+/// An optional id.
+pub(crate) fn optional_uuid(bytes: &Bytes) -> Result<Option<Uuid>, String> {
     if bytes.is_empty() { Ok(None) } else { uuid(bytes).map(Some) }
 }
 
-/// A text that is empty where there is none.
-pub(crate) fn given(text: String) -> Option<String> {
+/// Maps the empty string to `None`.
+pub(crate) fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }

@@ -1,5 +1,5 @@
-//! Limits on what volumes do in a second. Types name them, and the hosts of servers keep to them, whoever Cinder's word for the
-//! consumer says.
+//! QoS specs: I/O rate limits for volumes. Types reference them, and the servers' hosts enforce them, regardless of the
+//! `consumer` value.
 
 use std::collections::BTreeMap;
 
@@ -7,45 +7,46 @@ use proto::volume::state::v1 as stored;
 use store::{About, DecodeError, Events, Reader, Record, WrittenBy};
 
 use crate::fields::{bytes, uuid};
-use crate::kind::{self, Kind};
 use crate::volume::Volume;
+use crate::volume_type::{self, VolumeType};
 
 ids::uuid_id! {
-    /// A set of limits.
+    /// The id of a set of QoS specs.
     pub struct QosId;
 }
 
-/// Who is to keep to limits, in Cinder's words.
+/// Cinder's values for the side that enforces the limits.
 pub const CONSUMERS: [&str; 3] = ["back-end", "front-end", "both"];
 
-/// What is counted, by Cinder's names.
+/// The limited quantities, under Cinder's names.
 const COUNTED: [&str; 2] = ["iops_sec", "bytes_sec"];
-/// In which direction: one that says `total` does not go with the others.
+/// The directions; `total` cannot be combined with the others.
 const DIRECTIONS: [&str; 3] = ["total", "read", "write"];
-/// Behind the name of a limit: how much it may be exceeded for a moment.
+/// The suffix of a burst limit.
 const BURST: &str = "_max";
-/// Behind the name of a limit: for each GiB of the volume.
+/// The suffix of a limit per GiB of the volume.
 const EACH_GIB: &str = "_per_gb";
 
-/// A set of limits.
+/// A set of QoS specs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Qos {
     /// Its id.
     pub id: QosId,
     /// Its name, unique.
     pub name: String,
-    /// Who is to keep to them.
+    /// The side that is to enforce them.
     pub consumer: String,
-    /// The limits, as they were said.
+    /// The limits, verbatim.
     pub specs: BTreeMap<String, String>,
 }
 
 impl Qos {
-    /// The limits of a volume of this size, by Cinder's names; an error if one cannot be kept, which it names.
+    /// The limits for a volume of this size, under Cinder's names. The error names a limit that cannot be enforced.
     pub fn limits(&self, gib: u64) -> Result<BTreeMap<String, u64>, String> {
         let mut limits = BTreeMap::new();
-        for (name, said) in &self.specs {
-            let limit: u64 = said.trim().parse().map_err(|_| format!("{name} is a whole number, not {said:?}"))?;
+        for (name, spec_value) in &self.specs {
+            let limit: u64 =
+                spec_value.trim().parse().map_err(|_| format!("{name} must be a whole number, not {spec_value:?}"))?;
             let (base, limit) = match name.strip_suffix(EACH_GIB) {
                 Some(base) => (base, limit.saturating_mul(gib)),
                 None => (name.as_str(), limit),
@@ -73,9 +74,9 @@ impl Qos {
 
 impl Record for Qos {
     const TABLE: &'static str = "vol/qos/";
-    const ABOUT: About<Qos> = About::<Qos>::new("set of limits for volumes", WrittenBy::Both).told(Events {
+    const ABOUT: About<Qos> = About::<Qos>::new("set of limits for volumes", WrittenBy::Both).with_events(Events {
         kind: "qos_specs",
-        words: ["create", "update", "delete"],
+        suffixes: ["create", "update", "delete"],
         data: &[("name", |it| Some(it.name.clone()))],
     });
     type Stored = stored::Qos;
@@ -103,18 +104,18 @@ impl Record for Qos {
     }
 }
 
-/// The types that name these limits.
-pub fn associated(reader: &Reader<'_>, qos: QosId) -> Result<Vec<Kind>, DecodeError> {
-    let mut kinds = kind::all(reader)?;
-    kinds.retain(|kind| kind.qos == Some(qos));
-    Ok(kinds)
+/// The types associated with these QoS specs.
+pub fn associated(reader: &Reader<'_>, qos: QosId) -> Result<Vec<VolumeType>, DecodeError> {
+    let mut volume_types = volume_type::all(reader)?;
+    volume_types.retain(|volume_type| volume_type.qos == Some(qos));
+    Ok(volume_types)
 }
 
 /// The limits of a volume, by Cinder's names.
 pub fn limits_of(reader: &Reader<'_>, volume: &Volume) -> Result<BTreeMap<String, u64>, DecodeError> {
-    let Some(id) = kind::of(reader, volume.kind)?.qos else { return Ok(BTreeMap::new()) };
+    let Some(id) = volume_type::of(reader, volume.volume_type)?.qos else { return Ok(BTreeMap::new()) };
     let found = reader.get::<Qos>(&id)?;
-    // Types get only what can be kept.
+    // Only valid specs can be associated with a type.
     Ok(found.and_then(|(qos, _)| qos.limits(volume.gib).ok()).unwrap_or_default())
 }
 
@@ -125,7 +126,7 @@ mod tests {
     #[test]
     fn limits_are_read_as_cinder_writes_them() {
         let limits = |specs: &[(&str, &str)]| {
-            let specs = specs.iter().map(|(name, said)| ((*name).to_owned(), (*said).to_owned())).collect();
+            let specs = specs.iter().map(|(name, spec_value)| ((*name).to_owned(), (*spec_value).to_owned())).collect();
             let id = QosId::from_uuid(ids::uuid::Uuid::nil());
             Qos { id, name: "q".into(), consumer: "both".into(), specs }.limits(10)
         };

@@ -1,4 +1,4 @@
-//! [`Volumes`]: what can be asked about volumes without a node. Each change is one commit.
+//! [`Volumes`]: volume requests that need no node. Each change is one commit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,16 +8,16 @@ use identity::record::Project;
 use identity::{Caller, ProjectId};
 use node_spec::VolumeId;
 use placement::quota;
-use store::{DecodeError, ReadError, Reader, Record, Rider, Rides, Txn, View, Writer};
+use store::{CommitHook, DecodeError, Hookable, ReadError, Reader, Record, Txn, View, Writer};
 use world::World;
 
 use crate::access::{permit, visible_in};
 use crate::change::Change;
-use crate::create::{NewVolume, make};
+use crate::create::{NewVolume, new_volume};
 use crate::error::VolumeError;
-use crate::volume::{Shelf, Volume};
+use crate::volume::{ResourceKind, Volume};
 
-/// Records of volumes, and what projects may have of them. Cloning is cheap.
+/// Volume records and their quotas. Cloning is cheap.
 #[derive(Clone)]
 pub struct Volumes {
     world: World,
@@ -30,7 +30,7 @@ impl Volumes {
         Volumes { world: world.clone(), view: Writer::new(view) }
     }
 
-    /// Where ids are drawn.
+    /// The source of random ids.
     pub fn world(&self) -> &World {
         &self.world
     }
@@ -44,25 +44,25 @@ impl Volumes {
         self.view.read(read).await
     }
 
-    /// Makes a volume in the project that the caller's token is for.
+    /// Creates a volume in the project that the caller's token is scoped to.
     pub async fn create(&self, caller: &Caller, new: &NewVolume) -> Result<Volume, VolumeError> {
         let made = (VolumeId::random(&self.world), self.world.wall());
-        Ok(self.view.decide(|reader, txn| make(reader, txn, caller, new, made)).await?.value)
+        Ok(self.view.decide(|reader, txn| new_volume(reader, txn, caller, new, made)).await?.value)
     }
 
-    /// Changes a volume or a snapshot as `wish` says when it sees that; it may be asked more than once.
+    /// Applies the change that `mutate` derives from a volume or snapshot; it may run several times.
     pub async fn update(
         &self,
         caller: &Caller,
-        (shelf, id): (Shelf, &str),
-        wish: impl Fn(&Volume) -> Result<Change, VolumeError>,
+        (resource_kind, id): (ResourceKind, &str),
+        mutate: impl Fn(&Volume) -> Result<Change, VolumeError>,
     ) -> Result<Volume, VolumeError> {
         let now = self.world.wall();
         let changed = self.view.decide(|reader, txn| {
-            let found = visible_in(reader, caller, (shelf, id))?;
-            let (volume, revision) = found.ok_or_else(|| missing(shelf, id))?;
+            let found = visible_in(reader, caller, (resource_kind, id))?;
+            let (volume, revision) = found.ok_or_else(|| missing(resource_kind, id))?;
             permit(caller, &volume.project)?;
-            let mut next = wish(&volume)?.of(&volume)?;
+            let mut next = mutate(&volume)?.apply(&volume)?;
             if next != volume {
                 next.updated = now;
                 txn.replace(next.key(), revision, next.encode());
@@ -72,7 +72,7 @@ impl Volumes {
         Ok(changed.await?.value)
     }
 
-    /// Sets what a project may have; negative: any amount; `None`: the default. Without a project: the defaults.
+    /// Sets a project's quotas: negative means unlimited, `None` the default. Without a project, sets the defaults.
     pub async fn set_limits(
         &self,
         project: Option<&ProjectId>,
@@ -86,7 +86,7 @@ impl Volumes {
                         return Err(VolumeError::Invalid(format!("Project ID {project} is not a valid project.")));
                     }
                     txn.exists(key);
-                    quota::change_own(reader, project.as_str(), limits, txn)?;
+                    quota::change_project_limits(reader, project.as_str(), limits, txn)?;
                 }
                 None => quota::change_defaults(reader, limits, txn).map(drop)?,
             }
@@ -97,10 +97,10 @@ impl Volumes {
     }
 }
 
-/// Adds to `txn` that the project of a volume is charged for what that is to be, in place of what it was.
+/// Adds to `txn` the change in quota charges between two versions of a volume.
 pub fn recharge(reader: &Reader<'_>, txn: &mut Txn, before: &Volume, next: &Volume) -> Result<(), DecodeError> {
     let (had, wanted) = (before.charges(), next.charges());
-    let limits = quota::in_force(reader, next.project.as_str())?;
+    let limits = quota::effective_limits(reader, next.project.as_str())?;
     for (resource, amount) in wanted.iter().filter(|charge| !had.contains(charge)) {
         limits.charge(resource, *amount, txn);
     }
@@ -110,27 +110,28 @@ pub fn recharge(reader: &Reader<'_>, txn: &mut Txn, before: &Volume, next: &Volu
     Ok(())
 }
 
-/// Why a volume with data cannot have a type, or a copy of it one, that keeps its volumes elsewhere.
-pub fn elsewhere(volume: &Volume, pool: Option<&str>) -> String {
+/// The error for giving a volume with data, or its copy, a type that uses another backend.
+pub fn backend_mismatch(volume: &Volume, pool: Option<&str>) -> String {
     let (here, there) = (volume.pool.as_deref().unwrap_or(LOCAL), pool.unwrap_or(LOCAL));
     format!(
-        "The data of {} is in the storage {here}, and this type has its volumes in {there}. Make a backup, and from that a volume of this type.",
+        "The data of {} is in the storage {here}, and this type has its volumes in {there}. Create a backup, \
+         and restore it to a volume of this type.",
         volume.id
     )
 }
 
 /// There is no volume or snapshot with this id, as far as the caller can tell.
-pub fn missing(shelf: Shelf, id: &str) -> VolumeError {
+pub fn missing(resource_kind: ResourceKind, id: &str) -> VolumeError {
     let id = id.chars().take(64).collect();
-    match shelf {
-        Shelf::Volumes => VolumeError::NotFound(id),
-        Shelf::Snapshots => VolumeError::Missing { what: "Snapshot", id },
-        Shelf::Backups => VolumeError::Missing { what: "Backup", id },
+    match resource_kind {
+        ResourceKind::Volumes => VolumeError::NotFound(id),
+        ResourceKind::Snapshots => VolumeError::Missing { resource: "Snapshot", id },
+        ResourceKind::Backups => VolumeError::Missing { resource: "Backup", id },
     }
 }
 
-impl Rides for Volumes {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> Volumes {
-        Volumes { view: self.view.riding(rider), ..self.clone() }
+impl Hookable for Volumes {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Volumes {
+        Volumes { view: self.view.with_commit_hook(commit_hook), ..self.clone() }
     }
 }

@@ -9,7 +9,7 @@ use proto::volume::state::v1 as stored;
 use store::{Key, Record, Txn, View};
 use world::Wall;
 
-use crate::{Attachment, AttachmentId, CopyOf, Kind, KindId, Origin, Phase, Qos, QosId, Volume};
+use crate::{Attachment, AttachmentId, CopyOf, Origin, Phase, Qos, QosId, Volume, VolumeType, VolumeTypeId};
 
 fn same<R: Record + PartialEq + std::fmt::Debug>(record: &R) {
     assert_eq!(R::decode(&record.encode()).as_ref(), Ok(record));
@@ -26,7 +26,7 @@ fn records_are_read_as_they_were_written() {
             packed: true,
             size_bytes: 1,
             virtual_bytes: 2,
-            shown: BTreeMap::from([("a".into(), "b".into())]),
+            image_metadata: BTreeMap::from([("a".into(), "b".into())]),
         };
         let volume = Volume {
             failed_migration: Some(crate::FailedMigration { revision: 7, reason: "no space".into() }),
@@ -45,12 +45,12 @@ fn records_are_read_as_they_were_written() {
             fault: Some("f".into()),
             snapshot_of: Some(VolumeId::random(&world)),
             backup_of: Some(VolumeId::random(&world)),
-            kept_metadata: BTreeMap::from([("k".into(), "m".into())]),
+            source_metadata: BTreeMap::from([("k".into(), "m".into())]),
             copy_of: Some(CopyOf::Volume(VolumeId::random(&world))),
-            awaits: Some(VolumeId::random(&world)),
-            is_void: true,
-            kind: Some(KindId::random(&world)),
-            sealed: Some(crate::Sealed { key: "sealed".into(), bits: 256, is_new: true }),
+            pending_snapshot: Some(VolumeId::random(&world)),
+            is_failed_copy: true,
+            volume_type: Some(VolumeTypeId::random(&world)),
+            encryption: Some(crate::VolumeEncryption { key: "sealed".into(), bits: 256, is_new: true }),
             is_read_only: Some(false),
             properties: Some(BTreeMap::new()),
             created: Wall::from_micros(4),
@@ -58,7 +58,14 @@ fn records_are_read_as_they_were_written() {
         };
         same(&volume);
         same(&Volume { copy_of: Some(CopyOf::Snapshot(VolumeId::random(&world))), ..volume.clone() });
-        same(&Volume { snapshot_of: None, copy_of: None, awaits: None, is_void: false, kind: None, ..volume.clone() });
+        same(&Volume {
+            snapshot_of: None,
+            copy_of: None,
+            pending_snapshot: None,
+            is_failed_copy: false,
+            volume_type: None,
+            ..volume.clone()
+        });
         let qos = Qos {
             id: QosId::random(&world),
             name: "q".into(),
@@ -66,29 +73,34 @@ fn records_are_read_as_they_were_written() {
             specs: BTreeMap::from([("a".into(), "b".into())]),
         };
         same(&qos);
-        same(&Kind { qos: Some(qos.id), public: false, access: ["p".parse().unwrap()].into(), ..Kind::usual() });
-        same(&Kind { description: None, ..Kind::usual() });
+        same(&VolumeType {
+            qos: Some(qos.id),
+            public: false,
+            access: ["p".parse().unwrap()].into(),
+            ..VolumeType::built_in()
+        });
+        same(&VolumeType { description: None, ..VolumeType::built_in() });
         same(&Volume { image: None, node: None, zone: None, description: None, fault: None, ..volume.clone() });
         same(&Attachment {
-            turn: 0,
+            attachment_epoch: 0,
             volume: volume.id,
             id: AttachmentId::random(&world),
             server: GuestId::random(&world),
-            phase: Phase::Leaving,
-            goes_with_server: true,
+            phase: Phase::Detaching,
+            delete_on_termination: true,
             tag: Some("t".into()),
             device: "/dev/vdb".into(),
             is_root: false,
             since: Wall::from_micros(6),
             is_new: true,
             is_fresh: true,
-            loan: Some(crate::Borrowed { by: "n2".into(), key: "ab".into() }),
+            export: Some(crate::VolumeExport { importer: "n2".into(), key: "ab".into() }),
         });
     });
 }
 
 #[test]
-fn image_is_needed_until_a_node_has_made_the_data_of_it() {
+fn image_is_needed_until_the_volume_is_populated() {
     world_sim::run(async {
         let world = world_sim::world();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
@@ -97,9 +109,9 @@ fn image_is_needed_until_a_node_has_made_the_data_of_it() {
         let volume =
             stored::Volume { id: id.clone(), project: "p".into(), user: "u".into(), ..stored::Volume::default() };
         let volume = Volume::from_stored(stored::Volume { image: Some(image), ..volume }).unwrap();
-        let coming = stored::Phase::Coming.into();
+        let attaching = stored::Phase::Attaching.into();
         let attachment =
-            stored::Attachment { volume: id.clone(), id: id.clone(), server: id, phase: coming, ..<_>::default() };
+            stored::Attachment { volume: id.clone(), id: id.clone(), server: id, phase: attaching, ..<_>::default() };
         let attachment = Attachment::from_stored(attachment).unwrap();
         let commit = async |step: &str, volume: &Volume, attachment: &Attachment| {
             let mut txn = Txn::new();
@@ -108,7 +120,7 @@ fn image_is_needed_until_a_node_has_made_the_data_of_it() {
             view.store().commit(txn).await.unwrap();
             view.read(|reader| reader.keys_by(images::needed::NEEDED, "i").next().is_some()).await.unwrap()
         };
-        assert!(commit("made", &volume, &attachment).await, "it has no place");
+        assert!(commit("made", &volume, &attachment).await, "it is not allocated");
         let placed = Volume { node: Some("n".into()), ..volume };
         let fresh = Attachment { is_fresh: true, ..attachment.clone() };
         assert!(commit("placed", &placed, &fresh).await, "its node may be reading the image");

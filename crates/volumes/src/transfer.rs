@@ -1,4 +1,4 @@
-//! An offer of a volume to whoever knows its key: another project takes it, with its snapshots.
+//! Volume transfers: another project that knows the auth key accepts the volume, with its snapshots.
 
 use ::bytes::Bytes;
 use node_spec::VolumeId;
@@ -8,7 +8,8 @@ use world::Wall;
 
 use crate::fields::{bytes, uuid};
 
-/// An offer. A volume has one or none, so its id is the volume's. Until it has ended, nothing is done to the volume.
+/// A pending transfer. A volume has at most one, so it uses the volume's id. It blocks operations on the volume until
+/// it ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
     /// The volume.
@@ -17,7 +18,7 @@ pub struct Transfer {
     pub name: String,
     /// SHA-256 of its key.
     pub key: [u8; 32],
-    /// When it was made.
+    /// When it was created.
     pub created: Wall,
 }
 
@@ -44,7 +45,7 @@ impl Record for Transfer {
         Ok(Transfer {
             volume: VolumeId::from_uuid(uuid(&stored.volume)?),
             name: stored.name,
-            key: key.map_err(|_| "a transfer whose key is no SHA-256".to_owned())?,
+            key: key.map_err(|_| "a transfer whose key is not a SHA-256".to_owned())?,
             created: Wall::from_micros(stored.created_us),
         })
     }

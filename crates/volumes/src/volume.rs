@@ -1,4 +1,4 @@
-//! A volume: what is kept of it. Snapshots and backups of volumes are kept alike.
+//! The record of a volume. Snapshots and backups use the same record type.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use store::{About, Events, Key, Record, WrittenBy};
 use world::Wall;
 
 use crate::attachment::Attachment;
-use crate::encryption::Sealed;
-use crate::fields::{bytes, given, uuid, uuid_if_given};
-use crate::kind::KindId;
+use crate::encryption::VolumeEncryption;
+use crate::fields::{bytes, non_empty, optional_uuid, uuid};
+use crate::volume_type::VolumeTypeId;
 
-/// The most GiB of a volume: the most that clients can write.
+/// The maximum size of a volume in GiB: the largest that clients can express.
 pub const GIB_MAX: u64 = i32::MAX as u64;
 
-/// The quota of volumes, of a project.
+/// The quota on a project's number of volumes.
 pub const VOLUMES: &str = "volumes";
 /// The quota of snapshots.
 pub const SNAPSHOTS: &str = "snapshots";
@@ -27,43 +27,43 @@ pub const SNAPSHOTS: &str = "snapshots";
 pub const BACKUPS: &str = "backups";
 /// The quota of the size of all backups together.
 pub const BACKUP_GIGABYTES: &str = "backup_gigabytes";
-/// The most GiB of a single one.
+/// The quota on the size of a single volume, in GiB.
 pub const PER_VOLUME: &str = "per_volume_gigabytes";
 /// The quota of the size of volumes and snapshots together.
 pub const GIGABYTES: &str = "gigabytes";
 
 /// Finds volumes and snapshots by their type.
-pub(crate) const BY_KIND: &str = "volume by type";
+pub(crate) const BY_VOLUME_TYPE: &str = "volume by type";
 /// Finds the snapshots of a volume by its id, and its backups by [`backups_of`] it.
 pub const BY_ORIGINAL: &str = "snapshot by volume";
 
 /// Finds the volumes and snapshots whose data is on the disk of a node.
 pub const BY_HOST: &str = "volume by host";
 
-/// The quota of `resource` for one type of volumes.
-pub fn of_kind(resource: &str, kind: KindId) -> String {
-    format!("{resource}_{kind}")
+/// The name of the quota of `resource` for one volume type.
+pub fn type_quota(resource: &str, volume_type: VolumeTypeId) -> String {
+    format!("{resource}_{volume_type}")
 }
 
-/// Whether this is such a quota, or one of all types.
+/// Whether this is a volume quota, per type or overall.
 pub fn is_quota(resource: &str) -> bool {
     [VOLUMES, SNAPSHOTS, GIGABYTES, BACKUPS, BACKUP_GIGABYTES]
         .iter()
         .any(|plain| resource.strip_prefix(plain).is_some_and(|rest| rest.is_empty() || rest.starts_with('_')))
 }
 
-/// Volumes, snapshots and backups are kept alike, and are apart for everybody who asks for them.
+/// Volumes, snapshots and backups share one record type, but are separate resources in the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shelf {
-    /// What servers can have.
+pub enum ResourceKind {
+    /// Disks that can be attached to servers.
     Volumes,
-    /// What volumes were at a moment.
+    /// Point-in-time copies of volumes.
     Snapshots,
-    /// The same, kept apart from them: as images.
+    /// Point-in-time copies that are stored separately, as images.
     Backups,
 }
 
-/// What a volume was copied from. The copy does not need it any more.
+/// The source of a copied volume. The copy does not depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyOf {
     /// Another volume.
@@ -72,28 +72,33 @@ pub enum CopyOf {
     Snapshot(VolumeId),
 }
 
-/// The image that a volume starts from, by its content: later changes of the image do not matter.
+/// A volume's source image, identified by its content: later changes to the image do not affect it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// The image's id, as the API shows it.
     pub image: String,
     /// SHA-256, lower-case hexadecimal.
     pub sha256: String,
-    /// What the file is.
+    /// The file's format.
     pub format: DiskFormat,
     /// Whether the disk is packed in the file.
     pub packed: bool,
-    /// Bytes of the file.
+    /// Size of the file in bytes.
     pub size_bytes: u64,
-    /// Bytes of the disk.
+    /// Virtual size of the disk in bytes.
     pub virtual_bytes: u64,
-    /// What the image API shows of it.
-    pub shown: BTreeMap<String, String>,
+    /// The image's attributes and properties, as the image API shows them.
+    pub image_metadata: BTreeMap<String, String>,
 }
 
 impl Origin {
-    /// The data of an image, and what is shown of that.
-    pub fn of(image: ImageId, format: DiskFormat, content: &Content, shown: BTreeMap<String, String>) -> Origin {
+    /// The origin for an image's content, with its metadata.
+    pub fn of(
+        image: ImageId,
+        format: DiskFormat,
+        content: &Content,
+        image_metadata: BTreeMap<String, String>,
+    ) -> Origin {
         Origin {
             image: image.to_string(),
             sha256: content.sha256.to_string(),
@@ -101,14 +106,14 @@ impl Origin {
             packed: content.packed,
             size_bytes: content.size_bytes,
             virtual_bytes: content.virtual_bytes,
-            shown,
+            image_metadata,
         }
     }
 
-    /// The data that an image awaits.
-    pub fn to_come(image: ImageId, format: DiskFormat, shown: BTreeMap<String, String>) -> Origin {
+    /// The origin for an image whose data is not uploaded yet.
+    pub fn pending(image: ImageId, format: DiskFormat, image_metadata: BTreeMap<String, String>) -> Origin {
         let (image, sha256) = (image.to_string(), String::new());
-        Origin { image, sha256, format, packed: false, size_bytes: 0, virtual_bytes: 0, shown }
+        Origin { image, sha256, format, packed: false, size_bytes: 0, virtual_bytes: 0, image_metadata }
     }
 }
 
@@ -121,14 +126,14 @@ pub struct FailedMigration {
     pub reason: String,
 }
 
-/// A disk that outlives the servers that have it, or a snapshot or a backup of one.
+/// A volume, or a snapshot or a backup of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Volume {
     /// Its id.
     pub id: VolumeId,
     /// The project that owns it.
     pub project: ProjectId,
-    /// Who made it.
+    /// The user that created it.
     pub user: UserId,
     /// Its name.
     pub name: String,
@@ -136,11 +141,11 @@ pub struct Volume {
     pub description: Option<String>,
     /// Its size in GiB.
     pub gib: u64,
-    /// The image that it starts from; nothing: it is empty at first.
+    /// Its source image; `None` if it starts empty.
     pub image: Option<Origin>,
-    /// The node that has its data; nothing: no server has had it yet. Of one in a pool: the last node that had to do with it.
+    /// The node that has its data; `None` if it was never attached. For a volume in a pool, the node that last used it.
     pub node: Option<String>,
-    /// The pool that its data is in, or is to be in; nothing: the disk of its node.
+    /// The pool that has or will have its data; `None` for its node's disk.
     pub pool: Option<String>,
     /// Its availability zone, which never changes. Release 0.1.0 stored it only if the request named it.
     pub zone: Option<String>,
@@ -148,43 +153,44 @@ pub struct Volume {
     pub metadata: BTreeMap<String, String>,
     /// Whether servers may boot from it.
     pub bootable: bool,
-    /// Why the last thing that was done to it has failed.
+    /// Why its last operation failed.
     pub fault: Option<String>,
     /// The volume of which it is a snapshot.
     pub snapshot_of: Option<VolumeId>,
     /// The volume of which it is a backup. Its data is that of its image: it is never on a node.
     pub backup_of: Option<VolumeId>,
-    /// Of a backup: the metadata of its volume, which restored ones get.
-    pub kept_metadata: BTreeMap<String, String>,
-    /// What it was copied from.
+    /// For a backup: the metadata of its volume, which restored volumes get.
+    pub source_metadata: BTreeMap<String, String>,
+    /// The source that it was copied from.
     pub copy_of: Option<CopyOf>,
-    /// The snapshot whose data it gets when a node makes its own. No server has had it yet, and it goes if its first one comes to nothing.
-    pub awaits: Option<VolumeId>,
-    /// Whether it was to be a copy and has come to nothing: there is no data, and no server can have it.
-    pub is_void: bool,
-    /// Its type; nothing: the one that every cell has.
-    pub kind: Option<KindId>,
-    /// How its data is encrypted; nothing: it is not, or there is none yet.
-    pub sealed: Option<Sealed>,
-    /// Whether servers can only read it; nothing: its owner has never said.
+    /// The snapshot that it is populated from when a node creates its data. It was never attached, and is deleted if
+    /// its first server fails to boot.
+    pub pending_snapshot: Option<VolumeId>,
+    /// Whether it is a failed copy: it has no data, and cannot be attached.
+    pub is_failed_copy: bool,
+    /// Its type; `None` for the built-in type.
+    pub volume_type: Option<VolumeTypeId>,
+    /// The encryption of its data; `None` if it is unencrypted or has no data yet.
+    pub encryption: Option<VolumeEncryption>,
+    /// Whether it is read-only; `None` if its owner never set that.
     pub is_read_only: Option<bool>,
-    /// What its owner says of the system on it, in place of what its image said.
+    /// Image metadata set by its owner, which replaces that of its source image.
     pub properties: Option<BTreeMap<String, String>>,
     /// The last attempt to migrate it to another node, if that failed.
     pub failed_migration: Option<FailedMigration>,
-    /// When it was made.
+    /// When it was created.
     pub created: Wall,
     /// When it was last changed.
     pub updated: Wall,
 }
 
-impl Shelf {
-    /// The noun for one of its members.
+impl ResourceKind {
+    /// The singular noun for this kind of resource.
     pub fn noun(self) -> &'static str {
         match self {
-            Shelf::Volumes => "volume",
-            Shelf::Snapshots => "snapshot",
-            Shelf::Backups => "backup",
+            ResourceKind::Volumes => "volume",
+            ResourceKind::Snapshots => "snapshot",
+            ResourceKind::Backups => "backup",
         }
     }
 }
@@ -192,41 +198,41 @@ impl Shelf {
 impl Volume {
     /// The id of the image that is the only copy of its content: that of a backup, or of a volume that no server has used yet.
     pub fn backing_image(&self) -> Option<&str> {
-        let is_backed = !self.is_void && self.awaits.is_none() && self.node.is_none();
+        let is_backed = !self.is_failed_copy && self.pending_snapshot.is_none() && self.node.is_none();
         self.image.as_ref().filter(|_| is_backed).map(|origin| origin.image.as_str())
     }
 
-    /// What its project is charged for it: (resource, amount).
+    /// Its quota charges: (resource, amount).
     pub fn charges(&self) -> Vec<(String, u64)> {
-        let counted = match self.shelf() {
-            Shelf::Volumes => VOLUMES,
-            Shelf::Snapshots => SNAPSHOTS,
-            Shelf::Backups => BACKUPS,
+        let counted = match self.resource_kind() {
+            ResourceKind::Volumes => VOLUMES,
+            ResourceKind::Snapshots => SNAPSHOTS,
+            ResourceKind::Backups => BACKUPS,
         };
-        let of_its_kind = self.kind.map(|kind| (of_kind(counted, kind), 1));
-        let sizes = self.sized().into_iter().map(|resource| (resource, self.gib));
-        [(counted.to_owned(), 1)].into_iter().chain(of_its_kind).chain(sizes).collect()
+        let per_type = self.volume_type.map(|volume_type| (type_quota(counted, volume_type), 1));
+        let sizes = self.size_quotas().into_iter().map(|resource| (resource, self.gib));
+        [(counted.to_owned(), 1)].into_iter().chain(per_type).chain(sizes).collect()
     }
 
-    /// The quotas that its size counts in.
-    pub fn sized(&self) -> Vec<String> {
-        let of_its_kind = self.kind.map(|kind| of_kind(GIGABYTES, kind));
-        let whole = if self.shelf() == Shelf::Backups { BACKUP_GIGABYTES } else { GIGABYTES };
-        [whole.to_owned()].into_iter().chain(of_its_kind).collect()
+    /// The quotas that its size counts against.
+    pub fn size_quotas(&self) -> Vec<String> {
+        let per_type = self.volume_type.map(|volume_type| type_quota(GIGABYTES, volume_type));
+        let whole = if self.resource_kind() == ResourceKind::Backups { BACKUP_GIGABYTES } else { GIGABYTES };
+        [whole.to_owned()].into_iter().chain(per_type).collect()
     }
 
-    /// What it is.
-    pub fn shelf(&self) -> Shelf {
+    /// Whether it is a volume, a snapshot or a backup.
+    pub fn resource_kind(&self) -> ResourceKind {
         match (self.snapshot_of, self.backup_of) {
-            (None, None) => Shelf::Volumes,
-            (Some(_), _) => Shelf::Snapshots,
-            (None, Some(_)) => Shelf::Backups,
+            (None, None) => ResourceKind::Volumes,
+            (Some(_), _) => ResourceKind::Snapshots,
+            (None, Some(_)) => ResourceKind::Backups,
         }
     }
 
-    /// What is said of the system on it, as of an image.
-    pub fn system(&self) -> BTreeMap<String, String> {
-        let of_image = self.image.as_ref().map(|image| &image.shown);
+    /// Its effective image metadata.
+    pub fn image_metadata(&self) -> BTreeMap<String, String> {
+        let of_image = self.image.as_ref().map(|image| &image.image_metadata);
         self.properties.as_ref().or(of_image).cloned().unwrap_or_default()
     }
 
@@ -235,12 +241,12 @@ impl Volume {
         self.node.as_deref().filter(|_| self.pool.is_none())
     }
 
-    /// The node of the server that has it by `attachment`.
-    pub fn node_by<'a>(&'a self, attachment: &'a Attachment) -> Option<&'a str> {
-        attachment.loan.as_ref().map(|loan| loan.by.as_str()).or(self.node.as_deref())
+    /// The node of the server in `attachment`.
+    pub fn server_node<'a>(&'a self, attachment: &'a Attachment) -> Option<&'a str> {
+        attachment.export.as_ref().map(|export| export.importer.as_str()).or(self.node.as_deref())
     }
 
-    /// The same thing, as placement sees it.
+    /// Its consumer id in placement.
     pub fn consumer(&self) -> placement::ConsumerId {
         placement::ConsumerId::from_uuid(*self.id.as_uuid())
     }
@@ -249,9 +255,9 @@ impl Volume {
 impl Record for Volume {
     const TABLE: &'static str = "vol/volume/";
     const ABOUT: About<Volume> = About::<Volume>::new("volume", WrittenBy::Both)
-        .told(Events {
+        .with_events(Events {
             kind: "volume",
-            words: ["create", "update", "delete"],
+            suffixes: ["create", "update", "delete"],
             data: &[
                 ("project_id", |it| Some(it.project.to_string())),
                 ("name", |it| Some(it.name.clone())),
@@ -285,7 +291,7 @@ impl Record for Volume {
                 packed: image.packed,
                 size_bytes: image.size_bytes,
                 virtual_bytes: image.virtual_bytes,
-                shown: image.shown.clone(),
+                image_metadata: image.image_metadata.clone(),
             }),
             node: self.node.clone().unwrap_or_default(),
             zone: self.zone.clone().unwrap_or_default(),
@@ -296,7 +302,7 @@ impl Record for Volume {
             updated_us: self.updated.as_micros(),
             snapshot_of: self.snapshot_of.map(|volume| bytes(volume.as_uuid())).unwrap_or_default(),
             backup_of: self.backup_of.map(|volume| bytes(volume.as_uuid())).unwrap_or_default(),
-            kept_metadata: self.kept_metadata.clone(),
+            source_metadata: self.source_metadata.clone(),
             copy_of_volume: match self.copy_of {
                 Some(CopyOf::Volume(volume)) => bytes(volume.as_uuid()),
                 Some(CopyOf::Snapshot(_)) | None => Bytes::new(),
@@ -305,11 +311,11 @@ impl Record for Volume {
                 Some(CopyOf::Snapshot(snapshot)) => bytes(snapshot.as_uuid()),
                 Some(CopyOf::Volume(_)) | None => Bytes::new(),
             },
-            awaits: self.awaits.map(|snapshot| bytes(snapshot.as_uuid())).unwrap_or_default(),
-            is_void: self.is_void,
-            kind: self.kind.map(|kind| bytes(kind.as_uuid())).unwrap_or_default(),
+            pending_snapshot: self.pending_snapshot.map(|snapshot| bytes(snapshot.as_uuid())).unwrap_or_default(),
+            is_failed_copy: self.is_failed_copy,
+            volume_type: self.volume_type.map(|volume_type| bytes(volume_type.as_uuid())).unwrap_or_default(),
             pool: self.pool.clone().unwrap_or_default(),
-            sealed: self.sealed.as_ref().map(Into::into),
+            encryption: self.encryption.as_ref().map(Into::into),
             is_read_only: self.is_read_only,
             properties: self.properties.clone().map(|items| stored::Properties { items }),
             failed_migration: (self.failed_migration.clone())
@@ -318,17 +324,17 @@ impl Record for Volume {
     }
 
     fn from_stored(stored: stored::Volume) -> Result<Volume, String> {
-        let id = |bytes: &Bytes| Ok::<_, String>(uuid_if_given(bytes)?.map(VolumeId::from_uuid));
+        let id = |bytes: &Bytes| Ok::<_, String>(optional_uuid(bytes)?.map(VolumeId::from_uuid));
         let copied = id(&stored.copy_of_volume)?.map(CopyOf::Volume);
         Ok(Volume {
             snapshot_of: id(&stored.snapshot_of)?,
             backup_of: id(&stored.backup_of)?,
-            kept_metadata: stored.kept_metadata,
+            source_metadata: stored.source_metadata,
             copy_of: copied.or(id(&stored.copy_of_snapshot)?.map(CopyOf::Snapshot)),
-            awaits: id(&stored.awaits)?,
-            is_void: stored.is_void,
-            kind: uuid_if_given(&stored.kind)?.map(KindId::from_uuid),
-            sealed: stored.sealed.map(Into::into),
+            pending_snapshot: id(&stored.pending_snapshot)?,
+            is_failed_copy: stored.is_failed_copy,
+            volume_type: optional_uuid(&stored.volume_type)?.map(VolumeTypeId::from_uuid),
+            encryption: stored.encryption.map(Into::into),
             is_read_only: stored.is_read_only,
             properties: stored.properties.map(|properties| properties.items),
             failed_migration: (stored.failed_migration)
@@ -337,15 +343,15 @@ impl Record for Volume {
             project: stored.project.parse().map_err(|error| format!("its project: {error}"))?,
             user: stored.user.parse().map_err(|error| format!("its user: {error}"))?,
             name: stored.name,
-            description: given(stored.description),
+            description: non_empty(stored.description),
             gib: stored.gib,
             image: stored.image.map(origin).transpose()?,
-            node: given(stored.node),
-            pool: given(stored.pool),
-            zone: given(stored.zone),
+            node: non_empty(stored.node),
+            pool: non_empty(stored.pool),
+            zone: non_empty(stored.zone),
             metadata: stored.metadata,
             bootable: stored.bootable,
-            fault: given(stored.fault),
+            fault: non_empty(stored.fault),
             created: Wall::from_micros(stored.created_us),
             updated: Wall::from_micros(stored.updated_us),
         })
@@ -361,22 +367,24 @@ fn origin(image: stored::Origin) -> Result<Origin, String> {
         packed: image.packed,
         size_bytes: image.size_bytes,
         virtual_bytes: image.virtual_bytes,
-        shown: image.shown,
+        image_metadata: image.image_metadata,
     })
 }
 
-/// The image whose data it still needs, for [`images::needed`]: there is no other copy until a node has made the volume's own. While it
-/// does, the volume has a place, and its attachment is fresh.
+/// The image whose data it still needs, for [`images::needed`]: there is no other copy until a node has populated the
+/// volume. During that, the volume is allocated and its attachment is fresh.
 pub(crate) fn needed_image(volume: &Bytes, attachment: Option<&Bytes>) -> Vec<String> {
     let is_fresh = attachment.is_some_and(|bytes| Attachment::decode(bytes).is_ok_and(|it| it.is_fresh));
-    let waits = |volume: &Volume| !volume.is_void && volume.awaits.is_none() && (volume.node.is_none() || is_fresh);
+    let waits = |volume: &Volume| {
+        !volume.is_failed_copy && volume.pending_snapshot.is_none() && (volume.node.is_none() || is_fresh)
+    };
     let volume = Volume::decode(volume).ok().filter(waits);
     volume.and_then(|volume| volume.image).map(|origin| origin.image).into_iter().collect()
 }
 
-pub(crate) fn kinds(_: &Key, bytes: &Bytes) -> Vec<String> {
+pub(crate) fn volume_types(_: &Key, bytes: &Bytes) -> Vec<String> {
     let volume = Volume::decode(bytes).ok();
-    volume.and_then(|volume| volume.kind).map(|kind| kind.to_string()).into_iter().collect()
+    volume.and_then(|volume| volume.volume_type).map(|volume_type| volume_type.to_string()).into_iter().collect()
 }
 
 pub(crate) fn hosts(_: &Key, bytes: &Bytes) -> Vec<String> {

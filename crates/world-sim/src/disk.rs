@@ -1,8 +1,8 @@
-//! The disk of one machine: logs that outlive processes, and lose or tear what was not synced.
+//! The disk of one machine: logs that outlive processes, and lose or tear unsynced data.
 //!
-//! An append takes simulated time; what it wrote is certain only when it has returned. A crash before that keeps any
-//! prefix of the bytes, as the seed decides, and what is torn may read as zeros or garbage: stricter than `kill -9`, which
-//! the page cache survives, and as strict as a power cut. Records lie in the product's own frames.
+//! An append takes simulated time, and is durable only when it has returned. A crash before that keeps any prefix of
+//! the bytes, as the seed decides, and a torn part may read as zeros or garbage: stricter than `kill -9`, which the
+//! page cache survives, and as strict as a power cut. Records use the product's own framing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use crate::exec::points::{Boundary, Failure};
 use crate::exec::{Exec, Process};
 use crate::rng::Rng;
 
-/// How long a sync takes, in microseconds: from the least to the most.
+/// The range of a sync's duration, in microseconds.
 const SYNC_US: (u64, u64) = (200, 20_000);
-/// How long one takes that comes behind somebody else's writes. Whoever goes on before a sync has ended is far ahead then.
+/// The same for a sync that is queued behind other writes. Code that does not wait for the sync gets far ahead then.
 const SLOW_SYNC_US: (u64, u64) = (20_000, 600_000);
-/// One in so many syncs is slow.
+/// One in this many syncs is slow.
 const SLOW_SYNCS: u64 = 16;
 /// How many times slower a slow disk is.
 const SLOWNESS: u64 = 100;
-/// Bytes of a torn write that read as something else than was written, at most.
+/// The maximum number of corrupt bytes in a torn write.
 const TORN_BYTES_MAX: usize = 64;
 
 /// How the next access to a disk fails.
@@ -32,37 +32,37 @@ const TORN_BYTES_MAX: usize = 64;
 pub enum DiskFault {
     /// There is no space for it.
     Full,
-    /// A write or a sync fails: what is on the disk is unknown.
+    /// A write or a sync fails: the state of the disk is unknown.
     Failed,
     /// A log cannot be read when it is opened.
     Unreadable,
 }
 
-/// Sees what is appended to a disk.
-pub type Witness = Arc<dyn Fn(&[Bytes]) + Send + Sync>;
+/// Observes the records that are appended to a disk.
+pub type AppendObserver = Arc<dyn Fn(&[Bytes]) + Send + Sync>;
 
 #[derive(Default)]
 struct Content {
     bytes: Vec<u8>,
     /// Bytes that are certain to survive.
     durable: usize,
-    /// A rewrite that has begun: a crash leaves the old or the new.
+    /// A rewrite in progress: a crash leaves the old or the new content.
     rewrite: Option<Vec<u8>>,
 }
 
-struct Inside {
+struct DiskState {
     logs: BTreeMap<String, Content>,
     rng: Rng,
     fail_next: Option<DiskFault>,
     /// Until when it is slow.
     slow_until: u64,
-    /// Told of each append when it is durable.
-    witness: Option<Witness>,
+    /// Notified of each append when it is durable.
+    observer: Option<AppendObserver>,
 }
 
 /// The disk of a machine.
 pub struct SimDisk {
-    inside: Mutex<Inside>,
+    inside: Mutex<DiskState>,
 }
 
 fn framed(records: &[Bytes]) -> Vec<u8> {
@@ -75,17 +75,17 @@ impl SimDisk {
     /// An empty disk.
     pub fn new(seed: u64, machine: &str) -> Arc<SimDisk> {
         let rng = Rng::new(seed, &format!("disk {machine}"));
-        let inside = Inside { logs: BTreeMap::new(), rng, fail_next: None, slow_until: 0, witness: None };
+        let inside = DiskState { logs: BTreeMap::new(), rng, fail_next: None, slow_until: 0, observer: None };
         Arc::new(SimDisk { inside: Mutex::new(inside) })
     }
 
-    /// The process that used it has died: what was not synced is lost or not, from some byte on.
+    /// Simulates a crash of its process: unsynced data is lost from some byte on, or not at all.
     pub fn crash(&self) {
-        let Inside { logs, rng, .. } = &mut *self.inside.lock();
+        let DiskState { logs, rng, .. } = &mut *self.inside.lock();
         for log in logs.values_mut() {
             let unsynced = log.bytes.len() - log.durable;
             let torn = unsynced > 0 && rng.chance(1, 3);
-            // What a file grew by is often there before anything of what was written.
+            // A file's new size is often durable before any of its new data.
             let kept = if torn && rng.chance(1, 2) { 0 } else { rng.index(unsynced + 1) };
             log.bytes.truncate(log.durable + kept);
             if torn {
@@ -108,7 +108,7 @@ impl SimDisk {
         self.inside.lock().logs.iter().map(|(name, log)| (name.clone(), log.bytes.clone())).collect()
     }
 
-    /// From here on it holds these logs and no others: the machine's disk was lost, and what there was of it restored.
+    /// Replaces all its logs, as if the disk had been lost and restored from a backup.
     pub fn replace(&self, logs: BTreeMap<String, Vec<u8>>) {
         let content = |bytes: Vec<u8>| Content { durable: bytes.len(), bytes, rewrite: None };
         self.inside.lock().logs = logs.into_iter().map(|(name, bytes)| (name, content(bytes))).collect();
@@ -124,18 +124,18 @@ impl SimDisk {
         self.inside.lock().slow_until = nanos;
     }
 
-    /// From here on `witness` is told of the records of each append, when they are durable.
-    pub fn witness(&self, witness: Witness) {
-        self.inside.lock().witness = Some(witness);
+    /// Passes the records of each later append to `observer`, once they are durable.
+    pub fn set_observer(&self, observer: AppendObserver) {
+        self.inside.lock().observer = Some(observer);
     }
 
-    /// Nothing fails and nothing is slow any more.
+    /// Clears all faults and slowness.
     pub fn heal(&self) {
         let inside = &mut *self.inside.lock();
         (inside.fail_next, inside.slow_until) = (None, 0);
     }
 
-    /// Whether an append or a rewrite is under way.
+    /// Whether an append or a rewrite is in progress.
     pub fn is_busy(&self) -> bool {
         self.inside.lock().logs.values().any(|log| log.durable < log.bytes.len() || log.rewrite.is_some())
     }
@@ -155,7 +155,7 @@ impl ProcessDisk {
 
     async fn sync(&self) {
         let span = {
-            let Inside { rng, slow_until, .. } = &mut *self.disk.inside.lock();
+            let DiskState { rng, slow_until, .. } = &mut *self.disk.inside.lock();
             let slowness = if self.exec.now() < *slow_until { SLOWNESS } else { 1 };
             let (least, most) = if rng.chance(1, SLOW_SYNCS) { SLOW_SYNC_US } else { SYNC_US };
             rng.span_nanos(least, most) * slowness
@@ -201,15 +201,15 @@ impl SimLog {
         change(self.disk.disk.inside.lock().logs.entry(self.name.clone()).or_default())
     }
 
-    /// What a dead process does to a disk: nothing.
+    /// Never returns in a dead process, which must not touch the disk.
     async fn alive(&self) {
         if !self.disk.exec.is_alive(self.disk.process) {
             std::future::pending().await
         }
     }
 
-    /// The effect is about to happen; returns how it shall fail.
-    async fn asked(&self) -> Option<DiskFault> {
+    /// Reaches the boundary before the effect, and returns the fault to inject.
+    async fn before_write(&self) -> Option<DiskFault> {
         self.alive().await;
         let swept = self.disk.exec.reach(self.disk.process, Boundary::LogAsked, &self.name).await;
         match swept {
@@ -232,7 +232,7 @@ impl SimLog {
 #[async_trait]
 impl Log for SimLog {
     async fn append(&self, records: Vec<Bytes>) -> Result<(), DiskError> {
-        let fault = self.asked().await;
+        let fault = self.before_write().await;
         if fault == Some(DiskFault::Full) {
             self.disk.sync().await;
             return Err(DiskError::Full { log: self.name.clone() });
@@ -246,16 +246,16 @@ impl Log for SimLog {
             return Err(self.failed());
         }
         self.with(|log| log.durable = log.durable.max(end));
-        let witness = self.disk.disk.inside.lock().witness.clone();
-        if let Some(witness) = witness {
-            witness(&records);
+        let observer = self.disk.disk.inside.lock().observer.clone();
+        if let Some(observer) = observer {
+            observer(&records);
         }
         self.durable().await;
         Ok(())
     }
 
     async fn rewrite(&self, records: Vec<Bytes>) -> Result<(), DiskError> {
-        let fault = self.asked().await;
+        let fault = self.before_write().await;
         if fault == Some(DiskFault::Full) {
             return Err(DiskError::Full { log: self.name.clone() });
         }

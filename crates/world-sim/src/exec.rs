@@ -1,10 +1,10 @@
 //! One thread, simulated time, and an order of tasks that comes from the seed.
 //!
-//! Every task belongs to a [`Process`]: one incarnation of one simulated program. The next task to run is drawn from those that
-//! can; when there are none, time jumps to the next timer. [`Exec::kill`] ends a process as `kill -9` does: first all its
-//! access to the world is disabled, then its tasks are dropped. Destructors then run, because Rust leaves no choice, but they
-//! have no effect outside. [`Exec::pause`] stops a process as `SIGSTOP` does: its tasks stand still while time goes on for all
-//! others.
+//! Every task belongs to a [`Process`]: one incarnation of one simulated program. The next task to run is drawn from
+//! the runnable ones; when there are none, time jumps to the next timer. [`Exec::kill`] ends a process as `kill -9`
+//! does: first all its access to the world is disabled, then its tasks are dropped. Destructors then run, because Rust
+//! leaves no choice, but they have no effect outside. [`Exec::pause`] stops a process as `SIGSTOP` does: its tasks are
+//! suspended while time passes for all others.
 //!
 //! A run that does not end is a finding, not a wait: steps and simulated time are bounded.
 
@@ -23,13 +23,13 @@ use crate::disk::SimDisk;
 use crate::rng::Rng;
 
 pub use host::Sleep;
-use task::{Ready, TaskWaker};
+use task::{RunQueue, TaskWaker};
 
 /// One incarnation of one simulated program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process(u64);
 
-/// What a run may take.
+/// The limits of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Polls of tasks.
@@ -38,9 +38,9 @@ pub struct Limits {
     pub nanos: u64,
 }
 
-/// A run did not come to its end.
+/// Why a run did not finish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Stuck {
+pub enum RunError {
     /// No task can run and no timer is set.
     #[error("no task can run any more, and the run has not ended")]
     Deadlock,
@@ -63,26 +63,26 @@ pub(crate) struct State {
     now: u64,
     rng: Rng,
     steps: u64,
-    /// Over every choice so far: two runs that differ anywhere differ here.
+    /// A hash of every choice so far: two runs that differ anywhere differ here.
     fingerprint: u64,
     tasks: BTreeMap<u64, Task>,
     next_task: u64,
     timers: BTreeMap<(u64, u64), Waker>,
     next_timer: u64,
-    processes: BTreeMap<Process, Life>,
+    processes: BTreeMap<Process, ProcessState>,
     /// Killed, and not yet dropped.
-    dead: BTreeMap<Process, Life>,
-    /// Held, with their tasks that could run.
+    dead: BTreeMap<Process, ProcessState>,
+    /// Paused processes, with their runnable tasks.
     paused: BTreeMap<Process, Vec<u64>>,
     pub(crate) hook: Option<points::Hook>,
-    /// By how many microseconds the wall clocks of machines are wrong, by the name of what runs there.
+    /// The wall clock skew in microseconds, by process name.
     skews: BTreeMap<String, i64>,
     next_process: u64,
     lines: Vec<String>,
     echo: bool,
 }
 
-struct Life {
+struct ProcessState {
     name: String,
     tasks: BTreeSet<u64>,
 }
@@ -90,7 +90,7 @@ struct Life {
 pub(crate) struct Inner {
     pub(crate) seed: u64,
     pub(crate) state: Mutex<State>,
-    ready: Arc<Mutex<Ready>>,
+    ready: Arc<Mutex<RunQueue>>,
 }
 
 /// The executor. Cloning shares it.
@@ -133,7 +133,7 @@ impl Exec {
         let mut state = self.inner.state.lock();
         state.next_process += 1;
         let process = Process(state.next_process);
-        state.processes.insert(process, Life { name: name.to_owned(), tasks: BTreeSet::new() });
+        state.processes.insert(process, ProcessState { name: name.to_owned(), tasks: BTreeSet::new() });
         let host = host::SimHost::new(self, process, name, state.now, disk);
         drop(state);
         (process, World::new(Arc::new(host)))
@@ -148,14 +148,14 @@ impl Exec {
     pub fn spawn(&self, process: Process, task: BoxFuture<'static, ()>) {
         let mut guard = self.inner.state.lock();
         let state = &mut *guard;
-        let Some(life) = state.processes.get_mut(&process) else {
+        let Some(process_state) = state.processes.get_mut(&process) else {
             drop(guard);
             drop(task);
             return;
         };
         state.next_task += 1;
         let id = state.next_task;
-        life.tasks.insert(id);
+        process_state.tasks.insert(id);
         let waker = TaskWaker::waker(id, &self.inner.ready);
         state.tasks.insert(id, Task { process, future: Some(task), waker: waker.clone() });
         drop(guard);
@@ -164,11 +164,11 @@ impl Exec {
 
     /// Ends `process`: it can do nothing from here on, and then its tasks are dropped.
     pub fn kill(&self, process: Process) {
-        self.kill_first(process);
-        self.bury(process);
+        self.disable(process);
+        self.drop_tasks(process);
     }
 
-    /// Holds `process` until [`Exec::resume`]: none of its tasks runs. Its clocks go on.
+    /// Pauses `process` until [`Exec::resume`]: none of its tasks runs. Its clocks keep running.
     pub fn pause(&self, process: Process) {
         let mut state = self.inner.state.lock();
         if state.processes.contains_key(&process) {
@@ -176,7 +176,7 @@ impl Exec {
         }
     }
 
-    /// Lets a paused process go on.
+    /// Resumes a paused process.
     pub fn resume(&self, process: Process) {
         let parked = self.inner.state.lock().paused.remove(&process).unwrap_or_default();
         self.inner.ready.lock().queue.extend(parked);
@@ -187,26 +187,26 @@ impl Exec {
         self.inner.state.lock().paused.contains_key(&process)
     }
 
-    /// The first half of [`Exec::kill`]: whatever the process holds is inert from here on.
-    pub fn kill_first(&self, process: Process) {
+    /// The first half of [`Exec::kill`]: everything that the process holds becomes inert.
+    pub fn disable(&self, process: Process) {
         let mut state = self.inner.state.lock();
         state.paused.remove(&process);
-        if let Some(life) = state.processes.remove(&process) {
-            state.dead.insert(process, life);
+        if let Some(process_state) = state.processes.remove(&process) {
+            state.dead.insert(process, process_state);
         }
     }
 
     /// The second half: its tasks are dropped.
-    pub fn bury(&self, process: Process) {
+    pub fn drop_tasks(&self, process: Process) {
         let dropped: Vec<Task> = {
             let mut state = self.inner.state.lock();
-            let Some(life) = state.dead.remove(&process) else { return };
-            life.tasks.iter().filter_map(|id| state.tasks.remove(id)).collect()
+            let Some(process_state) = state.dead.remove(&process) else { return };
+            process_state.tasks.iter().filter_map(|id| state.tasks.remove(id)).collect()
         };
         drop(dropped);
     }
 
-    /// Ends everything; without it the tasks and the executor would keep each other for ever.
+    /// Ends everything, which breaks the reference cycles between the tasks and the executor.
     pub fn end(&self) {
         self.set_hook(None);
         let all: Vec<Process> = self.inner.state.lock().processes.keys().copied().collect();
@@ -218,7 +218,7 @@ impl Exec {
         self.inner.state.lock().now
     }
 
-    /// Lets the wall clock of whatever runs under `name` be wrong by so many microseconds.
+    /// Skews the wall clock of the processes named `name` by `micros`.
     pub fn skew_wall(&self, name: &str, micros: i64) {
         self.inner.state.lock().skews.insert(name.to_owned(), micros);
     }
@@ -244,10 +244,10 @@ impl Exec {
     }
 
     /// Writes one line of the event log.
-    pub fn note(&self, who: &str, what: &str, detail: &str) {
+    pub fn note(&self, source: &str, event: &str, detail: &str) {
         let mut state = self.inner.state.lock();
         let (seconds, micros) = (state.now / 1_000_000_000, state.now / 1000 % 1_000_000);
-        let line = format!("{seconds:>6}.{micros:06}  {who:<9}  {what:<9}  {}", short(detail));
+        let line = format!("{seconds:>6}.{micros:06}  {source:<9}  {event:<9}  {}", short(detail));
         if state.echo {
             println!("{line}");
         }
@@ -259,7 +259,7 @@ impl Exec {
         self.inner.state.lock().lines.clone()
     }
 
-    /// Runs until `work`, in `process`, has ended.
+    /// Runs until `future`, in `process`, has completed.
     ///
     /// # Errors
     /// If it does not end within `limits`.
@@ -267,14 +267,14 @@ impl Exec {
         &self,
         process: Process,
         limits: Limits,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, Stuck> {
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, RunError> {
         let slot = Arc::new(Mutex::new(None));
         let result = Arc::clone(&slot);
         self.spawn(
             process,
             Box::pin(async move {
-                let value = work.await;
+                let value = future.await;
                 *result.lock() = Some(value);
             }),
         );
@@ -283,14 +283,14 @@ impl Exec {
                 return Ok(value);
             }
             if !self.step() {
-                return Err(Stuck::Deadlock);
+                return Err(RunError::Deadlock);
             }
             let state = self.inner.state.lock();
             if state.steps > limits.steps {
-                return Err(Stuck::Steps(state.steps));
+                return Err(RunError::Steps(state.steps));
             }
             if state.now > limits.nanos {
-                return Err(Stuck::Time(state.now / 1_000_000_000));
+                return Err(RunError::Time(state.now / 1_000_000_000));
             }
         }
     }
@@ -317,8 +317,8 @@ impl Exec {
         let done = match polled {
             Poll::Ready(()) => {
                 let task = state.tasks.remove(&id);
-                if let Some(life) = task.as_ref().and_then(|task| state.processes.get_mut(&task.process)) {
-                    life.tasks.remove(&id);
+                if let Some(process_state) = task.as_ref().and_then(|task| state.processes.get_mut(&task.process)) {
+                    process_state.tasks.remove(&id);
                 }
                 task
             }
@@ -330,7 +330,7 @@ impl Exec {
                 None
             }
         };
-        // What was polled, or was killed by what it did, is dropped without the lock: its destructors may need it.
+        // A task that finished, or killed its own process, is dropped without the lock: its destructors may need it.
         drop(state);
         drop(done);
         true
@@ -361,13 +361,13 @@ impl Exec {
         true
     }
 
-    /// The name that `process` was given, if it lives.
+    /// The name of `process`, if it is alive.
     pub fn name(&self, process: Process) -> Option<String> {
-        self.inner.state.lock().processes.get(&process).map(|life| life.name.clone())
+        self.inner.state.lock().processes.get(&process).map(|process_state| process_state.name.clone())
     }
 }
 
-/// `detail` with the first eight digits of each UUID: enough to tell things of one run apart.
+/// `detail` with each UUID shortened to eight digits: enough to distinguish the ids of one run.
 fn short(detail: &str) -> String {
     let is_uuid = |bytes: &[u8]| {
         let shape = |(index, byte): (usize, &u8)| match index {

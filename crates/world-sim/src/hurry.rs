@@ -1,7 +1,7 @@
 //! A real world, except for its clock, which a test can advance.
 //!
-//! Sockets have no simulated time. A test of what happens to a silent connection would wait as long as the product does; in
-//! this world, [`Hurry::while_waiting`] advances the clock until it has happened.
+//! Sockets have no simulated time. A test of a silent connection would wait as long as the product does; in this world,
+//! [`FastClock::while_waiting`] advances the clock until the event has happened.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,39 +12,39 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use world::{BoxFuture, Disk, Host, Mono, Wall, World};
 
-/// How far the clock is put forward each time, and how long tasks get in between to act on it.
-const LEAP: Duration = Duration::from_millis(250);
-const BREATH: Duration = Duration::from_millis(1);
+/// How far the clock is advanced each time, and how long tasks get in between to react.
+const JUMP: Duration = Duration::from_millis(250);
+const JUMP_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Advances the clock.
 #[derive(Clone)]
-pub struct Hurry {
+pub struct FastClock {
     real: World,
-    ahead: Arc<Ahead>,
+    ahead: Arc<ClockOffset>,
 }
 
 #[derive(Default)]
-struct Ahead {
+struct ClockOffset {
     by: Mutex<Duration>,
     changed: Notify,
 }
 
-impl Hurry {
-    /// A world like `real`, and what puts its clock forward.
-    pub fn new(real: World) -> (Hurry, World) {
-        let hurry = Hurry { real, ahead: Arc::default() };
+impl FastClock {
+    /// A world like `real`, and the handle that advances its clock.
+    pub fn new(real: World) -> (FastClock, World) {
+        let hurry = FastClock { real, ahead: Arc::default() };
         (hurry.clone(), World::new(Arc::new(hurry)))
     }
 
-    /// Puts the clock forward again and again until `work` is done.
-    pub async fn while_waiting<T>(&self, work: impl Future<Output = T> + Send) -> T {
-        let mut work = std::pin::pin!(work);
+    /// Advances the clock repeatedly until `future` completes.
+    pub async fn while_waiting<T>(&self, future: impl Future<Output = T> + Send) -> T {
+        let mut future = std::pin::pin!(future);
         loop {
-            match select(work.as_mut(), self.real.sleep(BREATH)).await {
+            match select(future.as_mut(), self.real.sleep(JUMP_INTERVAL)).await {
                 Either::Left((value, _)) => return value,
                 Either::Right(((), _)) => {}
             }
-            *self.ahead.by.lock() += LEAP;
+            *self.ahead.by.lock() += JUMP;
             self.ahead.changed.notify_waiters();
         }
     }
@@ -55,7 +55,7 @@ impl Hurry {
 }
 
 #[async_trait]
-impl Host for Hurry {
+impl Host for FastClock {
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) {
         self.real.spawn(name, task);
     }
@@ -72,7 +72,7 @@ impl Host for Hurry {
         let hurry = self.clone();
         Box::pin(async move {
             loop {
-                // Listened to before the look at the clock: a leap in between is not missed.
+                // Subscribed before the clock is read, so that a jump in between is not missed.
                 let mut changed = std::pin::pin!(hurry.ahead.changed.notified());
                 changed.as_mut().enable();
                 let left = when.since(hurry.now());

@@ -1,11 +1,11 @@
 //! A [`World`] in which time is simulated and every choice comes from a seed.
 //!
-//! Tests of anything that takes a `World` run in it: a minute of waiting costs nothing, and a run repeats itself byte for
-//! byte. [`run`] is all that most of them need. [`exec`] has processes that can be killed and held, [`disk`] is a disk that
-//! forgets and tears what was not synced, [`rng`] are dice that fall the same way again. Tests of sockets use a real world, and
-//! [`hurry`] its clock.
+//! Tests of anything that takes a `World` run in it: a minute of waiting costs nothing, and a run is reproducible byte
+//! for byte. Most of them need only [`run`]. [`exec`] has processes that can be killed and paused, [`disk`] is a disk
+//! that loses and tears unsynced data, [`rng`] has reproducible random numbers. Tests of sockets use a real world, and
+//! advance its clock with [`hurry`].
 //!
-//! Deliberately absent: peers. The simulation of a network provides its own.
+//! Out of scope: peers. The simulation of a network provides its own.
 
 pub mod disk;
 pub mod exec;
@@ -19,11 +19,11 @@ use world::World;
 use crate::disk::SimDisk;
 use crate::exec::{Exec, Limits, Process};
 
-/// The limits of a test: far more than any needs, so that a test that never ends can be told from a slow one.
+/// The limits of a test: far more than any needs, so that an endless test can be distinguished from a slow one.
 const LIMITS: Limits = Limits { steps: 50_000_000, nanos: 100 * 3600 * 1_000_000_000 };
 
 thread_local! {
-    /// Of the test that runs in this thread.
+    /// The executor and world of the test that runs in this thread.
     static PRESENT: RefCell<Option<(Exec, World)>> = const { RefCell::new(None) };
 }
 
@@ -57,7 +57,7 @@ pub fn world() -> World {
     present().1
 }
 
-/// A further process beside the test, with an empty disk. The executor kills it, holds it and lets it go on.
+/// Another process beside the test, with an empty disk. The executor can kill, pause and resume it.
 ///
 /// # Panics
 /// Outside of [`run`].

@@ -27,12 +27,12 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number in `0..below`; 0 if there is none.
+    /// A number in `0..below`; 0 if the range is empty.
     pub fn below(&mut self, below: u64) -> u64 {
         if below == 0 { 0 } else { self.draw() % below }
     }
 
-    /// An index into something of `length` things.
+    /// An index in `0..length`.
     pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap_or(0)
     }
@@ -50,7 +50,7 @@ impl Rng {
     /// A time from `least` up to, not including, `most`, in microseconds, as nanoseconds: small ones are likelier.
     pub fn span_nanos(&mut self, least_us: u64, most_us: u64) -> u64 {
         let most = most_us.max(least_us + 1);
-        // The smaller of two draws: most waits are short and some are long, as in life.
+        // The smaller of two draws: most waits are short and some are long, as in reality.
         let draw = self.below(most - least_us).min(self.below(most - least_us));
         (least_us + draw) * 1000 + self.below(1000)
     }

@@ -1,8 +1,8 @@
 //! The local disk as the shells need it: append-only logs only.
 //!
-//! A log is the only thing a daemon keeps on a disk by itself (the store's engine and the drivers own their files). It
-//! is small on purpose, so that the simulator can lose exactly what a power cut would lose: every record that no
-//! completed [`Log::append`] covers, and any suffix of a torn write.
+//! A log is the only thing a daemon keeps on a disk by itself (the store's engine and the drivers own their files). The
+//! interface is small on purpose, so that the simulator can lose exactly the data that a power cut would lose: every
+//! record that no completed [`Log::append`] covers, and any suffix of a torn write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub enum DiskError {
     Failed {
         /// The log's name.
         log: String,
-        /// What the operating system said.
+        /// The operating system's error.
         reason: String,
     },
 }
@@ -50,7 +50,8 @@ pub trait Disk: Send + Sync {
         Tally::default()
     }
 
-    /// Opens or creates the log `name` and returns it with all its whole records, oldest first. A torn tail is cut off.
+    /// Opens or creates the log `name` and returns it with all its complete records, oldest first. A torn tail is
+    /// truncated.
     async fn open_log(&self, name: &str) -> Result<(Arc<dyn Log>, Vec<Bytes>), DiskError>;
 }
 

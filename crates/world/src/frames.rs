@@ -1,13 +1,13 @@
 //! Records as frames of bytes, so that a torn write can be recognized.
 //!
 //! Frame: length (u32, little endian), CRC-32 of the payload (u32), payload. Reading stops at the first frame that is
-//! short, empty or does not match its checksum. An empty one is what a file system shows that has made a file longer and
-//! lost what was written there: zeros, which would match.
+//! short, empty or does not match its checksum. Empty frames are rejected because a file system that extended a file
+//! and lost the data shows zeros, whose checksum would match.
 
 use bytes::Bytes;
 use planted::Bug;
 
-/// What a frame takes beside its payload.
+/// The size of a frame's header.
 pub const FRAME_HEADER_BYTES: usize = 8;
 
 /// Appends `record` to `out` as a frame.
@@ -60,9 +60,9 @@ mod tests {
         }
         let mut flipped = content.clone();
         *flipped.last_mut().unwrap() ^= 1;
-        assert_eq!(parse(&flipped).1, whole, "a record that fails its checksum is no record");
+        assert_eq!(parse(&flipped).1, whole, "a record with a bad checksum is dropped");
         let mut zeros = content[..whole].to_vec();
         zeros.resize(whole + 4096, 0);
-        assert_eq!(parse(&zeros).1, whole, "zeros are no records");
+        assert_eq!(parse(&zeros).1, whole, "zeros are not records");
     }
 }

@@ -1,13 +1,13 @@
 //! The boundary between Mainstay and everything outside it: time, randomness, tasks and the local disk.
 //!
-//! Every shell is handed one [`World`] and reaches the outside through nothing else. `main` hands out a world that is
-//! the operating system ([`os::OsHost`]); the simulator hands out one in which time jumps from event to event, tasks
-//! run in an order drawn from a seed, and a disk forgets what was not synced. Code that takes a `World` cannot tell
-//! which one it has, so a whole cell with its faults runs in one process and repeats itself byte for byte.
+//! Every shell receives one [`World`] and reaches the outside through nothing else. `main` provides a world that is the
+//! operating system ([`os::OsHost`]); the simulator provides one in which time jumps from event to event, tasks run in
+//! an order drawn from a seed, and a disk loses unsynced data. Code that takes a `World` cannot distinguish them, so a
+//! whole cell with its faults runs in one process, reproducibly byte for byte.
 //!
-//! Peers, the fifth part of the seam, are handed out by the `rpc` crate, which owns the type of a connection.
+//! Peers, the fifth part of this boundary, are provided by the `rpc` crate, which owns the connection type.
 //!
-//! Deliberately absent: sockets, the file system at large, and environment variables.
+//! Out of scope: sockets, the file system at large, and environment variables.
 
 mod disk;
 pub mod frames;
@@ -27,7 +27,7 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The implementation of a [`World`]: the operating system, or a simulation.
 pub trait Host: Send + Sync {
-    /// Runs `task` until it ends or the process does. `name` is for people: logs, dumps, the simulator's event log.
+    /// Runs `task` until it ends or the process does. `name` appears in logs, dumps and the simulator's event log.
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>);
     /// The monotonic clock.
     fn now(&self) -> Mono;
@@ -58,7 +58,7 @@ impl World {
         World { host }
     }
 
-    /// Runs `task` beside the caller; it ends with the process at the latest.
+    /// Runs `task` concurrently; it ends with the process at the latest.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.host.spawn(name, Box::pin(task));
     }
@@ -68,7 +68,7 @@ impl World {
         self.host.now()
     }
 
-    /// The wall clock: for people and for certificates, never for order.
+    /// The wall clock: for display and for certificates, never for ordering.
     pub fn wall(&self) -> Wall {
         self.host.wall()
     }
@@ -83,18 +83,18 @@ impl World {
         self.host.sleep_until(when)
     }
 
-    /// Runs `work`, but not beyond `when`: then it is dropped where it stands.
-    pub async fn timeout_at<T>(&self, when: Mono, work: impl Future<Output = T> + Send) -> Result<T, Elapsed> {
-        let work = std::pin::pin!(work);
-        match futures_util::future::select(work, self.host.sleep_until(when)).await {
+    /// Runs `future` until `when` at the latest, and then drops it.
+    pub async fn timeout_at<T>(&self, when: Mono, future: impl Future<Output = T> + Send) -> Result<T, Elapsed> {
+        let future = std::pin::pin!(future);
+        match futures_util::future::select(future, self.host.sleep_until(when)).await {
             futures_util::future::Either::Left((value, _)) => Ok(value),
             futures_util::future::Either::Right(((), _)) => Err(Elapsed),
         }
     }
 
-    /// Runs `work` for at most `span`.
-    pub async fn timeout<T>(&self, span: Duration, work: impl Future<Output = T> + Send) -> Result<T, Elapsed> {
-        self.timeout_at(self.now() + span, work).await
+    /// Runs `future` for at most `span`.
+    pub async fn timeout<T>(&self, span: Duration, future: impl Future<Output = T> + Send) -> Result<T, Elapsed> {
+        self.timeout_at(self.now() + span, future).await
     }
 
     /// Random bytes, fit for keys and tokens.

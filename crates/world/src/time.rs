@@ -1,11 +1,11 @@
-//! Points in time: one clock that only runs forward, one that people read.
+//! Points in time, on the monotonic clock and on the wall clock.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
 /// A moment on the monotonic clock of one process, as nanoseconds since that clock's own start.
 ///
-/// Values of two processes cannot be compared; what travels between processes is a remaining [`Duration`].
+/// Values of two processes cannot be compared; processes exchange a remaining [`Duration`] instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mono(u64);
 

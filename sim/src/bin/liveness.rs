@@ -1,32 +1,32 @@
-//! `cargo xtask bench liveness`: how fast ends are seen, what quiet costs, and what half an hour of each bad day does.
+//! `cargo xtask bench liveness`: failure detection latency, idle cost, and half an hour of each fault storm.
 //!
-//! All of it is simulated, but for the processor time of an instance's decisions, which is measured on this machine.
+//! Everything is simulated, except the CPU time of an instance's decisions, which is measured on this machine.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use sim::liveness::Plan;
-use sim::liveness::figures::{self, Alone};
+use sim::liveness::figures::{self, SingleInstance};
 use sim::liveness::storm::{self, Storm};
 
-/// The figures of liveness.
+/// Benchmarks the liveness service.
 #[derive(Parser)]
 #[command(name = "cargo xtask bench liveness", bin_name = "cargo xtask bench liveness")]
 struct Args {
-    /// Sessions, once for each number.
+    /// Session counts to measure, separated by commas.
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000])]
     sessions: Vec<usize>,
-    /// Simulated minutes of each storm; 0: none.
+    /// Simulated minutes of each storm; 0 skips the storms.
     #[arg(long, default_value_t = 30)]
     minutes: u64,
     /// Processes in each storm.
     #[arg(long, default_value_t = 200)]
     processes: usize,
-    /// Only storms whose names have this in them.
+    /// Run only storms whose name contains this text.
     #[arg(long, default_value = "")]
     storm: String,
-    /// Everything that is drawn comes from it.
+    /// The random seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -41,7 +41,7 @@ fn main() -> ExitCode {
     if ends && storms { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// What others promise, from their own documents and defaults.
+/// The corresponding figures of other systems, from their documentation and defaults.
 const OTHERS: &str = "\
 Others, by their own defaults (read in their documents and sources, not measured here):
   Nova              each service writes to the database every 10 s (report_interval); down after 60 s (service_down_time)
@@ -51,21 +51,22 @@ Others, by their own defaults (read in their documents and sources, not measured
                     members at least 12 s from the first missed probe (SuspicionMult, ProbeInterval of DefaultLANConfig),
                     and it grows with the number of members";
 
-#[expect(clippy::disallowed_methods, reason = "what decisions cost is measured in real time")]
+#[expect(clippy::disallowed_methods, reason = "the cost of decisions is measured in real time")]
 fn begin() -> Instant {
     Instant::now()
 }
 
 fn ends(args: &Args) -> bool {
     println!(
-        "From an end to the news of it at ten subscribers, five instances, 0.1 to 0.3 ms from machine to machine (simulated):"
+        "Time from a failure to its notification at ten subscribers, five instances, 0.1 to 0.3 ms between \
+         machines (simulated):"
     );
     println!("  sessions   suspected p50, p99    dead p50, p99         machine unreachable p50, p99   false dead");
     let mut good = true;
     let mut tails = Vec::new();
     for sessions in args.sessions.iter().copied() {
         let outcome = figures::ends(args.seed, sessions);
-        let ms = |spread: &sim::liveness::Spread| (spread.percentile_ms(50), spread.percentile_ms(99));
+        let ms = |spread: &sim::liveness::Distribution| (spread.percentile_ms(50), spread.percentile_ms(99));
         let (suspected, dead, unreachable) = (ms(&outcome.suspected), ms(&outcome.dead), ms(&outcome.unreachable));
         println!(
             "  {sessions:>8}   {:>6.1} ms {:>6.1} ms   {:>6.1} ms {:>6.1} ms   {:>8.0} ms {:>8.0} ms          {:>6}",
@@ -84,9 +85,10 @@ fn ends(args: &Args) -> bool {
 
 fn quiet(args: &Args) {
     println!(
-        "\nWhen nothing happens, per 1,000 sessions and second (simulated; bytes of messages are estimates), and what an"
+        "\nIdle cost per 1,000 sessions and second (simulated; bytes of messages are estimates), and the share \
+         of a core that an"
     );
-    println!("instance's decisions take of a core (measured here, all sessions at one):");
+    println!("instance's decisions take (measured here, all sessions at one instance):");
     println!("  sessions   messages   packets   bytes     news   looks    core");
     for sessions in args.sessions.iter().copied() {
         let seconds = if sessions > 50_000 { 20 } else { 60 };
@@ -104,9 +106,9 @@ fn quiet(args: &Args) {
     }
 }
 
-/// Seconds of a core that the decisions of one instance take in a second.
+/// The CPU seconds per second that the decisions of one instance take.
 fn core(sessions: usize) -> f64 {
-    let mut alone = Alone::new(sessions);
+    let mut alone = SingleInstance::new(sessions);
     alone.second();
     let (begun, mut seconds) = (begin(), 0);
     while begun.elapsed() < Duration::from_secs(1) {
@@ -117,7 +119,7 @@ fn core(sessions: usize) -> f64 {
 }
 
 fn back(args: &Args) {
-    println!("\nAll five instances end at once and are back a second later (simulated):");
+    println!("\nAll five instances exit at once and are back a second later (simulated):");
     for sessions in args.sessions.iter().copied().filter(|many| *many <= 10_000) {
         let back = figures::back(args.seed, sessions);
         println!(

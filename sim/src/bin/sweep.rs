@@ -1,33 +1,33 @@
-//! `sweep`: harms every workflow at every boundary between effects, and says what came of it.
+//! `sweep`: injects faults into every workflow at every boundary between effects, and reports the results.
 
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
 use planted::Bug;
-use sim::sweep::trial::{self, Strike};
-use sim::sweep::{self, Extent, Line, Script, Table, coverage};
+use sim::sweep::trial::{self, Injection};
+use sim::sweep::{self, Extent, Script, ScriptResult, Table, coverage};
 
-/// Every workflow, harmed at every boundary between effects.
+/// Injects faults into every workflow at every boundary between effects.
 #[derive(Parser)]
 #[command(name = "cargo xtask sweep", bin_name = "cargo xtask sweep")]
 struct Args {
-    /// These cases alone, with commas between.
+    /// Run only these cases, separated by commas.
     #[arg(long, value_parser = script, value_delimiter = ',')]
     script: Vec<Script>,
-    /// Pairs of each kind that are run for each case, at most; all by default.
+    /// The maximum number of fault pairs of each kind per case; all by default.
     #[arg(long, default_value_t = usize::MAX)]
     pairs: usize,
-    /// The order of tasks, and which pairs are drawn, come from it.
+    /// The random seed for the task order and the choice of pairs.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Put a known bug in.
+    /// Enable a planted bug.
     #[arg(long, value_parser = bug)]
     plant: Option<Bug>,
-    /// One run with this harm, and its event log: NUMBER:crash, :pause, :gone, :held, :wake, :delete,
-    /// :guests-end, :guests-end-unseen or :FAILURE:TIMES, with commas between.
+    /// Run once with these faults and print the event log: NUMBER:crash, :pause, :gone, :held, :wake, :delete,
+    /// :guests-end, :guests-end-unseen or :FAILURE:TIMES, separated by commas.
     #[arg(long, requires = "script", value_delimiter = ',', num_args = 0..)]
-    strikes: Option<Vec<Strike>>,
+    strikes: Option<Vec<Injection>>,
 }
 
 fn script(text: &str) -> Result<Script, String> {
@@ -46,7 +46,7 @@ fn main() -> ExitCode {
     let args = Args::parse();
     if let Some(strikes) = &args.strikes {
         let [script] = args.script[..] else {
-            eprintln!("--strikes is about one case");
+            eprintln!("--strikes requires exactly one case");
             return ExitCode::FAILURE;
         };
         let _planted = planted::plant(args.plant);
@@ -58,7 +58,7 @@ fn main() -> ExitCode {
     let mut lines = Vec::new();
     let is_whole = args.script.is_empty();
     let scripts: Vec<Script> = Script::all().filter(|script| is_whole || args.script.contains(script)).collect();
-    // The later ones are the harder ones: what is wrong there should not wait for all the others.
+    // The later cases are harder: run them first, so that their findings appear early.
     for script in scripts.into_iter().rev() {
         let line = sweep::sweep(script, extent);
         eprintln!("{:<19} {:>6} runs, {} findings", script.name(), line.runs, line.findings.len());
@@ -71,18 +71,18 @@ fn main() -> ExitCode {
     let runs: usize = lines.iter().map(|line| line.runs).sum();
     let minutes = begun.elapsed().as_secs_f64() / 60.0;
     println!("{runs} runs in {minutes:.1} minutes, {:.0} a minute", runs as f64 / minutes);
-    if lines.iter().all(Line::is_clean) && gaps.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if lines.iter().all(ScriptResult::is_clean) && gaps.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn once(script: Script, seed: u64, strikes: &[Strike]) -> ExitCode {
+fn once(script: Script, seed: u64, strikes: &[Injection]) -> ExitCode {
     let trial = trial::run(script, seed, strikes);
     trial.lines.iter().for_each(|line| println!("{line}"));
-    trial.complaints.iter().for_each(|text| println!("  wrong: {text}"));
+    trial.violations.iter().for_each(|text| println!("  wrong: {text}"));
     trial.stuck.iter().for_each(|text| println!("  left: {text}"));
-    if trial.complaints.is_empty() && trial.stuck.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if trial.violations.is_empty() && trial.stuck.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-#[expect(clippy::disallowed_methods, reason = "how fast runs are is measured in real time")]
+#[expect(clippy::disallowed_methods, reason = "the speed of runs is measured in real time")]
 fn begin() -> Instant {
     Instant::now()
 }

@@ -1,10 +1,10 @@
 //! The directories of image services: blobs that outlive them, in memory and on simulated time.
 //!
-//! Each process with the API has one of its own. A second process of its name that is started while the first is still
-//! there gets another one, and whoever comes next finds what lies in both, as in the home of a real process.
+//! Each API process has its own. A second process of the same name that starts while the first is still alive gets
+//! another one, and a later process finds the content of both, as in the home of a real process.
 //!
-//! A directory keeps what `images` asks of a directory: what was written is there when the call returns, a rename happens in one
-//! step or not at all, and of what was cut off nobody sees anything. Each change is a pair of boundaries.
+//! A directory provides the guarantees that `images` needs: a write is durable when the call returns, a rename is
+//! atomic, and an interrupted write is invisible. Each change is a pair of boundaries.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,43 +24,47 @@ use object_store::{
 };
 use parking_lot::Mutex;
 
-use super::Who;
+use super::Daemon;
 use crate::disk::DiskFault;
 use crate::exec::points::{Boundary, Failure};
 use crate::exec::{Exec, Process};
 use crate::rng::Rng;
 
-/// How long a change takes, in microseconds: from the least to the most.
+/// The range of a change's duration, in microseconds.
 const CHANGE_US: (u64, u64) = (500, 60_000);
 
-/// Where blobs lie that are whole.
+/// The prefix of complete blobs.
 pub const BLOBS: &str = "blobs/";
 
 /// All directories of a cell.
 pub struct ImageDirs {
     seed: u64,
-    places: Mutex<BTreeMap<Who, Vec<Place>>>,
+    slots: Mutex<BTreeMap<Daemon, Vec<DirSlot>>>,
     /// A bucket, which all image services reach.
     bucket: Option<Arc<ImageDir>>,
     rng: Mutex<Rng>,
 }
 
-struct Place {
+struct DirSlot {
     dir: Arc<ImageDir>,
-    /// Whose it is, or was.
+    /// Its current or last owner.
     of: Option<Process>,
 }
 
 impl ImageDirs {
-    /// None, but one of `first` with this blob in it.
-    pub(super) fn new(seed: u64, (first, sha256, content): (Who, &str, &'static [u8]), has_bucket: bool) -> ImageDirs {
+    /// Only one directory, for `first`, with this blob in it.
+    pub(super) fn new(
+        seed: u64,
+        (first, sha256, content): (Daemon, &str, &'static [u8]),
+        has_bucket: bool,
+    ) -> ImageDirs {
         let dir = ImageDir::new(seed, &format!("{first}.0"));
         let path = Path::from(format!("{BLOBS}{sha256}"));
         let put = dir.files.put(&path, Bytes::from_static(content).into());
-        put.now_or_never().and_then(Result::ok).expect("memory takes everything at once");
-        let places = BTreeMap::from([(first, vec![Place { dir, of: None }])]);
+        put.now_or_never().and_then(Result::ok).expect("an in-memory put completes at once");
+        let slots = BTreeMap::from([(first, vec![DirSlot { dir, of: None }])]);
         let bucket = has_bucket.then(|| ImageDir::new(seed, "bucket"));
-        ImageDirs { seed, places: Mutex::new(places), bucket, rng: Mutex::new(Rng::new(seed, "image directories")) }
+        ImageDirs { seed, slots: Mutex::new(slots), bucket, rng: Mutex::new(Rng::new(seed, "image directories")) }
     }
 
     /// The bucket, if there is one, as `process` reaches it.
@@ -76,21 +80,21 @@ impl ImageDirs {
         }
     }
 
-    /// A directory that nobody has, for `process`, and the ids of all that lie in it now.
-    pub(super) async fn take(&self, exec: &Exec, who: Who, process: Process) -> (Arc<ImageDir>, Vec<String>) {
+    /// Assigns a free directory to `process`, and returns the ids of all directories that were merged into it.
+    pub(super) async fn take(&self, exec: &Exec, daemon: Daemon, process: Process) -> (Arc<ImageDir>, Vec<String>) {
         let (own, left) = {
-            let mut places = self.places.lock();
-            let places = places.entry(who).or_default();
-            let mut free: Vec<usize> = (0..places.len())
-                .filter(|at| places[*at].of.is_none_or(|of| of == process || !exec.is_alive(of)))
+            let mut slots = self.slots.lock();
+            let slots = slots.entry(daemon).or_default();
+            let mut free: Vec<usize> = (0..slots.len())
+                .filter(|at| slots[*at].of.is_none_or(|of| of == process || !exec.is_alive(of)))
                 .collect();
             if free.is_empty() {
-                free.push(places.len());
-                let dir = ImageDir::new(self.seed, &format!("{who}.{}", places.len()));
-                places.push(Place { dir, of: None });
+                free.push(slots.len());
+                let dir = ImageDir::new(self.seed, &format!("{daemon}.{}", slots.len()));
+                slots.push(DirSlot { dir, of: None });
             }
-            let left: Vec<_> = free[1..].iter().map(|at| Arc::clone(&places[*at].dir)).collect();
-            let own = &mut places[free[0]];
+            let left: Vec<_> = free[1..].iter().map(|at| Arc::clone(&slots[*at].dir)).collect();
+            let own = &mut slots[free[0]];
             own.of = Some(process);
             (Arc::clone(&own.dir), left)
         };
@@ -107,23 +111,24 @@ impl ImageDirs {
         (own, ids)
     }
 
-    /// Everything in each directory, by path; whose it is.
-    pub async fn content(&self) -> Vec<(Who, BTreeMap<String, Bytes>)> {
+    /// The owner and the content of each directory, by path.
+    pub async fn content(&self) -> Vec<(Daemon, BTreeMap<String, Bytes>)> {
         let dirs: Vec<_> = {
-            let places = self.places.lock();
-            let all = places.iter().flat_map(|(who, places)| places.iter().map(|place| (*who, Arc::clone(&place.dir))));
+            let slots = self.slots.lock();
+            let all =
+                slots.iter().flat_map(|(daemon, slots)| slots.iter().map(|slot| (*daemon, Arc::clone(&slot.dir))));
             all.collect()
         };
         let mut content = Vec::new();
-        for (who, dir) in dirs {
-            content.push((who, dir.content().await));
+        for (daemon, dir) in dirs {
+            content.push((daemon, dir.content().await));
         }
         content
     }
 
-    /// Flips a bit of the blob at `path` in the directories of `who`, or removes it there.
-    pub async fn harm(&self, who: Who, path: &str, removes: bool) {
-        let dirs: Vec<_> = self.places.lock().get(&who).into_iter().flatten().map(|it| Arc::clone(&it.dir)).collect();
+    /// Flips a bit of the blob at `path` in the directories of `daemon`, or removes it there.
+    pub async fn damage(&self, daemon: Daemon, path: &str, removes: bool) {
+        let dirs: Vec<_> = self.slots.lock().get(&daemon).into_iter().flatten().map(|it| Arc::clone(&it.dir)).collect();
         for dir in dirs {
             let Some(mut bytes) = dir.content().await.remove(path).map(Vec::from) else { continue };
             bytes[0] ^= 1;
@@ -139,24 +144,19 @@ impl ImageDirs {
 
     /// The next change of one of them, drawn from the seed, fails.
     pub fn fail_next(&self, fault: DiskFault) {
-        let places = self.places.lock();
-        let dirs: Vec<_> = places.values().flatten().map(|place| &place.dir).chain(&self.bucket).cloned().collect();
+        let slots = self.slots.lock();
+        let dirs: Vec<_> = slots.values().flatten().map(|slot| &slot.dir).chain(&self.bucket).cloned().collect();
         *self.rng.lock().pick(&dirs).fail_next.lock() = Some(fault);
     }
 
-    /// Nothing fails any more.
+    /// Clears all faults.
     pub(super) fn heal(&self) {
-        let places = self.places.lock();
-        places
-            .values()
-            .flatten()
-            .map(|place| &place.dir)
-            .chain(&self.bucket)
-            .for_each(|dir| *dir.fail_next.lock() = None);
+        let slots = self.slots.lock();
+        slots.values().flatten().map(|slot| &slot.dir).chain(&self.bucket).for_each(|dir| *dir.fail_next.lock() = None);
     }
 }
 
-/// A directory: of a name, and not of a process.
+/// A directory, which belongs to a name rather than to a process.
 pub(super) struct ImageDir {
     id: String,
     files: Arc<InMemory>,
@@ -197,8 +197,8 @@ fn failed(kind: io::ErrorKind, text: &'static str) -> Error {
 }
 
 impl ProcessDir {
-    async fn act<T>(&self, what: &str, act: impl Future<Output = Result<T>>) -> Result<T> {
-        let swept = self.exec.reach(self.process, Boundary::ActBegun, what).await;
+    async fn with_faults<T>(&self, name: &str, action: impl Future<Output = Result<T>>) -> Result<T> {
+        let swept = self.exec.reach(self.process, Boundary::ActionBegun, name).await;
         let ordered = self.dir.fail_next.lock().take().map(|fault| match fault {
             DiskFault::Full => Failure::Refused,
             DiskFault::Failed | DiskFault::Unreadable => Failure::NotDone,
@@ -209,14 +209,15 @@ impl ProcessDir {
         match failure {
             Some(Failure::Refused) => return Err(failed(io::ErrorKind::StorageFull, "no space")),
             Some(Failure::NotDone | Failure::DoneLate | Failure::DoneAgain) => {
-                return Err(failed(io::ErrorKind::Other, "it did not work"));
+                return Err(failed(io::ErrorKind::Other, "injected fault: the change failed"));
             }
-            Some(Failure::DoneAndNotSaid) | None => {}
+            Some(Failure::DoneUnacknowledged) | None => {}
         }
-        let result = act.await;
-        let _the_far_side_does_not_fail = self.exec.reach(self.process, Boundary::ActDone, what).await;
+        let result = action.await;
+        let _the_far_side_does_not_fail = self.exec.reach(self.process, Boundary::ActionDone, name).await;
         match failure {
-            Some(_) => result.and(Err(failed(io::ErrorKind::Other, "it worked and said that it had not"))),
+            Some(_) => result
+                .and(Err(failed(io::ErrorKind::Other, "injected fault: the change succeeded but reported a failure"))),
             None => result,
         }
     }
@@ -243,7 +244,7 @@ impl Buckets for ProcessDir {
 #[async_trait]
 impl ObjectStore for ProcessDir {
     async fn put_opts(&self, location: &Path, payload: PutPayload, opts: PutOptions) -> Result<PutResult> {
-        self.act("put a blob", self.dir.files.put_opts(location, payload, opts)).await
+        self.with_faults("put a blob", self.dir.files.put_opts(location, payload, opts)).await
     }
 
     async fn put_multipart_opts(&self, location: &Path, opts: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
@@ -261,7 +262,7 @@ impl ObjectStore for ProcessDir {
             let dir = dir.clone();
             async move {
                 let location = location?;
-                dir.act("remove a blob", dir.dir.files.delete(&location)).await?;
+                dir.with_faults("remove a blob", dir.dir.files.delete(&location)).await?;
                 Ok(location)
             }
         });
@@ -277,16 +278,16 @@ impl ObjectStore for ProcessDir {
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        self.act("copy a blob", self.dir.files.copy_opts(from, to, options)).await
+        self.with_faults("copy a blob", self.dir.files.copy_opts(from, to, options)).await
     }
 
     async fn rename_opts(&self, from: &Path, to: &Path, options: RenameOptions) -> Result<()> {
-        // In memory nothing waits: it is one step.
-        self.act("name a blob", self.dir.files.rename_opts(from, to, options)).await
+        // The in-memory store never waits, so this is atomic.
+        self.with_faults("name a blob", self.dir.files.rename_opts(from, to, options)).await
     }
 }
 
-/// What is being received: nobody sees it before it is whole.
+/// An upload in progress, invisible until it is complete.
 #[derive(Debug)]
 struct Upload {
     dir: ProcessDir,
@@ -306,7 +307,7 @@ impl MultipartUpload for Upload {
     }
 
     async fn complete(&mut self) -> Result<PutResult> {
-        self.dir.act("receive a blob", self.upload.complete()).await
+        self.dir.with_faults("receive a blob", self.upload.complete()).await
     }
 
     async fn abort(&mut self) -> Result<()> {

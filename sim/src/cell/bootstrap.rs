@@ -1,4 +1,4 @@
-//! What the cell begins with: a flavor, the shared network, an image, and the only tenant.
+//! The initial content of the cell: a flavor, the shared network, an image, and the only tenant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub const FLAVOR: &str = "small";
 pub const LARGER: &str = "larger";
 /// The tenant's project.
 pub const PROJECT: &str = "tenant";
-/// Servers that the tenant may have at first: more than the nodes can hold, so that both limits are met.
+/// The tenant's initial server quota: more than the nodes can hold, so that both limits are reached.
 pub const INSTANCES: u64 = 20;
 /// The id of the image.
 pub const IMAGE: &str = "00000000-0000-4000-8000-000000000001";
@@ -47,13 +47,13 @@ pub fn caller() -> Caller {
     }
 }
 
-/// Makes what is missing.
+/// Creates the missing initial records.
 pub(super) async fn seed(world: &World, view: &Arc<View>, networks: &Networks) -> Result<(), String> {
     let project = PROJECT.parse().expect("a plain word is an id");
     networks.bootstrap(&project, &[]).await.map_err(|error| error.to_string())?;
     let flavor = Flavor::plain(FLAVOR, FLAVOR, 1, 512, 1);
     let image = image(world);
-    // Servers alone are counted: nothing else is to be the reason of a refusal.
+    // Only the server count is limited, so that no other quota causes a refusal.
     let own = [("instances", INSTANCES.cast_signed()), ("cores", -1), ("ram", -1), (GROUP_MEMBERS, -1)];
     let own = own.map(|(resource, limit)| (resource.to_owned(), limit));
     let limits = Limits { project: PROJECT.into(), limits: BTreeMap::from(own) };

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use coordinator::{Coordinator, Options};
 use identity::Vault;
-use images::exchange::Peered;
-use images::{Among, Change, ContainerFormat, DiskFormat, ImageError, ImageId, Images, Project, Viewer};
-use liveness::core::Wanted;
+use images::exchange::RpcPeers;
+use images::{Change, ContainerFormat, DiskFormat, ImageError, ImageId, Images, Project, ServiceContext, Viewer};
+use liveness::core::WatchFilter;
 use names::Directory;
 use networks::Networks;
-use nodes::seats::Others;
-use nodes::{Attendance, NodesContext};
+use nodes::router_nodes::CellMembers;
+use nodes::{NodeSessions, NodesContext};
 use parking_lot::Mutex;
 use pki::{Role, UnlockKey};
 use rpc::{Server, Target};
@@ -30,14 +30,14 @@ use super::blobs::ProcessDir;
 use super::bootstrap::{PROJECT, caller};
 use super::member::{self, Member};
 use super::web::ProcessWeb;
-use super::{Cell, Who, bootstrap};
+use super::{Cell, Daemon, bootstrap};
 use crate::exec::Process;
-use crate::store::unsure::Unsure;
+use crate::store::unsure::LossyStore;
 
-/// Works that move at the same time: few, so that they also wait for each other.
-const WORKS_MAX: usize = 64;
+/// Concurrent operations: few, so that they also wait for each other.
+const OPERATIONS_MAX: usize = 64;
 
-/// What requests are made of: the functions behind the API, in a process that runs them.
+/// The services behind the API, in a process that runs them.
 #[derive(Clone)]
 pub struct Control {
     /// The process.
@@ -58,27 +58,28 @@ pub(crate) fn indexes() -> Vec<store::Index> {
 }
 
 /// Runs until the process must end, and says why.
-pub(super) async fn run(cell: Arc<Cell>, who: Who, process: Process, world: World) -> String {
+pub(super) async fn run(cell: Arc<Cell>, daemon: Daemon, process: Process, world: World) -> String {
     let shape = cell.size.control;
-    let own = shape.identity(who);
+    let own = shape.identity(daemon);
     let ring = Ring::new(&world, own.to_string());
-    let roles = Role::PARTS.into_iter().filter(|role| shape.plays(who, *role)).collect();
-    let instance = shape.plays(who, Role::Liveness).then(|| member::instance(&cell, process, &world, &ring, &own));
+    let roles = Role::PARTS.into_iter().filter(|role| shape.plays(daemon, *role)).collect();
+    let instance = shape.plays(daemon, Role::Liveness).then(|| member::instance(&cell, process, &world, &ring, &own));
     let first = instance.iter().fold(Routes::default(), |routes, instance| routes.add_service(instance.service()));
     let server = Server::starting(&ring, &Metrics::default(), rpc::Limits::default(), first.clone().prepare());
     cell.net.listen(&own.name, process, server.clone());
-    let member = member::join(&cell, process, &world, &ring, own, roles, Wanted::All);
-    let this = This { cell: Arc::clone(&cell), who, process, world, ring, member, coordinator: Mutex::default() };
-    if shape.is_apart() && shape.plays(who, Role::Liveness) {
+    let member = member::join(&cell, process, &world, &ring, own, roles, WatchFilter::All);
+    let control =
+        ControlProcess { cell: Arc::clone(&cell), daemon, process, world, ring, member, coordinator: Mutex::default() };
+    if shape.is_apart() && shape.plays(daemon, Role::Liveness) {
         server.started(first);
-        this.member.serving();
+        control.member.serving();
         return std::future::pending().await;
     }
-    if !shape.plays(who, Role::Store) {
-        let peers = Arc::clone(&this.member.peers);
-        let store: Arc<dyn Store> = Arc::new(RemoteStore::new(peers, Target::any(Role::Store), &this.ring));
-        return match this.roles(store, false, &server, first).await {
-            Ok(()) => this.ends().await,
+    if !shape.plays(daemon, Role::Store) {
+        let peers = Arc::clone(&control.member.peers);
+        let store: Arc<dyn Store> = Arc::new(RemoteStore::new(peers, Target::any(Role::Store), &control.ring));
+        return match control.roles(store, false, &server, first).await {
+            Ok(()) => control.ends().await,
             Err(reason) => reason,
         };
     }
@@ -88,11 +89,11 @@ pub(super) async fn run(cell: Arc<Cell>, who: Who, process: Process, world: Worl
     };
     let (engine, committer) = Engine::new(core, journal);
     let (ended, end) = tokio::sync::oneshot::channel();
-    this.world.spawn("store committer", async move { drop(ended.send(committer.run().await)) });
-    if let Err(reason) = this.roles(Arc::new(engine), true, &server, first).await {
+    control.world.spawn("store committer", async move { drop(ended.send(committer.run().await)) });
+    if let Err(reason) = control.roles(Arc::new(engine), true, &server, first).await {
         return reason;
     }
-    let (store, name) = (std::pin::pin!(end), std::pin::pin!(this.ends()));
+    let (store, name) = (std::pin::pin!(end), std::pin::pin!(control.ends()));
     let store = match futures_util::future::select(store, name).await {
         futures_util::future::Either::Left((end, _)) => end,
         futures_util::future::Either::Right((reason, _)) => return reason,
@@ -103,15 +104,15 @@ pub(super) async fn run(cell: Arc<Cell>, who: Who, process: Process, world: Worl
     }
 }
 
-/// The coordinators that are there.
+/// The live coordinators.
 fn owners(directory: &Arc<Directory>) -> servers::Owners {
     let directory = Arc::clone(directory);
     Arc::new(move || directory.owners(Role::Coordinator))
 }
 
-struct This {
+struct ControlProcess {
     cell: Arc<Cell>,
-    who: Who,
+    daemon: Daemon,
     process: Process,
     world: World,
     ring: Arc<Ring>,
@@ -119,8 +120,8 @@ struct This {
     coordinator: Mutex<Option<Arc<Coordinator>>>,
 }
 
-impl This {
-    /// Completes when the process must end for want of its name.
+impl ControlProcess {
+    /// Completes when the process must exit because it has lost its name.
     async fn ends(&self) -> String {
         let coordinator = self.coordinator.lock().clone();
         match coordinator {
@@ -131,7 +132,7 @@ impl This {
     }
 
     fn plays(&self, role: Role) -> bool {
-        self.cell.size.control.plays(self.who, role)
+        self.cell.size.control.plays(self.daemon, role)
     }
 
     async fn roles(
@@ -141,14 +142,14 @@ impl This {
         server: &Server,
         mut routes: Routes,
     ) -> Result<(), String> {
-        let This { cell, who, process, world, ring, member, .. } = self;
+        let ControlProcess { cell, daemon, process, world, ring, member, .. } = self;
         let Member { peers, directory, .. } = member;
-        let name = who.to_string();
+        let name = daemon.to_string();
         if holds_it {
             routes = routes.add_service(store_remote::service(world, Arc::clone(&store)));
         }
-        let on_its_way = cell.outside_process;
-        let store: Arc<dyn Store> = Arc::new(Unsure::new(store, &cell.doubts, &cell.exec, on_its_way));
+        let in_transit = cell.outside_process;
+        let store: Arc<dyn Store> = Arc::new(LossyStore::new(store, &cell.doubts, &cell.exec, in_transit));
         let store: Arc<dyn Store> = Arc::new(store_format::Guard::new(store, records::required_format));
         let view = View::open(world, Arc::clone(&store), indexes()).await.map_err(|error| error.to_string())?;
         if self.plays(Role::Scheduler) {
@@ -157,16 +158,16 @@ impl This {
                 view: Arc::clone(&view),
                 directory: Arc::clone(directory),
                 settings: config::Settings::defaults(),
-                reach: None,
+                connector: None,
             });
             routes = routes.add_service(scheduler::service(&scheduler));
         }
-        let attendance = Attendance::new();
+        let sessions = NodeSessions::new();
         if self.plays(Role::Coordinator) {
             let context = NodesContext {
                 world: world.clone(),
                 view: Arc::clone(&view),
-                attendance: Arc::clone(&attendance),
+                sessions: Arc::clone(&sessions),
                 coordinator: name.clone(),
                 settings: config::Settings::defaults(),
                 guests: GuestRecords::new(world, &view),
@@ -186,32 +187,35 @@ impl This {
         server.started(routes.prepare());
         if self.plays(Role::Coordinator) {
             let context = workflow::Context {
-                attendance: Arc::clone(&attendance),
+                sessions: Arc::clone(&sessions),
                 scheduler: Target::any(Role::Scheduler),
                 picks: networks::Picks::default(),
                 vault: Vault::new(|| UnlockKey::read(&"5a".repeat(32)).map_err(|error| error.to_string())),
                 fencer: Arc::new(super::NoFencer),
             };
             let own_name = name.clone();
-            let options = Options { owner: name, concurrent: WORKS_MAX };
+            let options = Options { owner: name, concurrent: OPERATIONS_MAX };
             let coordinator = Coordinator::start(&view, ring, peers, directory, workflow::all(&context), options);
             *self.coordinator.lock() = Some(coordinator);
             let settings = config::Settings::defaults();
-            let others =
-                Others { own: own_name.clone(), coordinators: owners(directory), directory: Arc::clone(directory) };
+            let others = CellMembers {
+                own: own_name.clone(),
+                coordinators: owners(directory),
+                directory: Arc::clone(directory),
+            };
             let metadata = servers::guest::documents_of;
-            nodes::push::start(&view, ring, peers, &attendance, &settings, metadata, others);
-            servers::accept::reservations::keep(world, &view, &own_name, &owners(directory));
-            servers::reconcile::start(&view, ring, peers, &attendance);
+            nodes::push::start(&view, ring, peers, &sessions, &settings, metadata, others);
+            servers::accept::reservations::spawn_expiry(world, &view, &own_name, &owners(directory));
+            servers::reconcile::start(&view, ring, peers, &sessions);
             upgrade::follow(world, &view, directory);
-            cell.attended(*who, *process, attendance);
+            cell.register_sessions(*daemon, *process, sessions);
         }
         if let Some(images) = images {
             let scheduler =
                 servers::accept::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
             let servers = Servers::new(&view, &owners(directory)).scheduled_by(scheduler);
-            cell.arrived(
-                *who,
+            cell.register_frontend(
+                *daemon,
                 Control {
                     process: *process,
                     servers,
@@ -226,25 +230,25 @@ impl This {
     }
 
     async fn images(&self, view: &Arc<View>) -> Result<Arc<Images>, String> {
-        let This { cell, who, process, ring, member, .. } = self;
-        let (dir, disks) = cell.blobs.take(&cell.exec, *who, *process).await;
+        let ControlProcess { cell, daemon, process, ring, member, .. } = self;
+        let (dir, disks) = cell.blobs.take(&cell.exec, *daemon, *process).await;
         let files = ProcessDir { dir, exec: cell.exec.clone(), process: *process };
         let blobs = images::Blobs::over(Arc::new(files), disks).await.map_err(|error| error.to_string())?;
-        let own = cell.size.control.identity(*who);
+        let own = cell.size.control.identity(*daemon);
         let (settings, bucket) = (config::Settings::defaults(), cell.blobs.bucket(&cell.exec, *process));
         if bucket.is_some() {
             let slot = config::Slot { key: "image.bucket".into(), scope: config::Scope::Cell };
-            let held = config::Held { schema: 1, text: "s3://simulated".into() };
+            let held = config::StoredValue { schema: 1, text: "s3://simulated".into() };
             settings.take(config::Document {
                 revision: 1,
                 values: [(slot, held)].into(),
                 ..config::Document::default()
             });
         }
-        let among = Among {
+        let among = ServiceContext {
             name: own.to_string(),
-            machine: who.to_string(),
-            others: Peered::new(own, ring, &member.peers, &member.directory),
+            machine: daemon.to_string(),
+            peers: RpcPeers::new(own, ring, &member.peers, &member.directory),
             settings,
             web: Some(Arc::new(ProcessWeb { exec: cell.exec.clone(), process: *process })),
             buckets: bucket.map(|bucket| Arc::new(bucket) as Arc<dyn images::Buckets>),
@@ -254,17 +258,17 @@ impl This {
     }
 }
 
-/// Why no snapshot is made.
+/// Why no snapshot is created.
 #[derive(Debug)]
 pub enum SnapshotError {
-    /// The image is not there.
+    /// The image could not be created.
     Image(ImageError),
-    /// The server does not give its disk.
+    /// The server refuses the snapshot.
     Server(AcceptError),
 }
 
-/// Accepts a snapshot, as the API does: first the image that awaits it, then the request, and the image goes again if that
-/// is refused.
+/// Accepts a snapshot as the API does: creates the image, sends the request, and deletes the image if the request is
+/// refused.
 pub async fn create_image(
     control: &Control,
     images: &Arc<Images>,
@@ -280,7 +284,7 @@ pub async fn create_image(
     ];
     let made = images.create(&tenant(), Project::new(PROJECT), None, changes).await.map_err(SnapshotError::Image)?;
     let ask = ServerAction::Snapshot { image: made.id };
-    if let Err(error) = control.servers.ask(cx, &caller(), id, &ask).await {
+    if let Err(error) = control.servers.request_action(cx, &caller(), id, &ask).await {
         let _stays_queued = images.withdraw(&tenant(), made.id).await;
         return Err(SnapshotError::Server(error));
     }

@@ -34,8 +34,8 @@ pub enum Shape {
 
 /// A process of the cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Who {
-    /// The process that holds the store, and where the roles are together, everything else.
+pub enum Daemon {
+    /// The process that holds the store and, if the roles are together, everything else.
     Store,
     /// A process with the API.
     Api(usize),
@@ -49,41 +49,40 @@ pub enum Who {
     Agent(usize),
 }
 
-impl std::fmt::Display for Who {
+impl std::fmt::Display for Daemon {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Who::Store => f.write_str("store"),
-            Who::Api(number) => write!(f, "api{number}"),
-            Who::Coordinator(number) => write!(f, "coord{number}"),
-            Who::Scheduler => f.write_str("scheduler"),
-            Who::Liveness(number) => write!(f, "liveness{number}"),
-            Who::Agent(number) => write!(f, "agent{number}"),
+            Daemon::Store => f.write_str("store"),
+            Daemon::Api(number) => write!(f, "api{number}"),
+            Daemon::Coordinator(number) => write!(f, "coord{number}"),
+            Daemon::Scheduler => f.write_str("scheduler"),
+            Daemon::Liveness(number) => write!(f, "liveness{number}"),
+            Daemon::Agent(number) => write!(f, "agent{number}"),
         }
     }
 }
 
-impl Who {
-    /// Whether a second process of this name can be started while the first is still there, out of sight: it holds
-    /// nothing that only one can hold. The store and the agents hold locked files; the first API has the port that tenants
-    /// know.
+impl Daemon {
+    /// Whether a second process of this name can start while the first is unresponsive but alive, because it holds no
+    /// exclusive resource. The store and the agents hold locked files; the first API has the port that tenants know.
     pub(crate) fn can_be_doubled(self) -> bool {
         match self {
-            Who::Api(number) => number != 0,
-            Who::Coordinator(_) | Who::Scheduler | Who::Liveness(_) => true,
-            Who::Store | Who::Agent(_) => false,
+            Daemon::Api(number) => number != 0,
+            Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_) => true,
+            Daemon::Store | Daemon::Agent(_) => false,
         }
     }
 }
 
 impl Shape {
     /// All control processes.
-    pub(crate) fn processes(self) -> Vec<Who> {
+    pub(crate) fn processes(self) -> Vec<Daemon> {
         match self {
-            Shape::Together => vec![Who::Store],
+            Shape::Together => vec![Daemon::Store],
             Shape::Apart { apis, coordinators, instances } => {
-                let others = (0..coordinators).map(Who::Coordinator).chain((0..apis).map(Who::Api));
-                let instances = (0..instances).map(Who::Liveness);
-                instances.chain([Who::Store, Who::Scheduler]).chain(others).collect()
+                let others = (0..coordinators).map(Daemon::Coordinator).chain((0..apis).map(Daemon::Api));
+                let instances = (0..instances).map(Daemon::Liveness);
+                instances.chain([Daemon::Store, Daemon::Scheduler]).chain(others).collect()
             }
         }
     }
@@ -93,46 +92,46 @@ impl Shape {
         matches!(self, Shape::Apart { .. })
     }
 
-    /// Whether `who` plays `role`.
-    pub(crate) fn plays(self, who: Who, role: Role) -> bool {
-        match (self, who) {
-            (Shape::Together, Who::Store) => !matches!(role, Role::Agent | Role::Operator),
-            (Shape::Together, Who::Api(_) | Who::Coordinator(_) | Who::Scheduler | Who::Liveness(_))
-            | (_, Who::Agent(_)) => false,
-            (Shape::Apart { .. }, Who::Store) => role == Role::Store,
-            (Shape::Apart { .. }, Who::Api(_)) => role == Role::Api,
-            (Shape::Apart { .. }, Who::Coordinator(_)) => role == Role::Coordinator,
-            (Shape::Apart { .. }, Who::Scheduler) => role == Role::Scheduler,
-            (Shape::Apart { .. }, Who::Liveness(_)) => role == Role::Liveness,
+    /// Whether `daemon` has `role`.
+    pub(crate) fn plays(self, daemon: Daemon, role: Role) -> bool {
+        match (self, daemon) {
+            (Shape::Together, Daemon::Store) => !matches!(role, Role::Agent | Role::Operator),
+            (Shape::Together, Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_))
+            | (_, Daemon::Agent(_)) => false,
+            (Shape::Apart { .. }, Daemon::Store) => role == Role::Store,
+            (Shape::Apart { .. }, Daemon::Api(_)) => role == Role::Api,
+            (Shape::Apart { .. }, Daemon::Coordinator(_)) => role == Role::Coordinator,
+            (Shape::Apart { .. }, Daemon::Scheduler) => role == Role::Scheduler,
+            (Shape::Apart { .. }, Daemon::Liveness(_)) => role == Role::Liveness,
         }
     }
 
     /// The processes that play `role`.
-    pub(crate) fn players(self, role: Role) -> Vec<Who> {
-        self.processes().into_iter().filter(|who| self.plays(*who, role)).collect()
+    pub(crate) fn players(self, role: Role) -> Vec<Daemon> {
+        self.processes().into_iter().filter(|daemon| self.plays(*daemon, role)).collect()
     }
 
-    /// What every process knows from its start: the liveness instances.
+    /// The bootstrap targets of every process: the liveness instances.
     pub(crate) fn bootstrap(self) -> Vec<Target> {
-        let named = |who: Who| {
-            let name = who.to_string();
+        let named = |daemon: Daemon| {
+            let name = daemon.to_string();
             Target { role: Role::Liveness, endpoint: name.clone(), name }
         };
         self.players(Role::Liveness).into_iter().map(named).collect()
     }
 
-    /// Who a control process is to its peers.
-    pub(crate) fn identity(self, who: Who) -> Identity {
-        let role = match (self, who) {
+    /// The identity of a control process.
+    pub(crate) fn identity(self, daemon: Daemon) -> Identity {
+        let role = match (self, daemon) {
             (Shape::Together, _) => Role::Control,
-            (Shape::Apart { .. }, Who::Store) => Role::Store,
-            (Shape::Apart { .. }, Who::Api(_)) => Role::Api,
-            (Shape::Apart { .. }, Who::Coordinator(_)) => Role::Coordinator,
-            (Shape::Apart { .. }, Who::Scheduler) => Role::Scheduler,
-            (Shape::Apart { .. }, Who::Liveness(_)) => Role::Liveness,
-            (Shape::Apart { .. }, Who::Agent(_)) => Role::Agent,
+            (Shape::Apart { .. }, Daemon::Store) => Role::Store,
+            (Shape::Apart { .. }, Daemon::Api(_)) => Role::Api,
+            (Shape::Apart { .. }, Daemon::Coordinator(_)) => Role::Coordinator,
+            (Shape::Apart { .. }, Daemon::Scheduler) => Role::Scheduler,
+            (Shape::Apart { .. }, Daemon::Liveness(_)) => Role::Liveness,
+            (Shape::Apart { .. }, Daemon::Agent(_)) => Role::Agent,
         };
-        identity(role, &who.to_string())
+        identity(role, &daemon.to_string())
     }
 }
 

@@ -1,12 +1,12 @@
-//! A process among the others, as the binary puts it together: its session, the names of others, and how it calls them.
+//! A process's membership, as the binary assembles it: its session, the directory, and its peers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use liveness::core::{Settings, Wanted};
-use liveness::{Instance, Offer, Options, Session};
-use names::{Balanced, Directory, Here, Listing};
+use liveness::core::{Settings, WatchFilter};
+use liveness::{Instance, Options, Session, SessionOptions};
+use names::{BalancedPeers, Directory, Listing, LocalProcess};
 use pki::{Identity, Role};
 use rpc::{Peers, Target};
 use telemetry::Ring;
@@ -15,10 +15,10 @@ use world::World;
 use super::Cell;
 use crate::exec::Process;
 
-/// Processes are seldom asked whether they are there, since a run lasts for days; that is simulated by itself.
+/// Liveness probes are rare here, since a run lasts for days; liveness has its own simulation.
 const ASK_EVERY: Duration = Duration::from_secs(6 * 3600);
 
-/// What a process has joined.
+/// The handles of a process that has joined the cell.
 pub(super) struct Member {
     pub(super) session: Arc<Session>,
     pub(super) directory: Arc<Directory>,
@@ -44,7 +44,7 @@ pub(super) fn instance(
     Instance::start(world, options)
 }
 
-/// Begins to attend.
+/// Opens the process's liveness session.
 pub(super) fn join(
     cell: &Cell,
     process: Process,
@@ -52,13 +52,13 @@ pub(super) fn join(
     ring: &Arc<Ring>,
     own: Identity,
     roles: BTreeSet<Role>,
-    watch: Wanted,
+    watch: WatchFilter,
 ) -> Member {
     let raw = cell.net.peers(process, own.clone());
     let local = roles.contains(&Role::Liveness);
     let mut listing = Listing::new(own.clone(), roles.clone(), own.name.clone());
     listing.serving = false;
-    let offer = Offer {
+    let offer = SessionOptions {
         listing,
         watch,
         local: local.then(|| Target { role: Role::Liveness, name: own.name.clone(), endpoint: String::new() }),
@@ -70,14 +70,14 @@ pub(super) fn join(
     };
     let session = Session::start(world, offer);
     let directory = Arc::clone(session.directory());
-    let here = Here { who: own, roles, zone: String::new() };
-    let peers: Arc<dyn Peers> = Balanced::new(raw, &directory, here);
+    let here = LocalProcess { identity: own, roles, zone: String::new() };
+    let peers: Arc<dyn Peers> = BalancedPeers::new(raw, &directory, here);
     Member { session, directory, peers }
 }
 
 impl Member {
-    /// From now on others may call this process.
+    /// Announces that this process accepts calls.
     pub(super) fn serving(&self) {
-        self.session.tell(|listing| listing.serving = true);
+        self.session.report(|listing| listing.serving = true);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use agent::{Config, Journal, Node};
-use liveness::core::Wanted;
+use liveness::core::WatchFilter;
 use pki::Role;
 use rpc::{Server, Target};
 use telemetry::Ring;
@@ -12,13 +12,13 @@ use tonic::service::Routes;
 use world::World;
 
 use super::Cell;
-use super::acts::Acts;
+use super::faulty_driver::FaultyDriver;
 use super::layout::identity;
 use super::member;
 use super::scratch::{ProcessFiles, Scratch};
 use crate::exec::Process;
 
-/// What a node can hold: so little that the cell is full now and then.
+/// A node's capacity: so small that the cell is occasionally full.
 const VCPUS: u32 = 4;
 const MEMORY_MIB: u64 = 2048;
 const DISK_GIB: u64 = 100;
@@ -32,7 +32,7 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
     for name in &nodes {
         let ring = Ring::new(&world, name.clone());
         let own = identity(Role::Agent, name);
-        let watch = Wanted::Roles([Role::Coordinator, Role::Api].into());
+        let watch = WatchFilter::Roles([Role::Coordinator, Role::Api].into());
         let member = member::join(&cell, process, &world, &ring, own, [Role::Agent].into(), watch);
         let resume_after_boot =
             cell.machines.lock().iter().any(|machine| machine.resumes && machine.nodes.contains(name));
@@ -42,7 +42,7 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
             boot_id: boot.clone(),
             resume_after_boot,
             release: "sim".into(),
-            driver: Arc::new(Acts {
+            driver: Arc::new(FaultyDriver {
                 driver: cell.machine.driver(name).with_capacity(VCPUS, MEMORY_MIB, DISK_GIB),
                 exec: cell.exec.clone(),
                 process,

@@ -1,4 +1,4 @@
-//! The power of simulated hosts is the script's to cut.
+//! Only the script cuts the power of simulated hosts.
 
 use servers::fence::Fencer;
 

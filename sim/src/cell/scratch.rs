@@ -1,11 +1,11 @@
-//! The files of nodes that hold exported disks: they outlive the agents, and take simulated time.
+//! The nodes' files that hold exported disks. They outlive the agents, and their I/O takes simulated time.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use agent::{Files, Pieces, Writing};
+use agent::{Chunks, FileWriter, Files};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -14,10 +14,10 @@ use crate::exec::points::{Boundary, Failure};
 use crate::exec::{Exec, Process};
 use crate::rng::Rng;
 
-/// Bytes moved at a time.
-const PIECE_BYTES: usize = 64 * 1024;
-/// How long a piece takes, in microseconds: from the least to the most.
-const PIECE_US: (u64, u64) = (200, 80_000);
+/// The chunk size in bytes.
+const CHUNK_BYTES: usize = 64 * 1024;
+/// The range of a chunk's duration, in microseconds.
+const CHUNK_US: (u64, u64) = (200, 80_000);
 
 /// The files of all nodes.
 pub struct Scratch {
@@ -35,12 +35,12 @@ impl Scratch {
         Path::new("/scratch").join(node)
     }
 
-    /// Makes a file anew.
+    /// Creates or replaces a file.
     pub(super) fn put(&self, path: &Path, content: Bytes) {
         self.files.lock().insert(path.to_path_buf(), content);
     }
 
-    /// What is there.
+    /// The paths of all files.
     pub fn names(&self) -> Vec<String> {
         self.files.lock().keys().map(|path| path.display().to_string()).collect()
     }
@@ -55,7 +55,7 @@ pub(super) struct ProcessFiles {
 
 impl ProcessFiles {
     fn span(&self) -> u64 {
-        self.scratch.rng.lock().span_nanos(PIECE_US.0, PIECE_US.1)
+        self.scratch.rng.lock().span_nanos(CHUNK_US.0, CHUNK_US.1)
     }
 }
 
@@ -66,38 +66,38 @@ impl Files for ProcessFiles {
         Ok(())
     }
 
-    fn make_dir(&self, _dir: &Path) -> io::Result<()> {
+    fn create_dir(&self, _dir: &Path) -> io::Result<()> {
         Ok(())
     }
 
-    fn read(&self, path: &Path) -> io::Result<Pieces> {
+    fn read(&self, path: &Path) -> io::Result<Chunks> {
         let found = self.scratch.files.lock().get(path).cloned();
         let mut content = found.ok_or(io::ErrorKind::NotFound)?;
-        let (sender, pieces) = tokio::sync::mpsc::channel(1);
+        let (sender, chunks) = tokio::sync::mpsc::channel(1);
         let (exec, process, scratch) = (self.exec.clone(), self.process, Arc::clone(&self.scratch));
         let reading = async move {
             while !content.is_empty() {
-                let span = scratch.rng.lock().span_nanos(PIECE_US.0, PIECE_US.1);
+                let span = scratch.rng.lock().span_nanos(CHUNK_US.0, CHUNK_US.1);
                 exec.sleep(process, span).await;
-                let piece = content.split_to(content.len().min(PIECE_BYTES));
-                if sender.send(Ok(piece)).await.is_err() {
+                let chunk = content.split_to(content.len().min(CHUNK_BYTES));
+                if sender.send(Ok(chunk)).await.is_err() {
                     return;
                 }
             }
         };
         self.exec.spawn(self.process, Box::pin(reading));
-        Ok(pieces)
+        Ok(chunks)
     }
 
-    fn write(&self, path: &Path) -> io::Result<Writing> {
-        let (sender, mut pieces) = tokio::sync::mpsc::channel::<Bytes>(1);
+    fn write(&self, path: &Path) -> io::Result<FileWriter> {
+        let (sender, mut chunks) = tokio::sync::mpsc::channel::<Bytes>(1);
         let (done, result) = tokio::sync::oneshot::channel();
         let (exec, process, scratch) = (self.exec.clone(), self.process, Arc::clone(&self.scratch));
         let (span, path) = (self.span(), path.to_path_buf());
         let writing = async move {
             let mut content = BytesMut::new();
-            while let Some(piece) = pieces.recv().await {
-                content.extend_from_slice(&piece);
+            while let Some(chunk) = chunks.recv().await {
+                content.extend_from_slice(&chunk);
             }
             exec.sleep(process, span).await;
             scratch.put(&path, content.freeze());
@@ -108,16 +108,16 @@ impl Files for ProcessFiles {
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        let failure = self.exec.reach(self.process, Boundary::ActBegun, "remove an export").await;
+        let failure = self.exec.reach(self.process, Boundary::ActionBegun, "remove an export").await;
         match failure {
-            Some(Failure::DoneAndNotSaid) | None => {}
-            Some(_) => return Err(io::Error::other("swept: it is not removed")),
+            Some(Failure::DoneUnacknowledged) | None => {}
+            Some(_) => return Err(io::Error::other("injected fault: the file is not removed")),
         }
         self.exec.sleep(self.process, self.span()).await;
         self.scratch.files.lock().remove(path);
-        let _the_far_side_does_not_fail = self.exec.reach(self.process, Boundary::ActDone, "remove an export").await;
+        let _the_far_side_does_not_fail = self.exec.reach(self.process, Boundary::ActionDone, "remove an export").await;
         match failure {
-            Some(_) => Err(io::Error::other("swept: it is removed and was said not to be")),
+            Some(_) => Err(io::Error::other("injected fault: the file is removed but a failure is reported")),
             None => Ok(()),
         }
     }

@@ -1,4 +1,5 @@
-//! The web, as the image services of a cell see it: every address has the same data, and opening it is an act that can fail.
+//! The web, as the image services of a cell see it: every URL has the same data, and opening it is an action that can
+//! fail.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,9 +9,9 @@ use images::web::{Download, Web, WebError};
 use crate::exec::points::Boundary;
 use crate::exec::{Exec, Process};
 
-/// What is behind every address.
+/// The content of every URL.
 const DATA: &[u8] = b"the data of an image on the web";
-/// How long it takes until it arrives.
+/// The latency of opening a URL.
 const OPEN_NANOS: u64 = 80_000_000;
 
 /// One process's access to it.
@@ -26,7 +27,7 @@ impl Web for ProcessWeb {
     }
 
     async fn open(&self, _url: &str) -> Result<Download, WebError> {
-        let failure = self.exec.reach(self.process, Boundary::ActBegun, "open an address").await;
+        let failure = self.exec.reach(self.process, Boundary::ActionBegun, "open an address").await;
         self.exec.sleep(self.process, OPEN_NANOS).await;
         if failure.is_some() {
             return Err(WebError::Unreachable { host: "images.test".into(), reason: "no connection".into() });

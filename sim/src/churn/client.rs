@@ -1,31 +1,31 @@
-//! A client: asks for one thing after the other and remembers what it was told, and when.
+//! A client: sends one request after the other, and records each response with its time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use images::{ImageError, Visibility};
-use servers::accept::{CardRequest, ServerAction};
+use servers::accept::{NicRequest, ServerAction};
 use servers::{AcceptError, NewServer, Server, Task};
 use telemetry::Cx;
 
-use super::oracle::Asked;
-use super::wanted::{bound, wanted, wide};
-use super::{Storm, dice};
+use super::oracle::Acceptance;
+use super::requests::{constrained, plain_server, wide};
+use super::{Storm, rng_for};
 use crate::cell::{Answer, Control, SnapshotError, caller, create_image, tenant};
 use crate::linear::Call;
-use crate::linear::quota::Created;
+use crate::linear::quota::CreateOutcome;
 use crate::linear::servers::{Op, Ret};
 use crate::rng::Rng;
 
 /// How long a request may take.
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Asks until the storm is over.
+/// Sends requests until the storm is over.
 pub(super) async fn run(storm: Arc<Storm>, number: usize) {
-    let mut rng = dice(&storm.cell, &format!("client {number}"));
+    let mut rng = rng_for(&storm.cell, &format!("client {number}"));
     let mut made = 0;
     while !storm.is_over() {
-        // Now and then something that is gone is asked for.
+        // Occasionally a deleted server is the target.
         let known = storm.oracle.lock().known(rng.chance(9, 10));
         let draw = rng.below(100);
         if known.is_empty() || draw < 30 {
@@ -35,7 +35,7 @@ pub(super) async fn run(storm: Arc<Storm>, number: usize) {
             let (name, id) = rng.pick(&known).clone();
             match draw {
                 30..46 => delete(&storm, &mut rng, number, &name, &id).await,
-                46..56 => look(&storm, &mut rng, number, &name, &id).await,
+                46..56 => show(&storm, &mut rng, number, &name, &id).await,
                 56..64 => describe(&storm, &mut rng, number, &name, &id).await,
                 64..71 => power(&storm, &mut rng, number, &name, &id, ServerAction::Stop).await,
                 71..80 => power(&storm, &mut rng, number, &name, &id, ServerAction::Start).await,
@@ -63,8 +63,8 @@ pub(crate) fn request_id(rng: &mut Rng) -> String {
     format!("req-{:016x}", rng.draw())
 }
 
-/// A request: by whom, about which server, and since when it is under way.
-struct Asking<'a> {
+/// A request in progress: its client, its server and its start time.
+struct PendingRequest<'a> {
     storm: &'a Storm,
     client: usize,
     name: &'a str,
@@ -72,35 +72,35 @@ struct Asking<'a> {
     begun: u64,
 }
 
-impl<'a> Asking<'a> {
-    fn begin(storm: &'a Storm, client: usize, name: &'a str, op: Op) -> Asking<'a> {
-        Asking { storm, client, name, op, begun: storm.cell.exec.now() }
+impl<'a> PendingRequest<'a> {
+    fn begin(storm: &'a Storm, client: usize, name: &'a str, op: Op) -> PendingRequest<'a> {
+        PendingRequest { storm, client, name, op, begun: storm.cell.exec.now() }
     }
 
-    /// What the answer means to the oracle and to the history; complains of answers that this workload cannot deserve.
-    fn judge(self, answer: Answer<Result<Ret, AcceptError>>) -> Asked {
-        let Asking { storm, client, name, op, begun } = self;
+    /// Records the answer in the oracle and the history, and reports answers that this workload must never get.
+    fn judge(self, answer: Answer<Result<Ret, AcceptError>>) -> Acceptance {
+        let PendingRequest { storm, client, name, op, begun } = self;
         let now = storm.cell.exec.now();
-        let (asked, ended, told) = match answer {
-            Answer::Down => (Asked::No, None, "down".to_owned()),
-            Answer::Broken => (Asked::Maybe, None, "broken".to_owned()),
-            Answer::Told(Ok(ret)) => (Asked::Yes, Some(ret), "accepted".to_owned()),
-            Answer::Told(Err(error)) => {
+        let (asked, ended, outcome) = match answer {
+            Answer::Down => (Acceptance::No, None, "down".to_owned()),
+            Answer::Broken => (Acceptance::Maybe, None, "broken".to_owned()),
+            Answer::Received(Ok(ret)) => (Acceptance::Yes, Some(ret), "accepted".to_owned()),
+            Answer::Received(Err(error)) => {
                 let (asked, ended) = match &error {
-                    AcceptError::Busy(_) | AcceptError::Network(networks::NetError::Busy(_)) => (Asked::Maybe, None),
+                    AcceptError::Busy(_) | AcceptError::Network(networks::NetError::Busy(_)) => {
+                        (Acceptance::Maybe, None)
+                    }
                     AcceptError::NotFound { .. } => {
                         if !storm.oracle.lock().may_be_gone(name) {
-                            storm.complain(format!(
-                                "{name} was acknowledged, nobody asked for its deletion, and it is gone"
-                            ));
+                            storm.complain(format!("{name} was acknowledged and never deleted, but is gone"));
                         }
-                        storm.counted.lock().gone(name, now);
-                        (Asked::No, Some(Ret::Missing))
+                        storm.quota.lock().gone(name, now);
+                        (Acceptance::No, Some(Ret::Missing))
                     }
-                    AcceptError::WrongState { .. } => (Asked::No, Some(Ret::There)),
+                    AcceptError::WrongState { .. } => (Acceptance::No, Some(Ret::Exists)),
                     AcceptError::OverQuota { .. } => {
-                        storm.counted.lock().created(name, begun, now, Created::OverQuota);
-                        (Asked::No, None)
+                        storm.quota.lock().created(name, begun, now, CreateOutcome::OverQuota);
+                        (Acceptance::No, None)
                     }
                     AcceptError::Invalid(_)
                     | AcceptError::Conflict(_)
@@ -109,23 +109,23 @@ impl<'a> Asking<'a> {
                     | AcceptError::Network(_)
                     | AcceptError::Damaged(_) => {
                         storm.complain(format!("{op:?} {name} was refused without reason: {error}"));
-                        (Asked::No, None)
+                        (Acceptance::No, None)
                     }
                 };
                 (asked, ended, error.to_string())
             }
         };
-        storm.cell.exec.note(&format!("client{client}"), op.name(), &format!("{name}: {told}"));
+        storm.cell.exec.note(&format!("client{client}"), op.name(), &format!("{name}: {outcome}"));
         storm.count(|counts| match asked {
-            Asked::Yes => counts.accepted += 1,
-            Asked::Maybe => counts.unknown += 1,
-            Asked::No => counts.refused += 1,
+            Acceptance::Yes => counts.accepted += 1,
+            Acceptance::Maybe => counts.unknown += 1,
+            Acceptance::No => counts.refused += 1,
         });
-        // What was never taken, or was refused without a look at the server, says nothing of it.
-        if asked == Asked::Maybe || ended.is_some() {
+        // A request that was never received, or was refused without reading the server, says nothing about it.
+        if asked == Acceptance::Maybe || ended.is_some() {
             if op == Op::Create {
-                let created = if asked == Asked::Yes { Created::Accepted } else { Created::Unknown };
-                storm.counted.lock().created(name, begun, now, created);
+                let created = if asked == Acceptance::Yes { CreateOutcome::Accepted } else { CreateOutcome::Unknown };
+                storm.quota.lock().created(name, begun, now, created);
             }
             storm.histories.lock().note(name, Call { client, op, begun, ended: ended.map(|ret| (now, ret)) });
         }
@@ -133,16 +133,16 @@ impl<'a> Asking<'a> {
     }
 }
 
-/// An accepted request, whatever else was told: the server is there.
-fn there<T>(answer: Answer<Result<T, AcceptError>>) -> Answer<Result<Ret, AcceptError>> {
+/// Maps any accepted request to the fact that the server exists.
+fn exists<T>(answer: Answer<Result<T, AcceptError>>) -> Answer<Result<Ret, AcceptError>> {
     match answer {
         Answer::Down => Answer::Down,
         Answer::Broken => Answer::Broken,
-        Answer::Told(told) => Answer::Told(told.map(|_| Ret::There)),
+        Answer::Received(outcome) => Answer::Received(outcome.map(|_| Ret::Exists)),
     }
 }
 
-/// One server in so many is wide, and one in so many is bound.
+/// One in this many servers is wide, and one in this many is constrained.
 const WIDE: u64 = 5;
 const BOUND: u64 = 3;
 
@@ -150,12 +150,12 @@ async fn create(storm: &Storm, rng: &mut Rng, client: usize, number: u64) {
     let name = format!("s{client}-{number}");
     let request = request_id(rng);
     storm.oracle.lock().creating(&name);
-    // Some come to what was held for them, or was.
-    let held = storm.held.lock().clone();
-    let reservation = (!held.is_empty() && rng.chance(1, 3)).then(|| rng.pick(&held).clone());
+    // Some use a reservation, which may have expired.
+    let reservations = storm.reservations.lock().clone();
+    let reservation = (!reservations.is_empty() && rng.chance(1, 3)).then(|| rng.pick(&reservations).clone());
     let is_planned = reservation.is_some();
-    let new = NewServer { reservation, ..wanted(&name) };
-    let asking = Asking::begin(storm, client, &name, Op::Create);
+    let new = NewServer { reservation, ..plain_server(&name) };
+    let pending = PendingRequest::begin(storm, client, &name, Op::Create);
     let (own, made) = (usize::from(number.is_multiple_of(2)), 8 + client * 2);
     let is_wide = (number + client as u64).is_multiple_of(WIDE);
     let other = storm.oracle.lock().known(true).last().and_then(|(_, id)| id.parse().ok());
@@ -165,45 +165,45 @@ async fn create(storm: &Storm, rng: &mut Rng, client: usize, number: u64) {
         .ask(move |control| {
             Box::pin(async move {
                 let cx = cx(&control, &request);
-                let cards = if is_wide { wide(&control, own, made).await? } else { CardRequest::Auto };
+                let nics = if is_wide { wide(&control, own, made).await? } else { NicRequest::Auto };
                 let new = match other {
-                    Some(other) => bound(&control, &cx, new, other).await?,
+                    Some(other) => constrained(&control, &cx, new, other).await?,
                     None => new,
                 };
-                control.servers.create(&cx, &caller(), &NewServer { cards, ..new }).await
+                control.servers.create(&cx, &caller(), &NewServer { nics, ..new }).await
             })
         })
         .await;
     let id = match &answer {
-        Answer::Told(Ok(servers)) => servers.first().map(|server: &Server| server.id.to_string()),
-        Answer::Told(Err(AcceptError::NotFound { .. } | AcceptError::Conflict(_))) if is_planned => {
-            storm.oracle.lock().created(&name, Asked::No, None);
+        Answer::Received(Ok(servers)) => servers.first().map(|server: &Server| server.id.to_string()),
+        Answer::Received(Err(AcceptError::NotFound { .. } | AcceptError::Conflict(_))) if is_planned => {
+            storm.oracle.lock().created(&name, Acceptance::No, None);
             return;
         }
-        Answer::Told(Err(_)) | Answer::Down | Answer::Broken => None,
+        Answer::Received(Err(_)) | Answer::Down | Answer::Broken => None,
     };
-    let asked = asking.judge(there(answer));
+    let asked = pending.judge(exists(answer));
     storm.oracle.lock().created(&name, asked, id);
 }
 
 async fn delete(storm: &Storm, rng: &mut Rng, client: usize, name: &str, id: &str) {
     let (request, subject) = (request_id(rng), id.to_owned());
-    storm.oracle.lock().deleting(name, Asked::Maybe);
-    let asking = Asking::begin(storm, client, name, Op::Delete);
-    storm.counted.lock().going(name, asking.begun);
+    storm.oracle.lock().deleting(name, Acceptance::Maybe);
+    let pending = PendingRequest::begin(storm, client, name, Op::Delete);
+    storm.quota.lock().deleting(name, pending.begun);
     let answer = storm
         .cell
         .ask(move |control| {
             Box::pin(async move { control.servers.delete(&cx(&control, &request), &caller(), &subject).await })
         })
         .await;
-    let asked = asking.judge(there(answer));
+    let asked = pending.judge(exists(answer));
     storm.oracle.lock().deleting(name, asked);
 }
 
-async fn look(storm: &Storm, _rng: &mut Rng, client: usize, name: &str, id: &str) {
+async fn show(storm: &Storm, _rng: &mut Rng, client: usize, name: &str, id: &str) {
     let subject = id.to_owned();
-    let asking = Asking::begin(storm, client, name, Op::Look);
+    let pending = PendingRequest::begin(storm, client, name, Op::Show);
     let answer = storm
         .cell
         .ask(move |control| {
@@ -214,14 +214,14 @@ async fn look(storm: &Storm, _rng: &mut Rng, client: usize, name: &str, id: &str
             })
         })
         .await;
-    asking.judge(answer);
+    pending.judge(answer);
 }
 
-/// Writes something that nobody else writes.
+/// Writes a unique description.
 async fn describe(storm: &Storm, rng: &mut Rng, client: usize, name: &str, id: &str) {
     let (request, subject) = (request_id(rng), id.to_owned());
     let text = format!("d{client}-{:08x}", rng.draw() >> 32);
-    let asking = Asking::begin(storm, client, name, Op::Describe(text.clone()));
+    let pending = PendingRequest::begin(storm, client, name, Op::Describe(text.clone()));
     let answer = storm
         .cell
         .ask(move |control| {
@@ -234,46 +234,48 @@ async fn describe(storm: &Storm, rng: &mut Rng, client: usize, name: &str, id: &
             })
         })
         .await;
-    asking.judge(there(answer));
+    pending.judge(exists(answer));
 }
 
 async fn power(storm: &Storm, rng: &mut Rng, client: usize, name: &str, id: &str, ask: ServerAction) {
     let (request, subject) = (request_id(rng), id.to_owned());
-    let asking = Asking::begin(storm, client, name, Op::Other(ask.name()));
+    let pending = PendingRequest::begin(storm, client, name, Op::Other(ask.name()));
     let answer = storm
         .cell
         .ask(move |control| {
-            Box::pin(async move { control.servers.ask(&cx(&control, &request), &caller(), &subject, &ask).await })
+            Box::pin(
+                async move { control.servers.request_action(&cx(&control, &request), &caller(), &subject, &ask).await },
+            )
         })
         .await;
-    asking.judge(there(answer));
+    pending.judge(exists(answer));
 }
 
 async fn snapshot(storm: &Storm, rng: &mut Rng, client: usize, name: &str, id: &str) {
     let (request, subject) = (request_id(rng), id.to_owned());
-    let asking = Asking::begin(storm, client, name, Op::Other("createImage"));
+    let pending = PendingRequest::begin(storm, client, name, Op::Other("createImage"));
     let answer = storm
         .cell
         .ask_images(move |control, images| {
             Box::pin(async move { create_image(&control, &images, &cx(&control, &request), &subject).await })
         })
         .await;
-    asking.judge(match answer {
+    pending.judge(match answer {
         Answer::Down => Answer::Down,
         Answer::Broken => Answer::Broken,
-        Answer::Told(Ok(_)) => Answer::Told(Ok(Ret::There)),
-        Answer::Told(Err(SnapshotError::Server(error))) => Answer::Told(Err(error)),
-        Answer::Told(Err(SnapshotError::Image(ImageError::Unavailable { reason }))) => {
-            Answer::Told(Err(AcceptError::Busy(reason)))
+        Answer::Received(Ok(_)) => Answer::Received(Ok(Ret::Exists)),
+        Answer::Received(Err(SnapshotError::Server(error))) => Answer::Received(Err(error)),
+        Answer::Received(Err(SnapshotError::Image(ImageError::Unavailable { reason }))) => {
+            Answer::Received(Err(AcceptError::Busy(reason)))
         }
-        Answer::Told(Err(SnapshotError::Image(error))) => {
+        Answer::Received(Err(SnapshotError::Image(error))) => {
             storm.complain(format!("an image for {name} was refused without reason: {error}"));
-            Answer::Told(Err(AcceptError::Busy(error.to_string())))
+            Answer::Received(Err(AcceptError::Busy(error.to_string())))
         }
     });
 }
 
-/// Deletes one of the images that snapshots made, whether it has its bytes already or not.
+/// Deletes one of the snapshot images, whether or not it has its data yet.
 async fn delete_image(storm: &Storm, rng: &mut Rng, client: usize) {
     let draw = rng.draw();
     let answer = storm
@@ -286,7 +288,8 @@ async fn delete_image(storm: &Storm, rng: &mut Rng, client: usize) {
             })
         })
         .await;
-    if let Answer::Told(Err(error @ (ImageError::Protected | ImageError::Change(_) | ImageError::Damaged(_)))) = &answer
+    if let Answer::Received(Err(error @ (ImageError::Protected | ImageError::Change(_) | ImageError::Damaged(_)))) =
+        &answer
     {
         storm.complain(format!("the deletion of an image was refused without reason: {error}"));
     }

@@ -1,58 +1,60 @@
-//! What goes wrong, and when: drawn from the seed.
+//! The faults and their timing, drawn from the seed.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use driver::StopCause;
-use driver_fake::{Fault as DriverFault, Operation};
+use driver_fake::{DriverCall, Fault as DriverFault};
 use store::conformance::Fault as StoreFault;
 
-use super::{Storm, dice};
-use crate::cell::Who;
+use super::{Storm, rng_for};
+use crate::cell::Daemon;
 use crate::disk::DiskFault;
 use crate::net::faults::Quirk;
 use crate::rng::Rng;
 use crate::store::unsure::Doubt;
 
 /// Operations of the driver that are made to fail.
-const OPERATIONS: [Operation; 8] = [
-    Operation::Find,
-    Operation::Network,
-    Operation::Prepare,
-    Operation::Start,
-    Operation::Stop,
-    Operation::Pause,
-    Operation::Absent,
-    Operation::Export,
+const OPERATIONS: [DriverCall; 8] = [
+    DriverCall::Find,
+    DriverCall::Network,
+    DriverCall::Prepare,
+    DriverCall::Start,
+    DriverCall::Stop,
+    DriverCall::Pause,
+    DriverCall::Absent,
+    DriverCall::Export,
 ];
-/// How long a killed process stays away, in microseconds: from the least to the most.
-const AWAY_US: (u64, u64) = (1_000, 800_000);
-/// How long messages stand still.
+/// The range of a killed process's downtime, in microseconds.
+const DOWNTIME_US: (u64, u64) = (1_000, 800_000);
+/// How long messages are stalled.
 const STALL_US: (u64, u64) = (100_000, 8_000_000);
-/// How long a process is held, or a way is cut: mostly shorter than keepalives, and now and then longer than any timeout.
-const HELD_US: (u64, u64) = (50_000, 12_000_000);
-const HELD_LONG_US: (u64, u64) = (60_000_000, 1_200_000_000);
-/// How long after its name was taken over a stale process is ended by hand.
+/// How long a process is paused or a link is cut: mostly shorter than keepalives, and occasionally longer than any
+/// timeout.
+const PAUSE_US: (u64, u64) = (50_000, 12_000_000);
+const LONG_PAUSE_US: (u64, u64) = (60_000_000, 1_200_000_000);
+/// How long a stale process survives the takeover of its name before it is killed.
 const STALE_US: (u64, u64) = (10_000_000, 60_000_000);
-/// One fault in so many befalls a coordinator, where there are others to take over from it.
+/// One in this many faults hits a coordinator, if there are others to take over.
 const OF_COORDINATORS: u64 = 8;
-/// How long nobody hears of it: longer than keepalives, and than it takes to be found unreachable.
-const HIDDEN_US: (u64, u64) = (10_000_000, 25_000_000);
-/// How much later a message comes that was kept on its way.
+/// How long it is silent: longer than keepalives, and than the time to be found unreachable.
+const PARTITION_US: (u64, u64) = (10_000_000, 25_000_000);
+/// The delay of a late message.
 const LATE_US: (u64, u64) = (1_000, 20_000_000);
-/// The same for what must do no harm however late it comes: days.
+/// The same for messages that must be harmless however late they arrive: days.
 const VERY_LATE_US: (u64, u64) = (1_000, 3 * 24 * 3600 * 1_000_000);
 /// How long a disk is slow.
 const SLOW_US: (u64, u64) = (100_000, 5_000_000);
-/// How far wall clocks are off.
+/// The maximum skew of wall clocks.
 const SKEW_US: i64 = 2 * 3600 * 1_000_000;
 
-/// Does harm until the storm is over.
+/// Injects faults until the storm is over.
 pub(super) async fn run(storm: Arc<Storm>) {
-    let mut rng = dice(&storm.cell, "faults");
+    let mut rng = rng_for(&storm.cell, "faults");
     let control = storm.cell.size.control.processes();
-    let agents: Vec<Who> = (0..storm.cell.size.agents).map(Who::Agent).collect();
-    let coordinators: Vec<Who> = control.iter().filter(|who| matches!(who, Who::Coordinator(_))).copied().collect();
+    let agents: Vec<Daemon> = (0..storm.cell.size.agents).map(Daemon::Agent).collect();
+    let coordinators: Vec<Daemon> =
+        control.iter().filter(|daemon| matches!(daemon, Daemon::Coordinator(_))).copied().collect();
     loop {
         let pause = rng.span_nanos(5_000, 1_200_000) * storm.stretch;
         storm.cell.exec.sleep(storm.cell.outside_process, pause).await;
@@ -60,20 +62,20 @@ pub(super) async fn run(storm: Arc<Storm>) {
             return;
         }
         if coordinators.len() > 1 && rng.chance(1, OF_COORDINATORS) {
-            let who = *rng.pick(&coordinators);
+            let daemon = *rng.pick(&coordinators);
             if rng.chance(1, 3) {
-                lose(&storm, who)
+                lose(&storm, daemon)
             } else {
-                hide(&storm, &mut rng, who)
+                partition(&storm, &mut rng, daemon)
             }
             continue;
         }
         let among = if rng.chance(1, 2) { &control } else { &agents };
-        let who = *rng.pick(among);
+        let daemon = *rng.pick(among);
         match rng.below(100) {
-            0..40 => kill(&storm, &mut rng, who),
+            0..40 => kill(&storm, &mut rng, daemon),
             40..44 => boot(&storm, &mut rng, agents.len()),
-            44..53 => pause_one(&storm, &mut rng, who),
+            44..53 => pause_one(&storm, &mut rng, daemon),
             53..58 => store(&storm, &mut rng),
             58..64 => doubt(&storm, &mut rng),
             64..70 => stall(&storm, &mut rng),
@@ -87,41 +89,41 @@ pub(super) async fn run(storm: Arc<Storm>) {
     }
 }
 
-fn kill(storm: &Arc<Storm>, rng: &mut Rng, who: Who) {
-    if storm.cell.kill(who) {
+fn kill(storm: &Arc<Storm>, rng: &mut Rng, daemon: Daemon) {
+    if storm.cell.kill(daemon) {
         storm.count(|counts| counts.kills += 1);
-        start_later(storm, rng, who);
+        start_later(storm, rng, daemon);
     }
 }
 
-/// Kills a coordinator that does not come back: its work is another's to take over. One at least stays.
-fn lose(storm: &Storm, who: Who) {
+/// Kills a coordinator permanently, so that another must take over its operations. At least one stays.
+fn lose(storm: &Storm, daemon: Daemon) {
     if storm.cell.gone().is_empty() {
-        storm.cell.goes_for_good(who);
-        storm.count(|counts| counts.kills += u64::from(storm.cell.kill(who)));
+        storm.cell.keep_down(daemon);
+        storm.count(|counts| counts.kills += u64::from(storm.cell.kill(daemon)));
     }
 }
 
-/// Nobody hears of a coordinator for a while, and its work is taken over: its host stands still, or all ways to it are cut
-/// but that to the store. Then it comes back, under its own name.
-fn hide(storm: &Arc<Storm>, rng: &mut Rng, who: Who) {
-    let (span, own) = (rng.span_nanos(HIDDEN_US.0, HIDDEN_US.1), who.to_string());
-    let held = rng.chance(1, 2) && storm.cell.pause(who, span);
-    storm.count(|counts| counts.pauses += u64::from(held));
-    let how = if held { "and it stands still" } else { "but the store" };
-    note(storm, &own, &format!("nobody hears of it for {} ms, {how}", span / 1_000_000));
-    let store = Who::Store.to_string();
-    for other in storm.cell.names().into_iter().filter(|other| *other != own && (held || *other != store)) {
+/// Silences a coordinator for a while, so that its operations are taken over: its host is paused, or it is partitioned
+/// from everything but the store. Then it returns, under its own name.
+fn partition(storm: &Arc<Storm>, rng: &mut Rng, daemon: Daemon) {
+    let (span, own) = (rng.span_nanos(PARTITION_US.0, PARTITION_US.1), daemon.to_string());
+    let paused = rng.chance(1, 2) && storm.cell.pause(daemon, span);
+    storm.count(|counts| counts.pauses += u64::from(paused));
+    let how = if paused { "and it is paused" } else { "except towards the store" };
+    note(storm, &own, &format!("it is partitioned for {} ms, {how}", span / 1_000_000));
+    let store = Daemon::Store.to_string();
+    for other in storm.cell.names().into_iter().filter(|other| *other != own && (paused || *other != store)) {
         storm.cell.net.cut(&own, &other, span);
         storm.cell.net.cut(&other, &own, span);
     }
 }
 
-fn start_later(storm: &Arc<Storm>, rng: &mut Rng, who: Who) {
-    let (cell, span) = (Arc::clone(&storm.cell), rng.span_nanos(AWAY_US.0, AWAY_US.1));
+fn start_later(storm: &Arc<Storm>, rng: &mut Rng, daemon: Daemon) {
+    let (cell, span) = (Arc::clone(&storm.cell), rng.span_nanos(DOWNTIME_US.0, DOWNTIME_US.1));
     storm.cell.outside.spawn("restart", async move {
         cell.outside.sleep(Duration::from_nanos(span)).await;
-        cell.start(who);
+        cell.start(daemon);
     });
 }
 
@@ -129,22 +131,22 @@ fn boot(storm: &Arc<Storm>, rng: &mut Rng, agents: usize) {
     let number = rng.index(agents);
     storm.cell.boot(number);
     storm.count(|counts| counts.kills += 1);
-    start_later(storm, rng, Who::Agent(number));
+    start_later(storm, rng, Daemon::Agent(number));
 }
 
-fn held(rng: &mut Rng) -> u64 {
-    let (least, most) = if rng.chance(1, 6) { HELD_LONG_US } else { HELD_US };
+fn pause_span(rng: &mut Rng) -> u64 {
+    let (least, most) = if rng.chance(1, 6) { LONG_PAUSE_US } else { PAUSE_US };
     rng.span_nanos(least, most)
 }
 
-/// Holds a process; now and then its name is given to another meanwhile, and it comes back as a stale owner.
-fn pause_one(storm: &Arc<Storm>, rng: &mut Rng, who: Who) {
-    let span = held(rng);
-    if !storm.cell.pause(who, span) {
+/// Pauses a process. Occasionally another takes over its name meanwhile, and it resumes as a stale owner.
+fn pause_one(storm: &Arc<Storm>, rng: &mut Rng, daemon: Daemon) {
+    let span = pause_span(rng);
+    if !storm.cell.pause(daemon, span) {
         return;
     }
     storm.count(|counts| counts.pauses += 1);
-    if rng.chance(1, 2) && storm.cell.replace(who) {
+    if rng.chance(1, 2) && storm.cell.replace(daemon) {
         storm.count(|counts| counts.replaced += 1);
         let (cell, stale) = (Arc::clone(&storm.cell), rng.span_nanos(STALE_US.0, STALE_US.1));
         storm.cell.outside.spawn("end the stale", async move {
@@ -154,9 +156,9 @@ fn pause_one(storm: &Arc<Storm>, rng: &mut Rng, who: Who) {
     }
 }
 
-fn note(storm: &Storm, whom: &str, what: &str) {
+fn note(storm: &Storm, target: &str, description: &str) {
     storm.count(|counts| counts.faults += 1);
-    storm.cell.exec.note(whom, "fault", what);
+    storm.cell.exec.note(target, "fault", description);
 }
 
 fn store(storm: &Storm, rng: &mut Rng) {
@@ -167,7 +169,7 @@ fn store(storm: &Storm, rng: &mut Rng) {
             disk.fail_next(StoreFault::Refused);
         }
         3..6 => {
-            note(storm, "store", "the next write fails, and nobody knows how much of it is there");
+            note(storm, "store", "the next write fails with an unknown outcome");
             disk.fail_next(StoreFault::Unknown);
         }
         6 => {
@@ -187,21 +189,21 @@ fn doubt(storm: &Storm, rng: &mut Rng) {
         1 => Doubt::Lost,
         _ => Doubt::Late(rng.span_nanos(LATE_US.0, LATE_US.1)),
     };
-    note(storm, "store", &format!("of the next commit nobody hears: {doubt:?}"));
+    note(storm, "store", &format!("the response to the next commit is lost: {doubt:?}"));
     storm.cell.doubts.next(doubt);
 }
 
 fn stall(storm: &Storm, rng: &mut Rng) {
     let name = rng.pick(&storm.cell.names()).clone();
     let span = rng.span_nanos(STALL_US.0, STALL_US.1);
-    note(storm, &name, &format!("messages stand still for {} ms", span / 1_000_000));
+    note(storm, &name, &format!("messages are stalled for {} ms", span / 1_000_000));
     storm.cell.net.stall(&name, span);
 }
 
 fn cut(storm: &Storm, rng: &mut Rng) {
     let names = storm.cell.names();
     let (from, to) = (rng.pick(&names).clone(), rng.pick(&names).clone());
-    let (span, both) = (held(rng), rng.chance(1, 2));
+    let (span, both) = (pause_span(rng), rng.chance(1, 2));
     let arrow = if both { "<->" } else { "->" };
     note(storm, &from, &format!("nothing gets through {arrow} {to} for {} ms", span / 1_000_000));
     storm.cell.net.cut(&from, &to, span);
@@ -212,7 +214,7 @@ fn cut(storm: &Storm, rng: &mut Rng) {
 
 fn quirk(storm: &Storm, rng: &mut Rng) {
     let to = rng.pick(&storm.cell.names()).clone();
-    // A commit that comes late is a commit: it must come before the end of the run, to be accounted for.
+    // A late commit is still a commit: it must arrive before the end of the run, to be accounted for.
     let is_node = storm.cell.nodes().contains(&to);
     let (least, most) = if is_node { VERY_LATE_US } else { LATE_US };
     let late = rng.span_nanos(least, most);
@@ -231,7 +233,8 @@ fn driver(storm: &Storm, rng: &mut Rng) {
     let reason = "simulated".to_owned();
     let (fault, times) = match rng.below(3) {
         0 => (DriverFault::Failed(reason), 1 + rng.index(3)),
-        // Once: a stop or a pause that is done and said to have failed until the node gives up is not found out by it.
+        // Only once: if a stop or a pause takes effect but keeps failing until the node gives up, the node does not
+        // detect that.
         1 => (DriverFault::DoneButFailed(reason), 1),
         _ => (DriverFault::Refused(reason), 1 + rng.index(3)),
     };
@@ -241,18 +244,18 @@ fn driver(storm: &Storm, rng: &mut Rng) {
 
 fn disk(storm: &Storm, rng: &mut Rng, agents: usize) {
     let number = rng.index(agents);
-    let (disk, whom) = (storm.cell.disk(number), Who::Agent(number).to_string());
+    let (disk, target) = (storm.cell.disk(number), Daemon::Agent(number).to_string());
     match rng.below(6) {
         0 | 1 => {
-            note(storm, &whom, "no space for the next append");
+            note(storm, &target, "no space for the next append");
             disk.fail_next(DiskFault::Full);
         }
         2 => {
-            note(storm, &whom, "the next append fails");
+            note(storm, &target, "the next append fails");
             disk.fail_next(DiskFault::Failed);
         }
         3 => {
-            note(storm, &whom, "the log cannot be read when it is opened next");
+            note(storm, &target, "the log cannot be read when it is opened next");
             disk.fail_next(DiskFault::Unreadable);
         }
         4 => {
@@ -261,14 +264,14 @@ fn disk(storm: &Storm, rng: &mut Rng, agents: usize) {
             storm.cell.blobs.fail_next(fault);
         }
         _ => {
-            note(storm, &whom, "the disk is slow");
+            note(storm, &target, "the disk is slow");
             disk.slow_until(storm.cell.exec.now() + rng.span_nanos(SLOW_US.0, SLOW_US.1));
         }
     }
 }
 
 fn skew(storm: &Storm, rng: &mut Rng) {
-    let names: Vec<String> = storm.cell.everybody().iter().map(Who::to_string).collect();
+    let names: Vec<String> = storm.cell.daemons().iter().map(Daemon::to_string).collect();
     let name = rng.pick(&names).clone();
     let most = u64::try_from(2 * SKEW_US).unwrap_or(0);
     let micros = i64::try_from(rng.below(most)).unwrap_or(0) - SKEW_US;

@@ -1,29 +1,29 @@
-//! The operator of the cell: now and then lets the project have more servers, or fewer than it has, changes what a node can do, and
-//! finishes the upgrade: a simulated cell starts in the previous format.
+//! The operator of the cell: occasionally raises the project's server quota or lowers it below its usage, changes a
+//! node's traits, and finishes the upgrade: a simulated cell starts in the previous format.
 //!
-//! Clients create meanwhile, so that a limit changes under requests that have read the old one. A value is never one that
-//! may hold already: so a change that is accepted has written, and what was asked before it and never answered cannot
-//! come true any more.
+//! Clients create servers meanwhile, so that a limit changes under requests that have read the old one. A new value is
+//! never one that may already be in force: so an accepted change has written, and earlier unanswered changes can no
+//! longer take effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use servers::AcceptError;
 
-use super::{Storm, client, dice};
+use super::{Storm, client, rng_for};
 use crate::cell::{Answer, INSTANCES, PROJECT};
 use crate::rng::Rng;
 
-/// Between two changes, in microseconds: from the least to the most.
+/// The range of the pause between two changes, in microseconds.
 const PAUSE_US: (u64, u64) = (200_000, 3_000_000);
-/// The least that is allowed: less than there mostly are.
+/// The lowest limit: below the usual server count.
 const LEAST: u64 = 2;
-/// The most.
+/// The highest limit.
 const MOST: u64 = INSTANCES + 4;
 
 /// Changes limits until the storm is over.
 pub(super) async fn run(storm: Arc<Storm>) {
-    let mut rng = dice(&storm.cell, "operator");
+    let mut rng = rng_for(&storm.cell, "operator");
     loop {
         let pause = rng.span_nanos(PAUSE_US.0, PAUSE_US.1) * storm.stretch;
         storm.cell.exec.sleep(storm.cell.outside_process, pause).await;
@@ -48,34 +48,34 @@ async fn finish_upgrade(storm: &Storm) {
         )
     });
     let outcome = match answer.await {
-        Answer::Told(Ok(())) => "finished".to_owned(),
-        Answer::Told(Err(error @ upgrade::FinishError::Unreadable(_))) => return storm.complain(error.to_string()),
-        Answer::Told(Err(error)) => error.to_string(),
+        Answer::Received(Ok(())) => "finished".to_owned(),
+        Answer::Received(Err(error @ upgrade::FinishError::Unreadable(_))) => return storm.complain(error.to_string()),
+        Answer::Received(Err(error)) => error.to_string(),
         Answer::Down | Answer::Broken => "no answer".to_owned(),
     };
     storm.cell.exec.note("operator", "upgrade", &outcome);
 }
 
-/// A node can do more than before, or less.
+/// Changes the traits of a node.
 fn offer(storm: &Storm, rng: &mut Rng) {
     let nodes = storm.cell.nodes();
     let traits = ["COMPUTE_NODE", "HW_CPU_X86_AVX", "HW_CPU_X86_AVX2"];
     let count = 1 + usize::try_from(rng.below(3)).unwrap_or(0);
     let node = rng.pick(&nodes);
-    storm.cell.machine.can_do(node, &traits[..count]);
+    storm.cell.machine.set_traits(node, &traits[..count]);
     storm.cell.exec.note("operator", "offer", &format!("{node}: {count} traits"));
 }
 
 async fn change(storm: &Storm, rng: &mut Rng) {
     let exec = &storm.cell.exec;
-    let held = storm.counted.lock().limits_between(exec.now(), exec.now());
-    let fresh: Vec<u64> = (LEAST..=MOST).filter(|limit| !held.contains(limit)).collect();
+    let possible = storm.quota.lock().limits_between(exec.now(), exec.now());
+    let fresh: Vec<u64> = (LEAST..=MOST).filter(|limit| !possible.contains(limit)).collect();
     if fresh.is_empty() {
-        // So much was asked for in vain that any of them may come true yet.
+        // Every value may still take effect through an unanswered request.
         return;
     }
     let limit = *rng.pick(&fresh);
-    let number = storm.counted.lock().limiting(limit, exec.now());
+    let number = storm.quota.lock().limiting(limit, exec.now());
     let request = client::request_id(rng);
     let limits = BTreeMap::from([("instances".to_owned(), limit.cast_signed())]);
     let answer = storm
@@ -86,9 +86,9 @@ async fn change(storm: &Storm, rng: &mut Rng) {
             })
         })
         .await;
-    let mut counted = storm.counted.lock();
-    let told = match answer {
-        Answer::Told(Ok(())) => {
+    let mut counted = storm.quota.lock();
+    let outcome = match answer {
+        Answer::Received(Ok(())) => {
             counted.limited(number, exec.now());
             "accepted".to_owned()
         }
@@ -97,12 +97,12 @@ async fn change(storm: &Storm, rng: &mut Rng) {
             "down".to_owned()
         }
         Answer::Broken => "broken".to_owned(),
-        Answer::Told(Err(AcceptError::Busy(reason))) => reason,
-        Answer::Told(Err(error)) => {
+        Answer::Received(Err(AcceptError::Busy(reason))) => reason,
+        Answer::Received(Err(error)) => {
             counted.not_limited(number);
             storm.complain(format!("a limit of {limit} servers was refused without reason: {error}"));
             return;
         }
     };
-    exec.note("operator", "limit", &format!("{limit} servers: {told}"));
+    exec.note("operator", "limit", &format!("{limit} servers: {outcome}"));
 }

@@ -1,68 +1,69 @@
-//! What clients were told, and so may rely on.
+//! The responses that clients received, and so may rely on.
 
 use std::collections::BTreeMap;
 
-/// Whether something was asked for, as far as its client can know.
+/// Whether a request took effect, as far as its client can know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Asked {
-    /// No, or it was refused: nothing may come of it.
+pub enum Acceptance {
+    /// It was not sent, or was refused: it must have no effect.
     No,
-    /// The connection broke, or the answer was "not now": it may have happened, or may not.
+    /// The connection broke, or the answer was "not now": the outcome is unknown.
     Maybe,
-    /// It was accepted: it must come true.
+    /// It was accepted: it must take effect.
     Yes,
 }
 
-/// One server, by its name, which no other has.
+/// One server, identified by its unique name.
 #[derive(Clone, Debug)]
-pub struct Known {
-    /// Its id, if its client was told.
+pub struct TrackedServer {
+    /// Its id, if its client received it.
     pub id: Option<String>,
-    /// Whether it was to be made.
-    pub create: Asked,
-    /// Whether it was to be deleted.
-    pub delete: Asked,
+    /// Whether its creation was accepted.
+    pub create: Acceptance,
+    /// Whether its deletion was accepted.
+    pub delete: Acceptance,
 }
 
-/// What is known of everything that was asked.
+/// The known outcomes of all requests.
 #[derive(Debug, Default)]
 pub struct Oracle {
-    /// Whether a host starts its guests again after a boot: those runs have numbers that no record knows.
+    /// Whether a host restarts its guests after a boot: those runs have numbers that no record knows.
     pub resumes: bool,
     /// Servers by name.
-    pub servers: BTreeMap<String, Known>,
-    /// What was wrong already while it happened.
+    pub servers: BTreeMap<String, TrackedServer>,
+    /// Violations that were detected during the run.
     pub complaints: Vec<String>,
 }
 
 impl Oracle {
-    /// A server is being asked for.
+    /// Records that a server's creation is requested.
     pub fn creating(&mut self, name: &str) {
-        self.servers.insert(name.to_owned(), Known { id: None, create: Asked::Maybe, delete: Asked::No });
+        self.servers
+            .insert(name.to_owned(), TrackedServer { id: None, create: Acceptance::Maybe, delete: Acceptance::No });
     }
 
-    /// What became of it.
-    pub fn created(&mut self, name: &str, create: Asked, id: Option<String>) {
+    /// Records the outcome of its creation.
+    pub fn created(&mut self, name: &str, create: Acceptance, id: Option<String>) {
         if let Some(known) = self.servers.get_mut(name) {
             (known.create, known.id) = (create, id);
         }
     }
 
-    /// It may be deleted from now on; or it was said that it will be.
-    pub fn deleting(&mut self, name: &str, asked: Asked) {
+    /// Records that its deletion is requested, or was accepted.
+    pub fn deleting(&mut self, name: &str, asked: Acceptance) {
         if let Some(known) = self.servers.get_mut(name) {
             known.delete = known.delete.max(asked);
         }
     }
 
-    /// Servers of which their clients know the id: name and id. `there`: only those that nobody has deleted.
-    pub fn known(&self, there: bool) -> Vec<(String, String)> {
-        let wanted = self.servers.iter().filter(|(_, known)| !there || known.delete != Asked::Yes);
+    /// Name and id of the servers whose id is known. `existing`: only those without an accepted deletion.
+    pub fn known(&self, existing: bool) -> Vec<(String, String)> {
+        let wanted = self.servers.iter().filter(|(_, known)| !existing || known.delete != Acceptance::Yes);
         wanted.filter_map(|(name, known)| Some((name.clone(), known.id.clone()?))).collect()
     }
 
-    /// Whether anybody has asked for this server's deletion.
+    /// Whether this server's deletion may have been accepted.
     pub fn may_be_gone(&self, name: &str) -> bool {
-        self.servers.get(name).is_none_or(|known| known.delete != Asked::No)
+        self.servers.get(name).is_none_or(|known| known.delete != Acceptance::No)
     }
 }

@@ -1,33 +1,33 @@
-//! Somebody who plans ahead: holds capacity for servers to come, sometimes for longer, and sometimes gives it back early.
+//! A client that reserves capacity for future servers, and sometimes extends a reservation or releases it early.
 //!
-//! Clients take some of the places ([`super::client`]). Whatever is left must go back by itself, also if everybody was killed at the
-//! moment of its end: the scenario does not come to rest before.
+//! Clients use some of the capacity ([`super::client`]). The rest must be released automatically, even if every process
+//! was killed at the moment of expiry: the scenario does not settle before that.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use servers::bounds::Bounds;
-use servers::{AcceptError, Hold, Reservation};
+use servers::{AcceptError, NewReservation, Reservation};
 
-use super::{Storm, client, dice};
+use super::{Storm, client, rng_for};
 use crate::cell::{Answer, FLAVOR, PROJECT};
 use crate::rng::Rng;
 
-/// Between two plans, in microseconds: from the least to the most.
+/// The range of the pause between two requests, in microseconds.
 const PAUSE_US: (u64, u64) = (500_000, 5_000_000);
-/// For how long capacity is held, in microseconds.
+/// How long capacity is reserved, in microseconds.
 const SPAN_US: (u64, u64) = (200_000, 20_000_000);
 
 /// Plans until the storm is over.
 pub(super) async fn run(storm: Arc<Storm>) {
-    let mut rng = dice(&storm.cell, "planner");
+    let mut rng = rng_for(&storm.cell, "planner");
     loop {
         let pause = rng.span_nanos(PAUSE_US.0, PAUSE_US.1) * storm.stretch;
         storm.cell.exec.sleep(storm.cell.outside_process, pause).await;
         if storm.is_over() {
             return;
         }
-        let known = storm.held.lock().clone();
+        let known = storm.reservations.lock().clone();
         match rng.below(10) {
             0 if !known.is_empty() => release(&storm, &mut rng, &known).await,
             1 | 2 if !known.is_empty() => extend(&storm, &mut rng, &known).await,
@@ -45,7 +45,7 @@ async fn reserve(storm: &Storm, rng: &mut Rng) {
         .ask(move |control| {
             let project = PROJECT.parse().expect("the tenant's project");
             let (name, flavor) = (String::new(), FLAVOR.to_owned());
-            let hold = Hold {
+            let hold = NewReservation {
                 project,
                 name,
                 flavor,
@@ -55,15 +55,15 @@ async fn reserve(storm: &Storm, rng: &mut Rng) {
                 host: None,
                 group: None,
                 bounds: Bounds::default(),
-                span,
+                duration: span,
             };
             Box::pin(async move { control.servers.reserve(&client::cx(&control, &request), &hold).await })
         })
         .await;
-    if let Answer::Told(Ok(Reservation { id, .. })) = &answer {
-        storm.held.lock().push(id.to_string());
+    if let Answer::Received(Ok(Reservation { id, .. })) = &answer {
+        storm.reservations.lock().push(id.to_string());
     }
-    told(storm, "reserve", &answer);
+    log_answer(storm, "reserve", &answer);
 }
 
 async fn extend(storm: &Storm, rng: &mut Rng, known: &[String]) {
@@ -78,7 +78,7 @@ async fn extend(storm: &Storm, rng: &mut Rng, known: &[String]) {
             })
         })
         .await;
-    told(storm, "extend", &answer);
+    log_answer(storm, "extend", &answer);
 }
 
 async fn release(storm: &Storm, rng: &mut Rng, known: &[String]) {
@@ -89,15 +89,15 @@ async fn release(storm: &Storm, rng: &mut Rng, known: &[String]) {
             Box::pin(async move { control.servers.release_reservation(&client::cx(&control, &request), &id).await })
         })
         .await;
-    told(storm, "release", &answer);
+    log_answer(storm, "release", &answer);
 }
 
-fn told<T>(storm: &Storm, what: &str, answer: &Answer<Result<T, AcceptError>>) {
-    let said = match answer {
+fn log_answer<T>(storm: &Storm, action: &str, answer: &Answer<Result<T, AcceptError>>) {
+    let outcome = match answer {
         Answer::Down => "down".to_owned(),
         Answer::Broken => "broken".to_owned(),
-        Answer::Told(Ok(_)) => "accepted".to_owned(),
-        Answer::Told(Err(error)) => error.to_string(),
+        Answer::Received(Ok(_)) => "accepted".to_owned(),
+        Answer::Received(Err(error)) => error.to_string(),
     };
-    storm.cell.exec.note("planner", what, &said);
+    storm.cell.exec.note("planner", action, &outcome);
 }

@@ -1,30 +1,31 @@
-//! A tenant that uses volumes, snapshots and backups at random, guests that write to them, and faults that harm stored data.
+//! A tenant that uses volumes, snapshots and backups at random, guests that write to them, and faults that damage
+//! stored data.
 //!
 //! Most requests are refused. The invariant for content judges those that are accepted.
 
 use std::sync::Arc;
 
-use images::Held;
+use images::Replica;
 use node_spec::VolumeId;
 use servers::AcceptError;
 use servers::accept::{NewAttachment, NewSnapshot};
-use volumes::{Attachment, NewVolume, Shelf, Volume};
+use volumes::{Attachment, NewVolume, ResourceKind, Volume};
 
-use super::{Storm, client, dice};
+use super::{Storm, client, rng_for};
 use crate::cell::{Answer, Control, caller};
 use crate::content::{self, records};
 use crate::rng::Rng;
 
-/// One storm in so many has this tenant.
+/// One in this many storms has this tenant.
 const STORMS: u64 = 2;
-/// Between two requests, in microseconds: from the least to the most.
+/// The range of the pause between two requests, in microseconds.
 const PAUSE_US: (u64, u64) = (20_000, 400_000);
 const VOLUMES: usize = 3;
 
 /// Runs until the storm is over.
 pub(super) async fn run(storm: Arc<Storm>) {
     let cell = &storm.cell;
-    let mut rng = dice(cell, "storage");
+    let mut rng = rng_for(cell, "storage");
     if !rng.chance(1, STORMS) {
         return;
     }
@@ -35,20 +36,20 @@ pub(super) async fn run(storm: Arc<Storm>) {
         }
         content::write(cell);
         if rng.chance(1, 20) {
-            harm(&storm, &mut rng).await;
+            damage(&storm, &mut rng).await;
         }
         let (known, all) = (storm.oracle.lock().known(true), records::<Volume>(cell));
         if known.is_empty() {
             continue;
         }
-        let is_enough = all.iter().filter(|it| it.shelf() == Shelf::Volumes).count() >= VOLUMES;
+        let is_enough = all.iter().filter(|it| it.resource_kind() == ResourceKind::Volumes).count() >= VOLUMES;
         let target = is_enough.then(|| rng.pick(&all).clone());
         let (server, draw, request) = (rng.pick(&known).1.clone(), rng.below(100), client::request_id(&mut rng));
         let answer =
             cell.ask(move |control| Box::pin(async move { ask(&control, &request, (target, &server), draw).await }));
         let outcome = match answer.await {
-            Answer::Told(Ok(what)) => what.to_owned(),
-            Answer::Told(Err(error)) => error.to_string(),
+            Answer::Received(Ok(action)) => action.to_owned(),
+            Answer::Received(Err(error)) => error.to_string(),
             Answer::Down | Answer::Broken => "no answer".to_owned(),
         };
         cell.exec.note("storage", "request", &outcome);
@@ -66,46 +67,48 @@ async fn ask(
     let Some(target) = target else {
         let (new, made) =
             (NewVolume { gib: 1, ..NewVolume::default() }, (VolumeId::random(cx.world()), cx.world().wall()));
-        let created = servers.view().decide(|reader, txn| Ok(volumes::make(reader, txn, &caller, &new, made)?));
+        let created = servers.view().decide(|reader, txn| Ok(volumes::new_volume(reader, txn, &caller, &new, made)?));
         return created.await.map(|_| "create");
     };
     let (id, forced) = (target.id.to_string(), NewSnapshot { force: true, ..NewSnapshot::default() });
     let original = target.snapshot_of.or(target.backup_of).map(|it| it.to_string()).unwrap_or_default();
     let attachment = servers.view().peek(|reader| reader.get::<Attachment>(&target.id))?;
-    match (target.shelf(), attachment, draw) {
-        (shelf, _, 90..) => servers.delete_volume(&cx, &caller, (shelf, &id)).await.map(|()| "delete"),
-        // The invariant could not tell a volume that was emptied on request from one that lost its content.
-        (Shelf::Snapshots | Shelf::Backups, ..) if target.node.is_none() && target.image.is_none() => Ok("nothing"),
-        (Shelf::Snapshots, ..) => servers.revert(&cx, &caller, &original, &id).await.map(|()| "revert"),
-        (Shelf::Backups, ..) => servers.restore(&cx, &caller, &id, &original).await.map(|_| "restore"),
-        (Shelf::Volumes, _, 0..12) => servers.snapshot(&cx, &caller, &id, &forced).await.map(|_| "snapshot"),
-        (Shelf::Volumes, _, 12..24) => {
-            servers.back_up(&cx, &caller, (Shelf::Volumes, &id), &forced, draw < 18).await.map(|_| "backup")
+    match (target.resource_kind(), attachment, draw) {
+        (kind, _, 90..) => servers.delete_volume(&cx, &caller, (kind, &id)).await.map(|()| "delete"),
+        // The invariant could not distinguish a volume that was emptied on request from one that lost its content.
+        (ResourceKind::Snapshots | ResourceKind::Backups, ..) if target.node.is_none() && target.image.is_none() => {
+            Ok("nothing")
         }
-        (Shelf::Volumes, Some((it, _)), _) => {
+        (ResourceKind::Snapshots, ..) => servers.revert(&cx, &caller, &original, &id).await.map(|()| "revert"),
+        (ResourceKind::Backups, ..) => servers.restore(&cx, &caller, &id, &original).await.map(|_| "restore"),
+        (ResourceKind::Volumes, _, 0..12) => servers.snapshot(&cx, &caller, &id, &forced).await.map(|_| "snapshot"),
+        (ResourceKind::Volumes, _, 12..24) => {
+            servers.back_up(&cx, &caller, (ResourceKind::Volumes, &id), &forced, draw < 18).await.map(|_| "backup")
+        }
+        (ResourceKind::Volumes, Some((it, _)), _) => {
             servers.detach(&cx, &caller, &it.server.to_string(), &id).await.map(|()| "detach")
         }
-        (Shelf::Volumes, None, _) => {
+        (ResourceKind::Volumes, None, _) => {
             let new = NewAttachment { volume: id, ..NewAttachment::default() };
             servers.attach(&cx, &caller, server, &new).await.map(|_| "attach")
         }
     }
 }
 
-/// Harms one replica of a blob that has another, or the disk of a node whose volumes are idle.
-async fn harm(storm: &Storm, rng: &mut Rng) {
+/// Damages one replica of a blob that has another, or the disk of a node whose volumes are idle.
+async fn damage(storm: &Storm, rng: &mut Rng) {
     let cell = &storm.cell;
-    let (held, degraded) = (records::<Held>(cell), cell.damage.lock().degraded.clone());
-    let has_other = |one: &&Held| held.iter().any(|other| other.hash == one.hash && other.holder != one.holder);
-    let replicas: Vec<&Held> = held.iter().filter(has_other).filter(|it| !degraded.contains(&it.hash)).collect();
+    let (recorded, degraded) = (records::<Replica>(cell), cell.damage.lock().degraded.clone());
+    let has_other = |one: &&Replica| recorded.iter().any(|other| other.hash == one.hash && other.holder != one.holder);
+    let replicas: Vec<&Replica> = recorded.iter().filter(has_other).filter(|it| !degraded.contains(&it.hash)).collect();
     if !replicas.is_empty() && rng.chance(2, 3) {
         let replica = *rng.pick(&replicas);
-        return content::harm_replica(cell, replica, rng.chance(1, 2)).await;
+        return content::damage_replica(cell, replica, rng.chance(1, 2)).await;
     }
     let node = rng.pick(&cell.nodes()).clone();
     let is_idle = |volume: &VolumeId| {
         records::<Attachment>(cell).iter().all(|it| it.volume != *volume)
-            && records::<coordinator::Work>(cell).iter().all(|it| it.subject != volume.to_string())
+            && records::<coordinator::Operation>(cell).iter().all(|it| it.subject != volume.to_string())
     };
     let hosted = cell.machine.volumes(&node);
     if !hosted.is_empty() && hosted.keys().all(is_idle) {

@@ -1,37 +1,37 @@
-//! What a client was told came true: an accepted server is there in a final state, an accepted deletion has happened, and
-//! of what was refused there is nothing.
+//! Acknowledged requests took effect: an accepted server exists in a final state, an accepted deletion has happened,
+//! and a refused request left nothing.
 //!
-//! This is what a tenant relies on, and what losing an acknowledged commit breaks. Nor did any step of this workload ask the store
-//! for what it never does.
+//! Tenants rely on this, and losing an acknowledged commit breaks it. Also, no step of this workload sent a transaction
+//! that the store rejects as invalid.
 
 use std::collections::BTreeMap;
 
 use servers::{Server, VmState};
 
 use super::Scene;
-use crate::churn::Asked;
+use crate::churn::Acceptance;
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let by_name: BTreeMap<&str, &Server> =
         scene.servers.values().map(|server| (server.name.as_str(), server)).collect();
     let mut complaints = Vec::new();
     if by_name.len() != scene.servers.len() {
-        complaints.push("one request has made several servers".to_owned());
+        complaints.push("one request has created several servers".to_owned());
     }
     for (name, known) in &scene.oracle.servers {
         let server = by_name.get(name.as_str());
         match (server, known.create, known.delete) {
-            (None, Asked::Yes, Asked::No) => complaints.push(format!("{name} was accepted and is not there")),
-            (Some(_), Asked::No, _) => complaints.push(format!("{name} was refused and is there")),
-            (Some(_), _, Asked::Yes) => complaints.push(format!("{name} was to be deleted and is there")),
+            (None, Acceptance::Yes, Acceptance::No) => complaints.push(format!("{name} was accepted and is not there")),
+            (Some(_), Acceptance::No, _) => complaints.push(format!("{name} was refused and is there")),
+            (Some(_), _, Acceptance::Yes) => complaints.push(format!("{name} was to be deleted and is there")),
             (Some(_) | None, _, _) => {}
         }
     }
     for (name, server) in by_name {
         if !scene.oracle.servers.contains_key(name) {
-            complaints.push(format!("nobody has asked for {name}"));
+            complaints.push(format!("{name} was never requested"));
         }
-        // Not to be taken for a node that had no room for its log: that is a reason like others.
+        // Not the same as a node without space for its log, which is an ordinary fault.
         if let Some(fault) =
             server.fault.as_ref().filter(|fault| fault.message.contains("the change cannot be written"))
         {

@@ -3,9 +3,9 @@
 //! The content of backups and images is named by its checksum, and checked with their blobs.
 
 use images::Image;
-use node_spec::Data;
+use node_spec::VolumeLocation;
 use servers::VolumeStatus;
-use volumes::{Attachment, Shelf, Volume};
+use volumes::{Attachment, ResourceKind, Volume};
 
 use super::{Scene, all};
 
@@ -17,16 +17,19 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
 }
 
 fn complaint(scene: &Scene<'_>, volume: &Volume) -> Option<String> {
-    let (id, noun, acknowledged) = (volume.id, volume.shelf().noun(), scene.machine.acknowledged(volume.id));
+    let (id, noun, acknowledged) = (volume.id, volume.resource_kind().noun(), scene.machine.acknowledged(volume.id));
     let Some(node) = &volume.node else {
         // A backup that was restored has replaced the content.
         let image = volume.backing_image().and_then(|image| scene.reader.get::<Image>(&image).ok().flatten());
         let is_destroyed = |blob: &images::BlobRef| scene.files.damage.destroyed.contains(&blob.hash);
         let is_readable = image.is_some_and(|(image, _)| !image.blobs().iter().any(is_destroyed));
-        let is_lost = volume.shelf() == Shelf::Volumes && acknowledged > 0 && !is_readable && !volume.is_void;
+        let is_lost = volume.resource_kind() == ResourceKind::Volumes
+            && acknowledged > 0
+            && !is_readable
+            && !volume.is_failed_copy;
         return is_lost.then(|| format!("{noun} {id} has given up its content {acknowledged} for nothing readable"));
     };
-    let found = scene.machine.content(node, &Data { volume: id, pool: volume.pool.clone() });
+    let found = scene.machine.content(node, &VolumeLocation { volume: id, pool: volume.pool.clone() });
     if found == Some(acknowledged) {
         return None;
     }

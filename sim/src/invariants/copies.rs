@@ -1,6 +1,6 @@
-//! At no moment did a guest run on two nodes, without what it had, or from memory that was out of date; and no move is left half done.
+//! No guest ever ran on two nodes, without its data, or from stale memory; and no migration is left half done.
 
-use servers::migration::Stage;
+use servers::migration::MigrationStage;
 use servers::{Migration, VmState};
 
 use super::{Scene, all};
@@ -10,8 +10,8 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let mut complaints = scene.machine.wrong_copies();
     for migration in migrations {
         let state = scene.servers.get(&migration.server.guest()).map(|server| server.state);
-        let awaits_its_owner = migration.stage == Stage::Finished && state == Some(VmState::Resized);
-        let is_settled = migration.stage.is_over() && migration.remains.is_none() && migration.claims.is_empty();
+        let awaits_its_owner = migration.stage == MigrationStage::Finished && state == Some(VmState::Resized);
+        let is_settled = migration.stage.is_over() && migration.stale_copy.is_none() && migration.claims.is_empty();
         if !awaits_its_owner && !is_settled {
             complaints.push(format!("a migration is left: {migration:?}"));
         }

@@ -1,6 +1,7 @@
-//! No work, no journal entry, no waiting work is left, and no server is under way.
+//! No operation, journal entry or queued operation is left, and no server has a task in progress.
 //!
-//! Work that never ends keeps its claims for ever and blocks its server; a journal without its work is a leak.
+//! An operation that never ends keeps its claims for ever and blocks its server; a journal without its operation is a
+//! leak.
 
 use coordinator::record::PREFIX;
 use store::KeyRange;

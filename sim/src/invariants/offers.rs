@@ -1,6 +1,6 @@
-//! What the cell says that a node can do is what the node said last, and nothing that it said before.
+//! The traits that the cell shows for a node are exactly those that the node reported last.
 //!
-//! A trait that is gone and still shown draws servers to where they cannot run.
+//! A stale trait attracts servers to a node where they cannot run.
 
 use placement::{Node, Provider};
 
@@ -12,10 +12,10 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     };
     let mut complaints = Vec::new();
     for node in nodes {
-        let Some(offered) = scene.machine.offered(&node.name) else { continue };
+        let Some(offered) = scene.machine.traits(&node.name) else { continue };
         let shown = providers.iter().find(|provider| provider.id == node.provider).map(|provider| &provider.traits);
         if shown.is_none_or(|shown| !shown.iter().eq(&offered)) {
-            complaints.push(format!("{} can do {offered:?}, and is said to do {shown:?}", node.name));
+            complaints.push(format!("{} has the traits {offered:?}, but {shown:?} are shown", node.name));
         }
     }
     complaints

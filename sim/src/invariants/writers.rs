@@ -1,4 +1,4 @@
-//! No two guests could write to one volume at once: that destroys what is on it.
+//! No two guests could write to one volume at once, which would corrupt it.
 
 use super::Scene;
 

@@ -1,48 +1,47 @@
-//! What the API promises of one server to all of its clients together.
+//! The consistency that the API guarantees for one server across all clients.
 //!
-//! A server that was accepted is there, to everybody and from then on, until a deletion is accepted (or may have been). Then
-//! it is shown as being deleted until it is gone, and what is gone does not come back. Its description is a register:
-//! whoever reads it gets what was written last. What a node does to it in the background is nobody's call and not looked
-//! at; nor is how long a deletion takes.
+//! An accepted server exists for every client from then on, until a deletion is accepted (or may have been). Then it is
+//! shown as being deleted until it is gone, and it never comes back. Its description is a register: every read returns
+//! the last write. Background changes by a node are not calls and are not checked; nor is the duration of a deletion.
 
 use std::collections::BTreeMap;
 
 use super::{Call, Model, check};
 
-/// What a client asks of a server.
+/// A client's request about a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// That it be made.
+    /// Create it.
     Create,
-    /// That it be deleted.
+    /// Delete it.
     Delete,
-    /// That this be its description.
+    /// Set its description.
     Describe(String),
-    /// How it stands.
-    Look,
-    /// Anything else that only a server that is there can answer.
+    /// Read it.
+    Show,
+    /// Any other request that requires the server to exist.
     Other(&'static str),
 }
 
 impl Op {
-    /// What it is called.
+    /// The request's name.
     pub fn name(&self) -> &'static str {
         match self {
             Op::Create => "create",
             Op::Delete => "delete",
             Op::Describe(_) => "describe",
-            Op::Look => "look",
-            Op::Other(what) => what,
+            Op::Show => "look",
+            Op::Other(name) => name,
         }
     }
 }
 
-/// What a client is told of it.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ret {
-    /// It was accepted, or refused for a reason that a server must be there to have.
-    There,
-    /// What a look shows.
+    /// It was accepted, or refused for a reason that implies that the server exists.
+    Exists,
+    /// The result of a read.
     Shown {
         /// Its description.
         description: Option<String>,
@@ -54,16 +53,16 @@ pub enum Ret {
 }
 
 /// A server as the API shows it.
-struct Promised;
+struct ServerModel;
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum State {
     NotYet,
-    There { description: Option<String>, deleting: bool },
+    Exists { description: Option<String>, deleting: bool },
     Gone,
 }
 
-impl Model for Promised {
+impl Model for ServerModel {
     type State = State;
     type Op = Op;
     type Ret = Ret;
@@ -74,21 +73,21 @@ impl Model for Promised {
 
     fn step(&self, state: &State, op: &Op, ret: Option<&Ret>) -> Option<State> {
         match (state, ret) {
-            (State::NotYet, _) if *op == Op::Create => Some(State::There { description: None, deleting: false }),
+            (State::NotYet, _) if *op == Op::Create => Some(State::Exists { description: None, deleting: false }),
             (State::NotYet, Some(Ret::Missing)) => Some(State::NotYet),
-            // When it goes is nobody's call: the first who does not find it says that it has gone.
-            (State::There { deleting: true, .. } | State::Gone, Some(Ret::Missing)) => Some(State::Gone),
-            (State::There { description, deleting }, Some(Ret::Shown { description: shown, deleting: going })) => {
+            // No call marks the end of a deletion: the first client that does not find the server does.
+            (State::Exists { deleting: true, .. } | State::Gone, Some(Ret::Missing)) => Some(State::Gone),
+            (State::Exists { description, deleting }, Some(Ret::Shown { description: shown, deleting: going })) => {
                 (description == shown && deleting == going).then(|| state.clone())
             }
-            (State::There { description, deleting }, Some(Ret::There) | None) => match op {
+            (State::Exists { description, deleting }, Some(Ret::Exists) | None) => match op {
                 Op::Create => None,
-                Op::Delete => Some(State::There { description: description.clone(), deleting: true }),
-                Op::Describe(text) => Some(State::There { description: Some(text.clone()), deleting: *deleting }),
-                Op::Look | Op::Other(_) => Some(state.clone()),
+                Op::Delete => Some(State::Exists { description: description.clone(), deleting: true }),
+                Op::Describe(text) => Some(State::Exists { description: Some(text.clone()), deleting: *deleting }),
+                Op::Show | Op::Other(_) => Some(state.clone()),
             },
-            (State::There { deleting: false, .. }, Some(Ret::Missing))
-            | (State::NotYet | State::Gone, Some(Ret::There | Ret::Shown { .. }) | None) => None,
+            (State::Exists { deleting: false, .. }, Some(Ret::Missing))
+            | (State::NotYet | State::Gone, Some(Ret::Exists | Ret::Shown { .. }) | None) => None,
         }
     }
 }
@@ -100,12 +99,12 @@ pub struct Histories {
 }
 
 impl Histories {
-    /// Writes down a call about the server with this name.
+    /// Records a call about the server with this name.
     pub fn note(&mut self, server: &str, call: Call<Op, Ret>) {
         self.servers.entry(server.to_owned()).or_default().push(call);
     }
 
-    /// Calls that were written down.
+    /// The number of recorded calls.
     pub fn len(&self) -> usize {
         self.servers.values().map(Vec::len).sum()
     }
@@ -115,10 +114,10 @@ impl Histories {
         self.servers.is_empty()
     }
 
-    /// What cannot have been so; each names its server and shows what its clients saw.
+    /// The violations; each names its server and shows its clients' history.
     pub fn complaints(&self) -> Vec<String> {
         let wrong = self.servers.iter().filter_map(|(name, calls)| {
-            let unexplained = check(&Promised, calls).err()?;
+            let unexplained = check(&ServerModel, calls).err()?;
             Some(format!(
                 "{name} was not one server to all: no order explains\n{}",
                 table(calls, &unexplained.explained)
@@ -128,7 +127,7 @@ impl Histories {
     }
 }
 
-/// The calls by their beginnings, in aligned lines; a mark at those that no order explains together with the others.
+/// The calls by start time, in aligned lines, with a mark at those that no order explains together with the others.
 fn table(calls: &[Call<Op, Ret>], explained: &[usize]) -> String {
     let mut order: Vec<usize> = (0..calls.len()).collect();
     order.sort_by_key(|number| calls[*number].begun);
@@ -138,18 +137,18 @@ fn table(calls: &[Call<Op, Ret>], explained: &[usize]) -> String {
         let mark = if explained.contains(&number) || call.ended.is_none() { ' ' } else { '!' };
         let asked = match &call.op {
             Op::Describe(text) => format!("describe {text}"),
-            Op::Create | Op::Delete | Op::Look | Op::Other(_) => call.op.name().to_owned(),
+            Op::Create | Op::Delete | Op::Show | Op::Other(_) => call.op.name().to_owned(),
         };
-        let (end, told) = match &call.ended {
+        let (end, response) = match &call.ended {
             None => (String::new(), "unknown".to_owned()),
-            Some((when, Ret::There)) => (seconds(*when), "there".to_owned()),
+            Some((when, Ret::Exists)) => (seconds(*when), "there".to_owned()),
             Some((when, Ret::Missing)) => (seconds(*when), "missing".to_owned()),
             Some((when, Ret::Shown { description, deleting })) => {
                 let going = if *deleting { ", being deleted" } else { "" };
                 (seconds(*when), format!("shown as {}{going}", description.as_deref().unwrap_or("-")))
             }
         };
-        format!("    {mark} {:>13} {end:>13}  client{}  {asked:<22}  {told}", seconds(call.begun), call.client)
+        format!("    {mark} {:>13} {end:>13}  client{}  {asked:<22}  {response}", seconds(call.begun), call.client)
     });
     lines.collect::<Vec<_>>().join("\n")
 }

@@ -1,4 +1,4 @@
-//! The checker against one that tries every order; and a view that answers from what it has, caught by it.
+//! The checker against a brute-force one; and a view that serves stale reads, which it must catch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use planted::Bug;
 use store::{Batch, Entry, Key, KeyRange, Revision, Store, Txn, View, Watch, WatchError};
 use world::World;
 
-use super::{Call, Model, Unexplained, check};
+use super::{Call, Model, NotLinearizable, check};
 use crate::disk::SimDisk;
 use crate::exec::{Exec, Limits};
 use crate::rng::Rng;
@@ -40,8 +40,8 @@ impl Model for Register {
     }
 }
 
-/// Tries every order that keeps what ended before another began in front of it.
-fn tried_out(history: &[Call<Op, u8>], left: &[usize], state: u8) -> bool {
+/// Tries every order that respects the real-time order of the calls.
+fn brute_force(history: &[Call<Op, u8>], left: &[usize], state: u8) -> bool {
     if left.iter().all(|number| history[*number].ended.is_none()) {
         return true;
     }
@@ -52,7 +52,7 @@ fn tried_out(history: &[Call<Op, u8>], left: &[usize], state: u8) -> bool {
         !rest.iter().any(behind)
             && Register
                 .step(&state, &call.op, call.ended.as_ref().map(|(_, ret)| ret))
-                .is_some_and(|after| tried_out(history, &rest, after))
+                .is_some_and(|after| brute_force(history, &rest, after))
     })
 }
 
@@ -75,7 +75,7 @@ fn it_agrees_with_trying_every_order() {
     for _ in 0..30_000 {
         let history = random(&mut rng);
         let all: Vec<usize> = (0..history.len()).collect();
-        let (want, got) = (tried_out(&history, &all, 0), check(&Register, &history));
+        let (want, got) = (brute_force(&history, &all, 0), check(&Register, &history));
         assert_eq!(got.is_ok(), want, "{history:?}");
         counts[usize::from(want)] += 1;
     }
@@ -84,7 +84,7 @@ fn it_agrees_with_trying_every_order() {
 
 #[test]
 fn a_long_history_with_unknown_outcomes_takes_no_time() {
-    // Three clients write side by side, a fourth reads behind them; every tenth write is never answered.
+    // Three clients write concurrently, and a fourth reads; every tenth write is never answered.
     let mut history = Vec::new();
     for round in 0..200_u64 {
         for client in 0..3_u64 {
@@ -98,8 +98,8 @@ fn a_long_history_with_unknown_outcomes_takes_no_time() {
     assert_eq!(check(&Register, &history), Ok(()));
 }
 
-/// A store as another process sees it: what it watches arrives late.
-struct Late {
+/// A store as another process sees it: watch events arrive late.
+struct LateStore {
     store: Arc<dyn Store>,
     world: World,
 }
@@ -119,7 +119,7 @@ impl Watch for LateWatch {
 }
 
 #[async_trait]
-impl store::double::Double for Late {
+impl store::double::Double for LateStore {
     fn real(&self) -> &dyn Store {
         &*self.store
     }
@@ -131,26 +131,26 @@ impl store::double::Double for Late {
 }
 
 /// Two processes with a view each write and read one register.
-fn two_views(seed: u64) -> Result<(), Unexplained> {
+fn two_views(seed: u64) -> Result<(), NotLinearizable> {
     let exec = Exec::new(seed, false);
     let (process, world) = exec.process("views", &SimDisk::new(seed, "views"));
     let history: Arc<Mutex<Vec<Call<Op, u8>>>> = Arc::default();
     let (clock, calls) = (exec.clone(), Arc::clone(&history));
     let limits = Limits { steps: 1_000_000, nanos: 3600 * 1_000_000_000 };
-    let work = async move {
+    let scenario = async move {
         let store: Arc<dyn Store> = Arc::new(store::memory::open(&world));
         let mut clients = Vec::new();
         for client in 0..2 {
-            let late = Late { store: Arc::clone(&store), world: world.clone() };
+            let late = LateStore { store: Arc::clone(&store), world: world.clone() };
             let view = View::open(&world, Arc::new(late), Vec::new()).await.unwrap();
             let (world, clock, calls) = (world.clone(), clock.clone(), Arc::clone(&calls));
             clients.push(async move {
                 let key = || Key::from("register");
-                for turn in 0..50_u8 {
+                for round in 0..50_u8 {
                     world.sleep(Duration::from_micros(world.random_below(3_000))).await;
                     let begun = clock.now();
-                    let (op, ret) = if turn % 2 == 0 {
-                        let value = 2 * turn + client + 1;
+                    let (op, ret) = if round % 2 == 0 {
+                        let value = 2 * round + client + 1;
                         let mut txn = Txn::new();
                         txn.create(Key::from(format!("written/{value}")), "");
                         txn.put(key(), vec![value]);
@@ -168,7 +168,7 @@ fn two_views(seed: u64) -> Result<(), Unexplained> {
         }
         futures_util::future::join_all(clients).await;
     };
-    exec.block_on(process, limits, work).expect("both come to their end");
+    exec.block_on(process, limits, scenario).expect("both clients finish");
     exec.end();
     let history = history.lock();
     assert_eq!(history.len(), 100);
@@ -185,7 +185,7 @@ fn stale_reads_are_detected_and_fresh_ones_pass() {
 }
 
 #[test]
-fn a_server_is_one_server_to_all() {
+fn server_histories_are_checked() {
     use super::servers::{Histories, Op, Ret};
 
     let shown = |text: &str| Ret::Shown { description: (!text.is_empty()).then(|| text.to_owned()), deleting: false };
@@ -198,18 +198,18 @@ fn a_server_is_one_server_to_all() {
         }
         histories.complaints()
     };
-    let create = || (Op::Create, Some(Ret::There));
+    let create = || (Op::Create, Some(Ret::Exists));
     let describe = |text: &str, ret| (Op::Describe(text.to_owned()), ret);
     let delete = |ret| (Op::Delete, ret);
-    let look = |ret| (Op::Look, Some(ret));
+    let look = |ret| (Op::Show, Some(ret));
 
     let vanished = wrong(&[create(), look(shown("")), look(Ret::Missing)]);
     assert_eq!(vanished.len(), 1);
     assert!(vanished[0].starts_with("s was not one server") && vanished[0].lines().count() == 4, "{vanished:?}");
-    let there = Some(Ret::There);
+    let there = Some(Ret::Exists);
     assert!(wrong(&[create(), describe("a", there.clone()), look(shown("a"))]).is_empty());
     assert_eq!(wrong(&[create(), describe("a", there.clone()), look(shown(""))]).len(), 1, "an old description");
-    // Nobody knows whether it was written: it may be read later, and then stays.
+    // A write with an unknown outcome may be read later, and then stays.
     assert!(wrong(&[create(), describe("a", None), look(shown("")), look(shown("a"))]).is_empty());
     assert_eq!(wrong(&[create(), describe("a", None), look(shown("a")), look(shown(""))]).len(), 1);
     assert!(wrong(&[create(), delete(there.clone()), look(going()), look(Ret::Missing)]).is_empty());
@@ -220,30 +220,30 @@ fn a_server_is_one_server_to_all() {
 
 #[test]
 fn a_quota_is_neither_exceeded_nor_refused_too_early() {
-    use super::quota::{Counted, Created};
+    use super::quota::{CreateOutcome, QuotaHistory};
 
     let complaints = |limit: u64, going: Option<u64>, gone: Option<u64>| {
-        let mut counted = Counted::new(limit);
-        counted.created("a", 0, 1, Created::Accepted);
-        counted.created("b", 2, 3, Created::Accepted);
-        counted.created("c", 4, 5, Created::OverQuota);
-        going.into_iter().for_each(|when| counted.going("a", when));
+        let mut counted = QuotaHistory::new(limit);
+        counted.created("a", 0, 1, CreateOutcome::Accepted);
+        counted.created("b", 2, 3, CreateOutcome::Accepted);
+        counted.created("c", 4, 5, CreateOutcome::OverQuota);
+        going.into_iter().for_each(|when| counted.deleting("a", when));
         gone.into_iter().for_each(|when| counted.gone("a", when));
         counted.complaints().len()
     };
     assert_eq!(complaints(2, None, None), 0);
     assert_eq!(complaints(1, None, None), 1, "b is one too many");
-    assert_eq!(complaints(3, None, None), 1, "c was refused while there was room");
+    assert_eq!(complaints(3, None, None), 1, "c was refused below the limit");
     assert_eq!(complaints(1, Some(2), None), 0, "a may have gone before b came");
     assert_eq!(complaints(2, Some(2), Some(3)), 1, "a was gone when c was refused");
 }
 
 #[test]
-fn a_limit_that_moves_holds_from_its_answer_and_may_hold_before() {
-    use super::quota::{Counted, Created};
+fn changed_limit_may_apply_before_its_response() {
+    use super::quota::{CreateOutcome, QuotaHistory};
 
-    // It is lowered from 2 to 1, and raised again; nobody hears whether it was raised to 3 in between.
-    let mut counted = Counted::new(2);
+    // It is lowered from 2 to 1, and raised again; a change to 3 in between is never answered.
+    let mut counted = QuotaHistory::new(2);
     let lowered = counted.limiting(1, 10);
     counted.limited(lowered, 20);
     let refused = counted.limiting(9, 21);
@@ -262,16 +262,16 @@ fn a_limit_that_moves_holds_from_its_answer_and_may_hold_before() {
     ] {
         assert_eq!(counted.limits_between(from, to).into_iter().collect::<Vec<_>>(), limits, "{from} to {to}");
     }
-    counted.created("a", 0, 1, Created::Accepted);
-    counted.created("b", 22, 25, Created::Accepted);
+    counted.created("a", 0, 1, CreateOutcome::Accepted);
+    counted.created("b", 22, 25, CreateOutcome::Accepted);
     assert_eq!(counted.complaints().len(), 1, "b came while one was allowed");
-    counted.created("b", 22, 30, Created::Accepted);
-    assert!(counted.complaints().is_empty(), "b may have come with the change that nobody heard of");
-    counted.created("c", 15, 16, Created::OverQuota);
+    counted.created("b", 22, 30, CreateOutcome::Accepted);
+    assert!(counted.complaints().is_empty(), "b may have been accepted under the unanswered change");
+    counted.created("c", 15, 16, CreateOutcome::OverQuota);
     assert!(counted.complaints().is_empty(), "the lower limit may have held already");
-    counted.created("c", 51, 52, Created::OverQuota);
+    counted.created("c", 51, 52, CreateOutcome::OverQuota);
     assert!(counted.complaints().is_empty(), "two are there of two");
-    counted.going("a", 45);
+    counted.deleting("a", 45);
     counted.gone("a", 46);
     assert_eq!(counted.complaints().len(), 1, "one is there of two, and one was allowed only before");
 }

@@ -1,8 +1,8 @@
-//! What must be true at every event, what is counted, and what must be true when a storm is over.
+//! The invariants at every event and after a storm, and the statistics of a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use liveness::core::{Wanted, Who};
+use liveness::core::{ProcessKey, WatchFilter};
 use names::{Change, Directory, Listing, Status};
 use pki::Role;
 use std::sync::Arc;
@@ -12,27 +12,27 @@ use super::net::{MILLI, Net, SECOND};
 use super::shell::Instance;
 use super::{Event, I, Lab, P};
 
-/// Complaints beyond this many are only counted.
+/// The maximum number of recorded complaints.
 const COMPLAINTS_MAX: usize = 20;
 /// Runs with more processes than this have no readers that compare everything.
 const READ_MAX: usize = 2000;
 
-/// How a process came to its end.
+/// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// Its machine lives.
+    /// Only the process died; its machine is up.
     Process,
     /// With its machine.
     Machine,
-    /// It said so.
+    /// It left gracefully.
     Left,
 }
 
-/// Times, of which the middle and the tail are of interest.
+/// A distribution of durations.
 #[derive(Clone, Debug, Default)]
-pub struct Spread(Vec<u64>);
+pub struct Distribution(Vec<u64>);
 
-impl Spread {
+impl Distribution {
     fn add(&mut self, nanos: u64) {
         self.0.push(nanos);
     }
@@ -47,7 +47,7 @@ impl Spread {
         self.0.is_empty()
     }
 
-    /// Not exceeded by so many of a hundred, in milliseconds.
+    /// The given percentile, in milliseconds.
     pub fn percentile_ms(&self, of_hundred: usize) -> f64 {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();
@@ -56,18 +56,18 @@ impl Spread {
     }
 }
 
-/// What passes over the network.
+/// Network traffic.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Traffic {
     /// Messages of sessions.
     pub messages: u64,
     /// Their bytes, headers and acknowledgements of packets included.
     pub bytes: u64,
-    /// Packets of probes and answers to them.
+    /// Keepalive packets and their replies.
     pub probes: u64,
     /// Statements between instances.
     pub statements: u64,
-    /// Looks at connections, which send nothing.
+    /// Local checks of connections, which send nothing.
     pub looks: u64,
 }
 
@@ -78,60 +78,60 @@ impl Traffic {
     }
 }
 
-/// What a run has come to.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// What was wrong.
+    /// The violations.
     pub complaints: Vec<String>,
-    /// Processes that ran and were said to be dead, at some instance.
+    /// Running processes that some instance reported as dead.
     pub false_dead: u64,
-    /// Processes that could be reached where they had their session, and were said to be unreachable, at some instance.
+    /// Processes that were reachable at their session's instance, and that some instance reported as unreachable.
     pub false_unreachable: u64,
     /// The same for suspected.
     pub false_suspected: u64,
     /// Session numbers that two running processes had at the same time.
     pub contested: u64,
-    /// Processes that were told that their session was over.
-    pub began_anew: u64,
-    /// From the end of a process to the first subscribers' news of it.
-    pub suspected: Spread,
-    /// To the news that it is dead.
-    pub dead: Spread,
-    /// From the end of a machine to the news that its processes are unreachable.
-    pub unreachable: Spread,
-    /// From the storm's end until everything was well again, in milliseconds.
+    /// Processes that were notified that their session was over.
+    pub sessions_restarted: u64,
+    /// From the end of a process to the subscribers' first notification.
+    pub suspected: Distribution,
+    /// To the notification that it is dead.
+    pub dead: Distribution,
+    /// From the end of a machine to the notification that its processes are unreachable.
+    pub unreachable: Distribution,
+    /// From the storm's end until full recovery, in milliseconds.
     pub healed_ms: u64,
     /// The most handshakes that one instance had in one second.
     pub handshakes_max: u64,
-    /// Tries that instances began.
+    /// Probes that instances began.
     pub tries: u64,
-    /// Ends of processes, of machines' processes, and leaves.
+    /// Process deaths, deaths with the machine, and graceful exits.
     pub ended: [u64; 3],
     /// Times that a reader was compared with its instance.
     pub compared: u64,
-    /// Attempts that arrived late and were taken for good.
+    /// Late attempts that were admitted.
     pub late_admitted: u64,
     /// Events.
     pub events: u64,
-    /// What the network carried.
+    /// Network traffic.
     pub traffic: Traffic,
 }
 
-/// What is known to be true, and what was found to be otherwise.
+/// The ground truth, and the deviations that were found.
 pub(super) struct Checks {
     outcome: Outcome,
     pub(super) traffic: Traffic,
     pub(super) tries: u64,
-    pub(super) began_anew: u64,
+    pub(super) sessions_restarted: u64,
     pub(super) late_admitted: u64,
     ends: BTreeMap<String, (u64, Ending)>,
-    told: BTreeSet<(P, String, u8)>,
-    /// How a session ended, as each instance said.
-    finals: BTreeMap<(I, Who), (u64, String)>,
-    last: BTreeMap<(I, Who), (String, u8)>,
-    numbers: BTreeMap<(Who, u64), String>,
+    notified: BTreeSet<(P, String, u8)>,
+    /// How a session ended, as each instance reported it.
+    finals: BTreeMap<(I, ProcessKey), (u64, String)>,
+    last: BTreeMap<(I, ProcessKey), (String, u8)>,
+    numbers: BTreeMap<(ProcessKey, u64), String>,
     handshakes: BTreeMap<(I, u64), u64>,
-    readers: BTreeMap<I, Vec<(Arc<Directory>, Wanted)>>,
+    readers: BTreeMap<I, Vec<(Arc<Directory>, WatchFilter)>>,
 }
 
 fn rank(status: &Status) -> u8 {
@@ -144,10 +144,10 @@ fn rank(status: &Status) -> u8 {
     }
 }
 
-/// The process and the life of it that a listing is about.
-fn life_of(listing: &Listing) -> Option<(P, u64)> {
-    let (number, life) = listing.release.split_once('.')?;
-    Some((number.parse().ok()?, life.parse().ok()?))
+/// The process and the incarnation that a listing refers to.
+fn incarnation_of(listing: &Listing) -> Option<(P, u64)> {
+    let (number, incarnation) = listing.release.split_once('.')?;
+    Some((number.parse().ok()?, incarnation.parse().ok()?))
 }
 
 impl Checks {
@@ -156,10 +156,10 @@ impl Checks {
             outcome: Outcome::default(),
             traffic: Traffic::default(),
             tries: 0,
-            began_anew: 0,
+            sessions_restarted: 0,
             late_admitted: 0,
             ends: BTreeMap::new(),
-            told: BTreeSet::new(),
+            notified: BTreeSet::new(),
             finals: BTreeMap::new(),
             last: BTreeMap::new(),
             numbers: BTreeMap::new(),
@@ -193,17 +193,18 @@ impl Checks {
     }
 
     pub(super) fn admitted(&mut self, listing: &Listing, session: u64, processes: &[Process]) {
-        let who: Who = Arc::new((listing.who.role, listing.who.name.clone()));
-        let before = self.numbers.insert((who, session), listing.release.clone());
+        let peer: ProcessKey = Arc::new((listing.identity.role, listing.identity.name.clone()));
+        let before = self.numbers.insert((peer, session), listing.release.clone());
         let Some(before) = before.filter(|before| *before != listing.release) else { return };
         let other = Listing { release: before, ..listing.clone() };
-        let lives = |(number, life): (P, u64)| processes[number].running && processes[number].life == life;
-        if life_of(&other).is_some_and(lives) && life_of(listing).is_some_and(lives) {
+        let is_alive =
+            |(number, incarnation): (P, u64)| processes[number].running && processes[number].incarnation == incarnation;
+        if incarnation_of(&other).is_some_and(is_alive) && incarnation_of(listing).is_some_and(is_alive) {
             self.outcome.contested += 1;
         }
     }
 
-    /// An instance says something new of a process.
+    /// An instance reports a new status of a process.
     pub(super) fn saw(
         &mut self,
         instance: I,
@@ -213,7 +214,7 @@ impl Checks {
         now: u64,
         listing: &Listing,
     ) {
-        let key = (instance, Arc::new((listing.who.role, listing.who.name.clone())));
+        let key = (instance, Arc::new((listing.identity.role, listing.identity.name.clone())));
         if let Some((session, tag)) = self.finals.get(&key)
             && *session == listing.session
             && *tag == listing.release
@@ -221,7 +222,7 @@ impl Checks {
         {
             self.complain(
                 now,
-                format!("i{instance} says {} of {}, whose session was over", listing.status, listing.who),
+                format!("i{instance} says {} of {}, whose session was over", listing.status, listing.identity),
             );
         }
         if listing.status.is_final() {
@@ -232,23 +233,23 @@ impl Checks {
         if rank == 0 || before.is_some_and(|(tag, before)| tag == listing.release && before == rank) {
             return;
         }
-        let Some((number, life)) = life_of(listing) else { return };
+        let Some((number, incarnation)) = incarnation_of(listing) else { return };
         let process = &processes[number];
-        if !process.running || process.life != life || !net.is_up(process.host) {
+        if !process.running || process.incarnation != incarnation || !net.is_up(process.host) {
             return;
         }
-        // Who is held serves nobody, and is called so in the end.
-        let served = process.stands
+        // A paused process does not serve, so it is rightly reported in the end.
+        let served = process.established
             && process.paused <= now
             && instances[process.with].running
             && net.is_open(process.host, processes[process.with].host);
         match listing.status {
             Status::Dead { .. } => {
                 self.outcome.false_dead += 1;
-                self.complain(now, format!("i{instance} says of {}, which runs, that it is dead", listing.who));
+                self.complain(now, format!("i{instance} says of {}, which runs, that it is dead", listing.identity));
             }
             Status::Left { .. } if !process.leaving => {
-                self.complain(now, format!("i{instance} says of {}, which runs, that it has left", listing.who));
+                self.complain(now, format!("i{instance} says of {}, which runs, that it has left", listing.identity));
             }
             Status::Unreachable { .. } if served => self.outcome.false_unreachable += 1,
             Status::Suspected { .. } if served => self.outcome.false_suspected += 1,
@@ -256,19 +257,19 @@ impl Checks {
         }
     }
 
-    pub(super) fn forgotten(&mut self, instance: I, who: &Who) {
-        self.finals.remove(&(instance, Arc::clone(who)));
-        self.last.remove(&(instance, Arc::clone(who)));
+    pub(super) fn forgotten(&mut self, instance: I, peer: &ProcessKey) {
+        self.finals.remove(&(instance, Arc::clone(peer)));
+        self.last.remove(&(instance, Arc::clone(peer)));
     }
 
-    /// A subscriber was told something.
-    fn told(&mut self, watcher: P, since: u64, listing: &Listing, now: u64) {
-        // Who began later was told at once, and that is no measure.
+    /// A subscriber received a notification.
+    fn notified(&mut self, watcher: P, since: u64, listing: &Listing, now: u64) {
+        // A subscriber that started later was notified at once, which would distort the measurement.
         let ended = self.ends.get(&listing.release).copied().filter(|(at, _)| *at > since);
         let Some((at, how)) = ended else { return };
         let rank = rank(&listing.status);
         let took = now - at;
-        let mut first = |what: u8| self.told.insert((watcher, listing.release.clone(), what));
+        let mut first = |stage: u8| self.notified.insert((watcher, listing.release.clone(), stage));
         match how {
             Ending::Process => {
                 if rank > 0 && first(1) {
@@ -289,12 +290,12 @@ impl Checks {
 }
 
 impl Lab {
-    /// A process takes what it was told of others.
+    /// A process applies a notification about others.
     pub(super) fn take(&mut self, number: P, news: liveness::core::News) {
         let Some(directory) = &self.processes[number].directory else { return };
         for change in &news.changes {
             if let Change::Put(listing) = change {
-                self.checks.told(number, self.processes[number].began, listing, self.now);
+                self.checks.notified(number, self.processes[number].began, listing, self.now);
             }
         }
         if let Err(error) = apply(directory, news) {
@@ -302,17 +303,17 @@ impl Lab {
         }
     }
 
-    /// Somebody who asks seldom is told what it has missed, and is then where the instance is.
+    /// A reader that polls rarely receives the changes that it missed, and must then match the instance.
     pub(super) fn reader(&mut self, number: I) {
         if self.processes.len() > READ_MAX {
             return;
         }
-        self.queue.push(self.now + self.dice.span_nanos(10_000, 30_000_000), Event::Reader(number));
+        self.queue.push(self.now + self.rng.span_nanos(10_000, 30_000_000), Event::Reader(number));
         if !self.instances[number].running {
             return;
         }
-        let agents = Wanted::Roles(BTreeSet::from([Role::Agent]));
-        let fresh = || vec![(Directory::new(), Wanted::All), (Directory::new(), agents)];
+        let agents = WatchFilter::Roles(BTreeSet::from([Role::Agent]));
+        let fresh = || vec![(Directory::new(), WatchFilter::All), (Directory::new(), agents)];
         let readers = self.checks.readers.entry(number).or_insert_with(fresh);
         let core = &self.instances[number].core;
         let mut wrong = Vec::new();
@@ -321,10 +322,10 @@ impl Lab {
             if let Err(error) = apply(directory, news) {
                 wrong.push(error.to_string());
             }
-            let there: Vec<Arc<Listing>> =
-                core.all().filter(|one| wanted.has(one.who.role, &one.roles)).cloned().collect();
-            if there != directory.all() {
-                wrong.push(format!("a reader of i{number} does not have what it has"));
+            let expected: Vec<Arc<Listing>> =
+                core.all().filter(|one| wanted.has(one.identity.role, &one.roles)).cloned().collect();
+            if expected != directory.all() {
+                wrong.push(format!("a reader of i{number} differs from the instance"));
             }
             self.checks.outcome.compared += 1;
         }
@@ -333,29 +334,33 @@ impl Lab {
         }
     }
 
-    /// What is wrong now that would have to be right some time after a storm.
-    pub(super) fn unwell(&self) -> Vec<String> {
+    /// The current deviations, which must be gone some time after a storm.
+    pub(super) fn deviations(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         for instance in self.instances.iter().filter(|instance| instance.running) {
             for process in &self.processes {
-                let listing = instance.core.get(&process.who);
+                let listing = instance.core.get(&process.peer);
                 let says = listing.map_or("nothing".to_owned(), |listing| {
-                    format!("{} (session {}, life {})", listing.status.name(), listing.session, listing.release)
+                    format!("{} (session {}, incarnation {})", listing.status.name(), listing.session, listing.release)
                 });
                 let alive = listing.is_some_and(|listing| listing.status == Status::Alive);
-                let this = listing.is_some_and(|listing| life_of(listing) == Some((process.number, process.life)));
+                let this = listing
+                    .is_some_and(|listing| incarnation_of(listing) == Some((process.number, process.incarnation)));
                 let is_right = if process.running { alive && this } else { !(alive && this) };
                 if !is_right {
                     let runs = if process.running { "runs" } else { "has ended" };
-                    let (name, life) = (&process.who.1, process.life);
-                    wrong.push(format!("i{} says {says} of {name} in life {life}, which {runs}", instance.number));
+                    let (name, incarnation) = (&process.peer.1, process.incarnation);
+                    wrong.push(format!(
+                        "i{} says {says} of {name} in incarnation {incarnation}, which {runs}",
+                        instance.number
+                    ));
                 }
             }
         }
         let views = self.instances.iter().filter(|instance| instance.running).map(|instance| {
             let seen = instance.core.all().filter(|listing| !listing.status.is_final());
-            let seen =
-                seen.map(|one| (one.who.to_string(), one.session, one.release.clone(), one.load, one.status.name()));
+            let seen = seen
+                .map(|one| (one.identity.to_string(), one.session, one.release.clone(), one.load, one.status.name()));
             seen.collect::<BTreeSet<_>>()
         });
         let views: Vec<_> = views.collect();
@@ -374,7 +379,7 @@ impl Lab {
         }
         self.settle();
         Outcome {
-            began_anew: self.checks.began_anew,
+            sessions_restarted: self.checks.sessions_restarted,
             late_admitted: self.checks.late_admitted,
             tries: self.checks.tries,
             handshakes_max: self.checks.handshakes.values().copied().max().unwrap_or(0),

@@ -1,22 +1,22 @@
-//! What a process does about its session, as the product's own half of it does: attends, resumes elsewhere, answers.
+//! A model of the product's session client: it connects, resumes on another instance, and answers probes.
 
 use std::sync::Arc;
 
-use liveness::core::{Attend, Lock, Who};
+use liveness::core::{Lock, ProcessKey, SessionRequest};
 use names::{Directory, Listing};
 use pki::{Identity, Role};
 
 use super::check::Ending;
 use super::net::{Host, MILLI, SECOND};
 use super::tcp::Side;
-use super::{Act, Actor, C, Event, I, Lab, P, Say};
+use super::{Action, Actor, C, Event, I, Lab, Message, P};
 
-/// HTTP/2 asks a caller's connection so often whether the other program is there, and waits so long.
+/// The client's HTTP/2 ping interval and timeout.
 pub(super) const PING_EVERY: u64 = 5 * SECOND;
 pub(super) const PING_WITHIN: u64 = 3 * SECOND;
-/// A caller's connection ends when the other machine was not heard for so long.
+/// A client's connection ends when the other machine was silent for this long.
 const SILENCE_MAX: u64 = 5 * SECOND;
-/// For connection and head of the answer together.
+/// The timeout for the connection and the response headers together.
 const HEAD_WITHIN: u64 = 3 * SECOND;
 const PAUSE_FIRST: u64 = 50 * MILLI;
 const PAUSE_MAX: u64 = 2 * SECOND;
@@ -25,33 +25,33 @@ const SPREAD_LEAST: u64 = 20 * MILLI;
 /// A process.
 pub(super) struct Process {
     pub(super) number: P,
-    pub(super) who: Who,
+    pub(super) peer: ProcessKey,
     pub(super) host: Host,
-    pub(super) life: u64,
-    /// When this life began.
+    pub(super) incarnation: u64,
+    /// When this incarnation began.
     pub(super) began: u64,
     pub(super) running: bool,
-    /// Until then it does nothing.
+    /// It is paused until then.
     pub(super) paused: u64,
-    /// It said that it leaves.
+    /// It has announced its exit.
     pub(super) leaving: bool,
     pub(super) lock: Lock,
     session: u64,
-    turn: u64,
+    session_epoch: u64,
     change: u64,
-    /// The connection of the present attempt, and whether the session stands.
+    /// The connection of the current attempt, and whether the session is established.
     pub(super) link: Option<C>,
-    pub(super) stands: bool,
-    /// The instance that it is with, or tries.
+    pub(super) established: bool,
+    /// The instance that it is connected to, or is trying.
     pub(super) with: I,
     attempt: u64,
     targets: Vec<I>,
-    stood: bool,
+    was_established: bool,
     last: Option<I>,
     pause: u64,
     spread: u64,
-    /// The attempt before the present one, for those that arrive late.
-    pub(super) given_up: Option<Attend>,
+    /// The previous attempt, which may arrive late.
+    pub(super) given_up: Option<SessionRequest>,
     pub(super) directory: Option<Arc<Directory>>,
 }
 
@@ -59,23 +59,23 @@ impl Process {
     pub(super) fn new(number: P, role: Role, name: String, host: Host) -> Process {
         Process {
             number,
-            who: Arc::new((role, name)),
+            peer: Arc::new((role, name)),
             host,
-            life: 0,
+            incarnation: 0,
             began: 0,
             running: false,
             paused: 0,
             leaving: false,
             lock: [0; 32],
             session: 0,
-            turn: 0,
+            session_epoch: 0,
             change: 0,
             link: None,
-            stands: false,
+            established: false,
             with: 0,
             attempt: 0,
             targets: Vec::new(),
-            stood: false,
+            was_established: false,
             last: None,
             pause: PAUSE_FIRST,
             spread: SPREAD_LEAST,
@@ -84,27 +84,27 @@ impl Process {
         }
     }
 
-    /// What it says of itself. Its release names this very life, which the product could not know.
+    /// Its own listing. The release field identifies this incarnation, which the product could not know.
     pub(super) fn listing(&self) -> Listing {
         Listing {
             machine: format!("m{}", self.host),
-            release: format!("{}.{}", self.number, self.life),
+            release: format!("{}.{}", self.number, self.incarnation),
             load: u32::try_from(self.change).unwrap_or(0),
             ..Listing::new(
-                Identity { cell: "c".into(), role: self.who.0, name: self.who.1.clone() },
-                [self.who.0],
+                Identity { cell: "c".into(), role: self.peer.0, name: self.peer.1.clone() },
+                [self.peer.0],
                 self.number.to_string(),
             )
         }
     }
 
-    fn attend(&self) -> Attend {
-        Attend {
+    fn connect_request(&self) -> SessionRequest {
+        SessionRequest {
             listing: self.listing(),
             lock: self.lock,
             session: self.session,
-            turn: self.turn,
-            change: self.turn << 32,
+            attempt: self.session_epoch,
+            change: self.session_epoch << 32,
         }
     }
 }
@@ -112,21 +112,21 @@ impl Process {
 impl Lab {
     pub(super) fn start_process(&mut self, number: P) {
         let mut lock = [0; 32];
-        self.client_dice.fill(&mut lock);
+        self.client_rng.fill(&mut lock);
         let process = &mut self.processes[number];
-        process.life += 1;
+        process.incarnation += 1;
         process.began = self.now;
         process.running = true;
         process.leaving = false;
         process.lock = lock;
-        (process.session, process.turn, process.change) = (0, 0, 0);
+        (process.session, process.session_epoch, process.change) = (0, 0, 0);
         process.given_up = None;
         (process.last, process.pause, process.spread) = (None, PAUSE_FIRST, SPREAD_LEAST);
         process.directory = process.directory.take().map(|_| Directory::new());
         self.look_for_instance(number);
     }
 
-    /// The process ends; its kernel says so to whoever has a connection with it.
+    /// The process dies; its kernel closes its connections.
     pub(super) fn kill_process(&mut self, number: P) {
         self.end_process(number, None);
         if let Some(link) = self.processes[number].link.take() {
@@ -138,7 +138,7 @@ impl Lab {
     pub(super) fn end_process(&mut self, number: P, how: Option<Ending>) {
         let process = &mut self.processes[number];
         process.running = false;
-        process.stands = false;
+        process.established = false;
         process.attempt += 1;
         process.paused = 0;
         let tag = process.listing().release;
@@ -146,28 +146,28 @@ impl Lab {
         self.checks.ended(&tag, self.now, how.unwrap_or(own));
     }
 
-    /// The process says that it leaves, and ends a moment later.
+    /// The process announces its exit, and ends a moment later.
     pub(super) fn leave(&mut self, number: P) {
         self.processes[number].leaving = true;
-        if let Some(link) = self.processes[number].link.filter(|_| self.processes[number].stands) {
-            self.say(link, Side::Client, Say::Leave);
+        if let Some(link) = self.processes[number].link.filter(|_| self.processes[number].established) {
+            self.send(link, Side::Client, Message::Leave);
         }
     }
 
-    /// What it says of itself changes.
+    /// Changes its own listing.
     pub(super) fn change_facts(&mut self, number: P) {
         let process = &mut self.processes[number];
-        process.change = process.change.max(process.turn << 32) + 1;
-        let told = Say::Tell(Some(Box::new((process.listing(), process.change))), None);
-        if let Some(link) = process.link.filter(|_| process.stands) {
-            self.say(link, Side::Client, told);
+        process.change = process.change.max(process.session_epoch << 32) + 1;
+        let report = Message::Report(Some(Box::new((process.listing(), process.change))), None);
+        if let Some(link) = process.link.filter(|_| process.established) {
+            self.send(link, Side::Client, report);
         }
     }
 
     /// Another process, on another machine, claims the name of `number`.
     pub(super) fn claim(&mut self, number: P) -> P {
-        let (role, name) = (*self.processes[number].who).clone();
-        let host = self.client_dice.index(self.plan.machines);
+        let (role, name) = (*self.processes[number].peer).clone();
+        let host = self.client_rng.index(self.plan.machines);
         let claimant = self.processes.len();
         self.processes.push(Process::new(claimant, role, name, host));
         if self.net.is_up(host) {
@@ -177,7 +177,7 @@ impl Lab {
     }
 
     fn this(&self, number: P) -> Actor {
-        Actor::Process(number, self.processes[number].life)
+        Actor::Process(number, self.processes[number].incarnation)
     }
 
     fn look_for_instance(&mut self, number: P) {
@@ -185,12 +185,12 @@ impl Lab {
         let targets: Vec<I> = if number < many {
             vec![number]
         } else {
-            let first = self.client_dice.index(many);
+            let first = self.client_rng.index(many);
             let mut all: Vec<I> = (0..many).map(|step| (first + step) % many).collect();
             all.sort_by_key(|one| self.processes[number].last == Some(*one));
             all
         };
-        self.processes[number].stood = false;
+        self.processes[number].was_established = false;
         self.processes[number].targets = targets;
         self.next_target(number);
     }
@@ -201,27 +201,27 @@ impl Lab {
             return;
         }
         process.attempt += 1;
-        let (attempt, stood) = (process.attempt, process.stood);
-        if stood || process.targets.is_empty() {
-            process.pause = if stood { PAUSE_FIRST } else { (process.pause * 2).min(PAUSE_MAX) };
-            let most = if stood { process.spread } else { process.pause.max(process.spread) };
-            let at = self.now + self.client_dice.below(most);
-            self.queue.push(at, Event::Act(self.this(number), Act::Attend(attempt)));
+        let (attempt, was_established) = (process.attempt, process.was_established);
+        if was_established || process.targets.is_empty() {
+            process.pause = if was_established { PAUSE_FIRST } else { (process.pause * 2).min(PAUSE_MAX) };
+            let most = if was_established { process.spread } else { process.pause.max(process.spread) };
+            let at = self.now + self.client_rng.below(most);
+            self.queue.push(at, Event::Action(self.this(number), Action::Reconnect(attempt)));
             return;
         }
         let instance = process.targets.remove(0);
-        process.turn += 1;
-        process.change = process.change.max(process.turn << 32);
+        process.session_epoch += 1;
+        process.change = process.change.max(process.session_epoch << 32);
         process.with = instance;
         if number == instance {
             self.connected(number, instance);
             return;
         }
-        self.queue.push(self.now + HEAD_WITHIN, Event::Act(self.this(number), Act::HeadLate(attempt)));
+        self.queue.push(self.now + HEAD_WITHIN, Event::Action(self.this(number), Action::HeadLate(attempt)));
         self.syn(number, attempt, instance, 0);
     }
 
-    /// A packet that asks for a connection.
+    /// A SYN packet.
     pub(super) fn syn(&mut self, number: P, attempt: u64, instance: I, nth: u32) {
         let process = &self.processes[number];
         if !process.running || process.attempt != attempt {
@@ -234,13 +234,13 @@ impl Lab {
             return;
         }
         let round = 2 * self.net.latency(here, there);
-        let act = if !self.instances[instance].running {
-            Some((round, Act::Failed(attempt)))
+        let action = if !self.instances[instance].running {
+            Some((round, Action::Failed(attempt)))
         } else {
-            self.net.handshake(here, there).map(|took| (round + took, Act::Connected(attempt, instance)))
+            self.net.handshake(here, there).map(|took| (round + took, Action::Connected(attempt, instance)))
         };
-        if let Some((took, act)) = act {
-            self.queue.push(self.now + took, Event::Act(actor, act));
+        if let Some((took, action)) = action {
+            self.queue.push(self.now + took, Event::Action(actor, action));
         }
     }
 
@@ -252,66 +252,75 @@ impl Lab {
         self.checks.handshake(instance, self.now / SECOND);
         let link = self.connect(number, instance);
         self.processes[number].link = Some(link);
-        let attend = self.processes[number].attend();
+        let request = self.processes[number].connect_request();
         let watches = self.processes[number].directory.as_ref().map(|directory| directory.version());
-        self.processes[number].given_up = Some(attend.clone());
-        self.say(link, Side::Client, Say::Attend(Box::new(attend), watches));
+        self.processes[number].given_up = Some(request.clone());
+        self.send(link, Side::Client, Message::Connect(Box::new(request), watches));
     }
 
-    pub(super) fn process_acts(&mut self, number: P, act: Act) {
+    pub(super) fn process_action(&mut self, number: P, action: Action) {
         let attempt = self.processes[number].attempt;
-        match act {
-            Act::Said(link, side, say) => self.told(number, link, side, say),
-            Act::Attend(of) if of == attempt => self.look_for_instance(number),
-            Act::Connected(of, instance) if of == attempt => self.connected(number, instance),
-            Act::Failed(of) if of == attempt => self.next_target(number),
-            Act::HeadLate(of) if of == attempt && !self.processes[number].stands => {
+        match action {
+            Action::Received(link, side, message) => self.client_receives(number, link, side, message),
+            Action::Reconnect(of) if of == attempt => self.look_for_instance(number),
+            Action::Connected(of, instance) if of == attempt => self.connected(number, instance),
+            Action::Failed(of) if of == attempt => self.next_target(number),
+            Action::HeadLate(of) if of == attempt && !self.processes[number].established => {
                 if let Some(link) = self.processes[number].link.take() {
                     self.close(link, Side::Client);
                 }
                 self.next_target(number);
             }
-            Act::Ping(link, side) => self.ping(link, side),
-            Act::PingLate(link, side, since) => self.ping_late(link, side, since),
-            Act::Answer(question, tried) => {
-                if let Some(link) = self.processes[number].link.filter(|_| self.processes[number].stands) {
-                    self.say(link, Side::Client, Say::Tell(None, Some((question, tried))));
+            Action::Ping(link, side) => self.ping(link, side),
+            Action::PingLate(link, side, since) => self.ping_late(link, side, since),
+            Action::Answer(question, tried) => {
+                if let Some(link) = self.processes[number].link.filter(|_| self.processes[number].established) {
+                    self.send(link, Side::Client, Message::Report(None, Some((question, tried))));
                 }
             }
-            Act::Attend(_) | Act::Connected(..) | Act::Failed(_) | Act::HeadLate(_) => {}
-            Act::Tick(_)
-            | Act::CameOf(..)
-            | Act::Reach(..)
-            | Act::Hear(..)
-            | Act::Deaf(_)
-            | Act::Follow(_)
-            | Act::WatchDeaf(_) => {}
+            Action::Reconnect(_) | Action::Connected(..) | Action::Failed(_) | Action::HeadLate(_) => {}
+            Action::Tick(_)
+            | Action::ProbeResult(..)
+            | Action::Reach(..)
+            | Action::Hear(..)
+            | Action::Deaf(_)
+            | Action::Follow(_)
+            | Action::WatchDeaf(_) => {}
         }
     }
 
-    fn told(&mut self, number: P, link: C, side: Side, say: Say) {
-        if !self.was_read(link, side, &say) || self.processes[number].link != Some(link) {
+    fn client_receives(&mut self, number: P, link: C, side: Side, message: Message) {
+        if !self.was_read(link, side, &message) || self.processes[number].link != Some(link) {
             return;
         }
-        match say {
+        match message {
             // It waits for its name without a limit.
-            Say::Head => self.processes[number].attempt += 1,
-            Say::Welcome(session, spread) => {
+            Message::Head => self.processes[number].attempt += 1,
+            Message::Welcome(session, spread) => {
                 let process = &mut self.processes[number];
                 process.attempt += 1;
                 process.session = session;
                 process.spread = spread.max(SPREAD_LEAST);
-                process.stands = true;
-                process.stood = true;
+                process.established = true;
+                process.was_established = true;
             }
-            Say::News(news) => self.take(number, *news),
-            Say::Question(question, None) => {
-                self.say(link, Side::Client, Say::Tell(None, Some((question, liveness::core::Tried::Connected))));
+            Message::News(news) => self.take(number, *news),
+            Message::Question(question, None) => {
+                self.send(
+                    link,
+                    Side::Client,
+                    Message::Report(None, Some((question, liveness::core::ProbeResult::Connected))),
+                );
             }
-            Say::Question(question, Some(aim)) => self.try_for(number, question, aim),
-            Say::Ended(over) => self.session_ended(number, over),
-            Say::Refused | Say::End => self.session_ended(number, false),
-            Say::Nudge | Say::Attend(..) | Say::Tell(..) | Say::Leave | Say::Ping | Say::Pong => {}
+            Message::Question(question, Some(aim)) => self.try_for(number, question, aim),
+            Message::Ended(over) => self.session_ended(number, over),
+            Message::Refused | Message::End => self.session_ended(number, false),
+            Message::Nudge
+            | Message::Connect(..)
+            | Message::Report(..)
+            | Message::Leave
+            | Message::Ping
+            | Message::Pong => {}
         }
     }
 
@@ -321,25 +330,25 @@ impl Lab {
         }
         if over {
             let mut lock = [0; 32];
-            self.client_dice.fill(&mut lock);
+            self.client_rng.fill(&mut lock);
             let process = &mut self.processes[number];
             process.lock = lock;
-            (process.session, process.turn) = (0, 0);
-            process.stood = true;
-            self.checks.began_anew += 1;
+            (process.session, process.session_epoch) = (0, 0);
+            process.was_established = true;
+            self.checks.sessions_restarted += 1;
         }
         let process = &mut self.processes[number];
-        if process.stands {
+        if process.established {
             process.last = Some(process.with);
         }
-        process.stands = false;
+        process.established = false;
         self.next_target(number);
     }
 
-    /// Each caller's machine ends connections to machines that it does not hear.
+    /// Each client's machine closes its connections to silent machines.
     pub(super) fn callers(&mut self) {
         self.queue.push(self.now + super::CALLERS_EVERY, Event::Callers);
-        if !self.net.troubled {
+        if !self.net.had_faults {
             return;
         }
         for link in self.open.clone() {
@@ -351,7 +360,7 @@ impl Lab {
                 self.links[link].tcp.lose(Side::Client);
                 self.forget_if_closed(link);
                 let actor = self.actor(link, Side::Client);
-                self.act(actor, Act::Said(link, Side::Client, Say::End));
+                self.dispatch(actor, Action::Received(link, Side::Client, Message::End));
             }
         }
     }

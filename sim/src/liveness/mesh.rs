@@ -1,38 +1,38 @@
 //! How instances follow each other: one stream for each direction of each pair.
 
-use liveness::core::Said;
+use liveness::core::StatementBatch;
 use names::Version;
 
 use super::net::{MILLI, SECOND};
 use super::shell::observer;
 use super::tcp::{Side, Tcp};
-use super::{Act, Actor, Event, I, Lab};
+use super::{Action, Actor, Event, I, Lab};
 
-/// How often it is looked at whether the machine of another instance is heard.
+/// How often an instance checks that the machine of another is heard.
 pub(super) const WATCH_EVERY: u64 = 500 * MILLI;
-/// One that was not heard for so long is taken for gone.
+/// An instance that was silent for this long is presumed gone.
 const DEAF_AFTER: u64 = 1500 * MILLI;
 const PAUSE_FIRST: u64 = 50 * MILLI;
 const PAUSE_MAX: u64 = 2 * SECOND;
-/// Before what was not acknowledged is sent again.
+/// The retransmission delay.
 const RESEND: u64 = 200 * MILLI;
 
-/// How one instance hears another.
+/// The state of one instance's stream from another.
 pub(super) struct Follow {
-    /// How far it has heard it.
+    /// The version received so far.
     heard: Version,
-    /// In which life of the other the stream stands.
-    stands: Option<u64>,
-    /// Counts streams: what was sent on an earlier one is not heard.
+    /// The incarnation of the other to which the stream is established.
+    established: Option<u64>,
+    /// Counts streams: data sent on an earlier one is ignored.
     stream: u64,
-    /// How far the other has told it, and when the last of that arrives.
-    told: Version,
+    /// The version that the other has sent, and when the last of it arrives.
+    sent: Version,
     arrives: u64,
-    /// It is told something at this moment, or will be.
-    telling: bool,
+    /// A send is in progress or scheduled.
+    sending: bool,
     first: bool,
     pause: u64,
-    /// The connection, for its probes.
+    /// The connection, for its keepalives.
     tcp: Option<Tcp<()>>,
 }
 
@@ -40,11 +40,11 @@ impl Default for Follow {
     fn default() -> Follow {
         Follow {
             heard: Version::default(),
-            stands: None,
+            established: None,
             stream: 0,
-            told: Version::default(),
+            sent: Version::default(),
             arrives: 0,
-            telling: false,
+            sending: false,
             first: true,
             pause: PAUSE_FIRST,
             tcp: None,
@@ -57,43 +57,45 @@ impl Lab {
     pub(super) fn follow(&mut self, number: I, other: I) {
         let (here, there) = (self.processes[number].host, self.processes[other].host);
         let took = if self.net.is_open(here, there) { self.net.handshake(here, there) } else { None };
-        let stands = took.filter(|_| self.instances[other].running);
-        let (life, now) = (self.instances[other].life, self.now);
+        let established = took.filter(|_| self.instances[other].running);
+        let (incarnation, now) = (self.instances[other].incarnation, self.now);
         let follow = &mut self.instances[number].follows[other];
         follow.stream += 1;
-        let Some(took) = stands else {
+        let Some(took) = established else {
             let waited = if took.is_some() { 0 } else { 3 * SECOND };
-            let at = now + waited + follow.pause / 2 + self.dice.below(follow.pause / 2);
+            let at = now + waited + follow.pause / 2 + self.rng.below(follow.pause / 2);
             follow.pause = (follow.pause * 2).min(PAUSE_MAX);
             let actor = self.this_instance(number);
-            self.queue.push(at, Event::Act(actor, Act::Follow(other)));
+            self.queue.push(at, Event::Action(actor, Action::Follow(other)));
             return;
         };
-        follow.stands = Some(life);
+        follow.established = Some(incarnation);
         follow.pause = PAUSE_FIRST;
-        follow.told = follow.heard;
+        follow.sent = follow.heard;
         follow.arrives = now + took;
-        follow.telling = true;
+        follow.sending = true;
         follow.first = true;
         follow.tcp = Some(Tcp::new(here, there, now));
         self.queue.push(now + took, Event::Mesh(other, number));
     }
 
-    /// Whoever follows `number` is told what is new.
-    pub(super) fn tell_others(&mut self, number: I) {
-        let life = self.instances[number].life;
+    /// Schedules an update for every follower of `number`.
+    pub(super) fn notify_followers(&mut self, number: I) {
+        let incarnation = self.instances[number].incarnation;
         for other in 0..self.plan.instances {
             let follow = &mut self.instances[other].follows[number];
-            if follow.stands == Some(life) && !follow.telling {
-                follow.telling = true;
+            if follow.established == Some(incarnation) && !follow.sending {
+                follow.sending = true;
                 self.queue.push(self.now, Event::Mesh(number, other));
             }
         }
     }
 
-    /// `from` says to `to` what is new, if there is a way.
-    pub(super) fn say_to(&mut self, from: I, to: I) {
-        if !self.instances[from].running || self.instances[to].follows[from].stands != Some(self.instances[from].life) {
+    /// `from` sends its changes to `to`, if it is reachable.
+    pub(super) fn send_update(&mut self, from: I, to: I) {
+        if !self.instances[from].running
+            || self.instances[to].follows[from].established != Some(self.instances[from].incarnation)
+        {
             return;
         }
         let (here, there) = (self.processes[from].host, self.processes[to].host);
@@ -105,30 +107,30 @@ impl Lab {
             self.queue.push(self.now + RESEND, Event::Mesh(from, to));
             return;
         }
-        let (told, first) = (self.instances[to].follows[from].told, self.instances[to].follows[from].first);
-        let said = self.instances[from].core.say(told);
+        let (sent, first) = (self.instances[to].follows[from].sent, self.instances[to].follows[from].first);
+        let update = self.instances[from].core.statements_since(sent);
         let arrives = (self.now + self.net.latency(here, there)).max(self.instances[to].follows[from].arrives);
         let actor = self.this_instance(to);
         let follow = &mut self.instances[to].follows[from];
-        follow.telling = false;
-        follow.told = said.version;
-        if !first && !said.whole && said.statements.is_empty() {
+        follow.sending = false;
+        follow.sent = update.version;
+        if !first && !update.whole && update.statements.is_empty() {
             return;
         }
         follow.first = false;
         follow.arrives = arrives;
-        self.checks.traffic.statements += said.statements.len() as u64;
-        let act = Act::Hear(from, follow.stream, Box::new(said));
-        self.queue.push(arrives, Event::Act(actor, act));
+        self.checks.traffic.statements += update.statements.len() as u64;
+        let action = Action::Hear(from, follow.stream, Box::new(update));
+        self.queue.push(arrives, Event::Action(actor, action));
     }
 
-    pub(super) fn hear(&mut self, number: I, from: I, stream: u64, said: Said) {
+    pub(super) fn hear(&mut self, number: I, from: I, stream: u64, update: StatementBatch) {
         let follow = &mut self.instances[number].follows[from];
         if follow.stream != stream {
             return;
         }
-        follow.heard = said.version;
-        self.with(number, |core, now| core.hear(now, &observer(from), said));
+        follow.heard = update.version;
+        self.with(number, |core, now| core.apply_statements(now, &observer(from), update));
     }
 
     /// When `to` last heard the machine of `from`.
@@ -141,12 +143,12 @@ impl Lab {
 
     pub(super) fn watch_deaf(&mut self, number: I, other: I) {
         let actor = self.this_instance(number);
-        self.queue.push(self.now + WATCH_EVERY, Event::Act(actor, Act::WatchDeaf(other)));
+        self.queue.push(self.now + WATCH_EVERY, Event::Action(actor, Action::WatchDeaf(other)));
         let silent = self.now - self.mesh_heard(number, other);
-        let Some(life) = self.instances[number].follows[other].stands else { return };
-        // A machine that has been down in between knows nothing of the connection, and says so to the next probe.
+        let Some(incarnation) = self.instances[number].follows[other].established else { return };
+        // A machine that was down meanwhile does not know the connection, and resets it at the next keepalive.
         let open = self.net.is_open(self.processes[number].host, self.processes[other].host);
-        let unknown = open && (self.instances[other].life != life || !self.instances[other].running);
+        let unknown = open && (self.instances[other].incarnation != incarnation || !self.instances[other].running);
         if unknown || silent > DEAF_AFTER {
             self.deaf(number, other);
         }
@@ -155,25 +157,25 @@ impl Lab {
     /// The stream over which `number` heard `other` is over.
     pub(super) fn deaf(&mut self, number: I, other: I) {
         let follow = &mut self.instances[number].follows[other];
-        if follow.stands.take().is_none() {
+        if follow.established.take().is_none() {
             return;
         }
         follow.tcp = None;
         follow.stream += 1;
-        let at = self.now + follow.pause / 2 + self.dice.below(follow.pause / 2);
+        let at = self.now + follow.pause / 2 + self.rng.below(follow.pause / 2);
         follow.pause = (follow.pause * 2).min(PAUSE_MAX);
         let actor = self.this_instance(number);
-        self.queue.push(at, Event::Act(actor, Act::Follow(other)));
-        self.with(number, |core, now| core.deaf_to(now, &observer(other)));
+        self.queue.push(at, Event::Action(actor, Action::Follow(other)));
+        self.with(number, |core, now| core.lose_instance(now, &observer(other)));
     }
 
-    /// The process of `other` has ended: its kernel says so to `number`, if there is a way.
+    /// The process of `other` has ended: its kernel closes the connection to `number`, if that is reachable.
     pub(super) fn mesh_ends(&mut self, number: I, other: I) {
         let (here, there) = (self.processes[number].host, self.processes[other].host);
         if number != other && self.instances[number].running && self.net.is_open(here, there) {
             let at = self.now + self.net.latency(there, here);
-            let life = self.instances[number].life;
-            self.queue.push(at, Event::Act(Actor::Instance(number, life), Act::Deaf(other)));
+            let incarnation = self.instances[number].incarnation;
+            self.queue.push(at, Event::Action(Actor::Instance(number, incarnation), Action::Deaf(other)));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The network between machines: latency, loss, and pairs of machines between which nothing passes one way.
+//! The network between machines: latency, loss, and one-way partitions.
 
 use std::collections::BTreeSet;
 
@@ -12,24 +12,24 @@ pub(super) const SECOND: u64 = 1_000_000_000;
 /// Nanoseconds of a millisecond.
 pub(super) const MILLI: u64 = 1_000_000;
 
-/// Machines, and what lies between them.
+/// Machines, and the links between them.
 pub(super) struct Net {
     rng: Rng,
     /// How long a packet takes, in nanoseconds.
     latency: u64,
-    /// Packets of a thousand that are lost.
+    /// Packet loss, per thousand.
     pub(super) loss: u64,
     up: Vec<bool>,
     /// Nothing passes from the first to the second.
     cut: BTreeSet<(Host, Host)>,
-    /// A machine was ever down, or something cut or lost: from then on it is worth looking for silence.
-    pub(super) troubled: bool,
+    /// Whether any fault has ever occurred; only then is it worth checking for silence.
+    pub(super) had_faults: bool,
 }
 
 impl Net {
     pub(super) fn new(seed: u64, hosts: usize, latency: u64) -> Net {
         let rng = Rng::new(seed, "liveness net");
-        Net { rng, latency, loss: 0, up: vec![true; hosts], cut: BTreeSet::new(), troubled: false }
+        Net { rng, latency, loss: 0, up: vec![true; hosts], cut: BTreeSet::new(), had_faults: false }
     }
 
     /// How long a packet takes; within a machine nearly nothing.
@@ -42,17 +42,17 @@ impl Net {
     }
 
     pub(super) fn set_up(&mut self, host: Host, up: bool) {
-        self.troubled |= !up;
+        self.had_faults |= !up;
         self.up[host] = up;
     }
 
     pub(super) fn lose(&mut self, of_thousand: u64) {
-        self.troubled |= of_thousand > 0;
+        self.had_faults |= of_thousand > 0;
         self.loss = of_thousand;
     }
 
     pub(super) fn cut(&mut self, from: Host, to: Host) {
-        self.troubled = true;
+        self.had_faults = true;
         self.cut.insert((from, to));
     }
 
@@ -82,8 +82,8 @@ impl Net {
         self.passes(from, to) && self.passes(to, from)
     }
 
-    /// How long a connection takes to come to stand, once the other end has taken it: a handshake of two round trips,
-    /// each repeated as TCP does. Nothing if that takes longer than three seconds.
+    /// The time to establish a connection once the other end has accepted it: a handshake of two round trips, each
+    /// retransmitted as TCP does. `None` if that takes longer than three seconds.
     pub(super) fn handshake(&mut self, from: Host, to: Host) -> Option<u64> {
         let mut took = 0;
         for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! What happens when: events in the order of their time, and of their making where that is the same.
+//! The event queue: ordered by time, and by insertion where that is the same.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -34,14 +34,14 @@ impl<E> Queue<E> {
         self.heap.pop().map(|entry| (entry.at, entry.event))
     }
 
-    /// Events that were made so far.
+    /// Events queued so far.
     pub(super) fn made(&self) -> u64 {
         self.made
     }
 }
 
 impl<E> Ord for Entry<E> {
-    // The heap gives out its greatest: that is the earliest.
+    // Reversed, so that the max-heap returns the earliest event.
     fn cmp(&self, other: &Entry<E>) -> Ordering {
         (other.at, other.number).cmp(&(self.at, self.number))
     }

@@ -1,48 +1,48 @@
-//! The shell around an instance's decisions: streams, effects, and the clock.
+//! The shell around an instance's logic: streams, effects, and the clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use liveness::core::{Attend, Core, Effect, Now, Refusal, Settings, Told, Wanted, Who};
+use liveness::core::{Core, Effect, Now, ProcessKey, Refusal, Report, SessionRequest, Settings, WatchFilter};
 use names::Version;
 use world::Mono;
 
 use super::mesh::Follow;
 use super::net::SECOND;
 use super::tcp::Side;
-use super::tries::Try;
-use super::{Act, Actor, C, Event, I, Lab, Say};
+use super::tries::ProbeAttempt;
+use super::{Action, Actor, C, Event, I, Lab, Message};
 
-/// HTTP/2 asks an accepted connection so often whether the other program is there, and waits so long.
+/// The server's HTTP/2 ping interval and timeout.
 pub(super) const PING_EVERY: u64 = 10 * SECOND;
 pub(super) const PING_WITHIN: u64 = 5 * SECOND;
-/// Sessions that are resumed in a second after their instance has gone.
+/// Sessions that are resumed per second after their instance has gone.
 const RESUMED_PER_SECOND: u64 = 1000;
 
 /// An instance.
 pub(super) struct Instance {
     pub(super) number: I,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     pub(super) running: bool,
     pub(super) core: Core,
-    /// The stream that each session stands on.
-    pub(super) streams: BTreeMap<Who, (u64, C)>,
-    served: BTreeMap<C, Served>,
-    /// Those who want to hear of everybody.
+    /// The stream of each session.
+    pub(super) streams: BTreeMap<ProcessKey, (u64, C)>,
+    served: BTreeMap<C, ServedStream>,
+    /// Subscribers to all changes.
     watchers: BTreeSet<C>,
-    /// Those who wait for a name.
-    waiting: BTreeMap<Who, BTreeSet<C>>,
+    /// Connections that wait for a name.
+    waiting: BTreeMap<ProcessKey, BTreeSet<C>>,
     tick_at: Option<u64>,
-    pub(super) asked: BTreeMap<u64, (Who, u64)>,
+    pub(super) asked: BTreeMap<u64, (ProcessKey, u64)>,
     pub(super) questions: u64,
     pub(super) tries: usize,
-    pub(super) tries_wait: Vec<Try>,
+    pub(super) tries_wait: Vec<ProbeAttempt>,
     pub(super) follows: Vec<Follow>,
 }
 
-struct Served {
-    who: Who,
-    attend: Attend,
+struct ServedStream {
+    peer: ProcessKey,
+    request: SessionRequest,
     watches: bool,
     admitted: bool,
     seen: Version,
@@ -52,7 +52,7 @@ impl Instance {
     pub(super) fn new(number: I, instances: usize) -> Instance {
         Instance {
             number,
-            life: 0,
+            incarnation: 0,
             running: false,
             core: Core::new(String::new(), 0, Settings::default()),
             streams: BTreeMap::new(),
@@ -69,56 +69,56 @@ impl Instance {
     }
 }
 
-/// The name under which an instance is spoken of.
+/// The observer name of an instance.
 pub(super) fn observer(instance: I) -> String {
     format!("liveness/i{instance}")
 }
 
 impl Lab {
     pub(super) fn start_instance(&mut self, number: I) {
-        let life = self.instances[number].life + 1;
+        let incarnation = self.instances[number].incarnation + 1;
         let own = Instance::new(number, self.plan.instances);
         self.instances[number] = own;
-        let version = self.dice.draw() | 1;
+        let version = self.rng.draw() | 1;
         let instance = &mut self.instances[number];
-        instance.life = life;
+        instance.incarnation = incarnation;
         instance.running = true;
         instance.core = Core::new(observer(number), version, Settings::default());
         self.checks.instance_begins(number);
         for other in (0..self.plan.instances).filter(|other| *other != number) {
-            let actor = Actor::Instance(number, life);
-            self.queue.push(self.now, Event::Act(actor, Act::Follow(other)));
-            self.queue.push(self.now + super::mesh::WATCH_EVERY, Event::Act(actor, Act::WatchDeaf(other)));
+            let actor = Actor::Instance(number, incarnation);
+            self.queue.push(self.now, Event::Action(actor, Action::Follow(other)));
+            self.queue.push(self.now + super::mesh::WATCH_EVERY, Event::Action(actor, Action::WatchDeaf(other)));
         }
         self.start_process(number);
     }
 
-    /// The process of an instance ends; its kernel says so.
+    /// The process of an instance dies; its kernel closes its connections.
     pub(super) fn kill_instance(&mut self, number: I) {
-        let life = self.instances[number].life;
+        let incarnation = self.instances[number].incarnation;
         self.instances[number].running = false;
         self.end_process(number, None);
-        self.kernel_closes(|link| link.instance == (number, life), Side::Server);
+        self.kernel_closes(|link| link.instance == (number, incarnation), Side::Server);
         for other in 0..self.plan.instances {
             self.mesh_ends(other, number);
         }
     }
 
     pub(super) fn this_instance(&self, number: I) -> Actor {
-        Actor::Instance(number, self.instances[number].life)
+        Actor::Instance(number, self.instances[number].incarnation)
     }
 
-    /// Lets the core of `number` do something, and does what comes of it.
-    pub(super) fn with<T>(&mut self, number: I, act: impl FnOnce(&mut Core, Now) -> T) -> T {
-        let (result, mut effects) = self.inside(number, act);
+    /// Runs `action` on the core of `number`, and performs the resulting effects.
+    pub(super) fn with<T>(&mut self, number: I, action: impl FnOnce(&mut Core, Now) -> T) -> T {
+        let (result, mut effects) = self.inside(number, action);
         while !effects.is_empty() {
             let mut looks = Vec::new();
             for effect in effects {
                 self.perform(number, effect, &mut looks);
             }
             let heard = |core: &mut Core, now: Now| {
-                for (who, turn, ago) in looks {
-                    core.heard(now, &who, turn, ago);
+                for (peer, session_epoch, ago) in looks {
+                    core.heard(now, &peer, session_epoch, ago);
                 }
             };
             ((), effects) = self.inside(number, heard);
@@ -126,11 +126,11 @@ impl Lab {
         result
     }
 
-    fn inside<T>(&mut self, number: I, act: impl FnOnce(&mut Core, Now) -> T) -> (T, Vec<Effect>) {
+    fn inside<T>(&mut self, number: I, action: impl FnOnce(&mut Core, Now) -> T) -> (T, Vec<Effect>) {
         let now = self.clocks(number);
         let instance = &mut self.instances[number];
         let before = instance.core.version().number;
-        let result = act(&mut instance.core, now);
+        let result = action(&mut instance.core, now);
         let effects = instance.core.effects();
         let changed = instance.core.version().number != before;
         self.set_clock(number);
@@ -147,220 +147,225 @@ impl Lab {
         let at = next.max(now);
         if instance.tick_at.is_none_or(|there| at < there) {
             instance.tick_at = Some(at);
-            self.queue.push(at, Event::Act(actor, Act::Tick(at)));
+            self.queue.push(at, Event::Action(actor, Action::Tick(at)));
         }
     }
 
-    /// Whoever waits for something that has changed hears of it.
+    /// Notifies the subscribers, followers and waiters of a change.
     fn changed(&mut self, number: I, before: u64) {
         let instance = &self.instances[number];
         let changed = instance.core.changed_after(before).unwrap_or_default();
         let mut free = Vec::new();
-        for (who, listing) in changed {
+        for (peer, listing) in changed {
             if let Some(listing) = listing {
                 self.checks.saw(number, &self.processes, &self.instances, &self.net, self.now, listing);
             } else {
-                self.checks.forgotten(number, &who);
+                self.checks.forgotten(number, &peer);
             }
-            free.extend(instance.waiting.get(&who).into_iter().flatten().copied());
+            free.extend(instance.waiting.get(&peer).into_iter().flatten().copied());
         }
         for link in instance.watchers.iter().copied().collect::<Vec<_>>() {
-            self.tell_news(number, link);
+            self.send_news(number, link);
         }
         for link in free {
             self.admit(number, link);
         }
-        self.tell_others(number);
+        self.notify_followers(number);
     }
 
-    fn tell_news(&mut self, number: I, link: C) {
+    fn send_news(&mut self, number: I, link: C) {
         let instance = &mut self.instances[number];
         let Some(served) = instance.served.get_mut(&link).filter(|served| served.watches) else { return };
-        let news = instance.core.news(served.seen, &Wanted::All);
+        let news = instance.core.news(served.seen, &WatchFilter::All);
         if news.whole || !news.changes.is_empty() {
             served.seen = news.version;
-            self.say(link, Side::Server, Say::News(Box::new(news)));
+            self.send(link, Side::Server, Message::News(Box::new(news)));
         }
     }
 
-    fn perform(&mut self, number: I, effect: Effect, looks: &mut Vec<(Who, u64, Option<Duration>)>) {
-        let stream = |lab: &Lab, who: &Who| lab.instances[number].streams.get(who).copied();
+    fn perform(&mut self, number: I, effect: Effect, looks: &mut Vec<(ProcessKey, u64, Option<Duration>)>) {
+        let stream = |lab: &Lab, peer: &ProcessKey| lab.instances[number].streams.get(peer).copied();
         match effect {
-            Effect::Look(who, turn) => {
-                let link = stream(self, &who).map(|(_, link)| link);
+            Effect::Look(peer, session_epoch) => {
+                let link = stream(self, &peer).map(|(_, link)| link);
                 let link = link.filter(|link| !self.links[*link].local);
                 let ago = link.map(|link| Duration::from_nanos(self.now - self.heard(link, Side::Server)));
                 self.checks.traffic.looks += 1;
-                looks.push((who, turn, ago));
+                looks.push((peer, session_epoch, ago));
             }
-            Effect::Nudge(who) => {
-                if let Some((_, link)) = stream(self, &who) {
-                    self.say(link, Side::Server, Say::Nudge);
+            Effect::Nudge(peer) => {
+                if let Some((_, link)) = stream(self, &peer) {
+                    self.send(link, Side::Server, Message::Nudge);
                 }
             }
-            Effect::Ask(who, question) => {
-                if let Some((_, link)) = stream(self, &who) {
-                    self.say(link, Side::Server, Say::Question(question, None));
+            Effect::Ask(peer, question) => {
+                if let Some((_, link)) = stream(self, &peer) {
+                    self.send(link, Side::Server, Message::Question(question, None));
                 }
             }
-            Effect::Try(who, endpoint, round) => {
+            Effect::Try(peer, endpoint, round) => {
                 if let Ok(aim) = endpoint.parse() {
-                    self.try_to_reach(number, &who, aim, round);
+                    self.try_to_reach(number, &peer, aim, round);
                 }
             }
-            Effect::Close(who, turn) => {
-                if let Some((_, link)) = stream(self, &who).filter(|(of, _)| *of == turn) {
-                    self.say(link, Side::Server, Say::Ended(false));
+            Effect::Close(peer, session_epoch) => {
+                if let Some((_, link)) = stream(self, &peer).filter(|(of, _)| *of == session_epoch) {
+                    self.send(link, Side::Server, Message::Ended(false));
                     self.stream_ends(number, link);
                 }
             }
         }
     }
 
-    pub(super) fn instance_acts(&mut self, number: I, act: Act) {
-        match act {
-            Act::Said(link, side, say) => self.asked_by(number, link, side, say),
-            Act::Tick(set) if self.instances[number].tick_at != Some(set) => {}
-            Act::Tick(_) => {
+    pub(super) fn instance_action(&mut self, number: I, action: Action) {
+        match action {
+            Action::Received(link, side, message) => self.instance_receives(number, link, side, message),
+            Action::Tick(set) if self.instances[number].tick_at != Some(set) => {}
+            Action::Tick(_) => {
                 self.instances[number].tick_at = None;
                 self.with(number, |core, now| core.tick(now));
                 self.set_clock(number);
             }
-            Act::CameOf(aim, round, by, tried) => self.came_of(number, aim, round, &by, tried),
-            Act::Reach(from, life, aim, round) => self.reach_for(number, from, life, aim, round),
-            Act::Hear(from, life, said) => self.hear(number, from, life, *said),
-            Act::Deaf(other) => self.deaf(number, other),
-            Act::Follow(other) => self.follow(number, other),
-            Act::WatchDeaf(other) => self.watch_deaf(number, other),
-            Act::Ping(link, side) => self.ping(link, side),
-            Act::PingLate(link, side, since) => self.ping_late(link, side, since),
-            Act::Attend(_) | Act::Connected(..) | Act::Failed(_) | Act::HeadLate(_) | Act::Answer(..) => {}
+            Action::ProbeResult(aim, round, by, tried) => self.probe_finished(number, aim, round, &by, tried),
+            Action::Reach(from, incarnation, aim, round) => self.reach_for(number, from, incarnation, aim, round),
+            Action::Hear(from, incarnation, update) => self.hear(number, from, incarnation, *update),
+            Action::Deaf(other) => self.deaf(number, other),
+            Action::Follow(other) => self.follow(number, other),
+            Action::WatchDeaf(other) => self.watch_deaf(number, other),
+            Action::Ping(link, side) => self.ping(link, side),
+            Action::PingLate(link, side, since) => self.ping_late(link, side, since),
+            Action::Reconnect(_)
+            | Action::Connected(..)
+            | Action::Failed(_)
+            | Action::HeadLate(_)
+            | Action::Answer(..) => {}
         }
     }
 
-    fn asked_by(&mut self, number: I, link: C, side: Side, say: Say) {
-        if !self.was_read(link, side, &say) {
+    fn instance_receives(&mut self, number: I, link: C, side: Side, message: Message) {
+        if !self.was_read(link, side, &message) {
             return;
         }
-        match say {
-            Say::Attend(attend, watches) => self.serve(number, link, *attend, watches),
-            Say::Tell(facts, answer) => {
+        match message {
+            Message::Connect(request, watches) => self.serve(number, link, *request, watches),
+            Message::Report(facts, answer) => {
                 let Some(served) = self.instances[number].served.get(&link) else { return };
-                let (who, lock) = (served.who.clone(), served.attend.lock);
+                let (peer, lock) = (served.peer.clone(), served.request.lock);
                 let mut answers = None;
                 if let Some((question, tried)) = answer {
                     if question >> 63 == 1 {
-                        self.answered(number, &who, question, tried);
+                        self.answered(number, &peer, question, tried);
                     } else {
                         answers = Some(question);
                     }
                 }
                 self.with(number, |core, now| {
-                    core.told(now, &who, &lock, Told { facts: facts.map(|facts| *facts), answers })
+                    core.handle_report(now, &peer, &lock, Report { facts: facts.map(|facts| *facts), answers })
                 });
             }
-            Say::Leave => {
+            Message::Leave => {
                 let Some(served) = self.instances[number].served.get(&link) else { return };
-                let (who, lock) = (served.who.clone(), served.attend.lock);
-                self.with(number, |core, now| core.leave(now, &who, &lock));
+                let (peer, lock) = (served.peer.clone(), served.request.lock);
+                self.with(number, |core, now| core.leave(now, &peer, &lock));
             }
-            Say::End => self.stream_ends(number, link),
-            Say::Head
-            | Say::Welcome(..)
-            | Say::News(_)
-            | Say::Question(..)
-            | Say::Nudge
-            | Say::Ended(_)
-            | Say::Refused
-            | Say::Ping
-            | Say::Pong => {}
+            Message::End => self.stream_ends(number, link),
+            Message::Head
+            | Message::Welcome(..)
+            | Message::News(_)
+            | Message::Question(..)
+            | Message::Nudge
+            | Message::Ended(_)
+            | Message::Refused
+            | Message::Ping
+            | Message::Pong => {}
         }
     }
 
-    fn serve(&mut self, number: I, link: C, attend: Attend, watches: Option<Version>) {
-        let who: Who = Who::new((attend.listing.who.role, attend.listing.who.name.clone()));
+    fn serve(&mut self, number: I, link: C, request: SessionRequest, watches: Option<Version>) {
+        let peer: ProcessKey = ProcessKey::new((request.listing.identity.role, request.listing.identity.name.clone()));
         let (watches, seen) = (watches.is_some(), watches.unwrap_or_default());
-        let served = Served { who, attend, watches, admitted: false, seen };
+        let served = ServedStream { peer, request, watches, admitted: false, seen };
         self.instances[number].served.insert(link, served);
         if watches {
             self.instances[number].watchers.insert(link);
         }
         self.admit(number, link);
-        self.tell_news(number, link);
+        self.send_news(number, link);
     }
 
     fn admit(&mut self, number: I, link: C) {
         let Some(served) = self.instances[number].served.get(&link).filter(|served| !served.admitted) else { return };
-        let (attend, who) = (served.attend.clone(), served.who.clone());
-        let admitted = self.with(number, |core, now| core.attend(now, &attend));
+        let (request, peer) = (served.request.clone(), served.peer.clone());
+        let admitted = self.with(number, |core, now| core.open_session(now, &request));
         let instance = &mut self.instances[number];
         match admitted {
             Ok(admitted) => {
                 if let Some(served) = instance.served.get_mut(&link) {
                     served.admitted = true;
                 }
-                if let Some(waiting) = instance.waiting.get_mut(&who) {
+                if let Some(waiting) = instance.waiting.get_mut(&peer) {
                     waiting.remove(&link);
                 }
-                instance.streams.insert(who, (attend.turn, link));
+                instance.streams.insert(peer, (request.attempt, link));
                 let spread = instance.core.held() as u64 * SECOND / RESUMED_PER_SECOND;
-                self.checks.admitted(&attend.listing, admitted.session, &self.processes);
-                self.say(link, Side::Server, Say::Welcome(admitted.session, spread));
+                self.checks.admitted(&request.listing, admitted.session, &self.processes);
+                self.send(link, Side::Server, Message::Welcome(admitted.session, spread));
             }
             Err(Refusal::InUse { .. }) => {
-                if instance.waiting.entry(who).or_default().insert(link) {
-                    self.say(link, Side::Server, Say::Head);
+                if instance.waiting.entry(peer).or_default().insert(link) {
+                    self.send(link, Side::Server, Message::Head);
                 }
             }
             Err(Refusal::Over(_)) => {
-                self.say(link, Side::Server, Say::Ended(true));
+                self.send(link, Side::Server, Message::Ended(true));
                 self.stream_ends(number, link);
             }
-            Err(Refusal::Overtaken | Refusal::NotItsRole { .. }) => {
-                self.say(link, Side::Server, Say::Refused);
+            Err(Refusal::Superseded | Refusal::NotItsRole { .. }) => {
+                self.send(link, Side::Server, Message::Refused);
                 self.stream_ends(number, link);
             }
         }
     }
 
-    /// A stream ends, whoever ended it.
+    /// A stream ends, from either side.
     fn stream_ends(&mut self, number: I, link: C) {
         let instance = &mut self.instances[number];
         if let Some(served) = instance.served.remove(&link) {
             instance.watchers.remove(&link);
-            if let Some(waiting) = instance.waiting.get_mut(&served.who) {
+            if let Some(waiting) = instance.waiting.get_mut(&served.peer) {
                 waiting.remove(&link);
             }
-            if instance.streams.get(&served.who).is_some_and(|(_, of)| *of == link) {
-                instance.streams.remove(&served.who);
+            if instance.streams.get(&served.peer).is_some_and(|(_, of)| *of == link) {
+                instance.streams.remove(&served.peer);
             }
             if served.admitted {
-                let turn = served.attend.turn;
-                self.with(number, |core, now| core.broken(now, &served.who, turn));
+                let session_epoch = served.request.attempt;
+                self.with(number, |core, now| core.broken(now, &served.peer, session_epoch));
             }
         }
         self.close(link, Side::Server);
     }
 
-    /// An attempt that was given up arrives after all, and its stream ends a moment later.
-    pub(super) fn late(&mut self, number: I, attend: Attend) {
+    /// An abandoned attempt arrives late, and its stream ends a moment later.
+    pub(super) fn late(&mut self, number: I, request: SessionRequest) {
         if !self.instances[number].running {
             return;
         }
-        let who: Who = Who::new((attend.listing.who.role, attend.listing.who.name.clone()));
-        let admitted = self.with(number, |core, now| core.attend(now, &attend));
+        let peer: ProcessKey = ProcessKey::new((request.listing.identity.role, request.listing.identity.name.clone()));
+        let admitted = self.with(number, |core, now| core.open_session(now, &request));
         if admitted.is_ok() {
             self.checks.late_admitted += 1;
-            self.instances[number].streams.remove(&who);
-            let life = self.instances[number].life;
-            self.queue.push(self.now + SECOND / 100, Event::LateEnd(number, life, Box::new(attend)));
+            self.instances[number].streams.remove(&peer);
+            let incarnation = self.instances[number].incarnation;
+            self.queue.push(self.now + SECOND / 100, Event::LateEnd(number, incarnation, Box::new(request)));
         }
     }
 
-    pub(super) fn late_end(&mut self, number: I, life: u64, attend: &Attend) {
-        if self.instances[number].running && self.instances[number].life == life {
-            let who: Who = Who::new((attend.listing.who.role, attend.listing.who.name.clone()));
-            self.with(number, |core, now| core.broken(now, &who, attend.turn));
+    pub(super) fn late_end(&mut self, number: I, incarnation: u64, request: &SessionRequest) {
+        if self.instances[number].running && self.instances[number].incarnation == incarnation {
+            let peer: ProcessKey =
+                ProcessKey::new((request.listing.identity.role, request.listing.identity.name.clone()));
+            self.with(number, |core, now| core.broken(now, &peer, request.attempt));
         }
     }
 }

@@ -1,13 +1,13 @@
-//! What goes wrong, and when.
+//! The fault storms and their timing.
 
 use super::check::{Ending, Outcome};
 use super::net::{Host, MILLI, SECOND};
 use super::{Event, Lab, P, Plan};
 
-/// A kind of bad day.
+/// A kind of fault storm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Storm {
-    /// Every process and every instance runs a quarter of the time, and is held for up to a second at once.
+    /// Every process and every instance runs a quarter of the time, and is paused for up to a second at once.
     Starved,
     /// Every fifth packet is lost.
     Lossy,
@@ -19,23 +19,23 @@ pub enum Storm {
     Rolling,
     /// All instances are killed at the same moment, every two minutes.
     AllAtOnce,
-    /// Machines fall into two halves that do not hear each other, instances in both.
+    /// The machines are partitioned into two halves, with instances in both.
     Partition,
-    /// What instances read on their wall clocks jumps by days.
+    /// The instances' wall clocks jump by days.
     ClockJumps,
-    /// Processes and machines end and come back, leave, are stopped for long; names are claimed that are in use; attempts
-    /// that were given up arrive late.
+    /// Processes and machines die and return, exit gracefully, or are paused for long; names in use are claimed;
+    /// abandoned attempts arrive late.
     Churn,
 }
 
-/// What is done next.
+/// The next step of a storm.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
-    /// The storm goes on.
-    On,
-    /// This process is held.
-    Hold(P),
-    /// This one begins again, with the instance in it if it is one.
+    /// The storm continues.
+    Continue,
+    /// This process is paused.
+    Pause(P),
+    /// This process restarts, with its instance if it is one.
     Start(P),
     /// This one ends.
     Kill(P),
@@ -43,7 +43,7 @@ pub(super) enum Step {
     Boot(Host),
     /// Packets pass again.
     Heal(Host, Host),
-    /// The halves hear each other again.
+    /// The partition is healed.
     HealAll,
 }
 
@@ -61,10 +61,10 @@ impl Storm {
         Storm::Churn,
     ];
 
-    /// In words.
+    /// Its description.
     pub fn name(self) -> &'static str {
         match self {
-            Storm::Starved => "processors shared by four, pauses up to 1 s",
+            Storm::Starved => "CPUs shared by four, pauses up to 1 s",
             Storm::Lossy => "20 % of packets lost",
             Storm::OneWay => "packets pass one way only",
             Storm::InstanceKilled => "an instance killed every 10 s",
@@ -77,7 +77,7 @@ impl Storm {
     }
 }
 
-/// Runs `storm` over a cell of this size for so many seconds, and looks what is left when it is over.
+/// Runs `storm` over a cell of this size for this many seconds, and checks the state afterwards.
 pub fn run(storm: Storm, plan: Plan, seconds: u64) -> Outcome {
     let mut lab = Lab::new(plan);
     lab.start(MILLI);
@@ -86,18 +86,18 @@ pub fn run(storm: Storm, plan: Plan, seconds: u64) -> Outcome {
     lab.begin_storm(storm);
     lab.run_for(seconds * SECOND);
     lab.end_storm();
-    let held = lab.processes.iter().map(|process| process.paused.saturating_sub(lab.now)).max();
-    lab.run_for(held.unwrap_or(0));
-    let (mut healed, mut wrong) = (0, lab.unwell());
-    // Who does not answer for long is looked at every ten seconds.
+    let pause = lab.processes.iter().map(|process| process.paused.saturating_sub(lab.now)).max();
+    lab.run_for(pause.unwrap_or(0));
+    let (mut healed, mut wrong) = (0, lab.deviations());
+    // A process that has long been silent is checked only every ten seconds.
     while !wrong.is_empty() && healed < 90 {
         lab.run_for(SECOND);
         healed += 1;
-        wrong = lab.unwell();
+        wrong = lab.deviations();
     }
-    // And it stays so.
+    // The state must stay correct.
     lab.run_for(40 * SECOND);
-    wrong.extend(lab.unwell());
+    wrong.extend(lab.deviations());
     lab.finish(healed * 1000, wrong)
 }
 
@@ -106,8 +106,8 @@ impl Lab {
         match storm {
             Storm::Starved => {
                 for number in 0..self.processes.len() {
-                    let at = self.now + self.storm_dice.below(SECOND);
-                    self.queue.push(at, Event::Storm(Step::Hold(number)));
+                    let at = self.now + self.storm_rng.below(SECOND);
+                    self.queue.push(at, Event::Storm(Step::Pause(number)));
                 }
             }
             Storm::Lossy => {
@@ -120,7 +120,7 @@ impl Lab {
             | Storm::AllAtOnce
             | Storm::Partition
             | Storm::ClockJumps
-            | Storm::Churn => self.queue.push(self.now + SECOND, Event::Storm(Step::On)),
+            | Storm::Churn => self.queue.push(self.now + SECOND, Event::Storm(Step::Continue)),
         }
     }
 
@@ -133,8 +133,8 @@ impl Lab {
         }
         let base = self.plan.instances + self.plan.processes;
         for number in 0..self.processes.len() {
-            // Who claims another's name ends, and so does who was about to. Who is held stays so until its time is up: what
-            // it was told waits, in order.
+            // Processes that claim another's name end, and so do those that announced their exit. Paused ones stay
+            // paused until their time is up: their messages wait, in order.
             if number >= base || self.processes[number].leaving {
                 self.kill(number);
             }
@@ -157,7 +157,7 @@ impl Lab {
         }
     }
 
-    /// Ends a process whose machine lives.
+    /// Kills a process whose machine stays up.
     pub(super) fn kill(&mut self, number: P) {
         if !self.processes[number].running {
             return;
@@ -198,19 +198,19 @@ impl Lab {
     }
 
     fn later(&mut self, least: u64, most: u64, step: Step) {
-        let at = self.now + least + self.storm_dice.below(most - least);
+        let at = self.now + least + self.storm_rng.below(most - least);
         self.queue.push(at, Event::Storm(step));
     }
 
     pub(super) fn storm(&mut self, step: Step) {
         let Some(storm) = self.storm else { return };
         match step {
-            Step::Hold(number) => {
-                let held = self.storm_dice.below(SECOND);
-                self.processes[number].paused = self.now + held;
-                // A quarter of the time is its own.
-                let runs = self.storm_dice.below(SECOND / 3);
-                self.queue.push(self.now + held + runs, Event::Storm(Step::Hold(number)));
+            Step::Pause(number) => {
+                let pause = self.storm_rng.below(SECOND);
+                self.processes[number].paused = self.now + pause;
+                // It runs a quarter of the time.
+                let runs = self.storm_rng.below(SECOND / 3);
+                self.queue.push(self.now + pause + runs, Event::Storm(Step::Pause(number)));
             }
             Step::Start(number) => self.begin(number),
             Step::Kill(number) => self.kill(number),
@@ -223,20 +223,20 @@ impl Lab {
                 self.settle();
                 self.net.heal();
             }
-            Step::On => self.goes_on(storm),
+            Step::Continue => self.continue_storm(storm),
         }
     }
 
-    fn goes_on(&mut self, storm: Storm) {
+    fn continue_storm(&mut self, storm: Storm) {
         let many = self.plan.instances;
-        let again = |lab: &mut Lab, after: u64| lab.queue.push(lab.now + after, Event::Storm(Step::On));
+        let again = |lab: &mut Lab, after: u64| lab.queue.push(lab.now + after, Event::Storm(Step::Continue));
         match storm {
             Storm::Starved | Storm::Lossy => {}
             Storm::OneWay => {
-                let instance = self.storm_dice.index(many);
-                let other = self.storm_dice.index(self.plan.machines);
+                let instance = self.storm_rng.index(many);
+                let other = self.storm_rng.index(self.plan.machines);
                 if instance != other {
-                    let (from, to) = if self.storm_dice.chance(1, 2) { (instance, other) } else { (other, instance) };
+                    let (from, to) = if self.storm_rng.chance(1, 2) { (instance, other) } else { (other, instance) };
                     self.settle();
                     self.net.cut(from, to);
                     self.later(SECOND, 20 * SECOND, Step::Heal(from, to));
@@ -244,7 +244,7 @@ impl Lab {
                 again(self, 3 * SECOND);
             }
             Storm::InstanceKilled => {
-                let number = self.storm_dice.index(many);
+                let number = self.storm_rng.index(many);
                 self.kill(number);
                 self.later(SECOND / 2, 3 * SECOND, Step::Start(number));
                 again(self, 10 * SECOND);
@@ -265,7 +265,7 @@ impl Lab {
             }
             Storm::Partition => {
                 self.settle();
-                let side: Vec<bool> = (0..self.plan.machines).map(|_| self.storm_dice.chance(1, 2)).collect();
+                let side: Vec<bool> = (0..self.plan.machines).map(|_| self.storm_rng.chance(1, 2)).collect();
                 for one in 0..side.len() {
                     for other in (0..side.len()).filter(|other| side[*other] != side[one]) {
                         self.net.cut(one, other);
@@ -275,10 +275,10 @@ impl Lab {
                 again(self, 60 * SECOND);
             }
             Storm::ClockJumps => {
-                let number = self.storm_dice.index(many);
-                let days = i64::try_from(self.storm_dice.below(20)).unwrap_or(0) - 10;
+                let number = self.storm_rng.index(many);
+                let days = i64::try_from(self.storm_rng.below(20)).unwrap_or(0) - 10;
                 self.skew[number] = days * 86_400_000_000;
-                let one = many + self.storm_dice.index(self.plan.processes);
+                let one = many + self.storm_rng.index(self.plan.processes);
                 self.kill(one);
                 self.later(SECOND, 10 * SECOND, Step::Start(one));
                 again(self, 2 * SECOND);
@@ -292,19 +292,19 @@ impl Lab {
 
     fn churn(&mut self) {
         let many = self.plan.instances;
-        let one = many + self.storm_dice.index(self.plan.processes);
-        match self.storm_dice.below(100) {
+        let one = many + self.storm_rng.index(self.plan.processes);
+        match self.storm_rng.below(100) {
             0..30 => {
                 self.kill(one);
                 self.later(MILLI, 20 * SECOND, Step::Start(one));
             }
             30..32 => {
-                let host = many + self.storm_dice.index(self.plan.machines - many);
+                let host = many + self.storm_rng.index(self.plan.machines - many);
                 self.crash(host);
                 self.later(5 * SECOND, 60 * SECOND, Step::Boot(host));
             }
             32 => {
-                let host = self.storm_dice.index(many);
+                let host = self.storm_rng.index(many);
                 self.crash(host);
                 self.later(5 * SECOND, 30 * SECOND, Step::Boot(host));
             }
@@ -317,8 +317,8 @@ impl Lab {
             }
             45..50 => {
                 if self.processes[one].running {
-                    let held = SECOND + self.storm_dice.below(60 * SECOND);
-                    self.processes[one].paused = self.processes[one].paused.max(self.now + held);
+                    let pause = SECOND + self.storm_rng.below(60 * SECOND);
+                    self.processes[one].paused = self.processes[one].paused.max(self.now + pause);
                 }
             }
             50..60 => {
@@ -326,10 +326,10 @@ impl Lab {
                 self.later(SECOND, 30 * SECOND, Step::Kill(number));
             }
             60..80 => {
-                if let Some(attend) = self.processes[one].given_up.clone() {
-                    let instance = self.storm_dice.index(many);
-                    let at = self.now + self.storm_dice.below(30 * SECOND);
-                    self.queue.push(at, Event::Late(instance, Box::new(attend)));
+                if let Some(request) = self.processes[one].given_up.clone() {
+                    let instance = self.storm_rng.index(many);
+                    let at = self.now + self.storm_rng.below(30 * SECOND);
+                    self.queue.push(at, Event::Late(instance, Box::new(request)));
                 }
             }
             _ => {

@@ -1,14 +1,15 @@
 //! One connection, as the kernels at its ends see it.
 //!
-//! What is sent is sent again until it is acknowledged, twice as late each time; a quiet connection is probed each second,
-//! and a lost probe is not repeated before the next. Probes are not events: what came of them is worked out when somebody
-//! asks when the other end was heard. That makes a hundred thousand quiet connections affordable.
+//! Data is retransmitted with exponential backoff until it is acknowledged; an idle connection gets a keepalive each
+//! second, and a lost one is not repeated before the next. Keepalives are not events: their results are computed on
+//! demand, when the time at which the other end was heard is read. That makes a hundred thousand idle connections
+//! affordable.
 
 use std::collections::VecDeque;
 
 use super::net::{Host, MILLI, Net, SECOND};
 
-/// Before what was not acknowledged is sent again, first and at most.
+/// The initial retransmission timeout, and how often it doubles.
 const RESEND_FIRST: u64 = 200 * MILLI;
 const RESEND_DOUBLINGS: u32 = 9;
 /// Bytes of a packet without payload: IPv4, TCP, timestamps.
@@ -17,9 +18,9 @@ pub(super) const PACKET_BYTES: u64 = 52;
 /// The two ends of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
-    /// Who made it.
+    /// The connecting end.
     Client,
-    /// Who took it.
+    /// The accepting end.
     Server,
 }
 
@@ -39,7 +40,7 @@ pub(super) struct End<M> {
     pub(super) open: bool,
     /// Its machine has forgotten it.
     pub(super) gone: bool,
-    /// What has not arrived yet; the first has number `base`.
+    /// Messages that have not arrived yet; the first has number `base`.
     out: VecDeque<M>,
     base: u64,
     acknowledged: u64,
@@ -57,9 +58,9 @@ pub(super) struct Tcp<M> {
     server: End<M>,
 }
 
-/// What became of an attempt to send.
+/// The result of an attempt to send.
 #[derive(Default)]
-pub(super) struct Sent {
+pub(super) struct SendOutcome {
     /// It arrives at this time, up to this number.
     pub(super) arrives: Option<(u64, u64)>,
     /// If not acknowledged, it is sent again at this time, under this number.
@@ -111,7 +112,7 @@ impl<M> Tcp<M> {
         self.both(side).0.open = false;
     }
 
-    /// The machine at `side` is gone, and whatever it had to send.
+    /// The machine at `side` is gone, with its unsent data.
     pub(super) fn lose(&mut self, side: Side) {
         let end = self.both(side).0;
         end.open = false;
@@ -125,14 +126,14 @@ impl<M> Tcp<M> {
         self.both(side).0.out.push_back(message);
     }
 
-    /// Sends from `side` whatever was not acknowledged.
-    pub(super) fn send(&mut self, side: Side, net: &mut Net, now: u64) -> Sent {
+    /// Sends all unacknowledged data from `side`.
+    pub(super) fn send(&mut self, side: Side, net: &mut Net, now: u64) -> SendOutcome {
         let (from, to) = self.both(side);
         let upto = from.upto();
         if from.gone || from.acknowledged >= upto {
-            return Sent::default();
+            return SendOutcome::default();
         }
-        let (mut sent, there) = (Sent::default(), net.latency(from.host, to.host));
+        let (mut sent, there) = (SendOutcome::default(), net.latency(from.host, to.host));
         if net.passes(from.host, to.host) {
             sent.arrives = Some((now + there, upto));
             if net.passes(to.host, from.host) {
@@ -153,7 +154,7 @@ impl<M> Tcp<M> {
         sent
     }
 
-    /// Whether the timer `number` of `side` still means something.
+    /// Whether the timer `number` of `side` is still valid.
     pub(super) fn again(&mut self, side: Side, number: u64) -> bool {
         let end = self.both(side).0;
         let valid = end.timer == number && !end.gone;
@@ -161,7 +162,7 @@ impl<M> Tcp<M> {
         valid
     }
 
-    /// What was sent to `side` arrives, up to `upto`.
+    /// Delivers the data that was sent to `side`, up to `upto`.
     pub(super) fn arrive(&mut self, side: Side, upto: u64, now: u64) -> Vec<M> {
         let (to, from) = self.both(side);
         to.heard = to.heard.max(now);
@@ -171,11 +172,11 @@ impl<M> Tcp<M> {
         from.out.drain(..new).collect()
     }
 
-    /// When `side` last heard the other, and how many packets its probes made since it was last asked.
+    /// When `side` last heard the other, and the number of keepalive packets since the last call.
     pub(super) fn heard(&mut self, side: Side, net: &mut Net, now: u64) -> (u64, u64) {
         let (here, there) = self.both(side);
         let mut packets = 0;
-        // While something waits to be acknowledged, the kernel does not probe.
+        // The kernel sends no keepalives while data is unacknowledged.
         while here.acknowledged >= here.upto() && !here.gone {
             let probe = here.heard.max(here.probed) + SECOND;
             let round = 2 * net.latency(here.host, there.host);

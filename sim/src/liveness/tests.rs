@@ -1,4 +1,4 @@
-//! Short storms, of which each change runs all.
+//! Short versions of all storms, run for every change.
 
 use super::Plan;
 use super::storm::{self, Storm};
@@ -13,22 +13,23 @@ fn plan(seed: u64) -> Plan {
 #[test]
 fn no_storm_reports_a_living_process_dead() {
     for seed in 1..=2 {
-        for what in Storm::ALL {
-            let outcome = storm::run(what, plan(seed), SECONDS);
-            let said = outcome.complaints.join("\n");
-            assert!(outcome.complaints.is_empty(), "{}, seed {seed}\n{said}", what.name());
-            assert!(outcome.compared > 20, "{} is dull", what.name());
+        for kind in Storm::ALL {
+            let outcome = storm::run(kind, plan(seed), SECONDS);
+            let complaints = outcome.complaints.join("\n");
+            assert!(outcome.complaints.is_empty(), "{}, seed {seed}\n{complaints}", kind.name());
+            assert!(outcome.compared > 20, "{} made too few comparisons", kind.name());
         }
     }
 }
 
 #[test]
-fn what_has_a_way_to_its_instance_is_reachable() {
-    // Halves judge each other, and so does who is cut off; in all other storms nobody is called unreachable who is not.
-    for what in
+fn connected_processes_are_never_unreachable() {
+    // In a partition the halves report each other, as does an isolated instance; in all other storms no reachable
+    // process is reported as unreachable.
+    for kind in
         [Storm::Starved, Storm::Lossy, Storm::InstanceKilled, Storm::Rolling, Storm::AllAtOnce, Storm::ClockJumps]
     {
-        assert_eq!(storm::run(what, plan(3), SECONDS).false_unreachable, 0, "{}", what.name());
+        assert_eq!(storm::run(kind, plan(3), SECONDS).false_unreachable, 0, "{}", kind.name());
     }
 }
 

@@ -1,12 +1,12 @@
-//! Tries to reach a process: from an instance, from the others, and from two processes elsewhere.
+//! Probes of a process: from its instance, from the other instances, and from two processes elsewhere.
 
-use liveness::core::{Tried, Who};
+use liveness::core::{ProbeResult, ProcessKey};
 
 use super::net::{Host, MILLI};
 use super::tcp::Side;
-use super::{Act, Actor, Event, I, Lab, P, Say};
+use super::{Action, Actor, Event, I, Lab, Message, P};
 
-/// Connections that one try makes, how far apart, and how long all of it takes.
+/// The connections of one probe, their spacing, and the probe's timeout.
 const CONNECTIONS: u32 = 3;
 const APART: u64 = 120 * MILLI;
 const WITHIN: u64 = 420 * MILLI;
@@ -14,45 +14,50 @@ const WITHIN_OF_PROCESSES: u64 = 400 * MILLI;
 /// Processes that are asked.
 const ASKED: usize = 2;
 const DRAWS: usize = 8;
-/// Tries of one instance at a time.
+/// Concurrent probes of one instance.
 const AT_ONCE: usize = 256;
 
-/// A try that is under way.
+/// A probe in progress.
 #[derive(Clone)]
-pub(super) struct Try {
-    aim: P,
+pub(super) struct ProbeAttempt {
+    target: P,
     round: u64,
     from: Host,
-    /// Who tries.
+    /// The prober.
     by: Actor,
-    /// Which instance is told, in which life.
-    tell: (I, u64),
+    /// The instance that receives the result, and its incarnation.
+    report_to: (I, u64),
     until: u64,
     /// For processes: the question.
     question: u64,
 }
 
 impl Lab {
-    pub(super) fn try_to_reach(&mut self, number: I, who: &Who, aim: P, round: u64) {
-        let tell = (number, self.instances[number].life);
+    pub(super) fn try_to_reach(&mut self, number: I, peer: &ProcessKey, target: P, round: u64) {
+        let report_to = (number, self.instances[number].incarnation);
         let (by, from) = (self.this_instance(number), self.processes[number].host);
         self.checks.tries += 1;
-        self.queue_try(number, Try { aim, round, from, by, tell, until: 0, question: 0 });
+        self.queue_try(number, ProbeAttempt { target, round, from, by, report_to, until: 0, question: 0 });
         for other in 0..self.plan.instances {
-            let listed = self.processes[other].who.clone();
+            let listed = self.processes[other].peer.clone();
             let alive = self.instances[number].core.get(&listed).is_some_and(|listing| listing.takes_calls());
             if other != number && alive && self.instances[other].running {
-                let life = self.instances[other].life;
+                let incarnation = self.instances[other].incarnation;
                 if let Some(at) = self.call(number, other) {
-                    self.queue
-                        .push(at, Event::Act(Actor::Instance(other, life), Act::Reach(number, tell.1, aim, round)));
+                    self.queue.push(
+                        at,
+                        Event::Action(
+                            Actor::Instance(other, incarnation),
+                            Action::Reach(number, report_to.1, target, round),
+                        ),
+                    );
                 }
             }
         }
-        self.ask_processes(number, who, aim, round);
+        self.ask_processes(number, peer, target, round);
     }
 
-    /// When a call from one instance to another arrives; not at all, where there is no way.
+    /// When a call from one instance to another arrives; `None` if it is unreachable.
     fn call(&mut self, from: I, to: I) -> Option<u64> {
         let (from, to) = (self.processes[from].host, self.processes[to].host);
         if !self.net.is_open(from, to) {
@@ -66,21 +71,24 @@ impl Lab {
         Some(at + self.net.latency(from, to))
     }
 
-    pub(super) fn reach_for(&mut self, number: I, from: I, life: u64, aim: P, round: u64) {
+    pub(super) fn reach_for(&mut self, number: I, from: I, incarnation: u64, target: P, round: u64) {
         let (by, host) = (self.this_instance(number), self.processes[number].host);
-        self.queue_try(number, Try { aim, round, from: host, by, tell: (from, life), until: 0, question: 0 });
+        self.queue_try(
+            number,
+            ProbeAttempt { target, round, from: host, by, report_to: (from, incarnation), until: 0, question: 0 },
+        );
     }
 
-    fn queue_try(&mut self, number: I, probe: Try) {
+    fn queue_try(&mut self, number: I, probe: ProbeAttempt) {
         if self.instances[number].tries >= AT_ONCE {
             self.instances[number].tries_wait.push(probe);
             return;
         }
         self.instances[number].tries += 1;
-        self.begin_try(Try { until: self.now + WITHIN, ..probe });
+        self.begin_try(ProbeAttempt { until: self.now + WITHIN, ..probe });
     }
 
-    fn begin_try(&mut self, probe: Try) {
+    fn begin_try(&mut self, probe: ProbeAttempt) {
         for nth in 0..CONNECTIONS {
             self.queue.push(self.now + APART * u64::from(nth), Event::Probe(Box::new(probe.clone()), nth));
         }
@@ -88,40 +96,40 @@ impl Lab {
     }
 
     /// One connection, or the end of all.
-    pub(super) fn probe(&mut self, probe: Try, nth: u32) {
-        let Some(there) = self.processes.get(probe.aim) else { return };
+    pub(super) fn probe(&mut self, probe: ProbeAttempt, nth: u32) {
+        let Some(there) = self.processes.get(probe.target) else { return };
         let (running, to, from) = (there.running, there.host, probe.from);
         if nth == CONNECTIONS {
-            self.ends(probe, 0, Tried::Silent);
+            self.ends(probe, 0, ProbeResult::Silent);
         } else if self.net.answers(from, to) {
             let round = 2 * self.net.latency(from, to);
             if self.now + round <= probe.until {
-                let tried = if running { Tried::Connected } else { Tried::Refused };
+                let tried = if running { ProbeResult::Connected } else { ProbeResult::Refused };
                 self.ends(probe, round, tried);
             }
         }
     }
 
-    fn ends(&mut self, probe: Try, after: u64, tried: Tried) {
+    fn ends(&mut self, probe: ProbeAttempt, after: u64, tried: ProbeResult) {
         let at = self.now + after;
         match probe.by {
-            Actor::Process(..) => self.queue.push(at, Event::Act(probe.by, Act::Answer(probe.question, tried))),
+            Actor::Process(..) => self.queue.push(at, Event::Action(probe.by, Action::Answer(probe.question, tried))),
             Actor::Instance(number, _) => {
                 let by = super::shell::observer(number);
-                let own = probe.tell.0 == number;
-                let told = Act::CameOf(probe.aim, probe.round, by, tried);
-                // For another: the result goes back over the mesh.
+                let own = probe.report_to.0 == number;
+                let result = Action::ProbeResult(probe.target, probe.round, by, tried);
+                // On behalf of another instance: the result returns over the mesh.
                 let (at, to) = if own {
                     (Some(at), probe.by)
                 } else {
-                    let back = self.call(number, probe.tell.0).map(|arrives| arrives + after);
-                    (back, Actor::Instance(probe.tell.0, probe.tell.1))
+                    let back = self.call(number, probe.report_to.0).map(|arrives| arrives + after);
+                    (back, Actor::Instance(probe.report_to.0, probe.report_to.1))
                 };
                 if let Some(at) = at {
-                    self.queue.push(at, Event::Act(to, told));
+                    self.queue.push(at, Event::Action(to, result));
                 }
-                // The end is always reached: there the place is given back.
-                if tried == Tried::Silent {
+                // The timeout event always occurs, so the slot is released there.
+                if tried == ProbeResult::Silent {
                     self.try_is_over(number);
                 }
             }
@@ -136,43 +144,50 @@ impl Lab {
         }
     }
 
-    pub(super) fn came_of(&mut self, number: I, aim: P, round: u64, by: &str, tried: Tried) {
-        let who = self.processes[aim].who.clone();
-        self.with(number, |core, now| core.tried(now, &who, round, &by.to_owned(), true, tried));
+    pub(super) fn probe_finished(&mut self, number: I, target: P, round: u64, by: &str, tried: ProbeResult) {
+        let peer = self.processes[target].peer.clone();
+        self.with(number, |core, now| core.handle_probe(now, &peer, round, &by.to_owned(), true, tried));
     }
 
-    fn ask_processes(&mut self, number: I, who: &Who, aim: P, round: u64) {
+    fn ask_processes(&mut self, number: I, peer: &ProcessKey, target: P, round: u64) {
         let mut asked = 0;
         for _ in 0..DRAWS {
-            let drawn = self.dice.index(self.instances[number].core.held());
+            let drawn = self.rng.index(self.instances[number].core.held());
             let Some(one) = self.instances[number].core.observer(drawn).cloned() else { continue };
             let Some((_, link)) = self.instances[number].streams.get(&one).copied() else { continue };
             let drawn = self.links[link].process.0;
             let one = &self.processes[drawn];
-            if asked < ASKED && drawn != number && drawn != aim && one.host != self.processes[aim].host {
+            if asked < ASKED && drawn != number && drawn != target && one.host != self.processes[target].host {
                 asked += 1;
                 let instance = &mut self.instances[number];
                 instance.questions += 1;
                 let question = instance.questions | 1 << 63;
-                instance.asked.insert(question, (who.clone(), round));
-                self.say(link, Side::Server, Say::Question(question, Some(aim)));
+                instance.asked.insert(question, (peer.clone(), round));
+                self.send(link, Side::Server, Message::Question(question, Some(target)));
             }
         }
     }
 
-    /// A process tries on behalf of the instance that it is with.
-    pub(super) fn try_for(&mut self, process: P, question: u64, aim: P) {
+    /// A process probes on behalf of its instance.
+    pub(super) fn try_for(&mut self, process: P, question: u64, target: P) {
         let one = &self.processes[process];
-        let by = Actor::Process(process, one.life);
-        let probe =
-            Try { aim, round: 0, from: one.host, by, tell: (0, 0), until: self.now + WITHIN_OF_PROCESSES, question };
+        let by = Actor::Process(process, one.incarnation);
+        let probe = ProbeAttempt {
+            target,
+            round: 0,
+            from: one.host,
+            by,
+            report_to: (0, 0),
+            until: self.now + WITHIN_OF_PROCESSES,
+            question,
+        };
         self.begin_try(probe);
     }
 
-    pub(super) fn answered(&mut self, number: I, by: &Who, question: u64, tried: Tried) {
-        if let Some((who, round)) = self.instances[number].asked.remove(&question) {
+    pub(super) fn answered(&mut self, number: I, by: &ProcessKey, question: u64, tried: ProbeResult) {
+        if let Some((peer, round)) = self.instances[number].asked.remove(&question) {
             let name = format!("{}/{}", by.0, by.1);
-            self.with(number, |core, now| core.tried(now, &who, round, &name, false, tried));
+            self.with(number, |core, now| core.handle_probe(now, &peer, round, &name, false, tried));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! One call between two processes: what is on its way, when it arrives, and how each end learns of the other's end.
+//! One call between two processes: the data in transit, its arrival times, and how each end learns that the other has
+//! ended.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -16,7 +17,7 @@ use tonic::body::Body;
 use super::Net;
 use crate::exec::{Exec, Process, Sleep};
 
-/// What travels back.
+/// A part of a response.
 pub(super) enum Item {
     Head(Box<Parts>),
     Frame(Frame<Bytes>),
@@ -25,12 +26,12 @@ pub(super) enum Item {
 }
 
 #[derive(Default)]
-struct Inside {
+struct CallState {
     /// In the order of arrival.
-    coming: VecDeque<(u64, Item)>,
+    in_transit: VecDeque<(u64, Item)>,
     caller: Option<Waker>,
     served_by: Option<Process>,
-    /// When the serving end learns that nobody waits any more.
+    /// When the serving end learns that the caller is gone.
     hung_up: Option<u64>,
     server: Option<Waker>,
 }
@@ -41,7 +42,7 @@ pub(super) struct Call {
     pub(super) caller: Process,
     pub(super) from: String,
     pub(super) to: String,
-    inside: Mutex<Inside>,
+    inside: Mutex<CallState>,
 }
 
 impl Call {
@@ -57,21 +58,21 @@ impl Call {
         self.inside.lock().served_by = Some(process);
     }
 
-    /// Lets `item` arrive at `when`, or after what was sent before.
+    /// Lets `item` arrive at `when`, but not before earlier items.
     pub(super) fn push(&self, when: u64, item: Item) {
         let waker = {
             let inside = &mut *self.inside.lock();
-            let when = inside.coming.back().map_or(when, |(last, _)| when.max(*last));
-            inside.coming.push_back((when, item));
+            let when = inside.in_transit.back().map_or(when, |(last, _)| when.max(*last));
+            inside.in_transit.push_back((when, item));
             inside.caller.take()
         };
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// The serving end is gone; the caller learns it at `when`. `lost`: without what was on its way.
+    /// The serving end is gone; the caller learns it at `when`. `lost`: the data in transit is dropped.
     pub(super) fn broken(&self, when: u64, lost: bool) {
         if lost {
-            self.inside.lock().coming.clear();
+            self.inside.lock().in_transit.clear();
         }
         self.push(when, Item::Failed(Status::unavailable(format!("the connection to {} broke", self.to))));
     }
@@ -89,7 +90,7 @@ impl Call {
         self.inside.lock().hung_up.is_some()
     }
 
-    /// Completes when the serving end, in `process`, learns that nobody waits.
+    /// Completes when the serving end, in `process`, learns that the caller is gone.
     pub(super) async fn hung_up(&self, exec: &Exec, process: Process) {
         let when = poll_fn(|cx| {
             let mut inside = self.inside.lock();
@@ -136,14 +137,14 @@ impl Caller {
             }
             let now = self.net.exec.now();
             let mut inside = self.call.inside.lock();
-            match inside.coming.front() {
+            match inside.in_transit.front() {
                 Some((when, _)) if *when > now => {
                     let span = *when - now;
                     drop(inside);
                     self.wait = Some(self.net.exec.sleep(self.call.caller, span));
                 }
                 Some(_) => {
-                    let item = inside.coming.pop_front().map_or(Item::End, |(_, item)| item);
+                    let item = inside.in_transit.pop_front().map_or(Item::End, |(_, item)| item);
                     drop(inside);
                     if matches!(item, Item::End | Item::Failed(_)) {
                         self.over = true;

@@ -1,4 +1,4 @@
-//! Trying to connect, when nothing is heard any more.
+//! Probing silent peers by connecting to them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ impl SimProber {
 }
 
 impl Prober for SimProber {
-    /// A process that is held is reached: its host answers for it.
+    /// A paused process is reachable: its host answers for it.
     fn probe(&self, endpoint: &str, within: Duration) -> BoxFuture<'static, Probe> {
         let (net, from, to) = (Arc::clone(&self.net), self.from.clone(), endpoint.to_owned());
         Box::pin(async move {

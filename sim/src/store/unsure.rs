@@ -1,8 +1,8 @@
-//! A store that does not always say what became of a commit, as every store behind a network does.
+//! A store whose commits sometimes have an unknown outcome, like every store behind a network.
 //!
-//! The outcome of a commit can be unknown although it happened, because it did not, or while it is still on its way and
-//! will happen later: after its sender has given it up, or has died. Once a later commit of the same sender has been
-//! answered it does not happen any more: that is what the port promises.
+//! A commit with an unknown outcome may have been applied, may be lost, or may still be in transit and be applied
+//! later, after its sender has given up or died. Once a later commit of the same sender has been answered, it is no
+//! longer applied: the port guarantees that.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,62 +13,63 @@ use store::{CommitError, Revision, Store, Txn};
 
 use crate::exec::{Exec, Process};
 
-/// What becomes of a commit whose outcome is told as unknown.
+/// The actual fate of a commit whose outcome is reported as unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// It happens.
+    /// It is applied.
     Happened,
-    /// It does not.
+    /// It is lost.
     Lost,
-    /// It happens so many nanoseconds later, if nothing stands against it then, and its sender has not been answered since.
+    /// It is applied this many nanoseconds later, if its preconditions hold then and its sender has not been answered
+    /// since.
     Late(u64),
 }
 
-/// What the next commits are to suffer; shared by the clients of one store.
+/// The fault for the next commit; shared by the clients of one store.
 #[derive(Default)]
 pub struct Doubts {
     next: Mutex<Option<Doubt>>,
 }
 
 impl Doubts {
-    /// The next commit suffers this.
+    /// Injects `doubt` into the next commit.
     pub fn next(&self, doubt: Doubt) {
         *self.next.lock() = Some(doubt);
     }
 
-    /// Everything is told again.
+    /// Clears the fault.
     pub fn heal(&self) {
         *self.next.lock() = None;
     }
 }
 
-/// One process's way to a store.
-pub struct Unsure {
+/// One process's connection to a store.
+pub struct LossyStore {
     store: Arc<dyn Store>,
     doubts: Arc<Doubts>,
     exec: Exec,
-    /// Where what is on its way is: it outlives its sender.
-    on_its_way: Process,
+    /// The process that carries commits in transit, which outlive their sender.
+    in_transit: Process,
     /// Commits that were answered.
     answered: Arc<AtomicU64>,
 }
 
-impl Unsure {
-    /// The way to `store`; what comes late is carried by `on_its_way`.
-    pub fn new(store: Arc<dyn Store>, doubts: &Arc<Doubts>, exec: &Exec, on_its_way: Process) -> Unsure {
-        Unsure { store, doubts: Arc::clone(doubts), exec: exec.clone(), on_its_way, answered: Arc::default() }
+impl LossyStore {
+    /// A connection to `store`; late commits are carried by `in_transit`.
+    pub fn new(store: Arc<dyn Store>, doubts: &Arc<Doubts>, exec: &Exec, in_transit: Process) -> LossyStore {
+        LossyStore { store, doubts: Arc::clone(doubts), exec: exec.clone(), in_transit, answered: Arc::default() }
     }
 }
 
 #[async_trait]
-impl store::double::Double for Unsure {
+impl store::double::Double for LossyStore {
     fn real(&self) -> &dyn Store {
         &*self.store
     }
 
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
         let doubt = self.doubts.next.lock().take();
-        let unknown = || Err(CommitError::Unknown { reason: "simulated: nobody has heard what became of it".into() });
+        let unknown = || Err(CommitError::Unknown { reason: "simulated: the response was lost".into() });
         match doubt {
             None => {
                 let outcome = self.store.commit(txn).await;
@@ -83,7 +84,7 @@ impl store::double::Double for Unsure {
                 unknown()
             }
             Some(Doubt::Late(span)) => {
-                let (store, exec, process) = (Arc::clone(&self.store), self.exec.clone(), self.on_its_way);
+                let (store, exec, process) = (Arc::clone(&self.store), self.exec.clone(), self.in_transit);
                 let (answered, before) = (Arc::clone(&self.answered), self.answered.load(Ordering::Relaxed));
                 let late = async move {
                     exec.sleep(process, span).await;
@@ -91,7 +92,7 @@ impl store::double::Double for Unsure {
                         return;
                     }
                     let outcome = store.commit(txn).await;
-                    exec.note("store", "late", &format!("a commit that was on its way has arrived: {outcome:?}"));
+                    exec.note("store", "late", &format!("a late commit has arrived: {outcome:?}"));
                 };
                 self.exec.spawn(process, Box::pin(late));
                 unknown()

@@ -1,9 +1,10 @@
-//! What no case of a whole sweep has brought about.
+//! Coverage gaps of a complete sweep.
 
-use super::{Line, script};
+use super::{ScriptResult, script};
 
-/// Steps whose undo no fault leads to, and has nothing to do. They are the last before the point of no return, or are followed only
-/// by a commit that looks at what they made; and their work is never given up for time. So they fail cleanly, or are done for good.
+/// Steps whose undo is empty and not reachable by any fault. They are the last before the point of no return, or are
+/// followed only by a commit that checks their result, and their operation never times out. They therefore either fail
+/// cleanly or are final.
 const NEVER_UNDONE: [(&str, &str); 8] = [
     ("server.shelve", "note the image"),
     ("port.detach", "ask the guest"),
@@ -15,15 +16,16 @@ const NEVER_UNDONE: [(&str, &str); 8] = [
     ("volume.restore", "verify the backup"),
 ];
 
-/// Workflows that never ran, steps that were never undone though they can be, and steps that were though they are said not to be.
-pub fn gaps(lines: &[Line]) -> Vec<String> {
+/// Workflows that never ran, undoable steps that were never undone, and steps that were undone although listed as never
+/// undone.
+pub fn gaps(lines: &[ScriptResult]) -> Vec<String> {
     let mut gaps = Vec::new();
     for workflow in script::workflows() {
         let kind = workflow.kind;
         if !lines.iter().any(|line| line.kinds.contains(kind)) {
-            gaps.push(format!("not covered: the workflow {kind} (no script brings it about)"));
+            gaps.push(format!("not covered: the workflow {kind} (no script triggers it)"));
         }
-        // The last step ends the work in its own commit: it is never done and then undone.
+        // The last step finishes the operation in its own commit, so it is never undone.
         let steps = workflow.step_names();
         for (number, name) in steps.iter().enumerate().take(workflow.no_return.min(steps.len() - 1)) {
             let is_undone = lines.iter().any(|line| line.undone_steps.contains(&(kind.to_owned(), number)));
@@ -44,14 +46,14 @@ mod tests {
 
     fn gaps_after(script: Script) -> Vec<String> {
         let plain = trial::run(script, 1, &[]);
-        let mut line = Line::new(script, &plain);
+        let mut line = ScriptResult::new(script, &plain);
         line.judge("unharmed", &[], &plain);
         assert_eq!(line.findings, [""; 0]);
         gaps(&[line])
     }
 
     #[test]
-    fn steps_that_are_never_undone_are_steps() {
+    fn never_undone_list_names_existing_steps() {
         let workflows = script::workflows();
         for (kind, step) in NEVER_UNDONE {
             assert!(workflows.iter().any(|it| it.kind == kind && it.step_names().contains(&step)), "{kind}: {step}");
@@ -59,9 +61,9 @@ mod tests {
     }
 
     #[test]
-    fn cases_that_are_there_for_an_undo_come_to_it() {
+    fn undo_scripts_reach_their_undo() {
         for (script, kind) in
-            [(Script::MoveToFullDisk, "volume.move"), (Script::Change(Change::FenceAgain), "node.fence")]
+            [(Script::MigrateToFullDisk, "volume.move"), (Script::Change(Change::FenceAgain), "node.fence")]
         {
             let has_gap = |gaps: Vec<String>| gaps.iter().any(|gap| gap.ends_with(kind));
             assert!(has_gap(gaps(&[])) && !has_gap(gaps_after(script)), "{kind}");

@@ -1,52 +1,52 @@
-//! What a sweep found, as a table.
+//! The results of a sweep, as a table.
 
 use std::collections::BTreeSet;
 
-use super::trial::{Strike, Trial};
+use super::trial::{Injection, Trial};
 use super::{Extent, Script, run_all};
 
-/// What came of sweeping one script.
+/// The result of sweeping one script.
 #[derive(Clone, Debug)]
-pub struct Line {
+pub struct ScriptResult {
     /// The script.
     pub script: Script,
-    /// Boundaries of the unharmed run.
+    /// Boundaries in the fault-free run.
     pub points: usize,
-    /// Pairs of a crash and a second one in the recovery from it.
+    /// Pairs of a crash and a second crash during recovery.
     pub pairs: usize,
-    /// Those that were run.
+    /// Crash pairs that were run.
     pub pairs_run: usize,
-    /// Pairs of a failure and a lasting one on the way back.
+    /// Pairs of a failure and a persistent failure during rollback.
     pub undone: usize,
-    /// Those that were run.
+    /// Failure pairs that were run.
     pub undone_run: usize,
-    /// Runs in all.
+    /// Total number of runs.
     pub runs: usize,
-    /// Runs whose harm was not done, because they never came to its place.
+    /// Runs that never reached the injection point of their fault.
     pub missed: usize,
-    /// Runs after which something was wrong.
+    /// Runs that violated an invariant.
     pub leaked: usize,
-    /// Runs after which work was left.
+    /// Runs that left unfinished operations.
     pub stuck: usize,
-    /// The most effects from a crash to the end of all work.
+    /// The largest number of effects from a crash until all operations finished.
     pub worst_effects: usize,
-    /// The longest simulated time from a crash to the end of all work, in nanoseconds.
+    /// The longest simulated time from a crash until all operations finished, in nanoseconds.
     pub worst_nanos: u64,
-    /// Kinds of work that ran.
+    /// Kinds of operation that ran.
     pub kinds: BTreeSet<String>,
     /// Steps that were undone.
     pub undone_steps: BTreeSet<(String, usize)>,
-    /// What was wrong, with the command that shows it again.
+    /// Violations, each with the command that reproduces it.
     pub findings: Vec<String>,
     seed: u64,
 }
 
-/// Findings that are kept: the first ones tell what the rest are about.
+/// Maximum number of retained findings: the first ones are representative.
 const FINDINGS_MAX: usize = 12;
 
-impl Line {
-    pub(super) fn new(script: Script, plain: &Trial) -> Line {
-        Line {
+impl ScriptResult {
+    pub(super) fn new(script: Script, plain: &Trial) -> ScriptResult {
+        ScriptResult {
             script,
             points: plain.points.len(),
             pairs: 0,
@@ -68,16 +68,16 @@ impl Line {
 
     pub(super) fn run(
         &mut self,
-        what: &str,
+        label: &str,
         script: Script,
         extent: Extent,
-        plans: &[Vec<Strike>],
-    ) -> Vec<(Vec<Strike>, Trial)> {
+        plans: &[Vec<Injection>],
+    ) -> Vec<(Vec<Injection>, Trial)> {
         self.seed = extent.seed;
         let trials = run_all(script, extent, plans);
         for (plan, trial) in &trials {
-            self.judge(what, plan, trial);
-            if what == "crash" || what == "two crashes" {
+            self.judge(label, plan, trial);
+            if label == "crash" || label == "two crashes" {
                 self.worst_effects = self.worst_effects.max(trial.recovery_effects);
                 self.worst_nanos = self.worst_nanos.max(trial.recovery_nanos);
             }
@@ -85,22 +85,23 @@ impl Line {
         trials
     }
 
-    pub(super) fn judge(&mut self, what: &str, plan: &[Strike], trial: &Trial) {
+    pub(super) fn judge(&mut self, label: &str, plan: &[Injection], trial: &Trial) {
         self.runs += 1;
-        self.missed += usize::from(!trial.struck);
-        self.leaked += usize::from(!trial.complaints.is_empty());
+        self.missed += usize::from(!trial.injected);
+        self.leaked += usize::from(!trial.violations.is_empty());
         self.stuck += usize::from(!trial.stuck.is_empty());
         self.kinds.extend(trial.kinds.iter().cloned());
         self.undone_steps.extend(trial.undone.iter().cloned());
-        let wrong = trial.complaints.iter().map(|text| format!("wrong: {text}"));
+        let wrong = trial.violations.iter().map(|text| format!("wrong: {text}"));
         let stuck = trial.stuck.iter().map(|text| format!("left: {text}"));
-        let missed = (!trial.struck).then(|| "the run never came to where it was to be harmed".to_owned());
+        let missed = (!trial.injected).then(|| "the run never reached the injection point".to_owned());
         let found: Vec<String> = wrong.chain(stuck).chain(missed).collect();
         if !found.is_empty() && self.findings.len() < FINDINGS_MAX {
-            let places = plan.iter().map(|strike| place(trial, strike)).collect::<Vec<_>>().join(", then ");
-            let strikes = plan.iter().map(Strike::to_string).collect::<Vec<_>>().join(",");
+            let points =
+                plan.iter().map(|injection| describe_injection(trial, injection)).collect::<Vec<_>>().join(", then ");
+            let injections = plan.iter().map(Injection::to_string).collect::<Vec<_>>().join(",");
             self.findings.push(format!(
-                "{what}: {places}\n    {}\n    again: cargo xtask sweep --script {} --seed {} --strikes '{strikes}'",
+                "{label}: {points}\n    {}\n    again: cargo xtask sweep --script {} --seed {} --strikes '{injections}'",
                 found.join("\n    "),
                 self.script.name(),
                 self.seed,
@@ -108,20 +109,20 @@ impl Line {
         }
     }
 
-    /// Whether everything that was found to be swept was swept, and nothing was wrong.
+    /// Whether every planned fault was injected and no violation was found.
     pub fn is_clean(&self) -> bool {
         self.missed == 0 && self.leaked == 0 && self.stuck == 0 && self.findings.is_empty()
     }
 }
 
-fn place(trial: &Trial, strike: &Strike) -> String {
-    let point = trial.points.get(strike.at);
-    let place = point.map(|point| format!("{} at {} {}", point.who, point.boundary.name(), point.detail));
-    format!("{strike} ({})", place.unwrap_or_default())
+fn describe_injection(trial: &Trial, injection: &Injection) -> String {
+    let point = trial.points.get(injection.at);
+    let describe_injection = point.map(|point| format!("{} at {} {}", point.who, point.boundary.name(), point.detail));
+    format!("{injection} ({})", describe_injection.unwrap_or_default())
 }
 
-/// All lines, for people.
-pub struct Table<'a>(pub &'a [Line]);
+/// Human-readable table of all results.
+pub struct Table<'a>(pub &'a [ScriptResult]);
 
 impl std::fmt::Display for Table<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

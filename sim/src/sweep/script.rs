@@ -1,22 +1,22 @@
-//! What is swept: for each workflow the requests that bring it about, and the cases that meet.
+//! Sweep scripts: the requests that trigger each workflow, and races between workflows.
 
-mod cards;
 mod cases;
 mod changes;
 mod contents;
 mod create;
 mod data;
 mod disks;
+mod nics;
 
 use std::sync::Arc;
 
 pub use cases::Script;
 pub use changes::Change;
 use contents::{has_own_image, import, snapshot};
-use create::{Kind, create, create_bound, create_together, create_wide, create_with};
+use create::{ServerVariant, create, create_anti_affine, create_together, create_wide, create_with};
 pub use data::Data;
-use disks::Ask;
-use driver::Posted;
+use disks::VolumeAction;
+use driver::PostOutcome;
 use parking_lot::Mutex;
 use servers::accept::ServerAction;
 use servers::{AcceptError, Server};
@@ -25,23 +25,23 @@ use telemetry::Cx;
 
 use super::trial;
 use crate::cell::{Answer, Cell, Control, caller};
-use crate::churn::{Asked, Oracle};
+use crate::churn::{Acceptance, Oracle};
 
-/// How long a request may take.
+/// Request timeout.
 const DEADLINE: std::time::Duration = std::time::Duration::from_secs(30);
-/// What a guest posts, how often, and how long it waits in between.
+/// The password that a guest posts, the number of attempts, and the pause between them.
 const PASSWORD: &str = "encrypted";
 const POSTS: usize = 20;
-/// After that a volume is free that is elsewhere and whose host is away, while that stays away for longer.
+/// Time after which a volume stored elsewhere is released by an unreachable host; the host stays down for longer.
 const FREED: std::time::Duration = std::time::Duration::from_secs(50);
 const POST_PAUSE: std::time::Duration = std::time::Duration::from_secs(5);
 /// Servers that fill both nodes of the cell.
 const FULL: usize = 8;
 
 impl Script {
-    /// What must be there before.
+    /// Creates the preconditions.
     pub(super) async fn prepare(self, cell: &Cell, others: usize, oracle: &Mutex<Oracle>) {
-        let others = if self == Script::BootWithoutRoom { FULL } else { others };
+        let others = if self == Script::BootWithoutCapacity { FULL } else { others };
         for number in 0..others {
             create(cell, oracle, &format!("other-{number}")).await;
         }
@@ -49,11 +49,11 @@ impl Script {
             Script::Boot
             | Script::BootTogether
             | Script::BootWide
-            | Script::BootBound
+            | Script::BootAntiAffinity
             | Script::DeleteDuringBoot
             | Script::BootFromVolume
             | Script::DeleteDuringBootFromVolume
-            | Script::BootWithoutRoom
+            | Script::BootWithoutCapacity
             | Script::Import
             | Script::ImportStaged => {}
             Script::Change(change) => change.prepare(cell, oracle).await,
@@ -70,83 +70,92 @@ impl Script {
             | Script::DeleteDuringSnapshot => create(cell, oracle, "it").await,
             Script::Plug | Script::DeleteDuringPlug => {
                 create(cell, oracle, "it").await;
-                let _checked_at_the_end = trial::ends(cell).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
             }
             Script::Unplug | Script::DeleteDuringUnplug => {
                 create(cell, oracle, "it").await;
-                let _checked_at_the_end = trial::ends(cell).await;
-                cards::plug(cell, oracle).await;
-                let _checked_at_the_end = trial::ends(cell).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+                nics::plug(cell, oracle).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
             }
             Script::Revert => {
                 create(cell, oracle, "it").await;
-                disks::make(cell).await;
-                for first in [Ask::Attach, Ask::Snapshot, Ask::Detach] {
-                    let _checked_at_the_end = trial::ends(cell).await;
+                disks::create(cell).await;
+                for first in [VolumeAction::Attach, VolumeAction::Snapshot, VolumeAction::Detach] {
+                    let _checked_at_the_end = trial::wait_idle(cell).await;
                     disks::ask(cell, oracle, first).await;
                 }
             }
-            Script::Attach | Script::DeleteDuringAttach | Script::UploadUnmade => {
+            Script::Attach | Script::DeleteDuringAttach | Script::UploadUnallocated => {
                 create(cell, oracle, "it").await;
-                disks::make(cell).await;
-                let _checked_at_the_end = trial::ends(cell).await;
+                disks::create(cell).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
             }
             Script::BootFromSnapshot | Script::DeleteDuringBootFromSnapshot => {
                 create(cell, oracle, "first").await;
-                disks::make(cell).await;
-                let _checked_at_the_end = trial::ends(cell).await;
-                for first in [Ask::Attach, Ask::Snapshot] {
+                disks::create(cell).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+                for first in [VolumeAction::Attach, VolumeAction::Snapshot] {
                     disks::ask_of(cell, oracle, "first", first).await;
-                    let _checked_at_the_end = trial::ends(cell).await;
+                    let _checked_at_the_end = trial::wait_idle(cell).await;
                 }
             }
             Script::AttachElsewhere
-            | Script::Borrow
-            | Script::ExtendBorrowed
-            | Script::DeleteWithBorrowed
-            | Script::AttachFromBorrower => {
-                create_bound(cell, oracle).await;
+            | Script::AttachRemote
+            | Script::ExtendRemote
+            | Script::DeleteWithRemote
+            | Script::ReattachRemoteLocally => {
+                create_anti_affine(cell, oracle).await;
                 if self == Script::AttachElsewhere {
-                    disks::make_in_pool(cell).await
+                    disks::create_in_pool(cell).await
                 } else {
-                    disks::make(cell).await
+                    disks::create(cell).await
                 }
-                let _checked_at_the_end = trial::ends(cell).await;
-                for first in [Ask::Attach, Ask::Detach] {
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+                for first in [VolumeAction::Attach, VolumeAction::Detach] {
                     disks::ask_of(cell, oracle, "first", first).await;
-                    let _checked_at_the_end = trial::ends(cell).await;
+                    let _checked_at_the_end = trial::wait_idle(cell).await;
                 }
-                if !matches!(self, Script::AttachElsewhere | Script::Borrow) {
-                    let goes_too = self == Script::DeleteWithBorrowed;
-                    disks::ask(cell, oracle, if goes_too { Ask::AttachForGood } else { Ask::Attach }).await;
-                    let _checked_at_the_end = trial::ends(cell).await;
+                if !matches!(self, Script::AttachElsewhere | Script::AttachRemote) {
+                    let delete_on_termination = self == Script::DeleteWithRemote;
+                    disks::ask(
+                        cell,
+                        oracle,
+                        if delete_on_termination {
+                            VolumeAction::AttachDeleteOnTermination
+                        } else {
+                            VolumeAction::Attach
+                        },
+                    )
+                    .await;
+                    let _checked_at_the_end = trial::wait_idle(cell).await;
                 }
             }
-            Script::AttachFromAway => {
-                create_bound(cell, oracle).await;
-                disks::make_in_pool(cell).await;
-                let _checked_at_the_end = trial::ends(cell).await;
-                disks::ask_of(cell, oracle, "first", Ask::Attach).await;
-                let _checked_at_the_end = trial::ends(cell).await;
+            Script::AttachFromUnreachable => {
+                create_anti_affine(cell, oracle).await;
+                disks::create_in_pool(cell).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+                disks::ask_of(cell, oracle, "first", VolumeAction::Attach).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
             }
-            Script::MoveToPool | Script::MoveToDisk | Script::MoveToFullDisk => {
+            Script::MigrateToPool | Script::MigrateToDisk | Script::MigrateToFullDisk => {
                 create(cell, oracle, "it").await;
-                disks::make_to_move(cell, self != Script::MoveToPool).await;
-                let _checked_at_the_end = trial::ends(cell).await;
-                for first in [Ask::Attach, Ask::Detach] {
+                disks::create_for_retype(cell, self != Script::MigrateToPool).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+                for first in [VolumeAction::Attach, VolumeAction::Detach] {
                     disks::ask(cell, oracle, first).await;
-                    let _checked_at_the_end = trial::ends(cell).await;
+                    let _checked_at_the_end = trial::wait_idle(cell).await;
                 }
             }
-            Script::DetachFromAway => {
+            Script::DetachFromUnreachable => {
                 create(cell, oracle, "it").await;
-                disks::make_in_pool(cell).await;
-                let _checked_at_the_end = trial::ends(cell).await;
-                disks::ask(cell, oracle, Ask::Attach).await;
-                let _checked_at_the_end = trial::ends(cell).await;
+                disks::create_in_pool(cell).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+                disks::ask(cell, oracle, VolumeAction::Attach).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
             }
             Script::AttachAgain
-            | Script::CutOff
+            | Script::ForceDetach
             | Script::Detach
             | Script::Extend
             | Script::DeleteVolume
@@ -154,108 +163,126 @@ impl Script {
             | Script::DeleteDuringExtend
             | Script::Copy
             | Script::DeleteDuringCopy
-            | Script::CopyAlone
+            | Script::CloneDetached
             | Script::Upload
             | Script::BackUp
             | Script::Restore
             | Script::DeleteDuringDetach => {
                 create(cell, oracle, "it").await;
-                disks::make(cell).await;
-                let _checked_at_the_end = trial::ends(cell).await;
-                let goes_with_server = matches!(
+                disks::create(cell).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
+                let delete_on_termination = matches!(
                     self,
                     Script::DeleteWithVolume
                         | Script::DeleteDuringExtend
                         | Script::DeleteDuringDetach
                         | Script::DeleteDuringCopy
                 );
-                let first = if goes_with_server { Ask::AttachForGood } else { Ask::Attach };
+                let first =
+                    if delete_on_termination { VolumeAction::AttachDeleteOnTermination } else { VolumeAction::Attach };
                 disks::ask(cell, oracle, first).await;
-                let _checked_at_the_end = trial::ends(cell).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
                 let is_alone = matches!(
                     self,
-                    Script::AttachAgain | Script::DeleteVolume | Script::CopyAlone | Script::Upload | Script::Restore
+                    Script::AttachAgain
+                        | Script::DeleteVolume
+                        | Script::CloneDetached
+                        | Script::Upload
+                        | Script::Restore
                 );
                 if is_alone {
-                    disks::ask(cell, oracle, Ask::Detach).await;
-                    let _checked_at_the_end = trial::ends(cell).await;
+                    disks::ask(cell, oracle, VolumeAction::Detach).await;
+                    let _checked_at_the_end = trial::wait_idle(cell).await;
                 }
-                // A backup is incremental: it is made over an earlier one.
+                // The backup is incremental, so it needs an earlier one.
                 if matches!(self, Script::Restore | Script::BackUp) {
-                    disks::ask(cell, oracle, Ask::BackUp).await;
-                    let _checked_at_the_end = trial::ends(cell).await;
+                    disks::ask(cell, oracle, VolumeAction::BackUp).await;
+                    let _checked_at_the_end = trial::wait_idle(cell).await;
                 }
             }
             Script::Start | Script::Unpause => {
                 create(cell, oracle, "it").await;
-                let _checked_at_the_end = trial::ends(cell).await;
+                let _checked_at_the_end = trial::wait_idle(cell).await;
                 ask(cell, oracle, if self == Script::Start { ServerAction::Stop } else { ServerAction::Pause }).await;
             }
         }
     }
 
-    /// What the script was to bring about and did not, though nobody harmed it. States of servers are checked elsewhere.
+    /// The expected outcome that a fault-free run failed to produce. Server states are checked elsewhere.
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
         match self {
             Script::Change(change) => change.missed(cell),
             Script::Data(data) => data.missed(cell),
             Script::Snapshot if !has_own_image(cell) => Some("the disk was not uploaded".to_owned()),
-            Script::PostPassword if !has_password(cell) => Some("the password was not kept".to_owned()),
-            Script::BootBound if !servers(cell).iter().all(|server| server.node.is_some()) => {
+            Script::PostPassword if !has_password(cell) => Some("the password was not stored".to_owned()),
+            Script::BootAntiAffinity if !servers(cell).iter().all(|server| server.node.is_some()) => {
                 Some("a server has no host, though there is one for each".to_owned())
             }
             Script::Import | Script::ImportStaged if !has_own_image(cell) => Some("no data was imported".to_owned()),
             Script::Attach
             | Script::AttachAgain
             | Script::AttachElsewhere
-            | Script::AttachFromAway
-            | Script::Borrow
-            | Script::AttachFromBorrower
-                if !disks::is_so(cell, Ask::Attach) =>
+            | Script::AttachFromUnreachable
+            | Script::AttachRemote
+            | Script::ReattachRemoteLocally
+                if !disks::has_expected_result(cell, VolumeAction::Attach) =>
             {
-                Some("the server does not have the volume".to_owned())
+                Some("the volume is not attached".to_owned())
             }
-            Script::DeleteDuringDetach if !disks::is_so(cell, Ask::Detach) => {
-                Some("the volume has gone with the server".to_owned())
+            Script::DeleteDuringDetach if !disks::has_expected_result(cell, VolumeAction::Detach) => {
+                Some("the volume was deleted with the server".to_owned())
             }
-            Script::Revert if !disks::is_so(cell, Ask::Revert) => Some("the volume was not reverted".to_owned()),
-            Script::Detach | Script::DetachFromAway | Script::CutOff if !disks::is_so(cell, Ask::Detach) => {
-                Some("the server has the volume".to_owned())
+            Script::Revert if !disks::has_expected_result(cell, VolumeAction::Revert) => {
+                Some("the volume was not reverted".to_owned())
             }
-            Script::Extend | Script::ExtendBorrowed if !disks::is_so(cell, Ask::Extend) => {
-                Some("the volume has not grown".to_owned())
+            Script::Detach | Script::DetachFromUnreachable | Script::ForceDetach
+                if !disks::has_expected_result(cell, VolumeAction::Detach) =>
+            {
+                Some("the volume is still attached".to_owned())
             }
-            Script::BootFromVolume if !disks::is_so(cell, Ask::Attach) => {
-                Some("the server does not have its volumes".to_owned())
+            Script::Extend | Script::ExtendRemote if !disks::has_expected_result(cell, VolumeAction::Extend) => {
+                Some("the volume was not extended".to_owned())
+            }
+            Script::BootFromVolume if !disks::has_expected_result(cell, VolumeAction::Attach) => {
+                Some("the server's volumes are not attached".to_owned())
             }
             Script::BootFromSnapshot if !disks::has_copied(cell) => Some("the server has no copy".to_owned()),
-            Script::DeleteVolume
-            | Script::DeleteWithVolume
-            | Script::DeleteWithBorrowed
-            | Script::DeleteDuringExtend
-                if !disks::is_so(cell, Ask::Delete) =>
+            Script::DeleteVolume | Script::DeleteWithVolume | Script::DeleteWithRemote | Script::DeleteDuringExtend
+                if !disks::has_expected_result(cell, VolumeAction::Delete) =>
             {
-                Some("the volume is there".to_owned())
+                Some("the volume still exists".to_owned())
             }
-            Script::MoveToPool | Script::MoveToDisk if !disks::is_so(cell, Ask::Move) => {
-                Some("the volume is where it was".to_owned())
+            Script::MigrateToPool | Script::MigrateToDisk
+                if !disks::has_expected_result(cell, VolumeAction::Retype) =>
+            {
+                Some("the volume was not migrated".to_owned())
             }
-            Script::MoveToFullDisk if !disks::has_stayed(cell) => Some("the volume was not turned away".to_owned()),
-            Script::Copy if !disks::is_so(cell, Ask::Snapshot) => Some("there is no snapshot".to_owned()),
-            Script::CopyAlone if !disks::is_so(cell, Ask::Clone) => Some("there is no copy".to_owned()),
-            Script::Upload | Script::UploadUnmade if !has_own_image(cell) => {
+            Script::MigrateToFullDisk if !disks::has_stayed(cell) => {
+                Some("the volume migration was not rejected".to_owned())
+            }
+            Script::Copy if !disks::has_expected_result(cell, VolumeAction::Snapshot) => {
+                Some("there is no snapshot".to_owned())
+            }
+            Script::CloneDetached if !disks::has_expected_result(cell, VolumeAction::Clone) => {
+                Some("there is no copy".to_owned())
+            }
+            Script::Upload | Script::UploadUnallocated if !has_own_image(cell) => {
                 Some("the volume was not uploaded".to_owned())
             }
-            Script::BackUp if !disks::is_so(cell, Ask::BackUp) => Some("there is no backup".to_owned()),
-            Script::Restore if !disks::is_so(cell, Ask::Restore) => Some("the volume was not restored".to_owned()),
-            Script::Plug if cards::count(cell) != 2 => Some("the server does not have the card".to_owned()),
-            Script::Unplug if cards::count(cell) != 1 => Some("the server has the card".to_owned()),
+            Script::BackUp if !disks::has_expected_result(cell, VolumeAction::BackUp) => {
+                Some("there is no backup".to_owned())
+            }
+            Script::Restore if !disks::has_expected_result(cell, VolumeAction::Restore) => {
+                Some("the volume was not restored".to_owned())
+            }
+            Script::Plug if nics::count(cell) != 2 => Some("the NIC is not attached".to_owned()),
+            Script::Unplug if nics::count(cell) != 1 => Some("the NIC is still attached".to_owned()),
             Script::Copy
-            | Script::UploadUnmade
+            | Script::UploadUnallocated
             | Script::Revert
-            | Script::CutOff
+            | Script::ForceDetach
             | Script::DeleteDuringCopy
-            | Script::CopyAlone
+            | Script::CloneDetached
             | Script::Upload
             | Script::BackUp
             | Script::Restore
@@ -270,8 +297,8 @@ impl Script {
             | Script::Boot
             | Script::BootTogether
             | Script::BootWide
-            | Script::BootBound
-            | Script::BootWithoutRoom
+            | Script::BootAntiAffinity
+            | Script::BootWithoutCapacity
             | Script::Delete
             | Script::DeleteWide
             | Script::DeleteDuringBoot
@@ -291,15 +318,15 @@ impl Script {
             | Script::BootFromSnapshot
             | Script::DeleteDuringBootFromSnapshot
             | Script::AttachElsewhere
-            | Script::DetachFromAway
-            | Script::AttachFromAway
-            | Script::Borrow
-            | Script::ExtendBorrowed
-            | Script::DeleteWithBorrowed
-            | Script::AttachFromBorrower
-            | Script::MoveToPool
-            | Script::MoveToDisk
-            | Script::MoveToFullDisk
+            | Script::DetachFromUnreachable
+            | Script::AttachFromUnreachable
+            | Script::AttachRemote
+            | Script::ExtendRemote
+            | Script::DeleteWithRemote
+            | Script::ReattachRemoteLocally
+            | Script::MigrateToPool
+            | Script::MigrateToDisk
+            | Script::MigrateToFullDisk
             | Script::Attach
             | Script::AttachAgain
             | Script::Detach
@@ -309,88 +336,88 @@ impl Script {
         }
     }
 
-    /// What is swept.
-    pub(super) async fn act(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
+    /// Sends the requests under test.
+    pub(super) async fn execute(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
         match self {
-            Script::Boot | Script::BootWithoutRoom => create(cell, oracle, "it").await,
-            Script::Change(change) => change.act(cell, oracle).await,
-            Script::Data(data) => data.act(cell, oracle).await,
+            Script::Boot | Script::BootWithoutCapacity => create(cell, oracle, "it").await,
+            Script::Change(change) => change.execute(cell, oracle).await,
+            Script::Data(data) => data.execute(cell, oracle).await,
             Script::BootTogether => create_together(cell, oracle).await,
             Script::BootWide => create_wide(cell, oracle).await,
-            Script::BootBound => create_bound(cell, oracle).await,
-            Script::Delete | Script::DeleteWide | Script::DeleteWithVolume | Script::DeleteWithBorrowed => {
+            Script::BootAntiAffinity => create_anti_affine(cell, oracle).await,
+            Script::Delete | Script::DeleteWide | Script::DeleteWithVolume | Script::DeleteWithRemote => {
                 delete(cell, oracle).await;
             }
-            Script::Attach | Script::AttachAgain | Script::AttachElsewhere | Script::Borrow => {
-                disks::ask(cell, oracle, Ask::Attach).await;
+            Script::Attach | Script::AttachAgain | Script::AttachElsewhere | Script::AttachRemote => {
+                disks::ask(cell, oracle, VolumeAction::Attach).await;
             }
-            Script::DetachFromAway => {
-                disks::away(cell, None);
-                disks::ask(cell, oracle, Ask::Detach).await;
+            Script::DetachFromUnreachable => {
+                disks::make_unreachable(cell, None);
+                disks::ask(cell, oracle, VolumeAction::Detach).await;
             }
-            Script::AttachFromAway => {
-                disks::away(cell, Some("first"));
-                disks::ask_of(cell, oracle, "first", Ask::Detach).await;
-                // By then it is free without its host, unless something else has gone wrong.
+            Script::AttachFromUnreachable => {
+                disks::make_unreachable(cell, Some("first"));
+                disks::ask_of(cell, oracle, "first", VolumeAction::Detach).await;
+                // By then the volume is released without its host, unless another fault intervened.
                 cell.outside.sleep(FREED).await;
-                disks::ask(cell, oracle, Ask::Attach).await;
+                disks::ask(cell, oracle, VolumeAction::Attach).await;
             }
-            Script::AttachFromBorrower => {
-                disks::away(cell, Some("it"));
-                disks::ask(cell, oracle, Ask::Detach).await;
+            Script::ReattachRemoteLocally => {
+                disks::make_unreachable(cell, Some("it"));
+                disks::ask(cell, oracle, VolumeAction::Detach).await;
                 cell.outside.sleep(FREED).await;
-                disks::ask_of(cell, oracle, "first", Ask::Attach).await;
+                disks::ask_of(cell, oracle, "first", VolumeAction::Attach).await;
             }
-            Script::MoveToPool | Script::MoveToDisk => disks::ask(cell, oracle, Ask::Move).await,
-            Script::MoveToFullDisk => disks::move_and_fill(cell, oracle).await,
-            Script::Detach => disks::ask(cell, oracle, Ask::Detach).await,
-            Script::Extend | Script::ExtendBorrowed => disks::ask(cell, oracle, Ask::Extend).await,
-            Script::DeleteVolume => disks::ask(cell, oracle, Ask::Delete).await,
-            Script::Copy => disks::ask(cell, oracle, Ask::Snapshot).await,
-            Script::CopyAlone => disks::ask(cell, oracle, Ask::Clone).await,
-            Script::Upload | Script::UploadUnmade => disks::upload(cell).await,
-            Script::Revert => disks::ask(cell, oracle, Ask::Revert).await,
-            Script::CutOff => disks::ask(cell, oracle, Ask::CutOff).await,
-            Script::BackUp => disks::ask(cell, oracle, Ask::BackUp).await,
-            Script::Restore => disks::ask(cell, oracle, Ask::Restore).await,
+            Script::MigrateToPool | Script::MigrateToDisk => disks::ask(cell, oracle, VolumeAction::Retype).await,
+            Script::MigrateToFullDisk => disks::retype_and_fill(cell, oracle).await,
+            Script::Detach => disks::ask(cell, oracle, VolumeAction::Detach).await,
+            Script::Extend | Script::ExtendRemote => disks::ask(cell, oracle, VolumeAction::Extend).await,
+            Script::DeleteVolume => disks::ask(cell, oracle, VolumeAction::Delete).await,
+            Script::Copy => disks::ask(cell, oracle, VolumeAction::Snapshot).await,
+            Script::CloneDetached => disks::ask(cell, oracle, VolumeAction::Clone).await,
+            Script::Upload | Script::UploadUnallocated => disks::upload(cell).await,
+            Script::Revert => disks::ask(cell, oracle, VolumeAction::Revert).await,
+            Script::ForceDetach => disks::ask(cell, oracle, VolumeAction::ForceDetach).await,
+            Script::BackUp => disks::ask(cell, oracle, VolumeAction::BackUp).await,
+            Script::Restore => disks::ask(cell, oracle, VolumeAction::Restore).await,
             Script::DeleteDuringCopy => {
-                disks::ask(cell, oracle, Ask::Snapshot).await;
+                disks::ask(cell, oracle, VolumeAction::Snapshot).await;
                 delete(cell, oracle).await;
             }
-            Script::BootFromVolume => create_with(cell, oracle, "it", Kind::OnVolumes).await,
+            Script::BootFromVolume => create_with(cell, oracle, "it", ServerVariant::OnVolumes).await,
             Script::DeleteDuringBootFromVolume => {
-                create_with(cell, oracle, "it", Kind::OnVolumes).await;
+                create_with(cell, oracle, "it", ServerVariant::OnVolumes).await;
                 delete(cell, oracle).await;
             }
-            Script::BootFromSnapshot => create_with(cell, oracle, "it", Kind::OnSnapshot).await,
+            Script::BootFromSnapshot => create_with(cell, oracle, "it", ServerVariant::OnSnapshot).await,
             Script::DeleteDuringBootFromSnapshot => {
-                create_with(cell, oracle, "it", Kind::OnSnapshot).await;
+                create_with(cell, oracle, "it", ServerVariant::OnSnapshot).await;
                 delete(cell, oracle).await;
             }
             Script::DeleteDuringExtend => {
-                disks::ask(cell, oracle, Ask::Extend).await;
+                disks::ask(cell, oracle, VolumeAction::Extend).await;
                 delete(cell, oracle).await;
             }
             Script::DeleteDuringDetach => {
-                disks::ask(cell, oracle, Ask::Detach).await;
+                disks::ask(cell, oracle, VolumeAction::Detach).await;
                 delete(cell, oracle).await;
             }
             Script::DeleteDuringAttach => {
-                disks::ask(cell, oracle, Ask::Attach).await;
+                disks::ask(cell, oracle, VolumeAction::Attach).await;
                 delete(cell, oracle).await;
             }
             Script::DeleteDuringBoot => {
                 create(cell, oracle, "it").await;
                 delete(cell, oracle).await;
             }
-            Script::Plug => cards::plug(cell, oracle).await,
-            Script::Unplug => cards::unplug(cell, oracle).await,
+            Script::Plug => nics::plug(cell, oracle).await,
+            Script::Unplug => nics::unplug(cell, oracle).await,
             Script::DeleteDuringPlug => {
-                cards::plug(cell, oracle).await;
+                nics::plug(cell, oracle).await;
                 delete(cell, oracle).await;
             }
             Script::DeleteDuringUnplug => {
-                cards::unplug(cell, oracle).await;
+                nics::unplug(cell, oracle).await;
                 delete(cell, oracle).await;
             }
             Script::Stop => ask(cell, oracle, ServerAction::Stop).await,
@@ -424,12 +451,12 @@ fn has_password(cell: &Cell) -> bool {
     servers(cell).iter().any(|server| server.password == PASSWORD)
 }
 
-/// Every workflow that a coordinator of the product runs: each must be brought about by some script.
+/// Every workflow that the product's coordinator runs. Each must be triggered by some script.
 pub fn workflows() -> Vec<coordinator::Workflow> {
     let scheduler = rpc::Target { role: pki::Role::Scheduler, name: String::new(), endpoint: String::new() };
-    let attendance = nodes::Attendance::new();
+    let sessions = nodes::NodeSessions::new();
     servers::workflow::all(&servers::workflow::Context {
-        attendance,
+        sessions,
         scheduler,
         picks: networks::Picks::default(),
         vault: identity::Vault::new(|| Err("nothing is run here".to_owned())),
@@ -442,14 +469,16 @@ fn cx(control: &Control, request: &str) -> Cx {
     Cx::root(&control.ring, Some(request.into()), deadline)
 }
 
-/// What its client may rely on.
-fn asked<T>(answer: &Answer<Result<T, AcceptError>>) -> Asked {
+/// The outcome that the client may rely on.
+fn outcome_of<T>(answer: &Answer<Result<T, AcceptError>>) -> Acceptance {
     match answer {
-        Answer::Down => Asked::No,
-        Answer::Broken => Asked::Maybe,
-        Answer::Told(Ok(_)) => Asked::Yes,
-        Answer::Told(Err(AcceptError::Busy(_) | AcceptError::Network(networks::NetError::Busy(_)))) => Asked::Maybe,
-        Answer::Told(Err(_)) => Asked::No,
+        Answer::Down => Acceptance::No,
+        Answer::Broken => Acceptance::Maybe,
+        Answer::Received(Ok(_)) => Acceptance::Yes,
+        Answer::Received(Err(AcceptError::Busy(_) | AcceptError::Network(networks::NetError::Busy(_)))) => {
+            Acceptance::Maybe
+        }
+        Answer::Received(Err(_)) => Acceptance::No,
     }
 }
 
@@ -460,44 +489,44 @@ fn id_of(oracle: &Mutex<Oracle>, name: &str) -> Option<String> {
 
 pub(super) async fn delete(cell: &Cell, oracle: &Mutex<Oracle>) {
     let Some(id) = id_of(oracle, "it") else { return };
-    oracle.lock().deleting("it", Asked::Maybe);
+    oracle.lock().deleting("it", Acceptance::Maybe);
     let answer = cell
         .ask(move |control| {
             Box::pin(async move { control.servers.delete(&cx(&control, "req-delete"), &caller(), &id).await })
         })
         .await;
-    cell.exec.note("client", "delete", &format!("{:?}", asked(&answer)));
-    oracle.lock().deleting("it", asked(&answer));
+    cell.exec.note("client", "delete", &format!("{:?}", outcome_of(&answer)));
+    oracle.lock().deleting("it", outcome_of(&answer));
 }
 
 async fn ask(cell: &Cell, oracle: &Mutex<Oracle>, ask: ServerAction) {
     let Some(id) = id_of(oracle, "it") else { return };
-    let what = ask.name();
-    let request = format!("req-{what}");
+    let action_name = ask.name();
+    let request = format!("req-{action_name}");
     let answer = cell
         .ask(move |control| {
-            Box::pin(async move { control.servers.ask(&cx(&control, &request), &caller(), &id, &ask).await })
+            Box::pin(async move { control.servers.request_action(&cx(&control, &request), &caller(), &id, &ask).await })
         })
         .await;
-    cell.exec.note("client", what, &format!("{:?}", asked(&answer)));
+    cell.exec.note("client", action_name, &format!("{:?}", outcome_of(&answer)));
 }
 
-/// As a guest does: until it is answered, for a while.
+/// Retries like a guest: until it gets an answer, for a limited time.
 async fn post_password(cell: &Cell, oracle: &Mutex<Oracle>) {
     let Some(id) = id_of(oracle, "it").and_then(|id| id.parse().ok()) else { return };
     for _ in 0..POSTS {
         let answer = match cell.machine.post(id, PASSWORD) {
-            Some(posting) => cell.outside.timeout(DEADLINE, posting).await.unwrap_or(Posted::NotNow),
-            None => Posted::NotNow,
+            Some(posting) => cell.outside.timeout(DEADLINE, posting).await.unwrap_or(PostOutcome::Retry),
+            None => PostOutcome::Retry,
         };
         cell.exec.note("guest", "password", &format!("{answer:?}"));
         match answer {
-            Posted::Kept => {
-                let is_kept = has_password(cell) || oracle.lock().may_be_gone("it");
-                return assert!(is_kept, "a password that is said to be kept is not");
+            PostOutcome::Stored => {
+                let is_stored = has_password(cell) || oracle.lock().may_be_gone("it");
+                return assert!(is_stored, "an acknowledged password was not stored");
             }
-            Posted::Taken => panic!("there was no other password"),
-            Posted::Refused | Posted::NotNow => cell.outside.sleep(POST_PAUSE).await,
+            PostOutcome::Conflict => panic!("there was no other password"),
+            PostOutcome::Refused | PostOutcome::Retry => cell.outside.sleep(POST_PAUSE).await,
         }
     }
 }

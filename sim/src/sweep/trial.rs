@@ -1,4 +1,4 @@
-//! One run of a script, with the harm that a plan orders.
+//! One run of a script, with the faults of a plan.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,11 +8,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::{Script, script};
-use crate::cell::{Cell, Shape, Size, Who};
+use crate::cell::{Cell, Daemon, Shape, Size};
 use crate::churn::{self, Oracle};
 use crate::exec::points::{Boundary, Failure, Hook};
 use crate::exec::{Exec, Limits, Process};
-use crate::net::KEPT_NANOS;
+use crate::net::LATE_NANOS;
 use crate::run::text_of;
 
 /// One node on each of two machines; each control role has a process of its own, so that every hop is a boundary.
@@ -21,144 +21,148 @@ const fn size(script: Script, coordinators: usize) -> Size {
     Size { control, agents: 2, nodes: 1, bucket: matches!(script, Script::Import) }
 }
 
-/// Coordinators that there must be for the harm of `plan`.
-fn coordinators(plan: &[Strike]) -> usize {
-    if plan.iter().any(|strike| matches!(strike.harm, Harm::Gone | Harm::Held)) { 2 } else { 1 }
+/// Number of coordinators that the faults of `plan` require.
+fn coordinators(plan: &[Injection]) -> usize {
+    if plan.iter().any(|injection| matches!(injection.fault, FaultKind::Lost | FaultKind::PauseUnreplaced)) {
+        2
+    } else {
+        1
+    }
 }
 
-/// What a run may take.
+/// Limits of one run.
 const LIMITS: Limits = Limits { steps: 2_000_000, nanos: 6 * 3600 * 1_000_000_000 };
-/// How long a killed process stays away.
-const AWAY: Duration = Duration::from_millis(300);
-/// How long a process is held: longer than any timeout and any budget of a work.
-const HELD_NANOS: u64 = 1_200_000_000_000;
-/// Within this all work must have ended.
+/// How long a killed process stays down.
+const RESTART_DELAY: Duration = Duration::from_millis(300);
+/// How long a process is paused: longer than any timeout and any operation's time budget.
+const PAUSE_NANOS: u64 = 1_200_000_000_000;
+/// All operations must finish within this time.
 const ENDS_WITHIN: Duration = Duration::from_secs(2 * 3600);
-/// Between two looks whether it has: often at first, so that a recovery's time is known, and then less so.
-const LOOK: Duration = Duration::from_millis(50);
-const LOOK_LATER: Duration = Duration::from_secs(1);
-const LOOKS_SOON: u32 = 200;
-/// Reports that are still on their way have arrived by then, and ends that only keepalives find out are found out.
+/// Polling interval: short at first, to measure the recovery time, and longer later.
+const POLL_FAST: Duration = Duration::from_millis(50);
+const POLL_SLOW: Duration = Duration::from_secs(1);
+const FAST_POLLS: u32 = 200;
+/// Time for in-flight reports to arrive and for keepalives to detect dead peers.
 const SETTLING: Duration = Duration::from_secs(30);
 
-/// What is done to a process that comes to a boundary.
+/// The fault injected into a process at a boundary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Harm {
+pub enum FaultKind {
     /// It is killed, and started again a moment later.
     Crash,
-    /// It is held for longer than any timeout; if another of its name can be, one is started meanwhile.
+    /// It is paused for longer than any timeout; a replacement is started if its role allows a second instance.
     Pause,
-    /// Those who were held go on, now that somebody else has come so far under their name.
+    /// Paused processes resume, after their replacement has reached this boundary.
     Wake,
-    /// It is a coordinator that is killed and does not come back: the other one has to take over.
-    Gone,
-    /// It is a coordinator that is held for longer than any timeout, and nobody has its name meanwhile: the other one has to
-    /// take over, and then it comes back.
-    Held,
+    /// A coordinator is killed permanently: the other one must take over.
+    Lost,
+    /// A coordinator is paused for longer than any timeout and not replaced: the other one must take over, and then it
+    /// resumes.
+    PauseUnreplaced,
     /// The owner of the script's server deletes it.
     Delete,
     /// All guests power themselves off.
     GuestsEnd,
-    /// It is an agent that is killed; its machine's guests power themselves off while it is away.
+    /// An agent is killed, and its machine's guests power themselves off while it is down.
     GuestsEndUnseen,
-    /// The effect fails, and so do the next ones at the same place, so many times in all.
+    /// The effect fails, as do the next ones at the same point, this many times in total.
     Fail(Failure, u32),
 }
 
-/// A harm and the number of the boundary where it is done.
+/// A fault and the boundary at which it is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Strike {
-    /// The number.
+pub struct Injection {
+    /// The boundary's number.
     pub at: usize,
-    /// What is done.
-    pub harm: Harm,
+    /// The fault to inject.
+    pub fault: FaultKind,
 }
 
-impl Strike {
-    /// Whether messages are still on their way when the work has ended.
-    fn keeps_messages(&self) -> bool {
-        matches!(self.harm, Harm::Fail(Failure::DoneLate | Failure::DoneAgain, _))
+impl Injection {
+    /// Whether messages are still in flight when the operation has finished.
+    fn delays_messages(&self) -> bool {
+        matches!(self.fault, FaultKind::Fail(Failure::DoneLate | Failure::DoneAgain, _))
     }
 }
 
-impl std::fmt::Display for Strike {
+impl std::fmt::Display for Injection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.harm {
-            Harm::Crash => write!(f, "{}:crash", self.at),
-            Harm::Pause => write!(f, "{}:pause", self.at),
-            Harm::Gone => write!(f, "{}:gone", self.at),
-            Harm::Held => write!(f, "{}:held", self.at),
-            Harm::Wake => write!(f, "{}:wake", self.at),
-            Harm::Delete => write!(f, "{}:delete", self.at),
-            Harm::GuestsEnd => write!(f, "{}:guests-end", self.at),
-            Harm::GuestsEndUnseen => write!(f, "{}:guests-end-unseen", self.at),
-            Harm::Fail(failure, times) => {
+        match self.fault {
+            FaultKind::Crash => write!(f, "{}:crash", self.at),
+            FaultKind::Pause => write!(f, "{}:pause", self.at),
+            FaultKind::Lost => write!(f, "{}:gone", self.at),
+            FaultKind::PauseUnreplaced => write!(f, "{}:held", self.at),
+            FaultKind::Wake => write!(f, "{}:wake", self.at),
+            FaultKind::Delete => write!(f, "{}:delete", self.at),
+            FaultKind::GuestsEnd => write!(f, "{}:guests-end", self.at),
+            FaultKind::GuestsEndUnseen => write!(f, "{}:guests-end-unseen", self.at),
+            FaultKind::Fail(failure, times) => {
                 write!(f, "{}:{}:{times}", self.at, failure.name().replace(", ", "-").replace(' ', "-"))
             }
         }
     }
 }
 
-impl std::str::FromStr for Strike {
+impl std::str::FromStr for Injection {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Strike, String> {
-        let unknown = || format!("{text:?} is not NUMBER:HARM or NUMBER:FAILURE:TIMES");
+    fn from_str(text: &str) -> Result<Injection, String> {
+        let unknown = || format!("{text:?} is not NUMBER:FAULT or NUMBER:FAILURE:TIMES");
         let mut parts = text.split(':');
         let at = parts.next().and_then(|at| at.parse().ok()).ok_or_else(unknown)?;
         let failure = |name: &str| match name {
             "refused" => Some(Failure::Refused),
             "not-done" => Some(Failure::NotDone),
-            "done-not-said" => Some(Failure::DoneAndNotSaid),
+            "done-not-said" => Some(Failure::DoneUnacknowledged),
             "done-late" => Some(Failure::DoneLate),
             "done-again" => Some(Failure::DoneAgain),
             _ => None,
         };
-        let harm = match (parts.next().ok_or_else(unknown)?, parts.next()) {
-            ("crash", None) => Harm::Crash,
-            ("pause", None) => Harm::Pause,
-            ("gone", None) => Harm::Gone,
-            ("held", None) => Harm::Held,
-            ("wake", None) => Harm::Wake,
-            ("delete", None) => Harm::Delete,
-            ("guests-end", None) => Harm::GuestsEnd,
-            ("guests-end-unseen", None) => Harm::GuestsEndUnseen,
+        let fault = match (parts.next().ok_or_else(unknown)?, parts.next()) {
+            ("crash", None) => FaultKind::Crash,
+            ("pause", None) => FaultKind::Pause,
+            ("gone", None) => FaultKind::Lost,
+            ("held", None) => FaultKind::PauseUnreplaced,
+            ("wake", None) => FaultKind::Wake,
+            ("delete", None) => FaultKind::Delete,
+            ("guests-end", None) => FaultKind::GuestsEnd,
+            ("guests-end-unseen", None) => FaultKind::GuestsEndUnseen,
             (name, Some(times)) => {
-                Harm::Fail(failure(name).ok_or_else(unknown)?, times.parse().map_err(|_| unknown())?)
+                FaultKind::Fail(failure(name).ok_or_else(unknown)?, times.parse().map_err(|_| unknown())?)
             }
             _ => return Err(unknown()),
         };
-        Ok(Strike { at, harm })
+        Ok(Injection { at, fault })
     }
 }
 
-/// A boundary that a run came to.
+/// A boundary that a run reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Point {
-    /// Whose it is.
-    pub who: Who,
+    /// The process that reached it.
+    pub who: Daemon,
     /// Which side of which effect.
     pub boundary: Boundary,
-    /// What the effect is about.
+    /// The effect's subject.
     pub detail: String,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Trial {
     /// The boundaries, in order.
     pub points: Vec<Point>,
-    /// Whether each strike was made.
-    pub struck: bool,
-    /// Work that did not end.
+    /// Whether every fault was injected.
+    pub injected: bool,
+    /// Operations that did not finish.
     pub stuck: Vec<String>,
-    /// What was wrong otherwise.
-    pub complaints: Vec<String>,
-    /// Effects from the last strike to the end of all work.
+    /// Other violations.
+    pub violations: Vec<String>,
+    /// Effects from the last fault until all operations finished.
     pub recovery_effects: usize,
-    /// Simulated nanoseconds from the last strike (a pause: from its end) to the end of all work.
+    /// Simulated nanoseconds from the last fault (for a pause, its end) until all operations finished.
     pub recovery_nanos: u64,
-    /// Kinds of work that ran.
+    /// Kinds of operation that ran.
     pub kinds: BTreeSet<String>,
     /// Steps that were undone, as kind and step.
     pub undone: BTreeSet<(String, usize)>,
@@ -167,50 +171,50 @@ pub struct Trial {
 }
 
 #[derive(Default)]
-struct Seen {
+struct Progress {
     points: Vec<Point>,
-    plan: Vec<Strike>,
+    plan: Vec<Injection>,
     failing: Option<(Point, Failure, u32)>,
-    /// When the last strike was made, and at which boundary.
+    /// Time and boundary of the last injected fault.
     last: (u64, usize),
-    /// Requests that a strike has sent, and that were not answered yet.
-    asking: usize,
+    /// Unanswered requests sent by an injected fault.
+    pending_requests: usize,
 }
 
-/// Runs `script` with the harm that `plan` orders, by rising numbers.
-pub fn run(script: Script, seed: u64, plan: &[Strike]) -> Trial {
+/// Runs `script` with the faults of `plan`, which is sorted by boundary number.
+pub fn run(script: Script, seed: u64, plan: &[Injection]) -> Trial {
     run_in(script, size(script, coordinators(plan)), 0, seed, plan)
 }
 
-/// Runs `script` unharmed in a cell with two coordinators.
+/// Runs `script` without faults in a cell with two coordinators.
 pub fn run_with_two(script: Script, seed: u64) -> Trial {
     run_in(script, size(script, 2), 0, seed, &[])
 }
 
-/// Runs `script` in a cell that has so many other servers.
-pub fn run_among(script: Script, others: usize, seed: u64, plan: &[Strike]) -> Trial {
+/// Runs `script` in a cell with `others` other servers.
+pub fn run_among(script: Script, others: usize, seed: u64, plan: &[Injection]) -> Trial {
     run_in(script, size(script, coordinators(plan)), others, seed, plan)
 }
 
-fn run_in(script: Script, size: Size, others: usize, seed: u64, plan: &[Strike]) -> Trial {
+fn run_in(script: Script, size: Size, others: usize, seed: u64, plan: &[Injection]) -> Trial {
     let exec = Exec::new(seed, false);
     let (cell, exited) = Cell::new(&exec, size);
-    let seen = Arc::new(Mutex::new(Seen { plan: plan.to_vec(), ..Seen::default() }));
+    let progress = Arc::new(Mutex::new(Progress { plan: plan.to_vec(), ..Progress::default() }));
     let oracle = Arc::new(Mutex::new(Oracle::default()));
-    let scene = play(script, others, Arc::clone(&cell), exited, Arc::clone(&seen), oracle, plan.to_vec());
+    let scene = play(script, others, Arc::clone(&cell), exited, Arc::clone(&progress), oracle, plan.to_vec());
     let played = catch_unwind(AssertUnwindSafe(|| exec.block_on(cell.outside_process, LIMITS, scene)));
     let mut trial = match played {
         Ok(Ok(trial)) => trial,
         Ok(Err(stuck)) => Trial { stuck: vec![stuck.to_string()], ..Trial::default() },
-        Err(panic) => Trial { complaints: vec![format!("a task panicked: {}", text_of(&*panic))], ..Trial::default() },
+        Err(panic) => Trial { violations: vec![format!("a task panicked: {}", text_of(&*panic))], ..Trial::default() },
     };
-    let seen = std::mem::take(&mut *seen.lock());
-    trial.recovery_effects = seen.points.len().saturating_sub(seen.last.1);
-    trial.struck = seen.plan.is_empty();
-    trial.points = seen.points;
-    let works = cell.store.works();
-    (trial.kinds, trial.undone) = (works.kinds(), works.undone);
-    trial.complaints.extend(cell.noticed());
+    let progress = std::mem::take(&mut *progress.lock());
+    trial.recovery_effects = progress.points.len().saturating_sub(progress.last.1);
+    trial.injected = progress.plan.is_empty();
+    trial.points = progress.points;
+    let operations = cell.store.operations();
+    (trial.kinds, trial.undone) = (operations.kinds(), operations.undone);
+    trial.violations.extend(cell.violations());
     trial.lines = exec.lines();
     cell.end();
     trial
@@ -220,152 +224,152 @@ async fn play(
     script: Script,
     others: usize,
     cell: Arc<Cell>,
-    mut exited: tokio::sync::mpsc::UnboundedReceiver<Who>,
-    seen: Arc<Mutex<Seen>>,
+    mut exited: tokio::sync::mpsc::UnboundedReceiver<Daemon>,
+    progress: Arc<Mutex<Progress>>,
     oracle: Arc<Mutex<Oracle>>,
-    plan: Vec<Strike>,
+    plan: Vec<Injection>,
 ) -> Trial {
     let world = cell.outside.clone();
-    cell.everybody().into_iter().for_each(|who| cell.start(who));
-    let keeper = Arc::clone(&cell);
+    cell.daemons().into_iter().for_each(|who| cell.start(who));
+    let supervisor = Arc::clone(&cell);
     world.spawn("keeper", async move {
         while let Some(who) = exited.recv().await {
-            keeper.kill(who);
-            keeper.outside.sleep(AWAY).await;
-            keeper.start(who);
+            supervisor.kill(who);
+            supervisor.outside.sleep(RESTART_DELAY).await;
+            supervisor.start(who);
         }
     });
-    if let Err(left) = ends(&cell).await {
+    if let Err(left) = wait_idle(&cell).await {
         return Trial { stuck: left, ..Trial::default() };
     }
     script.prepare(&cell, others, &oracle).await;
-    if let Err(left) = ends(&cell).await {
+    if let Err(left) = wait_idle(&cell).await {
         return Trial { stuck: left, ..Trial::default() };
     }
     world.sleep(SETTLING).await;
 
     cell.exec.note("sweep", "begin", script.name());
-    cell.exec.set_hook(Some(hook(&cell, &seen, &oracle)));
-    script.act(&cell, &oracle).await;
-    let mut ended = ends(&cell).await;
-    while seen.lock().asking > 0 {
-        world.sleep(LOOK).await;
-        ended = ends(&cell).await;
+    cell.exec.set_hook(Some(hook(&cell, &progress, &oracle)));
+    script.execute(&cell, &oracle).await;
+    let mut ended = wait_idle(&cell).await;
+    while progress.lock().pending_requests > 0 {
+        world.sleep(POLL_FAST).await;
+        ended = wait_idle(&cell).await;
     }
     cell.exec.set_hook(None);
     let now = cell.exec.now();
-    let mut trial = Trial { recovery_nanos: now.saturating_sub(seen.lock().last.0), ..Trial::default() };
+    let mut trial = Trial { recovery_nanos: now.saturating_sub(progress.lock().last.0), ..Trial::default() };
     cell.exec.note("sweep", "ended", "");
     trial.stuck = ended.err().unwrap_or_default();
-    if plan.iter().any(Strike::keeps_messages) {
-        world.sleep(Duration::from_nanos(KEPT_NANOS)).await;
-        trial.stuck.extend(ends(&cell).await.err().unwrap_or_default());
+    if plan.iter().any(Injection::delays_messages) {
+        world.sleep(Duration::from_nanos(LATE_NANOS)).await;
+        trial.stuck.extend(wait_idle(&cell).await.err().unwrap_or_default());
     }
     cell.heal();
     world.sleep(SETTLING).await;
-    trial.complaints = churn::judge(&cell, &oracle, false).await;
-    // What only the next start settles is settled.
+    trial.violations = churn::judge(&cell, &oracle, false).await;
+    // Some state is only reconciled at the next start.
     cell.restart();
-    trial.stuck.extend(ends(&cell).await.err().unwrap_or_default());
-    trial.complaints.extend(churn::judge(&cell, &oracle, true).await);
+    trial.stuck.extend(wait_idle(&cell).await.err().unwrap_or_default());
+    trial.violations.extend(churn::judge(&cell, &oracle, true).await);
     if plan.is_empty() {
-        trial.complaints.extend(script.missed(&cell));
+        trial.violations.extend(script.missed(&cell));
     }
     trial
 }
 
-/// Waits until nothing is left to do; what is, if that takes too long.
-pub(super) async fn ends(cell: &Cell) -> Result<(), Vec<String>> {
+/// Waits until the cell is idle. On timeout, returns the unfinished items.
+pub(super) async fn wait_idle(cell: &Cell) -> Result<(), Vec<String>> {
     let start = cell.outside.now();
-    let mut looks = 0;
+    let mut polls = 0;
     loop {
         crate::content::write(cell);
-        let left = [churn::left(cell), churn::held(cell)].concat();
+        let left = [churn::pending(cell), churn::reservations(cell)].concat();
         if left.is_empty() {
             return Ok(());
         }
         if cell.outside.now().since(start) > ENDS_WITHIN {
             return Err(left);
         }
-        looks += 1;
-        cell.outside.sleep(if looks < LOOKS_SOON { LOOK } else { LOOK_LATER }).await;
+        polls += 1;
+        cell.outside.sleep(if polls < FAST_POLLS { POLL_FAST } else { POLL_SLOW }).await;
     }
 }
 
-fn hook(cell: &Arc<Cell>, seen: &Arc<Mutex<Seen>>, oracle: &Arc<Mutex<Oracle>>) -> Hook {
-    let (cell, seen, oracle) = (Arc::clone(cell), Arc::clone(seen), Arc::clone(oracle));
+fn hook(cell: &Arc<Cell>, progress: &Arc<Mutex<Progress>>, oracle: &Arc<Mutex<Oracle>>) -> Hook {
+    let (cell, progress, oracle) = (Arc::clone(cell), Arc::clone(progress), Arc::clone(oracle));
     Arc::new(move |process, boundary, detail| {
-        let who = cell.who(process)?;
-        let strike = {
-            let seen = &mut *seen.lock();
+        let who = cell.daemon_of(process)?;
+        let injection = {
+            let progress = &mut *progress.lock();
             let point = Point { who, boundary, detail: detail.to_owned() };
-            let number = seen.points.len();
+            let number = progress.points.len();
             cell.exec.note(&who.to_string(), "boundary", &format!("{number}: {} {detail}", boundary.name()));
-            let strike = seen.plan.first().copied().filter(|strike| strike.at == number);
-            if let Some(strike) = strike {
-                seen.plan.remove(0);
-                let held = matches!(strike.harm, Harm::Pause | Harm::Held);
-                let end = if held { HELD_NANOS } else { 0 };
-                seen.last = (cell.exec.now() + end, number + 1);
-                if let Harm::Fail(failure, times) = strike.harm {
-                    seen.failing = Some((point.clone(), failure, times));
+            let injection = progress.plan.first().copied().filter(|injection| injection.at == number);
+            if let Some(injection) = injection {
+                progress.plan.remove(0);
+                let paused = matches!(injection.fault, FaultKind::Pause | FaultKind::PauseUnreplaced);
+                let end = if paused { PAUSE_NANOS } else { 0 };
+                progress.last = (cell.exec.now() + end, number + 1);
+                if let FaultKind::Fail(failure, times) = injection.fault {
+                    progress.failing = Some((point.clone(), failure, times));
                 }
             }
-            let fails = seen.failing.as_mut().filter(|(place, _, times)| *place == point && *times > 0);
+            let fails = progress.failing.as_mut().filter(|(place, _, times)| *place == point && *times > 0);
             let failure = fails.map(|(_, failure, times)| {
                 *times -= 1;
                 *failure
             });
-            seen.points.push(point);
+            progress.points.push(point);
             if let Some(failure) = failure {
                 cell.exec.note(&who.to_string(), "fault", failure.name());
                 return Some(failure);
             }
-            strike?
+            injection?
         };
-        if strike.harm == Harm::Delete {
-            seen.lock().asking += 1;
-            let (cell, seen, oracle) = (Arc::clone(&cell), Arc::clone(&seen), Arc::clone(&oracle));
+        if injection.fault == FaultKind::Delete {
+            progress.lock().pending_requests += 1;
+            let (cell, progress, oracle) = (Arc::clone(&cell), Arc::clone(&progress), Arc::clone(&oracle));
             cell.outside.clone().spawn("delete", async move {
                 script::delete(&cell, &oracle).await;
-                seen.lock().asking -= 1;
+                progress.lock().pending_requests -= 1;
             });
         }
-        strike_at(&cell, who, process, strike.harm);
+        inject_at(&cell, who, process, injection.fault);
         None
     })
 }
 
-fn strike_at(cell: &Arc<Cell>, who: Who, process: Process, harm: Harm) {
-    match harm {
-        Harm::Crash => crash(cell, who, process),
-        Harm::GuestsEnd => cell.guests_end(&cell.nodes()),
-        Harm::GuestsEndUnseen => {
+fn inject_at(cell: &Arc<Cell>, who: Daemon, process: Process, fault: FaultKind) {
+    match fault {
+        FaultKind::Crash => crash(cell, who, process),
+        FaultKind::GuestsEnd => cell.guests_end(&cell.nodes()),
+        FaultKind::GuestsEndUnseen => {
             crash(cell, who, process);
             cell.guests_end(&cell.nodes_of(who));
         }
-        Harm::Pause => {
-            if cell.pause(who, HELD_NANOS) {
+        FaultKind::Pause => {
+            if cell.pause(who, PAUSE_NANOS) {
                 cell.replace(who);
             }
         }
-        Harm::Gone => {
-            cell.goes_for_good(who);
+        FaultKind::Lost => {
+            cell.keep_down(who);
             cell.kill_process(process);
         }
-        Harm::Held => {
-            cell.pause(who, HELD_NANOS);
+        FaultKind::PauseUnreplaced => {
+            cell.pause(who, PAUSE_NANOS);
         }
-        Harm::Wake => cell.wake_strays(),
-        Harm::Fail(..) | Harm::Delete => {}
+        FaultKind::Wake => cell.wake_strays(),
+        FaultKind::Fail(..) | FaultKind::Delete => {}
     }
 }
 
-fn crash(cell: &Arc<Cell>, who: Who, process: Process) {
+fn crash(cell: &Arc<Cell>, who: Daemon, process: Process) {
     cell.kill_process(process);
     let again = Arc::clone(cell);
     cell.outside.spawn("restart", async move {
-        again.outside.sleep(AWAY).await;
+        again.outside.sleep(RESTART_DELAY).await;
         again.start(who);
     });
 }

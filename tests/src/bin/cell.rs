@@ -1,19 +1,19 @@
-//! `cargo xtask cell`: a cell of many hosts on this machine, to try and to harm by hand.
+//! `cargo xtask cell`: a multi-host cell on this machine, for manual testing and fault injection.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use cell_tests::chaos::any_seed;
-use cell_tests::rig::booted::Booted;
+use cell_tests::rig::booted::BootedHost;
 use cell_tests::rig::site::{Package, Release, Site, commands};
-use cell_tests::rig::{Measure, Net, Rig, Shape, losses, moves, roles};
+use cell_tests::rig::{FaultSchedule, Net, Rig, Shape, failures, roles, store_migration};
 use clap::{Parser, Subcommand, ValueEnum};
 
-/// The network of a rig that is made by hand; tests take others.
+/// The network number of a manually created rig; tests use others.
 const NUMBER: u8 = 1;
 
-/// A cell of many hosts on this machine: control hosts with etcd, NATS and every control role, and nodes.
+/// Run a multi-host cell on this machine: control hosts with etcd, NATS and every control role, and nodes.
 #[derive(Parser)]
 #[command(name = "cargo xtask cell", bin_name = "cargo xtask cell")]
 struct Args {
@@ -23,55 +23,56 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Makes it and leaves it running: three hosts that boot, with systemd and the Debian package, set up as docs/cluster.md says.
-    /// With any of --control, --nodes and --driver as many light hosts as you like, each a network namespace.
+    /// Create the cell and leave it running: three booted hosts with systemd and the Debian package, set up according
+    /// to docs/cluster.md. With --control, --nodes or --driver, create any number of lightweight hosts instead, each a
+    /// network namespace.
     Up {
-        /// Control hosts [default: 3].
+        /// Number of control hosts [default: 3].
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9))]
         control: Option<u8>,
-        /// Nodes [default: 4].
+        /// Number of nodes [default: 4].
         #[arg(long, value_parser = clap::value_parser!(u8).range(0..=99))]
         nodes: Option<u8>,
-        /// How guests are run [default: fake].
+        /// Hypervisor driver [default: fake].
         #[arg(long, value_enum)]
         driver: Option<Driver>,
-        /// Where the hosts keep everything; what is there is replaced.
+        /// State directory of the hosts; existing contents are replaced.
         #[arg(long)]
         dir: PathBuf,
     },
-    /// Makes one of its own, loses every part of it while tenants call it, tells how long nobody could write, and ends it.
+    /// Create a temporary cell, fail every component under tenant load, and report how long writes were unavailable.
     Storm {
-        /// How long control processes are killed, one every 2 s.
+        /// How long to keep killing control processes, one every 2 s.
         #[arg(long, default_value = "5", value_parser = clap::value_parser!(u64).range(1..=45))]
         minutes: u64,
-        /// Where the choice of victims comes from; not given: another one each time.
+        /// Seed for the choice of processes to kill [default: random].
         #[arg(long)]
         seed: Option<u64>,
-        /// Where the hosts keep everything; what is there is replaced.
+        /// State directory of the hosts; existing contents are replaced.
         #[arg(long)]
         dir: PathBuf,
     },
-    /// Makes one of its own in which each role has one instance, kills each and starts it on another host, and tells which verbs
-    /// of the API stood still, and for how long.
+    /// Create a temporary cell with one instance per role, kill each and restart it on another host, and report which
+    /// API calls were unavailable and for how long.
     Roles {
-        /// Where the hosts keep everything; what is there is replaced.
+        /// State directory of the hosts; existing contents are replaced.
         #[arg(long)]
         dir: PathBuf,
     },
-    /// Runs a command on a host that `up` has booted, as root: `cargo xtask cell in c1 mainstay status`.
+    /// Run a command as root on a host that `up` has booted: `cargo xtask cell in c1 mainstay status`.
     In {
         /// The host.
         host: String,
-        /// The command; none: a shell.
+        /// The command [default: a shell].
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
-        /// Where the hosts keep everything.
+        /// State directory of the hosts.
         #[arg(long)]
         dir: PathBuf,
     },
-    /// Ends it and removes all that it made on this machine.
+    /// Stop the cell and remove everything that it created on this machine.
     Down {
-        /// Where the hosts keep everything.
+        /// State directory of the hosts.
         #[arg(long)]
         dir: PathBuf,
     },
@@ -79,7 +80,7 @@ enum Verb {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Driver {
-    /// Everything but guests.
+    /// Simulated guests.
     Fake,
     /// Real guests.
     Qemu,
@@ -108,10 +109,10 @@ fn main() -> ExitCode {
 fn boot(dir: &Path) {
     down(dir);
     let site = Site::new(NUMBER, dir, Release::Bookworm, &["c1", "c2", "c3"]);
-    println!("three hosts have booted; they are set up now, as docs/cluster.md says");
-    site.bring_package(&Package::Current.file());
-    commands("cluster.md").iter().for_each(|block| drop(site.follow(block)));
-    // The same as on the host, but for the place of the authority's certificate.
+    println!("three hosts have booted; setting them up according to docs/cluster.md");
+    site.copy_package(&Package::Current.file());
+    commands("cluster.md").iter().for_each(|block| drop(site.run_manual_block(block)));
+    // The host's file, with the path of the CA certificate adjusted.
     let (own, here) = ("/var/lib/mainstay", dir.join("c1/upper/var/lib/mainstay"));
     let clouds = std::fs::read_to_string(here.join("clouds.yaml")).expect("control has written it");
     let file = dir.join("clouds.yaml");
@@ -122,14 +123,14 @@ fn boot(dir: &Path) {
     println!("On a host, as its operator:");
     println!("    cargo xtask cell in c1 mainstay status");
     println!("    cargo xtask cell in c2");
-    println!("To end it:");
+    println!("To stop it:");
     println!("    cargo xtask cell down");
     site.leave();
 }
 
 fn enter(dir: &Path, host: &str, command: &[String]) -> ExitCode {
-    let Some(host) = Booted::left(&Net::of(NUMBER), &dir.join(host)) else {
-        eprintln!("no host {host} has booted here: `cargo xtask cell up` boots c1, c2 and c3");
+    let Some(host) = BootedHost::left(&Net::of(NUMBER), &dir.join(host)) else {
+        eprintln!("host {host} is not booted: `cargo xtask cell up` boots c1, c2 and c3");
         return ExitCode::FAILURE;
     };
     let mut entered = host.enter();
@@ -143,7 +144,7 @@ fn up(dir: &Path, shape: Shape) {
     let rig = Rig::build(NUMBER, dir, shape, &mut |line| println!("{line}"));
     let first = rig.hosts()[0].clone();
     let home = rig.home(&first);
-    println!("\nThe cell runs. Each control host answers:");
+    println!("\nThe cell is running. API endpoints of the control hosts:");
     for host in rig.control() {
         println!("    {}  {}", host.name(), rig.url(&host));
     }
@@ -154,10 +155,10 @@ fn up(dir: &Path, shape: Shape) {
     println!("    target/debug/mainstay status --home {}", home.display());
     println!("On a host, here the first ({} is its directory):", dir.join("c1").display());
     println!("    ip netns exec {} bash", rig.namespace(&first));
-    println!("A host without a network, and back:");
+    println!("To partition a host and reconnect it:");
     println!("    ip netns exec {} ip link set eth0 down", rig.namespace(&first));
     println!("    ip netns exec {} ip link set eth0 up", rig.namespace(&first));
-    println!("To end it:");
+    println!("To stop it:");
     println!("    cargo xtask cell down");
     rig.leave();
 }
@@ -167,12 +168,12 @@ fn storm(dir: &Path, minutes: u64, seed: u64) {
     let shape = Shape { control: 3, nodes: 4, real: false, small_disks: true };
     let mut rig = Rig::build(NUMBER, dir, shape, &mut |line| println!("{line}"));
     let seconds = Duration::from_secs;
-    let measure = Measure { killing: seconds(60 * minutes), between: seconds(2), harmed: seconds(10), seed };
+    let measure = FaultSchedule { killing: seconds(60 * minutes), between: seconds(2), outage: seconds(10), seed };
     println!("seed {seed}");
-    println!("{}", losses::all(&mut rig, measure));
-    losses::of_the_quorum(&mut rig);
-    losses::of_all_control(&mut rig, seconds(20));
-    moves::of_the_store(&mut rig);
+    println!("{}", failures::all(&mut rig, measure));
+    failures::lose_quorum(&mut rig);
+    failures::lose_all_control(&mut rig, seconds(20));
+    store_migration::migrate_and_restore(&mut rig);
 }
 
 fn down(dir: &Path) {

@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`: storms for people to watch. Each line is an event; the end is a table of what was done.
+//! `cargo xtask chaos`: interactive chaos runs. Prints one line per event and a summary table.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,24 +7,25 @@ use cell_tests::chaos::{self, Layout, Storm};
 use clap::{Parser, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Kills, stops and starves the processes of real cells under load; whatever was acknowledged must be so in the end.
+/// Kill, pause and starve the processes of real cells under load, and verify that every acknowledged request took
+/// effect.
 #[derive(Parser)]
 #[command(name = "cargo xtask chaos", bin_name = "cargo xtask chaos")]
 struct Args {
-    /// How long each storm goes on; not given: one round of the short plan, as in the tests.
+    /// Duration of each run [default: one round of the short plan, as in the tests].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=45))]
     minutes: Option<u64>,
-    /// Where the plan of faults comes from; not given: another one each time.
+    /// Seed of the fault plan [default: random].
     #[arg(long)]
     seed: Option<u64>,
-    /// Whose guests are harmed.
+    /// The hypervisor driver to test.
     #[arg(long, value_enum, default_value = "both")]
     driver: Driver,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Driver {
-    /// Fake nodes: control in one process, then every role apart.
+    /// Fake nodes: first with all control roles in one process, then with one process per role.
     Fake,
     /// Real guests.
     Qemu,
@@ -32,16 +33,17 @@ enum Driver {
     Both,
 }
 
-/// An interrupt ends the storm and what it has started; a second one ends this process alone.
-fn mind_interrupts() {
+/// The first interrupt aborts the run and cleans up; a second one exits immediately.
+fn handle_interrupts() {
     std::thread::spawn(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be had");
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
         runtime.block_on(async {
-            let mut terminate = signal(SignalKind::terminate()).expect("a signal can be waited for");
-            let mut interrupt = signal(SignalKind::interrupt()).expect("a signal can be waited for");
+            let mut terminate = signal(SignalKind::terminate()).expect("a signal handler can be installed");
+            let mut interrupt = signal(SignalKind::interrupt()).expect("a signal handler can be installed");
             let mut next = async || tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} };
             next().await;
-            chaos::break_off();
+            chaos::abort();
             next().await;
             std::process::exit(130);
         });
@@ -50,12 +52,12 @@ fn mind_interrupts() {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    mind_interrupts();
+    handle_interrupts();
     let seed = args.seed.unwrap_or_else(chaos::any_seed);
     let layouts: &[Layout] = match args.driver {
-        Driver::Fake => &[Layout::Together, Layout::Apart],
+        Driver::Fake => &[Layout::Together, Layout::Split],
         Driver::Qemu => &[Layout::Guests],
-        Driver::Both => &[Layout::Together, Layout::Apart, Layout::Guests],
+        Driver::Both => &[Layout::Together, Layout::Split, Layout::Guests],
     };
     for layout in layouts {
         let span = args.minutes.map(|minutes| Duration::from_secs(60 * minutes));

@@ -19,7 +19,7 @@ struct Args {
     /// The directory for homes and logs. Each scenario replaces its own subdirectory, and keeps it after a failure.
     #[arg(long)]
     dir: PathBuf,
-    /// How often every host moves to the other release.
+    /// How often every host switches to the other release.
     #[arg(long, default_value = "10")]
     flips: u32,
     /// Decides the order of restarts [default: random].

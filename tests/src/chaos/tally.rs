@@ -1,61 +1,61 @@
-//! What a storm was made of, as counts and as a table for people.
+//! Statistics of a storm, and their human-readable table.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// How requests of one kind ended.
+/// Outcomes of the requests of one kind.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Ended {
-    /// They were done, or will be.
+pub struct RequestCounts {
+    /// Requests that took effect, or will.
     pub accepted: usize,
-    /// They were not done, and that was said.
+    /// Requests that were explicitly rejected.
     pub refused: usize,
-    /// Nobody knows: no answer came, or one that leaves it open.
+    /// Requests with no response or an inconclusive one.
     pub unknown: usize,
 }
 
-/// What was done, and what was found at the end.
+/// The injected faults, the requests and the final state.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// Faults: what, to whom, how often.
+    /// Fault counts by kind and target.
     pub faults: BTreeMap<(&'static str, &'static str), usize>,
-    /// Works that a kill interrupted: whose, in which step, how often.
+    /// Operations interrupted by a kill, counted by target and step.
     pub interrupted: BTreeMap<(&'static str, String), usize>,
     /// Requests by kind.
-    pub requests: BTreeMap<&'static str, Ended>,
-    /// Servers by state, after the healing and before they were deleted.
-    pub found: BTreeMap<String, usize>,
-    /// From the first fault to the last look.
-    pub took: Duration,
+    pub requests: BTreeMap<&'static str, RequestCounts>,
+    /// Servers by state, after healing and before deletion.
+    pub servers_by_state: BTreeMap<String, usize>,
+    /// Time from the first fault to the last check.
+    pub duration: Duration,
 }
 
 impl Tally {
-    pub(super) fn count(&mut self, what: &'static str, whom: &'static str) {
-        *self.faults.entry((what, whom)).or_default() += 1;
+    pub(super) fn count(&mut self, kind: &'static str, target: &'static str) {
+        *self.faults.entry((kind, target)).or_default() += 1;
     }
 
-    pub(super) fn interrupted(&mut self, whom: &'static str, step: String) {
-        *self.interrupted.entry((whom, step)).or_default() += 1;
+    pub(super) fn interrupted(&mut self, target: &'static str, step: String) {
+        *self.interrupted.entry((target, step)).or_default() += 1;
     }
 }
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "after {:.1} s\n\n  faults", self.took.as_secs_f64())?;
-        for ((what, whom), count) in &self.faults {
-            writeln!(f, "    {what:24} {whom:14} {count:6}")?;
+        writeln!(f, "after {:.1} s\n\n  faults", self.duration.as_secs_f64())?;
+        for ((kind, target), count) in &self.faults {
+            writeln!(f, "    {kind:24} {target:14} {count:6}")?;
         }
-        writeln!(f, "  works interrupted by a kill of")?;
-        for ((whom, step), count) in &self.interrupted {
-            writeln!(f, "    {whom:24} {step:14} {count:6}")?;
+        writeln!(f, "  operations interrupted by a kill of")?;
+        for ((target, step), count) in &self.interrupted {
+            writeln!(f, "    {target:24} {step:14} {count:6}")?;
         }
         writeln!(f, "  requests                   accepted  refused  unknown")?;
-        for (what, ended) in &self.requests {
-            writeln!(f, "    {what:24} {:8} {:8} {:8}", ended.accepted, ended.refused, ended.unknown)?;
+        for (kind, ended) in &self.requests {
+            writeln!(f, "    {kind:24} {:8} {:8} {:8}", ended.accepted, ended.refused, ended.unknown)?;
         }
         writeln!(f, "  servers at the end")?;
-        for (state, count) in &self.found {
+        for (state, count) in &self.servers_by_state {
             writeln!(f, "    {state:39} {count:6}")?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! What must be so after the healing: all that was acknowledged, on both sides, and nothing else.
+//! Checks after healing: the API and the nodes have everything that was acknowledged, and nothing else.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,60 +6,67 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::Tenants;
-use super::diary::Diary;
-use super::house::House;
-use super::load::{Asked, Tenant};
+use super::event_log::EventLog;
+use super::harness::Harness;
+use super::load::{Outcome, Tenant};
 use crate::records::Records;
 use crate::until;
 
-/// Longer than an attempt of a work (60 s) and the longest pause before the next (30 s on a node).
+/// Longer than one attempt of an operation (60 s) plus the longest backoff (30 s on a node).
 const SETTLES_WITHIN: Duration = Duration::from_secs(150);
-/// Tables in which nothing may be left of what was deleted.
+/// Tables that must have no records of deleted servers.
 const TABLES: [&str; 5] = ["w/", "p/claim/", "port/", "srv/server/", "srv/user-data/"];
 
-/// Heals the cell, waits until it rests, and holds it to what its tenants know. Returns servers by state.
-pub(super) fn hold(house: &mut House<'_>, tenants: &Tenants, diary: &Diary) -> BTreeMap<String, usize> {
-    house.heal();
-    let all: Vec<Vec<Value>> = until("every work ends and every server settles", SETTLES_WITHIN, || {
-        let works = house.cell.try_operator(&["work", "list"])?;
+/// Heals the cell, waits until it is idle, and checks it against the tenants' records. Returns server counts by state.
+pub(super) fn verify(harness: &mut Harness<'_>, tenants: &Tenants, event_log: &EventLog) -> BTreeMap<String, usize> {
+    harness.heal();
+    let all: Vec<Vec<Value>> = until("every operation finishes and every server settles", SETTLES_WITHIN, || {
+        let operations = harness.cell.try_operator(&["work", "list"])?;
         let all = tenants.iter().map(settled).collect::<Result<Vec<_>, _>>()?;
-        if works == Value::Array(Vec::new()) { Ok(all) } else { Err(works.to_string()) }
+        if operations == Value::Array(Vec::new()) { Ok(all) } else { Err(operations.to_string()) }
     });
-    diary.note("storm", "every work has ended, every server has settled");
-    house.guests_are_single();
-    let mut wrong = Vec::new();
+    event_log.note("storm", "every operation has finished, every server has settled");
+    harness.assert_guests_unique();
+    let mut violations = Vec::new();
     let mut found: BTreeMap<String, usize> = BTreeMap::new();
     let everything: Vec<Value> = all.concat();
-    let guests = house.guests(&everything);
+    let guests = harness.guests(&everything);
     for (tenant, servers) in tenants.iter().zip(&all) {
-        wrong.extend(contradictions(tenant, servers));
+        violations.extend(contradictions(tenant, servers));
         for server in servers {
             let status = text(server, "status");
-            wrong.extend(untrue(server, guests.get(text(server, "id"))));
-            let what = match server["fault"]["message"].as_str() {
+            violations.extend(node_mismatch(server, guests.get(text(server, "id"))));
+            let label = match server["fault"]["message"].as_str() {
                 Some(reason) if status == "ERROR" => format!("{status}: {reason:.60}"),
                 _ => status.to_owned(),
             };
-            *found.entry(what).or_default() += 1;
+            *found.entry(label).or_default() += 1;
         }
         let limits = tenant.client.get("/compute/v2.1/limits").is(200).body;
         let used = &limits["limits"]["absolute"]["totalInstancesUsed"];
         if used != servers.len() {
-            wrong.push(format!("the quota of {} counts {used} of {} servers", tenant.client.project, servers.len()));
+            violations.push(format!(
+                "the quota of {} counts {used} of {} servers",
+                tenant.client.project,
+                servers.len()
+            ));
         }
     }
-    let bystanders = house.admin.servers();
+    let bystanders = harness.admin.servers();
     let ids: BTreeSet<&str> = everything.iter().chain(&bystanders).map(|server| text(server, "id")).collect();
-    wrong.extend(
-        guests.keys().filter(|guest| !ids.contains(guest.as_str())).map(|guest| format!("{guest} is nobody's")),
+    violations.extend(
+        guests
+            .keys()
+            .filter(|guest| !ids.contains(guest.as_str()))
+            .map(|guest| format!("{guest} belongs to no server")),
     );
-    assert!(wrong.is_empty(), "after the storm: {wrong:#?}");
-    house.cell.audits_clean(SETTLES_WITHIN);
-    diary.note("storm", "what was acknowledged is so, servers and guests agree, the audit is clean");
+    assert!(violations.is_empty(), "after the storm: {violations:#?}");
+    harness.cell.audits_clean(SETTLES_WITHIN);
+    event_log.note("storm", "all acknowledged requests took effect, servers and guests agree, the audit is clean");
     found
 }
 
-/// All servers of a tenant, if nothing is being done to any and none that was deleted is left.
+/// All servers of a tenant, if none has a task in progress or a pending deletion.
 fn settled(tenant: &Tenant) -> Result<Vec<Value>, String> {
     let answer = tenant.client.ask("GET", "/compute/v2.1/servers/detail", None)?;
     let servers = answer.body["servers"].as_array().cloned().ok_or_else(|| answer.body.to_string())?;
@@ -71,33 +78,33 @@ fn settled(tenant: &Tenant) -> Result<Vec<Value>, String> {
     open.map_or_else(|| Ok(servers.clone()), |open| Err(open.to_string()))
 }
 
-/// What a tenant was told and is not so.
+/// Acknowledgements to a tenant that the final state contradicts.
 fn contradictions(tenant: &Tenant, servers: &[Value]) -> Vec<String> {
-    let all = tenant.known.lock().expect("the tenants have ended");
-    let mut wrong = Vec::new();
+    let all = tenant.servers.lock().expect("the tenants have ended");
+    let mut violations = Vec::new();
     for (name, known) in all.iter() {
         let mut shown = servers.iter().filter(|server| text(server, "name") == name);
         let first = shown.next();
         if shown.next().is_some() {
-            wrong.push(format!("there are two servers {name}"));
+            violations.push(format!("there are two servers {name}"));
         }
-        if first.is_some() && known.delete == Asked::Yes {
-            wrong.push(format!("{name} ({known:?}) was deleted and is there"));
+        if first.is_some() && known.delete == Outcome::Yes {
+            violations.push(format!("{name} ({known:?}) was deleted but still exists"));
         }
-        wrong.extend(tenant.contradiction(name, known, first));
+        violations.extend(tenant.contradiction(name, known, first));
     }
     let foreign = servers.iter().filter(|server| !all.contains_key(text(server, "name")));
-    wrong.extend(foreign.map(|server| format!("nobody has asked for {server}")));
-    wrong
+    violations.extend(foreign.map(|server| format!("no tenant requested {server}")));
+    violations
 }
 
-/// What the API says of a server and its node does not. `guest`: its state and its node.
-fn untrue(server: &Value, guest: Option<&(String, String)>) -> Option<String> {
+/// A mismatch between the API's view of a server and its node's. `guest` is the state and the node.
+fn node_mismatch(server: &Value, guest: Option<&(String, String)>) -> Option<String> {
     let wanted = match text(server, "status") {
         "ACTIVE" => Some("running"),
         "PAUSED" => Some("paused"),
         "SHUTOFF" => Some("stopped"),
-        // A boot that failed has left nothing.
+        // A failed boot leaves no guest.
         _ => None,
     };
     let host = text(server, "OS-EXT-SRV-ATTR:host");
@@ -109,15 +116,15 @@ fn untrue(server: &Value, guest: Option<&(String, String)>) -> Option<String> {
     (!agrees).then(|| format!("the node has {guest:?} and the API says {server}"))
 }
 
-/// Deletes everything; then the cell is as it was before.
-pub(super) fn leave_nothing(house: &mut House<'_>, tenants: &Tenants, before: &Records, diary: &Diary) {
-    house.dismiss_bystander();
+/// Deletes everything and checks that the cell is back in its initial state.
+pub(super) fn leave_nothing(harness: &mut Harness<'_>, tenants: &Tenants, before: &Records, event_log: &EventLog) {
+    harness.dismiss_bystander();
     for tenant in tenants {
         let servers = tenant.client.servers();
         servers.iter().for_each(|server| {
             drop(tenant.client.delete(&format!("/compute/v2.1/servers/{}", text(server, "id"))).is(204));
         });
-        drop(house.admin.delete(&format!("/compute/v2.1/os-quota-sets/{}", tenant.client.project)).is(202));
+        drop(harness.admin.delete(&format!("/compute/v2.1/os-quota-sets/{}", tenant.client.project)).is(202));
     }
     for tenant in tenants {
         until("all servers are gone", SETTLES_WITHIN, || {
@@ -125,16 +132,16 @@ pub(super) fn leave_nothing(house: &mut House<'_>, tenants: &Tenants, before: &R
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
         });
     }
-    house.is_empty();
-    house.cell.audits_clean(SETTLES_WITHIN);
-    let after = house.stopped();
-    assert_eq!(after.held(&[""]), before.held(&[""]), "counters");
+    harness.is_empty();
+    harness.cell.audits_clean(SETTLES_WITHIN);
+    let after = harness.stopped();
+    assert_eq!(after.nonzero_counters(&[""]), before.nonzero_counters(&[""]), "counters");
     for table in TABLES {
-        assert_eq!(after.under(table), before.under(table), "records of what was deleted");
+        assert_eq!(after.under(table), before.under(table), "records of deleted servers");
     }
-    diary.note("storm", "all was deleted, and nothing is left");
+    event_log.note("storm", "everything was deleted, and nothing is left");
 }
 
-fn text<'a>(value: &'a Value, place: &str) -> &'a str {
-    value[place].as_str().unwrap_or_default()
+fn text<'a>(value: &'a Value, field: &str) -> &'a str {
+    value[field].as_str().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! What the API of a cell answers to those who only read; and whether another release answers the same.
+//! Records a cell's responses to read-only requests, and compares them across releases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +7,11 @@ use serde_json::Value;
 use super::VERSIONS;
 use crate::{Cell, Client};
 
-/// Stands for the cell's own address, which is another one each time.
+/// Placeholder for the cell's own address, which differs between runs.
 const HERE: &str = "https://cell";
 
-/// Routes whose answers say nothing of what is stored, or depend on the moment.
-const LEFT_OUT: &[&str] = &[
+/// Routes whose responses do not reflect stored state, or depend on the time.
+const SKIPPED: &[&str] = &[
     "/auth/",
     "/extensions",
     "/file",
@@ -27,7 +27,7 @@ const LEFT_OUT: &[&str] = &[
     "/disassociate",
 ];
 
-/// Lists that a later release may make longer: what it knows by itself.
+/// Lists of built-in items, which a later release may extend.
 const GROWING: &[&str] = &[
     "/identity/v3/role",
     "/identity/v3/services",
@@ -37,28 +37,28 @@ const GROWING: &[&str] = &[
     "/image/v2/info/import",
 ];
 
-/// What earlier releases told wrongly: the beginning of a path, and the attribute.
-const MENDED: &[(&str, &str)] = &[
-    // Nothing.
+/// Attributes that earlier releases reported incorrectly: path prefix and attribute name.
+const FIXED_ATTRIBUTES: &[(&str, &str)] = &[
+    // It was empty.
     ("/compute/v2.1/os-availability-zone", "updated_at"),
-    // One for the other.
+    // These two were swapped.
     ("/compute/v2.1/os-availability-zone/detail", "active"),
     ("/compute/v2.1/os-availability-zone/detail", "available"),
-    // Another id than that of the node's resource provider.
+    // It differed from the id of the node's resource provider.
     ("/compute/v2.1/os-hypervisors", "id"),
-    // The id of a group for its name.
+    // It was the group's id instead of its name.
     ("/compute/v2.1/servers", "group"),
 ];
-/// Stands for the cell's address where earlier releases showed how endpoints are kept.
-const KEPT_HERE: &str = "$(public_endpoint)s";
+/// The unexpanded endpoint template that earlier releases showed instead of the cell's address.
+const ENDPOINT_TEMPLATE: &str = "$(public_endpoint)s";
 
-/// What every change raises, also those that were taken back, or what tells when somebody was heard of last.
-const MOVING: &[&str] = &[
+/// Volatile attributes: counters that every change increments, even a reverted one, and last-seen times.
+const VOLATILE: &[&str] = &[
     "generation",
     "resource_provider_generation",
     "uptime",
     "host_time",
-    // Of network agents: when they were heard of and started, and their release.
+    // Of network agents: the last heartbeat, the start time and the release.
     "heartbeat_timestamp",
     "started_at",
     "configurations",
@@ -67,14 +67,14 @@ const MOVING: &[&str] = &[
     "driver_version",
 ];
 
-/// Asks for one thing.
+/// Sends one `GET`.
 pub(super) fn ask(cell: &Cell, client: &Client, path: &str) -> (u16, Value) {
     let answer = client.send("GET", path, VERSIONS, None).unwrap_or_else(|error| panic!("{error}"));
     let text = answer.body.to_string().replace(&cell.url(), HERE);
     (answer.status, serde_json::from_str(&text).expect("it was JSON before"))
 }
 
-/// What the API answers to each `GET` that names one thing at most: every list, and everything in those lists.
+/// The response to each `GET` route with at most one parameter: every list, and every item in those lists.
 pub(super) fn all(cell: &Cell, client: &Client) -> BTreeMap<String, Value> {
     let mut found = BTreeMap::new();
     let mut get = |path: String| {
@@ -84,98 +84,98 @@ pub(super) fn all(cell: &Cell, client: &Client) -> BTreeMap<String, Value> {
         }
         body
     };
-    let mut things: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut items: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let routes = cell.routes().into_iter().filter(|route| route.method == "GET");
-    let routes = routes.filter(|route| !LEFT_OUT.iter().any(|part| route.path.contains(part)));
-    let routes = routes.filter(|route| !tells_versions(&route.path));
+    let routes = routes.filter(|route| !SKIPPED.iter().any(|part| route.path.contains(part)));
+    let routes = routes.filter(|route| !is_version_route(&route.path));
     let (lists, others): (Vec<_>, Vec<_>) = routes.partition(|route| !route.path.contains('{'));
     for route in lists {
-        let everybodys = if route.path.starts_with("/compute/v2.1/servers") { "?all_tenants=1" } else { "" };
-        let body = get(format!("{}{everybodys}", route.path));
-        things.insert(route.path, ids(&body));
+        let all_tenants = if route.path.starts_with("/compute/v2.1/servers") { "?all_tenants=1" } else { "" };
+        let body = get(format!("{}{all_tenants}", route.path));
+        items.insert(route.path, ids(&body));
     }
     for route in others.iter().filter(|route| route.path.matches('{').count() == 1) {
-        let (list, rest) = route.path.split_once("/{").expect("there is one");
-        let (_, rest) = rest.split_once('}').expect("it ends");
-        for id in things.get(list).into_iter().flatten() {
+        let (list, rest) = route.path.split_once("/{").expect("the route has a parameter");
+        let (_, rest) = rest.split_once('}').expect("the parameter's brace is closed");
+        for id in items.get(list).into_iter().flatten() {
             let body = get(format!("{list}/{id}{rest}"));
-            // Who has taken something is in no list.
+            // No route lists the consumers of allocations.
             if route.path == "/placement/resource_providers/{id}/allocations" {
                 let consumers = body["allocations"].as_object().into_iter().flat_map(|all| all.keys().cloned());
-                things_of(&mut consumers.collect::<Vec<_>>(), &mut get);
+                get_allocations(&mut consumers.collect::<Vec<_>>(), &mut get);
             }
         }
     }
     found
 }
 
-fn things_of(consumers: &mut Vec<String>, get: &mut impl FnMut(String) -> Value) {
+fn get_allocations(consumers: &mut Vec<String>, get: &mut impl FnMut(String) -> Value) {
     consumers.drain(..).for_each(|consumer| drop(get(format!("/placement/allocations/{consumer}"))));
 }
 
-/// Whether a route tells which versions of an API there are.
-fn tells_versions(path: &str) -> bool {
+/// Whether a route is for version discovery.
+fn is_version_route(path: &str) -> bool {
     let mut parts = path.trim_matches('/').split('/').skip(1);
     parts.next().is_none_or(|second| second == "versions" || (second.starts_with('v') && parts.next().is_none()))
 }
 
-/// The ids of all that is in a list.
+/// The ids of all items in a list.
 fn ids(body: &Value) -> BTreeSet<String> {
     let lists = body.as_object().into_iter().flat_map(|all| all.values()).filter_map(Value::as_array);
-    let of = |thing: &Value| {
-        // Some lists wrap each thing in its kind.
-        let inner = thing.as_object().filter(|all| all.len() == 1).and_then(|all| all.values().next());
-        let thing = inner.filter(|inner| inner.is_object()).unwrap_or(thing);
-        let id = ["id", "uuid", "name"].into_iter().find_map(|field| thing.get(field))?;
+    let of = |item: &Value| {
+        // Some lists wrap each item in an object named after its type.
+        let inner = item.as_object().filter(|all| all.len() == 1).and_then(|all| all.values().next());
+        let item = inner.filter(|inner| inner.is_object()).unwrap_or(item);
+        let id = ["id", "uuid", "name"].into_iter().find_map(|field| item.get(field))?;
         Some(id.as_str().map_or_else(|| id.to_string(), str::to_owned))
     };
     lists.flatten().filter_map(of).collect()
 }
 
-/// How `now` differs from what was `kept` of the answer at `path`, in words. Attributes that were added are no difference.
-pub(super) fn differences(path: &str, kept: &Value, now: &Value) -> Vec<String> {
-    // Nodes learn to do more, too.
+/// Describes how `now` differs from the `recorded` response at `path`. Added attributes are ignored.
+pub(super) fn differences(path: &str, recorded: &Value, now: &Value) -> Vec<String> {
+    // Nodes also gain traits.
     let grows = GROWING.iter().any(|list| path.starts_with(list)) || path.ends_with("/traits");
     let mut found = Vec::new();
-    compare(path, kept, now, grows, &mut found);
+    compare(path, recorded, now, grows, &mut found);
     found
 }
 
-/// Whether an attribute tells something else at each moment.
-fn moves(place: &str, name: &str) -> bool {
-    let mended = MENDED.iter().any(|(path, mended)| place.starts_with(path) && name == *mended);
-    mended || MOVING.contains(&name) || (place.contains("/os-services") && name == "updated_at")
+/// Whether an attribute is excluded from the comparison.
+fn is_ignored(location: &str, name: &str) -> bool {
+    let fixed = FIXED_ATTRIBUTES.iter().any(|(path, fixed)| location.starts_with(path) && name == *fixed);
+    fixed || VOLATILE.contains(&name) || (location.contains("/os-services") && name == "updated_at")
 }
 
-fn compare(place: &str, kept: &Value, now: &Value, grows: bool, found: &mut Vec<String>) {
-    match (kept, now) {
-        (Value::Object(kept), Value::Object(now)) => {
-            for (name, value) in kept.iter().filter(|(name, _)| !moves(place, name)) {
+fn compare(location: &str, recorded: &Value, now: &Value, grows: bool, found: &mut Vec<String>) {
+    match (recorded, now) {
+        (Value::Object(recorded), Value::Object(now)) => {
+            for (name, value) in recorded.iter().filter(|(name, _)| !is_ignored(location, name)) {
                 match now.get(name) {
-                    Some(now) => compare(&format!("{place} {name}"), value, now, grows, found),
-                    None => found.push(format!("{place}: there is no {name} any more; it was {value}")),
+                    Some(now) => compare(&format!("{location} {name}"), value, now, grows, found),
+                    None => found.push(format!("{location}: {name} is missing; it was {value}")),
                 }
             }
         }
-        (Value::Array(kept), Value::Array(now)) => {
+        (Value::Array(recorded), Value::Array(now)) => {
             let mut rest: Vec<&Value> = now.iter().collect();
-            for value in kept {
+            for value in recorded {
                 let fits = |other: &&Value| {
                     let mut found = Vec::new();
-                    compare(place, value, other, grows, &mut found);
+                    compare(location, value, other, grows, &mut found);
                     found.is_empty()
                 };
                 match rest.iter().position(fits) {
                     Some(at) => drop(rest.remove(at)),
-                    None => found.push(format!("{place}: there is no {value} any more, but {now:?}")),
+                    None => found.push(format!("{location}: {value} is missing from {now:?}")),
                 }
             }
             if !grows && !rest.is_empty() {
-                found.push(format!("{place}: there was no {rest:?}"));
+                found.push(format!("{location}: unexpected items {rest:?}"));
             }
         }
-        (Value::String(kept), Value::String(now)) if kept.replace(KEPT_HERE, HERE) == *now => {}
-        _ if kept == now => {}
-        _ => found.push(format!("{place}: it was {kept} and is {now}")),
+        (Value::String(recorded), Value::String(now)) if recorded.replace(ENDPOINT_TEMPLATE, HERE) == *now => {}
+        _ if recorded == now => {}
+        _ => found.push(format!("{location}: it was {recorded} and is {now}")),
     }
 }

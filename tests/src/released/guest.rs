@@ -1,7 +1,8 @@
-//! A home with a real guest: its disk is what a user misses most.
+//! A home with a real guest, whose disk is the most important thing to preserve.
 //!
-//! The guest is a boot sector that counts its starts on its own disk (`tests/released/counter.S`), so the home stays small.
-//! Since c1c52ec the home also has a full and an incremental backup of a volume with that guest, made after its first and second boot.
+//! The guest is a boot sector that counts its boots on its own disk (`tests/released/counter.S`), so the home stays
+//! small. Since c1c52ec the home also has a full and an incremental backup of a volume with that guest, taken after its
+//! first and second boot.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,11 +16,11 @@ use crate::{Cell, Client, Machine, Storage, signal, until};
 
 pub(super) const HOME: &str = "guest.tar.gz";
 const SOURCE: &str = "released/counter.S";
-/// Emulated, but firmware alone.
+/// The guest is emulated, but only runs firmware.
 const STARTS_WITHIN: Duration = Duration::from_secs(60);
 
 impl Released {
-    /// A cell with a copy of the home that has a guest, which runs no more. It does not run yet.
+    /// A stopped cell with a copy of the home that has a guest. The guest is not running.
     pub fn unpack_guest(&self) -> Cell {
         let mut cell = Cell::of_guests();
         unpack(&self.dir.join(HOME), &cell);
@@ -28,15 +29,15 @@ impl Released {
     }
 }
 
-/// Waits until the guest has said that it was started so many times.
+/// Waits until the guest reports that it has booted `times` times.
 pub fn has_started(admin: &Client, server: &str, times: usize) {
-    let said = format!("starts: {times}");
-    until(&said, STARTS_WITHIN, || {
+    let expected = format!("starts: {times}");
+    until(&expected, STARTS_WITHIN, || {
         let answer = admin.post(
             &format!("/compute/v2.1/servers/{server}/action"),
             &json!({ "os-getConsoleOutput": { "length": null } }),
         );
-        if answer.body["output"].as_str().is_some_and(|text| text.contains(&said)) {
+        if answer.body["output"].as_str().is_some_and(|text| text.contains(&expected)) {
             Ok(())
         } else {
             Err(answer.body.to_string())
@@ -64,7 +65,7 @@ fn back_up_boot_volume(storage: &Storage) {
     has_started(admin, &server, 1);
     storage.back_up_as(&volume, false);
     storage.becomes("volume", &volume, "in-use");
-    admin.act(&server, &json!({ "reboot": { "type": "HARD" } }));
+    admin.server_action(&server, &json!({ "reboot": { "type": "HARD" } }));
     admin.reaches(&server, "ACTIVE");
     has_started(admin, &server, 2);
     storage.back_up_as(&volume, true);
@@ -73,7 +74,7 @@ fn back_up_boot_volume(storage: &Storage) {
     admin.vanishes(&server);
 }
 
-/// Writes the home, with the binary that is in use.
+/// Writes the home with the selected binary.
 pub(super) fn write(to: &Path) {
     let mut cell = Cell::of_guests();
     new_boot(&cell);
@@ -93,13 +94,13 @@ pub(super) fn write(to: &Path) {
     pack(cell.dir(), &to.join(HOME));
 }
 
-/// The guest's image.
+/// Assembles the guest's image.
 fn assemble(dir: &Path) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(SOURCE);
     let [object, sector, image] = ["counter.o", "counter.raw", "counter.qcow2"].map(|name| dir.join(name));
-    let run = |program: &str, words: &[&str], files: &[&Path]| {
-        let done = Command::new(program).args(words).args(files).status();
-        assert!(done.is_ok_and(|status| status.success()), "`{program}` cannot make the guest's image");
+    let run = |program: &str, args: &[&str], files: &[&Path]| {
+        let done = Command::new(program).args(args).args(files).status();
+        assert!(done.is_ok_and(|status| status.success()), "`{program}` cannot build the guest's image");
     };
     run("as", &["--32", "-o"], &[&object, &source]);
     run("ld", &["-m", "elf_i386", "-Ttext", "0x7c00", "--oformat", "binary", "-o"], &[&sector, &object]);

@@ -1,4 +1,4 @@
-//! Plays a text of requests to a cell: `tests/released/everything.txt` says how it is written.
+//! Runs a script of requests against a cell. `tests/released/everything.txt` describes the syntax.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,37 +10,37 @@ use crate::{Cell, Client, Storage, until};
 
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
-/// What came of a script.
+/// The results of a script.
 #[derive(Default)]
-pub(super) struct Played {
-    /// The answers that have a name.
-    pub(super) made: BTreeMap<String, Value>,
-    /// Requests that had an `Idempotency-Key`, with their answers.
+pub(super) struct ScriptResults {
+    /// The named responses.
+    pub(super) named: BTreeMap<String, Value>,
+    /// Requests that had an `Idempotency-Key`, with their responses.
     pub(super) repeats: Vec<Value>,
 }
 
-/// Plays `text` as the administrator, until it says otherwise.
-pub(super) fn play(cell: &Cell, text: &str) -> Played {
-    let (mut client, mut key, mut played) = (cell.admin(), None, Played::default());
+/// Runs `text` as the administrator, until a `login` statement changes the user.
+pub(super) fn play(cell: &Cell, text: &str) -> ScriptResults {
+    let (mut client, mut key, mut results) = (cell.admin(), None, ScriptResults::default());
     for line in statements(text) {
-        let line = played.fill(&line);
+        let line = results.fill(&line);
         let (verb, rest) = line.split_once(' ').unwrap_or((&line, ""));
         match (verb, &rest.split(' ').collect::<Vec<_>>()[..]) {
             ("login", [user, password, project]) => client = cell.anonymous().login(user, password, project),
-            ("operator", words) => {
-                let (good, said) = cell.said(words);
-                assert!(good, "{line}: {said}");
+            ("operator", args) => {
+                let (good, output) = cell.operator_text(args);
+                assert!(good, "{line}: {output}");
             }
             ("wait", [server, status]) => drop(client.reaches(server, status)),
             ("wait", [kind, id, status]) => drop(Storage(client.clone()).becomes(kind, id, status)),
             ("key", [text]) => key = Some((*text).to_owned()),
-            _ => played.ask(&client, &line, key.take()),
+            _ => results.ask(&client, &line, key.take()),
         }
     }
-    played
+    results
 }
 
-/// Lines without comments, each with those that continue it.
+/// The lines without comments, joined with their continuation lines.
 fn statements(text: &str) -> Vec<String> {
     let mut found: Vec<String> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -52,10 +52,10 @@ fn statements(text: &str) -> Vec<String> {
     found
 }
 
-impl Played {
-    /// Puts ids in the place of names, the longest names first: one may begin like another.
+impl ScriptResults {
+    /// Substitutes ids for names, longest names first, because one may be a prefix of another.
     fn fill(&self, line: &str) -> String {
-        let mut names: Vec<_> = self.made.iter().collect();
+        let mut names: Vec<_> = self.named.iter().collect();
         names.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
         names.into_iter().fold(line.to_owned(), |line, (name, body)| line.replace(&format!("${name}"), &id_of(body)))
     }
@@ -73,7 +73,7 @@ impl Played {
         }
         headers.extend(key.as_deref().map(|key| ("idempotency-key", key)));
         let ask = || client.send(method, path, &headers, body.map(str::as_bytes));
-        // Another change may be under way: the thing is asked for again until that has ended.
+        // Retry while another task is in progress on the server.
         let answer = until(line, SETTLES_WITHIN, || match ask()? {
             answer if answer.status == 409 && answer.body.to_string().contains("task_state") => {
                 Err(answer.body.to_string())
@@ -82,24 +82,24 @@ impl Played {
         });
         assert!(answer.status < 300, "{line}: {} {}", answer.status, answer.body);
         if let Some(key) = &key {
-            let kept =
+            let recorded =
                 json!({ "key": key, "path": path, "body": body, "status": answer.status, "answer": answer.body });
-            self.repeats.push(kept);
+            self.repeats.push(recorded);
         }
-        name.map(|name| self.made.insert(name.to_owned(), answer.body));
+        name.map(|name| self.named.insert(name.to_owned(), answer.body));
     }
 }
 
-/// The id of what an answer is about: of the thing in it, or of the first one in its list.
+/// The id of the resource in a response, or of the first resource in its list.
 pub(super) fn id_of(body: &Value) -> String {
     let inner = body.as_object().filter(|all| !all.contains_key("id") && !all.contains_key("uuid"));
-    let is_thing =
+    let is_resource =
         |(name, value): &(&String, &Value)| !name.ends_with("links") && (value.is_object() || value.is_array());
-    let thing = inner.and_then(|all| all.iter().find(is_thing)).map_or(body, |(_, thing)| thing);
-    let thing = thing.get(0).unwrap_or(thing);
-    match ["id", "uuid", "name"].into_iter().find_map(|field| thing.get(field)) {
+    let resource = inner.and_then(|all| all.iter().find(is_resource)).map_or(body, |(_, resource)| resource);
+    let resource = resource.get(0).unwrap_or(resource);
+    match ["id", "uuid", "name"].into_iter().find_map(|field| resource.get(field)) {
         Some(Value::String(id)) => id.clone(),
         Some(other) => other.to_string(),
-        None => panic!("nothing here has an id: {body}"),
+        None => panic!("the response has no id: {body}"),
     }
 }

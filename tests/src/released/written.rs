@@ -1,60 +1,60 @@
-//! Fills the home of a new cell with the binary of a release, and packs it.
+//! Populates a new cell home with a released binary, and packs it.
 
 use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{ANSWERS, HOME, NODES, answers, guest, keep_boot, new_boot, pack, script, tables, under_way};
+use super::{ANSWERS, HOME, NODES, answers, guest, in_flight, keep_boot, new_boot, pack, script, tables};
 use crate::{Cell, Client, Process, free_port, program, until, use_program};
 
 const EVERYTHING: &str = "released/everything.txt";
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Makes homes with `binary`, and writes those to the directory `to` that are not there yet. `say` is told what is done.
-pub fn write(binary: &Path, to: &Path, say: &mut dyn FnMut(&str)) {
+/// Creates with `binary` the homes that the directory `to` lacks. Progress is reported to `progress`.
+pub fn write(binary: &Path, to: &Path, progress: &mut dyn FnMut(&str)) {
     use_program(binary);
     std::fs::create_dir_all(to).expect("a directory for the homes");
     if !to.join(HOME).exists() {
-        everything(to, say);
+        everything(to, progress);
     }
     if !to.join(guest::HOME).exists() {
-        say("a guest with a disk");
+        progress("a guest with a disk");
         guest::write(to);
     }
 }
 
-/// The home with one of everything, and what its API answered.
-fn everything(to: &Path, say: &mut dyn FnMut(&str)) {
+/// Writes the home with one resource of every type, and its API responses.
+fn everything(to: &Path, progress: &mut dyn FnMut(&str)) {
     let mut cell = Cell::of_fakes(NODES);
     new_boot(&cell);
     keep_boot(&mut cell);
     cell.run();
     cell.all_nodes_up();
-    say("a backup, and the cell restored from it");
+    progress("a backup, and the cell restored from it");
     restore(&mut cell);
-    say("a host that joins, and one that is removed");
+    progress("a host that joins, and one that is removed");
     join(&cell);
-    say("one of everything");
+    progress("one of everything");
     cell.run();
     cell.all_nodes_up();
     let requests = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(EVERYTHING));
     let played = script::play(&cell, &requests.expect("the requests are in the repository"));
     roll_back(&cell);
     revoke(&cell.admin());
-    say("what the API answers");
+    progress("API responses");
     let admin = cell.admin();
     let answered = answers::all(&cell, &admin);
     let operators = [&["config", "history"][..], &["config", "get"], &["node", "members"]];
     let operators: Vec<Value> =
-        operators.into_iter().map(|words| json!({ "words": words, "said": cell.operator(words) })).collect();
-    say("operations, until some are under way");
-    let interrupted = under_way::interrupt(&mut cell, &admin);
+        operators.into_iter().map(|args| json!({ "words": args, "said": cell.operator(args) })).collect();
+    progress("operations, until some are in flight");
+    let interrupted = in_flight::interrupt(&mut cell, &admin);
     let records = cell.records();
     let known = json!({
         "tables": tables(records.records.keys()),
         "token": admin.token(),
-        "made": played.made,
+        "made": played.named,
         "repeats": played.repeats,
         "operators": operators,
         "under_way": interrupted,
@@ -64,7 +64,7 @@ fn everything(to: &Path, say: &mut dyn FnMut(&str)) {
     pack(cell.dir(), &to.join(HOME));
 }
 
-/// JSON with a line for each thing on the second level: small changes make small differences.
+/// JSON with one line per second-level item, so that small changes give small diffs.
 fn lines(known: &Value) -> String {
     let parts = known.as_object().into_iter().flatten().map(|(name, part)| {
         let inner: Vec<String> = if let Value::Object(all) = part {
@@ -87,49 +87,49 @@ fn roll_back(cell: &Cell) {
     cell.operator(&["config", "rollback", &before.to_string()]);
 }
 
-/// Gives a token back.
+/// Revokes a token.
 fn revoke(owner: &Client) {
     let token = [("x-subject-token", owner.token())];
     owner.send("DELETE", "/identity/v3/auth/tokens", &token, None).expect("an answer").is(204);
 }
 
 #[track_caller]
-fn succeeds(words: &[&str]) {
-    let (good, said) = program(words);
-    assert!(good, "{words:?}: {said}");
+fn succeeds(args: &[&str]) {
+    let (good, output) = program(args);
+    assert!(good, "{args:?}: {output}");
 }
 
-/// The store is lost, and made again from a backup: from then on it says where it came from.
+/// Deletes the store and restores it from a backup, so that it records its origin.
 fn restore(cell: &mut Cell) {
     cell.operator(&["config", "set", "log.level", "info"]);
     let (home, file) = (cell.home().display().to_string(), cell.dir().join("backup").display().to_string());
     succeeds(&["backup", "--home", &home, "--to", &file]);
     cell.stop();
-    cell.agent_ends();
-    for file in std::fs::read_dir(cell.path("store")).expect("the store is there").flatten() {
+    cell.wait_agents_exit();
+    for file in std::fs::read_dir(cell.path("store")).expect("the store exists").flatten() {
         std::fs::remove_file(file.path()).expect("a file of the store");
     }
     succeeds(&["restore", "--home", &home, "--from", &file, "--yes-new-generation"]);
 }
 
-/// Hosts can join where control roles run by themselves.
+/// Joining hosts requires control roles started with `serve`.
 fn join(cell: &Cell) {
     let home = cell.home().display().to_string();
     let at = format!("127.0.0.1:{}", free_port());
     let listen = cell.url().replace("https://", "");
-    let words = ["serve", "--home", &home, "--listen", &listen, "--join-listen", &at].map(str::to_owned);
-    let mut control = Process::start(&words, &cell.log("serve"));
+    let args = ["serve", "--home", &home, "--listen", &listen, "--join-listen", &at].map(str::to_owned);
+    let mut control = Process::start(&args, &cell.log("serve"));
     control.ready();
     for name in ["shed", "wreck"] {
-        let made = cell.operator(&["token", "create", "--role", "agent", "--name", name]);
-        let token = made["token"].as_str().expect("the token");
+        let created = cell.operator(&["token", "create", "--role", "agent", "--name", name]);
+        let token = created["token"].as_str().expect("the token");
         let host = cell.dir().join(name).display().to_string();
         succeeds(&["join", "--home", &host, "--token", token, "--at", &at, "--name", name]);
     }
     cell.operator(&["node", "remove", "wreck"]);
-    // One that nobody has used.
+    // An unused token.
     cell.operator(&["token", "create", "--role", "control", "--ttl", "30d"]);
-    until("the removal is told", WITHIN, || {
+    until("the removal is reported", WITHIN, || {
         let members = cell.try_operator(&["node", "members"])?;
         if members.to_string().contains("removed") { Ok(()) } else { Err(members.to_string()) }
     });

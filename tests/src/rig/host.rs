@@ -1,23 +1,23 @@
-//! The hosts of a rig, and the daemons that belong on each.
+//! The hosts of a rig, and the daemons that run on each.
 
 use std::fmt;
 use std::net::Ipv4Addr;
 
-/// What a host is for.
+/// The role of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    /// A member of the quorum, the bus, and every control role.
+pub enum HostRole {
+    /// Runs etcd, NATS and every control role.
     Control,
-    /// An agent.
+    /// Runs an agent.
     Node,
 }
 
 /// One host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Host {
-    /// What it is for.
-    pub kind: Kind,
-    /// Its number among those of its kind, from one.
+    /// Its role.
+    pub kind: HostRole,
+    /// Its number among the hosts of its role, from one.
     pub number: u8,
 }
 
@@ -25,24 +25,24 @@ impl Host {
     /// Its name: `c1`, `n1`.
     pub fn name(&self) -> String {
         match self.kind {
-            Kind::Control => format!("c{}", self.number),
-            Kind::Node => format!("n{}", self.number),
+            HostRole::Control => format!("c{}", self.number),
+            HostRole::Node => format!("n{}", self.number),
         }
     }
 
-    /// Its place in the network.
-    pub(super) fn place(&self) -> u8 {
+    /// The last octet of its address.
+    pub(super) fn octet(&self) -> u8 {
         match self.kind {
-            Kind::Control => 10 + self.number,
-            Kind::Node => 100 + self.number,
+            HostRole::Control => 10 + self.number,
+            HostRole::Node => 100 + self.number,
         }
     }
 
-    /// What runs on it, in the order in which it is started.
+    /// Its daemons, in start order.
     pub fn daemons(&self) -> &'static [Daemon] {
         match self.kind {
-            Kind::Control => &[Daemon::Etcd, Daemon::Nats, Daemon::Control],
-            Kind::Node => &[Daemon::Agent],
+            HostRole::Control => &[Daemon::Etcd, Daemon::Nats, Daemon::Control],
+            HostRole::Node => &[Daemon::Agent],
         }
     }
 }
@@ -50,9 +50,9 @@ impl Host {
 /// A program that runs on a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Daemon {
-    /// The member of the quorum.
+    /// The etcd member.
     Etcd,
-    /// The server of the bus.
+    /// The NATS server.
     Nats,
     /// Every control role in one process.
     Control,

@@ -1,4 +1,4 @@
-//! What the quorum says of itself: asked with etcd's own tool, not with the program under test.
+//! Queries the state of etcd with `etcdctl`, independently of the binary under test.
 
 use std::process::Command;
 
@@ -9,24 +9,24 @@ use super::{READY_WITHIN, Rig};
 use crate::until;
 
 impl Rig {
-    /// The control host whose member leads the quorum; waits until one does.
+    /// The control host of the etcd leader; waits until there is one.
     ///
     /// # Panics
-    /// If none does for long.
+    /// If no leader is elected in time.
     pub fn leader(&self) -> Host {
         until("the quorum has a leader", READY_WITHIN, || {
-            let mut said = Vec::new();
+            let mut output_text = Vec::new();
             for host in self.control() {
                 match self.member(&host) {
                     Ok((id, leader)) if id == leader => return Ok(host),
-                    other => said.push(format!("{}: {other:?}", host.name())),
+                    other => output_text.push(format!("{}: {other:?}", host.name())),
                 }
             }
-            Err(said.join("; "))
+            Err(output_text.join("; "))
         })
     }
 
-    /// The number of the member on a host, and of the one that it takes for the leader.
+    /// The id of the member on a host, and the id of the leader according to that member.
     fn member(&self, host: &Host) -> Result<(u64, u64), String> {
         let pki = |name: &str| self.host_dir(host).join("quorum").join(name);
         let mut etcdctl = Command::new("etcdctl");
@@ -38,13 +38,13 @@ impl Rig {
             "--write-out",
             "json",
         ]);
-        etcdctl.arg("--endpoints").arg(format!("https://{}", at(self.net.address(host.place()), ETCD_CLIENTS)));
+        etcdctl.arg("--endpoints").arg(format!("https://{}", at(self.net.address(host.octet()), ETCD_CLIENTS)));
         etcdctl.arg("--cacert").arg(pki("authority.crt"));
         etcdctl.arg("--cert").arg(pki("member.crt")).arg("--key").arg(pki("member.key"));
         let output = etcdctl.args(["endpoint", "status"]).output().map_err(|error| error.to_string())?;
-        let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let output_text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         if !output.status.success() {
-            return Err(said(&output.stderr));
+            return Err(output_text(&output.stderr));
         }
         let status: Value = serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())?;
         let status = &status[0]["Status"];

@@ -1,6 +1,7 @@
-//! Each role's only instance is killed and started on another host: which verbs of the API stop meanwhile, and for how long.
+//! Kills each role's only instance and restarts it on another host, to measure which API calls are unavailable and for
+//! how long.
 //!
-//! For that every role runs in one process of its own, on one of the control hosts; normally each host has them all.
+//! For this, every role runs in its own process on one of the control hosts; normally each host runs them all.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,27 +11,27 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::{Daemon, Host, Rig, words};
+use super::{Daemon, Host, Rig, command_lines};
 use crate::process::Process;
 use crate::{Client, pause, until};
 
-/// Roles, each with the place of its host among the control hosts, and a port.
+/// The roles, each with the index of its control host and a port.
 const ROLES: [(&str, usize, u16); 5] =
     [("liveness", 0, 7400), ("api", 0, 7411), ("coordinator", 1, 7412), ("scheduler", 2, 7413), ("names", 1, 7414)];
-/// Between two calls of one verb.
+/// Pause between two calls of one probe.
 const PAUSE: Duration = Duration::from_millis(40);
-/// How long nothing is harmed, to see what a gap is then.
+/// Duration of the fault-free baseline measurement.
 const QUIET: Duration = Duration::from_secs(8);
-/// Until every verb works again for sure.
-const WORKS_WITHIN: Duration = Duration::from_secs(90);
+/// Maximum time until every probe succeeds again.
+const RECOVERS_WITHIN: Duration = Duration::from_secs(90);
 
-/// How long each verb stood still: by what was lost, by verb.
+/// How long each probe failed, by lost role and by probe.
 #[derive(Debug, Default)]
-pub struct Stops(pub BTreeMap<&'static str, BTreeMap<&'static str, Duration>>);
+pub struct Outages(pub BTreeMap<&'static str, BTreeMap<&'static str, Duration>>);
 
-impl fmt::Display for Stops {
+impl fmt::Display for Outages {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verbs: Vec<_> = VERBS.iter().map(|(name, _)| *name).collect();
+        let verbs: Vec<_> = PROBES.iter().map(|(name, _)| *name).collect();
         writeln!(f, "| lost | {} |", verbs.join(" | "))?;
         writeln!(f, "| --- |{}", " --- |".repeat(verbs.len()))?;
         for (lost, gaps) in &self.0 {
@@ -41,10 +42,10 @@ impl fmt::Display for Stops {
     }
 }
 
-type Ask = fn(&Client, &Value) -> Result<(), String>;
+type Probe = fn(&Client, &Value) -> Result<(), String>;
 
-/// What is asked again and again.
-const VERBS: [(&str, Ask); 9] = [
+/// The API calls that are probed continuously.
+const PROBES: [(&str, Probe); 9] = [
     ("discovery", |client, _| expect(client, "GET", "/identity/v3", None, 200).map(drop)),
     ("token checked", |client, _| {
         let subject = [("x-subject-token", client.token())];
@@ -54,16 +55,16 @@ const VERBS: [(&str, Ask); 9] = [
     ("users listed", |client, _| expect(client, "GET", "/identity/v3/users", None, 200).map(drop)),
     ("servers listed", |client, _| expect(client, "GET", "/compute/v2.1/servers/detail", None, 200).map(drop)),
     ("server accepted", |client, body| {
-        let made = expect(client, "POST", "/compute/v2.1/servers", Some(body), 202)?;
-        // It is deleted in any case: what is left is counted in the end.
-        let id = made["server"]["id"].as_str().unwrap_or_default().to_owned();
+        let created = expect(client, "POST", "/compute/v2.1/servers", Some(body), 202)?;
+        // Always delete it, because leftovers are counted at the end.
+        let id = created["server"]["id"].as_str().unwrap_or_default().to_owned();
         expect(client, "DELETE", &format!("/compute/v2.1/servers/{id}"), None, 204).map(drop)
     }),
     ("server built", |client, body| {
-        let made = expect(client, "POST", "/compute/v2.1/servers", Some(body), 202)?;
-        let path = format!("/compute/v2.1/servers/{}", made["server"]["id"].as_str().unwrap_or_default());
+        let created = expect(client, "POST", "/compute/v2.1/servers", Some(body), 202)?;
+        let path = format!("/compute/v2.1/servers/{}", created["server"]["id"].as_str().unwrap_or_default());
         let begun = Instant::now();
-        while begun.elapsed() < WORKS_WITHIN {
+        while begun.elapsed() < RECOVERS_WITHIN {
             let shown = expect(client, "GET", &path, None, 200);
             if shown.is_ok_and(|shown| shown["server"]["status"] == "ACTIVE") {
                 return expect(client, "DELETE", &path, None, 204).map(drop);
@@ -78,9 +79,10 @@ const VERBS: [(&str, Ask); 9] = [
         let id = listed["images"][0]["id"].as_str().unwrap_or_default().to_owned();
         expect(client, "GET", &format!("/image/v2/images/{id}/file"), None, 200).map(drop)
     }),
-    ("network made", |client, _| {
-        let made = expect(client, "POST", "/network/v2.0/networks", Some(&json!({ "network": { "name": "x" } })), 201)?;
-        let id = made["network"]["id"].as_str().unwrap_or_default().to_owned();
+    ("network created", |client, _| {
+        let created =
+            expect(client, "POST", "/network/v2.0/networks", Some(&json!({ "network": { "name": "x" } })), 201)?;
+        let id = created["network"]["id"].as_str().unwrap_or_default().to_owned();
         expect(client, "DELETE", &format!("/network/v2.0/networks/{id}"), None, 204).map(drop)
     }),
 ];
@@ -90,99 +92,103 @@ fn expect(client: &Client, method: &str, path: &str, body: Option<&Value>, statu
     if answer.status == status { Ok(answer.body) } else { Err(format!("{method} {path}: {}", answer.status)) }
 }
 
-/// When a verb worked last, and how long it did not at most.
+/// The last success of a probe, and its longest gap.
 #[derive(Clone, Copy)]
-struct Worked {
+struct ProbeTiming {
     last: Instant,
     longest: Duration,
 }
 
-struct Watch {
+struct Prober {
     over: AtomicBool,
-    worked: Mutex<BTreeMap<&'static str, Worked>>,
+    successes: Mutex<BTreeMap<&'static str, ProbeTiming>>,
 }
 
-impl Watch {
-    /// Asks again and again, at whichever host answers.
-    fn ask(&self, verb: &'static str, ask: Ask, clients: &[Client], body: &Value) {
+impl Prober {
+    /// Repeats a probe, switching hosts after a failure.
+    fn ask(&self, verb: &'static str, ask: Probe, clients: &[Client], body: &Value) {
         let mut at = 0;
         while !self.over.load(Ordering::Relaxed) {
             match ask(&clients[at], body) {
-                Ok(()) => self.worked(verb),
+                Ok(()) => self.successes(verb),
                 Err(_) => at = (at + 1) % clients.len(),
             }
             pause(PAUSE);
         }
     }
 
-    fn worked(&self, verb: &'static str) {
-        let mut all = self.worked.lock().expect("nobody panics with it");
+    fn successes(&self, verb: &'static str) {
+        let mut all = self.successes.lock().expect("the lock is not poisoned");
         let now = Instant::now();
-        let one = all.entry(verb).or_insert(Worked { last: now, longest: Duration::ZERO });
-        *one = Worked { last: now, longest: one.longest.max(now - one.last) };
+        let one = all.entry(verb).or_insert(ProbeTiming { last: now, longest: Duration::ZERO });
+        *one = ProbeTiming { last: now, longest: one.longest.max(now - one.last) };
     }
 
-    /// The longest gaps since this was asked last.
+    /// The longest gaps since the previous call.
     fn gaps(&self) -> BTreeMap<&'static str, Duration> {
-        let mut all = self.worked.lock().expect("nobody panics with it");
+        let mut all = self.successes.lock().expect("the lock is not poisoned");
         let gaps = all.iter().map(|(verb, one)| (*verb, one.longest)).collect();
         all.values_mut().for_each(|one| one.longest = Duration::ZERO);
         gaps
     }
 
-    /// Waits until every verb has worked since now.
-    fn all_work(&self) {
+    /// Waits until every probe has succeeded again.
+    fn wait_all_succeed(&self) {
         let since = Instant::now();
-        until("every verb works", WORKS_WITHIN, || {
-            let all = self.worked.lock().expect("nobody panics with it");
+        until("every probe succeeds", RECOVERS_WITHIN, || {
+            let all = self.successes.lock().expect("the lock is not poisoned");
             let late: Vec<_> = all.iter().filter(|(_, one)| one.last < since).map(|(verb, _)| *verb).collect();
-            if late.is_empty() && all.len() == VERBS.len() { Ok(()) } else { Err(format!("{late:?} of {}", all.len())) }
+            if late.is_empty() && all.len() == PROBES.len() {
+                Ok(())
+            } else {
+                Err(format!("{late:?} of {}", all.len()))
+            }
         });
     }
 }
 
-/// Runs every role of `rig` by itself, loses each, and has it started on the next host.
+/// Runs every role of `rig` in its own process, kills each, and restarts it on the next host.
 ///
 /// # Panics
-/// If a verb does not come back.
-pub fn lose_each(rig: &mut Rig) -> Stops {
+/// If a probe does not recover.
+pub fn lose_each(rig: &mut Rig) -> Outages {
     let control = rig.control();
     let clients: Vec<Client> = control.iter().map(|host| rig.admin(host)).collect();
     let body = clients[0].server("probe");
     control.iter().for_each(|host| rig.kill(host, Daemon::Control));
     let mut running: BTreeMap<&str, Process> = BTreeMap::new();
-    for (role, place, port) in ROLES {
-        running.insert(role, alone(rig, &control[place], role, port));
+    for (role, index, port) in ROLES {
+        running.insert(role, alone(rig, &control[index], role, port));
     }
     rig.all_nodes_up(&control[1]);
-    let watch = Watch { over: AtomicBool::new(false), worked: Mutex::default() };
-    let mut stops = Stops::default();
+    let watch = Prober { over: AtomicBool::new(false), successes: Mutex::default() };
+    let mut outages = Outages::default();
     std::thread::scope(|scope| {
-        for (verb, ask) in VERBS {
+        for (verb, ask) in PROBES {
             let (watch, clients, body) = (&watch, &clients, &body);
             scope.spawn(move || watch.ask(verb, ask, clients, body));
         }
-        watch.all_work();
+        watch.wait_all_succeed();
         let _so_far = watch.gaps();
         pause(QUIET);
-        stops.0.insert("(nothing)", watch.gaps());
-        for (role, place, port) in ROLES {
+        outages.0.insert("(nothing)", watch.gaps());
+        for (role, index, port) in ROLES {
             running.remove(role);
-            let elsewhere = &control[(place + 1) % control.len()];
+            let elsewhere = &control[(index + 1) % control.len()];
             running.insert(role, alone(rig, elsewhere, role, port));
-            watch.all_work();
-            // Whoever waited for what was lost has had its turn.
-            watch.all_work();
-            stops.0.insert(role, watch.gaps());
+            watch.wait_all_succeed();
+            // After a second round, calls that were blocked on the lost role have finished.
+            watch.wait_all_succeed();
+            outages.0.insert(role, watch.gaps());
         }
         watch.over.store(true, Ordering::Relaxed);
     });
-    stops
+    outages
 }
 
 /// Starts a process of one role on a host, and waits until it is ready.
 fn alone(rig: &Rig, host: &Host, role: &str, port: u16) -> Process {
-    let words = words::alone(rig, host, role, port);
+    let words = command_lines::single_role(rig, host, role, port);
     let log = rig.host_dir(host).join(format!("{role}.log"));
     let mut process = Process::start_other_in(&rig.namespace(host), crate::binary::path(), &words, &log);
     process.ready();

@@ -1,11 +1,11 @@
-//! Hosts that boot, at a site of their own: an operator works on the first, and logs in to the others from there.
+//! A site of booted hosts: the operator works on the first, and logs in to the others from there.
 
 use std::path::{Path, PathBuf};
 
 use super::Net;
-use super::booted::{Booted, target};
+use super::booted::{BootedHost, target};
 
-/// A release of Debian that hosts may have.
+/// The Debian release of the hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
     /// Debian 12.
@@ -24,7 +24,7 @@ impl Release {
     }
 }
 
-/// The packages that `cargo xtask` makes for hosts.
+/// The packages that `cargo xtask` builds for hosts.
 #[derive(Clone, Copy, Debug)]
 pub enum Package {
     /// Of the previous release.
@@ -45,27 +45,27 @@ impl Package {
         };
         let mut files = std::fs::read_dir(target().join(dir)).into_iter().flatten().flatten().map(|file| file.path());
         let found = files.find(|file| file.extension().is_some_and(|extension| extension == "deb"));
-        found.unwrap_or_else(|| panic!("target/{dir} has no package: `{command}` makes it"))
+        found.unwrap_or_else(|| panic!("target/{dir} has no package: build it with `{command}`"))
     }
 }
 
-/// The hosts. They end when this is dropped, unless it is [left](Site::leave).
+/// The hosts. They are killed on drop, unless the site is [left running](Site::leave).
 pub struct Site {
-    hosts: Vec<Booted>,
+    hosts: Vec<BootedHost>,
     net: Net,
     owned: bool,
 }
 
 impl Site {
-    /// Boots hosts that know each other by name; what they write goes below `dir`.
+    /// Boots hosts that resolve each other by name. Their writes go below `dir`.
     ///
     /// # Panics
     /// Without root, or without the root file system of hosts.
     pub fn new(number: u8, dir: &Path, release: Release, names: &[&str]) -> Site {
-        let net = Net::make(number);
-        let hosts: Vec<Booted> =
-            names.iter().map(|name| Booted::new(&net, name, place(name), &dir.join(name), release)).collect();
-        let known: String = names.iter().map(|name| format!("{} {name}\n", net.address(place(name)))).collect();
+        let net = Net::create(number);
+        let hosts: Vec<BootedHost> =
+            names.iter().map(|name| BootedHost::new(&net, name, octet(name), &dir.join(name), release)).collect();
+        let known: String = names.iter().map(|name| format!("{} {name}\n", net.address(octet(name)))).collect();
         hosts[0].must("mkdir -m 700 -p ~/.ssh; ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519");
         let (key, public) = (hosts[0].must("cat ~/.ssh/id_ed25519"), hosts[0].must("cat ~/.ssh/id_ed25519.pub"));
         for host in &hosts {
@@ -79,55 +79,55 @@ impl Site {
         Site { hosts, net, owned: true }
     }
 
-    /// Ends the hosts that an earlier process has left below `dir`.
+    /// Kills the hosts that an earlier process left running below `dir`.
     pub fn remove(number: u8, dir: &Path) {
         let net = Net::of(number);
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-        let left: Vec<Booted> = entries.filter_map(|entry| Booted::left(&net, &entry.path())).collect();
-        // Without any, the network is another rig's, whose processes are found by it.
+        let left: Vec<BootedHost> = entries.filter_map(|entry| BootedHost::left(&net, &entry.path())).collect();
+        // If there are none, the network belongs to another rig, whose processes are found through it.
         if !left.is_empty() {
             drop(left);
             net.remove();
         }
     }
 
-    /// Lets the hosts run on when this process ends.
+    /// Lets the hosts outlive this process.
     pub fn leave(mut self) {
         self.owned = false;
-        std::mem::take(&mut self.hosts).into_iter().for_each(Booted::leave);
+        std::mem::take(&mut self.hosts).into_iter().for_each(BootedHost::leave);
     }
 
     /// A host by its name.
     ///
     /// # Panics
     /// If there is none.
-    pub fn host(&self, name: &str) -> &Booted {
-        self.hosts.iter().find(|host| host.name() == name).expect("there is such a host")
+    pub fn host(&self, name: &str) -> &BootedHost {
+        self.hosts.iter().find(|host| host.name() == name).expect("the host exists")
     }
 
     /// The same, to reboot it.
     ///
     /// # Panics
     /// If there is none.
-    pub fn host_mut(&mut self, name: &str) -> &mut Booted {
-        self.hosts.iter_mut().find(|host| host.name() == name).expect("there is such a host")
+    pub fn host_mut(&mut self, name: &str) -> &mut BootedHost {
+        self.hosts.iter_mut().find(|host| host.name() == name).expect("the host exists")
     }
 
-    /// Where clients find the API of a control host.
+    /// The API URL of a control host.
     pub fn url(&self, name: &str) -> String {
-        format!("https://{}:8774", self.net.address(place(name)))
+        format!("https://{}:8774", self.net.address(octet(name)))
     }
 
-    /// Leaves this package, and no other, where the operator works.
-    pub fn bring_package(&self, package: &Path) {
+    /// Copies this package to the operator's home directory, replacing any other.
+    pub fn copy_package(&self, package: &Path) {
         let name = package.file_name().unwrap_or_default().to_string_lossy();
         self.hosts[0].must("rm -f ~/mainstay_*.deb");
         self.hosts[0].put(package, &format!("~/{name}"));
     }
 
-    /// Types a block of commands of the manual on the first host, with the addresses of this site.
+    /// Runs a command block from the manual on the first host, with this site's addresses.
     #[track_caller]
-    pub fn follow(&self, block: &str) -> String {
+    pub fn run_manual_block(&self, block: &str) -> String {
         // 10.0.0.1 is 10.214.N.11 here.
         let own = self.net.address(1).to_string();
         self.hosts[0].must(&format!("cd\n{}", block.replace("10.0.0.", &own)))
@@ -143,8 +143,8 @@ impl Drop for Site {
     }
 }
 
-/// The place of a host in the network: `c1` is at 11, a node that comes later at 111.
-fn place(name: &str) -> u8 {
+/// The last address octet of a host: 11 for `c1`, 111 for a node added later.
+fn octet(name: &str) -> u8 {
     name.strip_prefix('c').and_then(|number| number.parse::<u8>().ok()).map_or(111, |number| 10 + number)
 }
 

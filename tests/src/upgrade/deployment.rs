@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{Options, SETTLES_WITHIN, text};
 use crate::rig::Rig;
-use crate::wait::once_reached;
+use crate::wait::retry_connect;
 use crate::{Client, Process, Signal, signal, until};
 
 /// One of the two binaries.
@@ -36,7 +36,7 @@ impl fmt::Display for Release {
     }
 }
 
-/// What a member runs.
+/// The roles that a member runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// `mainstay dev`: all control roles, and the agents as its child.
@@ -202,7 +202,7 @@ impl Deployment {
 
     /// The standard output of an operator's command. The error is all of its output.
     pub(super) fn command(&self, arguments: &[&str]) -> Result<String, String> {
-        once_reached(|| stdout(&self.operator(arguments)))
+        retry_connect(|| stdout(&self.operator(arguments)))
     }
 
     /// The JSON output of an operator's command.

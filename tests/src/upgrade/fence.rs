@@ -221,7 +221,7 @@ fn resumed_process_changes_nothing(deployment: &Deployment, name: &str, mut proc
     let (_, admin) = deployment.clients().remove(0);
     admin.delete(image).is(204);
     let url = member.url.as_ref().expect("it serves the API");
-    let client = Client::patient(url, &deployment.authority(), ANSWER_WITHIN).with_token(admin.token());
+    let client = Client::with_timeout(url, &deployment.authority(), ANSWER_WITHIN).with_token(admin.token());
     let before = blobs_with_garbage(&member.home);
     signal(process.id(), Signal::CONT);
     let begun = Instant::now();

@@ -15,7 +15,7 @@ pub(super) const PREFIX: &str = "load-";
 
 /// A type of resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum ResourceKind {
     Server,
     Volume,
     Backup,
@@ -24,29 +24,35 @@ pub(super) enum Kind {
     User,
 }
 
-impl Kind {
-    pub(super) const ALL: [Kind; 6] =
-        [Kind::Server, Kind::Volume, Kind::Backup, Kind::FloatingIp, Kind::Project, Kind::User];
+impl ResourceKind {
+    pub(super) const ALL: [ResourceKind; 6] = [
+        ResourceKind::Server,
+        ResourceKind::Volume,
+        ResourceKind::Backup,
+        ResourceKind::FloatingIp,
+        ResourceKind::Project,
+        ResourceKind::User,
+    ];
 
     /// Its key in request and response bodies.
     pub(super) fn key(self) -> &'static str {
         match self {
-            Kind::Server => "server",
-            Kind::Volume => "volume",
-            Kind::Backup => "backup",
-            Kind::FloatingIp => "floatingip",
-            Kind::Project => "project",
-            Kind::User => "user",
+            ResourceKind::Server => "server",
+            ResourceKind::Volume => "volume",
+            ResourceKind::Backup => "backup",
+            ResourceKind::FloatingIp => "floatingip",
+            ResourceKind::Project => "project",
+            ResourceKind::User => "user",
         }
     }
 
     /// The path of its collection.
     pub(super) fn path(self) -> String {
         let service = match self {
-            Kind::Server => "compute/v2.1",
-            Kind::Volume | Kind::Backup => "volume/v3",
-            Kind::FloatingIp => "network/v2.0",
-            Kind::Project | Kind::User => "identity/v3",
+            ResourceKind::Server => "compute/v2.1",
+            ResourceKind::Volume | ResourceKind::Backup => "volume/v3",
+            ResourceKind::FloatingIp => "network/v2.0",
+            ResourceKind::Project | ResourceKind::User => "identity/v3",
         };
         format!("/{service}/{}s", self.key())
     }
@@ -54,14 +60,14 @@ impl Kind {
     /// The path of the list with all attributes.
     pub(super) fn list_path(self) -> String {
         match self {
-            Kind::Server | Kind::Volume | Kind::Backup => format!("{}/detail", self.path()),
-            Kind::FloatingIp | Kind::Project | Kind::User => self.path(),
+            ResourceKind::Server | ResourceKind::Volume | ResourceKind::Backup => format!("{}/detail", self.path()),
+            ResourceKind::FloatingIp | ResourceKind::Project | ResourceKind::User => self.path(),
         }
     }
 
     /// The attribute that holds the unique name.
     pub(super) fn name_attribute(self) -> &'static str {
-        if self == Kind::FloatingIp { "description" } else { "name" }
+        if self == ResourceKind::FloatingIp { "description" } else { "name" }
     }
 }
 
@@ -76,14 +82,14 @@ pub(super) type Boots = BTreeSet<(String, String)>;
 #[derive(Default)]
 pub(super) struct Inventory {
     /// The expected attributes, by kind and id.
-    pub(super) resources: BTreeMap<(Kind, String), Value>,
+    pub(super) resources: BTreeMap<(ResourceKind, String), Value>,
     /// By the id of the server.
     pub(super) guests: BTreeMap<String, Boots>,
 }
 
 impl Inventory {
     /// How the list `body` differs from the expected resources of `kind`.
-    pub(super) fn differences(&self, kind: Kind, body: &Value) -> Vec<String> {
+    pub(super) fn differences(&self, kind: ResourceKind, body: &Value) -> Vec<String> {
         let listed = body[format!("{}s", kind.key())].as_array().into_iter().flatten();
         let expected = self.resources.iter().filter(|((of, _), _)| *of == kind);
         let mut missing: BTreeMap<&String, &Value> = expected.map(|((_, id), attributes)| (id, attributes)).collect();

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::deployment::{Deployment, Member, Release, Role, stdout};
 use super::{Options, SETTLES_WITHIN};
-use crate::rig::{Daemon, Kind, Rig, Shape};
+use crate::rig::{Daemon, HostRole, Rig, Shape};
 use crate::{free_port, until, use_program};
 
 /// Fake nodes of the single machine.
@@ -30,7 +30,7 @@ impl Scenario {
         }
     }
 
-    /// Creates the cell with the previous release, after removing what an interrupted run has left in `dir`.
+    /// Creates the cell with the previous release, after removing the leftovers of an interrupted run in `dir`.
     pub(super) fn create(self, options: &Options, dir: &Path) -> Deployment {
         use_program(&options.previous);
         if self == Scenario::Cluster {
@@ -74,8 +74,8 @@ fn create_cluster(deployment: &mut Deployment) {
     let mut rig = Rig::build(deployment.options.network, &deployment.dir.join("hosts"), shape, &mut |_| {});
     for host in rig.hosts() {
         let (role, daemon, url) = match host.kind {
-            Kind::Control => (Role::Control, Daemon::Control, Some(rig.url(&host))),
-            Kind::Node => (Role::Agent, Daemon::Agent, None),
+            HostRole::Control => (Role::Control, Daemon::Control, Some(rig.url(&host))),
+            HostRole::Node => (Role::Agent, Daemon::Agent, None),
         };
         let (process, arguments) = rig.detach(&host, daemon);
         deployment.members.push(Member {

@@ -7,18 +7,18 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use super::inventory::{Kind, PREFIX, matches};
+use super::inventory::{PREFIX, ResourceKind, matches};
 use super::report::Problem;
 use super::text;
 use super::workload::{Stop, Workload};
-use crate::{Answer, Dice};
+use crate::{Answer, SeededRng};
 
 const HOST: &str = "OS-EXT-SRV-ATTR:host";
 const TASK: &str = "OS-EXT-STS:task_state";
 
 /// Runs tenant `number` until the workload cleans up or stops.
 pub(super) fn run(workload: &Workload, number: u64, seed: u64) {
-    let mut tenant = Tenant { workload, number, names: 0, dice: Dice::new(seed.wrapping_add(number + 1)) };
+    let mut tenant = Tenant { workload, number, names: 0, rng: SeededRng::new(seed.wrapping_add(number + 1)) };
     if tenant.cycle().is_ok() {
         workload.finished.fetch_add(1, Ordering::Relaxed);
     }
@@ -40,7 +40,7 @@ struct Tenant<'a> {
     workload: &'a Workload,
     number: u64,
     names: u64,
-    dice: Dice,
+    rng: SeededRng,
 }
 
 impl Tenant<'_> {
@@ -61,25 +61,26 @@ impl Tenant<'_> {
     fn create_stack(&mut self) -> Result<Stack, Stop> {
         let workload = self.workload;
         let server = workload.step("boot", || {
-            let server = self.create(Kind::Server, workload.server.clone(), idle("ACTIVE"))?;
+            let server = self.create(ResourceKind::Server, workload.server.clone(), idle("ACTIVE"))?;
             workload.expect_guest(&server);
             Ok(server)
         })?;
         let available = json!({ "status": "available" });
-        let volume = workload.step("create volume", || self.create(Kind::Volume, json!({ "size": 1 }), available))?;
+        let volume =
+            workload.step("create volume", || self.create(ResourceKind::Volume, json!({ "size": 1 }), available))?;
         self.attach(&server, &volume)?;
         let backups = vec![self.back_up(&volume, false)?, self.back_up(&volume, true)?];
         let (port, floating_ip) = workload.step("floating IP", || {
             let ports = workload.request("GET", &format!("/network/v2.0/ports?device_id={server}"), &Value::Null)?;
             let port = text(&ports["ports"][0]["id"]);
             let body = json!({ "floating_network_id": workload.external_network, "port_id": port });
-            let floating_ip = self.create(Kind::FloatingIp, body, json!({ "port_id": port }))?;
+            let floating_ip = self.create(ResourceKind::FloatingIp, body, json!({ "port_id": port }))?;
             Ok((port, floating_ip))
         })?;
         let enabled = json!({ "enabled": true });
-        let project = workload.step("identity", || self.create(Kind::Project, json!({}), enabled.clone()))?;
+        let project = workload.step("identity", || self.create(ResourceKind::Project, json!({}), enabled.clone()))?;
         let body = json!({ "default_project_id": project });
-        let user = workload.step("identity", || self.create(Kind::User, body, enabled))?;
+        let user = workload.step("identity", || self.create(ResourceKind::User, body, enabled))?;
         Ok(Stack { server, port, volume, backups, floating_ip, project, user })
     }
 
@@ -94,7 +95,7 @@ impl Tenant<'_> {
             |tenant, stack| tenant.change_identity(stack),
         ];
         while !changes.is_empty() {
-            changes.swap_remove(self.dice.below(changes.len()))(self, stack)?;
+            changes.swap_remove(self.rng.below(changes.len()))(self, stack)?;
         }
         Ok(())
     }
@@ -105,35 +106,35 @@ impl Tenant<'_> {
         let restored = self.restore(stack.backups.last().expect("a stack has backups"))?;
         // The data of a restored volume is read from the backup when the volume is first attached.
         self.attach(&stack.server, &restored)?;
-        workload.step("floating IP", || self.delete(Kind::FloatingIp, &stack.floating_ip))?;
+        workload.step("floating IP", || self.delete(ResourceKind::FloatingIp, &stack.floating_ip))?;
         workload.step("delete server", || {
             workload.release_guest(&stack.server);
-            self.delete(Kind::Server, &stack.server)?;
-            self.expect(Kind::Volume, &restored, json!({ "status": "available" }))
+            self.delete(ResourceKind::Server, &stack.server)?;
+            self.expect(ResourceKind::Volume, &restored, json!({ "status": "available" }))
         })?;
         for backup in stack.backups.iter().rev() {
-            workload.step("delete backup", || self.delete(Kind::Backup, backup))?;
+            workload.step("delete backup", || self.delete(ResourceKind::Backup, backup))?;
         }
         for volume in [&restored, &stack.volume] {
-            workload.step("delete volume", || self.delete(Kind::Volume, volume))?;
+            workload.step("delete volume", || self.delete(ResourceKind::Volume, volume))?;
         }
-        workload.step("identity", || self.delete(Kind::User, &stack.user))?;
-        workload.step("identity", || self.delete(Kind::Project, &stack.project))
+        workload.step("identity", || self.delete(ResourceKind::User, &stack.user))?;
+        workload.step("identity", || self.delete(ResourceKind::Project, &stack.project))
     }
 
     fn attach(&self, server: &str, volume: &str) -> Result<(), Stop> {
         self.workload.step("attach", || {
-            let path = format!("{}/{server}/os-volume_attachments", Kind::Server.path());
+            let path = format!("{}/{server}/os-volume_attachments", ResourceKind::Server.path());
             self.workload.request("POST", &path, &json!({ "volumeAttachment": { "volumeId": volume } }))?;
-            self.expect(Kind::Volume, volume, json!({ "status": "in-use" }))
+            self.expect(ResourceKind::Volume, volume, json!({ "status": "in-use" }))
         })
     }
 
     fn detach(&self, server: &str, volume: &str) -> Result<(), Stop> {
         self.workload.step("detach", || {
-            let path = format!("{}/{server}/os-volume_attachments/{volume}", Kind::Server.path());
+            let path = format!("{}/{server}/os-volume_attachments/{volume}", ResourceKind::Server.path());
             self.workload.request("DELETE", &path, &Value::Null)?;
-            self.expect(Kind::Volume, volume, json!({ "status": "available" }))
+            self.expect(ResourceKind::Volume, volume, json!({ "status": "available" }))
         })
     }
 
@@ -142,19 +143,19 @@ impl Tenant<'_> {
         workload.step(if incremental { "incremental backup" } else { "full backup" }, || {
             let body = json!({ "volume_id": volume, "force": true, "incremental": incremental });
             let expected = json!({ "status": "available", "is_incremental": incremental });
-            let backup = self.create(Kind::Backup, body, expected)?;
-            self.expect(Kind::Volume, volume, json!({ "status": "in-use" }))?;
+            let backup = self.create(ResourceKind::Backup, body, expected)?;
+            self.expect(ResourceKind::Volume, volume, json!({ "status": "in-use" }))?;
             Ok(backup)
         })
     }
 
     /// Restores a backup to a new volume, and returns the volume.
     fn restore(&mut self, backup: &str) -> Result<String, Stop> {
-        let (name, path) = (self.name(), format!("{}/{backup}/restore", Kind::Backup.path()));
+        let (name, path) = (self.name(), format!("{}/{backup}/restore", ResourceKind::Backup.path()));
         self.workload.step("restore", || {
             let answer = self.workload.request("POST", &path, &json!({ "restore": { "name": name } }))?;
             let volume = text(&answer["restore"]["volume_id"]);
-            self.expect(Kind::Volume, &volume, json!({ "name": name, "status": "available" }))?;
+            self.expect(ResourceKind::Volume, &volume, json!({ "name": name, "status": "available" }))?;
             Ok(volume)
         })
     }
@@ -168,13 +169,13 @@ impl Tenant<'_> {
         self.workload.step("cold migration", || self.migrate(server, &json!({ "migrate": null }), "VERIFY_RESIZE"))?;
         self.workload.step("confirm migration", || {
             self.action(server, &json!({ "confirmResize": null }))?;
-            self.expect(Kind::Server, server, idle("ACTIVE"))
+            self.expect(ResourceKind::Server, server, idle("ACTIVE"))
         })
     }
 
     /// A migration that is rolled back counts as lost.
     fn migrate(&self, server: &str, action: &Value, status: &str) -> Result<(), Stop> {
-        let path = format!("{}/{server}", Kind::Server.path());
+        let path = format!("{}/{server}", ResourceKind::Server.path());
         let source = self.workload.request("GET", &path, &Value::Null)?["server"][HOST].take();
         self.workload.release_guest(server);
         self.action(server, action)?;
@@ -186,18 +187,19 @@ impl Tenant<'_> {
             self.workload.record(Problem::LostOrStuck, detail);
             return Err(Stop);
         }
-        self.expect(Kind::Server, server, json!({ "status": status, HOST: host }))?;
+        self.expect(ResourceKind::Server, server, json!({ "status": status, HOST: host }))?;
         self.workload.expect_guest(server);
         Ok(())
     }
 
     fn action(&self, server: &str, action: &Value) -> Result<(), Stop> {
-        self.workload.request("POST", &format!("{}/{server}/action", Kind::Server.path()), action).map(drop)
+        self.workload.request("POST", &format!("{}/{server}/action", ResourceKind::Server.path()), action).map(drop)
     }
 
     fn reassociate(&self, stack: &Stack) -> Result<(), Stop> {
         [json!({ "port_id": null }), json!({ "port_id": stack.port })].into_iter().try_for_each(|change| {
-            self.workload.step("floating IP", || self.update("PUT", Kind::FloatingIp, &stack.floating_ip, change))
+            self.workload
+                .step("floating IP", || self.update("PUT", ResourceKind::FloatingIp, &stack.floating_ip, change))
         })
     }
 
@@ -206,11 +208,11 @@ impl Tenant<'_> {
         workload.step("identity", || {
             let roles = workload.request("GET", "/identity/v3/roles?name=member", &Value::Null)?;
             let role = text(&roles["roles"][0]["id"]);
-            let assignments = format!("{}/{}/users/{}/roles", Kind::Project.path(), stack.project, stack.user);
+            let assignments = format!("{}/{}/users/{}/roles", ResourceKind::Project.path(), stack.project, stack.user);
             workload.request("PUT", &format!("{assignments}/{role}"), &Value::Null)?;
             workload.poll(&assignments, "its role", |answer| answer.body["roles"][0]["id"] == role).map(drop)
         })?;
-        workload.step("identity", || self.update("PATCH", Kind::User, &stack.user, json!({ "enabled": false })))
+        workload.step("identity", || self.update("PATCH", ResourceKind::User, &stack.user, json!({ "enabled": false })))
     }
 
     fn name(&mut self) -> String {
@@ -219,7 +221,7 @@ impl Tenant<'_> {
     }
 
     /// Creates a resource with a unique name, waits until it has the `expected` attributes, and returns its id.
-    fn create(&mut self, kind: Kind, mut body: Value, mut expected: Value) -> Result<String, Stop> {
+    fn create(&mut self, kind: ResourceKind, mut body: Value, mut expected: Value) -> Result<String, Stop> {
         let name = json!(self.name());
         (body[kind.name_attribute()], expected[kind.name_attribute()]) = (name.clone(), name);
         let answer = self.workload.request("POST", &kind.path(), &json!({ kind.key(): body }))?;
@@ -228,13 +230,13 @@ impl Tenant<'_> {
         Ok(id)
     }
 
-    fn update(&self, method: &str, kind: Kind, id: &str, change: Value) -> Result<(), Stop> {
+    fn update(&self, method: &str, kind: ResourceKind, id: &str, change: Value) -> Result<(), Stop> {
         self.workload.request(method, &format!("{}/{id}", kind.path()), &json!({ kind.key(): change }))?;
         self.expect(kind, id, change)
     }
 
     /// Waits until a resource has these attributes, and adds them to the inventory.
-    fn expect(&self, kind: Kind, id: &str, attributes: Value) -> Result<(), Stop> {
+    fn expect(&self, kind: ResourceKind, id: &str, attributes: Value) -> Result<(), Stop> {
         let reached = |answer: &Answer| answer.status == 200 && matches(&answer.body[kind.key()], &attributes);
         self.workload.poll(&format!("{}/{id}", kind.path()), &attributes.to_string(), reached)?;
         let mut inventory = self.workload.inventory();
@@ -243,7 +245,7 @@ impl Tenant<'_> {
         Ok(())
     }
 
-    fn delete(&self, kind: Kind, id: &str) -> Result<(), Stop> {
+    fn delete(&self, kind: ResourceKind, id: &str) -> Result<(), Stop> {
         let path = format!("{}/{id}", kind.path());
         self.workload.request("DELETE", &path, &Value::Null)?;
         self.workload.poll(&path, "its deletion", |answer| answer.status == 404)?;

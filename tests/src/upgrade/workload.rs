@@ -1,4 +1,5 @@
-//! What the tenants share: requests with retries, the expected state, the figures, and a way to suspend them all.
+//! State shared by the tenants: requests with retries, the expected state, the statistics, and a gate that suspends
+//! them all.
 //!
 //! Retries follow `docs/idempotency.md`: after a 5xx, a 409 with `Retry-After` or a broken connection, the request is sent to
 //! the next API endpoint with the same `Idempotency-Key`. Floating IPs exist only as records; no packet is sent to them.
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::deployment::Deployment;
-use super::inventory::{Inventory, Kind, running_guests};
+use super::inventory::{Inventory, ResourceKind, running_guests};
 use super::report::{Problem, Report};
 use super::{SETTLES_WITHIN, text};
 use crate::{Answer, Client, pause, until};
@@ -183,8 +184,8 @@ impl Workload {
         self.cleaning_up.load(Ordering::Relaxed)
     }
 
-    fn wait(&self, what: &str, condition: impl Fn() -> bool) {
-        until(what, PROGRESS_WITHIN, || {
+    fn wait(&self, description: &str, condition: impl Fn() -> bool) {
+        until(description, PROGRESS_WITHIN, || {
             self.assert_no_problems();
             if condition() { Ok(()) } else { Err(format!("{:?}", self.report().steps)) }
         });
@@ -300,7 +301,7 @@ impl Workload {
         let endpoints = lock(&self.endpoints).clone();
         for (name, _) in &endpoints {
             self.prefer(Some(name));
-            for kind in Kind::ALL {
+            for kind in ResourceKind::ALL {
                 let Ok(listed) = self.request("GET", &kind.list_path(), &Value::Null) else { continue };
                 for difference in self.inventory().differences(kind, &listed) {
                     self.record(Problem::LostOrStuck, format!("at {name}: {difference}"));

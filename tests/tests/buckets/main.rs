@@ -1,5 +1,5 @@
-//! Images and backups in a bucket, at a real service that speaks S3: they are there when no control host has a copy, and go when nobody
-//! needs them.
+//! Images and backups in a bucket of a real S3 service: they are available without a replica on any control host, and
+//! are deleted once unreferenced.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 const WITHIN: Duration = Duration::from_secs(90);
 const KEY: &str = "mainstay";
 const SECRET: &str = "only-for-tests";
-/// More than is sent at once.
+/// Larger than one upload part.
 const LINES: usize = 800_000;
 
-/// A service that keeps each object in a file.
+/// An S3 service that stores each object in a file.
 struct Service {
     program: Child,
     port: u16,
@@ -40,7 +40,7 @@ impl Service {
         service
     }
 
-    /// How many objects it has, and what is left of others.
+    /// The number of objects, including partial leftovers.
     fn objects(&self) -> usize {
         fn files(dir: &Path) -> usize {
             let entries = std::fs::read_dir(dir).into_iter().flatten().filter_map(Result::ok);
@@ -66,8 +66,8 @@ fn upload(client: &Client, content: &str) -> String {
     id
 }
 
-/// The images on the control host.
-fn here(cell: &Cell) -> usize {
+/// The number of blobs on the control host.
+fn local_blobs(cell: &Cell) -> usize {
     std::fs::read_dir(cell.home().join("images/blobs")).expect("a directory").count()
 }
 
@@ -83,19 +83,21 @@ fn images_and_backups_live_in_the_bucket_alone() {
     let address = format!("http://127.0.0.1:{}/images/cell-1", service.port);
     cell.operator(&["config", "set", "image.copies", "1"]);
     cell.operator(&["config", "set", "image.bucket", &address]);
-    until("the image that every cell has is in the bucket only", WITHIN, || match (here(&cell), service.objects()) {
+    until("the built-in image is only in the bucket", WITHIN, || match (local_blobs(&cell), service.objects()) {
         (0, 1) => Ok(()),
         other => Err(format!("{other:?}")),
     });
 
     let mut content = String::new();
-    (0..LINES).for_each(|line| writeln!(content, "line {line}").expect("memory takes it"));
+    (0..LINES).for_each(|line| writeln!(content, "line {line}").expect("writing to a string succeeds"));
     let client = cell.admin();
     let image = upload(&client, &content);
-    let nothing_here = |cell: &Cell| {
-        until("all is in the bucket only", WITHIN, || if here(cell) == 0 { Ok(()) } else { Err("not yet".into()) });
+    let wait_no_local_blobs = |cell: &Cell| {
+        until("all blobs are only in the bucket", WITHIN, || {
+            if local_blobs(cell) == 0 { Ok(()) } else { Err("not yet".into()) }
+        });
     };
-    nothing_here(&cell);
+    wait_no_local_blobs(&cell);
     let path = format!("/image/v2/images/{image}/file");
     assert!(client.get(&path).is(200).body == json!(content), "the same bytes come back");
     let range = client.send("GET", &path, &[("range", "bytes=9-15")], None).expect("it is answered").is(206);
@@ -107,30 +109,30 @@ fn images_and_backups_live_in_the_bucket_alone() {
     let volume = storage.create(&json!({ "size": 1 }));
     storage.attach(&server, &volume);
     let first = storage.back_up(&volume);
-    nothing_here(&cell);
-    // Compared with what is in the bucket only.
+    wait_no_local_blobs(&cell);
+    // The incremental backup's parent is only in the bucket.
     let backup = storage.back_up_as(&volume, true);
     storage.delete("backup", &first);
     storage.detach(&server, &volume);
     storage.delete("volume", &volume);
     let restored = storage.restore(&backup, None);
     storage.attach(&server, &restored);
-    nothing_here(&cell);
-    println!("a backup came back from the bucket");
+    wait_no_local_blobs(&cell);
+    println!("a backup was restored from the bucket");
 
-    // Without the service: what is there is not, what is new is kept here until it can go there.
+    // Without the service, existing objects are unavailable, and new blobs stay local until they can be uploaded.
     let (port, before) = (service.port, service.objects());
     drop(service);
     let refused = client.send("GET", &path, &[], None).map(|answer| answer.status);
     assert!(!matches!(refused, Ok(200)), "{refused:?}");
     let late = upload(&client, "while the bucket is away");
-    assert_eq!(here(&cell), 1);
+    assert_eq!(local_blobs(&cell), 1);
     client.delete(&format!("/image/v2/images/{image}")).is(204);
     cell.kill();
     let service = Service::start(dir.path(), port);
     cell.run();
     let client = cell.admin();
-    until("what was not done is done", WITHIN, || match (here(&cell), service.objects()) {
+    until("the pending upload and deletion complete", WITHIN, || match (local_blobs(&cell), service.objects()) {
         (0, count) if count == before => Ok(()),
         other => Err(format!("{other:?}, and not {before} in the bucket")),
     });
@@ -143,7 +145,7 @@ fn images_and_backups_live_in_the_bucket_alone() {
     client.delete(&format!("/image/v2/images/{late}")).is(204);
     let images: Value = client.get("/image/v2/images").is(200).body;
     assert_eq!(images["images"].as_array().map(Vec::len), Some(1), "{images}");
-    until("only the image that every cell has is left", WITHIN, || match service.objects() {
+    until("only the built-in image is left", WITHIN, || match service.objects() {
         1 => Ok(()),
         count => Err(format!("{count} objects")),
     });

@@ -1,4 +1,4 @@
-//! One server's life, and the cell's: stopped, killed, started again.
+//! The lifecycle of a server, and of the cell: stopped, killed, restarted.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use cell_tests::{Cell, until};
 use serde_json::{Value, json};
 
 #[test]
-fn a_new_cell_is_ready_when_servers_find_a_host() {
+fn ready_cell_can_schedule_servers_at_once() {
     let cell = Cell::just_ready(40);
     let known = cell.operator(&["node", "list"]);
     assert_eq!(known.as_array().map(Vec::len), Some(40), "{known}");
@@ -16,7 +16,7 @@ fn a_new_cell_is_ready_when_servers_find_a_host() {
 }
 
 #[test]
-fn a_server_lives_and_dies() {
+fn server_lifecycle_is_traced_and_leaves_nothing() {
     let cell = Cell::start(3);
     let admin = cell.admin();
     let accepted = admin.post("/compute/v2.1/servers", &admin.server("one")).is(202);
@@ -26,14 +26,14 @@ fn a_server_lives_and_dies() {
     assert!(address.is_some_and(|address| address.starts_with("10.") || address.starts_with("fd")), "{active}");
     assert_eq!(cell.guests().len(), 1);
 
-    admin.act(&id, &json!({ "os-stop": null }));
+    admin.server_action(&id, &json!({ "os-stop": null }));
     admin.reaches(&id, "SHUTOFF");
-    admin.act(&id, &json!({ "os-start": null }));
+    admin.server_action(&id, &json!({ "os-start": null }));
     admin.reaches(&id, "ACTIVE");
-    admin.act(&id, &json!({ "reboot": { "type": "HARD" } }));
+    admin.server_action(&id, &json!({ "reboot": { "type": "HARD" } }));
     admin.reaches(&id, "ACTIVE");
 
-    let trace = until("every process tells its part", Duration::from_secs(20), || {
+    let trace = until("every process reports its spans", Duration::from_secs(20), || {
         let trace = cell.try_operator(&["trace", &accepted.request_id])?;
         if trace["silent"] == json!([]) { Ok(trace) } else { Err(trace.to_string()) }
     });
@@ -51,17 +51,17 @@ fn a_server_lives_and_dies() {
 }
 
 #[test]
-fn a_cell_resumes_after_an_end_and_after_a_kill() {
+fn cell_resumes_after_stop_and_after_kill() {
     let mut cell = Cell::start(3);
     let admin = cell.admin();
     let servers: Vec<String> = (0..4).map(|number| admin.create(&format!("s{number}"))).collect();
     servers.iter().for_each(|id| drop(admin.reaches(id, "ACTIVE")));
-    admin.act(&servers[3], &json!({ "os-stop": null }));
+    admin.server_action(&servers[3], &json!({ "os-stop": null }));
     let before: Vec<Value> =
         servers.iter().zip(["ACTIVE", "ACTIVE", "ACTIVE", "SHUTOFF"]).map(|(id, to)| admin.reaches(id, to)).collect();
 
     let again = |cell: &mut Cell| {
-        cell.agent_ends();
+        cell.wait_agents_exit();
         cell.run();
         cell.all_nodes_up();
         let after: Vec<Value> = servers.iter().map(|id| admin.show(id).is(200).body["server"].clone()).collect();
@@ -80,7 +80,7 @@ fn a_cell_resumes_after_an_end_and_after_a_kill() {
     // A create that was acknowledged an instant before the kill.
     let late = admin.create("late");
     cell.kill();
-    again_with(&mut cell);
+    restart(&mut cell);
     until("the late server has settled", Duration::from_secs(60), || {
         let shown = admin.show(&late).is(200).body;
         if shown["server"]["status"] == "ACTIVE" { Ok(()) } else { Err(shown.to_string()) }
@@ -91,7 +91,7 @@ fn a_cell_resumes_after_an_end_and_after_a_kill() {
     cell.settles_empty(Duration::from_secs(20));
 }
 
-fn again_with(cell: &mut Cell) {
+fn restart(cell: &mut Cell) {
     cell.run();
     cell.all_nodes_up();
 }

@@ -1,4 +1,5 @@
-//! What a node can do steers where servers go; when it ends, nothing new comes, and what relies on it is named.
+//! A node's traits steer placement. When it loses a trait, it gets no new servers that need it, and the affected
+//! servers are reported.
 
 use std::time::Duration;
 
@@ -35,8 +36,8 @@ fn lost_trait_stops_new_servers_and_names_affected_ones() {
         body["server"]["flavorRef"] = json!(flavor);
         admin.post("/compute/v2.1/servers", &body).is(202).text("/server/id")
     };
-    let there: Vec<String> = (0..3).map(|_| create()).collect();
-    for id in &there {
+    let placed: Vec<String> = (0..3).map(|_| create()).collect();
+    for id in &placed {
         let server = admin.reaches(id, "ACTIVE");
         assert_eq!(server["OS-EXT-SRV-ATTR:host"], "node-2", "{server}");
     }
@@ -46,9 +47,9 @@ fn lost_trait_stops_new_servers_and_names_affected_ones() {
     admin.reaches(&refused, "ERROR");
     let fault = admin.show(&refused).text("/server/fault/message");
     assert!(fault.contains("CUSTOM_RACK_7"), "{fault}");
-    let (_, status) = cell.said(&["status"]);
+    let (_, status) = cell.operator_text(&["status"]);
     assert!(status.contains("node-2 does not have CUSTOM_RACK_7 any more, and 3 servers there rely on it"), "{status}");
-    for id in there.iter().chain([&refused]) {
+    for id in placed.iter().chain([&refused]) {
         admin.delete(&format!("/compute/v2.1/servers/{id}")).is(204);
         admin.vanishes(id);
     }

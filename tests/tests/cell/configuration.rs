@@ -1,13 +1,13 @@
-//! The configuration: refused with the reason, applied while everything runs, remembered, and rolled back.
+//! Configuration changes: rejected with a reason, applied without a restart, persisted, and rolled back.
 
 use std::time::Duration;
 
-use cell_tests::{Apart, Cell, until};
+use cell_tests::{Cell, SplitCell, until};
 use serde_json::{Value, json};
 
 const WITHIN: Duration = Duration::from_secs(20);
 
-/// What may be claimed of `class` on `node`.
+/// The capacity of `class` on `node`.
 fn capacity(cell: &Cell, node: &str, class: &str) -> u64 {
     let nodes = cell.operator(&["node", "list"]);
     let node = nodes.as_array().into_iter().flatten().find(|one| one["name"] == node).cloned().expect("the node");
@@ -30,7 +30,7 @@ fn values(got: &Value) -> Vec<String> {
 }
 
 #[test]
-fn a_change_is_refused_or_applied_at_once_and_can_be_taken_back() {
+fn change_is_validated_applied_live_and_rolled_back() {
     let mut cell = Cell::start(2);
     let admin = cell.admin();
     let (first, second) = (capacity(&cell, "node-1", "VCPU"), capacity(&cell, "node-2", "VCPU"));
@@ -39,7 +39,7 @@ fn a_change_is_refused_or_applied_at_once_and_can_be_taken_back() {
     admin.reaches(&before, "ACTIVE");
 
     let initial = cell.operator(&["config", "get"])["revision"].clone();
-    // What is not allowed is refused with what is, and nothing has changed.
+    // An invalid change is rejected with the valid options, and has no effect.
     let refusals: [(&[&str], &str); 5] = [
         (&["compute.vcpu_ratio", "900"], "cannot be \"900\": it takes a ratio from 0.1 to 64"),
         (&["compute.vpcu_ratio", "2"], "did you mean compute.vcpu_ratio?"),
@@ -47,14 +47,14 @@ fn a_change_is_refused_or_applied_at_once_and_can_be_taken_back() {
         (&["log.level", "loud"], "it takes one of off, error, warn, info, debug, trace"),
         (&["coordinator.works_max", "-1"], "a whole number of operations from 1 to 65536"),
     ];
-    for (words, reason) in refusals {
-        let error = cell.try_operator(&[&["config", "set"], words].concat()).expect_err("it is refused");
-        assert!(error.contains(reason), "{words:?}: {error}");
+    for (args, reason) in refusals {
+        let error = cell.try_operator(&[&["config", "set"], args].concat()).expect_err("it is refused");
+        assert!(error.contains(reason), "{args:?}: {error}");
     }
     let nothing = cell.operator(&["config", "get"]);
     assert_eq!((values(&nothing), &nothing["revision"]), (Vec::new(), &initial));
 
-    // Applied without a restart, to those whom it concerns.
+    // Changes are applied without a restart, within their scope.
     let set = cell.operator(&["config", "set", "compute.vcpu_ratio", "2"]);
     let original = set["revision"].as_u64().expect("a revision") - 1;
     becomes(&cell, "node-1", "VCPU", first / 8);
@@ -66,7 +66,7 @@ fn a_change_is_refused_or_applied_at_once_and_can_be_taken_back() {
     let unknown = cell.operator(&["config", "set", "compute.vcpu_ratio", "1", "--node", "node-9"]);
     assert!(unknown["note"].as_str().is_some_and(|note| note.contains("no node is named node-9")), "{unknown}");
 
-    // Nothing fits any more. What is there stays, and the books balance.
+    // No new server fits. Existing servers stay, and the audit is clean.
     cell.operator(&["config", "set", "compute.reserved_memory_mib", "16777216"]);
     becomes(&cell, "node-1", "MEMORY_MB", 0);
     becomes(&cell, "node-2", "MEMORY_MB", 0);
@@ -80,18 +80,18 @@ fn a_change_is_refused_or_applied_at_once_and_can_be_taken_back() {
     let fits = admin.create("fits");
     admin.reaches(&fits, "ACTIVE");
 
-    // Why it is what it is.
+    // `config explain` shows the origin of the value.
     let why = cell.operator(&["config", "explain", "compute.vcpu_ratio", "--node", "node-2"]);
     assert_eq!((&why["value"], &why["winner"], &why["default"]), (&json!("1"), &json!("node/node-2"), &json!("16")));
     assert_eq!(why["zone"], "nova", "the zone of a node is known");
-    let (ended_well, text) = cell.said(&["config", "explain", "compute.vcpu_ratio"]);
-    assert!(ended_well && text.contains("cell         2      wins"), "{text}");
+    let (succeeded, text) = cell.operator_text(&["config", "explain", "compute.vcpu_ratio"]);
+    assert!(succeeded && text.contains("cell         2      wins"), "{text}");
     let set = ["compute.vcpu_ratio cell 2", "compute.vcpu_ratio node/node-2 1", "compute.vcpu_ratio node/node-9 1"];
     assert_eq!(values(&cell.operator(&["config", "get"])), set);
 
-    // It outlives the process, with its history.
+    // The configuration and its history survive a restart.
     cell.kill();
-    cell.agent_ends();
+    cell.wait_agents_exit();
     cell.run();
     cell.all_nodes_up();
     assert_eq!((capacity(&cell, "node-1", "VCPU"), capacity(&cell, "node-2", "VCPU")), (first / 8, second / 16));
@@ -100,19 +100,19 @@ fn a_change_is_refused_or_applied_at_once_and_can_be_taken_back() {
     assert_eq!((changes.len(), &changes[4]["who"]), (5, &json!("operator/admin")));
     assert_eq!((&changes[0]["old"], &changes[0]["new"]), (&json!("16777216"), &Value::Null));
 
-    // And back.
+    // Roll back.
     let rolled = cell.operator(&["config", "rollback", &original.to_string()]);
     assert_eq!(rolled["changes"].as_array().map(Vec::len), Some(3), "{rolled}");
     becomes(&cell, "node-1", "VCPU", first);
     becomes(&cell, "node-2", "VCPU", second);
     assert_eq!(values(&cell.operator(&["config", "get"])), Vec::<String>::new());
-    let error = cell.try_operator(&["config", "rollback", "9999999999"]).expect_err("it is still to come");
+    let error = cell.try_operator(&["config", "rollback", "9999999999"]).expect_err("the revision does not exist yet");
     assert!(error.contains("is still to come"), "{error}");
     cell.audits_clean(WITHIN);
 }
 
 #[test]
-fn the_level_of_a_log_follows() {
+fn log_level_changes_at_runtime() {
     let cell = Cell::start(1);
     let logged = || std::fs::read_to_string(cell.log("dev")).expect("a log");
     let change = || {
@@ -122,13 +122,13 @@ fn the_level_of_a_log_follows() {
         logged() != before
     };
     cell.operator(&["config", "set", "log.level", "error"]);
-    until("the log falls silent", WITHIN, || if change() { Err("it still speaks".into()) } else { Ok(()) });
+    until("the log falls silent", WITHIN, || if change() { Err("it still logs".into()) } else { Ok(()) });
     cell.operator(&["config", "set", "log.level", "info"]);
-    until("the log speaks again", WITHIN, || if change() { Ok(()) } else { Err("it is silent".into()) });
+    until("logging resumes", WITHIN, || if change() { Ok(()) } else { Err("it is silent".into()) });
 }
 
 #[test]
-fn the_life_of_tokens_follows() {
+fn token_lifetime_changes_at_runtime() {
     let cell = Cell::start(1);
     let password = std::fs::read_to_string(cell.home().join("admin-password")).expect("the admin's password");
     let user = json!({ "name": "admin", "password": password.trim(), "domain": { "id": "default" } });
@@ -155,34 +155,34 @@ fn the_life_of_tokens_follows() {
     becomes(1);
 }
 
-/// Waits until every process says that it runs this revision of the configuration.
+/// Waits until every process reports this revision of the configuration.
 fn all_run(cell: &Cell, revision: &Value, processes: usize) {
     until("every process runs the newest", WITHIN, || {
         let status = cell.try_operator(&["status"])?;
         let all = status["processes"].as_array().cloned().unwrap_or_default();
-        let there = all.iter().filter(|process| process["up"] == true);
-        let current = there.filter(|process| process["config"] == *revision && process["behind"] == false).count();
+        let up = all.iter().filter(|process| process["up"] == true);
+        let current = up.filter(|process| process["config"] == *revision && process["behind"] == false).count();
         if status["config"] == *revision && current >= processes { Ok(()) } else { Err(status.to_string()) }
     });
 }
 
 #[test]
-fn every_process_hears_of_a_change_and_says_what_it_runs() {
+fn every_process_reports_the_new_revision() {
     let mut cell = Cell::start(3);
     all_run(&cell, &cell.operator(&["config", "get"])["revision"], 4);
     let set = cell.operator(&["config", "set", "rpc.calls_max", "100", "--role", "agent"]);
     all_run(&cell, &set["revision"], 4);
-    // One that was away has what holds from the start.
+    // A restarted process has the current configuration from the start.
     cell.kill();
-    cell.agent_ends();
+    cell.wait_agents_exit();
     cell.run();
     cell.all_nodes_up();
     all_run(&cell, &set["revision"], 4);
 
-    // The same where nobody who tells of it can read it.
+    // The same with separate processes, where the one that announces a change cannot read it.
     cell.stop();
-    cell.agent_ends();
-    let mut apart = Apart::start(&cell, 3);
+    cell.wait_agents_exit();
+    let mut apart = SplitCell::start(&cell, 3);
     cell.all_nodes_up();
     all_run(&cell, &set["revision"], 8);
     let set = cell.operator(&["config", "set", "coordinator.works_max", "10"]);

@@ -1,4 +1,4 @@
-//! Consoles: an address that leads one person, once, to one server.
+//! Consoles: a single-use URL for one server.
 
 use cell_tests::Cell;
 use serde_json::{Value, json};
@@ -8,35 +8,35 @@ use tungstenite::error::Error;
 
 type Socket = tungstenite::WebSocket<rustls::StreamOwned<rustls::ClientConnection, std::net::TcpStream>>;
 
-/// Goes where an address leads; `Err`: the status of the refusal.
+/// Connects to a console URL. `Err` is the HTTP status of the rejection.
 fn connect(cell: &Cell, address: &str) -> Result<Socket, u16> {
     let mut request = address.into_client_request().expect("an address");
     request.headers_mut().insert("sec-websocket-protocol", "binary".parse().expect("a word"));
-    match tungstenite::client(request, cell.door().stream()) {
+    match tungstenite::client(request, cell.raw_endpoint().stream()) {
         Ok((socket, _)) => Ok(socket),
         Err(tungstenite::HandshakeError::Failure(Error::Http(answer))) => Err(answer.status().as_u16()),
         Err(other) => panic!("{other}"),
     }
 }
 
-fn hears(socket: &mut Socket, text: &str) {
-    let mut heard = String::new();
-    while !heard.contains(text) {
-        match socket.read().expect("it goes on") {
-            Message::Binary(piece) => heard += &String::from_utf8_lossy(&piece),
-            Message::Close(why) => panic!("closed after {heard:?}: {why:?}"),
+fn read_until(socket: &mut Socket, text: &str) {
+    let mut received = String::new();
+    while !received.contains(text) {
+        match socket.read().expect("the connection stays open") {
+            Message::Binary(chunk) => received += &String::from_utf8_lossy(&chunk),
+            Message::Close(why) => panic!("closed after {received:?}: {why:?}"),
             Message::Text(_) | Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => {}
         }
     }
 }
 
 #[test]
-fn consoles_lead_to_the_server_and_are_good_once() {
+fn console_url_reaches_server_and_is_single_use() {
     let cell = Cell::start(2);
     let admin = cell.admin();
     let id = admin.create("talks");
     admin.reaches(&id, "ACTIVE");
-    let asked = |protocol: &str, kind: &str| -> Value {
+    let request_console = |protocol: &str, kind: &str| -> Value {
         let body = json!({ "remote_console": { "protocol": protocol, "type": kind } });
         let path = format!("/compute/v2.1/servers/{id}/remote-consoles");
         let version = [("OpenStack-API-Version", "compute 2.96")];
@@ -44,37 +44,40 @@ fn consoles_lead_to_the_server_and_are_good_once() {
         json!([answer.status, answer.body.pointer("/remote_console/url")])
     };
     let address = |protocol: &str, kind: &str| {
-        let answer = asked(protocol, kind);
+        let answer = request_console(protocol, kind);
         assert_eq!(answer[0], 200, "{answer}");
         answer[1].as_str().expect("an address").to_owned()
     };
-    assert_eq!(asked("vnc", "serial")[0], 400);
-    assert_eq!(asked("spice", "spice-html5")[0], 400);
+    assert_eq!(request_console("vnc", "serial")[0], 400);
+    assert_eq!(request_console("spice", "spice-html5")[0], 400);
 
     let serial = address("serial", "serial");
     assert!(serial.starts_with("wss://"), "{serial}");
     let page = serial.replacen(&cell.url().replacen("http", "ws", 1), "", 1);
     for _ in 0..2 {
         let shown = admin.ask("GET", &page, None).expect("a page").is(200).body;
-        assert!(shown.as_str().is_some_and(|page| page.contains("serial.js")), "looking does not use it up: {shown}");
+        assert!(
+            shown.as_str().is_some_and(|page| page.contains("serial.js")),
+            "loading the page does not consume the URL: {shown}"
+        );
     }
-    let mut socket = connect(&cell, &serial).expect("it is good");
-    hears(&mut socket, "fake login: ");
+    let mut socket = connect(&cell, &serial).expect("the URL is valid");
+    read_until(&mut socket, "fake login: ");
     socket.send(Message::binary("somebody\n".as_bytes().to_vec())).expect("it listens");
-    hears(&mut socket, "somebody\n");
+    read_until(&mut socket, "somebody\n");
     assert_eq!(connect(&cell, &serial).err(), Some(403), "it was used");
     admin.ask("GET", &page, None).expect("an answer").is(403);
 
-    // Pretended guests have no screen: who asks is told why.
+    // Fake guests have no display, and the client gets that as the close reason.
     let screen = address("vnc", "novnc").replacen("http", "ws", 1);
-    let mut screen = connect(&cell, &screen).expect("it is good");
+    let mut screen = connect(&cell, &screen).expect("the URL is valid");
     let Ok(Message::Close(Some(why))) = screen.read() else { panic!("no reason") };
     assert!(why.reason.contains("have no screen"), "{why}");
 
-    // A server that stops ends the conversation.
-    admin.act(&id, &json!({ "os-stop": null }));
+    // Stopping the server ends the console session.
+    admin.server_action(&id, &json!({ "os-stop": null }));
     admin.reaches(&id, "SHUTOFF");
     let stopped = address("serial", "serial");
-    let mut stopped = connect(&cell, &stopped).expect("it is good");
-    assert!(matches!(stopped.read(), Ok(Message::Close(Some(_)))), "a server that does not run says nothing");
+    let mut stopped = connect(&cell, &stopped).expect("the URL is valid");
+    assert!(matches!(stopped.read(), Ok(Message::Close(Some(_)))), "the console of a stopped server is closed");
 }

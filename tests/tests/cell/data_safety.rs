@@ -20,7 +20,7 @@ fn on(host: &str) -> Value {
     json!({ "availability_zone": format!("nova:{host}") })
 }
 
-/// A server that boots from a volume which is deleted with it; the server and the volume.
+/// Creates a server that boots from a delete-on-termination volume. Returns the server and the volume.
 fn volume_backed(admin: &Client) -> (String, String) {
     let root = json!([{ "boot_index": 0, "uuid": admin.server("")["server"]["imageRef"], "source_type": "image",
                         "destination_type": "volume", "volume_size": 1, "delete_on_termination": true }]);
@@ -50,8 +50,8 @@ fn blobs(cell: &Cell) -> Vec<PathBuf> {
 fn backed_up(cell: &Cell, storage: &Storage) -> (String, String, PathBuf) {
     let volume = used_volume(storage, &server(&storage.0, "it", &json!({})), "data");
     let before = blobs(cell);
-    let made = storage.post("backups", &json!({ "backup": { "volume_id": volume, "name": "monday" } }));
-    let backup = made["backup"]["id"].as_str().expect("an id").to_owned();
+    let created = storage.post("backups", &json!({ "backup": { "volume_id": volume, "name": "monday" } }));
+    let backup = created["backup"]["id"].as_str().expect("an id").to_owned();
     storage.becomes("backup", &backup, "available");
     let new = blobs(cell).into_iter().filter(|file| !before.contains(file));
     (volume, backup, new.max_by_key(|file| file.metadata().map(|it| it.len()).ok()).expect("a new blob"))
@@ -86,12 +86,12 @@ fn audit_and_status_name_a_backup_without_content() {
     let cell = Cell::start(1);
     let storage = Storage(cell.admin());
     let (_, backup, file) = backed_up(&cell, &storage);
-    let (is_clean, said) = cell.said(&["audit", "--verify-data"]);
-    assert!(is_clean && said.contains("repaired 0  failed 0"), "{said}");
-    std::fs::remove_file(file).expect("it is there");
+    let (is_clean, output) = cell.operator_text(&["audit", "--verify-data"]);
+    assert!(is_clean && output.contains("repaired 0  failed 0"), "{output}");
+    std::fs::remove_file(file).expect("the file exists");
     let named = format!("backup \"monday\" ({backup}) of project \"admin\"");
-    let (is_clean, said) = cell.said(&["audit"]);
-    assert!(!is_clean && said.contains(&named), "{said}");
+    let (is_clean, output) = cell.operator_text(&["audit"]);
+    assert!(!is_clean && output.contains(&named), "{output}");
     let problems = cell.operator(&["status"])["troubles"].clone();
     assert!(problems[0].as_str().is_some_and(|it| it.contains(&named)), "{problems}");
     storage.becomes("backup", &backup, "error");
@@ -101,13 +101,13 @@ fn audit_and_status_name_a_backup_without_content() {
 fn verify_data_finds_a_flipped_bit() {
     let cell = Cell::start(1);
     corrupt(&blobs(&cell)[0]);
-    let (is_clean, said) = cell.said(&["audit", "--verify-data", "--rate", "1"]);
-    assert!(!is_clean && said.contains("damaged: the replica of image \"tiny\""), "{said}");
+    let (is_clean, output) = cell.operator_text(&["audit", "--verify-data", "--rate", "1"]);
+    assert!(!is_clean && output.contains("damaged: the replica of image \"tiny\""), "{output}");
 }
 
 #[test]
 fn drain_migrates_volumes_and_remove_waits_for_it() {
-    let mut hosts = Hosts::found();
+    let mut hosts = Hosts::init();
     for node in ["n1", "n2"] {
         hosts.join(node, &hosts.token("first", "agent"), node);
         hosts.agent(node, node);
@@ -125,7 +125,7 @@ fn drain_migrates_volumes_and_remove_waits_for_it() {
     let earlier = storage.snapshot(&carried);
     storage.attach(&local, &carried);
     let home = hosts.home("first").display().to_string();
-    let node = |words: &[&str]| hosts.said(&[&["node"], words, &["--home", &home]].concat());
+    let node = |args: &[&str]| hosts.run_binary(&[&["node"], args, &["--home", &home]].concat());
 
     let (_, plan) = node(&["drain", "n1", "--plan"]);
     for (id, expected) in
@@ -133,17 +133,17 @@ fn drain_migrates_volumes_and_remove_waits_for_it() {
     {
         assert!(plan.lines().any(|line| line.starts_with(id) && line.contains(expected)), "{id}: {plan}");
     }
-    let (is_empty, said) = node(&["drain", "n1"]);
-    let left = said.split_once("these have not moved").unwrap_or_else(|| panic!("{said}")).1;
-    assert!(!is_empty && left.contains(&format!("server remove volume {remote} {exported}")), "{said}");
-    assert!([&detached, &snapshot, &carried, &earlier].iter().all(|id| !left.contains(*id)), "{said}");
-    let (is_removed, said) = node(&["remove", "n1"]);
-    assert!(!is_removed && said.contains(&format!("volume \"exported\" ({exported})")), "{said}");
+    let (is_empty, output) = node(&["drain", "n1"]);
+    let left = output.split_once("these have not moved").unwrap_or_else(|| panic!("{output}")).1;
+    assert!(!is_empty && left.contains(&format!("server remove volume {remote} {exported}")), "{output}");
+    assert!([&detached, &snapshot, &carried, &earlier].iter().all(|id| !left.contains(*id)), "{output}");
+    let (is_removed, output) = node(&["remove", "n1"]);
+    assert!(!is_removed && output.contains(&format!("volume \"exported\" ({exported})")), "{output}");
 
     storage.detach(&remote, &exported);
     for command in ["drain", "remove"] {
-        let (is_done, said) = node(&[command, "n1"]);
-        assert!(is_done, "{said}");
+        let (is_done, output) = node(&[command, "n1"]);
+        assert!(is_done, "{output}");
     }
     for volume in [&detached, &exported, &carried] {
         assert!(host_of(&storage, volume).starts_with("n2"), "{volume}");
@@ -196,7 +196,7 @@ fn image_of_a_server_with_data_volumes_is_refused() {
     );
     assert_eq!(admin.get("/image/v2/images?name=whole").is(200).body["images"], json!([]));
     storage.detach(&server, &data);
-    admin.act(&server, &create_image).is(202);
+    admin.server_action(&server, &create_image).is(202);
 }
 
 #[test]

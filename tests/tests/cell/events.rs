@@ -1,4 +1,4 @@
-//! Events: what is told of a server's life, over a real NATS that comes and goes; and a cell that tells nobody anything.
+//! Events of a server's lifecycle over a real NATS that is killed and restarted, and a cell that drops all events.
 
 #[path = "../../../crates/bus/tests/server/mod.rs"]
 mod server;
@@ -7,24 +7,30 @@ use std::time::Duration;
 
 use bus::{Event, verify};
 use cell_tests::{Cell, authority, free_port, until};
-use pki::Issued;
+use pki::IssuedCertificate;
 use rpc::tls::Credentials;
 use serde_json::json;
-use server::{Ear, Server};
+use server::{Subscriber, Server};
 use world::World;
 use world::os::OsHost;
 
-const HEARD_WITHIN: Duration = Duration::from_secs(60);
+const RECEIVED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Events of this server up to one of type `last`; each is verified.
-async fn heard(ear: &mut Ear, world: &World, authority: &str, server: &str, last: &str) -> Vec<Event> {
+async fn receive_events(
+    subscription: &mut Subscriber,
+    world: &World,
+    authority: &str,
+    server: &str,
+    last: &str,
+) -> Vec<Event> {
     let all = async {
         let mut events = Vec::new();
         loop {
-            let (subject, bytes) = ear.next().await;
+            let (subject, bytes) = subscription.next().await;
             let event = Event::read(&bytes).expect("an event is an object");
-            let who = verify(&event, authority, world.wall()).expect("what arrives is genuine");
-            assert_eq!(who.uri(), event.text("source"));
+            let signer = verify(&event, authority, world.wall()).expect("the event's signature is valid");
+            assert_eq!(signer.uri(), event.text("source"));
             assert!(subject.ends_with(event.kind()), "{subject}");
             let forged = String::from_utf8(bytes).expect("JSON").replace(server, "another-server");
             if event.text("subject") == server {
@@ -36,18 +42,18 @@ async fn heard(ear: &mut Ear, world: &World, authority: &str, server: &str, last
             }
         }
     };
-    world.timeout(HEARD_WITHIN, all).await.expect("they are published")
+    world.timeout(RECEIVED_WITHIN, all).await.expect("they are published")
 }
 
 #[test]
-fn server_events_reach_nats_and_creates_work_without_it() {
+fn events_reach_nats_and_creates_succeed_without_it() {
     let port = free_port();
     let mut cell = Cell::of_fakes(1);
     cell.set_options(&["--bus", "on", "--nats", &format!("nats://127.0.0.1:{port}")]);
     cell.run();
     cell.all_nodes_up();
     let admin = cell.admin();
-    // Nobody listens yet: nothing but events is missing.
+    // NATS is not running yet: only events are lost.
     let before = admin.create("before");
     admin.reaches(&before, "ACTIVE");
 
@@ -57,32 +63,33 @@ fn server_events_reach_nats_and_creates_work_without_it() {
     let read = |name: &str| std::fs::read_to_string(cell.home().join("pki").join(name)).expect("a file of the cell");
     let authority = authority(&cell.home());
     let (certificate, name) = (authority.certificate_pem.clone(), authority.cell().to_owned());
-    let own = Issued { certificate_pem: read("operator-admin.crt"), key_pem: read("operator-admin.key") };
+    let own = IssuedCertificate { certificate_pem: read("operator-admin.crt"), key_pem: read("operator-admin.key") };
     let credentials = Credentials::new(&own, &certificate).expect("credentials");
     let mut nats = Server::start(&world, &authority, port);
     let all = format!("mainstay.{name}.>");
-    let mut ear = runtime.block_on(nats.subscribe(&credentials, &all));
+    let mut subscription = runtime.block_on(nats.subscribe(&credentials, &all));
     let id = admin.create("told");
     admin.reaches(&id, "ACTIVE");
-    let told = runtime.block_on(heard(&mut ear, &world, &certificate, &id, "compute.instance.create.end"));
-    let end = told.last().expect("the end is among them");
+    let received =
+        runtime.block_on(receive_events(&mut subscription, &world, &certificate, &id, "compute.instance.create.end"));
+    let end = received.last().expect("the end is among them");
     let data = &end.attributes()["data"];
     assert_eq!((&data["name"], &data["host"]), (&json!("told"), &json!("node-1")), "{}", end.json());
     assert!(data["request_id"].as_str().is_some_and(|id| id.starts_with("req-")), "{}", end.json());
 
-    // It is killed, and nobody but who listens notices; it comes back, and later events arrive.
+    // Killing NATS only affects subscribers. After its restart, later events arrive.
     nats.kill();
     let silent = admin.create("silent");
     admin.reaches(&silent, "ACTIVE");
     nats.restart();
-    let mut ear = runtime.block_on(nats.subscribe(&credentials, &all));
-    until("events arrive again", HEARD_WITHIN, || {
+    let mut subscription = runtime.block_on(nats.subscribe(&credentials, &all));
+    until("events arrive again", RECEIVED_WITHIN, || {
         admin.post("/network/v2.0/networks", &json!({ "network": { "name": "n" } })).is(201);
-        let next = world.timeout(Duration::from_millis(500), ear.next());
+        let next = world.timeout(Duration::from_millis(500), subscription.next());
         runtime.block_on(next).map(drop).map_err(|late| late.to_string())
     });
     admin.delete(&format!("/compute/v2.1/servers/{id}")).is(204);
-    runtime.block_on(heard(&mut ear, &world, &certificate, &id, "compute.instance.delete.end"));
+    runtime.block_on(receive_events(&mut subscription, &world, &certificate, &id, "compute.instance.delete.end"));
     cell.audits_clean(Duration::from_secs(20));
 }
 
@@ -95,12 +102,12 @@ fn with_every_event_dropped_the_cell_is_the_same() {
     let admin = cell.admin();
     let id = admin.create("quiet");
     admin.reaches(&id, "ACTIVE");
-    admin.act(&id, &json!({ "os-stop": null }));
+    admin.server_action(&id, &json!({ "os-stop": null }));
     admin.reaches(&id, "SHUTOFF");
-    admin.act(&id, &json!({ "os-start": null }));
+    admin.server_action(&id, &json!({ "os-start": null }));
     admin.reaches(&id, "ACTIVE");
-    let (_, said) = cell.said(&["events", "watch"]);
-    assert!(said.contains("drops its events"), "{said}");
+    let (_, output) = cell.operator_text(&["events", "watch"]);
+    assert!(output.contains("drops its events"), "{output}");
     admin.delete(&format!("/compute/v2.1/servers/{id}")).is(204);
     admin.vanishes(&id);
     cell.settles_empty(Duration::from_secs(20));

@@ -1,15 +1,15 @@
-//! Every role as a process of its own: what they have of each other, they have over mutual TLS.
+//! Every role in its own process, communicating over mutual TLS.
 
 use std::time::Duration;
 
-use cell_tests::{Apart, Cell};
+use cell_tests::{Cell, SplitCell};
 
 #[test]
-fn separate_roles_finish_a_killed_coordinators_work() {
+fn split_roles_finish_a_killed_coordinators_operations() {
     let mut cell = Cell::start(2);
     cell.stop();
-    cell.agent_ends();
-    let mut apart = Apart::start(&cell, 2);
+    cell.wait_agents_exit();
+    let mut apart = SplitCell::start(&cell, 2);
     cell.all_nodes_up();
 
     let admin = cell.admin();
@@ -17,7 +17,7 @@ fn separate_roles_finish_a_killed_coordinators_work() {
     admin.reaches(&first, "ACTIVE");
     let mut servers = vec![first];
     for round in 0..3 {
-        // Creates go on while nobody coordinates: the api needs only the store to accept them.
+        // Creates succeed without a coordinator: the API only needs the store to accept them.
         servers.push(admin.create(&format!("before-{round}")));
         servers.push(admin.create(&format!("at-{round}")));
         apart.kill("coordinator");

@@ -1,4 +1,4 @@
-//! An image that the cell fetches itself, from a server on this machine: only once the operator allows that.
+//! Web download of an image from a local server, which requires the operator's permission.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -10,7 +10,7 @@ use serde_json::json;
 const WITHIN: Duration = Duration::from_secs(60);
 const CONTENT: &str = "what the image holds, and the cell fetches";
 
-/// Answers every connection with the image; its port.
+/// Serves the image on every connection, and returns the port.
 fn serve() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = listener.local_addr().expect("it is bound").port();
@@ -26,7 +26,7 @@ fn serve() -> u16 {
 }
 
 #[test]
-fn images_are_fetched_from_where_the_operator_allows() {
+fn web_download_requires_an_allowed_source() {
     let port = serve();
     let cell = Cell::start(1);
     let admin = cell.admin();
@@ -42,7 +42,7 @@ fn images_are_fetched_from_where_the_operator_allows() {
         answer if answer.status == 202 => Ok(()),
         answer => Err(answer.body.to_string()),
     });
-    until("the image is there", WITHIN, || match admin.get(&path).is(200) {
+    until("the image is active", WITHIN, || match admin.get(&path).is(200) {
         image if image.body["status"] == "active" => Ok(()),
         image => Err(format!("{} {}", image.body, admin.get(&format!("{path}/tasks")).body)),
     });

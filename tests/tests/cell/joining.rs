@@ -1,4 +1,4 @@
-//! Hosts that share nothing: they join with tokens, serve, renew, and are removed.
+//! Shared-nothing hosts: they join with tokens, serve, renew their certificates, and are removed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 const WITHIN: Duration = Duration::from_secs(30);
 
-/// Every file below `dir`, by its path from there.
+/// Every file below `dir`, as a relative path.
 fn files(dir: &Path) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut dirs = vec![dir.to_path_buf()];
@@ -33,19 +33,19 @@ fn up(hosts: &Hosts, host: &str, nodes: usize) {
     });
 }
 
-fn refused((done, said): (bool, String), because: &str) {
-    assert!(!done && said.contains(because), "{because}: {said}");
+fn refused((done, output): (bool, String), because: &str) {
+    assert!(!done && output.contains(because), "{because}: {output}");
 }
 
 #[test]
 fn separate_hosts_join_with_tokens_and_run_servers() {
-    let mut hosts = Hosts::found();
+    let mut hosts = Hosts::init();
     let first = hosts.token("first", "agent");
-    // What has no home founds no cell by being started.
+    // Starting without a home does not create a cell.
     let nowhere = hosts.home("nowhere").display().to_string();
-    refused(hosts.said(&["serve", "--home", &nowhere]), "mainstay join");
+    refused(hosts.run_binary(&["serve", "--home", &nowhere]), "mainstay join");
     assert!(!hosts.home("nowhere/pki").exists());
-    // Neither another role, nor another cell's authority, nor what is no token.
+    // A wrong role, another cell's CA and a malformed token are all rejected.
     refused(
         hosts.try_join("thief", &first, "c1", &["--role", "control"]),
         "is for the role agent, and not for control",
@@ -57,13 +57,13 @@ fn separate_hosts_join_with_tokens_and_run_servers() {
 
     hosts.join("one", &first, "n1");
     let own = ["bootstrap.json", "cell.json", "pki/agent-n1.crt", "pki/agent-n1.key", "pki/authority.crt"];
-    assert_eq!(files(&hosts.home("one")), own.map(str::to_owned).into(), "what it needs, and nothing else");
+    assert_eq!(files(&hosts.home("one")), own.map(str::to_owned).into(), "the home has only the required files");
     let home = hosts.home("one").display().to_string();
-    refused(hosts.said(&["status", "--home", &home]), "work on a control host");
-    // It would be told to others as their own address.
+    refused(hosts.run_binary(&["status", "--home", &home]), "work on a control host");
+    // A wildcard address would be advertised to peers, for which it means their own host.
     let everywhere = ["agent", "--home", &home, "--node", "n1", "--rpc-listen", "0.0.0.0:5010"];
-    refused(hosts.said(&everywhere), "give the address of this host");
-    // Again, and again after a crash before the home was complete: the same key, the same member.
+    refused(hosts.run_binary(&everywhere), "give the address of this host");
+    // Joining is idempotent, also after a crash before the home was complete: same key, same member.
     hosts.join("one", &first, "n1");
     let key = std::fs::read(hosts.home("one").join("pki/agent-n1.key")).expect("the key");
     std::fs::remove_file(hosts.home("one").join("cell.json")).expect("the home was complete");
@@ -80,7 +80,7 @@ fn separate_hosts_join_with_tokens_and_run_servers() {
     hosts.agent("two", "n2");
     up(&hosts, "first", 2);
     let admin = hosts.admin("first");
-    // One after the other, so that each is placed with those before it in view.
+    // Create them one at a time, so that each placement sees the earlier ones.
     let host = |number: usize| {
         let id = admin.create(&format!("server-{number}"));
         admin.reaches(&id, "ACTIVE")["OS-EXT-SRV-ATTR:host"].as_str().unwrap_or_default().to_owned()
@@ -88,21 +88,21 @@ fn separate_hosts_join_with_tokens_and_run_servers() {
     let on: BTreeSet<String> = (0..4).map(host).collect();
     assert_eq!(on, ["n1".to_owned(), "n2".to_owned()].into());
 
-    // Nothing of the authority's key or of a token's secret lies open anywhere.
-    let sealed = std::fs::read_to_string(hosts.home("first").join("pki/authority.key")).expect("the key");
-    assert!(!sealed.contains("PRIVATE KEY"), "{sealed}");
+    // Neither the CA key nor a token's secret is stored in plaintext.
+    let encrypted = std::fs::read_to_string(hosts.home("first").join("pki/authority.key")).expect("the key");
+    assert!(!encrypted.contains("PRIVATE KEY"), "{encrypted}");
     let unlock = hosts.home("first").join("unlock.key");
     std::fs::rename(&unlock, hosts.home("elsewhere.key")).expect("the unlock key is a file");
     hosts.kill("first");
     let home = hosts.home("first").display().to_string();
-    refused(hosts.said(&["serve", "--home", &home]), "--unlock-key");
+    refused(hosts.run_binary(&["serve", "--home", &home]), "--unlock-key");
     let elsewhere = hosts.home("elsewhere.key").display().to_string();
     hosts.first_with(&["--unlock-key", &elsewhere]);
 }
 
 #[test]
-fn removed_node_is_cut_off_and_needs_a_new_token() {
-    let mut hosts = Hosts::found();
+fn removed_node_is_disconnected_and_needs_a_new_token() {
+    let mut hosts = Hosts::init();
     let token = hosts.token("first", "agent");
     hosts.join("one", &token, "n1");
     hosts.agent("one", "n1");
@@ -118,15 +118,15 @@ fn removed_node_is_cut_off_and_needs_a_new_token() {
         "left" => Ok(()),
         other => Err(other.to_owned()),
     });
-    until("its connections have ended", WITHIN, || match hosts.log("first") {
+    until("its connections are closed", WITHIN, || match hosts.log("first") {
         log if log.contains("a connection was ended: its peer was removed from the cell") => Ok(()),
         log => Err(log),
     });
-    until("it is told why", WITHIN, || {
+    until("it logs the reason", WITHIN, || {
         let log = hosts.log("one");
         if log.to_lowercase().contains("revoked") { Ok(()) } else { Err(log) }
     });
-    // Neither by starting again, nor with its old token, nor with its key and another one.
+    // It cannot return by restarting, with its old token, or with its old key and a new token.
     hosts.kill("one");
     hosts.agent("one", "n1");
     refused(hosts.try_join("one", &token, "n1", &[]), "this key was removed");
@@ -138,7 +138,7 @@ fn removed_node_is_cut_off_and_needs_a_new_token() {
     hosts.join("again", &fresh, "n1");
     hosts.agent("again", "n1");
     up(&hosts, "first", 1);
-    // A restart of everything forgets no removal.
+    // Removals survive a full restart.
     hosts.kill("first");
     hosts.first();
     up(&hosts, "first", 1);
@@ -148,15 +148,15 @@ fn removed_node_is_cut_off_and_needs_a_new_token() {
 }
 
 #[test]
-fn a_second_control_host_is_as_good_as_the_first() {
-    let mut hosts = Hosts::found();
+fn second_control_host_is_equivalent_to_the_first() {
+    let mut hosts = Hosts::init();
     let token = hosts.token("first", "control");
     hosts.join("second", &token, "c2");
     let authority =
         std::fs::read_to_string(hosts.home("second").join("pki/authority.key")).expect("it was handed over");
     assert!(!authority.contains("PRIVATE KEY"), "{authority}");
     hosts.serve("second", &[]);
-    // What it issues is good, and so is what is logged in to there.
+    // The join tokens and the API tokens that it issues are valid everywhere.
     hosts.join("one", &hosts.token("second", "agent"), "n1");
     hosts.agent("one", "n1");
     up(&hosts, "second", 1);
@@ -169,44 +169,44 @@ fn a_second_control_host_is_as_good_as_the_first() {
         "left" => Ok(()),
         other => Err(other.to_owned()),
     });
-    // It signs with a key of its own, which goes with it.
+    // It has its own signing key, which is revoked when it is removed.
     drop(here.with_token(there.token()).get("/compute/v2.1/servers").is(401));
     drop(here.get("/compute/v2.1/servers").is(200));
 }
 
 #[test]
-fn a_member_renews_its_certificate_by_itself_on_its_own_key() {
-    let mut hosts = Hosts::found();
+fn member_renews_its_certificate_with_the_same_key() {
+    let mut hosts = Hosts::init();
     hosts.join("one", &hosts.token("first", "agent"), "n1");
     let file = hosts.home("one").join("pki/agent-n1.crt");
     let key = std::fs::read_to_string(file.with_extension("key")).expect("the key");
-    // It is due: hardly any of its life is left.
+    // The certificate is about to expire, so it is due for renewal.
     let old = issue_on(&hosts.home("first"), "agent/n1", &key, Duration::from_secs(300));
     std::fs::write(&file, &old).expect("the certificate can be written");
     hosts.agent("one", "n1");
-    until("the certificate is another one", WITHIN, || {
+    until("the certificate is renewed", WITHIN, || {
         let there = std::fs::read_to_string(&file).map_err(|error| error.to_string())?;
         if there == old { Err(hosts.log("one")) } else { Ok(()) }
     });
     assert_eq!(std::fs::read_to_string(file.with_extension("key")).expect("the key"), key);
     up(&hosts, "first", 1);
 
-    // It was off until its certificate had ended: with another token it comes back where it is, and as who it was.
+    // The node was off until its certificate expired. With a new token it rejoins with the same home and identity.
     hosts.kill("one");
     let ended = issue_on(&hosts.home("first"), "agent/n1", &key, Duration::ZERO);
     std::fs::write(&file, ended).expect("the certificate can be written");
     let home = hosts.home("one").display().to_string();
-    let said = hosts.said(&["agent", "--driver", "fake", "--node", "n1", "--home", &home]);
-    refused(said, "run mainstay join with it here again");
+    let output = hosts.run_binary(&["agent", "--driver", "fake", "--node", "n1", "--home", &home]);
+    refused(output, "run mainstay join with it here again");
     hosts.join("one", &hosts.token("first", "agent"), "n1");
     assert_eq!(std::fs::read_to_string(file.with_extension("key")).expect("the key"), key);
     hosts.agent("one", "n1");
     up(&hosts, "first", 1);
-    // Once it is removed, nobody waits for what it would say.
+    // Once it is removed, an audit no longer waits for it.
     hosts.operator("first", &["node", "remove", "n1"]);
     let home = hosts.home("first").display().to_string();
-    until("an audit misses nobody", WITHIN, || match hosts.said(&["audit", "--home", &home]) {
+    until("an audit reaches every node", WITHIN, || match hosts.run_binary(&["audit", "--home", &home]) {
         (true, _) => Ok(()),
-        (false, said) => Err(said),
+        (false, output) => Err(output),
     });
 }

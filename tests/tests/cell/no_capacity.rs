@@ -1,10 +1,10 @@
-//! No host will do: the fault counts the hosts by the reason why each was refused.
+//! When no host fits, the fault message counts the hosts by the reason for their rejection.
 
 use cell_tests::{Cell, until};
 use serde_json::json;
 
 #[test]
-fn no_valid_host_is_told_with_counts_by_reason() {
+fn no_valid_host_fault_has_counts_by_reason() {
     let cell = Cell::start(3);
     let admin = cell.admin();
     let disable = json!({ "host": "node-2", "binary": "nova-compute", "disabled_reason": "a new disk" });

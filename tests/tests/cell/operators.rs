@@ -1,4 +1,4 @@
-//! What an operator sees and does, on a whole cell: traces, health, metrics, keys.
+//! Operator commands on a whole cell: traces, health, metrics, keys.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,17 +8,17 @@ use std::time::Duration;
 use cell_tests::{Cell, Signal, signal, token_key, until};
 use serde_json::{Value, json};
 
-/// A process that answers an operator too late is left out, and is there the next time.
+/// A process that responds too late is omitted from one result and appears in the next.
 const WITHIN: Duration = Duration::from_secs(20);
 
 fn texts<'a>(all: &'a Value, field: &str) -> Vec<&'a str> {
     all.as_array().into_iter().flatten().filter_map(|one| one[field].as_str()).collect()
 }
 
-/// What a process serves to Prometheus.
+/// The Prometheus metrics of a process.
 fn metrics(process: &Value) -> String {
     let address = process["metrics"].as_str().expect("an address");
-    until("it tells its metrics", WITHIN, || {
+    until("it serves its metrics", WITHIN, || {
         let mut text = String::new();
         let mut socket = TcpStream::connect(address).map_err(|error| error.to_string())?;
         socket.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").map_err(|error| error.to_string())?;
@@ -35,7 +35,7 @@ fn request_is_traced_through_every_healthy_process() {
     let shown = admin.reaches(&server, "ACTIVE");
     let host = format!("agent/{}", shown["OS-EXT-SRV-ATTR:host"].as_str().expect("the admin sees the host"));
 
-    let trace = until("every process tells its part", WITHIN, || {
+    let trace = until("every process reports its spans", WITHIN, || {
         let trace = cell.try_operator(&["trace", &server])?;
         if trace["silent"] == json!([]) { Ok(trace) } else { Err(trace.to_string()) }
     });
@@ -48,7 +48,7 @@ fn request_is_traced_through_every_healthy_process() {
     }
     assert_eq!(texts(&trace["actions"][0]["steps"], "name"), ["claim manifest", "build on node", "hand over"]);
 
-    let status = until("every process says how it is", WITHIN, || {
+    let status = until("every process reports its health", WITHIN, || {
         let status = cell.try_operator(&["status"])?;
         let serves = |process: &Value| process["up"] == true && process["serving"] == true;
         let all = status["processes"].as_array().is_some_and(|all| all.iter().all(serves));
@@ -68,14 +68,14 @@ fn request_is_traced_through_every_healthy_process() {
         assert!(agent.contains(family), "{family}: {agent}");
     }
 
-    // The agents' rings are gone with their process; the record of what was done is not.
+    // The agents' trace buffers are lost with their process; the stored action record survives.
     cell.kill();
-    cell.agent_ends();
+    cell.wait_agents_exit();
     cell.run();
     cell.all_nodes_up();
     let trace = cell.operator(&["trace", &server]);
     assert_eq!(texts(&trace["actions"][0]["steps"], "name"), ["claim manifest", "build on node", "hand over"]);
-    let error = cell.try_operator(&["trace", "req-unknown"]).expect_err("nobody knows it");
+    let error = cell.try_operator(&["trace", "req-unknown"]).expect_err("the request id is unknown");
     assert!(error.contains("nothing is known of req-unknown"), "{error}");
 }
 
@@ -87,12 +87,12 @@ fn servers_are_found_by_name_unless_several_have_it() {
     for server in [&one, &other] {
         admin.reaches(server, "ACTIVE");
     }
-    for words in [&["why", "twin"][..], &["trace", "twin"], &["work", "show", "twin"]] {
-        let (fine, said) = cell.said(words);
-        let listed = [&one, &other].map(|id| said.contains(&format!("{id} of project admin")));
-        assert!(!fine && listed == [true, true], "{words:?}: {said}");
+    for args in [&["why", "twin"][..], &["trace", "twin"], &["work", "show", "twin"]] {
+        let (fine, output) = cell.operator_text(args);
+        let listed = [&one, &other].map(|id| output.contains(&format!("{id} of project admin")));
+        assert!(!fine && listed == [true, true], "{args:?}: {output}");
     }
-    // An id is not taken for a name.
+    // An id takes precedence over an equal name.
     let namesake = admin.create(&one);
     admin.reaches(&namesake, "ACTIVE");
     assert_eq!(cell.operator(&["why", &one])["id"], one);
@@ -102,19 +102,19 @@ fn servers_are_found_by_name_unless_several_have_it() {
     assert_eq!(cell.operator(&["why", "twin"])["id"], one);
     assert_eq!(cell.operator(&["trace", "twin"])["actions"][0]["server"], one);
 
-    // While the agent is held, so is the operation.
+    // The operation is blocked while the agent is paused.
     let agent = cell.agent_pid().expect("the agent runs");
     signal(agent, Signal::STOP);
-    admin.act(&one, &json!({ "os-stop": null }));
-    let work = cell.operator(&["work", "show", "twin"])["work"].clone();
-    assert_eq!(work["subject"], one);
-    assert_eq!(cell.operator(&["work", "retry", "twin"])["id"], work["id"]);
+    admin.server_action(&one, &json!({ "os-stop": null }));
+    let operation = cell.operator(&["work", "show", "twin"])["work"].clone();
+    assert_eq!(operation["subject"], one);
+    assert_eq!(cell.operator(&["work", "retry", "twin"])["id"], operation["id"]);
     signal(agent, Signal::CONT);
     admin.reaches(&one, "SHUTOFF");
 }
 
 #[test]
-fn who_reaches_whom_is_explained() {
+fn explain_reports_reachability() {
     let cell = Cell::start(1);
     let admin = cell.admin();
     let [web, db] = ["web", "db"].map(|name| admin.create(name));
@@ -135,7 +135,7 @@ fn who_reaches_whom_is_explained() {
 }
 
 #[test]
-fn token_keys_rotate_without_ending_a_session_unless_they_shall() {
+fn key_rotation_keeps_tokens_unless_voided() {
     let mut cell = Cell::start(1);
     let before = cell.admin();
     let first = token_key(&cell.home(), "control/main");
@@ -147,7 +147,7 @@ fn token_keys_rotate_without_ending_a_session_unless_they_shall() {
     cell.kill();
     cell.run();
     drop(cell.admin());
-    assert_eq!(token_key(&cell.home(), "control/main"), second, "a process that starts again has its key");
+    assert_eq!(token_key(&cell.home(), "control/main"), second, "a restarted process keeps its key");
     drop(before.get("/compute/v2.1/servers").is(200));
     drop(after.get("/compute/v2.1/servers").is(200));
     let rotated = cell.operator(&["keys", "rotate", "--void-tokens"]);
@@ -157,28 +157,28 @@ fn token_keys_rotate_without_ending_a_session_unless_they_shall() {
     }
     drop(cell.admin().get("/compute/v2.1/servers").is(200));
 
-    // Nothing that signs lies open: not in the store, nor anywhere else in the home. What verifies does, which shows that this
-    // would find it.
+    // No signing key is stored in plaintext, in the store or elsewhere in the home. The public key is found, which
+    // shows that the search works.
     let third = token_key(&cell.home(), "control/main");
     cell.stop();
     for key in [&first, &second, &third] {
-        assert_eq!(places(&cell.home(), &key.seed), Vec::<PathBuf>::new(), "{key:?}");
+        assert_eq!(files_containing(&cell.home(), &key.seed), Vec::<PathBuf>::new(), "{key:?}");
     }
-    assert!(places(&cell.home().join("store"), &third.public()).contains(&cell.path("store/cell.db")));
+    assert!(files_containing(&cell.home().join("store"), &third.public()).contains(&cell.path("store/cell.db")));
 }
 
-/// The files below `dir` in which these bytes lie open, as they are or in hexadecimal.
-fn places(dir: &Path, bytes: &[u8]) -> Vec<PathBuf> {
+/// The files below `dir` that contain these bytes, raw or in hexadecimal.
+fn files_containing(dir: &Path, bytes: &[u8]) -> Vec<PathBuf> {
     let text = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory of the cell") {
         let path = entry.expect("an entry").path();
-        let kind = std::fs::symlink_metadata(&path).expect("it is there").file_type();
+        let kind = std::fs::symlink_metadata(&path).expect("it exists").file_type();
         if kind.is_dir() {
-            found.extend(places(&path, bytes));
+            found.extend(files_containing(&path, bytes));
         } else if kind.is_file() {
             let content = std::fs::read(&path).expect("a file of the cell");
-            let has = |piece: &[u8]| content.windows(piece.len()).any(|window| window == piece);
+            let has = |needle: &[u8]| content.windows(needle.len()).any(|window| window == needle);
             if has(bytes) || has(text.as_bytes()) {
                 found.push(path);
             }

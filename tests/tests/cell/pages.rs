@@ -1,4 +1,4 @@
-//! The console without a browser: who is let in, what each is told, and where that ends.
+//! The web console without a browser: authentication, the data that each user receives, and the end of a session.
 
 use std::io::{BufRead, BufReader, Write};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use cell_tests::{Answer, Cell, Client, until};
 use serde_json::{Value, json};
 
-/// What a page sends, with its cookie.
+/// A browser tab: sends requests with its session cookie.
 struct Tab {
     client: Client,
     cookie: String,
@@ -14,8 +14,8 @@ struct Tab {
 
 impl Tab {
     fn logged_in(cell: &Cell, login: &Value) -> Result<Tab, u16> {
-        let nobody = Tab { client: cell.anonymous(), cookie: String::new() };
-        nobody.then(login)
+        let anonymous = Tab { client: cell.anonymous(), cookie: String::new() };
+        anonymous.then(login)
     }
 
     fn then(&self, login: &Value) -> Result<Tab, u16> {
@@ -35,9 +35,9 @@ impl Tab {
         self.send("GET", path, &[], &Value::Null)
     }
 
-    /// The messages of its stream, from after the first one until it ends.
-    fn listens(&self, cell: &Cell) -> impl Iterator<Item = String> + use<> {
-        let mut stream = cell.door().stream();
+    /// The messages of its event stream after the first one.
+    fn event_stream(&self, cell: &Cell) -> impl Iterator<Item = String> + use<> {
+        let mut stream = cell.raw_endpoint().stream();
         let cookie = &self.cookie;
         let head = format!("Host: cell\r\nX-Mainstay-Console: 1\r\nCookie: {cookie}\r\nConnection: close");
         write!(stream, "GET /console/live HTTP/1.1\r\n{head}\r\n\r\n").expect("it is open");
@@ -69,16 +69,16 @@ fn ticket(cell: &Cell) -> Value {
 }
 
 #[test]
-fn only_a_ticket_makes_an_operator_and_only_once() {
+fn operator_login_needs_a_single_use_ticket() {
     let mut cell = Cell::start(2);
-    let (used, kept) = (ticket(&cell), ticket(&cell));
+    let (used, unused) = (ticket(&cell), ticket(&cell));
     let operator = Tab::logged_in(&cell, &used).expect("a cookie");
     cell.kill();
     cell.run();
     for wrong in [used, json!({ "ticket": "" }), json!({ "ticket": "99999999999-00" })] {
         assert_eq!(Tab::logged_in(&cell, &wrong).err(), Some(401), "{wrong}");
     }
-    Tab::logged_in(&cell, &kept).expect("it has outlived the process");
+    Tab::logged_in(&cell, &unused).expect("the ticket survived the restart");
     cell.nodes_up(2);
     operator.send("POST", "/console/cell/audit", &[], &Value::Null).is(200);
     assert_eq!(operator.get("/console/cell/status").is(200).body["last_audit"]["found"], 0);
@@ -87,8 +87,8 @@ fn only_a_ticket_makes_an_operator_and_only_once() {
     for question in ["status", "nodes", "operations", "operation?id=x", "trace?subject=x", "why-not?server=x"] {
         administrator.get(&format!("/console/cell/{question}")).is(403);
     }
-    for order in ["audit", "retry?id=x"] {
-        administrator.send("POST", &format!("/console/cell/{order}"), &[], &Value::Null).is(403);
+    for command in ["audit", "retry?id=x"] {
+        administrator.send("POST", &format!("/console/cell/{command}"), &[], &Value::Null).is(403);
     }
     operator.send("DELETE", "/console/session", &[], &Value::Null).is(204);
     operator.get("/console/cell/status").is(401);
@@ -96,7 +96,7 @@ fn only_a_ticket_makes_an_operator_and_only_once() {
 }
 
 #[test]
-fn cookie_counts_from_own_pages_only_and_no_token_leaves() {
+fn cookie_is_same_origin_and_tokens_do_not_leak() {
     let cell = Cell::start(1);
     let (client, tab, _) = tenant(&cell, "shop", "member");
     let servers = "/console/api/compute/v2.1/servers";
@@ -114,30 +114,30 @@ fn cookie_counts_from_own_pages_only_and_no_token_leaves() {
 
     let page = bare("/servers/any", &[("Accept", "text/html")]).is(200);
     assert!(page.headers["content-security-policy"].starts_with("default-src 'none'; script-src 'self';"));
-    assert_eq!(bare("/", &[]).is(404).body["error"]["code"], 404, "programs get what they got");
+    assert_eq!(bare("/", &[]).is(404).body["error"]["code"], 404, "API clients still get a JSON error");
     let script = bare("/console/app.js", &[]).is(200);
     bare("/console/app.js", &[("If-None-Match", &script.headers["etag"])]).is(304);
 }
 
 #[test]
-fn tenant_is_told_of_its_own_and_of_no_node() {
+fn tenant_sees_own_resources_and_no_nodes() {
     let cell = Cell::start(2);
     let ((client, tab, grant), admin) = (tenant(&cell, "shop", "member"), cell.admin());
-    let mut told = tab.listens(&cell);
+    let mut stream = tab.event_stream(&cell);
     let theirs = admin.create("detail.json");
     admin.reaches(&theirs, "ACTIVE");
     let own = client.create("own");
-    let mut heard = String::new();
-    while !heard.contains("compute.instance.create.end") {
-        heard += &told.next().expect("it goes on");
+    let mut received = String::new();
+    while !received.contains("compute.instance.create.end") {
+        received += &stream.next().expect("the stream stays open");
     }
     for question in
         [format!("why?server={own}"), format!("reach?from={own}&to={own}"), "what-if?flavor=1&count=2".into()]
     {
-        heard += &tab.get(&format!("/console/cell/{question}")).is(200).body.to_string();
+        received += &tab.get(&format!("/console/cell/{question}")).is(200).body.to_string();
     }
-    assert!(heard.contains(&format!("server/{own}")) && heard.contains(r#""fit":2"#), "{heard}");
-    assert!([&theirs, "detail.json", "node-"].iter().all(|secret| !heard.contains(secret)), "{heard}");
+    assert!(received.contains(&format!("server/{own}")) && received.contains(r#""fit":2"#), "{received}");
+    assert!([&theirs, "detail.json", "node-"].iter().all(|secret| !received.contains(secret)), "{received}");
     for other in [&theirs, "detail.json", "detail", ""] {
         tab.get(&format!("/console/cell/why?server={other}")).is(404);
         tab.get(&format!("/console/cell/reach?from={own}&to={other}")).is(404);
@@ -145,12 +145,12 @@ fn tenant_is_told_of_its_own_and_of_no_node() {
     tab.get("/console/cell/what-if?flavor=1&count=100000").is(400);
 
     admin.delete(&grant).is(204);
-    assert!(told.take(5).count() < 5, "the stream ends with the role");
+    assert!(stream.take(5).count() < 5, "the stream ends when the role is revoked");
     tab.get("/console/session").is(401);
 }
 
 #[test]
-fn keys_quotas_roles_and_volumes_of_others_are_not_told() {
+fn stream_omits_other_projects_changes() {
     let cell = Cell::start(1);
     let ((own, tab, own_grant), (other, _, other_grant)) = (tenant(&cell, "a", "member"), tenant(&cell, "b", "member"));
     let admin = cell.admin();
@@ -164,8 +164,8 @@ fn keys_quotas_roles_and_volumes_of_others_are_not_told() {
         client.reaches(&server, "ACTIVE");
         let volume = client.post("/volume/v3/volumes", &json!({ "volume": { "size": 1 } })).is(202).text("/volume/id");
         until("the volume is attached", Duration::from_secs(30), || {
-            let asked = json!({ "volumeAttachment": { "volumeId": volume } });
-            let answer = client.post(&format!("/compute/v2.1/servers/{server}/os-volume_attachments"), &asked);
+            let request = json!({ "volumeAttachment": { "volumeId": volume } });
+            let answer = client.post(&format!("/compute/v2.1/servers/{server}/os-volume_attachments"), &request);
             if answer.status < 300 { Ok(()) } else { Err(answer.body.to_string()) }
         });
         for (path, body, status) in [
@@ -176,21 +176,21 @@ fn keys_quotas_roles_and_volumes_of_others_are_not_told() {
             admin.ask("PUT", &path, body.as_ref()).expect("an answer").is(status);
         }
     };
-    let mut told = tab.listens(&cell);
-    let mut heard_up_to = |flavor: &str| {
+    let mut stream = tab.event_stream(&cell);
+    let mut received_up_to = |flavor: &str| {
         let flavor = json!({ "flavor": { "name": flavor, "ram": 64, "vcpus": 1, "disk": 1 } });
         admin.post("/compute/v2.1/flavors", &flavor).is(200);
-        let mut heard = String::new();
-        while !heard.contains(r#""flavor""#) {
-            heard += &told.next().expect("it goes on");
+        let mut received = String::new();
+        while !received.contains(r#""flavor""#) {
+            received += &stream.next().expect("the stream stays open");
         }
         let tables = ["key pair", "volume", "attachment of a volume", "quota", "network quota", "role assignment"];
-        tables.map(|table| heard.contains(&format!("\"{table}\"")))
+        tables.map(|table| received.contains(&format!("\"{table}\"")))
     };
     changes(&other, &other_grant);
-    assert_eq!(heard_up_to("first"), [false; 6]);
+    assert_eq!(received_up_to("first"), [false; 6]);
     changes(&own, &own_grant);
-    assert_eq!(heard_up_to("second"), [true; 6]);
+    assert_eq!(received_up_to("second"), [true; 6]);
 }
 
 #[test]
@@ -199,14 +199,15 @@ fn console_within_a_page_ends_with_its_login() {
     let (client, tab, _) = tenant(&cell, "shop", "member");
     let server = client.create("it");
     client.reaches(&server, "ACTIVE");
-    let asked = json!({ "remote_console": { "protocol": "serial", "type": "serial" } });
+    let request = json!({ "remote_console": { "protocol": "serial", "type": "serial" } });
     let path = format!("/console/api/compute/v2.1/servers/{server}/remote-consoles");
-    let url = tab.send("POST", &path, &[("OpenStack-API-Version", "compute 2.96")], &asked).text("/remote_console/url");
+    let url =
+        tab.send("POST", &path, &[("OpenStack-API-Version", "compute 2.96")], &request).text("/remote_console/url");
     let url: tungstenite::http::Uri = format!("{url}&within=page").parse().expect("an address");
     let request = tungstenite::ClientRequestBuilder::new(url).with_header("Cookie", &tab.cookie);
     let foreign = request.clone().with_header("Origin", "https://127.0.0.1:1");
-    assert!(tungstenite::client(foreign, cell.door().stream()).is_err());
-    let (mut socket, _) = tungstenite::client(request, cell.door().stream()).expect("a console");
+    assert!(tungstenite::client(foreign, cell.raw_endpoint().stream()).is_err());
+    let (mut socket, _) = tungstenite::client(request, cell.raw_endpoint().stream()).expect("a console");
     tab.send("DELETE", "/console/session", &[], &Value::Null).is(204);
     let end = std::iter::repeat_with(|| socket.read()).take(10).find_map(Result::err);
     let is_silence = |error: &std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
@@ -214,34 +215,34 @@ fn console_within_a_page_ends_with_its_login() {
 }
 
 #[test]
-fn tenant_is_told_of_projects_that_a_group_gives_it() {
+fn stream_includes_projects_granted_by_group() {
     let cell = Cell::start(1);
     let ((own, tab, own_grant), (_, _, other_grant)) = (tenant(&cell, "a", "member"), tenant(&cell, "b", "member"));
     let part = |grant: &str, at: usize| grant.split('/').nth(at).expect("a part of the path").to_owned();
     let (user, role, other) = (part(&own_grant, 6), part(&own_grant, 8), part(&other_grant, 4));
     let admin = cell.admin();
     let group = admin.post("/identity/v3/groups", &json!({ "group": { "name": "team" } })).is(201).text("/group/id");
-    let (mut told, mut marks) = (tab.listens(&cell), 0);
-    // A new key marks the end of what a change is told by.
-    let mut heard_of = |method: &str, path: &str, body: Option<Value>| {
+    let (mut stream, mut marks) = (tab.event_stream(&cell), 0);
+    // A new key pair marks the end of the messages about one change.
+    let mut received_after = |method: &str, path: &str, body: Option<Value>| {
         assert!(admin.ask(method, &format!("/identity/v3/{path}"), body.as_ref()).expect("an answer").status < 300);
         marks += 1;
         own.post("/compute/v2.1/os-keypairs", &json!({ "keypair": { "name": format!("key-{marks}") } }));
-        let mut heard = String::new();
-        while !heard.contains("key pair") {
-            heard += &told.next().expect("it goes on");
+        let mut received = String::new();
+        while !received.contains("key pair") {
+            received += &stream.next().expect("the stream stays open");
         }
-        ["project", "role assignment", "membership"].into_iter().filter(|it| heard.contains(it)).collect::<Vec<_>>()
+        ["project", "role assignment", "membership"].into_iter().filter(|it| received.contains(it)).collect::<Vec<_>>()
     };
     let (project, named) = (format!("projects/{other}"), |name: &str| Some(json!({ "project": { "name": name } })));
     let (grant, member) = (format!("{project}/groups/{group}/roles/{role}"), format!("groups/{group}/users/{user}"));
-    assert_eq!(heard_of("PATCH", &project, named("strange")), [""; 0]);
-    assert_eq!(heard_of("PUT", &format!("groups/{group}/users/{}", part(&other_grant, 6)), None), [""; 0]);
-    assert_eq!(heard_of("PUT", &member, None), ["membership"]);
-    assert_eq!(heard_of("PUT", &grant, None), ["role assignment"]);
-    assert_eq!(heard_of("PATCH", &project, named("known")), ["project"]);
-    assert_eq!(heard_of("DELETE", &member, None), ["membership"]);
-    assert_eq!(heard_of("DELETE", &grant, None), [""; 0]);
+    assert_eq!(received_after("PATCH", &project, named("strange")), [""; 0]);
+    assert_eq!(received_after("PUT", &format!("groups/{group}/users/{}", part(&other_grant, 6)), None), [""; 0]);
+    assert_eq!(received_after("PUT", &member, None), ["membership"]);
+    assert_eq!(received_after("PUT", &grant, None), ["role assignment"]);
+    assert_eq!(received_after("PATCH", &project, named("known")), ["project"]);
+    assert_eq!(received_after("DELETE", &member, None), ["membership"]);
+    assert_eq!(received_after("DELETE", &grant, None), [""; 0]);
 }
 
 #[test]
@@ -253,7 +254,7 @@ fn tenant_reads_which_of_its_rules_stops_a_packet() {
     closed["server"]["security_groups"] = json!([{ "name": "closed" }]);
     let (from, to) = (client.create("open"), client.post("/compute/v2.1/servers", &closed).is(202).text("/server/id"));
     [&from, &to].into_iter().for_each(|server| drop(client.reaches(server, "ACTIVE")));
-    let told = tab.get(&format!("/console/cell/reach?from={from}&to={to}")).is(200).body;
-    let because = told["tries"][0]["because"].to_string();
-    assert!(told["tries"][0]["reached"] == false && because.contains("no rule of the groups"), "{told}");
+    let explanation = tab.get(&format!("/console/cell/reach?from={from}&to={to}")).is(200).body;
+    let because = explanation["tries"][0]["because"].to_string();
+    assert!(explanation["tries"][0]["reached"] == false && because.contains("no rule of the groups"), "{explanation}");
 }

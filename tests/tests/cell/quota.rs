@@ -1,4 +1,4 @@
-//! A quota is an answer, not a hope: whoever asks at the same moment gets exactly what is left.
+//! Quotas are exact: concurrent requests get exactly the remaining amount.
 
 use std::sync::Barrier;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn of_200_creates_at_once_exactly_10_are_accepted() {
     let together = Barrier::new(CLIENTS);
     let answers: Vec<(u16, String)> = std::thread::scope(|scope| {
         let post = || {
-            // The connection is made first: what is to meet is the requests.
+            // Connect first, so that the requests themselves race.
             admin.get("/compute/v2.1/").is(200);
             together.wait();
             let answer = admin.post("/compute/v2.1/servers", &body);
@@ -40,13 +40,13 @@ fn of_200_creates_at_once_exactly_10_are_accepted() {
     ids().for_each(|id| drop(admin.delete(&format!("/compute/v2.1/servers/{id}")).is(204)));
     ids().for_each(|id| admin.vanishes(id));
     cell.settles_empty(Duration::from_secs(20));
-    // What was given back can be had again.
+    // Released quota is available again.
     let again: Vec<String> = (0..LIMIT).map(|_| admin.create("again")).collect();
     admin.post("/compute/v2.1/servers", &body).is(403);
     assert_eq!(again.len(), LIMIT);
     cell.audits_clean(Duration::from_secs(20));
     cell.stop();
-    let held = cell.records();
+    let stored = cell.records();
     let instances = format!("quota/used/{}/instances", admin.project);
-    assert_eq!(held.counters.get(&instances), Some(&10), "{:?}", held.counters);
+    assert_eq!(stored.counters.get(&instances), Some(&10), "{:?}", stored.counters);
 }

@@ -1,4 +1,4 @@
-//! Homes that released binaries have written open whole with today's binary.
+//! Homes written by released binaries open intact with the current binary.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -13,11 +13,11 @@ use world::Wall;
 const WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
-fn released_homes_open_whole() {
-    released::ALL.iter().for_each(|release| opens_whole(release));
+fn released_homes_open_intact() {
+    released::ALL.iter().for_each(|release| opens_intact(release));
 }
 
-fn opens_whole(release: &str) {
+fn opens_intact(release: &str) {
     let released = &Released::find(release);
     let mut cell = released.unpack();
     let stored = blobs(&cell);
@@ -25,8 +25,8 @@ fn opens_whole(release: &str) {
     cell.run();
     cell.all_nodes_up();
     let admin = cell.admin();
-    secrets_work(released, &cell);
-    repeats_are_known(released, &admin);
+    secrets_are_valid(released, &cell);
+    retries_are_replayed(released, &admin);
     operations_end(released, &cell, &admin);
     cell.audits_clean(WITHIN);
     let differences = released.differences(&cell, &admin);
@@ -85,18 +85,18 @@ fn volumes_are_usable(released: &Released, storage: &Storage) {
 }
 
 /// A password, an application credential, and a token that the release has signed.
-fn secrets_work(released: &Released, cell: &Cell) {
+fn secrets_are_valid(released: &Released, cell: &Cell) {
     let ann = cell.anonymous().login("ann", "second-of-ann", "shop");
-    assert_eq!(ann.project, *released.known("/made/shop/project/id"));
-    let robot = released.known("/made/robot/application_credential/id");
+    assert_eq!(ann.project, *released.recorded("/made/shop/project/id"));
+    let robot = released.recorded("/made/robot/application_credential/id");
     let robot = json!({ "auth": { "identity": {
         "methods": ["application_credential"],
         "application_credential": { "id": robot, "secret": "secret-of-robot" },
     }}});
     cell.anonymous().post("/identity/v3/auth/tokens", &robot).is(201);
-    // Tokens end after a day at most: this one is prolonged with the key that signed it, which lies in the home.
+    // Tokens expire after a day at most, so this one is extended with its signing key from the home.
     let key = &token_key(&cell.home(), "control/main");
-    let old = released.known("/token").as_str().expect("a token");
+    let old = released.recorded("/token").as_str().expect("a token");
     let find = |id: [u8; 4]| (id == key.id).then(|| key.public());
     let claims = token::verify(old, Wall::from_micros(0), find).expect("a token of the release");
     let now = cell.anonymous().login("ann", "second-of-ann", "shop");
@@ -106,24 +106,24 @@ fn secrets_work(released: &Released, cell: &Cell) {
     admin.get("/identity/v3/users").is(200);
 }
 
-/// What was asked with an `Idempotency-Key` is answered as it was, and does not happen again.
-fn repeats_are_known(released: &Released, admin: &Client) {
-    for kept in released.known("/repeats").as_array().into_iter().flatten() {
-        let text = |name: &str| kept[name].as_str().expect("a text");
+/// A request repeated with its `Idempotency-Key` gets the recorded response and has no second effect.
+fn retries_are_replayed(released: &Released, admin: &Client) {
+    for recorded in released.recorded("/repeats").as_array().into_iter().flatten() {
+        let text = |name: &str| recorded[name].as_str().expect("a text");
         let headers = [("idempotency-key", text("key")), ("openstack-api-version", "compute 2.96, placement 1.39")];
         let again = admin.send("POST", text("path"), &headers, Some(text("body").as_bytes())).expect("an answer");
-        assert!(again.replayed, "{kept}: {again:?}");
-        assert_eq!((Value::from(again.status), &again.body), (kept["status"].clone(), &kept["answer"]));
+        assert!(again.replayed, "{recorded}: {again:?}");
+        assert_eq!((Value::from(again.status), &again.body), (recorded["status"].clone(), &recorded["answer"]));
     }
 }
 
-/// Operations that were interrupted end as they should; then all that they made is removed.
+/// Checks that interrupted operations finish with the expected result, then deletes their resources.
 fn operations_end(released: &Released, cell: &Cell, admin: &Client) {
     until("all operations end", WITHIN, || {
-        let works = cell.try_operator(&["work", "list"])?;
-        if works == Value::Array(Vec::new()) { Ok(()) } else { Err(works.to_string()) }
+        let operations = cell.try_operator(&["work", "list"])?;
+        if operations == Value::Array(Vec::new()) { Ok(()) } else { Err(operations.to_string()) }
     });
-    for server in released.known("/under_way").as_array().expect("interrupted servers") {
+    for server in released.recorded("/under_way").as_array().expect("interrupted servers") {
         let (id, ends) = (server["server"].as_str().expect("an id"), server["ends"].as_str().expect("a status"));
         if ends != "gone" {
             admin.reaches(id, ends);
@@ -134,12 +134,12 @@ fn operations_end(released: &Released, cell: &Cell, admin: &Client) {
     let snapshot = admin.get("/image/v2/images?name=of%20a%20server%20that%20was%20interrupted").is(200);
     assert_eq!(snapshot.text("/images/0/status"), "active");
     admin.delete(&format!("/image/v2/images/{}", snapshot.text("/images/0/id"))).is(204);
-    // After a year it has ended by itself.
+    // The reservation expires by itself after a year.
     for reservation in cell.operator(&["reservation", "list"]).as_array().into_iter().flatten() {
         cell.operator(&["reservation", "release", reservation["id"].as_str().expect("its id")]);
     }
-    until("nothing is under way", WITHIN, || {
-        let works = cell.try_operator(&["work", "list"])?;
-        if works == Value::Array(Vec::new()) { Ok(()) } else { Err(works.to_string()) }
+    until("no operation is in flight", WITHIN, || {
+        let operations = cell.try_operator(&["work", "list"])?;
+        if operations == Value::Array(Vec::new()) { Ok(()) } else { Err(operations.to_string()) }
     });
 }

@@ -1,4 +1,4 @@
-//! Capacity that is held for servers to come: a create takes a place, and what is left goes back at its time.
+//! Capacity reservations: each create consumes one slot, and the rest is released on expiry.
 
 use std::time::Duration;
 
@@ -12,9 +12,10 @@ fn reservation_serves_its_users_and_ends_by_itself() {
     let cell = Cell::start(2);
     let admin = cell.admin();
     let create = ["reservation", "create", "--flavor", "m1.tiny", "--for", "10m"];
-    let held = cell.operator(&[&create[..], &["--count", "4", "--name", "launch"]].concat());
-    let (id, hosts) = (held["id"].as_str().expect("its id"), held["hosts"].as_array().expect("its hosts").len());
-    assert_eq!(hosts, 4, "{held}");
+    let reservation = cell.operator(&[&create[..], &["--count", "4", "--name", "launch"]].concat());
+    let (id, hosts) =
+        (reservation["id"].as_str().expect("its id"), reservation["hosts"].as_array().expect("its hosts").len());
+    assert_eq!(hosts, 4, "{reservation}");
     let mut planned = admin.server("planned");
     planned["os:scheduler_hints"] = json!({ "reservation": id });
     let mut too_many = planned.clone();
@@ -30,7 +31,7 @@ fn reservation_serves_its_users_and_ends_by_itself() {
     cell.operator(&[&create[..], &["--name", "spare"]].concat());
     assert_eq!(cell.operator(&["reservation", "release", "spare"]), json!({ "name": "spare" }));
     cell.operator(&["reservation", "extend", "launch", "--for", "1s"]);
-    until("it ends at its time", WITHIN, || {
+    until("the reservation expires", WITHIN, || {
         let left = cell.try_operator(&["reservation", "list"])?;
         if left.as_array().is_some_and(Vec::is_empty) { Ok(()) } else { Err(left.to_string()) }
     });
@@ -42,7 +43,7 @@ fn reservation_serves_its_users_and_ends_by_itself() {
 }
 
 #[test]
-fn servers_wanted_together_are_all_placed_or_none() {
+fn multi_create_places_all_servers_or_none() {
     let cell = Cell::start(2);
     let admin = cell.admin();
     let together = |count: u32, flavor: &str| {
@@ -51,12 +52,12 @@ fn servers_wanted_together_are_all_placed_or_none() {
         body["server"]["min_count"] = json!(count);
         admin.post("/compute/v2.1/servers", &body)
     };
-    // Half of a node's disk, which no quota counts: there is room for four.
+    // Half of a node's disk, which no quota counts, so four servers fit.
     let flavor = json!({ "flavor": { "name": "wide", "vcpus": 1, "ram": 64, "disk": 1 << 19 } });
     let flavor = admin.post("/compute/v2.1/flavors", &flavor).is(200).text("/flavor/id");
     let refused = together(5, &flavor).is(409).body.to_string();
     assert!(refused.contains("No valid host was found for 5 servers together"), "{refused}");
-    assert_eq!(admin.servers().len(), 0, "none of them was made");
+    assert_eq!(admin.servers().len(), 0, "none of them was created");
     together(4, &flavor).is(202);
     let servers = admin.servers();
     let ids = servers.iter().map(|server| server["id"].as_str().expect("an id").to_owned());

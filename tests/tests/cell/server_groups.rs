@@ -1,4 +1,4 @@
-//! A policy that binds holds for members that boot at the same moment too.
+//! A strict group policy also holds for members that boot concurrently.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ const ROUNDS: usize = 5;
 const NODES: usize = 3;
 
 #[test]
-fn members_that_boot_at_once_keep_to_their_groups_policy() {
+fn concurrent_boots_obey_the_group_policy() {
     let cell = Cell::start(NODES);
     let admin = cell.admin();
     for (policy, nodes) in [("anti-affinity", NODES), ("affinity", 1)] {
@@ -39,22 +39,23 @@ fn members_that_boot_at_once_keep_to_their_groups_policy() {
             ids.iter().for_each(|id| admin.vanishes(id));
         }
     }
-    held_apart(&cell);
+    affinity_with_spread_reservation(&cell);
     cell.settles_empty(Duration::from_secs(20));
     cell.audits_clean(Duration::from_secs(20));
 }
 
-/// Room that was held on several nodes, before anybody knew of a group: affinity gathers its servers all the same.
-fn held_apart(cell: &Cell) {
+/// Affinity still gathers the servers if their capacity was reserved on several nodes without knowledge of the group.
+fn affinity_with_spread_reservation(cell: &Cell) {
     let admin = cell.admin();
     let group = json!({ "server_group": { "name": "gathered", "policies": ["affinity"] } });
     let group = admin.post("/compute/v2.1/os-server-groups", &group).is(200).text("/server_group/id");
-    let held = cell.operator(&["reservation", "create", "--flavor", "m1.tiny", "--count", "6", "--for", "10m"]);
-    let apart: BTreeSet<&str> = held["hosts"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    assert_eq!(apart.len(), NODES, "{held}");
+    let reservation = cell.operator(&["reservation", "create", "--flavor", "m1.tiny", "--count", "6", "--for", "10m"]);
+    let apart: BTreeSet<&str> =
+        reservation["hosts"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    assert_eq!(apart.len(), NODES, "{reservation}");
     let mut body = admin.server("gathered");
     (body["server"]["min_count"], body["server"]["max_count"]) = (json!(6), json!(6));
-    body["os:scheduler_hints"] = json!({ "group": group, "reservation": held["id"] });
+    body["os:scheduler_hints"] = json!({ "group": group, "reservation": reservation["id"] });
     admin.post("/compute/v2.1/servers", &body).is(202);
     let ids = admin.servers().iter().map(|server| server["id"].as_str().expect("an id").to_owned()).collect::<Vec<_>>();
     let host = |id: &String| admin.reaches(id, "ACTIVE")["OS-EXT-SRV-ATTR:host"].to_string();

@@ -20,7 +20,7 @@ fn blobs(dir: &Path) -> BTreeSet<PathBuf> {
 /// Restarts the cell with one record replaced.
 fn restart_with(cell: &mut Cell, key: &str, value: &[u8]) {
     cell.stop();
-    cell.agent_ends();
+    cell.wait_agents_exit();
     records::set_record(&cell.home(), key, value);
     cell.run();
     cell.all_nodes_up();
@@ -50,7 +50,7 @@ fn unreadable_record_fails_requests_and_pauses_gc() {
     let problems = cell.operator(&["status"])["troubles"].to_string();
     assert!(problems.contains(&server_key) && problems.contains("version 200"), "{problems}");
     // Requests that do not need the record are served.
-    admin.act(&other, &json!({ "os-stop": null }));
+    admin.server_action(&other, &json!({ "os-stop": null }));
     admin.reaches(&other, "SHUTOFF");
     admin.reaches(&admin.create("new"), "ACTIVE");
     restart_with(&mut cell, &server_key, &original[&server_key]);

@@ -18,7 +18,7 @@ fn new_cell_starts_at_the_newest_format() {
     let status = cell.operator(&["upgrade", "finish"]);
     assert_eq!((&status["format"], &status["blockers"]), (&json!(3), &json!([])));
     assert_eq!((&cell.operator(&["status"])["format"], mark_version(&cell)), (&json!(3), Some(2)));
-    let (succeeded, output) = cell.said(&["upgrade", "finish", "--ignore", "agent/misspelt"]);
+    let (succeeded, output) = cell.operator_text(&["upgrade", "finish", "--ignore", "agent/misspelt"]);
     assert!(!succeeded && output.contains("no process agent/misspelt"), "{output}");
 }
 

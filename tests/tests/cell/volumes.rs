@@ -1,10 +1,10 @@
-//! Volumes that come with new servers.
+//! Volumes that are created together with new servers.
 
 use cell_tests::{Cell, Storage};
 use serde_json::{Value, json};
 
 #[test]
-fn servers_start_from_a_snapshot_where_that_is() {
+fn server_from_snapshot_lands_on_the_snapshots_host() {
     let cell = Cell::start(3);
     let admin = cell.admin();
     let storage = Storage(admin.clone());
@@ -34,7 +34,7 @@ fn servers_start_from_a_snapshot_where_that_is() {
     for (name, size) in [("same", json!({})), ("larger", json!({ "volume_size": 2, "delete_on_termination": true }))] {
         let server = boot(name, from(size)).is(202).text("/server/id");
         admin.reaches(&server, "ACTIVE");
-        assert_eq!(host(&server), host(&first), "the data is there");
+        assert_eq!(host(&server), host(&first), "the server is on the snapshot's host");
         servers.push(server);
     }
     let volumes = admin.get("/volume/v3/volumes/detail").is(200).body;
@@ -43,12 +43,12 @@ fn servers_start_from_a_snapshot_where_that_is() {
     shown.sort_by_key(|(size, is_copy)| (size.as_u64(), *is_copy));
     assert_eq!(shown, [(json!(1), false), (json!(1), true), (json!(2), true)]);
 
-    // The copies do not need it any more.
+    // The copies no longer depend on the snapshot.
     storage.delete("snapshot", &snapshot);
     for server in &servers {
         admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
         admin.vanishes(server);
     }
     let left = admin.get("/volume/v3/volumes").is(200).body;
-    assert_eq!(left["volumes"].as_array().map(Vec::len), Some(2), "one went with its server: {left}");
+    assert_eq!(left["volumes"].as_array().map(Vec::len), Some(2), "one was deleted with its server: {left}");
 }

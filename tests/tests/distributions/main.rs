@@ -1,7 +1,7 @@
-//! A distribution's own cloud image, with cloud-init as packaged: the first thing that a user uploads.
+//! A distribution's official cloud image with its packaged cloud-init, which is the first image that users upload.
 //!
-//! A long suite: emulated guests take minutes to boot, so each boot looks at as much as it can. Needs root, QEMU and the
-//! images that `cargo xtask guest-image --cloud` makes.
+//! A long suite: emulated guests take minutes to boot, so each boot checks as much as possible. Needs root, QEMU and
+//! the images built by `cargo xtask guest-image --cloud`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use cell_tests::{Cell, Guests, until};
 use serde_json::{Value, json};
 
-/// cloud-init is done minutes after the kernel started, where processors are emulated and busy.
+/// With emulated, busy vCPUs, cloud-init finishes minutes after the kernel starts.
 const DONE_WITHIN: Duration = Duration::from_secs(1200);
 const USER: &str = "debian";
-/// Other host keys take another minute of emulation.
+/// Generating the other host key types takes another minute under emulation.
 const USER_DATA: &str = "#cloud-config\nssh_genkeytypes: [ed25519]\nwrite_files:\n- path: /etc/motto\n  content: Grüße, world\n\
     runcmd:\n- [sh, -c, 'echo done > /run/user-data-was-run']\n";
 
@@ -22,7 +22,7 @@ fn image(name: &str) -> PathBuf {
     path
 }
 
-/// Uploads an image as a user does, with these properties; its id.
+/// Uploads an image with these properties and returns its id.
 fn upload(guests: &Guests, name: &str, properties: &Value) -> String {
     let mut body = json!({ "name": name, "disk_format": "qcow2", "container_format": "bare" });
     let all = properties.as_object().into_iter().flatten();
@@ -35,16 +35,16 @@ fn upload(guests: &Guests, name: &str, properties: &Value) -> String {
     id
 }
 
-/// Creates a server that has room for a distribution, and waits until its user data has run: its id and address.
+/// Creates a server large enough for a distribution, and waits until its user data has run. Returns its id and address.
 fn create(guests: &mut Guests, name: &str, image: &str, more: &Value) -> (String, String) {
-    let id = order(guests, name, image, USER_DATA, more);
+    let id = create_server(guests, name, image, USER_DATA, more);
     let address = guests.address(&id);
     done(guests, &id, &address);
     (id, address)
 }
 
-/// Creates a server that has room for a distribution.
-fn order(guests: &mut Guests, name: &str, image: &str, user_data: &str, more: &Value) -> String {
+/// Creates a server large enough for a distribution.
+fn create_server(guests: &mut Guests, name: &str, image: &str, user_data: &str, more: &Value) -> String {
     let mut body = guests.server(name, user_data);
     // m1.medium: 1 GB of memory, 10 GB of disk.
     body["server"]["flavorRef"] = json!("3");
@@ -58,8 +58,8 @@ fn order(guests: &mut Guests, name: &str, image: &str, user_data: &str, more: &V
 
 fn done(guests: &Guests, id: &str, address: &str) {
     until("user data has run", DONE_WITHIN, || {
-        let said = guests.login.run_as(USER, address, "cat /run/user-data-was-run");
-        said.map_err(|error| format!("{error}\n{}", console(guests, id, 5)))
+        let output = guests.login.run_as(USER, address, "cat /run/user-data-was-run");
+        output.map_err(|error| format!("{error}\n{}", console(guests, id, 5)))
     });
 }
 
@@ -71,53 +71,54 @@ fn console(guests: &Guests, id: &str, lines: u32) -> String {
 }
 
 #[track_caller]
-fn says(guests: &Guests, address: &str, command: &str) -> String {
+fn ssh_output(guests: &Guests, address: &str, command: &str) -> String {
     guests.login.run_as(USER, address, command).unwrap_or_else(|error| panic!("{command}: {error}"))
 }
 
-/// What holds in every server of a distribution, however it was told of itself.
-fn is_at_home(guests: &Guests, address: &str, name: &str) {
-    assert_eq!(says(guests, address, "hostname"), name);
-    assert_eq!(says(guests, address, "cat /etc/motto"), "Grüße, world");
-    assert_eq!(says(guests, address, "sudo -n id -u"), "0");
-    assert_eq!(says(guests, address, "cloud-init status"), "status: done");
-    let root: u64 = says(guests, address, "df --output=size -BG / | tail -1 | tr -dc 0-9").parse().expect("a number");
+/// Checks the configuration that every such server must have, regardless of its datasource.
+fn assert_configured(guests: &Guests, address: &str, name: &str) {
+    assert_eq!(ssh_output(guests, address, "hostname"), name);
+    assert_eq!(ssh_output(guests, address, "cat /etc/motto"), "Grüße, world");
+    assert_eq!(ssh_output(guests, address, "sudo -n id -u"), "0");
+    assert_eq!(ssh_output(guests, address, "cloud-init status"), "status: done");
+    let root: u64 =
+        ssh_output(guests, address, "df --output=size -BG / | tail -1 | tr -dc 0-9").parse().expect("a number");
     assert!(root >= 9, "the root file system has grown to the flavor's disk: {root} GB");
-    assert!(says(guests, address, "cat /etc/resolv.conf").contains("nameserver"));
-    let routes = says(guests, address, "ip -4 route show default");
+    assert!(ssh_output(guests, address, "cat /etc/resolv.conf").contains("nameserver"));
+    let routes = ssh_output(guests, address, "ip -4 route show default");
     assert_eq!(routes.lines().count(), 1, "{routes}");
 }
 
 #[test]
-fn debian_learns_of_itself_from_metadata_and_by_bios() {
+fn debian_boots_with_metadata_service_and_bios() {
     let mut guests = Guests::start(Cell::of_guests());
     let image = upload(&guests, "debian.qcow2", &json!({ "hw_qemu_guest_agent": "yes", "os_admin_user": USER }));
     let (id, address) = create(&mut guests, "web-1", &image, &json!({}));
-    is_at_home(&guests, &address, "web-1");
-    assert!(says(&guests, &address, "cat /run/cloud-init/result.json").contains("OpenStack"));
+    assert_configured(&guests, &address, "web-1");
+    assert!(ssh_output(&guests, &address, "cat /run/cloud-init/result.json").contains("OpenStack"));
 
-    guests.admin.act(&id, &json!({ "changePassword": { "adminPass": "pâté: it's new" } }));
+    guests.admin.server_action(&id, &json!({ "changePassword": { "adminPass": "pâté: it's new" } }));
     until("the guest agent has set the password", DONE_WITHIN, || {
         let check = r#"printf "pâté: it's new\0" | sudo /usr/sbin/unix_chkpwd debian nonull"#;
         guests.login.run_as(USER, &address, check)
     });
 
-    // Logging in again after a reboot: cloud-init knows its instance, and changes nothing.
-    let key = says(&guests, &address, "cat /etc/ssh/ssh_host_ed25519_key.pub");
-    guests.admin.act(&id, &json!({ "reboot": { "type": "SOFT" } }));
+    // After a reboot, cloud-init recognises its instance and changes nothing.
+    let key = ssh_output(&guests, &address, "cat /etc/ssh/ssh_host_ed25519_key.pub");
+    guests.admin.server_action(&id, &json!({ "reboot": { "type": "SOFT" } }));
     until("it has booted again", DONE_WITHIN, || {
         let up = guests.login.run_as(USER, &address, "test ! -e /run/user-data-was-run && cloud-init status --wait")?;
         if up.ends_with("status: done") { Ok(()) } else { Err(up) }
     });
-    assert_eq!(says(&guests, &address, "cat /etc/ssh/ssh_host_ed25519_key.pub"), key);
+    assert_eq!(ssh_output(&guests, &address, "cat /etc/ssh/ssh_host_ed25519_key.pub"), key);
     guests.end_empty();
 }
 
 #[test]
-fn debian_learns_of_itself_from_config_drive_and_by_uefi() {
+fn debian_boots_with_config_drive_and_uefi() {
     let mut guests = Guests::start(Cell::of_guests());
     let image = upload(&guests, "debian-networkmanager.qcow2", &json!({ "hw_firmware_type": "uefi" }));
-    // Addresses that no DHCP server gives out. Only the shared network is reached from here, so the server has that one too.
+    // A subnet without DHCP. Only the shared network is reachable from here, so the server is on that one too.
     let network = guests.admin.post("/network/v2.0/networks", &json!({ "network": { "name": "still" } })).is(201);
     let network = network.text("/network/id");
     let subnet = json!({ "subnet": {
@@ -127,14 +128,14 @@ fn debian_learns_of_itself_from_config_drive_and_by_uefi() {
     let private = guests.admin.get("/network/v2.0/networks?name=private").is(200).text("/networks/0/id");
     let more = json!({ "config_drive": true, "networks": [{ "uuid": private }, { "uuid": network }] });
     let (_, address) = create(&mut guests, "still-1", &image, &more);
-    is_at_home(&guests, &address, "still-1");
-    assert!(says(&guests, &address, "ip -4 -o address").contains("10.81.7."), "the static address is set");
-    assert_eq!(says(&guests, &address, "test -d /sys/firmware/efi && echo uefi"), "uefi");
+    assert_configured(&guests, &address, "still-1");
+    assert!(ssh_output(&guests, &address, "ip -4 -o address").contains("10.81.7."), "the static address is set");
+    assert_eq!(ssh_output(&guests, &address, "test -d /sys/firmware/efi && echo uefi"), "uefi");
     guests.end_empty();
 }
 
-/// Tells on the console what an IPv6 guest knows of itself, because no way leads to it from here.
-const TELL: &str = "#cloud-config
+/// Prints an IPv6-only guest's configuration on its console, because it is not reachable from here.
+const REPORT_USER_DATA: &str = "#cloud-config
 ssh_genkeytypes: [ed25519]
 runcmd:
 - |
@@ -153,7 +154,7 @@ runcmd:
 ";
 
 #[test]
-fn debian_lives_with_ipv6_alone() {
+fn debian_boots_with_ipv6_only() {
     let mut guests = Guests::start(Cell::of_guests());
     let image = upload(&guests, "debian.qcow2", &json!({}));
     let network = guests.admin.post("/network/v2.0/networks", &json!({ "network": { "name": "six" } })).is(201);
@@ -164,16 +165,17 @@ fn debian_lives_with_ipv6_alone() {
     }});
     guests.admin.post("/network/v2.0/subnets", &subnet).is(201);
 
-    let id = order(&mut guests, "six-1", &image, TELL, &json!({ "networks": [{ "uuid": network }] }));
-    let told = until("the guest tells of itself", DONE_WITHIN, || {
+    let id =
+        create_server(&mut guests, "six-1", &image, REPORT_USER_DATA, &json!({ "networks": [{ "uuid": network }] }));
+    let report = until("the guest reports its configuration", DONE_WITHIN, || {
         let console = console(&guests, &id, 200);
-        let told = console.lines().find_map(|line| line.strip_prefix("told "));
+        let report = console.lines().find_map(|line| line.strip_prefix("told "));
         let last = console.lines().rev().take(5).collect::<Vec<_>>().join("\n");
-        told.and_then(|told| serde_json::from_str::<Value>(told).ok()).ok_or(last)
+        report.and_then(|report| serde_json::from_str::<Value>(report).ok()).ok_or(last)
     });
-    assert_eq!((&told["name"], &told["host"]), (&json!("six-1"), &json!(["six-1"])), "{told}");
-    assert!(told["addresses"].to_string().contains("fd81:7::"), "{told}");
-    assert!(told["servers"].to_string().contains("fd81:7::53"), "{told}");
-    assert_eq!((&told["routes"], &told["keys"]), (&json!(["1"]), &json!(["1"])), "{told}");
+    assert_eq!((&report["name"], &report["host"]), (&json!("six-1"), &json!(["six-1"])), "{report}");
+    assert!(report["addresses"].to_string().contains("fd81:7::"), "{report}");
+    assert!(report["servers"].to_string().contains("fd81:7::53"), "{report}");
+    assert_eq!((&report["routes"], &report["keys"]), (&json!(["1"]), &json!(["1"])), "{report}");
     guests.end_empty();
 }

@@ -1,7 +1,8 @@
 //! A cell with real guests: real processes of the binary, real QEMUs, real networks.
 //!
-//! Needs root, QEMU, `ip`, `nft`, `ssh` and the guest image (`cargo xtask guest-image`); what is missing fails it. Guests are
-//! emulated and take some ten seconds to boot, so there is one cell and few boots. What takes longer is the target `machines`.
+//! Needs root, QEMU, `ip`, `nft`, `ssh` and the guest image (`cargo xtask guest-image`), and fails if any is missing.
+//! Emulated guests take about ten seconds to boot, so there is one cell and few boots. Longer tests are in the target
+//! `machines`.
 
 mod outlive;
 mod released;

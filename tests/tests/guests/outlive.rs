@@ -1,89 +1,90 @@
-//! Guests outlive the daemons, and what guests do by themselves is seen at once.
+//! Guests outlive the daemons, and a guest's own exit is detected at once.
 
 use std::time::Duration;
 
 use cell_tests::{Cell, Guests, Signal, has_ended, signal, timed, until};
 use serde_json::json;
 
-/// From QEMU's end until the API tells of it. It takes much less, and is printed, but a busy disk may hold up two logs.
+/// Maximum time from QEMU's exit until the API shows it. The real time is much shorter and is printed, but a busy disk
+/// may delay two log writes.
 const SEEN_WITHIN: Duration = Duration::from_secs(10);
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
-/// What images ask for by the date at which their readers were written: cirros, then Afterburn.
+/// Dated metadata paths that images request: those of cirros, then of Afterburn.
 const DATED: &str = "for path in 2009-04-04/meta-data/public-keys/ 2009-04-04/meta-data/local-hostname \
     openstack/2012-08-10/meta_data.json; do wget -q -O - http://169.254.169.254/$path | cut -c 1-6; done";
-/// As a Windows guest posts the password that it has drawn.
+/// Posts a password as a Windows guest does.
 const POSTED: &str = "wget -q -O - --post-data=sealed http://169.254.169.254/openstack/2013-04-04/password; echo $?";
-/// Powers itself off when its user asks for it.
+/// Powers the guest off when the file `off` appears.
 const OFF_ON_REQUEST: &str = "#!/bin/sh\n( until [ -e ~tiny/off ]; do sleep 0.2; done; poweroff ) > /dev/null 2>&1 &\n";
 
 #[test]
-fn guests_outlive_daemons_and_their_ends_are_seen_at_once() {
+fn guests_outlive_daemons_and_exits_are_detected() {
     let mut guests = Guests::start(Cell::of_guests());
     let (stays, leaves) = (guests.create("stays", ""), guests.create("leaves", OFF_ON_REQUEST));
     for id in [&stays, &leaves] {
         guests.admin.reaches(id, "ACTIVE");
     }
     let (at_stays, at_leaves) = (guests.address(&stays), guests.address(&leaves));
-    assert_eq!(guests.says(&at_stays, DATED), "0=test\nstays\n{\"avai", "metadata by date");
-    assert_eq!(guests.says(&at_stays, POSTED), "0", "a password is taken");
+    assert_eq!(guests.ssh_output(&at_stays, DATED), "0=test\nstays\n{\"avai", "metadata by date");
+    assert_eq!(guests.ssh_output(&at_stays, POSTED), "0", "a posted password is accepted");
     let password = guests.admin.get(&format!("/compute/v2.1/servers/{stays}/os-server-password"));
     assert_eq!(password.is(200).text("/password"), "sealed");
-    guests.says(&at_leaves, "true");
+    guests.ssh_output(&at_leaves, "true");
     let before = [guests.machine.process(&stays), guests.machine.process(&leaves)];
 
     guests.cell.kill_all();
-    let alone = guests.says(&at_stays, "echo still here > note; sync; cat note");
+    let alone = guests.ssh_output(&at_stays, "echo still here > note; sync; cat note");
     assert_eq!(alone, "still here", "a login while no daemon runs");
     guests.cell.run();
     guests.cell.all_nodes_up();
-    assert_eq!(guests.says(&at_stays, "cat note"), "still here", "a login after their return");
+    assert_eq!(guests.ssh_output(&at_stays, "cat note"), "still here", "a login after the daemons restarted");
     let after = [guests.machine.process(&stays), guests.machine.process(&leaves)];
     assert_eq!(after, before, "the same processes run");
     assert_eq!(guests.admin.show(&stays).body["server"]["status"], "ACTIVE");
 
-    // By itself; its process is no child of this agent, which adopted it.
-    until("the guest is asked to end", ENDS_WITHIN, || {
+    // The guest powers itself off. Its process was adopted by this agent and is not its child.
+    until("the guest is asked to power off", ENDS_WITHIN, || {
         let asked = guests.login.run(&at_leaves, "touch off");
         if has_ended(before[1]) { Ok(()) } else { asked.map(drop) }
     });
-    is_seen_to_end(&guests, &leaves, before[1]);
+    assert_exit_reported(&guests, &leaves, before[1]);
     assert_eq!(last_stop(&guests, &leaves), "the guest powered itself off");
-    // Killed, first as one that was adopted, then as one that this agent has started.
+    // Kill the guest, first as an adopted process, then as a child of this agent.
     signal(before[0], Signal::KILL);
-    is_seen_to_end(&guests, &stays, before[0]);
+    assert_exit_reported(&guests, &stays, before[0]);
     assert!(last_stop(&guests, &stays).contains("QEMU process has ended"), "{}", last_stop(&guests, &stays));
     start(&guests, &stays);
     let process = guests.machine.process(&stays);
     signal(process, Signal::KILL);
-    is_seen_to_end(&guests, &stays, process);
+    assert_exit_reported(&guests, &stays, process);
     assert!(last_stop(&guests, &stays).contains("killed by signal 9"), "{}", last_stop(&guests, &stays));
 
     start(&guests, &leaves);
     start(&guests, &stays);
-    assert_eq!(guests.says(&at_stays, "cat note"), "still here", "what was written is there after all that");
+    assert_eq!(guests.ssh_output(&at_stays, "cat note"), "still here", "the written data has survived");
     guests.end_empty();
 }
 
-/// Waits until the process has ended; from then on the end is told at once.
-fn is_seen_to_end(guests: &Guests, server: &str, process: u32) {
-    until("the guest's process ends", ENDS_WITHIN, || {
+/// Waits until the process has exited, and checks that the API shows this at once.
+fn assert_exit_reported(guests: &Guests, server: &str, process: u32) {
+    until("the guest's process exits", ENDS_WITHIN, || {
         if has_ended(process) { Ok(()) } else { Err(format!("{process} runs")) }
     });
-    let told = timed(|| {
+    let delay = timed(|| {
         until("the server is SHUTOFF", SEEN_WITHIN, || {
             let shown = guests.admin.show(server).body;
             if shown["server"]["status"] == "SHUTOFF" { Ok(()) } else { Err(shown.to_string()) }
         });
     });
-    println!("the end of {server} was told after {told:?}");
+    println!("the exit of {server} was reported after {delay:?}");
 }
 
 fn start(guests: &Guests, server: &str) {
-    guests.admin.act(server, &json!({ "os-start": null }));
+    guests.admin.server_action(server, &json!({ "os-start": null }));
     guests.admin.reaches(server, "ACTIVE");
 }
 
-/// Why the server was stopped last, as its tenant is told.
+/// The reason for the server's last stop, as its tenant sees it.
 fn last_stop(guests: &Guests, server: &str) -> String {
     let actions = guests.admin.get(&format!("/compute/v2.1/servers/{server}/os-instance-actions")).is(200).body;
     let mut all = actions["instanceActions"].as_array().into_iter().flatten();

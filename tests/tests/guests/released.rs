@@ -1,4 +1,4 @@
-//! Guests that released binaries have made start from their disks with today's.
+//! Guests created by released binaries boot from their disks with the current binary.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn starts_again(released: &Released) -> usize {
     let servers = admin.servers();
     let server = servers[0]["id"].as_str().expect("an id");
     admin.reaches(server, "SHUTOFF");
-    admin.act(server, &json!({ "os-start": null }));
+    admin.server_action(server, &json!({ "os-start": null }));
     admin.reaches(server, "ACTIVE");
     has_started(&admin, server, 2);
     admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);

@@ -1,23 +1,23 @@
-//! Hosts at a site of their own, and what an operator and a tenant do there.
+//! A site of booted hosts, with an operator's and a tenant's actions on it.
 
 use std::cell::RefCell;
 use std::ops::Deref;
 use std::time::Duration;
 
-use cell_tests::rig::booted::{Booted, target};
+use cell_tests::rig::booted::{BootedHost, target};
 use cell_tests::rig::site::{self, Package, Release};
 use cell_tests::{Client, pause, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Emulated, on a busy machine.
+/// Allows for emulated guests on a busy machine.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(300);
 const BEATS_WITHIN: Duration = Duration::from_secs(30);
 
 pub(crate) struct Site {
     site: site::Site,
     dir: TempDir,
-    /// The administrator, once there is one.
+    /// The administrator, after the first login.
     admin: RefCell<Option<Client>>,
 }
 
@@ -35,46 +35,46 @@ impl Site {
         Site { site: site::Site::new(number, dir.path(), release, names), dir, admin: RefCell::new(None) }
     }
 
-    pub(crate) fn host_mut(&mut self, name: &str) -> &mut Booted {
+    pub(crate) fn host_mut(&mut self, name: &str) -> &mut BootedHost {
         self.site.host_mut(name)
     }
 
     /// Puts a package into the operator's directory, in place of any other.
-    pub(crate) fn bring(&self, package: Package) {
-        self.bring_package(&package.file());
+    pub(crate) fn install_package_file(&self, package: Package) {
+        self.copy_package(&package.file());
     }
 
-    /// Whether so many nodes take servers, and no process is in trouble.
+    /// Checks that `count` nodes are up and that `status` reports no problems.
     pub(crate) fn nodes_up(&self, count: usize) -> Result<(), String> {
-        let said = self.host("c1").run("mainstay status --output json; mainstay node list --output json")?;
-        let mut both = serde_json::Deserializer::from_str(&said).into_iter::<Value>().flatten();
+        let output = self.host("c1").run("mainstay status --output json; mainstay node list --output json")?;
+        let mut both = serde_json::Deserializer::from_str(&output).into_iter::<Value>().flatten();
         let (status, nodes) = (both.next().unwrap_or_default(), both.next().unwrap_or_default());
         let up = nodes.as_array().into_iter().flatten().filter(|node| node["up"] == true).count();
-        // The kernel below may have no WireGuard.
-        let is_ours = |trouble: &Value| trouble.as_str().is_none_or(|said| !said.starts_with("networks end at "));
+        // The underlying kernel may lack WireGuard.
+        let is_ours = |problem: &Value| problem.as_str().is_none_or(|output| !output.starts_with("networks end at "));
         let well = !status["troubles"].as_array().into_iter().flatten().any(is_ours);
-        if up == count && well { Ok(()) } else { Err(said) }
+        if up == count && well { Ok(()) } else { Err(output) }
     }
 
     /// Whether control processes have published events, and lost none since they started.
     pub(crate) fn events_published(&self) -> Result<(), String> {
         let metrics =
             "for host in c1 c2 c3; do ssh $host curl -s 127.0.0.1:5002/metrics; done | grep ^mainstay_bus_events_total";
-        let said = self.host("c1").run(metrics)?;
+        let output = self.host("c1").run(metrics)?;
         let count = |outcome: &str| -> f64 {
-            let lines = said.lines().filter(|line| line.contains(outcome));
+            let lines = output.lines().filter(|line| line.contains(outcome));
             lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
         };
-        if count("published") > 0.0 && count("dropped") == 0.0 { Ok(()) } else { Err(said) }
+        if count("published") > 0.0 && count("dropped") == 0.0 { Ok(()) } else { Err(output) }
     }
 
-    /// The cloud's administrator, who lets SSH in to all servers.
+    /// The cloud's administrator. The first call also allows SSH to all servers.
     fn admin(&self) -> Client {
         let mut admin = self.admin.borrow_mut();
-        admin.get_or_insert_with(|| self.meet()).clone()
+        admin.get_or_insert_with(|| self.log_in()).clone()
     }
 
-    fn meet(&self) -> Client {
+    fn log_in(&self) -> Client {
         let first = self.host("c1");
         let authority = self.dir.path().join("authority.crt");
         std::fs::write(&authority, first.must("cat /var/lib/mainstay/pki/authority.crt")).expect("it can be written");
@@ -83,7 +83,7 @@ impl Site {
         let public = first.must("cat ~/.ssh/id_ed25519.pub");
         admin
             .post("/compute/v2.1/os-keypairs", &json!({ "keypair": { "name": "root", "public_key": public } }))
-            .is_made();
+            .is_created();
         let groups = format!("/network/v2.0/security-groups?name=default&project_id={}", admin.project);
         let group = admin.get(&groups).is(200).text("/security_groups/0/id");
         let rule = json!({ "security_group_rule": {
@@ -94,7 +94,7 @@ impl Site {
         admin
     }
 
-    /// A server that runs.
+    /// Creates a server and waits until it is active.
     pub(crate) fn server(&self, name: &str) -> Server {
         let admin = self.admin();
         let mut body = admin.server(name);
@@ -120,17 +120,17 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// What a command says in the guest; its own host reaches it.
+    /// Runs a command in the guest, over SSH from its own host, and returns the output.
     #[track_caller]
-    pub(crate) fn says(&self, host: &Booted, command: &str) -> String {
+    pub(crate) fn ssh_output(&self, host: &BootedHost, command: &str) -> String {
         let line = format!("ssh -o BatchMode=yes -o ConnectTimeout=5 tiny@{} '{command}'", self.address);
         until(&format!("`{command}` in {}", self.id), ANSWERS_WITHIN, || host.run(&line))
     }
 
     /// The pid of its QEMU and the boot id of its kernel. A restart of either changes the result.
-    pub(crate) fn incarnation(&self, host: &Booted) -> (String, String) {
+    pub(crate) fn incarnation(&self, host: &BootedHost) -> (String, String) {
         let pid = host.must(&format!("pgrep -f '^[^ ]*qemu-system.*{}'", self.id));
-        (pid, self.says(host, "cat /proc/sys/kernel/random/boot_id"))
+        (pid, self.ssh_output(host, "cat /proc/sys/kernel/random/boot_id"))
     }
 
     /// Deletes it, and waits until it is gone.
@@ -140,15 +140,15 @@ impl Server {
     }
 
     /// Starts it, after its host was off.
-    pub(crate) fn starts(&self) {
+    pub(crate) fn start(&self) {
         self.admin.reaches(&self.id, "SHUTOFF");
-        self.admin.act(&self.id, &json!({ "os-start": null })).is(202);
+        self.admin.server_action(&self.id, &json!({ "os-start": null })).is(202);
         self.admin.reaches(&self.id, "ACTIVE");
     }
 
-    /// Somebody logs in, and stays.
-    pub(crate) fn session(&self, host: &Booted) -> Session {
-        self.says(host, "true");
+    /// Opens a long-lived SSH session.
+    pub(crate) fn session(&self, host: &BootedHost) -> Session {
+        self.ssh_output(host, "true");
         let script = "n=0; while sleep 1; do n=$((n+1)); echo $n; done";
         host.must(&format!(
             "systemd-run --quiet --unit=session --property=StandardOutput=truncate:/run/session.log ssh -o BatchMode=yes \
@@ -159,15 +159,15 @@ impl Server {
     }
 }
 
-/// A login that counts the seconds.
+/// An SSH session that counts the seconds.
 pub(crate) struct Session {
     pub(crate) host: String,
 }
 
 impl Session {
-    /// The very same login still counts.
+    /// Checks that the same session is still counting.
     #[track_caller]
-    pub(crate) fn goes_on(&self, site: &Site) {
+    pub(crate) fn assert_alive(&self, site: &Site) {
         let host = site.host(&self.host);
         let count = || -> Result<u64, String> {
             host.run("systemctl is-active --quiet session || { journalctl --no-pager --lines=20; false; }")?;
@@ -175,7 +175,7 @@ impl Session {
         };
         let before = until("a session has begun", BEATS_WITHIN, count);
         pause(Duration::from_secs(1));
-        until(&format!("the session on {} goes on", self.host), BEATS_WITHIN, || match count()? {
+        until(&format!("the session on {} is still alive", self.host), BEATS_WITHIN, || match count()? {
             now if now > before => Ok(()),
             now => Err(format!("{now}, and {before} before")),
         });

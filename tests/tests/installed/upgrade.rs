@@ -33,7 +33,7 @@ fn guests_survive_upgrade_rollback_and_finish() {
 
     cluster.follow("Roll back");
     cluster.check("rolled back", &[]);
-    created_by_new.says(site.host(&created_by_new.host), "true");
+    created_by_new.ssh_output(site.host(&created_by_new.host), "true");
     created_by_new.delete();
     let created_by_old = site.server("created by the old release");
 
@@ -119,14 +119,14 @@ impl Cluster {
     /// Installs the previous release as the manual says, and starts a guest on each host.
     fn install() -> Cluster {
         let site = Site::new(33, Release::Bookworm, &HOSTS);
-        site.bring(Package::Previous);
+        site.install_package_file(Package::Previous);
         for page in ["cluster.md", "events.md"] {
-            commands(page).iter().for_each(|block| drop(site.follow(block)));
+            commands(page).iter().for_each(|block| drop(site.run_manual_block(block)));
         }
-        site.follow(&section("maintenance.md", "Add a node"));
-        site.follow("mkdir old new; mv mainstay_*.deb old");
-        site.bring(Package::Current);
-        site.follow("mv mainstay_*.deb new");
+        site.run_manual_block(&section("maintenance.md", "Add a node"));
+        site.run_manual_block("mkdir old new; mv mainstay_*.deb old");
+        site.install_package_file(Package::Current);
+        site.run_manual_block("mv mainstay_*.deb new");
         until("every node is up", WITHIN, || site.nodes_up(HOSTS.len()));
         let servers: Vec<Server> = (1..=HOSTS.len()).map(|number| site.server(&format!("web-{number}"))).collect();
         let mut placed: Vec<&str> = servers.iter().map(|server| server.host.as_str()).collect();
@@ -145,7 +145,7 @@ impl Cluster {
         self.site.host("c1").run(&format!("cd\n{}\n{script}", section(PAGE, "Wait for health between hosts")))
     }
 
-    /// Types the commands of a section of the manual.
+    /// Runs the commands of a section of the manual.
     #[track_caller]
     fn follow(&self, heading: &str) -> String {
         self.shell(&section(PAGE, heading)).unwrap_or_else(|output| {
@@ -165,7 +165,7 @@ impl Cluster {
     fn check(&self, step: &str, upgraded: &[&str]) {
         for name in HOSTS {
             let dir = if upgraded.contains(&name) { "new" } else { "old" };
-            let version = self.site.follow(&format!("dpkg-deb --field {dir}/*.deb Version"));
+            let version = self.site.run_manual_block(&format!("dpkg-deb --field {dir}/*.deb Version"));
             let host = self.site.host(name);
             assert_eq!(host.must("dpkg-query --show --showformat='${Version}' mainstay"), version, "{step}: {name}");
             // A process that was not restarted runs a deleted file.
@@ -185,7 +185,7 @@ impl Cluster {
     fn guests_are_undisturbed(&self) {
         for Guest { server, incarnation, session } in &self.guests {
             assert_eq!(server.incarnation(self.site.host(&server.host)), *incarnation, "the guest on {}", server.host);
-            session.goes_on(&self.site);
+            session.assert_alive(&self.site);
         }
     }
 }

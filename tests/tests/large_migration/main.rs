@@ -17,7 +17,7 @@ fn compute(admin: &Client, method: &str, path: &str, body: &Value) -> Answer {
     admin.send(method, &path, &version, body.as_deref().map(str::as_bytes)).expect("an answer")
 }
 
-/// A raw disk whose guest changes its memory faster than that can be sent.
+/// A raw disk whose guest dirties its memory faster than it can be sent.
 fn dirtying_disk(dir: &Path) -> Vec<u8> {
     let (object, sector) = (dir.join("dirty.o"), dir.join("dirty.raw"));
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/large_migration/dirty.s");

@@ -1,7 +1,7 @@
-//! Real guests and the machine that they run on: several nodes of one machine, what can be wrong on a node, and power cuts.
+//! Real guests and their machine: several nodes on one machine, node faults, and power loss.
 //!
-//! A long suite: `cargo xtask test --suite guests`. Needs what the target `guests` needs.
+//! A long suite: `cargo xtask test --suite guests`. It has the same requirements as the target `guests`.
 
-mod beside;
-mod causes;
+mod node_faults;
 mod power_loss;
+mod shared_machine;

@@ -35,10 +35,10 @@ fn drained_host_is_wiped_and_every_volume_is_intact() {
     let [detached, encrypted, exported, carried] =
         types.map(|kind| storage.create(&json!({ "size": 1, "volume_type": kind })));
     for (size, volume) in [(2, &detached), (3, &encrypted), (4, &exported)] {
-        // The size tells the guest's reports apart.
+        // The size distinguishes the guest's reports.
         storage.extend(volume, size);
         storage.attach(&a, volume);
-        tenant.tells(&a, &format!("sectors: {}", (size << 21) / 100_000));
+        tenant.wait_report(&a, &format!("sectors: {}", (size << 21) / 100_000));
         storage.detach(&a, volume);
     }
     let data =
@@ -47,23 +47,23 @@ fn drained_host_is_wiped_and_every_volume_is_intact() {
     let snapshot = storage.snapshot(&detached);
     storage.attach(&b, &exported);
     storage.attach(&a, &carried);
-    tenant.tells(&a, "sectors: 2097152");
-    tenant.tells(&b, "last: b ");
+    tenant.wait_report(&a, "sectors: 2097152");
+    tenant.wait_report(&b, "last: b ");
     let save = |rig: &Rig, volume: &String| {
         std::fs::copy(file_on(rig, &n1, volume), dir.path().join(volume)).expect("it is on the first host");
     };
     [&detached, &encrypted, &snapshot].into_iter().for_each(|volume| save(&rig, volume));
 
     let drain = ["node", "drain", &n1.name()];
-    let said = rig.said(&control, &drain);
-    println!("{said}");
-    let left = said.split_once("these have not moved").expect("one volume stays").1;
-    assert!(left.lines().count() == 3 && left.contains(&format!("server remove volume {b} {exported}")), "{said}");
+    let output = rig.stdout_of(&control, &drain);
+    println!("{output}");
+    let left = output.split_once("these have not moved").expect("one volume stays").1;
+    assert!(left.lines().count() == 3 && left.contains(&format!("server remove volume {b} {exported}")), "{output}");
     assert!(rig.command(&control, &["node", "remove", &n1.name()]).expect_err("it has a volume").contains(&exported));
     storage.detach(&b, &exported);
     save(&rig, &exported);
     println!("{}", rig.command(&control, &drain).expect("the host is empty"));
-    rig.command(&control, &["node", "remove", &n1.name()]).expect("it has nothing");
+    rig.command(&control, &["node", "remove", &n1.name()]).expect("it has no resources");
     rig.kill(&n1, Daemon::Agent);
     std::fs::remove_dir_all(file_on(&rig, &n1, "").ancestors().nth(1).expect("its volumes")).expect("it can be wiped");
 
@@ -72,8 +72,8 @@ fn drained_host_is_wiped_and_every_volume_is_intact() {
             [&n2, &n3].map(|host| file_on(&rig, host, volume)).into_iter().filter(|it| it.exists()).collect();
         assert!(copies.len() == 1 && is_same(&copies[0], &dir.path().join(volume)), "{volume}: {copies:?}");
     }
-    assert!(tenant.tells(&a, "sectors: 2097152").contains("first a"));
+    assert!(tenant.wait_report(&a, "sectors: 2097152").contains("first a"));
     storage.attach(&b, &encrypted);
-    assert!(tenant.tells(&b, "sectors: 62").contains("first a"));
+    assert!(tenant.wait_report(&b, "sectors: 62").contains("first a"));
     until("the audit is clean", Duration::from_secs(60), || rig.operator(&control, &["audit"]));
 }

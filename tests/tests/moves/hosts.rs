@@ -1,8 +1,8 @@
-//! An operator's day: a host is drained, rebooted and filled again; then it dies and is fenced.
+//! A host is drained, rebooted and undrained; then it fails and is fenced.
 
 use std::time::Duration;
 
-use cell_tests::rig::outside::{BRIDGE, Outside};
+use cell_tests::rig::external::{BRIDGE, ExternalNetwork};
 use cell_tests::rig::{Rig, Shape};
 use cell_tests::until;
 use serde_json::json;
@@ -18,13 +18,13 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
     let number = 2 + u8::try_from(std::process::id() % 250).expect("a small number");
     let shape = Shape { control: 1, nodes: 2, real: true, small_disks: false };
     let mut rig = Rig::build(number, dir.path(), shape, &mut |line| println!("{line}"));
-    let outside = Outside::make(&rig);
+    let outside = ExternalNetwork::create(&rig);
     let [control, n1, n2] = &rig.hosts()[..] else { panic!("three hosts") };
     let (control, n1, n2) = (control.clone(), n1.clone(), n2.clone());
     rig.command(&control, &["config", "set", "network.physnets", &format!("physnet1:{BRIDGE}")]).unwrap();
     let (admin, tenant) = (rig.admin(&control), Tenant::start(&rig, &control, dir.path()));
     let (network, subnet) = tenant.network("shop", "10.77.1.0/24");
-    let public = tenant.leads_outside(&outside, &[&subnet]);
+    let public = tenant.connect_external(&outside, &[&subnet]);
     let web = tenant.server("web", &n1.name(), &network, &public);
     let more = [
         ("availability_zone", json!(format!("nova:{}", n1.name()))),
@@ -32,36 +32,36 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
         ("metadata", json!({ "HA_Enabled": "True" })),
     ];
     let it = Witness::start(&admin, "it", &more);
-    let (booted, said) = (tenant.says(&web, "cat /proc/sys/kernel/random/boot_id"), it.says());
+    let (booted, report) = (tenant.ssh_output(&web, "cat /proc/sys/kernel/random/boot_id"), it.next_report());
 
-    // One session lasts until a second one tells it to end.
+    // One session lasts until a second one signals it to end.
     let session = "echo $$ > /tmp/session; until [ -e /tmp/end ]; do sleep 1; echo .; done; echo ended";
-    let through = |rig: &Rig, words: &[&str]| {
-        tenant.says(&web, "rm -f /tmp/end /tmp/session");
+    let through = |rig: &Rig, args: &[&str]| {
+        tenant.ssh_output(&web, "rm -f /tmp/end /tmp/session");
         std::thread::scope(|scope| {
-            let open = scope.spawn(|| tenant.once(&web, session));
-            tenant.says(&web, "cat /tmp/session");
-            let said = rig.said(&control, words);
-            println!("{said}");
-            tenant.says(&web, "touch /tmp/end");
+            let open = scope.spawn(|| tenant.ssh_once(&web, session));
+            tenant.ssh_output(&web, "cat /tmp/session");
+            let report = rig.stdout_of(&control, args);
+            println!("{report}");
+            tenant.ssh_output(&web, "touch /tmp/end");
             assert!(open.join().unwrap().expect("the session stays open").ends_with("ended"));
-            assert!(!said.contains("have not moved"));
+            assert!(!report.contains("have not moved"));
         });
     };
     through(&rig, &["node", "drain", &n1.name()]);
     assert_eq!(it.host(), n2.name());
-    it.goes_on(&said);
+    it.assert_same_boot(&report);
     rig.power_off(&n1);
     rig.power_on(&n1);
     rig.all_nodes_up(&control);
     through(&rig, &["node", "undrain", &n1.name(), "--back"]);
     assert_eq!(it.host(), n1.name());
-    it.goes_on(&said);
-    assert_eq!(tenant.says(&web, "cat /proc/sys/kernel/random/boot_id"), booted);
+    it.assert_same_boot(&report);
+    assert_eq!(tenant.ssh_output(&web, "cat /proc/sys/kernel/random/boot_id"), booted);
 
     let refused = rig.command(&control, &["node", "fence", &n1.name(), "--is-off"]).unwrap_err();
     assert!(refused.contains("its agent answers"), "{refused}");
-    // Debian's program for a power switch that is a file.
+    // Debian's dummy fence agent, whose power switch is a file.
     let switch = dir.path().join("switch");
     std::fs::write(&switch, "on").unwrap();
     let programs = rig.home(&control).join("fence");
@@ -70,18 +70,22 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
     std::fs::write(programs.join(n1.name()), described).unwrap();
     rig.command(&control, &["config", "set", "node.fence_seconds", "5"]).unwrap();
     rig.power_off(&n1);
-    until("the marked server is elsewhere", SETTLED_WITHIN, || {
-        if it.host() == n2.name() { Ok(()) } else { Err(it.host()) }
-    });
+    until(
+        "the HA server is evacuated",
+        SETTLED_WITHIN,
+        || {
+            if it.host() == n2.name() { Ok(()) } else { Err(it.host()) }
+        },
+    );
     assert_eq!(std::fs::read_to_string(switch).unwrap(), "off");
-    assert_eq!((it.rests().as_str(), &it.says()["from"]), ("ACTIVE", &json!(0)));
+    assert_eq!((it.wait_idle().as_str(), &it.next_report()["from"]), ("ACTIVE", &json!(0)));
     #[expect(clippy::disallowed_methods, reason = "it is printed, and nothing depends on it")]
     let fenced = std::time::Instant::now();
     println!("{}", rig.command(&control, &["node", "fence", &n1.name(), "--anew"]).expect("none is left"));
-    assert_ne!(tenant.says(&web, "cat /proc/sys/kernel/random/boot_id"), booted);
+    assert_ne!(tenant.ssh_output(&web, "cat /proc/sys/kernel/random/boot_id"), booted);
     println!("from the fence to a login elsewhere: {:.1} s", fenced.elapsed().as_secs_f64());
 
     rig.power_on(&n1);
     rig.all_nodes_up(&control);
-    until("the host has nothing of them any more", SETTLED_WITHIN, || rig.operator(&control, &["audit"]));
+    until("the host has removed the evacuated guests", SETTLED_WITHIN, || rig.operator(&control, &["audit"]));
 }

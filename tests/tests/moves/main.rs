@@ -1,8 +1,8 @@
-//! Real guests that change and move. Each counts in its memory, on its own disk and on a volume, and says on its console whether the three
-//! agree.
+//! Migration and reconfiguration of real guests. Each keeps a counter in memory, on its root disk and on a volume, and
+//! reports on its console whether they agree.
 
 #[path = "../networks/tenant.rs"]
-#[expect(dead_code, reason = "the suite of networks needs more of a tenant")]
+#[expect(dead_code, reason = "the network suite uses more of this module")]
 mod tenant;
 
 mod changes;

@@ -1,4 +1,4 @@
-//! A live move that does not get on, and what an administrator can do about it.
+//! A stalled live migration, which an administrator aborts or forces.
 
 use std::time::Duration;
 
@@ -15,17 +15,18 @@ fn ask(admin: &Client, method: &str, path: &str, body: &Value) -> cell_tests::An
     admin.send(method, &path, &version, body.as_deref().map(str::as_bytes)).expect("an answer")
 }
 
-/// Begins a move and stops its destination's QEMU in the middle of it: that process, and the path of the migration.
+/// Starts a live migration and stops the destination QEMU midway. Returns that PID and the migration's API path.
 fn stalled(cell: &Cell, admin: &Client, it: &Witness) -> (u32, String) {
     let machine = Machine::of(&cell.home());
     let source = until("there is one copy", SOON, || {
         let all = machine.processes().remove(&it.id).unwrap_or_default();
         all.first().copied().filter(|_| all.len() == 1).ok_or_else(|| format!("{all:?}"))
     });
-    // The move cannot get past a source that stands still.
+    // The migration cannot progress while the source is stopped.
     signal(source, Signal::STOP);
-    it.act(&json!({ "os-migrateLive": { "host": null, "block_migration": true, "disk_over_commit": false } })).is(202);
-    let number = until("it is being sent", SOON, || {
+    it.post_action(&json!({ "os-migrateLive": { "host": null, "block_migration": true, "disk_over_commit": false } }))
+        .is(202);
+    let number = until("the migration is running", SOON, || {
         let all = ask(admin, "GET", &format!("/os-migrations?instance_uuid={}", it.id), &Value::Null).is(200).body;
         let last = &all["migrations"][0];
         if last["status"] == "running" { Ok(last["id"].clone()) } else { Err(last.to_string()) }
@@ -37,26 +38,26 @@ fn stalled(cell: &Cell, admin: &Client, it: &Witness) -> (u32, String) {
 }
 
 #[test]
-fn live_move_is_aborted_and_another_one_forced() {
+fn live_migration_is_aborted_or_forced() {
     let mut cell = Cell::of_guests_on(2);
     cell.run();
     cell.nodes_up(2);
     let admin = cell.admin();
     let it = Witness::start(&admin, "it", &[]);
-    let (first, said) = (it.host(), it.says());
+    let (first, report) = (it.host(), it.next_report());
     for (method, tail, body, ends) in
         [("DELETE", "", Value::Null, "cancelled"), ("POST", "/action", json!({ "force_complete": null }), "completed")]
     {
         let (destination, path) = stalled(&cell, &admin, &it);
         ask(&admin, method, &format!("{path}{tail}"), &body).is(202);
-        // The source is told once a second.
+        // The abort or force request is sent to the source once a second.
         pause(Duration::from_secs(3));
         signal(destination, Signal::CONT);
-        assert_eq!(it.rests(), "ACTIVE");
+        assert_eq!(it.wait_idle(), "ACTIVE");
         let all = ask(&admin, "GET", &format!("/os-migrations?instance_uuid={}", it.id), &Value::Null).is(200);
         assert_eq!(all.text("/migrations/0/status"), ends);
         assert_eq!(it.host() == first, ends == "cancelled");
-        it.goes_on(&said);
+        it.assert_same_boot(&report);
     }
     admin.delete(&format!("/compute/v2.1/servers/{}", it.id)).is(204);
     admin.vanishes(&it.id);
@@ -70,14 +71,14 @@ fn guest_stays_when_the_destination_is_silent_for_long() {
     cell.nodes_up(2);
     let admin = cell.admin();
     let it = Witness::start(&admin, "it", &[]);
-    let (host, said) = (it.host(), it.says());
+    let (host, report) = (it.host(), it.next_report());
     let (destination, _) = stalled(&cell, &admin, &it);
-    // Longer than the source waits for progress.
+    // Longer than the source's progress timeout.
     pause(Duration::from_secs(75));
     if !cell_tests::has_ended(destination) {
         signal(destination, Signal::CONT);
     }
-    assert_eq!((it.rests().as_str(), it.host()), ("ACTIVE", host));
-    it.goes_on(&said);
+    assert_eq!((it.wait_idle().as_str(), it.host()), ("ACTIVE", host));
+    it.assert_same_boot(&report);
     cell.audits_clean(SOON);
 }

@@ -1,14 +1,15 @@
-//! A guest that knows whether it has lost anything.
+//! A guest that detects whether it has lost any state.
 
 use std::time::Duration;
 
 use cell_tests::{Client, until};
 use serde_json::{Value, json};
 
-/// Emulated guests, on a machine that does other things too.
-const TOLD_WITHIN: Duration = Duration::from_secs(200);
+/// Allows for emulated guests on a busy machine.
+const REPORTED_WITHIN: Duration = Duration::from_secs(200);
 
-/// It keeps a number in its memory, with a checksum of some megabytes there, and on its own disk. At each boot it begins with that on the disk.
+/// The guest keeps a counter both in memory, beside some checksummed megabytes, and on its root disk. Each boot resumes
+/// from the value on disk.
 const WITNESS: &str = r#"#!/bin/sh
 cat > /var/witness <<'SCRIPT'
 mkdir -p /run/w; head -c 4000000 /dev/urandom > /run/w/memory; sum=$(md5sum < /run/w/memory)
@@ -25,7 +26,7 @@ echo '::once:/bin/sh /var/witness' >> /etc/inittab
 sh /var/witness > /dev/null 2>&1 &
 "#;
 
-/// Such a server.
+/// A server that runs this script.
 pub(crate) struct Witness {
     admin: Client,
     pub(crate) id: String,
@@ -43,45 +44,46 @@ impl Witness {
         Witness { admin: admin.clone(), id }
     }
 
-    pub(crate) fn act(&self, action: &Value) -> cell_tests::Answer {
+    pub(crate) fn post_action(&self, action: &Value) -> cell_tests::Answer {
         self.admin.post(&format!("/compute/v2.1/servers/{}/action", self.id), action)
     }
 
-    fn told(&self) -> Result<Value, String> {
-        let said = self.act(&json!({ "os-getConsoleOutput": { "length": 50 } }));
-        let text = said.body["output"].as_str().unwrap_or_default();
+    fn last_report(&self) -> Result<Value, String> {
+        let response = self.post_action(&json!({ "os-getConsoleOutput": { "length": 50 } }));
+        let text = response.body["output"].as_str().unwrap_or_default();
         let mut lines = text.lines().rev().filter_map(|line| serde_json::from_str(line.split_once("witness ")?.1).ok());
-        lines.next().ok_or_else(|| said.body.to_string())
+        lines.next().ok_or_else(|| response.body.to_string())
     }
 
-    /// What it says next; it has lost nothing.
-    pub(crate) fn says(&self) -> Value {
-        let before = self.told().ok();
-        let now = until("the guest goes on counting", TOLD_WITHIN, || {
-            self.told().and_then(|now| if before.as_ref() == Some(&now) { Err(now.to_string()) } else { Ok(now) })
+    /// Waits for its next report, and checks that it has lost nothing.
+    pub(crate) fn next_report(&self) -> Value {
+        let before = self.last_report().ok();
+        let now = until("the guest keeps counting", REPORTED_WITHIN, || {
+            self.last_report()
+                .and_then(|now| if before.as_ref() == Some(&now) { Err(now.to_string()) } else { Ok(now) })
         });
         assert_eq!(now["lost"], 0, "{now}");
         now
     }
 
-    /// Does an action, and waits until that has ended well, with this status.
-    pub(crate) fn does(&self, action: &Value, status: &str) {
-        let answer = self.act(action);
+    /// Runs an action, and waits until it has succeeded with this status.
+    pub(crate) fn run_action(&self, action: &Value, status: &str) {
+        let answer = self.post_action(action);
         assert!((200..300).contains(&answer.status), "{action}: {}", answer.body);
         let path = format!("/compute/v2.1/servers/{}/os-instance-actions", self.id);
-        let shown = self.rests();
+        let shown = self.wait_idle();
         let last = &self.admin.get(&path).is(200).body["instanceActions"][0];
         let story = self.admin.get(&format!("{path}/{}", last["request_id"].as_str().unwrap_or_default())).body;
         assert_eq!((&last["message"], shown.as_str()), (&Value::Null, status), "{story}");
-        println!("{action} has ended on {}", self.host());
+        println!("{action} has finished on {}", self.host());
     }
 
-    /// Its status, once nothing is done to it.
-    pub(crate) fn rests(&self) -> String {
-        until("nothing is done to the server", TOLD_WITHIN, || {
+    /// Waits until it has no task state, and returns its status.
+    pub(crate) fn wait_idle(&self) -> String {
+        until("the server has no task state", REPORTED_WITHIN, || {
             let shown = self.admin.show(&self.id).is(200);
-            let rests = shown.body["server"]["OS-EXT-STS:task_state"].is_null();
-            if rests { Ok(shown.text("/server/status")) } else { Err(shown.body.to_string()) }
+            let is_idle = shown.body["server"]["OS-EXT-STS:task_state"].is_null();
+            if is_idle { Ok(shown.text("/server/status")) } else { Err(shown.body.to_string()) }
         })
     }
 
@@ -89,16 +91,16 @@ impl Witness {
         self.admin.show(&self.id).is(200).body["server"]["OS-EXT-SRV-ATTR:host"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// It was not restarted since it said `before`.
-    pub(crate) fn goes_on(&self, before: &Value) -> Value {
-        let now = self.says();
+    /// Checks that it has not rebooted since the report `before`.
+    pub(crate) fn assert_same_boot(&self, before: &Value) -> Value {
+        let now = self.next_report();
         assert_eq!(now["boot"], before["boot"], "{before} and then {now}");
         now
     }
 
-    /// It was restarted since, with the disk that it had.
-    pub(crate) fn has_its_disk(&self, before: &Value) -> Value {
-        let now = self.says();
+    /// Checks that it has rebooted since `before`, with its disk intact.
+    pub(crate) fn assert_disk_intact(&self, before: &Value) -> Value {
+        let now = self.next_report();
         assert!(
             now["boot"] != before["boot"] && now["from"].as_u64() >= before["count"].as_u64(),
             "{before} and then {now}"

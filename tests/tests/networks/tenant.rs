@@ -1,15 +1,15 @@
-//! A tenant who makes networks, leads them outside, and logs in to servers from there.
+//! A tenant that creates networks, connects them to an external network, and logs in to servers from there.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use cell_tests::rig::outside::Outside;
+use cell_tests::rig::external::ExternalNetwork;
 use cell_tests::rig::{Host, Rig};
 use cell_tests::{Client, Login, until};
 use serde_json::{Value, json};
 
-/// Several guests boot at the same time, emulated.
+/// Allows for several emulated guests that boot concurrently.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(400);
 const REACHED_WITHIN: Duration = Duration::from_secs(60);
 const KEY: &str = "test";
@@ -19,7 +19,7 @@ pub(crate) struct Tenant {
     login: Login,
 }
 
-/// A server, its address inside, and the one outside that leads to it.
+/// A server with its fixed IP and its floating IP.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) port: String,
@@ -29,11 +29,11 @@ pub(crate) struct Server {
 }
 
 impl Tenant {
-    /// The administrator of the cell, whose servers let in SSH and pings.
+    /// Logs in as the administrator, and allows SSH and ping to its servers.
     pub(crate) fn start(rig: &Rig, control: &Host, dir: &Path) -> Tenant {
         let (admin, login) = (rig.admin(control), Login::new(dir));
         let key = json!({ "keypair": { "name": KEY, "public_key": login.public() } });
-        admin.post("/compute/v2.1/os-keypairs", &key).is_made();
+        admin.post("/compute/v2.1/os-keypairs", &key).is_created();
         let tenant = Tenant { admin, login };
         let groups = format!("security-groups?name=default&project_id={}", tenant.admin.project);
         let group = tenant.admin.get(&format!("/network/v2.0/{groups}")).is(200).text("/security_groups/0/id");
@@ -49,21 +49,21 @@ impl Tenant {
         tenant
     }
 
-    /// Makes a thing of the network API; its id.
-    fn make(&self, kind: &str, what: &Value) -> String {
-        let made = self.admin.post(&format!("/network/v2.0/{}s", kind.replace('_', "-")), &json!({ kind: what }));
-        made.is(201).text(&format!("/{kind}/id"))
+    /// Creates a resource of the network API and returns its id.
+    fn make(&self, kind: &str, body: &Value) -> String {
+        let created = self.admin.post(&format!("/network/v2.0/{}s", kind.replace('_', "-")), &json!({ kind: body }));
+        created.is(201).text(&format!("/{kind}/id"))
     }
 
-    /// A network with one range; the ids of both.
+    /// Creates a network with one subnet, and returns both ids.
     pub(crate) fn network(&self, name: &str, range: &str) -> (String, String) {
         let network = self.make("network", &json!({ "name": name }));
         let subnet = self.make("subnet", &json!({ "network_id": network, "ip_version": 4, "cidr": range }));
         (network, subnet)
     }
 
-    /// Joins subnets by a router that leads outside; the external network.
-    pub(crate) fn leads_outside(&self, outside: &Outside, subnets: &[&String]) -> String {
+    /// Connects subnets to a router with an external gateway, and returns the external network.
+    pub(crate) fn connect_external(&self, outside: &ExternalNetwork, subnets: &[&String]) -> String {
         let public = self.make(
             "network",
             &json!({
@@ -88,13 +88,13 @@ impl Tenant {
         public
     }
 
-    /// The address outside that the router gives to servers without one of their own.
-    pub(crate) fn shared_address(&self) -> String {
+    /// The router's SNAT address, used by servers without a floating IP.
+    pub(crate) fn snat_address(&self) -> String {
         let routers = self.admin.get("/network/v2.0/routers?name=r").is(200);
         routers.text("/routers/0/external_gateway_info/external_fixed_ips/0/ip_address")
     }
 
-    /// A server on a host, with an address outside.
+    /// Creates a server on a host, with a floating IP.
     pub(crate) fn server(&self, name: &str, host: &str, network: &str, public: &str) -> Server {
         let mut body = self.admin.server(name);
         body["server"]["key_name"] = json!(KEY);
@@ -109,34 +109,34 @@ impl Tenant {
         Server { port, address, floating: shown.text("/floatingip/floating_ip_address"), floating_id }
     }
 
-    /// Leads the address outside of one server to another.
+    /// Associates one server's floating IP with another server.
     pub(crate) fn lead(&self, from: &Server, to: &Server) {
         let path = format!("/network/v2.0/floatingips/{}", from.floating_id);
-        let moved = self.admin.ask("PUT", &path, Some(&json!({ "floatingip": { "port_id": to.port } })));
-        moved.expect("an answer").is(200);
+        let response = self.admin.ask("PUT", &path, Some(&json!({ "floatingip": { "port_id": to.port } })));
+        response.expect("an answer").is(200);
     }
 
-    /// Takes a server's address outside away from it, or gives it back.
-    pub(crate) fn has_outside(&self, server: &Server, has: bool) {
+    /// Associates or disassociates a server's own floating IP.
+    pub(crate) fn set_floating_ip(&self, server: &Server, has: bool) {
         let port = has.then_some(&server.port);
         let path = format!("/network/v2.0/floatingips/{}", server.floating_id);
         let changed = self.admin.ask("PUT", &path, Some(&json!({ "floatingip": { "port_id": port } })));
         changed.expect("an answer").is(200);
     }
 
-    /// From now on a server speaks to another for some minutes, whether it is answered or not.
-    pub(crate) fn speaks(&self, from: &Server, to: &Server) {
+    /// Starts a background ping from one server to another, which runs for some minutes regardless of replies.
+    pub(crate) fn start_ping(&self, from: &Server, to: &Server) {
         let ping = format!("(ping -w 240 {} > /dev/null 2>&1 &)", to.address);
         self.login.run(&from.floating, &ping).expect("it has just been reached");
     }
 
-    /// What `command` says in a server, once it lets us in from outside.
-    pub(crate) fn says(&self, server: &Server, command: &str) -> String {
-        until(&format!("`{command}` at {}", server.floating), ANSWERS_WITHIN, || self.once(server, command))
+    /// Waits until a server accepts SSH on its floating IP, and returns the output of `command`.
+    pub(crate) fn ssh_output(&self, server: &Server, command: &str) -> String {
+        until(&format!("`{command}` at {}", server.floating), ANSWERS_WITHIN, || self.ssh_once(server, command))
     }
 
-    /// The same in one session, or why that has broken.
-    pub(crate) fn once(&self, server: &Server, command: &str) -> Result<String, String> {
+    /// The same with a single attempt; `Err` is the reason why the session failed.
+    pub(crate) fn ssh_once(&self, server: &Server, command: &str) -> Result<String, String> {
         self.login.run(&server.floating, command)
     }
 
@@ -147,7 +147,7 @@ impl Tenant {
         });
     }
 
-    /// Pings from one server to another address until the result is asked for: who has not answered how often.
+    /// Pings between two servers and from outside while `meanwhile` runs. Returns its result and the packet losses.
     pub(crate) fn pings<T>(&self, from: &Server, to: &Server, meanwhile: impl FnOnce() -> T) -> (T, Losses) {
         let stays = self
             .login
@@ -157,14 +157,14 @@ impl Tenant {
         let result = meanwhile();
         let from_outside = outside.end();
         let counted = "kill -INT $(cat /tmp/pinging); sleep 1; grep transmitted /tmp/pings";
-        let inside = until("the guest says what it has lost", REACHED_WITHIN, || {
-            self.login.run(&from.floating, counted).and_then(|said| lost(&said).ok_or(said))
+        let inside = until("the guest reports its packet loss", REACHED_WITHIN, || {
+            self.login.run(&from.floating, counted).and_then(|output| lost(&output).ok_or(output))
         });
         (result, Losses { from_outside, inside })
     }
 }
 
-/// Packets that were not answered, at one a second inside and five from outside.
+/// Unanswered pings, sent at one per second inside and five per second from outside.
 #[derive(Debug)]
 pub(crate) struct Losses {
     pub(crate) from_outside: u32,
@@ -184,18 +184,18 @@ impl Pings {
         Pings(ping.spawn().expect("ping is installed"))
     }
 
-    /// Ends them; how many were not answered.
+    /// Stops pinging and returns the number of lost packets.
     pub(crate) fn end(self) -> u32 {
         cell_tests::signal(self.0.id(), cell_tests::Signal::INT);
-        let said = self.0.wait_with_output().expect("it ends");
-        let said = String::from_utf8_lossy(&said.stdout);
-        lost(&said).unwrap_or_else(|| panic!("ping said {said:?}"))
+        let output = self.0.wait_with_output().expect("it ends");
+        let output = String::from_utf8_lossy(&output.stdout);
+        lost(&output).unwrap_or_else(|| panic!("ping printed {output:?}"))
     }
 }
 
 /// `12 packets transmitted, 11 received` and `12 packets transmitted, 11 packets received`.
-fn lost(said: &str) -> Option<u32> {
-    let line = said.lines().find(|line| line.contains("transmitted"))?;
+fn lost(output: &str) -> Option<u32> {
+    let line = output.lines().find(|line| line.contains("transmitted"))?;
     let mut numbers = line.split(',').filter_map(|part| part.trim().split(' ').next()?.parse::<u32>().ok());
     Some(numbers.next()?.saturating_sub(numbers.next()?))
 }

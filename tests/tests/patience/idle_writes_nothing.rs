@@ -1,11 +1,12 @@
-//! A cell in which nothing happens writes nothing: no heartbeat, no lease, no periodic record.
+//! An idle cell writes nothing: no heartbeat, no lease, no periodic record.
 
 use std::time::Duration;
 
 use cell_tests::{Cell, unchanged, written_bytes};
 
 const NODES: usize = 50;
-/// Without a byte for so long the cell counts as settled. Agents gather news of other nodes for ten seconds before they write it.
+/// The cell counts as settled after this long without a write. Agents batch updates about other nodes for ten seconds
+/// before they write them.
 const SETTLED: Duration = Duration::from_secs(12);
 const SLACK: Duration = Duration::from_secs(3);
 const WATCHED: Duration = Duration::from_secs(20);

@@ -1,11 +1,11 @@
-//! Who is there: told from outside, of real processes that are killed, stopped, cut off, renamed and restarted.
+//! Liveness, observed from outside, of real processes that are killed, stopped, partitioned, renamed and restarted.
 
 mod agents;
 mod bootstrap;
-mod cut_off;
 mod garbage;
 mod instances;
 mod names_taken;
+mod partition;
 mod planned_stop;
 
 use std::time::Duration;
@@ -15,13 +15,13 @@ use serde_json::Value;
 
 const WITHIN: Duration = Duration::from_secs(30);
 
-/// What operators are shown of `node`.
+/// The entry of `node` in `node list`.
 fn node(cell: &Cell, node: &str) -> Value {
     let nodes = cell.try_operator(&["node", "list"]).unwrap_or_default();
     nodes.as_array().into_iter().flatten().find(|one| one["name"] == node).cloned().unwrap_or_default()
 }
 
-/// Waits until operators are shown `node` with this status, and returns all that they are shown.
+/// Waits until `node list` shows the node with this status, and returns its entry.
 #[track_caller]
 fn becomes(cell: &Cell, name: &str, status: &str) -> Value {
     until(&format!("{name} is {status}"), WITHIN, || match node(cell, name) {
@@ -34,13 +34,14 @@ fn becomes(cell: &Cell, name: &str, status: &str) -> Value {
 #[track_caller]
 fn all_alive(watcher: &Watcher, all: &[&str]) {
     until("all are alive", WITHIN, || {
-        let missing: Vec<&&str> = all.iter().filter(|who| watcher.status(who) != "alive").collect();
+        let missing: Vec<&&str> = all.iter().filter(|process| watcher.status(process) != "alive").collect();
         if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?}; {:?}", watcher.ended())) }
     });
 }
 
-/// What was ever said of anybody but `but` that is not that it is alive.
-fn doubts(watcher: &Watcher, but: &[&str]) -> Vec<String> {
-    let doubts = watcher.events().into_iter().filter(|event| event.status != "alive" && !but.contains(&&*event.who));
-    doubts.map(|event| format!("{event:?}")).collect()
+/// Every update with a status other than alive, except for the processes in `but`.
+fn suspicions(watcher: &Watcher, but: &[&str]) -> Vec<String> {
+    let suspicions =
+        watcher.events().into_iter().filter(|event| event.status != "alive" && !but.contains(&&*event.process));
+    suspicions.map(|event| format!("{event:?}")).collect()
 }

@@ -1,8 +1,9 @@
-//! Whole cells and the product's own patience: tests that wait in real time for keepalives, grace periods and time limits.
+//! Tests of whole cells that wait in real time for the product's keepalives, grace periods and timeouts.
 //!
-//! A long suite: `cargo xtask test --suite patience`. What is quick to see stands in the target `cell`, which is in the gate.
+//! A long suite: `cargo xtask test --suite patience`. The quick tests are in the target `cell`, which is part of the
+//! gate.
 
-mod agent_away;
 mod idle_writes_nothing;
 mod liveness;
 mod slow_clients;
+mod unreachable_agent;

@@ -1,4 +1,5 @@
-//! A writer that is silent for longer than Ceph remembers it is fenced for good before another server gets its volume.
+//! A writer that is silent for longer than Ceph's watch timeout is permanently fenced before another server gets its
+//! volume.
 
 use std::time::Duration;
 
@@ -24,18 +25,18 @@ fn silent_writers_are_fenced_with_or_without_the_lock() {
     let [locked, lockless, unlocked] = [(); 3].map(|()| storage.create(&json!({ "size": 1 })));
     storage.attach(&a, &locked);
     storage.attach(&a, &lockless);
-    tenant.tells(&a, "last: a ");
+    tenant.wait_report(&a, "last: a ");
     storage.detach(&a, &lockless);
     ceph.disable_lock(&format!("volume-{lockless}"));
     storage.attach(&a, &lockless);
     storage.attach(&migrated, &unlocked);
-    tenant.tells(&migrated, "last: m ");
+    tenant.wait_report(&migrated, "last: m ");
     // A snapshot inherits the metadata of its volume, and must not fence that volume's writer.
     storage.delete("snapshot", &storage.snapshot(&unlocked));
-    tenant.admin.act(&migrated, &json!({ "pause": null })).is(202);
+    tenant.admin.server_action(&migrated, &json!({ "pause": null })).is(202);
     tenant.admin.reaches(&migrated, "PAUSED");
     let live = json!({ "host": n1.name(), "block_migration": true, "disk_over_commit": false });
-    tenant.admin.act(&migrated, &json!({ "os-migrateLive": live })).is(202);
+    tenant.admin.server_action(&migrated, &json!({ "os-migrateLive": live })).is(202);
     tenant.admin.reaches(&migrated, "PAUSED");
     assert_eq!(tenant.admin.show(&migrated).text("/server/OS-EXT-SRV-ATTR:host"), n1.name());
     assert_eq!(ceph.blocklist(), [], "no client has failed yet");
@@ -53,12 +54,12 @@ fn silent_writers_are_fenced_with_or_without_the_lock() {
     }
 
     // The guest `a` still writes to the volume without a lock, and reaches the pool again.
-    tenant.tells(&b, "disk: first a");
-    tenant.tells(&b, "last: b ");
+    tenant.wait_report(&b, "disk: first a");
+    tenant.wait_report(&b, "last: b ");
     rig.reconnect(&n1);
     for _ in 0..20 {
-        let told = tenant.told(&b);
-        assert!(told.contains("last: b "), "another guest writes too: {told}");
+        let report = tenant.last_report(&b);
+        assert!(report.contains("last: b "), "another guest writes too: {report}");
         pause(Duration::from_secs(1));
     }
 }

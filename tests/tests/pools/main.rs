@@ -1,4 +1,4 @@
-//! Volumes in a pool of Ceph, on hosts that come and go: the data is there for whoever has the volume, and for nobody else.
+//! Volumes in a Ceph pool while hosts fail and recover: only the attached server has access to the data.
 
 mod fencing;
 
@@ -12,7 +12,7 @@ use cell_tests::rig::{Daemon, Rig, Shape};
 use cell_tests::{Storage, pause, until};
 use serde_json::{Value, json};
 
-/// Longer than a host may be away before its volumes are free.
+/// Longer than the time after which the volumes of an unreachable host are released.
 const FREE_WITHIN: Duration = Duration::from_secs(120);
 
 /// A control host and two nodes whose volumes are in a new pool. Tests that run at once need different `offset`s.
@@ -49,81 +49,83 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
     let (a, b) = (tenant.server("a", &n1, &[]), tenant.server("b", &n2, &[]));
     let volume = storage.create(&json!({ "size": 1 }));
     storage.attach(&a, &volume);
-    tenant.tells(&a, "disk: first a");
+    tenant.wait_report(&a, "disk: first a");
     storage.extend(&volume, 2);
-    tenant.tells(&a, "sectors: 4194304");
+    tenant.wait_report(&a, "sectors: 4194304");
     let snapshot = storage.snapshot(&volume);
     let backup = storage.back_up(&volume);
-    println!("a server has marked a volume, which has grown under it, and was copied");
+    println!("a server marked a volume, which was extended online and copied");
 
     storage.detach(&a, &volume);
     storage.attach(&b, &volume);
-    tenant.tells(&b, "disk: first a");
-    tenant.tells(&b, "last: b ");
+    tenant.wait_report(&b, "disk: first a");
+    tenant.wait_report(&b, "last: b ");
     storage.detach(&b, &volume);
     for from in [json!({ "size": 2, "snapshot_id": snapshot }), json!({ "size": 3, "backup_id": backup })] {
         let copy = storage.create(&from);
         storage.becomes("volume", &copy, "available");
         storage.attach(&b, &copy);
-        tenant.tells(&b, "disk: first a");
+        tenant.wait_report(&b, "disk: first a");
         storage.detach(&b, &copy);
         storage.delete("volume", &copy);
     }
     println!("another host has read it, and its copies");
 
-    let act = |body: Value| {
+    let volume_action = |body: Value| {
         let path = format!("/volume/v3/volumes/{volume}/action");
         let version = [("OpenStack-API-Version", "volume 3.40")];
         tenant.admin.send("POST", &path, &version, Some(body.to_string().as_bytes())).expect("an answer").is(202);
         storage.becomes("volume", &volume, "available");
     };
-    act(json!({ "revert": { "snapshot_id": snapshot } }));
-    act(json!({ "os-update_readonly_flag": { "readonly": true } }));
+    volume_action(json!({ "revert": { "snapshot_id": snapshot } }));
+    volume_action(json!({ "os-update_readonly_flag": { "readonly": true } }));
     storage.attach(&b, &volume);
-    tenant.tells(&b, "last: a ");
+    tenant.wait_report(&b, "last: a ");
     pause(Duration::from_secs(3));
-    assert!(tenant.told(&b).contains("last: a "), "it was written to: {}", tenant.told(&b));
-    act(json!({ "os-force_detach": {} }));
-    act(json!({ "os-update_readonly_flag": { "readonly": false } }));
-    println!("it was as its snapshot again, could only be read, and was taken away by force");
+    assert!(tenant.last_report(&b).contains("last: a "), "it was written to: {}", tenant.last_report(&b));
+    volume_action(json!({ "os-force_detach": {} }));
+    volume_action(json!({ "os-update_readonly_flag": { "readonly": false } }));
+    println!("it was reverted to its snapshot, made read-only, and force-detached");
 
     storage.attach(&a, &volume);
-    tenant.tells(&a, "last: a ");
+    tenant.wait_report(&a, "last: a ");
     for is_full in [true, false] {
         ceph.fill(is_full);
-        until("the status says whether the pool is full", FREE_WITHIN, || {
-            let status = rig.said(&control, &["status"]);
+        until("status shows whether the pool is full", FREE_WITHIN, || {
+            let status = rig.stdout_of(&control, &["status"]);
             let shown = tenant.admin.get(&format!("/compute/v2.1/servers/{a}")).body;
             let waits = shown["server"]["OS-EXT-STS:power_state"] == 3;
             if (status.contains("is full"), waits) == (is_full, is_full) { Ok(()) } else { Err(status) }
         });
     }
-    let before = tenant.told(&a);
-    until("the server goes on", FREE_WITHIN, || if tenant.told(&a) == before { Err(before.clone()) } else { Ok(()) });
+    let before = tenant.last_report(&a);
+    until("the server resumes", FREE_WITHIN, || {
+        if tenant.last_report(&a) == before { Err(before.clone()) } else { Ok(()) }
+    });
     storage.detach(&a, &volume);
     let stray = "00000000-0000-4000-8000-000000000001";
     ceph.stray(&format!("volume-{stray}"), true);
-    let audit = rig.said(&control, &["audit"]);
+    let audit = rig.stdout_of(&control, &["audit"]);
     assert!(audit.contains(stray), "{audit}");
     ceph.stray(&format!("volume-{stray}"), false);
-    println!("a full pool was told of, and the server went on; an audit found a stray volume");
+    println!("a full pool was reported, and the server resumed; an audit found an orphaned volume");
 
-    for (name, place) in [("disks", "local"), ("shared", POOL)] {
-        let kind = json!({ "volume_type": { "name": name, "extra_specs": { "volume_backend_name": place } } });
+    for (name, backend) in [("disks", "local"), ("shared", POOL)] {
+        let kind = json!({ "volume_type": { "name": name, "extra_specs": { "volume_backend_name": backend } } });
         tenant.admin.post("/volume/v3/types", &kind).is(200);
         let retype = json!({ "os-retype": { "new_type": name, "migration_policy": "on-demand" } });
         storage.post(&format!("volumes/{volume}/action"), &retype);
         storage.becomes("volume", &volume, "available");
         assert_eq!(
             ceph.images().len(),
-            if place == POOL { 2 } else { 1 },
-            "the snapshot, and the volume if it is there"
+            if backend == POOL { 2 } else { 1 },
+            "the snapshot, and the volume if it is in the pool"
         );
         storage.attach(&b, &volume);
-        tenant.tells(&b, "disk: first a");
+        tenant.wait_report(&b, "disk: first a");
         storage.detach(&b, &volume);
     }
-    println!("it went to the disk of a host, and back");
+    println!("it was migrated to a host's disk, and back");
 
     let secret = json!({ "volume_type": { "name": "secret", "extra_specs": { "volume_backend_name": POOL } } });
     tenant.admin.post("/volume/v3/types", &secret).is(200);
@@ -131,7 +133,7 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
     let letters = storage.create(&json!({ "size": 1, "volume_type": "secret" }));
     for server in [&a, &b] {
         storage.attach(server, &letters);
-        tenant.tells(server, "disk: first a");
+        tenant.wait_report(server, "disk: first a");
         storage.detach(server, &letters);
     }
     let plain = json!({ "volume_type": { "name": "hidden", "extra_specs": { "volume_backend_name": "local" } } });
@@ -140,39 +142,41 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
     let notes = storage.create(&json!({ "size": 1, "volume_type": "hidden" }));
     for carried in [&letters, &notes] {
         storage.attach(&a, carried);
-        tenant.tells(&a, "last: a ");
+        tenant.wait_report(&a, "last: a ");
         for host in [&n2, &n1] {
             let live = json!({ "host": host.name(), "block_migration": true, "disk_over_commit": false });
-            tenant.admin.act(&a, &json!({ "os-migrateLive": live }));
+            tenant.admin.server_action(&a, &json!({ "os-migrateLive": live }));
             tenant.admin.reaches(&a, "ACTIVE");
             assert_eq!(tenant.admin.show(&a).text("/server/OS-EXT-SRV-ATTR:host"), host.name());
-            let before = tenant.tells(&a, "disk: first a");
-            until("it counts on", FREE_WITHIN, || if tenant.told(&a) == before { Err(before.clone()) } else { Ok(()) });
+            let before = tenant.wait_report(&a, "disk: first a");
+            until("it keeps counting", FREE_WITHIN, || {
+                if tenant.last_report(&a) == before { Err(before.clone()) } else { Ok(()) }
+            });
         }
         storage.detach(&a, carried);
         storage.attach(&b, carried);
-        tenant.tells(&b, "disk: first a");
+        tenant.wait_report(&b, "disk: first a");
         storage.detach(&b, carried);
         storage.delete("volume", carried);
     }
-    println!("encrypted ones were read on both hosts, and went with a server that moved live");
+    println!("encrypted volumes were read on both hosts, and followed a live migration");
 
     storage.attach(&a, &volume);
-    tenant.tells(&a, "last: a ");
+    tenant.wait_report(&a, "last: a ");
     rig.power_off(&n1);
     let path = format!("/compute/v2.1/servers/{a}/os-volume_attachments/{volume}");
     tenant.admin.delete(&path).is(202);
-    until("the volume is free without its host", FREE_WITHIN, || {
+    until("the volume is released without its host", FREE_WITHIN, || {
         let shown = tenant.admin.get(&format!("/volume/v3/volumes/{volume}")).body;
         if shown["volume"]["status"] == "available" { Ok(()) } else { Err(shown.to_string()) }
     });
     storage.attach(&b, &volume);
-    tenant.tells(&b, "last: b ");
-    // The guest on the other host has run on, cut off from everything. Now it is not any more.
+    tenant.wait_report(&b, "last: b ");
+    // The guest on the other host kept running while partitioned. The partition ends here.
     rig.power_on(&n1);
     for _ in 0..20 {
-        let told = tenant.told(&b);
-        assert!(told.contains("last: b "), "another writes too: {told}");
+        let report = tenant.last_report(&b);
+        assert!(report.contains("last: b "), "a second writer is active: {report}");
         pause(Duration::from_secs(1));
     }
     rig.all_nodes_up(&control);
@@ -180,14 +184,16 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
         let audit = rig.operator(&control, &["audit"])?;
         if audit["findings"].as_array().is_some_and(Vec::is_empty) { Ok(()) } else { Err(audit.to_string()) }
     });
-    println!("a host was cut off and came back: the volume was elsewhere, and its guest wrote nothing more");
+    println!(
+        "a host was partitioned and came back: the volume was attached elsewhere, and its guest wrote nothing more"
+    );
 
     let root = json!([{ "boot_index": 0, "uuid": tenant.admin.server("")["server"]["imageRef"], "source_type": "image", "destination_type": "volume",
                         "volume_size": 1, "delete_on_termination": true }]);
     let booted = tenant.server("c", &n1, &[("block_device_mapping_v2", root), ("imageRef", json!(""))]);
     rig.kill(&n1, Daemon::Agent);
     rig.start_ready(&n1, Daemon::Agent);
-    tenant.admin.act(&booted, &json!({ "reboot": { "type": "HARD" } })).is(202);
+    tenant.admin.server_action(&booted, &json!({ "reboot": { "type": "HARD" } })).is(202);
     pause(Duration::from_secs(2));
     tenant.admin.reaches(&booted, "ACTIVE");
     println!("a server has booted from a volume in the pool, twice");

@@ -1,24 +1,25 @@
-//! A cell of three control hosts and two nodes, each a network namespace: what it does when it loses any part.
+//! Failure of each component in a cell of three control hosts and two nodes, each a network namespace.
 //!
-//! One rig serves all: making it takes longer than any loss. `cargo xtask cell storm` does the same for longer.
+//! All scenarios share one rig, because creating it takes longer than any of them. `cargo xtask cell storm` runs them
+//! for longer.
 
 use std::time::Duration;
 
 use cell_tests::chaos::any_seed;
-use cell_tests::rig::{Measure, Rig, Shape, doors, losses, moves};
+use cell_tests::rig::{FaultSchedule, Rig, Shape, access, failures, store_migration};
 
 #[test]
-fn a_cell_of_many_hosts_bears_the_loss_of_any_part() {
+fn multi_host_cell_survives_loss_of_any_component() {
     let dir = tempfile::tempdir().expect("a directory");
     let number = 2 + u8::try_from(std::process::id() % 250).expect("a small number");
     let shape = Shape { control: 3, nodes: 2, real: false, small_disks: true };
     let mut rig = Rig::build(number, dir.path(), shape, &mut |line| println!("{line}"));
-    doors::are_shut(&rig);
+    access::assert_access_denied(&rig);
     let seconds = Duration::from_secs;
-    let measure = Measure { killing: seconds(12), between: seconds(2), harmed: seconds(6), seed: any_seed() };
-    println!("{measure:?}");
-    println!("{}", losses::all(&mut rig, measure));
-    losses::of_the_quorum(&mut rig);
-    losses::of_all_control(&mut rig, seconds(8));
-    moves::of_the_store(&mut rig);
+    let schedule = FaultSchedule { killing: seconds(12), between: seconds(2), outage: seconds(6), seed: any_seed() };
+    println!("{schedule:?}");
+    println!("{}", failures::all(&mut rig, schedule));
+    failures::lose_quorum(&mut rig);
+    failures::lose_all_control(&mut rig, seconds(8));
+    store_migration::migrate_and_restore(&mut rig);
 }

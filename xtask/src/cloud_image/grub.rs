@@ -1,4 +1,4 @@
-//! GRUB for both kinds of firmware, installed into a disk that is a plain file.
+//! Installs GRUB for BIOS and UEFI into a disk image file.
 
 use std::fs::{self, File};
 use std::io::{Seek, SeekFrom, Write as _};
@@ -8,19 +8,19 @@ use anyhow::Context;
 
 use super::{SECTOR, check, text};
 
-/// The program that UEFI starts, by its place below the root.
+/// The UEFI boot loader, relative to the root.
 pub(super) const EFI: &str = "boot/grub/bootx64.efi";
 
 const MODULES: &[&str] =
     &["part_gpt", "ext2", "normal", "linux", "search", "search_label", "configfile", "serial", "terminal", "echo"];
-/// By this much of the first sector the BIOS is served; the rest is the partition table's.
+/// Size of the BIOS boot code in the first sector; the rest belongs to the partition table.
 const BOOT_CODE: usize = 440;
-/// Where the first sector says at which sector the core begins.
+/// Offset in the first sector of the core image's start sector.
 const CORE_AT: u64 = 0x5c;
-/// Where the core's first sector says at which sector its rest begins.
+/// Offset in the core image's first sector of the sector number of its remainder.
 const REST_AT: u64 = 0x1f4;
 
-/// Writes the menu and both forms of the loader below `root`; returns the core that a BIOS loads.
+/// Writes the menu and both boot loaders below `root`. Returns the BIOS core image.
 pub(super) fn install(root: &Path) -> anyhow::Result<PathBuf> {
     let kernel = kernel(root)?;
     let initrd = kernel.replacen("vmlinuz", "initrd.img", 1);
@@ -55,8 +55,8 @@ fn kernel(root: &Path) -> anyhow::Result<String> {
     names.filter(|name| name.starts_with("vmlinuz-")).max().context("no kernel was installed")
 }
 
-/// What `grub-bios-setup` does, for a file instead of a device: the first sector is told where the core begins, and the core's
-/// first sector where its rest lies. Both are numbers of sectors.
+/// Does the job of `grub-bios-setup` on a file instead of a device: patches the core image's location into the first
+/// sector, and the location of its remainder into the core's first sector. Both are sector numbers.
 pub(super) fn make_bootable(disk: &Path, root: &Path, core: &Path, first_sector: u64) -> anyhow::Result<()> {
     let boot = fs::read(root.join("usr/lib/grub/i386-pc/boot.img"))?;
     let code = boot.get(..BOOT_CODE).context("GRUB's first sector is too short")?;

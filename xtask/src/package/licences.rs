@@ -7,14 +7,14 @@ use std::path::Path;
 use anyhow::Context;
 use serde_json::Value;
 
-use crate::{house, run};
+use crate::{paths, run};
 
-/// The files in which crates keep their licences begin so.
+/// File name prefixes of the crates' licence files.
 const NAMES: [&str; 4] = ["licen", "copying", "copyright", "notice"];
 
-/// One text for all; what several crates share stands once.
+/// The combined text; a licence that several crates share appears once.
 pub(super) fn all() -> anyhow::Result<String> {
-    let own = fs::read_to_string(house::root().join("LICENSE"))?;
+    let own = fs::read_to_string(paths::root().join("LICENSE"))?;
     let mut text = format!(
         "Mainstay is under the Apache License 2.0:\n\n{own}\nThe guest image tiny.qcow2 contains programs of Debian; their \
          licences are in it, in /usr/share/doc.\n\nThese crates are compiled into the program:\n\n"
@@ -27,20 +27,20 @@ pub(super) fn all() -> anyhow::Result<String> {
             let is_licence =
                 NAMES.iter().any(|start| file.file_name().to_string_lossy().to_lowercase().starts_with(start));
             if is_licence && file.file_type()?.is_file() {
-                let said = String::from_utf8_lossy(&fs::read(file.path())?).trim().to_owned();
-                texts.entry(said).or_default().insert(name.clone());
+                let content = String::from_utf8_lossy(&fs::read(file.path())?).trim().to_owned();
+                texts.entry(content).or_default().insert(name.clone());
             }
         }
     }
-    for (said, names) in texts {
+    for (content, names) in texts {
         let names = names.into_iter().collect::<Vec<_>>().join(", ");
-        text += &format!("\n{}\n{names}:\n\n{said}\n", "-".repeat(72));
+        text += &format!("\n{}\n{names}:\n\n{content}\n", "-".repeat(72));
     }
-    let scripts = fs::read_to_string(house::root().join("crates/api-console/assets/licences.txt"))?;
+    let scripts = fs::read_to_string(paths::root().join("crates/api-console/assets/licences.txt"))?;
     Ok(format!("{text}\n{}\nThe console's pages contain these packages:\n\n{scripts}", "-".repeat(72)))
 }
 
-/// Name with version, licence and directory of every crate of others that the program is built of.
+/// The name with version, the licence and the directory of every third-party crate in the binary.
 fn crates() -> anyhow::Result<Vec<(String, String, String)>> {
     let tree =
         ["tree", "--locked", "--package", "mainstay", "--edges", "normal", "--prefix", "none", "--format", "{p}"];

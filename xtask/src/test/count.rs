@@ -1,4 +1,4 @@
-//! How many tests passed, read from the runner's own words while they go by.
+//! Counts passed and failed tests by parsing the runner's output as it streams.
 
 use std::fmt;
 use std::io::{BufRead as _, BufReader};
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-/// What a runner counted.
+/// The totals of a test run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Count {
     passed: u64,
@@ -27,7 +27,7 @@ impl fmt::Display for Count {
     }
 }
 
-/// Runs tests with the standard runner, which sums up once for each binary.
+/// Runs tests with the standard runner, which prints one summary per binary.
 pub(super) fn libtest(command: &mut Command) -> anyhow::Result<Count> {
     let mut child = command.stdout(Stdio::piped()).spawn().context("cannot start the test runner")?;
     let pipe = child.stdout.take().context("the test runner has no output")?;
@@ -47,10 +47,10 @@ pub(super) fn libtest(command: &mut Command) -> anyhow::Result<Count> {
     Ok(count)
 }
 
-/// Numbers stand before their words in the runner's summary.
+/// Parses the runner's summary, in which each number precedes its label.
 fn read(summary: &str) -> Count {
-    let number = |part: &str, what: &str| part.trim().strip_suffix(what)?.trim().parse::<u64>().ok();
-    let number_of = |what| summary.split([';', '.']).filter_map(|part| number(part, what)).sum();
+    let number = |part: &str, label: &str| part.trim().strip_suffix(label)?.trim().parse::<u64>().ok();
+    let number_of = |label| summary.split([';', '.']).filter_map(|part| number(part, label)).sum();
     Count { passed: number_of("passed"), failed: number_of("failed") }
 }
 

@@ -1,4 +1,4 @@
-//! Which crates have examples in their documentation: running rustdoc over all others would cost minutes for nothing.
+//! Finds the crates with documentation examples: running rustdoc on the others would waste minutes.
 
 use crate::tidy::sources::Sources;
 

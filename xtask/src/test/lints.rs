@@ -1,6 +1,6 @@
-//! A build that fails when the compiler or a lint warns of anything.
+//! A build that fails on any compiler or lint warning.
 //!
-//! Cargo repeats the warnings of what it does not build again, so none is missed in a second run.
+//! Cargo replays the warnings of cached crates, so a second run misses none.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 use serde_json::Value;
 
-/// Runs a build; an error if it fails, or if anything in this workspace deserves a warning.
+/// Runs a build, and fails if it fails or the workspace has any warning.
 pub(super) fn none(command: &mut Command) -> anyhow::Result<()> {
     command.arg("--message-format=json").stdout(Stdio::piped());
     let mut child = command.spawn().context("cannot start cargo")?;
@@ -23,10 +23,10 @@ pub(super) fn none(command: &mut Command) -> anyhow::Result<()> {
     }
     let status = child.wait()?;
     if !status.success() {
-        bail!("the build ended with {status}");
+        bail!("the build exited with {status}");
     }
     if warnings > 0 {
-        bail!("{warnings} warnings, and none is left in: `cargo xtask fix` mends those that a machine can");
+        bail!("{warnings} warnings, and none are allowed: `cargo xtask fix` fixes the machine-fixable ones");
     }
     Ok(())
 }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_are_told_from_other_messages() {
+    fn only_warnings_count_as_warnings() {
         let says = |text: &str| is_warning(&serde_json::from_str(text).expect("JSON"));
         assert!(says(r#"{"reason":"compiler-message","message":{"level":"warning"}}"#));
         assert!(!says(r#"{"reason":"compiler-message","message":{"level":"note"}}"#));

@@ -1,7 +1,7 @@
-//! The long suites: what takes minutes, draws seeds that are fresh with each commit, or waits in real time.
+//! The long suites: those that take minutes, use new seeds with each commit, or wait in real time.
 //!
-//! They run by hand before a large change is called done. Each can be run alone, and a run that was ended goes on where it
-//! was. One that fails does not keep the others from running.
+//! They are run by hand before a large change is complete. Each can be run alone, and an interrupted run resumes where
+//! it stopped. A failing suite does not stop the others.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use anyhow::bail;
 use steps::Stages;
 
-use super::passed::Passed;
+use super::passed::PassedSuites;
 use super::{built, client, count, doctests};
-use crate::{cloud_image, go, host_image, house, on_debian, package, packages, qemu, run, servers, sim, upgrade};
+use crate::{cloud_image, go, host_image, on_debian, package, packages, paths, qemu, run, servers, sim, upgrade};
 
 /// Their test targets: those with `test = false` in a `Cargo.toml`.
 pub(super) const TARGETS: &[&str] = &[
@@ -35,51 +35,48 @@ pub(super) const TARGETS: &[&str] = &[
 
 type Run = fn() -> anyhow::Result<()>;
 
-/// Each with its name and what it is.
+/// Each suite with its name and description.
 const SUITES: &[(&str, &str, Run)] = &[
-    ("gate", "what `cargo xtask test` runs", gate),
+    ("gate", "the checks of `cargo xtask test`", gate),
     ("documentation", "rustdoc without a warning, and its examples", documentation),
     ("client", "the unmodified openstack client, and OpenStack's placement service beside ours", client::client),
     ("terraform", "a configuration applied, changed, imported and destroyed by Terraform", client::terraform::suite),
     ("ansible", "playbooks of `openstack.cloud`, each run twice", client::ansible::suite),
     ("prometheus", "the Prometheus exporter for OpenStack clouds", client::prometheus::suite),
-    (
-        "horizon",
-        "every page of OpenStack's dashboard, and an afternoon's work in it, in a browser",
-        client::horizon::suite,
-    ),
+    ("horizon", "every page of OpenStack's dashboard, and typical tasks in it, in a browser", client::horizon::suite),
     ("consoles", "a browser that types into a server", client::consoles::suite),
-    ("pages", "the console in a browser: daily jobs, three sizes of screens, many servers", client::pages::suite),
+    ("pages", "the web console in a browser: daily tasks, three screen sizes, many servers", client::pages::suite),
     ("patience", "whole cells and the product's own timeouts, in real time", || tests(&["patience"])),
-    ("guests", "real guests on bad days", || tests(&["machines", "real_guest"])),
-    ("distributions", "Debian cloud images as users have them, from their first boot to a login", distributions),
+    ("guests", "real guests under node faults and power loss", || tests(&["machines", "real_guest"])),
+    ("distributions", "Debian cloud images, from their first boot to a login", distributions),
     ("installed", "the Debian package on hosts with systemd, as the manual says", installed),
     ("upgrade", "rolling upgrades from the previous release and rollbacks, under load", upgrade::suite),
-    ("storms", "real processes killed, held and starved under load", || tests(&["chaos"])),
-    ("hosts", "a cell of many hosts that loses each part", || tests(&["rig"])),
-    ("networks", "servers on three hosts, reached from outside, on bad days", || tests(&["networks"])),
-    ("moves", "servers that change and move, on hosts that are drained and fenced", moves),
+    ("storms", "real processes killed, paused and starved under load", || tests(&["chaos"])),
+    ("hosts", "a multi-host cell that loses each component", || tests(&["rig"])),
+    ("networks", "servers on three hosts with external access, under failures", || tests(&["networks"])),
+    ("moves", "server migration and reconfiguration, on hosts that are drained and fenced", migrations),
     ("large-migration", "a live migration that sends more than 70 GB", large_migration),
-    ("lent", "volumes on the disk of one host for servers on another, while hosts come and go", || tests(&["lent"])),
-    ("pools", "volumes in a pool of Ceph, on hosts that are cut off and come back", pools),
-    ("buckets", "images and backups in a bucket of S3", buckets),
+    ("lent", "local volumes exported to servers on other hosts, while hosts fail and recover", || tests(&["lent"])),
+    ("pools", "volumes in a Ceph pool, on hosts that are partitioned and recover", pools),
+    ("buckets", "images and backups in an S3 bucket", buckets),
     ("kernel", "networks on Debian's kernel, with its WireGuard and its VLANs", on_debians_kernel),
-    ("servers", "the store, the bus and a cell of many hosts on current releases of etcd and NATS", on_current_servers),
-    ("simulation", "whole cells at random, on simulated time, with fresh seeds", simulation),
-    ("sweep", "every workflow, harmed at every boundary between effects", sim::sweep),
-    ("planted", "bugs that are put in on purpose, and must be found", || simulated("planted")),
+    ("servers", "the store, the bus and a multi-host cell on current releases of etcd and NATS", on_current_servers),
+    ("simulation", "randomised whole cells on simulated time, with fresh seeds", simulation),
+    ("sweep", "fault injection into every workflow at every boundary between effects", sim::sweep),
+    ("planted", "deliberately planted bugs, which must be found", || simulated("planted")),
 ];
 
-/// Runs those that are named, or all; without `again` only those that have not passed yet.
+/// Runs the named suites, or else all; in the latter case without `again`, only those that have not passed yet.
 pub(super) fn run(names: &[String], again: bool) -> anyhow::Result<()> {
     if let Some(unknown) = names.iter().find(|name| !SUITES.iter().any(|(known, ..)| known == name)) {
-        let known: Vec<String> = SUITES.iter().map(|(name, what, _)| format!("  {name:<14} {what}")).collect();
+        let known: Vec<String> =
+            SUITES.iter().map(|(name, description, _)| format!("  {name:<14} {description}")).collect();
         bail!("there is no suite `{unknown}`; there are\n{}", known.join("\n"));
     }
-    let mut passed = Passed::read()?;
+    let mut passed = PassedSuites::read()?;
     let mut stages = Stages::new();
     stages.run("packages", packages::for_tests)?;
-    stages.run("guest image", || guest_image::build(&house::guest_image(), &mut |line| println!("{line}")))?;
+    stages.run("guest image", || guest_image::build(&paths::guest_image(), &mut |line| println!("{line}")))?;
     let mut failed = Vec::new();
     for (name, _, suite) in SUITES {
         if names.is_empty() {
@@ -102,7 +99,7 @@ pub(super) fn run(names: &[String], again: bool) -> anyhow::Result<()> {
     if !failed.is_empty() {
         bail!("failed: {}", failed.join(", "));
     }
-    println!("\nall of it passed");
+    println!("\nall suites passed");
     Ok(())
 }
 
@@ -129,7 +126,7 @@ fn documentation() -> anyhow::Result<()> {
     count::libtest(&mut examples).map(drop)
 }
 
-/// Runs test targets by their names, with the programs that they start.
+/// Builds the binaries, and runs the named test targets.
 fn tests(targets: &[&str]) -> anyhow::Result<()> {
     super::build()?;
     let mut command = built();
@@ -140,7 +137,7 @@ fn tests(targets: &[&str]) -> anyhow::Result<()> {
     count::libtest(&mut command).map(drop)
 }
 
-/// A service that speaks S3, from its makers.
+/// An S3 server, built from its upstream sources.
 const BUCKETS: go::Program = go::Program {
     name: "versitygw",
     module: "github.com/versity/versitygw@v1.8.0",
@@ -154,22 +151,22 @@ fn buckets() -> anyhow::Result<()> {
     count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "buckets"])).map(drop)
 }
 
-/// The places of programs, with those in `dir` before others of their name.
+/// `PATH` with `dir` prepended.
 fn first_in_path(dir: PathBuf) -> anyhow::Result<OsString> {
     let own = std::env::var_os("PATH").unwrap_or_default();
     Ok(std::env::join_paths(std::iter::once(dir).chain(std::env::split_paths(&own)))?)
 }
 
-/// With this machine's QEMU, and with one that sends memory while the guest runs.
-fn moves() -> anyhow::Result<()> {
-    packages::for_moves()?;
+/// Runs with this machine's QEMU, and with one that transfers memory while the guest runs.
+fn migrations() -> anyhow::Result<()> {
+    packages::for_migrations()?;
     tests(&["moves"])?;
     let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
     count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "moves"])).map(drop)
 }
 
 fn large_migration() -> anyhow::Result<()> {
-    packages::for_moves()?;
+    packages::for_migrations()?;
     super::build()?;
     let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
     let only = ["test", "--workspace", "--locked", "--test", "large_migration"];
@@ -208,7 +205,7 @@ fn on_debians_kernel() -> anyhow::Result<()> {
     count::libtest(command.args(["test", "--workspace", "--locked", "--test", "kernel"])).map(drop)
 }
 
-/// The tests of the store on etcd, by their modules.
+/// The test modules of the store on etcd.
 const OF_THE_STORE: &[&str] = &["--lib", "--", "tests::conforms", "tests::members", "tests::single", "tests::users"];
 
 /// The gate uses Debian's releases.
@@ -227,7 +224,7 @@ fn on_current_servers() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A test target of the simulator, optimised: it computes for minutes.
+/// Runs a test target of the simulator, optimised because it computes for minutes.
 fn simulated(target: &str) -> anyhow::Result<()> {
     let args = ["test", "--package", "sim", "--profile", sim::PROFILE, "--locked", "--no-fail-fast", "--test", target];
     count::libtest(run::cargo(args).args(["--", "--nocapture"])).map(drop)

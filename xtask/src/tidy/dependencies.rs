@@ -1,11 +1,11 @@
-//! What may come into the house from others: under which licences, once each, and with one cryptography.
+//! Rules for third-party crates: allowed licences, one version each, and a single cryptography provider.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::graph::{Graph, Package};
 use super::{Exception, except, licence};
 
-/// Licences that ask for no more than their text being kept.
+/// Licences that only require their text to be preserved.
 const LICENCES: &[&str] = &[
     "0BSD",
     "Apache-2.0",
@@ -24,9 +24,9 @@ const LICENCES: &[&str] = &[
 
 /// Crates under another licence.
 const OTHERWISE_LICENSED: &[Exception] =
-    &[("libbz2-rs-sys", "the licence of bzip2 itself: like BSD, and altered versions must say that they are")];
+    &[("libbz2-rs-sys", "the licence of bzip2 itself: BSD-like, and altered versions must be marked as such")];
 
-/// Crates of which two versions are built, because two that we use ask for different ones.
+/// Crates that are built in two versions, because two of our dependencies require different ones.
 const TWICE: &[Exception] = &[
     ("base64", "tonic and pem are one version apart"),
     ("block-buffer", ARGON2),
@@ -34,7 +34,7 @@ const TWICE: &[Exception] = &[
     ("crypto-common", ARGON2),
     ("digest", ARGON2),
     ("foldhash", "comes with hashbrown"),
-    ("getrandom", "ring asks for the one before last; small, and both call the kernel"),
+    ("getrandom", "ring requires an older version; small, and both call the kernel"),
     ("hashbrown", "protox uses petgraph, which is behind; only while building"),
     ("itertools", "prost-build is behind prost-derive; only while building"),
     ("rand", "the WebSockets of axum are one version behind"),
@@ -43,30 +43,30 @@ const TWICE: &[Exception] = &[
     ("synstructure", "comes with syn"),
 ];
 
-const ARGON2: &str = "argon2's last release is of the generation of these crates before the one that md-5 and rand use";
+const ARGON2: &str = "argon2's last release uses the previous generation of these crates, unlike md-5 and rand";
 
-/// A second implementation of what there is already; one provider of cryptography is enough to keep safe.
+/// Crates that duplicate existing functionality; one cryptography provider is enough to maintain.
 const BANNED: &[(&str, &str)] = &[
     ("aws-lc-rs", "rustls runs on ring here"),
     ("aws-lc-sys", "rustls runs on ring here"),
-    ("boring", "rustls is the TLS of this house"),
-    ("native-tls", "rustls is the TLS of this house"),
-    ("openssl", "rustls is the TLS of this house"),
-    ("openssl-sys", "rustls is the TLS of this house"),
-    ("reqwest", "hyper is there already"),
+    ("boring", "this project uses rustls for TLS"),
+    ("native-tls", "this project uses rustls for TLS"),
+    ("openssl", "this project uses rustls for TLS"),
+    ("openssl-sys", "this project uses rustls for TLS"),
+    ("reqwest", "this project already uses hyper"),
 ];
 
 pub(super) fn check(graph: &Graph) -> Vec<String> {
-    let mut complaints = except("licences", OTHERWISE_LICENSED, graph.packages.iter().filter_map(unlicensed));
-    complaints.extend(except("duplicates", TWICE, duplicates(graph)));
+    let mut violations = except("licences", OTHERWISE_LICENSED, graph.packages.iter().filter_map(unlicensed));
+    violations.extend(except("duplicates", TWICE, duplicates(graph)));
     for package in &graph.packages {
         if let Some((_, why)) = BANNED.iter().find(|(name, _)| *name == package.name) {
             let users = graph.packages.iter().filter(|user| user.needs(&package.name));
             let users: Vec<&str> = users.map(|user| user.name.as_str()).collect();
-            complaints.push(format!("{} (for {}) is not welcome: {why}", package.name, users.join(", ")));
+            violations.push(format!("{} (for {}) is banned: {why}", package.name, users.join(", ")));
         }
     }
-    complaints
+    violations
 }
 
 fn unlicensed(package: &Package) -> Option<(String, String)> {

@@ -1,22 +1,21 @@
-//! Documents keep their promises: the commands that they name exist, their links lead somewhere, and the tests that
-//! they cite are there.
+//! Checks references in documents: the commands, link targets and tests that they name must exist.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::sources::{File, Sources};
-use crate::house;
+use crate::paths;
 
 pub(super) fn check(sources: &Sources) -> Vec<String> {
     let verbs: BTreeSet<String> = crate::verbs().into_iter().collect();
     let tests = tests(sources);
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for file in sources.ending(".md") {
-        complaints.extend(commands(file, &verbs));
-        complaints.extend(links(file));
-        complaints.extend(cited(file, &tests));
+        violations.extend(commands(file, &verbs));
+        violations.extend(links(file));
+        violations.extend(cited(file, &tests));
     }
-    complaints
+    violations
 }
 
 fn commands(file: &File, verbs: &BTreeSet<String>) -> Vec<String> {
@@ -29,21 +28,21 @@ fn commands(file: &File, verbs: &BTreeSet<String>) -> Vec<String> {
 }
 
 fn links(file: &File) -> Vec<String> {
-    let folder = house::root().join(Path::new(&file.path).parent().unwrap_or(Path::new("")));
-    let mut complaints = Vec::new();
+    let folder = paths::root().join(Path::new(&file.path).parent().unwrap_or(Path::new("")));
+    let mut violations = Vec::new();
     for after in file.text.split("](").skip(1) {
         let Some((target, _)) = after.split_once(')') else { continue };
         let path = target.split('#').next().unwrap_or_default();
         if !path.is_empty() && !path.contains("://") && !folder.join(path).exists() {
-            complaints.push(format!("{}: the link to {target} leads nowhere", file.path));
+            violations.push(format!("{}: the link to {target} is broken", file.path));
         }
     }
-    complaints
+    violations
 }
 
 /// Citations have the form `crate: name_of_the_test`, in backticks.
 fn cited(file: &File, tests: &BTreeSet<(String, String)>) -> Vec<String> {
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for quoted in file.text.lines().flat_map(|line| line.split('`').skip(1).step_by(2)) {
         let Some((home, name)) = quoted.split_once(": ") else { continue };
         let is_name = |text: &str, more: char| {
@@ -51,13 +50,13 @@ fn cited(file: &File, tests: &BTreeSet<(String, String)>) -> Vec<String> {
         };
         if is_name(home, '-') && is_name(name, '_') && name.contains('_') {
             let known = tests.contains(&(home.to_owned(), name.to_owned()));
-            complaints.extend((!known).then(|| format!("{}: crate {home} has no test {name}", file.path)));
+            violations.extend((!known).then(|| format!("{}: crate {home} has no test {name}", file.path)));
         }
     }
-    complaints
+    violations
 }
 
-/// Every function that is marked as a test, with the folder of its crate.
+/// Every test function, with the directory of its crate.
 fn tests(sources: &Sources) -> BTreeSet<(String, String)> {
     let mut tests = BTreeSet::new();
     for file in sources.rust() {
@@ -85,7 +84,7 @@ mod tests_of_documents {
     }
 
     #[test]
-    fn promises_that_are_not_kept_are_found() {
+    fn broken_references_are_found() {
         let verbs = BTreeSet::from(["test".to_owned()]);
         assert!(commands(&file("`cargo xtask test --quick`, then"), &verbs).is_empty());
         assert_eq!(commands(&file("`cargo xtask fly`"), &verbs).len(), 1);

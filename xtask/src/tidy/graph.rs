@@ -10,30 +10,32 @@ use crate::run;
 /// The only platform that is built and tested.
 const PLATFORM: &str = "x86_64-unknown-linux-gnu";
 
-/// A crate, ours or another's.
+/// A workspace or third-party crate.
 pub(super) struct Package {
     pub(super) name: String,
     pub(super) version: String,
-    /// What its manifest states, if anything.
+    /// The licence in its manifest, if any.
     pub(super) licence: Option<String>,
-    /// Ours: the floor that its manifest names, if any.
-    pub(super) floor: Option<String>,
-    /// Whether it is of this workspace.
+    /// For workspace crates: the layer in the manifest's `floor` key, if any.
+    pub(super) layer: Option<String>,
+    /// Whether it is a member of this workspace.
     pub(super) ours: bool,
-    /// The names of the crates that its manifest asks for, by the place where they are needed.
-    pub(super) uses: BTreeMap<Use, BTreeSet<String>>,
+    /// The names of its declared dependencies, by dependency kind.
+    pub(super) uses: BTreeMap<DependencyKind, BTreeSet<String>>,
 }
 
 impl Package {
     /// Whether the product needs `name` because of this crate; its own tests do not count.
     pub(super) fn needs(&self, name: &str) -> bool {
-        [Use::Normal, Use::Build].iter().any(|place| self.uses.get(place).is_some_and(|names| names.contains(name)))
+        [DependencyKind::Normal, DependencyKind::Build]
+            .iter()
+            .any(|kind| self.uses.get(kind).is_some_and(|names| names.contains(name)))
     }
 }
 
-/// Where a dependency is needed.
+/// The kind of a dependency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Use {
+pub(super) enum DependencyKind {
     Normal,
     Build,
     Tests,
@@ -48,7 +50,7 @@ impl Graph {
     pub(super) fn read() -> anyhow::Result<Graph> {
         let args = ["metadata", "--format-version", "1", "--locked", "--filter-platform", PLATFORM];
         let text = run::output(&mut run::cargo(args)).context("Cargo.lock does not match the manifests")?;
-        Graph::of(&serde_json::from_str(&text)?).context("cargo metadata has another shape than expected")
+        Graph::of(&serde_json::from_str(&text)?).context("cargo metadata has an unexpected format")
     }
 
     fn of(metadata: &Value) -> Option<Graph> {
@@ -62,20 +64,20 @@ impl Graph {
             if !resolved.contains(id) {
                 continue;
             }
-            let mut uses: BTreeMap<Use, BTreeSet<String>> = BTreeMap::new();
+            let mut uses: BTreeMap<DependencyKind, BTreeSet<String>> = BTreeMap::new();
             for dependency in package["dependencies"].as_array()? {
-                let place = match dependency["kind"].as_str() {
-                    None => Use::Normal,
-                    Some("build") => Use::Build,
-                    Some(_) => Use::Tests,
+                let kind = match dependency["kind"].as_str() {
+                    None => DependencyKind::Normal,
+                    Some("build") => DependencyKind::Build,
+                    Some(_) => DependencyKind::Tests,
                 };
-                uses.entry(place).or_default().insert(dependency["name"].as_str()?.to_owned());
+                uses.entry(kind).or_default().insert(dependency["name"].as_str()?.to_owned());
             }
             packages.push(Package {
                 name: package["name"].as_str()?.to_owned(),
                 version: package["version"].as_str()?.to_owned(),
                 licence: package["license"].as_str().map(str::to_owned),
-                floor: package["metadata"]["floor"].as_str().map(str::to_owned),
+                layer: package["metadata"]["floor"].as_str().map(str::to_owned),
                 ours: members.contains(id),
                 uses,
             });

@@ -1,6 +1,6 @@
-//! Reading a licence expression: `MIT OR Apache-2.0`, `(MIT OR Apache-2.0) AND Unicode-3.0`.
+//! Parses a licence expression: `MIT OR Apache-2.0`, `(MIT OR Apache-2.0) AND Unicode-3.0`.
 
-/// Whether the expression can be satisfied with licences that `fine` accepts. What cannot be read is not allowed.
+/// Whether the expression can be satisfied with licences that `fine` accepts. An unparsable expression is not allowed.
 pub(super) fn allowed(expression: &str, fine: impl Fn(&str) -> bool) -> bool {
     let spaced = expression.replace('(', " ( ").replace(')', " ) ").replace('/', " OR ");
     let mut words = spaced.split_whitespace().peekable();

@@ -1,24 +1,27 @@
-//! Who may call a method is decided for every method: the table of `rpc` and the services under `proto/` name the same.
+//! Every RPC method has an authorization rule: the table in `rpc` and the services under `proto/` must list the same
+//! methods.
 
 use std::collections::BTreeSet;
 
 use super::sources::Sources;
 
-/// Where the table is.
+/// The file with the table.
 const TABLE: &str = "crates/rpc/src/authz.rs";
 
 pub(super) fn check(sources: &Sources) -> Vec<String> {
-    let Some(table) = sources.get(TABLE) else { return vec![format!("{TABLE} is gone, and with it the rules")] };
-    // Protocols of others, beside the crates that speak them, are not called on us.
+    let Some(table) = sources.get(TABLE) else {
+        return vec![format!("{TABLE} is missing, so the authorization rules cannot be checked")];
+    };
+    // Third-party protocols, which are stored beside their client crates, are not served by us.
     let ours = sources.ending(".proto").filter(|file| file.path.starts_with("proto/"));
     let declared: BTreeSet<String> = ours.flat_map(|file| declared(&file.text)).collect();
     let ruled = ruled(&table.text);
-    let unruled = declared.difference(&ruled).map(|method| format!("{TABLE}: no rule says who may call {method}"));
+    let unruled = declared.difference(&ruled).map(|method| format!("{TABLE}: {method} has no authorization rule"));
     let unknown = ruled.difference(&declared).map(|method| format!("{TABLE}: {method} is in no file under proto/"));
     unruled.chain(unknown).collect()
 }
 
-/// The methods that a protocol declares, as they are called: `/package.Service/Method`.
+/// The methods that a protocol declares, as `/package.Service/Method`.
 fn declared(proto: &str) -> Vec<String> {
     let (mut package, mut service, mut methods) = ("", "", Vec::new());
     for line in proto.lines().map(|line| line.split("//").next().unwrap_or_default().trim()) {
@@ -33,7 +36,7 @@ fn declared(proto: &str) -> Vec<String> {
     methods
 }
 
-/// The methods that the table names, its tests aside.
+/// The methods in the table, excluding its tests.
 fn ruled(table: &str) -> BTreeSet<String> {
     let product = table.split("#[cfg(test)]").next().unwrap_or_default();
     product.split('"').filter(|text| text.starts_with("/mainstay.")).map(str::to_owned).collect()

@@ -1,11 +1,11 @@
-//! Texts for people begin their sentences with the thing that is meant, and names of tests can be read at a glance.
+//! Style rules: sentences in user-facing texts start with a concrete subject, and test names are short.
 
 use super::sources::{File, Sources};
 
-/// As the subject of a statement each of these hides what is meant.
+/// Words that are too vague to be the subject of a statement.
 const VAGUE: &[&str] = &["Nobody", "Somebody", "What", "Whatever", "Who", "Whoever"];
 const TEST_NAME_CHARS_MAX: usize = 60;
-/// Records of how somebody decided once. New ones are written plainly, old ones are left as they are.
+/// Decision records. New ones follow the style rules, and old ones are left unchanged.
 const HISTORY: &str = "docs/decisions/";
 /// The command line's help.
 const HELP: [&str; 2] = ["crates/mainstay/src/cli/args", "crates/mainstay/src/process/options.rs"];
@@ -13,7 +13,7 @@ const HELP: [&str; 2] = ["crates/mainstay/src/cli/args", "crates/mainstay/src/pr
 pub(super) fn check(sources: &Sources) -> Vec<String> {
     let pages = sources.ending(".md").filter(|file| !file.path.starts_with(HISTORY));
     let pages = pages.flat_map(|file| vague(file, &prose(&file.text)));
-    let helps = |file: &&File| HELP.iter().any(|place| file.path.starts_with(place));
+    let helps = |file: &&File| HELP.iter().any(|prefix| file.path.starts_with(prefix));
     let help = sources.rust().filter(helps).flat_map(|file| vague(file, &help(&file.text)));
     pages.chain(help).chain(sources.rust().flat_map(long_names)).collect()
 }
@@ -24,7 +24,7 @@ fn prose(page: &str) -> String {
     parts.flat_map(str::lines).filter(|line| !line.starts_with('#')).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Documenting comments; each is a text of its own.
+/// The doc comments, each as a separate text.
 fn help(source: &str) -> String {
     let lines = source.lines().map(|line| line.trim().strip_prefix("///").unwrap_or("|"));
     lines.flat_map(|line| [line, "\n"]).collect()

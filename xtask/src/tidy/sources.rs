@@ -1,17 +1,17 @@
-//! The texts of the repository: every file that is tracked, or would be if it were added now.
+//! The repository's text files: every tracked file, and every untracked one that is not ignored.
 
 use std::fs;
 
-use crate::{house, run};
+use crate::{paths, run};
 
-/// One text.
+/// One text file.
 pub(crate) struct File {
-    /// From the root, with slashes.
+    /// Relative to the root, with slashes.
     pub(crate) path: String,
     pub(crate) text: String,
 }
 
-/// All of them, ordered by path. Files that are not text are left out.
+/// All text files, ordered by path.
 pub(crate) struct Sources {
     files: Vec<File>,
 }
@@ -21,8 +21,8 @@ impl Sources {
         let list = run::output(run::command("git").args(["ls-files", "-z", "-c", "-o", "--exclude-standard"]))?;
         let mut files = Vec::new();
         for path in list.split('\0').filter(|path| !path.is_empty()) {
-            // A file may be deleted and that not yet be committed; others are not text.
-            let Ok(bytes) = fs::read(house::root().join(path)) else { continue };
+            // Skip files whose deletion is not committed yet, and binary files.
+            let Ok(bytes) = fs::read(paths::root().join(path)) else { continue };
             if let Ok(text) = String::from_utf8(bytes) {
                 files.push(File { path: path.to_owned(), text });
             }

@@ -1,12 +1,14 @@
-//! The crate `records` knows the tables of every crate that has any: events, audits and rights follow from its list.
+//! The crate `records` must list the tables of every crate: events, audits and permissions are derived from that list.
 
 use super::sources::Sources;
 
-/// Where the list is.
+/// The file with the list.
 const LIST: &str = "crates/records/src/lib.rs";
 
 pub(super) fn check(sources: &Sources) -> Vec<String> {
-    let Some(list) = sources.get(LIST) else { return vec![format!("{LIST} is gone, and with it the list of tables")] };
+    let Some(list) = sources.get(LIST) else {
+        return vec![format!("{LIST} is missing, so the list of tables cannot be checked")];
+    };
     let declaring = sources.rust().filter(|file| file.text.lines().any(|line| line.starts_with("store::tables!")));
     let unlisted = declaring.filter_map(|file| {
         let name = file.path.strip_prefix("crates/")?.split('/').next()?.replace('-', "_");

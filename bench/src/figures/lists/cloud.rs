@@ -1,9 +1,9 @@
-//! The whole API over a store in memory, asked without sockets.
+//! The whole API over an in-memory store, called without sockets.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use api::{Authenticator, Platform, Replays, Site, Unobserved};
+use api::{Authenticator, NoopObserver, Platform, Replays, Site};
 use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
@@ -43,7 +43,7 @@ pub(super) struct Cloud {
 }
 
 impl Cloud {
-    /// `dir`: for the content of images, of which there is none.
+    /// `dir` is for image content, of which there is none.
     pub(super) async fn new(size: usize, dir: &Path) -> anyhow::Result<Cloud> {
         let world = serve::world();
         let store = store::memory::open(&world);
@@ -74,7 +74,7 @@ impl Cloud {
             replays: Replays::new(&world, &view),
             world,
             auth: Arc::new(Callers::new()),
-            observer: Arc::new(Unobserved),
+            observer: Arc::new(NoopObserver),
             region: REGION.to_owned(),
             public_url: "https://cloud".to_owned(),
         };
@@ -88,8 +88,8 @@ impl Cloud {
         Ok(Cloud { size, router })
     }
 
-    /// `path` with what it leaves open: `{id}`, `{name}` and `{number}` of the record in the middle, which is the tenant's, and
-    /// the `{offset}` of a page that is full in the tenant's list too.
+    /// Fills in the placeholders of `path`: `{id}`, `{name}` and `{number}` of the record in the middle, which the
+    /// tenant owns, and the `{offset}` of a page that is full in the tenant's list too.
     pub(super) fn path(&self, path: &str) -> String {
         let middle = self.size / 2;
         let known = [
@@ -101,7 +101,7 @@ impl Cloud {
         known.iter().fold(path.to_owned(), |path, (open, value)| path.replace(open, value))
     }
 
-    /// The answer to `GET path`, which must be one.
+    /// The response to `GET path`, which must have status 200.
     pub(super) async fn get(&self, token: &str, path: &str) -> anyhow::Result<Bytes> {
         let request = Request::get(path).header("x-auth-token", token).header("openstack-api-version", VERSIONS);
         let (head, body) = self.router.clone().oneshot(request.body(Body::empty())?).await?.into_parts();
@@ -127,12 +127,12 @@ fn indexes() -> Vec<Index> {
     all.into_iter().flatten().collect()
 }
 
-/// Puts `size` records of each kind into an empty store, as many at a time as it takes.
+/// Writes `size` records of each kind into an empty store, in transactions of maximum size.
 async fn fill(store: &impl Store, size: usize) -> anyhow::Result<()> {
     let mut txn = Txn::new();
     for (key, value) in (0..size).flat_map(records::with_number) {
         if txn.ops.is_empty() {
-            // One precondition holds for all of the group.
+            // One precondition covers the whole transaction.
             txn.absent(key.clone());
         }
         txn.put(key, value);
@@ -146,7 +146,7 @@ async fn fill(store: &impl Store, size: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Knows two tokens.
+/// An authenticator that accepts two fixed tokens.
 struct Callers {
     administrator: Arc<Caller>,
     tenant: Arc<Caller>,
@@ -189,7 +189,7 @@ fn caller(roles: &[&str]) -> Arc<Caller> {
     })
 }
 
-/// A list is answered without any other process.
+/// Lists need no other process.
 struct NoPeers;
 
 impl Peers for NoPeers {

@@ -1,10 +1,10 @@
-//! The records of a cloud that has equally many of everything.
+//! The records of a cloud with the same number of every resource.
 //!
-//! What has the same number belongs together: server 7 has port 7 on network 7 and runs on node 7. Every second record belongs
-//! to project 0 and user 0, each other one to a project and a user of its own. Ids, names and times rise with the numbers, so
-//! the middle of a list is the middle number in whichever order the list is.
+//! Records with the same number belong together: server 7 has port 7 on network 7 and runs on node 7. Every second
+//! record belongs to project 0 and user 0, and each other one to its own project and user. Ids, names and times
+//! increase with the number, so the middle of a list is the middle number in any sort order.
 //!
-//! Deliberately absent: counters, and claims of addresses. The records are there to be listed, and an audit would name them.
+//! Counters and address claims are deliberately absent: the records only exist to be listed, and would fail an audit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -22,37 +22,37 @@ use networks::{
 };
 use nodes::{Aggregate, DEFAULT_ZONE};
 use placement::{Inventory, Node, Provider, ProviderId};
-use servers::{Access, Card, Content, Flavor, Hints, KeyPair, Server, ServerGroup, ServerGroupId, ServerId, VmState};
+use servers::{Access, Content, Flavor, Hints, KeyPair, Nic, Server, ServerGroup, ServerGroupId, ServerId, VmState};
 use store::{Key, Record};
 use world::Wall;
 
-/// When the first record was made, in microseconds.
+/// The creation time of the first record, in microseconds.
 const BEGUN: u64 = 1_700_000_000_000_000;
 /// The key is all zeros.
 const PUBLIC_KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 const FINGERPRINT: &str = "3d:52:38:ce:ff:94:f5:d7:81:a4:a4:f9:2b:4f:fe:a0";
 
-/// The id of everything with this number: nobody draws such ones.
+/// The id of every record with this number; it cannot collide with random ids.
 pub(super) fn id(number: usize) -> Uuid {
     Uuid::from_u128(0xbeef << 112 | number as u128)
 }
 
-/// The name of everything with this number. None is a part of another.
+/// The name of every record with this number. No name is a substring of another.
 pub(super) fn name(number: usize) -> String {
     format!("bench-{number:06}")
 }
 
-/// The project that owns what has this number.
+/// The project that owns the records with this number.
 pub(super) fn project(number: usize) -> ProjectId {
     text(owner(number))
 }
 
-/// The user who made what has this number.
+/// The user that created the records with this number.
 pub(super) fn user(number: usize) -> UserId {
     text(owner(number))
 }
 
-/// The domain of all.
+/// The domain of all records.
 pub(super) fn domain() -> DomainId {
     "default".parse().expect("a word can be an id")
 }
@@ -61,7 +61,7 @@ fn owner(number: usize) -> usize {
     if number.is_multiple_of(2) { 0 } else { number }
 }
 
-/// The id as identity has it.
+/// The id in identity's string form.
 fn text<T: FromStr<Err = BadName>>(number: usize) -> T {
     id(number).to_string().parse().expect("a UUID can be an id")
 }
@@ -118,7 +118,7 @@ fn entry<R: Record>(record: R) -> (Key, Bytes) {
     (record.key(), record.encode())
 }
 
-/// The name of a user, a project, … is had once.
+/// The claim that makes the name of a user, a project, … unique.
 fn claim(kind: NameOf, scope: &str, number: usize) -> (Key, Bytes) {
     let claim = NameClaim { name: name(number), id: id(number).to_string() };
     (kind.key(scope, &claim.name), claim.encode())
@@ -135,7 +135,7 @@ fn server(number: usize) -> Server {
         task: None,
         is_off: false,
         rescue: None,
-        shelf: None,
+        shelved_image: None,
         flavor: flavor(number),
         content: Content {
             image: id(number).to_string(),
@@ -151,7 +151,7 @@ fn server(number: usize) -> Server {
         key: Some((name(number), PUBLIC_KEY.to_owned())),
         metadata: BTreeMap::new(),
         security_groups: Vec::new(),
-        cards: vec![Card::plain(PortRequest::Network { network: NetworkId::from_uuid(id(number)), fixed_ip: None })],
+        nics: vec![Nic::plain(PortRequest::Network { network: NetworkId::from_uuid(id(number)), fixed_ip: None })],
         ports: vec![PortId::from_uuid(id(number))],
         node: Some(name(number)),
         run: 1,
@@ -161,7 +161,7 @@ fn server(number: usize) -> Server {
         config_drive: false,
         host_name: name(number),
         zone: None,
-        wanted_host: None,
+        requested_host: None,
         hints: Hints::default(),
         disk_tag: None,
         group: Some(id(number).to_string()),
@@ -173,7 +173,7 @@ fn server(number: usize) -> Server {
         terminated: None,
         launch_index: 0,
         reservation: String::new(),
-        held_before: None,
+        capacity_reservation: None,
         tags: Vec::new(),
         locked: None,
         locked_by_admin: false,
@@ -271,7 +271,7 @@ fn router(number: usize) -> Router {
     }
 }
 
-/// An address of any of the subnets, which are alike.
+/// An address in any of the subnets, which all have the same CIDR.
 fn address(last: u8) -> IpAddr {
     Ipv4Addr::new(10, 0, 0, last).into()
 }
@@ -281,7 +281,7 @@ fn subnet(number: usize) -> Subnet {
         id: SubnetId::from_uuid(id(number)),
         standard: standard(number),
         network: NetworkId::from_uuid(id(number)),
-        cidr: "10.0.0.0/24".parse().expect("it is a range"),
+        cidr: "10.0.0.0/24".parse().expect("it is a valid CIDR"),
         gateway: Some(address(1)),
         dhcp: true,
         pools: Pool::new(address(2), address(254)).into_iter().collect(),
@@ -298,10 +298,10 @@ fn port(number: usize) -> Port {
     let [.., a, b, c] = number.to_be_bytes();
     let holder = Holder::Server {
         server: ServerId::from_uuid(id(number)).guest(),
-        made_for_it: true,
+        created_for_server: true,
         node: Some(name(number)),
         zone: DEFAULT_ZONE.to_owned(),
-        card: 0,
+        nic: 0,
     };
     Port {
         id: PortId::from_uuid(id(number)),
@@ -344,7 +344,7 @@ fn security_group(number: usize) -> SecurityGroup {
     }
 }
 
-/// All images have the same content, which no image service holds.
+/// All images have the same content, which is not stored anywhere.
 fn image(number: usize) -> Image {
     Image {
         id: ImageId::from_uuid(id(number)),

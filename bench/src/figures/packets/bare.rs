@@ -1,4 +1,4 @@
-//! The same paths by the kernel's devices alone: no agent makes them, and no rule looks at what passes.
+//! Baseline paths of kernel devices alone, without an agent and without filter rules.
 
 use std::io::Write;
 use std::net::IpAddr;
@@ -6,18 +6,18 @@ use std::process::{Command, Stdio};
 
 use node_net::lab::hosts::{Hosts, at};
 use node_net::lab::physical::{BRIDGE, Physical, WORLD};
-use node_net::lab::{Guest, make_wireguard};
+use node_net::lab::{Guest, create_wireguard};
 
-use super::traffic::Way;
+use super::traffic::TrafficPath;
 
 const TAG: &str = "bnb";
-/// The guests' addresses, for a range of both and for one each.
+/// The guests' address ranges: the first is shared, and the second is for routed paths.
 const RANGE: &str = "198.18.1";
 const OTHER: &str = "198.18.2";
-/// The hosts' addresses in what lies between them.
+/// The range of the hosts' tunnel addresses.
 const BETWEEN: &str = "198.18.9";
 
-/// Hosts, and somebody to run commands in each.
+/// Hosts, with a handle to run commands in each.
 struct Bare {
     hosts: Hosts,
     within: [Guest; 2],
@@ -31,8 +31,8 @@ impl Bare {
     }
 
     /// Runs `ip` on a host.
-    fn ip(&self, host: usize, words: &str) {
-        self.within[host].ip(&words.split(' ').collect::<Vec<_>>());
+    fn ip(&self, host: usize, args: &str) {
+        self.within[host].ip(&args.split(' ').collect::<Vec<_>>());
     }
 
     /// A bridge on a host.
@@ -41,10 +41,10 @@ impl Bare {
         self.ip(host, "link set br0 up");
     }
 
-    /// Somebody on the bridge of a host, with the last part of an address in `range`.
+    /// Adds a guest to a host's bridge, with the address `range`.`last`.
     fn guest(&self, host: usize, mtu: u16, range: &str, last: u8) -> Guest {
         let address = format!("{range}.{last}/24");
-        let guest = self.hosts.stranger(&format!("guest{last}"), &[&address]);
+        let guest = self.hosts.unknown_endpoint(&format!("guest{last}"), &[&address]);
         let namespace = self.hosts.namespace(&format!("guest{last}"));
         self.ip(host, &format!("link add g{last} mtu {mtu} type veth peer name eth0 mtu {mtu} netns {namespace}"));
         self.ip(host, &format!("link set g{last} master br0 up"));
@@ -53,7 +53,7 @@ impl Bare {
         guest
     }
 
-    /// A VXLAN device on each host that leads to the other, by their addresses in `range`.
+    /// Adds a VXLAN device on each host that points to the other, using their addresses in `range`.
     fn vxlan(&self, mtu: u16, range: &str) {
         for host in 0..2 {
             let (local, remote) = (host + 1, 2 - host);
@@ -62,27 +62,27 @@ impl Bare {
         }
     }
 
-    /// Bridges of both hosts that are one by `vxlan`, and a guest on each.
-    fn joined(self, mtu: u16, range: &str) -> Way {
+    /// Joins the bridges of both hosts with `vxlan`, and adds a guest to each.
+    fn joined(self, mtu: u16, range: &str) -> TrafficPath {
         self.vxlan(mtu, range);
         for host in 0..2 {
             self.bridge(host, mtu);
             self.ip(host, "link set vx0 master br0 up");
         }
         let (from, to) = (self.guest(0, mtu, RANGE, 11), self.guest(1, mtu, RANGE, 12));
-        Way { at: to.v4(), from, to, _hosts: self.hosts }
+        TrafficPath { at: to.v4(), from, to, _hosts: self.hosts }
     }
 
-    /// Has a host pass packets on between its devices.
+    /// Enables IP forwarding on a host.
     fn forward(&self, host: usize) {
         let allow = || std::fs::write("/proc/sys/net/ipv4/ip_forward", "1");
         self.within[host].run(allow).expect("a namespace can forward");
     }
 
-    /// A new WireGuard device on a host: its public key.
+    /// Creates a WireGuard device on a host, and returns its public key.
     fn wireguard(&self, host: usize) -> Option<String> {
         let (own, device) = (&self.within[host], wireguard(host));
-        own.run(|| Ok(make_wireguard(&device))).ok()?.then_some(())?;
+        own.run(|| Ok(create_wireguard(&device))).ok()?.then_some(())?;
         let private = wg(own, "genkey", "")?;
         wg(own, &format!("set {device} listen-port 51820 private-key /dev/stdin"), &private)?;
         self.ip(host, &format!("address add {BETWEEN}.{}/24 dev {device}", host + 1));
@@ -91,16 +91,16 @@ impl Bare {
     }
 }
 
-/// The WireGuard device of a host. `wireguard-go` tells those of all namespaces apart by their names.
+/// The name of a host's WireGuard device. `wireguard-go` needs names that are unique across namespaces.
 fn wireguard(host: usize) -> String {
     format!("{TAG}{host}")
 }
 
-/// What `wg` prints when it is run there with this input.
-fn wg(within: &Guest, words: &str, input: &str) -> Option<String> {
+/// Runs `wg` in the namespace with this input, and returns its output.
+fn wg(within: &Guest, args: &str, input: &str) -> Option<String> {
     let run = || {
         let mut command = Command::new("wg");
-        let mut child = command.args(words.split(' ')).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut child = command.args(args.split(' ')).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
             stdin.write_all(input.as_bytes())?;
         }
@@ -111,26 +111,26 @@ fn wg(within: &Guest, words: &str, input: &str) -> Option<String> {
 }
 
 /// Two namespaces on a bridge.
-pub fn near() -> Way {
+pub fn near() -> TrafficPath {
     let bare = Bare::new();
     bare.bridge(0, super::MTU);
     let (from, to) = (bare.guest(0, super::MTU, RANGE, 11), bare.guest(0, super::MTU, RANGE, 12));
-    Way { at: to.v4(), from, to, _hosts: bare.hosts }
+    TrafficPath { at: to.v4(), from, to, _hosts: bare.hosts }
 }
 
-/// Two hosts whose bridges are one by VXLAN.
-pub fn across(mtu: u16) -> Way {
+/// Two hosts whose bridges are joined by VXLAN.
+pub fn across(mtu: u16) -> TrafficPath {
     Bare::new().joined(mtu, &cable())
 }
 
-/// The range of the cable's addresses.
+/// The address range of the underlay link.
 fn cable() -> String {
     let address = at(0).ip().to_string();
     address.rsplit_once('.').map(|(range, _)| range.to_owned()).unwrap_or_default()
 }
 
-/// The same in WireGuard; `None`: there is none on this machine.
-pub fn encrypted(mtu: u16) -> Option<Way> {
+/// The same inside WireGuard; `None` if this machine lacks it.
+pub fn encrypted(mtu: u16) -> Option<TrafficPath> {
     let bare = Bare::new();
     let keys = [bare.wireguard(0)?, bare.wireguard(1)?];
     for host in 0..2 {
@@ -142,8 +142,8 @@ pub fn encrypted(mtu: u16) -> Option<Way> {
     Some(bare.joined(mtu, BETWEEN))
 }
 
-/// Two ranges, each on a host that passes packets on by VXLAN.
-pub fn routed(mtu: u16) -> Way {
+/// Two subnets, each on a host that routes over VXLAN.
+pub fn routed(mtu: u16) -> TrafficPath {
     let bare = Bare::new();
     bare.vxlan(mtu, &cable());
     for (host, (own, other)) in [(RANGE, OTHER), (OTHER, RANGE)].into_iter().enumerate() {
@@ -157,10 +157,10 @@ pub fn routed(mtu: u16) -> Way {
     let (from, to) = (bare.guest(0, mtu, RANGE, 11), bare.guest(1, mtu, OTHER, 12));
     from.ip(&["route", "add", "default", "via", &format!("{RANGE}.1")]);
     to.ip(&["route", "add", "default", "via", &format!("{OTHER}.1")]);
-    Way { at: to.v4(), from, to, _hosts: bare.hosts }
+    TrafficPath { at: to.v4(), from, to, _hosts: bare.hosts }
 }
 
-/// Somebody behind a host that passes packets on to the world, and the world.
+/// A guest behind a host that forwards to the external network, and an external peer.
 fn outside() -> (Hosts, Guest, Guest) {
     let bare = Bare::new();
     let Physical(world) = Physical::new(&bare.hosts, &[0]);
@@ -175,14 +175,14 @@ fn outside() -> (Hosts, Guest, Guest) {
     (bare.hosts, guest, world)
 }
 
-/// From the world.
-pub fn from_outside() -> Way {
+/// From the external network.
+pub fn from_outside() -> TrafficPath {
     let (hosts, to, from) = outside();
-    Way { at: to.v4(), from, to, _hosts: hosts }
+    TrafficPath { at: to.v4(), from, to, _hosts: hosts }
 }
 
-/// To the world.
-pub fn to_outside() -> Way {
+/// To the external network.
+pub fn to_outside() -> TrafficPath {
     let (hosts, from, to) = outside();
-    Way { at: IpAddr::V4(WORLD), from, to, _hosts: hosts }
+    TrafficPath { at: IpAddr::V4(WORLD), from, to, _hosts: hosts }
 }

@@ -1,6 +1,7 @@
-//! Traffic from one end to another: how much arrives in a second, and how soon an answer comes.
+//! Measures throughput and round-trip time between two endpoints.
 //!
-//! Sockets belong to the namespace in which they were opened, so all of it is sent and received by threads of this process.
+//! Sockets belong to the namespace in which they were opened, so threads of this process can send and receive all
+//! traffic.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Shutdown, TcpListener, TcpStream, UdpSocket};
@@ -10,32 +11,32 @@ use std::time::{Duration, Instant};
 use node_net::lab::Guest;
 use node_net::lab::hosts::Hosts;
 
-/// How long each measurement lasts, after what a connection needs to get up to speed.
+/// Duration of each measurement, after the warm-up.
 const SPAN: Duration = Duration::from_secs(1);
 const WARM_UP: Duration = Duration::from_millis(100);
 /// Bytes in one call.
 const CHUNK: usize = 128 << 10;
-/// The content of a small packet.
+/// The payload size of a small packet.
 const SMALL: usize = 64;
-/// How long a listener for packets waits before it looks whether it is still needed.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Receive timeout after which the UDP receiver checks whether to stop.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Two ends, and the hosts between them, which end with it.
-pub struct Way {
-    /// Who begins.
+/// Two endpoints and the hosts between them, which are removed on drop.
+pub struct TrafficPath {
+    /// The client.
     pub from: Guest,
-    /// Who listens.
+    /// The server.
     pub to: Guest,
-    /// The address by which it is reached.
+    /// The server's address.
     pub at: IpAddr,
-    /// What lies between.
+    /// The hosts in between.
     pub _hosts: Hosts,
 }
 
-/// Connections that end when they are dropped, and with them whoever waits for them.
-struct Open(Vec<TcpStream>);
+/// Connections that are shut down on drop, which unblocks the threads that use them.
+struct OpenConnections(Vec<TcpStream>);
 
-impl Drop for Open {
+impl Drop for OpenConnections {
     fn drop(&mut self) {
         for stream in &self.0 {
             let _ended = stream.shutdown(Shutdown::Both);
@@ -43,13 +44,13 @@ impl Drop for Open {
     }
 }
 
-impl Way {
-    /// Gigabits that so many connections carry in a second.
+impl TrafficPath {
+    /// Throughput of this many connections, in Gbit/s.
     pub fn stream(&self, connections: usize) -> anyhow::Result<f64> {
         let listener = self.to.run(|| TcpListener::bind("0.0.0.0:0"))?;
         let carried = AtomicU64::new(0);
         std::thread::scope(|scope| {
-            let mut open = Open(Vec::new());
+            let mut open = OpenConnections(Vec::new());
             for _ in 0..connections {
                 let (mut source, mut sink) = self.connection(&listener)?;
                 open.0.push(source.try_clone()?);
@@ -66,51 +67,51 @@ impl Way {
         })
     }
 
-    /// Small packets that arrive in a second, of as many as one sender can send.
+    /// Small packets received per second from one sender at full speed.
     pub fn packets(&self) -> anyhow::Result<f64> {
-        let ear = self.to.run(|| UdpSocket::bind("0.0.0.0:0"))?;
-        ear.set_read_timeout(Some(LOOK_EVERY))?;
-        let to = (self.at, ear.local_addr()?.port());
-        let mouth =
-            self.from.run(|| UdpSocket::bind("0.0.0.0:0").and_then(|mouth| mouth.connect(to).map(|()| mouth)))?;
-        let (heard, done) = (AtomicU64::new(0), AtomicBool::new(false));
+        let receiver = self.to.run(|| UdpSocket::bind("0.0.0.0:0"))?;
+        receiver.set_read_timeout(Some(POLL_INTERVAL))?;
+        let to = (self.at, receiver.local_addr()?.port());
+        let sender =
+            self.from.run(|| UdpSocket::bind("0.0.0.0:0").and_then(|sender| sender.connect(to).map(|()| sender)))?;
+        let (received, done) = (AtomicU64::new(0), AtomicBool::new(false));
         let rate = std::thread::scope(|scope| {
             scope.spawn(|| {
                 while !done.load(Ordering::Relaxed) {
-                    // Full queues are what is measured.
-                    let _lost = mouth.send(&[0; SMALL]);
+                    // Drops from full queues are expected.
+                    let _lost = sender.send(&[0; SMALL]);
                 }
             });
             scope.spawn(|| {
                 while !done.load(Ordering::Relaxed) {
-                    heard.fetch_add(u64::from(ear.recv(&mut [0; SMALL]).is_ok()), Ordering::Relaxed);
+                    received.fetch_add(u64::from(receiver.recv(&mut [0; SMALL]).is_ok()), Ordering::Relaxed);
                 }
             });
-            let rate = rate(&heard);
+            let rate = rate(&received);
             done.store(true, Ordering::Relaxed);
             rate
         });
         Ok(rate)
     }
 
-    /// The microseconds in which one byte after the other came back on one connection.
+    /// Round-trip times of single bytes on one connection, in microseconds.
     pub fn round_trips(&self) -> anyhow::Result<Vec<f64>> {
         let listener = self.to.run(|| TcpListener::bind("0.0.0.0:0"))?;
         let (mut near, mut far) = self.connection(&listener)?;
         near.set_nodelay(true)?;
         far.set_nodelay(true)?;
         std::thread::scope(|scope| {
-            let _open = Open(vec![near.try_clone()?]);
+            let _open = OpenConnections(vec![near.try_clone()?]);
             scope.spawn(move || {
                 let mut byte = [0];
                 while far.read_exact(&mut byte).is_ok() && far.write_all(&byte).is_ok() {}
             });
             let (begun, mut took) = (Instant::now(), Vec::new());
             while begun.elapsed() < SPAN {
-                let asked = Instant::now();
+                let sent = Instant::now();
                 near.write_all(&[1])?;
                 near.read_exact(&mut [0])?;
-                took.push(asked.elapsed().as_secs_f64() * 1e6);
+                took.push(sent.elapsed().as_secs_f64() * 1e6);
             }
             Ok(took)
         })
@@ -123,7 +124,7 @@ impl Way {
     }
 }
 
-/// How fast a number grows, once it grows steadily.
+/// The growth of a counter per second, after the warm-up.
 fn rate(number: &AtomicU64) -> f64 {
     std::thread::sleep(WARM_UP);
     let (begun, before) = (Instant::now(), number.load(Ordering::Relaxed));

@@ -1,9 +1,9 @@
-//! Claims of a whole cell whose schedulers are processes of their own: one, and four that do not know of each other.
+//! Claim throughput of a whole cell with one to four independent scheduler processes.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use cell_tests::{Crew, use_program};
+use cell_tests::{ProcessSet, use_program};
 
 use crate::Settings;
 use crate::api::Admin;
@@ -25,14 +25,14 @@ pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
 }
 
 async fn with(settings: &Settings, schedulers: usize) -> anyhow::Result<Row> {
-    let (cell, mut crew) = Crew::muster();
-    let live = Crew::address();
-    crew.finds(&[&live]);
-    crew.serve("main", "liveness,store,coordinator,api", &live, &[]);
+    let (cell, mut processes) = ProcessSet::with_new_cell();
+    let live = ProcessSet::address();
+    processes.set_bootstrap(&[&live]);
+    processes.serve("main", "liveness,store,coordinator,api", &live, &[]);
     let names: Vec<String> = (0..schedulers).map(|number| format!("scheduler-{number}")).collect();
-    names.iter().for_each(|name| crew.serve(name, "scheduler", "127.0.0.1:0", &[]));
+    names.iter().for_each(|name| processes.serve(name, "scheduler", "127.0.0.1:0", &[]));
     let nodes: Vec<String> = (1..=NODES).map(|number| format!("node-{number}")).collect();
-    crew.agent("agents", &nodes.iter().map(String::as_str).collect::<Vec<_>>(), None, &[]);
+    processes.agent("agents", &nodes.iter().map(String::as_str).collect::<Vec<_>>(), None, &[]);
     cell.nodes_up(NODES);
 
     let address = cell.url().strip_prefix("https://").context("the API speaks TLS")?.parse()?;
@@ -49,15 +49,15 @@ async fn with(settings: &Settings, schedulers: usize) -> anyhow::Result<Row> {
     drain(&mut admin).await?;
     let rate = load.took_ms.len() as f64 / begun.elapsed().as_secs_f64();
 
-    let told = cell.operator(&["sched", "policy"]);
+    let policy = cell.operator(&["sched", "policy"]);
     let decisions: Vec<u64> =
-        told["schedulers"].as_array().into_iter().flatten().filter_map(|one| one["decisions"].as_u64()).collect();
-    let made: u64 = decisions.iter().sum();
+        policy["schedulers"].as_array().into_iter().flatten().filter_map(|one| one["decisions"].as_u64()).collect();
+    let total: u64 = decisions.iter().sum();
     let created = cell.operator(&["node", "list"]);
     let servers: u64 = created.as_array().into_iter().flatten().filter_map(|node| node["servers"].as_u64()).sum();
     let how = format!(
-        "servers created to ACTIVE, all on two processors; {made} decisions ({decisions:?}) for {servers} servers, none of which \
-         failed",
+        "servers created to ACTIVE, all on two CPUs; {total} decisions ({decisions:?}) for {servers} servers, \
+         none of which failed",
     );
     Ok(Row::new(format!("claims of {schedulers} schedulers in processes of their own"), rate, "/s")
         .aim(Aim::Stated)

@@ -1,11 +1,12 @@
-//! Decisions in this process: with a zone, two traits, a project, an image and a server group to heed, and three weighers.
+//! Scheduling decisions in this process, constrained by a zone, two traits, a project, an image and a server group,
+//! with three weighers.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use replay::plot::Plot;
 use scheduler_core::{
-    Amounts, Group, GroupPolicy, Hosts, Id, Node, Policy, Provider, Request, Server, Stock, Weigher, decide,
+    Amounts, ClassInventory, Group, GroupPolicy, Hosts, Id, Node, Policy, Provider, Request, Server, Weigher, decide,
 };
 
 use crate::probe;
@@ -16,20 +17,20 @@ use crate::table::{Aim, Row};
 const ROUNDS: usize = 9;
 const DECISIONS: u64 = 20_000;
 const ZONES: u64 = 3;
-/// How many hosts have room, in per cent, unless that is what changes.
-const ROOM: f64 = 30.0;
+/// Default percentage of hosts with free capacity.
+const FREE_PERCENT: f64 = 30.0;
 const TRAITS: [&str; 2] = ["HW_CPU_X86_AVX2", "COMPUTE_VOLUME_MULTI_ATTACH"];
 
 pub(super) fn measure() -> anyhow::Result<(Vec<Row>, Vec<Plot>)> {
     let mut rows = Vec::new();
-    let (mut by_hosts, mut by_room) = (Vec::new(), Vec::new());
+    let (mut by_hosts, mut by_capacity) = (Vec::new(), Vec::new());
     for (count, aim) in [(1_000, None), (10_000, Some(100_000.0)), (100_000, Some(50_000.0))] {
         let before = probe::memory(std::process::id())?;
-        let hosts = hosts(count, ROOM);
+        let hosts = hosts(count, FREE_PERCENT);
         let memory = probe::memory(std::process::id())?.saturating_sub(before);
         let (rate, mut took) = time(&hosts, true);
         let p99 = quantile(&mut took, 0.99);
-        let how = "5 filters and 3 weighers heeded, 64 hosts weighed, one thread";
+        let how = "5 filters and 3 weighers, 64 hosts weighed, one thread";
         let row = Row::new(format!("decisions among {count} hosts"), rate, "/s").against(how);
         rows.push(aim.map_or(row.clone(), |aim| row.aim(Aim::AtLeast(aim))));
         let how = format!("half of them within {:.1} µs", median(&took));
@@ -40,21 +41,21 @@ pub(super) fn measure() -> anyhow::Result<(Vec<Row>, Vec<Plot>)> {
             rows.push(Row::new(format!("memory for {count} hosts"), memory as f64 / 1e6, "MB").against(how));
         }
     }
-    for room in [0.1, 1.0, 10.0, 50.0, 99.0] {
-        let (rate, _) = time(&hosts(10_000, room), false);
-        rows.push(Row::new(format!("decisions among 10000 hosts, {room} % of them with room"), rate, "/s"));
-        by_room.push((room, 1e6 / rate));
+    for free_percent in [0.1, 1.0, 10.0, 50.0, 99.0] {
+        let (rate, _) = time(&hosts(10_000, free_percent), false);
+        rows.push(Row::new(format!("decisions among 10000 hosts, {free_percent} % of them with capacity"), rate, "/s"));
+        by_capacity.push((free_percent, 1e6 / rate));
     }
     let plot = |across: &str, request: &str, points| Plot {
         title: "Choosing a host".into(),
-        across: across.into(),
-        up: "µs".into(),
+        x_label: across.into(),
+        y_label: "µs".into(),
         logarithmic: true,
         lines: vec![(request.into(), points)],
     };
     let plots = vec![
         plot("hosts", "with all filters", by_hosts),
-        plot("% of 10,000 hosts that have room", "without filters", by_room),
+        plot("% of 10,000 hosts with capacity", "without filters", by_capacity),
     ];
     Ok((rows, plots))
 }
@@ -67,29 +68,32 @@ fn name(number: u64) -> String {
     format!("n{number:06}")
 }
 
-/// Hosts that are alike, some of them full.
-fn hosts(count: u64, room: f64) -> Hosts {
+/// Identical hosts, some of them full.
+fn hosts(count: u64, free_percent: f64) -> Hosts {
     let mut hosts = Hosts::default();
-    hosts.change(|told| {
+    hosts.change(|changes| {
         for number in 0..count {
-            // Spread evenly, as the multiples of a number that shares no factor with ten are.
-            let is_full = (number * 7919 % count) as f64 * 100.0 / (count as f64) >= room;
-            let stock = |capacity| Stock { used: if is_full { capacity } else { 0 }, ..Stock::plain(capacity) };
+            // Multiples of a number coprime to ten spread the full hosts evenly.
+            let is_full = (number * 7919 % count) as f64 * 100.0 / (count as f64) >= free_percent;
+            let inventory = |capacity| ClassInventory {
+                used: if is_full { capacity } else { 0 },
+                ..ClassInventory::plain(capacity)
+            };
             let stocks = [("VCPU", 128), ("MEMORY_MB", 512 << 10), ("DISK_GB", 8 << 10)];
-            let stocks = stocks.map(|(class, capacity)| (class.to_owned(), stock(capacity))).to_vec();
+            let stocks = stocks.map(|(class, capacity)| (class.to_owned(), inventory(capacity))).to_vec();
             let traits = TRAITS.map(str::to_owned).to_vec();
-            told.provider(id(number), Some(Provider { stocks, traits, ..Provider::default() }));
+            changes.provider(id(number), Some(Provider { inventories: stocks, traits, ..Provider::default() }));
             let zone = format!("zone-{}", number % ZONES);
-            told.node(&name(number), Some(Node { provider: id(number), zone, ..Node::default() }));
+            changes.node(&name(number), Some(Node { provider: id(number), zone, ..Node::default() }));
             let server = Server {
                 node: name(number),
                 project: format!("project-{}", number % 100),
                 image: format!("{:064x}", number % 20),
             };
-            told.server(id(1 << 40 | number), Some(&server));
+            changes.server(id(1 << 40 | number), Some(&server));
         }
     });
-    hosts.learn(&amounts(&hosts));
+    hosts.add_shape(&amounts(&hosts));
     hosts
 }
 
@@ -101,11 +105,11 @@ fn amounts(hosts: &Hosts) -> Amounts {
     hosts.amounts(&resources()).expect("every host has these classes")
 }
 
-/// How many decisions a second, and how long each took, in microseconds. `all`: everything that can be asked for is.
+/// Decisions per second, and the duration of each in microseconds. `all` enables every constraint.
 fn time(hosts: &Hosts, all: bool) -> (f64, Vec<f64>) {
     let policy = Policy::weighing(&[(Weigher::Spread, 1.0), (Weigher::Images, 0.5), (Weigher::Balance, 0.5)]);
     let plain = Request { resources: resources(), limit: 4, ..Request::default() };
-    let group = Group { policy: GroupPolicy::Apart, hosts: vec![name(1), name(2), name(3)] };
+    let group = Group { policy: GroupPolicy::AntiAffinity, hosts: vec![name(1), name(2), name(3)] };
     let wanted = Request {
         zone: Some("zone-1".into()),
         required: TRAITS.map(str::to_owned).to_vec(),
@@ -123,7 +127,7 @@ fn time(hosts: &Hosts, all: bool) -> (f64, Vec<f64>) {
         for number in 0..DECISIONS {
             request.subject = round * DECISIONS + number;
             let found = decide(hosts, &policy, &request).choices.len();
-            assert!(found > 0, "a request of the bench finds no host");
+            assert!(found > 0, "a benchmark request found no host");
             let now = Instant::now();
             took.push((now - before).as_secs_f64() * 1e6);
             before = now;

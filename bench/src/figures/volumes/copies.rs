@@ -1,4 +1,4 @@
-//! Snapshots under load, and volumes from a large image, beside one copy of the same file by `qemu-img`.
+//! Snapshots under load, and volumes from a large image, compared with one `qemu-img` copy of the same file.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,20 +13,20 @@ use crate::peers::qemu::tool;
 use crate::stats::median;
 use crate::table::{Aim, Row};
 
-/// How often each is done.
+/// Number of repetitions.
 const ROUNDS: usize = 3;
 /// How long a guest's writes are watched without a snapshot.
 const UNDISTURBED: Duration = Duration::from_secs(3);
 
-/// The server fills `volume`, which is in `file`, and goes on writing to it.
+/// The server fills `volume`, which is stored in `file`, and keeps writing to it.
 pub(super) async fn measure(
     server: &mut Server,
     volume: &str,
     (file, dir): (&Path, &Path),
 ) -> anyhow::Result<Vec<Row>> {
     server.attach(volume).await?;
-    server.says("bench: filled.").await?;
-    let (mut took, mut held, mut usual, mut bare) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    server.wait_for_output("bench: filled.").await?;
+    let (mut took, mut stalls, mut usual, mut bare) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         rustix::fs::sync();
         let before = writes(server).await?.len();
@@ -35,7 +35,7 @@ pub(super) async fn measure(
         usual.push(longest_pause(&undisturbed[before..]));
         took.push(server.snapshot(volume).await?);
         tokio::time::sleep(UNDISTURBED / 6).await;
-        held.push(longest_pause(&writes(server).await?[undisturbed.len() - 1..]));
+        stalls.push(longest_pause(&writes(server).await?[undisturbed.len() - 1..]));
         bare.push(copy(file, &dir.join("copy"))?);
     }
     let upload = json!({ "os-volume_upload_image": { "image_name": "large", "disk_format": "qcow2", "force": true } });
@@ -45,7 +45,7 @@ pub(super) async fn measure(
     server.detach(volume).await?;
     server.volume_is(volume, "available").await?;
     let mut cloned = Vec::new();
-    // The first also brings the image to the host.
+    // The first round also downloads the image to the host.
     for _ in 0..=ROUNDS {
         rustix::fs::sync();
         let begun = Instant::now();
@@ -56,22 +56,22 @@ pub(super) async fn measure(
     }
     let bare = median(&bare);
     Ok(vec![
-        Row::new("snapshot of 1 GiB under load: writes are held for", median(&held) - median(&usual), "s")
+        Row::new("snapshot of 1 GiB under load: writes stall for", median(&stalls) - median(&usual), "s")
             .aim(Aim::AtMost(0.3))
             .against(format!("more than the longest pause without one, {:.2} s", median(&usual))),
-        Row::new("the same until it is there", median(&took), "s")
+        Row::new("the same until it is available", median(&took), "s")
             .against(format!("qemu-img convert takes {bare:.2} s")),
-        Row::new("a volume from an image of 1 GiB until a server has it", median(&cloned[1..]), "s")
+        Row::new("a volume from an image of 1 GiB until it is attached", median(&cloned[1..]), "s")
             .aim(Aim::AtMost(0.3))
             .against("the same"),
     ])
 }
 
-/// When the guest's writes have ended, by its clock.
+/// The completion times of the guest's writes, by its own clock.
 async fn writes(server: &mut Server) -> anyhow::Result<Vec<f64>> {
-    let said = server.said().await?;
+    let output = server.console_log().await?;
     let time = |line: &str| line.split_once("bench: at ")?.1.trim().strip_suffix('.')?.parse().ok();
-    Ok(said.lines().filter_map(time).collect())
+    Ok(output.lines().filter_map(time).collect())
 }
 
 fn longest_pause(writes: &[f64]) -> f64 {

@@ -1,4 +1,4 @@
-//! The kinds of storage: how a volume gets there, and the same for bare QEMU.
+//! The kinds of storage: how to create a volume on each, and the equivalent for bare QEMU.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -15,15 +15,15 @@ use crate::cell::Cell;
 use crate::figures::real_server::Server;
 use crate::peers::qemu::{Guest, tool};
 
-/// The cipher that Mainstay chooses too.
+/// The same cipher as Mainstay uses.
 const PRIORITY: &str = "NORMAL:-CHACHA20-POLY1305";
 
 pub(super) enum Storage {
-    /// The disk of the server's own host; this raw file for bare QEMU.
+    /// The local disk of the server's host; this raw file for bare QEMU.
     Disk(PathBuf),
-    /// That of another host; `qemu-nbd` with TLS at this port, and the directory with its key.
-    Lent(Child, u16, PathBuf),
-    /// A pool of Ceph.
+    /// Another host's disk over NBD; for bare QEMU, `qemu-nbd` with TLS on this port, and the directory with its key.
+    Exported(Child, u16, PathBuf),
+    /// A Ceph pool.
     Pool(Ceph),
 }
 
@@ -32,14 +32,14 @@ impl Storage {
         raw_file(dir).map(Storage::Disk)
     }
 
-    pub(super) fn lent(dir: &Path) -> anyhow::Result<Storage> {
+    pub(super) fn exported(dir: &Path) -> anyhow::Result<Storage> {
         std::fs::write(dir.join("keys.psk"), format!("qemu:{}\n", "5a".repeat(32)))?;
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
         let keys = format!("tls-creds-psk,id=keys,endpoint=server,priority={PRIORITY},dir={}", dir.display());
         let mut command = Command::new("qemu-nbd");
         command.args(["--persistent", "--shared=0", "--format=raw", "--bind=127.0.0.1", "--tls-creds=keys"]);
         command.args(["--object", &keys, "--port", &port.to_string()]).arg(raw_file(dir)?);
-        Ok(Storage::Lent(command.spawn().context("qemu-utils is not installed")?, port, dir.to_path_buf()))
+        Ok(Storage::Exported(command.spawn().context("qemu-utils is not installed")?, port, dir.to_path_buf()))
     }
 
     pub(super) fn pool(dir: &Path) -> anyhow::Result<Storage> {
@@ -50,24 +50,24 @@ impl Storage {
         Ok(Storage::Pool(ceph))
     }
 
-    /// What a cell needs to reach it.
+    /// The environment variable that a cell needs to reach it.
     pub(super) fn environment(&self) -> Option<(&'static str, PathBuf)> {
         match self {
-            Storage::Disk(_) | Storage::Lent(..) => None,
+            Storage::Disk(_) | Storage::Exported(..) => None,
             Storage::Pool(ceph) => Some(("CEPH_CONF", ceph.conf_anywhere())),
         }
     }
 
-    /// Its name, and that of the peer.
+    /// Its name, and that of its baseline.
     pub(super) fn names(&self) -> (&'static str, &'static str) {
         match self {
             Storage::Disk(_) => ("on the host's disk", "a raw file under bare QEMU"),
-            Storage::Lent(..) => ("lent by another host", "a raw file under qemu-nbd, with TLS"),
-            Storage::Pool(_) => ("in Ceph", "an image of RBD under bare QEMU"),
+            Storage::Exported(..) => ("exported by another host", "a raw file under qemu-nbd, with TLS"),
+            Storage::Pool(_) => ("in Ceph", "an RBD image under bare QEMU"),
         }
     }
 
-    /// Makes a volume there, for a server that is not on the `other` host.
+    /// Creates a volume on it, for a server that is not on the `other` host.
     pub(super) async fn volume(&self, cell: &Cell, admin: &mut Admin, other: &str) -> anyhow::Result<String> {
         if matches!(self, Storage::Pool(_)) {
             for key in ["volume.pools", "volume.pool"] {
@@ -75,9 +75,9 @@ impl Storage {
             }
         }
         let body = json!({ "volume": { "size": 1 } }).to_string();
-        let made = admin.connect().await?.ask(Method::POST, "/volume/v3/volumes", body.into()).await?;
-        let volume = text(&made.json()?, "/volume/id")?;
-        if matches!(self, Storage::Lent(..)) {
+        let created = admin.connect().await?.ask(Method::POST, "/volume/v3/volumes", body.into()).await?;
+        let volume = text(&created.json()?, "/volume/id")?;
+        if matches!(self, Storage::Exported(..)) {
             let mut first = Server::start(admin, (other, "m1.tiny"), "#!/bin/sh\n").await?;
             first.attach(&volume).await?;
             first.volume_is(&volume, "in-use").await?;
@@ -87,13 +87,13 @@ impl Storage {
         Ok(volume)
     }
 
-    /// The data of a disk for a guest of bare QEMU, as its monitor is told of it.
+    /// The QMP blockdev options of a disk for a guest of bare QEMU.
     pub(super) fn bare(&self, guest: &mut Guest) -> anyhow::Result<Value> {
         Ok(match self {
             Storage::Disk(file) => json!({ "driver": "file", "filename": file }),
-            Storage::Lent(_, port, dir) => {
+            Storage::Exported(_, port, dir) => {
                 let keys = json!({ "qom-type": "tls-creds-psk", "id": "keys", "endpoint": "client", "dir": dir, "priority": PRIORITY });
-                guest.tell("object-add", &keys)?;
+                guest.execute("object-add", &keys)?;
                 let server = json!({ "type": "inet", "host": "127.0.0.1", "port": port.to_string() });
                 json!({ "driver": "nbd", "server": server, "tls-creds": "keys" })
             }
@@ -106,14 +106,14 @@ impl Storage {
 
 impl Drop for Storage {
     fn drop(&mut self) {
-        if let Storage::Lent(server, ..) = self {
+        if let Storage::Exported(server, ..) = self {
             let _it_may_have_ended = server.kill();
             let _ended = server.wait();
         }
     }
 }
 
-/// An empty one of a GiB.
+/// Creates an empty 1 GiB file.
 fn raw_file(dir: &Path) -> anyhow::Result<PathBuf> {
     let file = dir.join("data");
     File::create(&file)?.set_len(1 << 30)?;

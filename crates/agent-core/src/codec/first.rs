@@ -1,8 +1,8 @@
-//! How the first releases described guests and networks in the log, turned into the messages of today.
+//! Converts the first releases' log descriptions of guests and networks to the current messages.
 //!
-//! Nothing is added here: what was described then lacks every later attribute, and reads as its default.
+//! Do not add to this module: those descriptions lack every later attribute, which reads as its default.
 
-#![expect(clippy::needless_update, reason = "an attribute that comes later is none of this module's business")]
+#![expect(clippy::needless_update, reason = "attributes added later must not require changes here")]
 
 use proto::agent::state::v1 as first;
 use proto::agent::v1 as message;
@@ -11,7 +11,7 @@ use super::{CodecError, Result};
 
 pub(super) fn guest(spec: first::GuestSpec) -> message::GuestSpec {
     let format = match spec.image_format() {
-        // The very first knew two formats.
+        // The very first release supported two formats.
         first::ImageFormat::Unspecified if spec.image_qcow2 => message::ImageFormat::Qcow2,
         first::ImageFormat::Unspecified | first::ImageFormat::Raw => message::ImageFormat::Raw,
         first::ImageFormat::Qcow2 => message::ImageFormat::Qcow2,
@@ -54,11 +54,11 @@ pub(super) fn guest(spec: first::GuestSpec) -> message::GuestSpec {
 }
 
 pub(super) fn network(network: first::Network) -> message::NetworkState {
-    let leg = |leg: first::RouterLeg| message::RouterLeg {
-        router: leg.router,
-        address: leg.address,
-        mac: leg.mac,
-        ..message::RouterLeg::default()
+    let interface = |interface: first::RouterInterface| message::RouterInterface {
+        router: interface.router,
+        address: interface.address,
+        mac: interface.mac,
+        ..message::RouterInterface::default()
     };
     message::NetworkState {
         id: network.id,
@@ -66,7 +66,7 @@ pub(super) fn network(network: first::Network) -> message::NetworkState {
         name: network.name,
         mtu: network.mtu,
         subnets: network.subnets.into_iter().map(subnet).collect(),
-        routers: network.routers.into_iter().map(leg).collect(),
+        routers: network.routers.into_iter().map(interface).collect(),
         host_access: network.host_access,
         host_address: network.host_address,
         ..message::NetworkState::default()

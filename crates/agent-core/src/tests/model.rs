@@ -1,19 +1,19 @@
-//! The world around a core, one effect at a time.
+//! A model of the core's environment, executed one effect at a time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use driver::{
-    Data, DriverError, Found, GuestId, GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, Nic, Observed, PortId,
-    PortState, Run, StopCause, Volume, VolumeId,
+    DriverError, FoundGuest, GuestId, GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, Nic, ObservedState,
+    PortId, PortState, Run, StopCause, Volume, VolumeId, VolumeLocation,
 };
 use ids::uuid::Uuid;
-use node_spec::Revised;
+use node_spec::Versioned;
 use world::Mono;
 
 use crate::{
-    Act, Answer, AppendId, Core, Effect, Entry, Epoch, Input, Note, Op, Order, Others, Refusal, State, Step, Ticket,
-    WorkId,
+    Action, Answer, AppendId, Command, Core, Effect, Entry, Epoch, Input, Op, OperationId, Refusal, RemoteSnapshot,
+    State, StatusReport, Step, Ticket,
 };
 
 pub(super) fn guest(number: u128) -> GuestId {
@@ -39,16 +39,16 @@ pub(super) fn disk(number: u128, fresh: bool) -> Volume {
         is_root: false,
         limits,
         pool,
-        turn: 0,
+        attachment_epoch: 0,
         copy_of: None,
-        lender: None,
+        exporter: None,
         encryption: None,
         is_read_only: false,
     }
 }
 
-/// A card on network `number / 10` that comes to a guest later.
-pub(super) fn card(number: u128) -> Nic {
+/// A NIC on network `number / 10`, to be hot-plugged.
+pub(super) fn nic(number: u128) -> Nic {
     Nic { port: PortId::from_uuid(Uuid::from_u128(number)), network: network(number / 10), mac: mac(number), mtu: 1500 }
 }
 
@@ -59,8 +59,8 @@ fn mac(number: u128) -> String {
 /// Guest `number` on network `number / 10`.
 pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
     Arc::new(GuestSpec {
-        seat: 0,
-        stand: <_>::default(),
+        placement_epoch: 0,
+        migration_state: <_>::default(),
         rescue: None,
         is_flat: false,
         id: guest(number),
@@ -75,7 +75,7 @@ pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
             virtual_size_bytes: 2,
             packed: true,
         },
-        nics: vec![card(number)],
+        nics: vec![nic(number)],
         meta_data: "{}".into(),
         network_data: "{}".into(),
         user_data: vec![1, 2],
@@ -86,8 +86,8 @@ pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
     })
 }
 
-pub(super) fn network_at(number: u128, revision: u64) -> Revised<NetworkSpec> {
-    let what = NetworkSpec {
+pub(super) fn network_at(number: u128, revision: u64) -> Versioned<NetworkSpec> {
+    let value = NetworkSpec {
         id: network(number),
         name: format!("n{number}"),
         mtu: 1500,
@@ -98,12 +98,12 @@ pub(super) fn network_at(number: u128, revision: u64) -> Revised<NetworkSpec> {
         segment: None,
         domain: String::new(),
     };
-    Revised { revision, what: Arc::new(what) }
+    Versioned { revision, value: Arc::new(value) }
 }
 
 /// The port of guest `number`, called `name` in DHCP.
-pub(super) fn port_at(number: u128, revision: u64, name: &str) -> Revised<PortState> {
-    let what = PortState {
+pub(super) fn port_at(number: u128, revision: u64, name: &str) -> Versioned<PortState> {
+    let value = PortState {
         id: PortId::from_uuid(Uuid::from_u128(number)),
         network: network(number / 10),
         guest: guest(number),
@@ -119,76 +119,76 @@ pub(super) fn port_at(number: u128, revision: u64, name: &str) -> Revised<PortSt
         dhcp_options: Vec::new(),
         floating: Vec::new(),
     };
-    Revised { revision, what: Arc::new(what) }
+    Versioned { revision, value: Arc::new(value) }
 }
 
-pub(super) fn order(work: u128, epoch: u64, step: u32, number: u128, act: Act) -> Order {
-    let (networks, ports) = match &act {
-        Act::Build(_) => (vec![network_at(number / 10, step.into())], vec![port_at(number, step.into(), "")]),
-        Act::Plug(nic) => {
+pub(super) fn command(operation: u128, epoch: u64, step: u32, number: u128, action: Action) -> Command {
+    let (networks, ports) = match &action {
+        Action::Build(_) => (vec![network_at(number / 10, step.into())], vec![port_at(number, step.into(), "")]),
+        Action::Plug(nic) => {
             let port = port_at(nic.port.as_uuid().as_u128(), step.into(), "");
-            let what = PortState { guest: guest(number), ..(*port.what).clone() };
+            let value = PortState { guest: guest(number), ..(*port.value).clone() };
             let network = network_at(nic.network.as_uuid().as_u128(), step.into());
-            (vec![network], vec![Revised { what: Arc::new(what), ..port }])
+            (vec![network], vec![Versioned { value: Arc::new(value), ..port }])
         }
-        Act::Destroy { .. }
-        | Act::Refit(_)
-        | Act::Suspend
-        | Act::Move(_)
-        | Act::Start
-        | Act::Stop(_)
-        | Act::Reboot(_)
-        | Act::Pause
-        | Act::Unpause
-        | Act::Snapshot(_)
-        | Act::Attach(_)
-        | Act::Detach { .. }
-        | Act::Grow { .. }
-        | Act::Unplug { .. }
-        | Act::Copy { .. }
-        | Act::Upload { .. }
-        | Act::Lend(_)
-        | Act::Erase { .. } => (Vec::new(), Vec::new()),
+        Action::Destroy { .. }
+        | Action::Reconfigure(_)
+        | Action::Suspend
+        | Action::Migrate(_)
+        | Action::Start
+        | Action::Stop(_)
+        | Action::Reboot(_)
+        | Action::Pause
+        | Action::Unpause
+        | Action::Snapshot(_)
+        | Action::Attach(_)
+        | Action::Detach { .. }
+        | Action::Grow { .. }
+        | Action::Unplug { .. }
+        | Action::Copy { .. }
+        | Action::Upload { .. }
+        | Action::Export(_)
+        | Action::Erase { .. } => (Vec::new(), Vec::new()),
     };
-    Order {
-        work: WorkId::from_uuid(Uuid::from_u128(work)),
+    Command {
+        operation: OperationId::from_uuid(Uuid::from_u128(operation)),
         epoch: Epoch(epoch),
         step: Step(step),
         floor: 0,
-        created: u64::try_from(work).unwrap(),
+        created: u64::try_from(operation).unwrap(),
         guest: guest(number),
-        act,
+        action,
         networks,
         ports,
     }
 }
 
-/// Removes guest `number`, network 1 if nobody else is on it, and the data of these volumes.
-pub(super) fn destroy(number: u128, volumes: &[u128]) -> Act {
-    Act::Destroy { networks: vec![network(number / 10)], volumes: volumes.iter().copied().map(volume).collect() }
+/// Removes guest `number`, its network if no other guest uses it, and the data of these volumes.
+pub(super) fn destroy(number: u128, volumes: &[u128]) -> Action {
+    Action::Destroy { networks: vec![network(number / 10)], volumes: volumes.iter().copied().map(volume).collect() }
 }
 
-/// What is on the node whatever becomes of the agent.
+/// The node's resources, which outlive the agent.
 #[derive(Default)]
 pub(super) struct Machine {
     /// Volumes that have data, with their sizes.
     pub(super) volumes: BTreeMap<VolumeId, u64>,
-    /// Who may write to them.
+    /// The writer of each volume.
     pub(super) writers: BTreeMap<VolumeId, GuestId>,
-    /// Of volumes in a pool: the number of the latest attachment.
-    pub(super) turns: BTreeMap<VolumeId, u64>,
-    pub(super) guests: BTreeMap<GuestId, Observed>,
-    /// Which guest has a card that came later, and on which network that is.
-    pub(super) cards: BTreeMap<PortId, (GuestId, NetworkId)>,
-    /// What DHCP calls the ports that each network has.
+    /// The latest attachment epoch of each volume in a pool.
+    pub(super) attachment_epochs: BTreeMap<VolumeId, u64>,
+    pub(super) guests: BTreeMap<GuestId, ObservedState>,
+    /// The guest and network of each hot-plugged NIC.
+    pub(super) nics: BTreeMap<PortId, (GuestId, NetworkId)>,
+    /// The DHCP host names of each network's ports.
     pub(super) networks: BTreeMap<NetworkId, BTreeMap<PortId, String>>,
     pub(super) started: BTreeSet<(GuestId, Run)>,
     pub(super) ran_twice: Vec<(GuestId, Run)>,
     pub(super) uploads: usize,
-    pub(super) loans: usize,
-    /// The next calls of an operation, by its name, fail so.
+    pub(super) exports: usize,
+    /// Errors for the next calls, by call name.
     pub(super) faults: BTreeMap<&'static str, VecDeque<DriverError>>,
-    /// The next calls of an operation are done, and then said to have failed so.
+    /// Errors for the next calls, reported after the call has taken effect.
     pub(super) late: BTreeMap<&'static str, VecDeque<DriverError>>,
 }
 
@@ -206,12 +206,14 @@ fn name(op: &Op) -> &'static str {
         Op::Detach(..) => "detach",
         Op::Grow(..) => "grow",
         Op::Copy(..) => "copy",
-        Op::Upload(..) | Op::UploadUnmade(..) => "upload",
-        Op::Lend(..) => "lend",
+        Op::Upload(..) | Op::UploadUnallocated(..) => "upload",
+        Op::Export(..) => "lend",
         Op::Erase(..) => "erase",
         Op::Plug(..) => "plug",
         Op::Unplug(..) => "unplug",
-        Op::Suspend(_) | Op::Remake(..) | Op::Confirm(_) | Op::Send(..) | Op::Stay(..) | Op::Take(..) => "move",
+        Op::Suspend(_) | Op::Reconfigure(..) | Op::Confirm(_) | Op::Send(..) | Op::RollBack(..) | Op::Activate(..) => {
+            "move"
+        }
     }
 }
 
@@ -220,36 +222,38 @@ impl Machine {
         if let Some(error) = self.faults.get_mut(name(op)).and_then(VecDeque::pop_front) {
             return Err(error);
         }
-        let told = self.late.get_mut(name(op)).and_then(VecDeque::pop_front);
+        let late_fault = self.late.get_mut(name(op)).and_then(VecDeque::pop_front);
         match op {
             Op::Network(state) => {
                 let ports = state.ports.iter().map(|port| (port.id, port.host_name.clone())).collect();
                 self.networks.insert(state.spec.id, ports);
             }
             Op::NoNetwork(id) => {
-                assert!(self.cards.values().all(|(_, network)| network != id), "no card is on a network that goes");
+                assert!(self.nics.values().all(|(_, network)| network != id), "a removed network has no NIC");
                 self.networks.remove(id);
             }
             Op::Prepare(spec) => {
                 let plugged =
                     |nic: &Nic| self.networks.get(&nic.network).is_some_and(|ports| ports.contains_key(&nic.port));
                 assert!(spec.nics.iter().all(plugged), "networks and ports come first");
-                if !matches!(self.guests.get(&spec.id), Some(Observed::Running(_) | Observed::Paused(_))) {
+                if !matches!(self.guests.get(&spec.id), Some(ObservedState::Running(_) | ObservedState::Paused(_))) {
                     self.writers.retain(|_, guest| *guest != spec.id);
                 }
                 spec.volumes.iter().try_for_each(|volume| self.attach(spec.id, volume))?;
-                self.guests.entry(spec.id).or_insert(Observed::Stopped);
+                self.guests.entry(spec.id).or_insert(ObservedState::Stopped);
             }
             Op::Run(spec, run) => {
                 let has = |volume: &Volume| self.writers.get(&volume.id) == Some(&spec.id);
                 assert!(spec.volumes.iter().all(has), "a guest is started with all its volumes");
                 let now = self.guests.get_mut(&spec.id).expect("prepared before it is run");
                 assert!(
-                    *now == Observed::Stopped || *now == Observed::Running(*run) || *now == Observed::Paused(*run),
+                    *now == ObservedState::Stopped
+                        || *now == ObservedState::Running(*run)
+                        || *now == ObservedState::Paused(*run),
                     "an earlier run must have ended: {now:?}, {run:?}"
                 );
-                if *now == Observed::Stopped {
-                    *now = Observed::Running(*run);
+                if *now == ObservedState::Stopped {
+                    *now = ObservedState::Running(*run);
                     if !self.started.insert((spec.id, *run)) {
                         self.ran_twice.push((spec.id, *run));
                     }
@@ -257,20 +261,20 @@ impl Machine {
             }
             Op::Stop(id, _) => {
                 if let Some(now) = self.guests.get_mut(id) {
-                    *now = Observed::Stopped;
+                    *now = ObservedState::Stopped;
                 }
             }
             Op::Pause(id, paused) => {
                 let run = match self.guests.get(id) {
-                    Some(Observed::Running(run) | Observed::Paused(run)) => *run,
-                    Some(Observed::Stopped) | None => return Err(DriverError::Refused("does not run".into())),
+                    Some(ObservedState::Running(run) | ObservedState::Paused(run)) => *run,
+                    Some(ObservedState::Stopped) | None => return Err(DriverError::Refused("does not run".into())),
                 };
-                self.guests.insert(*id, if *paused { Observed::Paused(run) } else { Observed::Running(run) });
+                self.guests.insert(*id, if *paused { ObservedState::Paused(run) } else { ObservedState::Running(run) });
             }
             Op::Absent(id) => {
                 self.guests.remove(id);
                 self.writers.retain(|_, guest| guest != id);
-                self.cards.retain(|_, (guest, _)| guest != id);
+                self.nics.retain(|_, (guest, _)| guest != id);
             }
             Op::Snapshot(..) => self.uploads += 1,
             Op::Attach(spec, volume) => self.attach(spec.id, volume)?,
@@ -279,8 +283,8 @@ impl Machine {
                     self.writers.remove(volume);
                 }
             }
-            Op::Grow(guest, Data { volume, .. }, gib) => {
-                assert_eq!(self.writers.get(volume), guest.as_ref(), "who has it is told that it has grown");
+            Op::Grow(guest, VolumeLocation { volume, .. }, gib) => {
+                assert_eq!(self.writers.get(volume), guest.as_ref(), "the attached guest is notified of the resize");
                 let Some(size) = self.volumes.get_mut(volume) else {
                     return Err(DriverError::Refused("no such data".into()));
                 };
@@ -288,41 +292,49 @@ impl Machine {
                 *size = *gib;
             }
             Op::Copy(guest, from, to) => {
-                self.reads(*guest, from.volume)?;
+                self.check_reader(*guest, from.volume)?;
                 self.volumes.entry(to.id).or_insert(to.gib);
             }
-            Op::Upload(guest, Data { volume, .. }, _) => {
-                self.reads(*guest, *volume)?;
+            Op::Upload(guest, VolumeLocation { volume, .. }, _) => {
+                self.check_reader(*guest, *volume)?;
                 self.uploads += 1;
             }
-            Op::UploadUnmade(..) => self.uploads += 1,
-            Op::Suspend(_) | Op::Remake(..) | Op::Confirm(_) | Op::Send(..) | Op::Stay(..) | Op::Take(..) => {
-                panic!("guests change and move in the simulator, which has two nodes")
+            Op::UploadUnallocated(..) => self.uploads += 1,
+            Op::Suspend(_)
+            | Op::Reconfigure(..)
+            | Op::Confirm(_)
+            | Op::Send(..)
+            | Op::RollBack(..)
+            | Op::Activate(..) => {
+                panic!("reconfiguration and migration are tested in the simulator, which has two nodes")
             }
-            Op::Lend(volume, loan) => {
-                assert!(loan.key.is_none() || !self.writers.contains_key(volume), "nobody here has what is lent");
-                self.loans += 1;
+            Op::Export(volume, export) => {
+                assert!(
+                    export.key.is_none() || !self.writers.contains_key(volume),
+                    "an exported volume has no local writer"
+                );
+                self.exports += 1;
             }
             Op::Plug(spec, nic) => {
                 let ports = self.networks.get(&nic.network);
                 assert!(ports.is_some_and(|ports| ports.contains_key(&nic.port)), "network and port come first");
-                let (holder, _) = *self.cards.entry(nic.port).or_insert((spec.id, nic.network));
-                assert_eq!(holder, spec.id, "a port is behind one card");
+                let (holder, _) = *self.nics.entry(nic.port).or_insert((spec.id, nic.network));
+                assert_eq!(holder, spec.id, "a port backs one NIC");
             }
             Op::Unplug(guest, nic, _) => {
-                self.cards.retain(|port, (holder, _)| *port != nic.port || holder != guest);
+                self.nics.retain(|port, (holder, _)| *port != nic.port || holder != guest);
             }
-            Op::Erase(_, Data { volume, .. }) => {
-                assert_eq!(self.writers.get(volume), None, "nobody has what is removed");
+            Op::Erase(_, VolumeLocation { volume, .. }) => {
+                assert_eq!(self.writers.get(volume), None, "a deleted volume has no writer");
                 self.volumes.remove(volume);
             }
         }
-        told.map_or(Ok(()), Err)
+        late_fault.map_or(Ok(()), Err)
     }
 
-    /// Somebody reads a volume at one moment, by way of whoever has it.
-    fn reads(&self, guest: Option<GuestId>, volume: VolumeId) -> Result<(), DriverError> {
-        assert_eq!(self.writers.get(&volume), guest.as_ref(), "who writes to it is asked for what it is");
+    /// A point-in-time read of a volume, through its attached guest.
+    fn check_reader(&self, guest: Option<GuestId>, volume: VolumeId) -> Result<(), DriverError> {
+        assert_eq!(self.writers.get(&volume), guest.as_ref(), "a volume is read through its writer");
         if self.volumes.contains_key(&volume) { Ok(()) } else { Err(DriverError::Refused("no such data".into())) }
     }
 
@@ -332,10 +344,10 @@ impl Machine {
         }
         self.volumes.entry(volume.id).or_insert(volume.gib);
         if volume.pool.is_some() {
-            // Who comes later takes it.
-            let turn = self.turns.entry(volume.id).or_default();
-            if volume.turn > *turn {
-                *turn = volume.turn;
+            // The higher attachment epoch wins.
+            let attachment_epoch = self.attachment_epochs.entry(volume.id).or_default();
+            if volume.attachment_epoch > *attachment_epoch {
+                *attachment_epoch = volume.attachment_epoch;
                 self.writers.insert(volume.id, guest);
             }
             return Ok(());
@@ -352,30 +364,30 @@ pub(super) struct World {
     pub(super) machine: Machine,
     now: Mono,
     boot: String,
-    /// Whether guests come back after a boot.
+    /// Whether guests resume after a boot.
     pub(super) resume: bool,
-    /// What a crash leaves of the log.
+    /// The durable entries, which survive a crash.
     pub(super) log: Vec<Entry>,
     effects: VecDeque<Effect>,
     wake: Option<Mono>,
     pub(super) disk_full: bool,
     pub(super) answers: BTreeMap<Ticket, Answer>,
     pub(super) applied: Vec<Result<Vec<PortId>, Refusal>>,
-    pub(super) reports: Vec<Note>,
-    /// Whether reports are taken note of at once.
+    pub(super) reports: Vec<StatusReport>,
+    /// Whether reports are acknowledged at once.
     pub(super) acknowledge: bool,
-    tickets: BTreeMap<Ticket, (WorkId, Step)>,
-    /// Volumes whose data somebody ordered to be removed.
+    tickets: BTreeMap<Ticket, (OperationId, Step)>,
+    /// Volumes whose deletion was commanded.
     erasable: BTreeSet<VolumeId>,
     pub(super) steps: usize,
-    /// Where the next effect is drawn from; `None`: the oldest is next.
+    /// The seed for choosing the next effect; `None`: oldest first.
     pub(super) shuffle: Option<u64>,
 }
 
 impl World {
     pub(super) fn new() -> World {
         let mut out = Vec::new();
-        let core = Core::open(Mono::START, State::default(), &Others::default(), ("b1", false), &mut out);
+        let core = Core::open(Mono::START, State::default(), &RemoteSnapshot::default(), ("b1", false), &mut out);
         World {
             core,
             machine: Machine::default(),
@@ -403,44 +415,44 @@ impl World {
         self.effects.extend(out);
     }
 
-    pub(super) fn send(&mut self, order: Order) -> Ticket {
+    pub(super) fn send(&mut self, command: Command) -> Ticket {
         let ticket = Ticket(u64::try_from(self.tickets.len()).unwrap());
-        self.tickets.insert(ticket, (order.work, order.step));
-        match &order.act {
-            Act::Destroy { volumes, .. } => self.erasable.extend(volumes),
-            Act::Detach { volume, erase: true, .. } => drop(self.erasable.insert(*volume)),
-            Act::Erase { .. } => drop(self.erasable.insert(VolumeId::from_uuid(*order.guest.as_uuid()))),
-            Act::Copy { to, .. } => drop(self.erasable.insert(to.id)),
-            Act::Detach { erase: false, .. }
-            | Act::Build(_)
-            | Act::Refit(_)
-            | Act::Suspend
-            | Act::Move(_)
-            | Act::Start
-            | Act::Stop(_)
-            | Act::Reboot(_)
-            | Act::Pause
-            | Act::Unpause
-            | Act::Snapshot(_)
-            | Act::Attach(_)
-            | Act::Plug(_)
-            | Act::Unplug { .. }
-            | Act::Upload { .. }
-            | Act::Lend(_)
-            | Act::Grow { .. } => {}
+        self.tickets.insert(ticket, (command.operation, command.step));
+        match &command.action {
+            Action::Destroy { volumes, .. } => self.erasable.extend(volumes),
+            Action::Detach { volume, erase: true, .. } => drop(self.erasable.insert(*volume)),
+            Action::Erase { .. } => drop(self.erasable.insert(VolumeId::from_uuid(*command.guest.as_uuid()))),
+            Action::Copy { to, .. } => drop(self.erasable.insert(to.id)),
+            Action::Detach { erase: false, .. }
+            | Action::Build(_)
+            | Action::Reconfigure(_)
+            | Action::Suspend
+            | Action::Migrate(_)
+            | Action::Start
+            | Action::Stop(_)
+            | Action::Reboot(_)
+            | Action::Pause
+            | Action::Unpause
+            | Action::Snapshot(_)
+            | Action::Attach(_)
+            | Action::Plug(_)
+            | Action::Unplug { .. }
+            | Action::Upload { .. }
+            | Action::Export(_)
+            | Action::Grow { .. } => {}
         }
-        self.feed(Input::Order(ticket, order));
+        self.feed(Input::Command(ticket, command));
         ticket
     }
 
-    /// What a crash at this moment would leave known.
+    /// The state that would survive a crash at this moment.
     fn durable(&self) -> State {
         let mut state = State::default();
         self.log.iter().for_each(|entry| state.apply(entry));
         state
     }
 
-    /// Does one effect; whether there was one.
+    /// Executes one effect. Returns whether there was one.
     pub(super) fn step(&mut self) -> bool {
         let Some(effect) = self.next_effect() else {
             let Some(when) = self.wake.take() else { return false };
@@ -455,12 +467,12 @@ impl World {
                 if let Op::Run(spec, run) = &op {
                     assert_eq!(self.durable().guests[&spec.id].run, *run, "the log knows the number before the start");
                 }
-                if let Op::Erase(guest, Data { volume, .. }) = &op {
+                if let Op::Erase(guest, VolumeLocation { volume, .. }) = &op {
                     let had = self.durable().guests.get(guest).map_or(Vec::new(), |guest| guest.spec.volumes.clone());
                     let is_fresh = had.iter().any(|had| had.id == *volume && had.fresh);
                     assert!(
                         is_fresh || self.erasable.contains(volume),
-                        "data goes by order only, or was never handed over"
+                        "data is deleted only on command, or if it was never used"
                     );
                 }
                 if let Op::Attach(spec, volume) = &op {
@@ -476,17 +488,17 @@ impl World {
             }
             Effect::Find => {
                 let found = self.machine.guests.iter();
-                let found = found.map(|(guest, observed)| Found { guest: *guest, observed: *observed }).collect();
+                let found = found.map(|(guest, observed)| FoundGuest { guest: *guest, observed: *observed }).collect();
                 self.feed(Input::Found(Ok(found)));
             }
-            Effect::Look(id, guest) => {
+            Effect::Observe(id, guest) => {
                 let seen = self.machine.guests.get(&guest).copied();
-                self.feed(Input::Looked(id, Ok(seen)));
+                self.feed(Input::Observed(id, Ok(seen)));
             }
             Effect::Reply(ticket, answer) => {
-                let (work, step) = self.tickets[&ticket];
+                let (operation, step) = self.tickets[&ticket];
                 let durable = self.durable();
-                let known = durable.works.get(&work).and_then(|work| work.ended.get(&step));
+                let known = durable.operations.get(&operation).and_then(|operation| operation.ended.get(&step));
                 if answer.is_ok() {
                     assert_eq!(
                         known.map(crate::Outcome::answer).as_ref(),
@@ -494,7 +506,7 @@ impl World {
                         "the log knows before the caller"
                     );
                 }
-                assert!(self.answers.insert(ticket, answer).is_none(), "one answer a caller");
+                assert!(self.answers.insert(ticket, answer).is_none(), "one answer per caller");
             }
             Effect::ReplyNetworks(_, answer) => self.applied.push(answer),
             Effect::Report(note) => {
@@ -510,7 +522,7 @@ impl World {
         true
     }
 
-    /// Calls and answers overtake each other; appends become durable in their order.
+    /// Calls and answers are reordered; appends become durable in order.
     fn next_effect(&mut self) -> Option<Effect> {
         let Some(seed) = &mut self.shuffle else { return self.effects.pop_front() };
         *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -524,30 +536,30 @@ impl World {
         if self.disk_full {
             return self.feed(Input::AppendFull(id));
         }
-        // Through the bytes, so that what is replayed is what was stored.
+        // Encode and decode, so that replay sees exactly the stored data.
         let stored = entries.iter().map(|entry| crate::decode(crate::encode("n", entry)).unwrap().1);
         self.log.extend(stored);
         self.feed(Input::Appended(id));
     }
 
-    /// Until nothing is to be done; bounded, because removals are tried for ever.
+    /// Runs until idle; bounded, because removals are retried forever.
     pub(super) fn settle(&mut self) {
         for _ in 0..2_000 {
             if !self.step() {
                 return;
             }
         }
-        panic!("it does not come to rest");
+        panic!("the core does not become idle");
     }
 
-    /// Exactly so many effects, for what never settles.
+    /// Executes exactly this many effects, for cases that never settle.
     pub(super) fn steps(&mut self, count: usize) {
         for _ in 0..count {
             self.step();
         }
     }
 
-    /// The agent dies within the append that comes next, if one does: its first entry survives, and the rest does not.
+    /// The agent dies during the next append, if there is one: only its first entry survives.
     pub(super) fn tear(&mut self) {
         if let Some(Effect::Append(_, entries)) = self.effects.front()
             && entries.len() > 1
@@ -556,40 +568,41 @@ impl World {
         }
     }
 
-    /// The agent dies and starts again. Callers are gone; what was not done is not done.
+    /// The agent dies and restarts. Callers and pending effects are lost.
     pub(super) fn crash(&mut self) {
         let state = self.durable();
         let mut again = State::default();
         state.live().iter().for_each(|entry| again.apply(entry));
-        assert_eq!(state, again, "a rewritten log says the same");
+        assert_eq!(state, again, "a rewritten log yields the same state");
         let mut out = Vec::new();
-        self.core = Core::open(self.now, state, &Others::default(), (&self.boot, self.resume), &mut out);
+        self.core = Core::open(self.now, state, &RemoteSnapshot::default(), (&self.boot, self.resume), &mut out);
         self.effects = out.into();
         self.wake = None;
         self.answers.clear();
-        self.feed(Input::Seated(BTreeSet::new()));
+        self.feed(Input::PlacedElsewhere(BTreeSet::new()));
     }
 
     /// The machine loses power and boots.
     pub(super) fn power_cut(&mut self) {
-        self.machine.guests.values_mut().for_each(|observed| *observed = Observed::Stopped);
+        self.machine.guests.values_mut().for_each(|observed| *observed = ObservedState::Stopped);
         self.machine.networks.clear();
         self.boot.push('+');
         self.crash();
     }
 
-    /// Who has which volume, as the log says.
-    pub(super) fn having(&self) -> BTreeMap<VolumeId, GuestId> {
+    /// The guest of each volume, according to the log.
+    pub(super) fn attachments(&self) -> BTreeMap<VolumeId, GuestId> {
         let guests = self.core.state().guests.iter();
         guests.flat_map(|(id, guest)| guest.spec.volumes.iter().map(|volume| (volume.id, *id))).collect()
     }
 
     pub(super) fn ends(&mut self, number: u128) {
         let id = guest(number);
-        let Some(Observed::Running(run) | Observed::Paused(run)) = self.machine.guests.get(&id).copied() else {
+        let Some(ObservedState::Running(run) | ObservedState::Paused(run)) = self.machine.guests.get(&id).copied()
+        else {
             panic!("guest {number} does not run")
         };
-        self.machine.guests.insert(id, Observed::Stopped);
+        self.machine.guests.insert(id, ObservedState::Stopped);
         self.feed(Input::Ended(id, run, StopCause::PoweredOff));
     }
 }

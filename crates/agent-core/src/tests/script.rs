@@ -1,17 +1,17 @@
-//! Stories of a node, as text. `wWeEsS verb GUEST` sends an order; the rest happens to the node.
+//! Scripted scenarios of a node. `wWeEsS verb GUEST` sends a command; other lines are events on the node.
 
 use std::time::Duration;
 
-use driver::{DriverError, GuestSpec, Observed};
+use driver::{DriverError, GuestSpec, ObservedState};
 
-use super::model::{World, card, destroy, disk, guest, network_at, order, port_at, spec, volume};
-use crate::{Act, Answer, Descriptions, Input, Life, Refusal, Ticket};
+use super::model::{World, command, destroy, disk, guest, network_at, nic, port_at, spec, volume};
+use crate::{Action, Answer, Descriptions, Input, PowerState, Refusal, Ticket};
 
-/// Plays `script` and compares what the orders were told, what was reported and what is there in the end.
+/// Plays `script` and compares the answers, the reports and the final state.
 #[track_caller]
 fn check(script: &str, expected: &str) {
     let mut world = World::new();
-    let mut told = Vec::new();
+    let mut sent = Vec::new();
     world.settle();
     for line in script.split('|').map(str::trim) {
         let words: Vec<_> = line.split_whitespace().collect();
@@ -27,11 +27,11 @@ fn check(script: &str, expected: &str) {
             "stalls" => world.feed(Input::Stalled(guest(number()), driver::Run(1), Some("no room".into()))),
             "frees" => world.feed(Input::Stalled(guest(number()), driver::Run(1), None)),
             "stale" => world.feed(Input::Ended(guest(number()), driver::Run(1), driver::StopCause::PoweredOff)),
-            "stranger" => drop(world.machine.guests.insert(guest(number()), Observed::Running(driver::Run(70)))),
-            "dies" => drop(world.machine.guests.insert(guest(number()), Observed::Stopped)),
+            "stranger" => drop(world.machine.guests.insert(guest(number()), ObservedState::Running(driver::Run(70)))),
+            "dies" => drop(world.machine.guests.insert(guest(number()), ObservedState::Stopped)),
             "resuming" => world.resume = true,
             "fail" | "refuse" | "late" => {
-                let what: &'static str = match words[1] {
+                let call: &'static str = match words[1] {
                     "network" => "network",
                     "prepare" => "prepare",
                     "run" => "run",
@@ -57,18 +57,18 @@ fn check(script: &str, expected: &str) {
                 let times = words[2].parse().unwrap();
                 let machine = &mut world.machine;
                 let faults = if words[0] == "late" { &mut machine.late } else { &mut machine.faults };
-                let faults = faults.entry(what).or_default();
-                faults.extend(std::iter::repeat_n(error(&format!("no {what}")), times));
+                let faults = faults.entry(call).or_default();
+                faults.extend(std::iter::repeat_n(error(&format!("no {call}")), times));
             }
             "networks" => {
-                let told = Descriptions { networks: vec![network_at(number(), 9)], ..Descriptions::default() };
-                world.feed(Input::Networks(Ticket(1_000_000), told));
+                let sent = Descriptions { networks: vec![network_at(number(), 9)], ..Descriptions::default() };
+                world.feed(Input::Networks(Ticket(1_000_000), sent));
             }
             // A port is renamed: `port REVISION NAME GUEST`.
             "port" => {
                 let port = port_at(number(), words[1].parse().unwrap(), words[2]);
-                let told = Descriptions { ports: vec![port], ..Descriptions::default() };
-                world.feed(Input::Networks(Ticket(1_000_000), told));
+                let sent = Descriptions { ports: vec![port], ..Descriptions::default() };
+                world.feed(Input::Networks(Ticket(1_000_000), sent));
             }
             "data" => drop(world.machine.volumes.insert(volume(number()), 1)),
             "settle" => world.settle(),
@@ -76,48 +76,50 @@ fn check(script: &str, expected: &str) {
                 let numbers: Vec<u64> =
                     sender.split(|c: char| c.is_alphabetic()).filter_map(|part| part.parse().ok()).collect();
                 let named = words.iter().filter_map(|word| word.strip_prefix('v')?.parse().ok()).collect::<Vec<_>>();
-                let cards = words.iter().filter_map(|word| word.strip_prefix('c')?.parse().ok()).map(card);
-                let cards = cards.collect::<Vec<_>>();
-                let unplug = |grace| Act::Unplug { port: cards[0].port, network: cards[0].network, grace };
-                let detach = |grace, erase| Act::Detach { volume: volume(named[0]), grace, erase, turn: 0 };
-                let act = match words[1] {
+                let nics = words.iter().filter_map(|word| word.strip_prefix('c')?.parse().ok()).map(nic);
+                let nics = nics.collect::<Vec<_>>();
+                let unplug = |grace| Action::Unplug { port: nics[0].port, network: nics[0].network, grace };
+                let detach =
+                    |grace, erase| Action::Detach { volume: volume(named[0]), grace, erase, attachment_epoch: 0 };
+                let action = match words[1] {
                     "build" => {
                         let volumes = named.iter().map(|volume| disk(*volume, true)).collect();
-                        Act::Build(GuestSpec { volumes, ..(*spec(number())).clone() }.into())
+                        Action::Build(GuestSpec { volumes, ..(*spec(number())).clone() }.into())
                     }
                     "destroy" => destroy(number(), &named),
-                    "attach" => Act::Attach(disk(named[0], false).into()),
-                    "bring" => Act::Attach(disk(named[0], true).into()),
+                    "attach" => Action::Attach(disk(named[0], false).into()),
+                    "bring" => Action::Attach(disk(named[0], true).into()),
                     "detach" => detach(Some(Duration::from_secs(1)), false),
                     "wrest" => detach(None, false),
                     "retract" => detach(None, true),
-                    "grow" => Act::Grow { volume: disk(named[0], true).data(), gib: words[2].parse().unwrap() },
-                    "erase" => Act::Erase { pool: None },
-                    "copy" => Act::Copy { from: disk(named[0], true).data(), to: disk(named[1], true).into() },
-                    "upload" => Act::Upload {
-                        volume: disk(named[0], true).data(),
+                    "grow" => Action::Grow { volume: disk(named[0], true).location(), gib: words[2].parse().unwrap() },
+                    "erase" => Action::Erase { pool: None },
+                    "copy" => Action::Copy { from: disk(named[0], true).location(), to: disk(named[1], true).into() },
+                    "upload" => Action::Upload {
+                        volume: disk(named[0], true).location(),
                         image: crate::ImageId::from_uuid(ids::uuid::Uuid::from_u128(5)),
                         format: driver::ImageFormat::Raw,
-                        unmade: None,
+                        unallocated: None,
                     },
                     "lend" | "reclaim" => {
                         let key = (words[1] == "lend").then(|| "ab".to_owned());
-                        Act::Lend(driver::Loan { turn: 1, key, node: "n2".into() })
+                        Action::Export(driver::VolumeExport { attachment_epoch: 1, key, node: "n2".into() })
                     }
-                    "plug" => Act::Plug(cards[0].clone().into()),
+                    "plug" => Action::Plug(nics[0].clone().into()),
                     "unplug" => unplug(Some(Duration::from_secs(1))),
                     "pull" => unplug(None),
-                    "start" => Act::Start,
-                    "stop" => Act::Stop(Some(Duration::from_secs(1))),
-                    "reboot" => Act::Reboot(None),
-                    "pause" => Act::Pause,
-                    "unpause" => Act::Unpause,
-                    "snapshot" => Act::Snapshot(crate::ImageId::from_uuid(ids::uuid::Uuid::from_u128(5))),
+                    "start" => Action::Start,
+                    "stop" => Action::Stop(Some(Duration::from_secs(1))),
+                    "reboot" => Action::Reboot(None),
+                    "pause" => Action::Pause,
+                    "unpause" => Action::Unpause,
+                    "snapshot" => Action::Snapshot(crate::ImageId::from_uuid(ids::uuid::Uuid::from_u128(5))),
                     other => panic!("{other}"),
                 };
-                let mut order = order(numbers[0].into(), numbers[1], numbers[2].try_into().unwrap(), number(), act);
-                order.floor = numbers.get(3).copied().unwrap_or(0);
-                told.push((sender, world.send(order)));
+                let mut command =
+                    command(numbers[0].into(), numbers[1], numbers[2].try_into().unwrap(), number(), action);
+                command.floor = numbers.get(3).copied().unwrap_or(0);
+                sent.push((sender, world.send(command)));
                 continue;
             }
         }
@@ -127,11 +129,11 @@ fn check(script: &str, expected: &str) {
         if !moments.contains(&words[0]) {
             world.settle();
         }
-        collect(&mut told, &world);
+        collect(&mut sent, &world);
     }
     world.settle();
-    collect(&mut told, &world);
-    let mut lines: Vec<_> = told.iter().map(|(sender, _)| (*sender).to_owned()).collect();
+    collect(&mut sent, &world);
+    let mut lines: Vec<_> = sent.iter().map(|(sender, _)| (*sender).to_owned()).collect();
     lines.extend(world.reports.iter().map(|note| {
         let number = note.guest.as_uuid().as_u128();
         format!("report g{number} run {}: {}{}", note.run.0, note.cause, note.stalled).trim_end().to_owned()
@@ -141,13 +143,13 @@ fn check(script: &str, expected: &str) {
     let (mut had, mut ports) = (had.collect::<Vec<_>>(), ports.collect::<Vec<_>>());
     had.sort_unstable();
     ports.sort_unstable();
-    assert_eq!(had, ports, "networks have the ports of cards");
+    assert_eq!(had, ports, "networks have exactly the ports of the NICs");
     lines.extend(world.machine.guests.iter().map(|(id, observed)| format!("g{} {observed:?}", id.as_uuid().as_u128())));
     lines.extend(world.machine.networks.iter().map(|(id, ports)| {
         let port = |(id, name): (&driver::PortId, &String)| format!(" {}{name}", id.as_uuid().as_u128());
         format!("n{}{}", id.as_uuid().as_u128(), ports.iter().map(port).collect::<String>())
     }));
-    assert_eq!(world.having(), world.machine.writers, "the log says who has which volume");
+    assert_eq!(world.attachments(), world.machine.writers, "the log matches the attached volumes");
     lines.extend(world.machine.volumes.iter().map(|(id, gib)| {
         let writer = world.machine.writers.get(id).map(|guest| format!(" g{}", guest.as_uuid().as_u128()));
         format!("v{} {gib}{}", id.as_uuid().as_u128(), writer.unwrap_or_default())
@@ -161,9 +163,9 @@ fn check(script: &str, expected: &str) {
     assert_eq!(lines, expected, "{script}");
 }
 
-/// Puts the answers that have come into the senders' lines.
-fn collect(told: &mut [(&str, Ticket)], world: &World) {
-    for (sender, ticket) in told.iter_mut() {
+/// Appends the received answers to the senders' lines.
+fn collect(sent: &mut [(&str, Ticket)], world: &World) {
+    for (sender, ticket) in sent.iter_mut() {
         if let Some(answer) = world.answers.get(ticket)
             && !sender.contains(':')
         {
@@ -174,8 +176,8 @@ fn collect(told: &mut [(&str, Ticket)], world: &World) {
 
 fn show(answer: &Answer) -> String {
     match answer {
-        Ok(reached) if reached.life.is_up() => format!("{:?} {}", reached.life, reached.run.0),
-        Ok(reached) => format!("{:?}", reached.life),
+        Ok(reached) if reached.power_state.is_up() => format!("{:?} {}", reached.power_state, reached.run.0),
+        Ok(reached) => format!("{:?}", reached.power_state),
         Err(Refusal::No(reason)) => format!("no, {reason}"),
         Err(Refusal::NotNow(reason)) => format!("not now, {reason}"),
         Err(Refusal::Unknown(reason)) => format!("unknown, {reason}"),
@@ -183,14 +185,14 @@ fn show(answer: &Answer) -> String {
 }
 
 #[test]
-fn volumes_come_grow_and_go() {
+fn volumes_attach_extend_and_detach() {
     check(
         "w1e1s1 build g11 | settle | w2e1s1 bring v7 g11 | settle | w3e1s1 grow 5 v7 g11 | settle | w4e1s1 reboot g11 | settle \
          | w5e1s1 detach v7 g11 | settle | w6e1s1 grow 6 v7 v7 | settle | crash",
         "w1e1s1: Running 1 | w2e1s1: Running 1 | w3e1s1: Running 1 | w4e1s1: Running 2 | w5e1s1: Running 2 | w6e1s1: Absent \
          | g11 Running(Run(2)) | n1 11 | v7 6",
     );
-    // What goes with a guest is named. The rest can be removed when it is gone.
+    // Only the listed volumes are deleted with a guest. The others can be deleted afterwards.
     check(
         "w1e1s1 build v7 g11 | settle | w2e1s1 bring v8 g11 | settle | w3e1s1 destroy v8 g11",
         "w1e1s1: Running 1 | w2e1s1: Running 1 | w3e1s1: Absent | v7 1",
@@ -199,7 +201,7 @@ fn volumes_come_grow_and_go() {
         "w1e1s1 build v7 g11 | settle | w2e1s1 destroy g11 | settle | w3e1s1 erase v7 | settle | w4e1s1 erase v7",
         "w1e1s1: Running 1 | w2e1s1: Absent | w3e1s1: Absent | w4e1s1: Absent",
     );
-    // Repeated, also by another work, it is so already; a guest that has gone has let go.
+    // A repeat is a no-op, even from another operation; a removed guest has released its volumes.
     check(
         "data v7 | w1e1s1 build g11 | settle | w2e1s1 attach v7 g11 | settle | refuse attach 1 | w3e1s1 attach v7 g11 | settle \
          | w4e1s1 detach v7 g11 | settle | refuse detach 1 | w5e1s1 detach v7 g11 | settle | w6e1s1 wrest v7 g12",
@@ -210,18 +212,18 @@ fn volumes_come_grow_and_go() {
 }
 
 #[test]
-fn cards_come_and_go_with_their_networks() {
+fn nics_attach_and_detach_with_their_networks() {
     check(
         "w1e1s1 build g11 | settle | w2e1s1 plug c31 g11 | settle | w3e1s1 plug c12 g11 | settle | w4e1s1 reboot g11 | settle | crash",
         "w1e1s1: Running 1 | w2e1s1: Running 1 | w3e1s1: Running 1 | w4e1s1: Running 2 | g11 Running(Run(2)) | n1 11 12 | n3 31",
     );
-    // It is said once more that it is gone, and a guest that is not there has none.
+    // A repeated detach succeeds, as does one on a missing guest.
     check(
         "w1e1s1 build g11 | settle | w2e1s1 plug c31 g11 | settle | w3e1s1 unplug c31 g11 | settle | w4e1s1 unplug c31 g11 | settle \
          | w5e1s1 pull c31 g12",
         "w1e1s1: Running 1 | w2e1s1: Running 1 | w3e1s1: Running 1 | w4e1s1: Running 1 | w5e1s1: Absent | g11 Running(Run(1)) | n1 11",
     );
-    // Another card of this node is on the network.
+    // Another NIC of this node is on the network.
     check(
         "w1e1s1 build g11 | settle | w2e1s2 build g31 | settle | w3e1s1 plug c32 g11 | settle | w4e1s1 unplug c32 g11",
         "w1e1s1: Running 1 | w2e1s2: Running 2 | w3e1s1: Running 1 | w4e1s1: Running 1 | g11 Running(Run(1)) | g31 Running(Run(2)) \
@@ -234,7 +236,7 @@ fn cards_come_and_go_with_their_networks() {
 }
 
 #[test]
-fn card_that_cannot_come_or_go_is_where_it_was() {
+fn failed_nic_attach_or_detach_changes_nothing() {
     check(
         "w1e1s1 plug c31 g11 | settle | w2e1s1 build g11 | settle | refuse plug 1 | w3e1s1 plug c31 g11 | settle | late plug 3 \
          | w4e1s1 plug c32 g11 | settle | fail network 3 | w5e1s1 plug c33 g11",
@@ -251,7 +253,7 @@ const IN_USE: &str = "the volume 00000000-0000-0000-0000-000000000007 is in use 
                       00000000-0000-0000-0000-00000000000b (g11) of this node";
 
 #[test]
-fn volume_of_one_guest_is_neither_given_away_nor_removed() {
+fn attached_volume_is_not_reattached_or_deleted() {
     let others = "w3e1s1 attach v7 g12 | settle | w4e1s1 erase v7 | settle | w5e1s1 destroy v7 g12 | settle | w6e1s1 retract v7 g12 \
                   | settle | w7e1s1 build v7 g13";
     check(
@@ -261,7 +263,7 @@ fn volume_of_one_guest_is_neither_given_away_nor_removed() {
              | w6e1s1: not now, {IN_USE} | w7e1s1: no, {IN_USE} | g11 Running(Run(1)) | g12 Running(Run(2)) | n1 11 12 | v7 1 g11"
         ),
     );
-    // What was to be removed and could not be is removed by the same order as soon as it can be.
+    // A deferred deletion succeeds with the same command as soon as the volume is free.
     check(
         "w1e1s1 build v7 g11 | settle | w2e1s1 erase v7 | settle | w3e1s1 detach v7 g11 | settle | w2e1s1 erase v7",
         &format!(
@@ -276,7 +278,7 @@ fn volume_of_one_guest_is_neither_given_away_nor_removed() {
 }
 
 #[test]
-fn volume_is_lent_to_another_node_when_no_guest_here_has_it() {
+fn volume_is_exported_only_when_unattached() {
     check(
         "w1e1s1 build v7 g11 | settle | w2e1s1 lend v7 | settle | w3e1s1 detach v7 g11 | settle | w4e1s1 lend v7 | settle | crash \
          | w4e1s1 lend v7 | settle | refuse lend 2 | w5e1s1 reclaim v7 | settle | w6e1s1 attach v7 g11 | settle | w7e1s1 reclaim v7",
@@ -288,7 +290,7 @@ fn volume_is_lent_to_another_node_when_no_guest_here_has_it() {
 }
 
 #[test]
-fn volume_that_cannot_come_or_go_is_where_it_was() {
+fn failed_volume_attach_or_detach_changes_nothing() {
     check(
         "w1e1s1 build g11 | settle | late attach 3 | w2e1s1 bring v7 g11 | settle | w3e1s1 attach v8 g11",
         "w1e1s1: Running 1 | w2e1s1: no, no attach | w3e1s1: no, no such data | g11 Running(Run(1)) | n1 11",
@@ -297,18 +299,18 @@ fn volume_that_cannot_come_or_go_is_where_it_was() {
         "w1e1s1 build v7 g11 | settle | refuse detach 1 | w2e1s1 detach v7 g11",
         "w1e1s1: Running 1 | w2e1s1: no, no detach | g11 Running(Run(1)) | n1 11 | v7 1 g11",
     );
-    // What must be is tried until it is.
+    // A mandatory action is retried until it succeeds.
     check(
         "w1e1s1 build v7 g11 | settle | refuse detach 4 | refuse erase 2 | w2e1s1 retract v7 g11 | settle | w2e1s1 retract v7 g11",
         "w1e1s1: Running 1 | w2e1s1: unknown, it could not be removed yet: no detach | w2e1s1: Running 1 | g11 Running(Run(1)) \
          | n1 11",
     );
-    // A build that is undone takes along what it made.
+    // An undone build deletes the volumes that it created.
     check("refuse run 1 | w1e1s1 build v7 g11", "w1e1s1: no, no run");
 }
 
 #[test]
-fn guest_without_room_is_reported_until_it_goes_on() {
+fn stalled_guest_is_reported_until_it_resumes() {
     check(
         "w1e1s1 build g11 | settle | stalls g11 | frees g11 | stalls g11 | ends g11",
         "w1e1s1: Running 1 | report g11 run 1: no room | report g11 run 1: | report g11 run 1: no room \
@@ -317,7 +319,7 @@ fn guest_without_room_is_reported_until_it_goes_on() {
 }
 
 #[test]
-fn a_life() {
+fn guest_lifecycle() {
     check(
         "w1e1s1 build g11 | settle | w2e1s1 pause g11 | settle | w3e1s1 unpause g11 | settle | w4e1s1 snapshot g11 | settle \
          | w5e1s1 stop g11 | settle | w6e1s1 start g11 | settle | w7e1s1 reboot g11",
@@ -329,7 +331,7 @@ fn a_life() {
         "w1e1s1 build g11 | settle | w2e1s2 build g12 | settle | w3e1s1 destroy g11",
         "w1e1s1: Running 1 | w2e1s2: Running 2 | w3e1s1: Absent | g12 Running(Run(2)) | n1 12",
     );
-    // A network is there for its guests only: also if it is told of when the last one has just gone.
+    // A network exists only for its guests, even if its description arrives just after the last one has gone.
     check("networks 3", "applied, 0 unknown");
     check(
         "w1e1s1 build g11 | settle | networks 1",
@@ -338,12 +340,12 @@ fn a_life() {
 }
 
 #[test]
-fn a_port_changes_by_itself() {
+fn port_is_updated_without_a_command() {
     check(
         "w1e1s1 build g11 | settle | w2e1s2 build g12 | settle | port 5 new g11",
         "w1e1s1: Running 1 | w2e1s2: Running 2 | g11 Running(Run(1)) | g12 Running(Run(2)) | n1 11new 12 | applied, 0 unknown",
     );
-    // An older description is overtaken, also by one that says the same as what is known.
+    // An older description is superseded, even by one with unchanged content.
     check(
         "w1e1s1 build g11 | settle | port 5 new g11 | port 9 new g11 | port 7 old g11",
         "w1e1s1: Running 1 | g11 Running(Run(1)) | n1 11new | applied, 0 unknown | applied, 0 unknown | applied, 0 unknown",
@@ -352,7 +354,7 @@ fn a_port_changes_by_itself() {
         "w1e1s1 build g11 | settle | port 5 new g11 | crash | settle",
         "w1e1s1: Running 1 | g11 Running(Run(1)) | n1 11new | applied, 0 unknown",
     );
-    // No port without its guest: neither before it, nor behind it.
+    // No port exists without its guest, neither before nor after it.
     check("port 5 new g11", "applied, 1 unknown");
     check(
         "w1e1s1 build g11 | settle | w2e1s2 build g12 | settle | w3e1s1 destroy g11 | settle | port 5 new g11 | crash | settle",
@@ -370,7 +372,7 @@ fn the_same_step_has_the_same_outcome() {
         "refuse prepare 1 | w1e1s1 build g11 | settle | crash | w1e1s1 build g11",
         "w1e1s1: no, no prepare | w1e1s1: no, no prepare",
     );
-    // Also of what there was nothing to do for: the guest has moved on, the answer has not.
+    // This also holds for a no-op: the guest's state has changed since, but the answer has not.
     check(
         "w1e1s1 build g11 | settle | w2e1s1 start g11 | settle | w3e1s1 stop g11 | settle | crash | w2e1s1 start g11",
         "w1e1s1: Running 1 | w2e1s1: Running 1 | w3e1s1: Stopped | w2e1s1: Running 1 | g11 Stopped | n1 11",
@@ -378,12 +380,12 @@ fn the_same_step_has_the_same_outcome() {
 }
 
 #[test]
-fn who_was_overtaken_is_refused() {
+fn stale_epoch_is_rejected() {
     check(
         "w1e2s1 build g11 | settle | w1e1s2 destroy g11",
         "w1e2s1: Running 1 | w1e1s2: no, stale epoch 1, now 2 | g11 Running(Run(1)) | n1 11",
     );
-    // Even after a crash that came right behind the answer to the new owner.
+    // Even after a crash right after the answer to the new owner.
     check(
         "w1e1s1 build g11 | settle | w1e2s1 build g11 | settle | crash | w1e1s2 destroy g11",
         "w1e1s1: Running 1 | w1e2s1: Running 1 | w1e1s2: no, stale epoch 1, now 2 | g11 Running(Run(1)) | n1 11",
@@ -394,13 +396,14 @@ fn who_was_overtaken_is_refused() {
     );
 }
 
-/// The first epoch of a work that the first generation after a restore accepts, and of one that it takes over.
+/// The first epoch of an operation that the first generation after a restore accepts, and of one that it takes over.
 const RESTORED: [u64; 2] = [(1 << 40) + 1, (1 << 40) + 2];
 
 #[test]
-fn what_was_refused_for_a_full_log_is_refused_to_every_copy() {
+fn full_log_refusal_applies_to_duplicate_commands() {
     let full = "no, the node's disk is full: its log cannot be written";
-    // Who gave the order has gone elsewhere with it since; also after a crash, once the log has taken anything else.
+    // The sender has since rescheduled the guest. This also holds after a crash, once the log has accepted any other
+    // append.
     check(
         "full | w1e1s1 build g11 | settle | room | w1e1s1 build g11 | w2e1s1 build g12 | settle | crash | w1e1s1 build g11",
         &format!("w1e1s1: {full} | w1e1s1: {full} | w2e1s1: Running 2 | w1e1s1: {full} | g12 Running(Run(2)) | n1 12"),
@@ -408,43 +411,45 @@ fn what_was_refused_for_a_full_log_is_refused_to_every_copy() {
 }
 
 #[test]
-fn what_an_earlier_generation_of_the_cell_says_is_refused() {
-    let [first, taken] = RESTORED;
-    let behind = "unknown, this node has served generation 1 of the cell, and this order is of generation 0: it comes from a \
+fn earlier_cell_generation_is_rejected() {
+    let [first, adopted] = RESTORED;
+    let stale_generation = "unknown, this node has served generation 1 of the cell, and this order is of generation 0: it comes from a \
                   control plane that the cell has left, or from one that was restored from a backup without knowing of that";
-    // Neither a work of the past, whatever its epoch, nor one that this node never heard of, nor a description; also after a
-    // crash. What is there stays.
+    // An old operation with any epoch, an operation unknown to this node, and a description are all refused, even after
+    // a crash. Existing guests stay.
     check(
         &format!(
             "w1e1s1 build g11 | settle | w2e{first}s1 stop g11 | settle | crash | w1e9s9 destroy g11 | w3e1s1 start g11 | port 5 new g11"
         ),
         &format!(
-            "w1e1s1: Running 1 | w2e{first}s1: Stopped | w1e9s9: {behind} | w3e1s1: {behind} | g11 Stopped | n1 11 | not applied: {}",
-            behind.trim_start_matches("unknown, ")
+            "w1e1s1: Running 1 | w2e{first}s1: Stopped | w1e9s9: {stale_generation} | w3e1s1: {stale_generation} | g11 Stopped | n1 11 | not applied: {}",
+            stale_generation.trim_start_matches("unknown, ")
         ),
     );
-    // An order that waited for the node is one of the past when its turn comes.
+    // A queued command is stale by the time it is dequeued.
     check(
         &format!("w1e1s1 build g11 | steps 1 | w2e1s1 stop g11 | w3e{first}s1 pause g11"),
-        &format!("w1e1s1: Running 1 | w2e1s1: {behind} | w3e{first}s1: Paused 1 | g11 Paused(Run(1)) | n1 11"),
+        &format!(
+            "w1e1s1: Running 1 | w2e1s1: {stale_generation} | w3e{first}s1: Paused 1 | g11 Paused(Run(1)) | n1 11"
+        ),
     );
-    // A copy repeats the orders of what it copied: what was answered is not done twice. A restore numbers them anew: what
-    // was done in the future that was lost is no answer.
+    // A store copy repeats the original's commands: an answered one is not executed twice. A restore renumbers them:
+    // outcomes from the lost history are not reused.
     let renumbered = 1 << 26 | 1;
     check(
-        &format!("w1e1s1 build g11 | settle | w2e1s1 stop g11 | settle | crash | w1e{taken}s1 build g11"),
-        &format!("w1e1s1: Running 1 | w2e1s1: Stopped | w1e{taken}s1: Running 1 | g11 Stopped | n1 11"),
+        &format!("w1e1s1 build g11 | settle | w2e1s1 stop g11 | settle | crash | w1e{adopted}s1 build g11"),
+        &format!("w1e1s1: Running 1 | w2e1s1: Stopped | w1e{adopted}s1: Running 1 | g11 Stopped | n1 11"),
     );
     check(
-        &format!("w1e1s1 build g11 | settle | w2e1s2 destroy g11 | settle | w1e{taken}s{renumbered} build g11"),
+        &format!("w1e1s1 build g11 | settle | w2e1s2 destroy g11 | settle | w1e{adopted}s{renumbered} build g11"),
         &format!(
-            "w1e1s1: Running 1 | w2e1s2: Absent | w1e{taken}s{renumbered}: Running 2 | g11 Running(Run(2)) | n1 11"
+            "w1e1s1: Running 1 | w2e1s2: Absent | w1e{adopted}s{renumbered}: Running 2 | g11 Running(Run(2)) | n1 11"
         ),
     );
 }
 
 #[test]
-fn a_coordinator_that_is_attended_pins_its_generation() {
+fn connected_coordinator_pins_its_generation() {
     let mut world = World::new();
     world.settle();
     world.feed(Input::Served(crate::Generation(2)));
@@ -452,21 +457,23 @@ fn a_coordinator_that_is_attended_pins_its_generation() {
     world.crash();
     world.settle();
     assert_eq!(world.core.state().generation(), crate::Generation(2));
-    let told = world.send(order(1, RESTORED[0], 1, 11, Act::Build(spec(11))));
+    let sent = world.send(command(1, RESTORED[0], 1, 11, Action::Build(spec(11))));
     world.settle();
-    assert!(matches!(world.answers[&told], Err(Refusal::Unknown(_))), "{:?}", world.answers[&told]);
+    assert!(matches!(world.answers[&sent], Err(Refusal::Unknown(_))), "{:?}", world.answers[&sent]);
 }
 
 #[test]
-fn an_address_that_a_guest_here_has_is_not_given_to_another() {
+fn duplicate_address_on_a_node_is_rejected() {
     let mut world = World::new();
     world.settle();
     let build = |world: &mut World, number: u128, like: u128| {
-        let mut order = order(number, 1, 1, number, Act::Build(spec(number)));
-        let port =
-            driver::PortState { mac: port_at(like, 1, "").what.mac.clone(), ..(*port_at(number, 1, "").what).clone() };
-        order.ports = vec![node_spec::Revised { revision: 1, what: port.into() }];
-        let ticket = world.send(order);
+        let mut command = command(number, 1, 1, number, Action::Build(spec(number)));
+        let port = driver::PortState {
+            mac: port_at(like, 1, "").value.mac.clone(),
+            ..(*port_at(number, 1, "").value).clone()
+        };
+        command.ports = vec![node_spec::Versioned { revision: 1, value: port.into() }];
+        let ticket = world.send(command);
         world.settle();
         show(&world.answers[&ticket])
     };
@@ -474,11 +481,11 @@ fn an_address_that_a_guest_here_has_is_not_given_to_another() {
     let refused = build(&mut world, 12, 11);
     assert!(refused.starts_with("no, 52:54:00:00:00:0b is in use on network"), "{refused}");
     assert!(refused.contains("(g11)"), "{refused}");
-    assert_eq!(build(&mut world, 21, 11), "Running 2", "another network is another world");
+    assert_eq!(build(&mut world, 21, 11), "Running 2", "addresses are scoped to a network");
 }
 
 #[test]
-fn below_the_floor_is_over() {
+fn operation_below_the_floor_is_rejected() {
     // The fourth number is the floor.
     check(
         "w7e1s1f7 build g11 | settle | w5e1s1 start g11",
@@ -492,14 +499,14 @@ fn below_the_floor_is_over() {
 }
 
 #[test]
-fn acts_on_one_guest_follow_each_other() {
-    // The owner's successor undoes while the build is still under way.
+fn actions_on_one_guest_are_serialized() {
+    // The next owner undoes while the build is still in progress.
     check(
         "w1e1s1 build g11 | steps 2 | w1e2s2 destroy g11",
         "w1e1s1: unknown, given up, because the guest is to be removed | w1e2s2: Absent",
     );
     check("w1e1s1 build g11 | steps 1 | w2e1s1 stop g11", "w1e1s1: Running 1 | w2e1s1: Stopped | g11 Stopped | n1 11");
-    // A removal does not wait behind the pauses of what fails.
+    // A removal does not wait for the backoff of a failing action.
     check(
         "fail absent 4 | refuse prepare 1 | w1e1s1 build g11 | steps 8 | w1e1s2 destroy g11",
         "w1e1s1: unknown, no prepare; the guest is being removed | w1e1s2: Absent",
@@ -507,7 +514,7 @@ fn acts_on_one_guest_follow_each_other() {
 }
 
 #[test]
-fn what_fails_leaves_nothing() {
+fn failed_action_leaves_nothing() {
     check("refuse prepare 1 | w1e1s1 build g11", "w1e1s1: no, no prepare");
     check("fail run 2 | w1e1s1 build g11", "w1e1s1: Running 1 | g11 Running(Run(1)) | n1 11");
     check("fail run 3 | w1e1s1 build g11", "w1e1s1: no, no run");
@@ -521,7 +528,7 @@ fn what_fails_leaves_nothing() {
         "w1e1s1 build g11 | settle | w2e1s1 stop g11 | settle | refuse run 1 | w3e1s1 start g11",
         "w1e1s1: Running 1 | w2e1s1: Stopped | w3e1s1: no, no run | g11 Stopped | n1 11",
     );
-    // Until it is clean nobody is told that it is; then the same question has the true answer.
+    // The refusal is not reported until cleanup has finished; then the same command gets the final answer.
     check(
         "refuse prepare 1 | fail absent 5 | w1e1s1 build g11 | settle | w1e1s1 build g11",
         "w1e1s1: unknown, no prepare; and it could not be undone yet: no absent | w1e1s1: no, no prepare",
@@ -529,12 +536,12 @@ fn what_fails_leaves_nothing() {
 }
 
 #[test]
-fn guests_that_end_by_themselves_are_told_of() {
+fn guests_that_end_by_themselves_are_reported() {
     check(
         "w1e1s1 build g11 | settle | ends g11",
         "w1e1s1: Running 1 | report g11 run 1: the guest powered itself off | g11 Stopped | n1 11",
     );
-    // Until the cell has taken note, also after a crash.
+    // Until the cell acknowledges it, even after a crash.
     check(
         "deaf | w1e1s1 build g11 | settle | ends g11 | crash",
         "w1e1s1: Running 1 | report g11 run 1: the guest powered itself off | report g11 run 1: the guest powered itself off \
@@ -544,7 +551,7 @@ fn guests_that_end_by_themselves_are_told_of() {
         "w1e1s1 build g11 | settle | ends g11 | crash",
         "w1e1s1: Running 1 | report g11 run 1: the guest powered itself off | g11 Stopped | n1 11",
     );
-    // News of an earlier run is no news.
+    // An event of an earlier run is ignored.
     check(
         "w1e1s1 build g11 | settle | w2e1s1 reboot g11 | settle | stale g11",
         "w1e1s1: Running 1 | w2e1s1: Running 2 | g11 Running(Run(2)) | n1 11",
@@ -556,7 +563,7 @@ fn guests_that_end_by_themselves_are_told_of() {
 }
 
 #[test]
-fn after_a_power_cut_guests_are_told_of_or_come_back() {
+fn guests_are_reported_or_resumed_after_a_power_cut() {
     check(
         "w1e1s1 build g11 | settle | w2e1s2 build g12 | settle | w3e1s1 stop g12 | settle | power",
         "w1e1s1: Running 1 | w2e1s2: Running 2 | w3e1s1: Stopped | report g11 run 1: the machine that it ran on was restarted \
@@ -567,7 +574,7 @@ fn after_a_power_cut_guests_are_told_of_or_come_back() {
         "resuming | w1e1s1 build g11 | settle | w2e1s2 build g12 | settle | w3e1s1 stop g12 | settle | power",
         "w1e1s1: Running 1 | w2e1s2: Running 2 | w3e1s1: Stopped | g11 Running(Run(3)) | g12 Stopped | n1 11 12",
     );
-    // What cannot come back is told of.
+    // A guest that cannot resume is reported.
     check(
         "resuming | w1e1s1 build g11 | settle | refuse run 1 | power",
         "w1e1s1: Running 1 | report g11 run 2: no run | g11 Stopped | n1 11",
@@ -575,7 +582,7 @@ fn after_a_power_cut_guests_are_told_of_or_come_back() {
 }
 
 #[test]
-fn what_was_done_and_said_to_have_failed_is_seen_as_what_it_is() {
+fn failed_call_that_took_effect_is_detected() {
     check(
         "w1e1s1 build g11 | settle | late stop 3 | w2e1s1 stop g11",
         "w1e1s1: Running 1 | w2e1s1: Stopped | g11 Stopped | n1 11",
@@ -588,7 +595,7 @@ fn what_was_done_and_said_to_have_failed_is_seen_as_what_it_is() {
         "w1e1s1 build g11 | settle | fail stop 3 | w2e1s1 stop g11",
         "w1e1s1: Running 1 | w2e1s1: no, no stop | g11 Running(Run(1)) | n1 11",
     );
-    // What cannot be held because it has ended is told of.
+    // A guest that cannot be paused because it has ended is reported.
     check(
         "w1e1s1 build g11 | settle | dies g11 | w2e1s1 pause g11",
         "w1e1s1: Running 1 | w2e1s1: no, does not run | report g11 run 1: does not run | g11 Stopped | n1 11",
@@ -596,26 +603,26 @@ fn what_was_done_and_said_to_have_failed_is_seen_as_what_it_is() {
 }
 
 #[test]
-fn a_cause_is_told_of_the_run_that_ended_by_it() {
+fn cause_is_reported_for_the_run_it_ended() {
     let mut world = World::new();
     world.acknowledge = false;
     world.settle();
-    world.send(order(1, 1, 1, 11, Act::Build(spec(11))));
+    world.send(command(1, 1, 1, 11, Action::Build(spec(11))));
     world.settle();
     world.ends(11);
     world.settle();
     // The next run has its number in the log, and has not begun.
-    world.send(order(2, 1, 1, 11, Act::Start));
+    world.send(command(2, 1, 1, 11, Action::Start));
     world.steps(1);
-    let notes = world.core.notes().into_iter().map(|note| (note.life, note.run.0, note.cause));
-    assert_eq!(notes.collect::<Vec<_>>(), [(Life::Stopped, 1, "the guest powered itself off".to_owned())]);
+    let notes = world.core.reports().into_iter().map(|note| (note.power_state, note.run.0, note.cause));
+    assert_eq!(notes.collect::<Vec<_>>(), [(PowerState::Stopped, 1, "the guest powered itself off".to_owned())]);
     world.settle();
-    let notes = world.core.notes().into_iter().map(|note| (note.life, note.run.0, note.cause));
-    assert_eq!(notes.collect::<Vec<_>>(), [(Life::Running, 2, String::new())]);
+    let notes = world.core.reports().into_iter().map(|note| (note.power_state, note.run.0, note.cause));
+    assert_eq!(notes.collect::<Vec<_>>(), [(PowerState::Running, 2, String::new())]);
 }
 
 #[test]
-fn what_the_log_does_not_know_is_kept() {
+fn unknown_guest_is_left_running() {
     check(
         "stranger g99 | crash | w1e1s1 build g11",
         "w1e1s1: Running 71 | g11 Running(Run(71)) | g99 Running(Run(70)) | n1 11",
@@ -624,14 +631,14 @@ fn what_the_log_does_not_know_is_kept() {
 }
 
 #[test]
-fn a_full_disk_refuses_before_and_waits_behind() {
-    // For good: a copy of the order that comes when there is room finds the same answer. Another work is served.
+fn full_log_refuses_a_start_and_delays_an_end() {
+    // Permanently: a duplicate of the command gets the same answer after space is freed. Another operation is served.
     check(
         "full | w1e1s1 build g11 | settle | room | w1e1s1 build g11 | settle | w2e1s1 build g11",
         "w1e1s1: no, the node's disk is full: its log cannot be written | w1e1s1: no, the node's disk is full: its log cannot \
          be written | w2e1s1: Running 2 | g11 Running(Run(2)) | n1 11",
     );
-    // It is built, but nobody is told before the log knows.
+    // It is built, but that is not reported before it is logged.
     check(
         "w1e1s1 build g11 | steps 4 | full | steps 3 | room | settle | w1e1s1 build g11",
         "w1e1s1: unknown, the node's disk is full: its log cannot be written | w1e1s1: Running 1 | g11 Running(Run(1)) | n1 11",
@@ -639,12 +646,15 @@ fn a_full_disk_refuses_before_and_waits_behind() {
 }
 
 #[test]
-fn notes_tell_what_is_known_and_what_is_not() {
+fn reports_mark_known_and_unknown_guests() {
     let mut world = World::new();
-    world.machine.guests.insert(guest(99), Observed::Paused(driver::Run(4)));
+    world.machine.guests.insert(guest(99), ObservedState::Paused(driver::Run(4)));
     world.settle();
-    world.send(order(1, 1, 1, 11, Act::Build(spec(11))));
+    world.send(command(1, 1, 1, 11, Action::Build(spec(11))));
     world.settle();
-    let notes = world.core.notes().into_iter().map(|note| (note.guest, note.life, note.run.0, note.known));
-    assert_eq!(notes.collect::<Vec<_>>(), [(guest(11), Life::Running, 5, true), (guest(99), Life::Paused, 4, false)]);
+    let notes = world.core.reports().into_iter().map(|note| (note.guest, note.power_state, note.run.0, note.known));
+    assert_eq!(
+        notes.collect::<Vec<_>>(),
+        [(guest(11), PowerState::Running, 5, true), (guest(99), PowerState::Paused, 4, false)]
+    );
 }

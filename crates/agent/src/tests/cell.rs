@@ -1,4 +1,4 @@
-//! What is around an agent: its machine, one process after the other, a coordinator and an image service.
+//! An agent's environment: its host, successive processes, a coordinator and an image service.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,9 +13,9 @@ use futures_util::Stream;
 use ids::uuid::Uuid;
 use parking_lot::Mutex;
 use pki::{Identity, Role};
-use proto::agent::v1::perform_request::Act;
+use proto::agent::v1::perform_request::Action;
 use proto::agent::v1::{
-    Build, GuestReport, GuestSpec, ImageRef, NetworkState, Nic, PerformRequest, PortState, WorkRef,
+    Build, GuestReport, GuestSpec, ImageRef, NetworkState, Nic, OperationRef, PerformRequest, PortState,
 };
 use proto::coordinator::v1::nodes_service_server::{NodesService, NodesServiceServer};
 use proto::coordinator::v1::{
@@ -37,7 +37,7 @@ use crate::{Config, Journal, Node, service};
 /// SHA-256 of `abc`.
 const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 pub(super) const USER_DATA_BYTES: usize = 8 * 1024;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn guest(number: u128) -> GuestId {
     GuestId::from_uuid(Uuid::from_u128(number))
@@ -55,7 +55,7 @@ fn mac(number: u128) -> String {
     format!("52:54:00:00:{:02x}:{:02x}", number >> 8, number & 0xff)
 }
 
-pub(super) fn build(number: u128) -> Act {
+pub(super) fn build(number: u128) -> Action {
     let image = ImageRef { sha256: ABC.into(), format: 2, size_bytes: 3, virtual_size_bytes: 512, packed: false };
     let nic = Nic { port: id(number), network: id(1), mac: mac(number), mtu: 1500 };
     let spec = GuestSpec {
@@ -76,39 +76,40 @@ pub(super) fn build(number: u128) -> Act {
         mac: mac(number),
         ..PortState::default()
     };
-    Act::Build(Build { spec: Some(spec), networks: vec![network()], ports: vec![port] })
+    Action::Build(Build { spec: Some(spec), networks: vec![network()], ports: vec![port] })
 }
 
-/// The first step of a work of its own.
-pub(super) fn order(work: u64, number: u128, act: Act) -> PerformRequest {
-    let work = WorkRef { work: id(u128::from(work)), epoch: 1, step: 1, floor: 0, created: work };
-    PerformRequest { work: Some(work), guest: id(number), act: Some(act), ..PerformRequest::default() }
+/// The first step of a new operation.
+pub(super) fn command(operation: u64, number: u128, action: Action) -> PerformRequest {
+    let operation =
+        OperationRef { operation: id(u128::from(operation)), epoch: 1, step: 1, floor: 0, created: operation };
+    PerformRequest { operation: Some(operation), guest: id(number), action: Some(action), ..PerformRequest::default() }
 }
 
-/// A machine, and what happens to it.
+/// A host with its simulated environment.
 pub(super) struct Cell {
     dir: tempfile::TempDir,
     pub(super) machine: Arc<FakeMachine>,
-    pub(super) seen: Arc<Seen>,
-    /// The machine's own time.
+    pub(super) control_plane: Arc<FakeControlPlane>,
+    /// The machine's own runtime.
     _runtime: tokio::runtime::Runtime,
 }
 
 impl Cell {
     pub(super) fn new() -> Cell {
-        Cell::made(|world, _| FakeMachine::new(world))
+        Cell::with_machine(|world, _| FakeMachine::new(world))
     }
 
     /// With an image cache.
     pub(super) fn on_disk() -> Cell {
-        Cell::made(|world, dir| FakeMachine::open(world, &dir.join("fake"), "b1").unwrap())
+        Cell::with_machine(|world, dir| FakeMachine::open(world, &dir.join("fake"), "b1").unwrap())
     }
 
-    fn made(machine: impl FnOnce(&World, &Path) -> Arc<FakeMachine>) -> Cell {
+    fn with_machine(machine: impl FnOnce(&World, &Path) -> Arc<FakeMachine>) -> Cell {
         let runtime = runtime();
         let dir = tempfile::tempdir().unwrap();
         let machine = machine(&OsHost::world(runtime.handle().clone(), dir.path()), dir.path());
-        Cell { dir, machine, seen: Arc::default(), _runtime: runtime }
+        Cell { dir, machine, control_plane: Arc::default(), _runtime: runtime }
     }
 
     pub(super) fn log_path(&self) -> PathBuf {
@@ -124,7 +125,7 @@ impl Cell {
         let runtime = runtime();
         let world = OsHost::world(runtime.handle().clone(), &self.dir.path().join("agent"));
         let ring = Ring::new(&world, "agent");
-        let control = Seen::serve(&self.seen, &ring);
+        let control = FakeControlPlane::serve(&self.control_plane, &ring);
         let journal = runtime.block_on(Journal::open(&world)).unwrap();
         let nodes: Vec<_> = names.iter().map(|name| self.node(&world, &ring, &journal, &control, name)).collect();
         let servers = nodes.iter().map(|node| {
@@ -155,13 +156,13 @@ impl Cell {
         Node::start(world, journal, config)
     }
 
-    /// Waits until `so`.
+    /// Waits until `condition` holds.
     #[track_caller]
     #[expect(clippy::disallowed_methods, reason = "a test waits in real time for other threads")]
-    pub(super) fn until(&self, so: impl Fn() -> bool, what: &str) {
+    pub(super) fn until(&self, condition: impl Fn() -> bool, description: &str) {
         let start = std::time::Instant::now();
-        while !so() {
-            assert!(start.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        while !condition() {
+            assert!(start.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {description}");
             std::thread::sleep(Duration::from_millis(2));
         }
     }
@@ -171,7 +172,7 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap()
 }
 
-/// All that a node knows of its coordinator.
+/// A directory that lists only the node's coordinator.
 fn coordinator() -> Arc<names::Directory> {
     let directory = names::Directory::new();
     let listing = names::Listing::new(identity(Role::Coordinator, "c1"), [Role::Coordinator], "");
@@ -200,14 +201,14 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Its death: nothing in it runs on.
+    /// Kills it: all its tasks stop.
     pub(super) fn kill(self) {
-        // Threads that are at it end within the call; what they held is dropped without a word to anybody outside.
-        self.runtime.shutdown_timeout(PATIENCE);
+        // Busy threads end within this call; their state is dropped without notifying any peer.
+        self.runtime.shutdown_timeout(TIMEOUT);
     }
 
-    pub(super) fn run<T>(&self, work: impl Future<Output = T>) -> T {
-        self.runtime.block_on(work)
+    pub(super) fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(future)
     }
 
     pub(super) fn runtime(&self) -> &tokio::runtime::Runtime {
@@ -218,20 +219,20 @@ impl Process {
         &self.nodes[at]
     }
 
-    /// To the node, as a coordinator calls it.
+    /// A channel to the node, as a coordinator.
     pub(super) fn channel(&self, node: usize) -> Channel {
-        let cx = Cx::root(&self.ring, None, self.ring.world().now() + PATIENCE);
+        let cx = Cx::root(&self.ring, None, self.ring.world().now() + TIMEOUT);
         Channel::new(Arc::clone(&self.servers[node]), &cx)
     }
 }
 
-/// A coordinator and an image service, and what they have seen.
+/// A fake coordinator and image service that record their requests.
 #[derive(Default)]
-pub(super) struct Seen(Mutex<Notes>);
+pub(super) struct FakeControlPlane(Mutex<Recording>);
 
 #[derive(Default)]
-struct Notes {
-    attended: BTreeMap<String, usize>,
+struct Recording {
+    connections: BTreeMap<String, usize>,
     last: AttendRequest,
     streams: Vec<mpsc::Sender<Result<AttendResponse, Status>>>,
     reports: Vec<GuestReport>,
@@ -241,18 +242,18 @@ struct Notes {
     uploads: Vec<(Bytes, Vec<u8>)>,
 }
 
-impl Seen {
-    fn serve(seen: &Arc<Seen>, ring: &Arc<Ring>) -> Server {
-        let routes = tonic::service::Routes::new(NodesServiceServer::from_arc(Arc::clone(seen)))
-            .add_service(BlobsServiceServer::from_arc(Arc::clone(seen)));
+impl FakeControlPlane {
+    fn serve(control_plane: &Arc<FakeControlPlane>, ring: &Arc<Ring>) -> Server {
+        let routes = tonic::service::Routes::new(NodesServiceServer::from_arc(Arc::clone(control_plane)))
+            .add_service(BlobsServiceServer::from_arc(Arc::clone(control_plane)));
         Server::new(ring, &Metrics::default(), Limits::default(), routes)
     }
 
-    pub(super) fn attended(&self, node: &str) -> usize {
-        self.0.lock().attended.get(node).copied().unwrap_or(0)
+    pub(super) fn connections(&self, node: &str) -> usize {
+        self.0.lock().connections.get(node).copied().unwrap_or(0)
     }
 
-    pub(super) fn last_attendance(&self) -> AttendRequest {
+    pub(super) fn last_connect_request(&self) -> AttendRequest {
         self.0.lock().last.clone()
     }
 
@@ -269,13 +270,13 @@ impl Seen {
         self.0.lock().reports.clone()
     }
 
-    /// What nodes have offered since they attended.
+    /// The offers that nodes have sent since they connected.
     pub(super) fn offers(&self) -> Vec<AttendRequest> {
         self.0.lock().offers.clone()
     }
 
-    /// The content of every image; empty: there is none.
-    pub(super) fn hold(&self, content: &'static [u8]) {
+    /// Sets the content of every image; empty: no image exists.
+    pub(super) fn set_content(&self, content: &'static [u8]) {
         self.0.lock().content = content;
     }
 
@@ -284,20 +285,20 @@ impl Seen {
     }
 }
 
-type Sent<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl NodesService for Seen {
-    type AttendStream = Sent<AttendResponse>;
+impl NodesService for FakeControlPlane {
+    type AttendStream = ResponseStream<AttendResponse>;
 
     async fn attend(&self, request: Request<AttendRequest>) -> Result<Response<Self::AttendStream>, Status> {
         let node = rpc::peer_of(&request)?.name;
         let (sender, receiver) = mpsc::channel(1);
         sender.try_send(Ok(AttendResponse { coordinator: "c1".into(), ..Default::default() })).unwrap();
-        let mut notes = self.0.lock();
-        *notes.attended.entry(node).or_default() += 1;
-        notes.last = request.into_inner();
-        notes.streams.push(sender);
+        let mut recording = self.0.lock();
+        *recording.connections.entry(node).or_default() += 1;
+        recording.last = request.into_inner();
+        recording.streams.push(sender);
         let stream = futures_util::stream::unfold(receiver, async |mut receiver| {
             receiver.recv().await.map(|item| (item, receiver))
         });
@@ -305,22 +306,22 @@ impl NodesService for Seen {
     }
 
     async fn offer(&self, request: Request<OfferRequest>) -> Result<Response<OfferResponse>, Status> {
-        let mut notes = self.0.lock();
-        if notes.refuse > 0 {
-            notes.refuse -= 1;
+        let mut recording = self.0.lock();
+        if recording.refuse > 0 {
+            recording.refuse -= 1;
             return Err(rpc::Error::not_now("busy").into());
         }
-        notes.offers.extend(request.into_inner().node);
+        recording.offers.extend(request.into_inner().node);
         Ok(Response::new(OfferResponse {}))
     }
 
     async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportResponse>, Status> {
-        let mut notes = self.0.lock();
-        if notes.refuse > 0 {
-            notes.refuse -= 1;
+        let mut recording = self.0.lock();
+        if recording.refuse > 0 {
+            recording.refuse -= 1;
             return Err(rpc::Error::not_now("busy").into());
         }
-        notes.reports.extend(request.into_inner().guests);
+        recording.reports.extend(request.into_inner().guests);
         Ok(Response::new(ReportResponse {}))
     }
 
@@ -328,31 +329,31 @@ impl NodesService for Seen {
         &self,
         _request: Request<KeepPasswordRequest>,
     ) -> Result<Response<KeepPasswordResponse>, Status> {
-        Err(rpc::Error::not_now("nobody posts one here").into())
+        Err(rpc::Error::not_now("this test posts no passwords").into())
     }
 }
 
 #[tonic::async_trait]
-impl BlobsService for Seen {
-    type FetchStream = Sent<FetchResponse>;
+impl BlobsService for FakeControlPlane {
+    type FetchStream = ResponseStream<FetchResponse>;
 
     async fn fetch(&self, _request: Request<FetchRequest>) -> Result<Response<Self::FetchStream>, Status> {
         let content = self.0.lock().content;
         if content.is_empty() {
             return Err(Status::not_found("no such image"));
         }
-        let pieces = content.chunks(2).map(|piece| Ok(FetchResponse { data: Bytes::from_static(piece) }));
-        Ok(Response::new(Box::pin(futures_util::stream::iter(pieces.collect::<Vec<_>>()))))
+        let chunks = content.chunks(2).map(|chunk| Ok(FetchResponse { data: Bytes::from_static(chunk) }));
+        Ok(Response::new(Box::pin(futures_util::stream::iter(chunks.collect::<Vec<_>>()))))
     }
 
     async fn upload(&self, request: Request<Streaming<UploadRequest>>) -> Result<Response<UploadResponse>, Status> {
         let mut stream = request.into_inner();
         let (mut image, mut content) = (Bytes::new(), Vec::new());
-        while let Some(piece) = stream.message().await? {
-            if !piece.image.is_empty() {
-                image = piece.image;
+        while let Some(chunk) = stream.message().await? {
+            if !chunk.image.is_empty() {
+                image = chunk.image;
             }
-            content.extend_from_slice(&piece.data);
+            content.extend_from_slice(&chunk.data);
         }
         self.0.lock().uploads.push((image, content));
         Ok(Response::new(UploadResponse { sha256: String::new() }))

@@ -34,7 +34,7 @@ api::body! {
 }
 
 api::body! {
-    /// What is to be done to a flavor: exactly one member.
+    /// An action on a flavor: exactly one member.
     pub(super) struct Action {
         "addTenantAccess" => added: Option<Tenant>,
         "removeTenantAccess" => removed: Option<Tenant>,
@@ -42,7 +42,7 @@ api::body! {
 }
 
 /// `POST /flavors/{id}/action`
-pub(super) async fn act(
+pub(super) async fn run_action(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,

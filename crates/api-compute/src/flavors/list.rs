@@ -3,8 +3,8 @@
 //! Pages are read as [`api::list`] says.
 
 use ::servers::Flavor;
-use api::list::{List, Order, Wish};
-use api::{Asked, Caller, Fault, Json, Param, Parameters, RequestCx};
+use api::list::{List, Order, PageRequest};
+use api::{Caller, Fault, Json, Param, Parameters, QueryParams, RequestCx};
 use axum::extract::State;
 use serde_json::{Value, json};
 use store::{Reader, Source};
@@ -15,14 +15,14 @@ use crate::common::{self, Cloud, LIMIT, MARKER};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
 
-/// What a list of flavors can be asked for.
+/// The query parameters of the flavor list.
 pub(super) struct ListParameters;
 
 impl Parameters for ListParameters {
     const ALL: &'static [Param] = &[
         Param::new("is_public", "Whether all projects may use it; `none`: all flavors. For administrators."),
         Param::new("minDisk", "The smallest root disk, in GiB."),
-        Param::new("minRam", "The least memory, in MiB."),
+        Param::new("minRam", "The minimum memory, in MiB."),
         LIMIT,
         MARKER,
         Param::new("sort_key", "A field to sort by, `flavorid` by default."),
@@ -35,9 +35,9 @@ pub(super) async fn brief(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    asked: Asked<ListParameters>,
+    query: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    answer(&cloud, &cx, &caller, &asked.pairs, "flavors", named).await
+    answer(&cloud, &cx, &caller, &query.pairs, "flavors", named).await
 }
 
 /// `GET /flavors/detail`
@@ -45,9 +45,9 @@ pub(super) async fn detail(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    asked: Asked<ListParameters>,
+    query: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
-    answer(&cloud, &cx, &caller, &asked.pairs, "flavors/detail", whole).await
+    answer(&cloud, &cx, &caller, &query.pairs, "flavors/detail", whole).await
 }
 
 async fn answer(
@@ -58,10 +58,12 @@ async fn answer(
     path: &str,
     write: fn(&Flavor, &RequestCx) -> Value,
 ) -> Result<Json<Value>, Fault> {
-    common::known::<ListParameters>(pairs, cx.microversion, 75)?;
-    let (filter, wish) = (Filter::parse(caller, pairs)?, wish(pairs)?);
-    let found = cloud.view.read(|reader| wish.read(&Flavors { reader, filter: &filter })).await??;
-    let paged = wish.page(found).ok_or_else(|| common::no_marker(wish.marker.as_deref().unwrap_or_default()))?;
+    common::check_known_params::<ListParameters>(pairs, cx.microversion, 75)?;
+    let (filter, page_request) = (Filter::parse(caller, pairs)?, page_request(pairs)?);
+    let found = cloud.view.read(|reader| page_request.read(&FlavorList { reader, filter: &filter })).await??;
+    let paged = page_request
+        .page(found)
+        .ok_or_else(|| common::no_marker(page_request.marker.as_deref().unwrap_or_default()))?;
     let mut body = json!({ "flavors": paged.entries.iter().map(|flavor| write(flavor, cx)).collect::<Vec<_>>() });
     if let Some(last) = paged.entries.last().filter(|_| paged.more) {
         body["flavors_links"] = common::next(cx, path, pairs, &last.id);
@@ -69,10 +71,10 @@ async fn answer(
     Ok(Json(body))
 }
 
-/// What a flavor is sorted by: the name, and its value.
+/// A sort key: its name, and a function for its value.
 type SortKey = (&'static str, fn(&Flavor) -> Value);
 
-/// The attributes by which flavors are sorted. By all others that Nova knows they come as they are kept, which is by id.
+/// The supported sort keys. Nova's other keys yield the stored order, which is by id.
 const SORT_KEYS: &[SortKey] = &[
     ("id", |flavor| json!(flavor.id)),
     ("name", |flavor| json!(flavor.name)),
@@ -86,8 +88,8 @@ const SORT_KEYS: &[SortKey] = &[
     ("rxtx_factor", |flavor| json!(flavor.rxtx_milli)),
 ];
 
-/// The page that a client wants to see.
-fn wish(pairs: &[(String, String)]) -> Result<Wish, Fault> {
+/// The requested page.
+fn page_request(pairs: &[(String, String)]) -> Result<PageRequest, Fault> {
     let sort_key = match common::last(pairs, "sort_key") {
         None | Some("flavorid" | "created_at" | "updated_at" | "description" | "vcpu_weight") => "id",
         Some(key) if SORT_KEYS.iter().any(|(known, _)| *known == key) => key,
@@ -99,7 +101,7 @@ fn wish(pairs: &[(String, String)]) -> Result<Wish, Fault> {
         Some(other) => return Err(Fault::bad_request(format!("Invalid sort direction: {other}"))),
     };
     let page = common::page(pairs);
-    Ok(Wish {
+    Ok(PageRequest {
         order: Order::new(vec![(sort_key.to_owned(), descends)], descends),
         limit: page.limit(PAGE_ENTRIES_MAX)?,
         marker: page.marker().map(str::to_owned),
@@ -107,7 +109,7 @@ fn wish(pairs: &[(String, String)]) -> Result<Wish, Fault> {
     })
 }
 
-/// Which flavors a client wants to see.
+/// The filters of a flavor list.
 struct Filter<'a> {
     caller: &'a Caller,
     /// Only those that the project may use, or only those that are not public; `None`: all.
@@ -147,12 +149,12 @@ impl<'a> Filter<'a> {
     }
 }
 
-struct Flavors<'a> {
+struct FlavorList<'a> {
     reader: &'a Reader<'a>,
     filter: &'a Filter<'a>,
 }
 
-impl List for Flavors<'_> {
+impl List for FlavorList<'_> {
     type Entry = Flavor;
 
     fn read(&self, from: Option<&str>, back: bool) -> Result<impl Iterator<Item = Result<Flavor, Fault>>, Fault> {
@@ -163,7 +165,7 @@ impl List for Flavors<'_> {
         Ok(self.reader.get::<Flavor>(&id)?.map(|(flavor, _)| flavor))
     }
 
-    fn admits(&self, flavor: &Flavor) -> Result<bool, Fault> {
+    fn matches(&self, flavor: &Flavor) -> Result<bool, Fault> {
         Ok(self.filter.admits(flavor))
     }
 

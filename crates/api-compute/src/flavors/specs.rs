@@ -1,4 +1,4 @@
-//! Extra specs of a flavor: words for those who run the cloud.
+//! The extra specs of a flavor.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::common::{self, Cloud};
 use crate::fault;
 use crate::kinds::{ExtraSpecs, text_of};
 
-/// The most characters of a value.
+/// The maximum number of characters in a value.
 const VALUE_CHARS_MAX: usize = 255;
 /// Specs that one flavor may have: a server carries a copy of its flavor.
 const SPECS_MAX: usize = 64;
@@ -24,7 +24,7 @@ fn missing(id: &str, key: &str) -> Fault {
 
 api::body! {
     /// Extra specs that are set.
-    pub(super) struct New {
+    pub(super) struct NewExtraSpecs {
         "extra_specs" => specs: ExtraSpecs,
     }
 }
@@ -34,13 +34,13 @@ fn checked(specs: BTreeMap<String, Value>, version: Microversion) -> Result<BTre
         let text = text_of(value).filter(|text| text.chars().count() <= VALUE_CHARS_MAX);
         match text {
             Some(text) => Ok((key, text)),
-            None => Err(fault::invalid("extra_specs", &key, "Its value is no text of up to 255 characters")),
+            None => Err(fault::invalid("extra_specs", &key, "Its value is not a string of up to 255 characters")),
         }
     };
     let specs = specs.into_iter().map(text).collect::<Result<BTreeMap<_, _>, Fault>>()?;
     let refusal = |(key, value): (&String, &String)| {
-        let is_known = || extra_specs::refusal(key, value).filter(|_| version.at_least(2, 86));
-        needs::refusal(key, value).or_else(is_known)
+        let is_known = || extra_specs::validation_error(key, value).filter(|_| version.at_least(2, 86));
+        needs::validation_error(key, value).or_else(is_known)
     };
     match specs.iter().find_map(refusal) {
         None => Ok(specs),
@@ -54,13 +54,13 @@ pub(super) async fn list(State(cloud): Cloud, caller: Caller, Path(id): Path<Str
     Ok(Json(json!({ "extra_specs": flavor.extra_specs })))
 }
 
-/// `POST /flavors/{id}/os-extra_specs`: more, or others under the same keys.
+/// `POST /flavors/{id}/os-extra_specs`: adds specs, replacing those with the same keys.
 pub(super) async fn add(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(New { specs }): Body<New>,
+    Body(NewExtraSpecs { specs }): Body<NewExtraSpecs>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-flavor-extra-specs:create")?;
     let specs = checked(specs, cx.microversion)?;
@@ -97,21 +97,21 @@ pub(super) async fn set(
     cx: RequestCx,
     caller: Caller,
     Path((id, key)): Path<(String, String)>,
-    Body(given): Body<ExtraSpecs>,
+    Body(specs): Body<ExtraSpecs>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-flavor-extra-specs:update")?;
-    let given = checked(given, cx.microversion)?;
-    if given.len() != 1 {
+    let specs = checked(specs, cx.microversion)?;
+    if specs.len() != 1 {
         return Err(Fault::bad_request("Request body contains too many items"));
     }
-    let value = given.get(&key).ok_or_else(|| Fault::bad_request("Request body and URI mismatch"))?;
+    let value = specs.get(&key).ok_or_else(|| Fault::bad_request("Request body and URI mismatch"))?;
     let (call, mut span) = cloud.open(&cx, "PUT /flavors/{id}/os-extra_specs/{key}", Some(&id));
     let set = |flavor: &mut Flavor| {
         flavor.extra_specs.insert(key.clone(), value.clone());
         bounded(flavor)
     };
     span.note(cloud.servers.change_flavor(&call, &id, set).await).map_err(fault::accept)?;
-    Ok(Json(json!(given)))
+    Ok(Json(json!(specs)))
 }
 
 /// `DELETE /flavors/{id}/os-extra_specs/{key}`
@@ -127,10 +127,10 @@ pub(super) async fn remove(
         return Err(missing(&id, &key));
     }
     let (call, mut span) = cloud.open(&cx, "DELETE /flavors/{id}/os-extra_specs/{key}", Some(&id));
-    let take = |flavor: &mut Flavor| {
+    let remove_spec = |flavor: &mut Flavor| {
         flavor.extra_specs.remove(&key);
         Ok(())
     };
-    span.note(cloud.servers.change_flavor(&call, &id, take).await).map_err(fault::accept)?;
+    span.note(cloud.servers.change_flavor(&call, &id, remove_spec).await).map_err(fault::accept)?;
     Ok(StatusCode::OK)
 }

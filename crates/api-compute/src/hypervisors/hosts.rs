@@ -1,9 +1,9 @@
-//! Hosts, for clients that speak versions before 2.43: nodes, and the machines of the cell's own processes.
+//! Hosts, for microversions before 2.43: nodes, and the machines that run the cell's control processes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, RequestCx, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use placement::Node;
 use serde_json::{Value, json};
@@ -26,16 +26,16 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .get("/os-hosts/{host}/{what}", power)
 }
 
-fn permit(cx: &RequestCx, caller: &Caller, what: &str) -> Result<(), Fault> {
+fn permit(cx: &RequestCx, caller: &Caller, action: &str) -> Result<(), Fault> {
     until(cx.microversion, UNTIL)?;
-    common::admin(caller, &format!("os_compute_api:os-hosts:{what}"))
+    common::admin(caller, &format!("os_compute_api:os-hosts:{action}"))
 }
 
 fn missing(host: &str) -> Fault {
     Fault::not_found(format!("Compute host {host} could not be found."))
 }
 
-/// What a list of hosts can be asked for.
+/// The query parameters of the host list.
 struct ListParameters;
 
 impl Parameters for ListParameters {
@@ -47,7 +47,7 @@ async fn list(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     permit(&cx, &caller, "list")?;
     let zone = common::last(&pairs, "zone").filter(|zone| !zone.is_empty());
@@ -55,17 +55,17 @@ async fn list(
     let nodes = nodes.into_iter().map(|(node, _)| node).filter(|node| node.disabled.is_none());
     let nodes = nodes.map(|node| (node.name, "compute", node.zone));
     let central = central_processes(&cloud).into_iter().map(|(listing, binary)| {
-        (listing.who.name.clone(), binary.trim_start_matches("nova-"), INTERNAL_ZONE.to_owned())
+        (listing.identity.name.clone(), binary.trim_start_matches("nova-"), INTERNAL_ZONE.to_owned())
     });
     let all = nodes.chain(central).filter(|(.., found)| zone.is_none_or(|zone| found == zone));
     let shown = all.map(|(host, service, zone)| json!({ "host_name": host, "service": service, "zone": zone }));
     Ok(Json(json!({ "hosts": shown.collect::<Vec<_>>() })))
 }
 
-/// Processors, memory in MiB and disk in GiB.
+/// vCPUs, memory in MiB and disk in GiB.
 type Amounts = (u64, u64, u64);
 
-/// `GET /os-hosts/{host}`: what it has, what is taken, and by which projects.
+/// `GET /os-hosts/{host}`: its capacity and usage, in total and per project.
 async fn show(
     State(cloud): Cloud,
     cx: RequestCx,
@@ -117,11 +117,11 @@ impl Choice for Switch {
 }
 
 api::body! {
-    /// A change of a host. One of both must be there.
-    struct Changed {
+    /// A change of a host. At least one member is required.
+    struct HostUpdate {
         /// Whether new servers may be placed on it.
         "status" => status: Option<OneOf<Switch>>,
-        /// Not possible yet.
+        /// Not supported yet.
         "maintenance_mode" => maintenance: Option<OneOf<Switch>>,
     }
 }
@@ -132,7 +132,7 @@ async fn update(
     cx: RequestCx,
     caller: Caller,
     Path(host): Path<String>,
-    Body(Changed { status, maintenance }): Body<Changed>,
+    Body(HostUpdate { status, maintenance }): Body<HostUpdate>,
 ) -> Result<Json<Value>, Fault> {
     permit(&cx, &caller, "update")?;
     if status.is_none() && maintenance.is_none() {
@@ -154,12 +154,12 @@ async fn power(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Path((host, what)): Path<(String, String)>,
+    Path((host, action)): Path<(String, String)>,
 ) -> Result<(), Fault> {
-    if !["startup", "shutdown", "reboot"].contains(&what.as_str()) {
+    if !["startup", "shutdown", "reboot"].contains(&action.as_str()) {
         return Err(Fault::not_found("The resource could not be found."));
     }
-    permit(&cx, &caller, &what)?;
+    permit(&cx, &caller, &action)?;
     cloud.view.read(|reader| reader.get::<Node>(&host)).await??.ok_or_else(|| missing(&host))?;
     Err(fault::not_yet("switch hosts on and off"))
 }

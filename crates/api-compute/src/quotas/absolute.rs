@@ -1,6 +1,6 @@
-//! `GET /limits`: what a project may have, and what it has.
+//! `GET /limits`: a project's limits and usage.
 
-use api::{Asked, Caller, Fault, Json, Param, Parameters, RequestCx};
+use api::{Caller, Fault, Json, Param, Parameters, QueryParams, RequestCx};
 use axum::extract::State;
 use placement::quota;
 use serde_json::{Value, json};
@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use super::{in_use, limit};
 use crate::common::{self, Cloud};
 
-/// What the limits can be asked for.
+/// The query parameters of `GET /limits`.
 pub(super) struct LimitsParameters;
 
 impl Parameters for LimitsParameters {
     const ALL: &'static [Param] = &[
         Param::new("tenant_id", "The project, if it is another. For administrators."),
-        Param::ignored("reserved", "Nothing is reserved apart from what is used."),
+        Param::ignored("reserved", "Nothing is reserved in addition to the usage."),
     ];
 }
 
@@ -23,9 +23,9 @@ pub(super) async fn limits(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<LimitsParameters>,
+    QueryParams { pairs, .. }: QueryParams<LimitsParameters>,
 ) -> Result<Json<Value>, Fault> {
-    common::known::<LimitsParameters>(&pairs, cx.microversion, 75)?;
+    common::check_known_params::<LimitsParameters>(&pairs, cx.microversion, 75)?;
     let project = match common::last(&pairs, "tenant_id") {
         Some(other) if caller.project()?.as_str() != other => {
             common::admin(&caller, "os_compute_api:limits:other_project")?;
@@ -35,7 +35,7 @@ pub(super) async fn limits(
     };
     let version = cx.microversion;
     let absolute = cloud.view.read(|reader| {
-        let in_force = quota::in_force(reader, &project)?;
+        let in_force = quota::effective_limits(reader, &project)?;
         let limit = |name: &str| json!(limit(&in_force, name));
         let used = |name: &str| json!(in_use(reader, &project, name));
         let mut out = json!({

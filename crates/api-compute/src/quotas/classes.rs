@@ -7,18 +7,18 @@ use placement::quota;
 use serde_json::{Map, Value, json};
 
 use super::limits::OfAll;
-use super::{Known, resources};
+use super::{LegacyResources, resources};
 use crate::common::{self, Cloud};
 use crate::{Compute, fault};
 
 const DEFAULT: &str = "default";
 
 async fn shown(cloud: &Compute, version: Microversion) -> Result<Map<String, Value>, Fault> {
-    // This path followed the changes of the others later.
-    let known = Known { networks: !version.at_least(2, 50), files: !version.at_least(2, 57) };
+    // This path adopted the changes in later microversions than the others.
+    let legacy = LegacyResources { networks: !version.at_least(2, 50), files: !version.at_least(2, 57) };
     let (defaults, _) = cloud.view.read(quota::defaults).await??;
     let mut set: Map<String, Value> =
-        resources(known).map(|name| (name.to_owned(), json!(defaults.limit(name)))).collect();
+        resources(legacy).map(|name| (name.to_owned(), json!(defaults.limit(name)))).collect();
     if !version.at_least(2, 50) {
         set.remove("server_groups");
         set.remove("server_group_members");
@@ -26,7 +26,7 @@ async fn shown(cloud: &Compute, version: Microversion) -> Result<Map<String, Val
     Ok(set)
 }
 
-/// `GET /os-quota-class-sets/{class}`: the defaults, whatever the class is called.
+/// `GET /os-quota-class-sets/{class}`: the defaults, regardless of the class name.
 pub(super) async fn show(
     State(cloud): Cloud,
     cx: RequestCx,
@@ -45,13 +45,13 @@ pub(super) async fn update(
     cx: RequestCx,
     caller: Caller,
     Path(class): Path<String>,
-    Body(asked): Body<One<OfAll>>,
+    Body(request): Body<One<OfAll>>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-quota-class-sets:update")?;
     if class != DEFAULT {
         return Err(Fault::bad_request(format!("The only class of quotas is '{DEFAULT}': no project is in another.")));
     }
     let (call, mut span) = cloud.open(&cx, "PUT /os-quota-class-sets/{class}", None);
-    span.note(cloud.servers.set_default_limits(&call, &asked.wanted()).await).map_err(fault::accept)?;
+    span.note(cloud.servers.set_default_limits(&call, &request.wanted()).await).map_err(fault::accept)?;
     Ok(Json(json!({ "quota_class_set": shown(&cloud, cx.microversion).await? })))
 }

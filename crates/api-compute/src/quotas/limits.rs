@@ -1,12 +1,12 @@
-//! Limits as the bodies of quotas say them: of a project, and by default.
+//! The request bodies that set a project's limits or the default limits.
 
 use std::collections::BTreeMap;
 
-use api::body::{OrNull, Text, Truth};
+use api::body::{LenientBool, OrNull, Text};
 
 use crate::kinds::Amount;
 
-/// Declares a body that sets limits. Two do, and one of them knew the resources of networks for longer.
+/// Declares a body that sets limits. There are two, and one has the networking resources up to a later microversion.
 macro_rules! limits {
     ($(#[doc = $about:literal])* $name:ident in $one:literal, networks until $minor:literal, $($more:tt)*) => {
         api::body! {
@@ -23,13 +23,13 @@ macro_rules! limits {
                 "injected_files" => injected_files: Option<Amount<-1>> = until(2, 57),
                 "injected_file_content_bytes" => injected_file_content_bytes: Option<Amount<-1>> = until(2, 57),
                 "injected_file_path_bytes" => injected_file_path_bytes: Option<Amount<-1>> = until(2, 57),
-                /// Kept and shown; addresses are not limited.
+                /// Only stored and shown; addresses are not limited.
                 "fixed_ips" => fixed_ips: Option<Amount<-1>> = until(2, $minor),
-                /// Kept and shown; the quota of the networking API holds.
+                /// Only stored and shown; the quota of the networking API applies.
                 "floating_ips" => floating_ips: Option<Amount<-1>> = until(2, $minor),
-                /// Kept and shown; the quota of the networking API holds.
+                /// Only stored and shown; the quota of the networking API applies.
                 "security_groups" => security_groups: Option<Amount<-1>> = until(2, $minor),
-                /// Kept and shown; the quota of the networking API holds.
+                /// Only stored and shown; the quota of the networking API applies.
                 "security_group_rules" => security_group_rules: Option<Amount<-1>> = until(2, $minor),
                 $($more)*
             }
@@ -61,15 +61,15 @@ macro_rules! limits {
 }
 
 limits! {
-    /// Limits of a project; -1: none.
+    /// Limits of a project; -1 means unlimited.
     OfProject in "quota_set", networks until 36,
-    /// Sets limits below what is used, too.
-    "force" => force: Option<Truth>,
-    /// The project again; it is not looked at.
+    /// Allows limits below the current usage.
+    "force" => force: Option<LenientBool>,
+    /// Ignored: the path names the project.
     "tenant_id" => _project: OrNull<Text<0, 255>>,
 }
 
 limits! {
-    /// Limits of all projects that have none of their own; -1: none.
+    /// Limits of all projects that have none of their own; -1 means unlimited.
     OfAll in "quota_class_set", networks until 50,
 }

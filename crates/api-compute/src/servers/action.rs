@@ -1,20 +1,20 @@
-//! `POST /servers/{id}/action`: one verb a body.
+//! `POST /servers/{id}/action`: one action per body.
 //!
-//! What the cell cannot do yet answers 501 (after the server was found and may be seen), what Nova does not know either
-//! answers 400.
+//! An unsupported action returns 501 (after the server was found and is visible); one that Nova does not know either
+//! returns 400.
 
 mod address;
 mod changes;
 mod console;
 mod groups;
-mod moves;
+mod migration;
 mod snapshot;
 
 use std::sync::Arc;
 
-use api::body::{Any, Kind, OrNull, Text};
+use api::body::{Any, BodyType, OrNull, Text};
 use api::schema::Schema;
-use api::{Caller, Fault, Json, Keyed, Path, RequestCx};
+use api::{Caller, Fault, IdempotentId, Json, Path, RequestCx};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::LOCATION;
@@ -25,19 +25,19 @@ use servers::accept::{ServerAction, ServerChange};
 use servers::{AcceptError, Server, VmState};
 
 use super::consoles;
-use super::records::with;
+use super::records::with_server;
 use crate::common::{self, Cloud};
 use crate::kinds::{Anything, Choice, OneOf};
 use crate::{Compute, fault};
-use address::{Lead, OnNetwork, Part};
-use changes::{NewPassword, Rebuilt};
+use address::{AddFixedIp, AddFloatingIp, RemoveAddress};
+use changes::{NewPassword, RebuildBody};
 use console::Console;
 use groups::Group;
-use moves::{Evacuated, Live, Resized};
+use migration::{EvacuateRequest, LiveMigrateRequest, ResizeRequest};
 use snapshot::{Backup, Snapshot};
 
 api::body! {
-    /// What is to be done to a server: exactly one member, whose name is the action.
+    /// An action on a server: exactly one member, whose name is the action.
     struct Action {
         "os-start" => start: Option<Anything>,
         "os-stop" => stop: Option<Anything>,
@@ -54,22 +54,22 @@ api::body! {
         "os-resetState" => reset_state: Option<NewState>,
         "addSecurityGroup" => add_group: Option<Group>,
         "removeSecurityGroup" => remove_group: Option<Group>,
-        "rebuild" => rebuild: Option<Rebuilt>,
-        "resize" => resize: Option<Resized>,
+        "rebuild" => rebuild: Option<RebuildBody>,
+        "resize" => resize: Option<ResizeRequest>,
         "confirmResize" => confirm_resize: Option<Anything>,
         "revertResize" => revert_resize: Option<Anything>,
         /// For administrators. Null, or since 2.56 an object with a `host`.
         "migrate" => migrate: Option<Any>,
         /// For administrators.
-        "os-migrateLive" => migrate_live: Option<Live>,
+        "os-migrateLive" => migrate_live: Option<LiveMigrateRequest>,
         /// For administrators. It waits until the host is fenced.
-        "evacuate" => evacuate: Option<Evacuated>,
+        "evacuate" => evacuate: Option<EvacuateRequest>,
         "suspend" => suspend: Option<Anything>,
         "resume" => resume: Option<Anything>,
         /// Null, or an object with `rescue_image_ref` and `adminPass`.
         "rescue" => rescue: Option<Any>,
         "unrescue" => unrescue: Option<Anything>,
-        /// The server leaves its host at once.
+        /// The server is offloaded from its host immediately.
         "shelve" => shelve: Option<Anything>,
         /// Always a conflict: `shelve` does that already.
         "shelveOffload" => shelve_offload: Option<Anything>,
@@ -78,61 +78,61 @@ api::body! {
         "createBackup" => create_backup: Option<Backup>,
         /// It needs QEMU's guest agent in the server.
         "changePassword" => change_password: Option<NewPassword>,
-        /// Not possible yet.
+        /// Not supported yet.
         "restore" => _restore: Anything,
-        /// Not possible yet.
+        /// Not supported yet.
         "trigger_crash_dump" => _crash_dump: Anything,
         /// For administrators. Does nothing: the metadata service is always current.
         "injectNetworkInfo" => inject_network_info: Option<Anything>,
-        /// Not possible yet.
+        /// Not supported yet.
         "resetNetwork" => _reset_network: Anything,
-        "os-getVNCConsole" => vnc_console: Option<OfKind> = until(2, 6),
-        /// Not possible yet.
+        "os-getVNCConsole" => vnc_console: Option<ConsoleRequest> = until(2, 6),
+        /// Not supported yet.
         "os-getSPICEConsole" => _spice_console: Anything = until(2, 6),
-        /// Not possible yet.
+        /// Not supported yet.
         "os-getRDPConsole" => _rdp_console: Anything = until(2, 6),
-        "os-getSerialConsole" => serial_console: Option<OfKind> = until(2, 6),
-        "addFixedIp" => add_fixed_ip: Option<OnNetwork> = until(2, 44),
-        "removeFixedIp" => remove_fixed_ip: Option<Part> = until(2, 44),
-        "addFloatingIp" => add_address: Option<Lead> = until(2, 44),
-        "removeFloatingIp" => remove_address: Option<Part> = until(2, 44),
+        "os-getSerialConsole" => serial_console: Option<ConsoleRequest> = until(2, 6),
+        "addFixedIp" => add_fixed_ip: Option<AddFixedIp> = until(2, 44),
+        "removeFixedIp" => remove_fixed_ip: Option<RemoveAddress> = until(2, 44),
+        "addFloatingIp" => add_address: Option<AddFloatingIp> = until(2, 44),
+        "removeFloatingIp" => remove_address: Option<RemoveAddress> = until(2, 44),
     }
 }
 
-/// What the body of an action must be. It is checked after the server was found.
-pub(super) const BODY: &Schema = &<Action as Kind>::SCHEMA;
+/// The schema of an action's body. It is checked after the server was found.
+pub(super) const BODY: &Schema = &<Action as BodyType>::SCHEMA;
 
 api::body! {
     /// How a server is restarted.
     struct Reboot {
-        "type" => way: OneOf<Way>,
+        "type" => way: OneOf<RebootType>,
     }
 }
 
-/// A way to restart a server.
+/// The type of a reboot.
 #[derive(Clone, Copy, Debug)]
-enum Way {
-    /// Its system is asked first.
+enum RebootType {
+    /// Try a graceful shutdown first.
     Soft,
-    /// Without asking.
+    /// Skip the graceful shutdown.
     Hard,
 }
 
-impl Choice for Way {
+impl Choice for RebootType {
     const WORDS: &'static str = "^([Ss][Oo][Ff][Tt]|[Hh][Aa][Rr][Dd])$";
-    fn of(word: &str) -> Option<Way> {
+    fn of(word: &str) -> Option<RebootType> {
         match word.to_ascii_uppercase().as_str() {
-            "SOFT" => Some(Way::Soft),
-            "HARD" => Some(Way::Hard),
+            "SOFT" => Some(RebootType::Soft),
+            "HARD" => Some(RebootType::Hard),
             _ => None,
         }
     }
 }
 
 api::body! {
-    /// Which console is wanted.
-    struct OfKind {
-        "type" => kind: OneOf<consoles::Kind>,
+    /// The requested type of console.
+    struct ConsoleRequest {
+        "type" => kind: OneOf<consoles::RemoteConsoleType>,
     }
 }
 
@@ -144,7 +144,7 @@ api::body! {
 }
 
 api::body! {
-    /// What a server is said to be.
+    /// The state to set.
     struct NewState {
         "state" => state: OneOf<VmState>,
     }
@@ -169,7 +169,7 @@ fn verb_of(body: &Value) -> Result<&str, Fault> {
     verb.map(String::as_str).ok_or_else(wrong)
 }
 
-/// Refuses callers who may not ask for this. They learn it before the body is checked.
+/// Rejects callers that may not request this action, before the body is validated.
 fn permit(caller: &Caller, verb: &str) -> Result<(), Fault> {
     match verb {
         "os-resetState" => common::admin(caller, "os_compute_api:os-admin-actions:reset_state"),
@@ -186,33 +186,33 @@ fn permit(caller: &Caller, verb: &str) -> Result<(), Fault> {
 }
 
 /// `POST /servers/{id}/action`
-pub(crate) async fn act(
+pub(crate) async fn run_action(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Keyed(key): Keyed,
+    IdempotentId(key): IdempotentId,
     Path(id): Path<String>,
     Json(body): Json<Value>,
 ) -> Result<Response, Fault> {
     let verb = verb_of(&body)?.to_owned();
-    // A caller who may not see the server learns nothing else about the request.
-    with(&cloud, &caller, &id, |_, _| Ok(())).await?;
+    // A caller that may not see the server learns nothing else about the request.
+    with_server(&cloud, &caller, &id, |_, _| Ok(())).await?;
     permit(&caller, &verb)?;
-    let at = At { cloud: &cloud, cx: &cx, caller: &caller, id: &id };
+    let at = ActionContext { cloud: &cloud, cx: &cx, caller: &caller, id: &id };
     match api::body::read::<Action>(body, &cx)? {
-        Action { start: Some(()), .. } => at.ask("start", ServerAction::Start).await,
-        Action { stop: Some(()), .. } => at.ask("stop", ServerAction::Stop).await,
-        Action { pause: Some(()), .. } => at.ask("pause", ServerAction::Pause).await,
-        Action { unpause: Some(()), .. } => at.ask("unpause", ServerAction::Unpause).await,
-        Action { reboot: Some(Reboot { way: Way::Soft }), .. } => {
-            at.ask("reboot", ServerAction::Reboot { hard: false }).await
+        Action { start: Some(()), .. } => at.power_action("start", ServerAction::Start).await,
+        Action { stop: Some(()), .. } => at.power_action("stop", ServerAction::Stop).await,
+        Action { pause: Some(()), .. } => at.power_action("pause", ServerAction::Pause).await,
+        Action { unpause: Some(()), .. } => at.power_action("unpause", ServerAction::Unpause).await,
+        Action { reboot: Some(Reboot { way: RebootType::Soft }), .. } => {
+            at.power_action("reboot", ServerAction::Reboot { hard: false }).await
         }
-        Action { reboot: Some(Reboot { way: Way::Hard }), .. } => {
-            at.ask("reboot --hard", ServerAction::Reboot { hard: true }).await
+        Action { reboot: Some(Reboot { way: RebootType::Hard }), .. } => {
+            at.power_action("reboot --hard", ServerAction::Reboot { hard: true }).await
         }
         Action { force_delete: Some(()), .. } => at.force_delete().await,
-        Action { create_image: Some(asked), .. } => at.create_image(asked, key.map(ImageId::from_uuid)).await,
-        Action { console: Some(asked), .. } => at.console(asked).await,
+        Action { create_image: Some(request), .. } => at.create_image(request, key.map(ImageId::from_uuid)).await,
+        Action { console: Some(request), .. } => at.console(request).await,
         Action { vnc_console: Some(of), .. } | Action { serial_console: Some(of), .. } => {
             at.open_console(of.kind).await
         }
@@ -221,12 +221,12 @@ pub(crate) async fn act(
         Action { reset_state: Some(NewState { state }), .. } => at.reset_state(state).await,
         Action { add_group: Some(group), .. } => at.change_groups(group, true).await,
         Action { remove_group: Some(group), .. } => at.change_groups(group, false).await,
-        Action { add_address: Some(lead), .. } => at.add_address(lead).await,
-        Action { remove_address: Some(part), .. } => at.remove_address(part).await,
+        Action { add_address: Some(floating_ip), .. } => at.add_address(floating_ip).await,
+        Action { remove_address: Some(address), .. } => at.remove_address(address).await,
         Action { add_fixed_ip: Some(on), .. } => at.add_fixed_ip(on).await,
-        Action { remove_fixed_ip: Some(part), .. } => at.remove_fixed_ip(part).await,
-        Action { rebuild: Some(asked), .. } => at.rebuild(asked).await,
-        Action { rescue: Some(asked), .. } => at.rescue(asked).await,
+        Action { remove_fixed_ip: Some(address), .. } => at.remove_fixed_ip(address).await,
+        Action { rebuild: Some(request), .. } => at.rebuild(request).await,
+        Action { rescue: Some(request), .. } => at.rescue(request).await,
         Action { unrescue: Some(()), .. } => at.change(ServerChange::Unrescue).await,
         Action { suspend: Some(()), .. } => at.change(ServerChange::Suspend).await,
         Action { resume: Some(()), .. } => at.change(ServerChange::Resume).await,
@@ -234,81 +234,83 @@ pub(crate) async fn act(
         Action { shelve_offload: Some(()), .. } => Err(Fault::conflict(format!(
             "Cannot 'shelveOffload' instance {id}: a server leaves its host when it is shelved."
         ))),
-        Action { change_password: Some(asked), .. } => at.change_password(asked).await,
-        Action { create_backup: Some(asked), .. } => at.create_backup(asked, key.map(ImageId::from_uuid)).await,
+        Action { change_password: Some(request), .. } => at.change_password(request).await,
+        Action { create_backup: Some(request), .. } => at.create_backup(request, key.map(ImageId::from_uuid)).await,
         Action { inject_network_info: Some(()), .. } => {
             at.update("injectNetworkInfo", |server| at.unlocked(server)).await
         }
-        Action { resize: Some(asked), .. } => at.resize(asked).await,
+        Action { resize: Some(request), .. } => at.resize(request).await,
         Action { confirm_resize: Some(()), .. } => at.confirm_resize().await,
         Action { revert_resize: Some(()), .. } => at.revert_resize().await,
-        Action { migrate: Some(asked), .. } => at.migrate(asked).await,
-        Action { migrate_live: Some(asked), .. } => at.migrate_live(asked).await,
-        Action { evacuate: Some(asked), .. } => at.evacuate(asked).await,
-        Action { unshelve: Some(asked), .. } => at.unshelve(asked).await,
+        Action { migrate: Some(request), .. } => at.migrate(request).await,
+        Action { migrate_live: Some(request), .. } => at.migrate_live(request).await,
+        Action { evacuate: Some(request), .. } => at.evacuate(request).await,
+        Action { unshelve: Some(request), .. } => at.unshelve(request).await,
         _ => Err(fault::not_yet(&format!("{verb} a server"))),
     }
 }
 
-/// `POST /servers/{id}/action` that has happened. What a verb does may have ended since, the server with it.
-pub(crate) async fn again(
+/// Replays `POST /servers/{id}/action` for a repeated request. The action may have finished since, and the server may
+/// be deleted.
+pub(crate) async fn replay(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Keyed(key): Keyed,
+    IdempotentId(key): IdempotentId,
     Path(id): Path<String>,
     Json(body): Json<Value>,
 ) -> Result<Response, Fault> {
-    let at = At { cloud: &cloud, cx: &cx, caller: &caller, id: &id };
-    // A password that was drawn for a request whose answer was lost is known to the guest alone.
+    let at = ActionContext { cloud: &cloud, cx: &cx, caller: &caller, id: &id };
+    // If the response with a generated password was lost, only the guest knows that password.
     let password = |verb: &str| body[verb]["adminPass"].as_str();
     match (verb_of(&body), key) {
-        (Ok("rebuild"), _) => at.rebuilt(None, password("rebuild")).await,
+        (Ok("rebuild"), _) => at.rebuild_response(None, password("rebuild")).await,
         (Ok("confirmResize"), _) => Ok(StatusCode::NO_CONTENT.into_response()),
         (Ok("rescue"), _) => Ok(with_password(password("rescue"))),
-        (Ok("evacuate"), _) => Ok(at.evacuated(password("evacuate"))),
-        (Ok("createBackup"), Some(key)) => Ok(imaged(&cx, ImageId::from_uuid(key))),
-        (Ok("createImage"), Some(key)) => Ok(imaged(&cx, ImageId::from_uuid(key))),
+        (Ok("evacuate"), _) => Ok(at.evacuate_response(password("evacuate"))),
+        (Ok("createBackup"), Some(key)) => Ok(image_response(&cx, ImageId::from_uuid(key))),
+        (Ok("createImage"), Some(key)) => Ok(image_response(&cx, ImageId::from_uuid(key))),
         (Ok(_) | Err(_), _) => Ok(StatusCode::ACCEPTED.into_response()),
     }
 }
 
-/// The answer to an action that gives a guest a password.
+/// The response to an action that sets a guest's password.
 fn with_password(password: Option<&str>) -> Response {
     Json(password.map_or_else(|| json!({}), |password| json!({ "adminPass": password }))).into_response()
 }
 
-/// The answer to `createImage`.
-fn imaged(cx: &RequestCx, image: ImageId) -> Response {
+/// The response to `createImage`.
+fn image_response(cx: &RequestCx, image: ImageId) -> Response {
     let id = image.to_string();
     if cx.microversion.at_least(2, 45) {
         return (StatusCode::ACCEPTED, Json(json!({ "image_id": id }))).into_response();
     }
     let mut response = StatusCode::ACCEPTED.into_response();
-    let place = format!("{}/image/v2/images/{id}", cx.platform.public_url);
-    if let Ok(place) = HeaderValue::from_str(&place) {
-        response.headers_mut().insert(LOCATION, place);
+    let location = format!("{}/image/v2/images/{id}", cx.platform.public_url);
+    if let Ok(location) = HeaderValue::from_str(&location) {
+        response.headers_mut().insert(LOCATION, location);
     }
     response
 }
 
-/// One server, and who asks.
-struct At<'a> {
+/// The server and the caller of an action.
+struct ActionContext<'a> {
     cloud: &'a Arc<Compute>,
     cx: &'a RequestCx,
     caller: &'a Caller,
     id: &'a str,
 }
 
-impl At<'_> {
-    async fn ask(&self, name: &'static str, ask: ServerAction) -> Result<Response, Fault> {
+impl ActionContext<'_> {
+    async fn power_action(&self, name: &'static str, action: ServerAction) -> Result<Response, Fault> {
         common::member(self.caller)?;
         let (call, mut span) = self.cloud.open(self.cx, name, Some(self.id));
-        span.note(self.cloud.servers.ask(&call, self.caller, self.id, &ask).await).map_err(fault::accept)?;
+        span.note(self.cloud.servers.request_action(&call, self.caller, self.id, &action).await)
+            .map_err(fault::accept)?;
         Ok(StatusCode::ACCEPTED.into_response())
     }
 
-    async fn open_console(&self, kind: consoles::Kind) -> Result<Response, Fault> {
+    async fn open_console(&self, kind: consoles::RemoteConsoleType) -> Result<Response, Fault> {
         let url = consoles::address(self.cloud, self.cx, self.caller, self.id, kind).await?;
         Ok(Json(json!({ "console": { "type": kind.word(), "url": url } })).into_response())
     }
@@ -335,14 +337,14 @@ impl At<'_> {
     }
 
     async fn lock(&self, value: Value) -> Result<Response, Fault> {
-        // Before 2.73 the value was never looked at.
+        // Before 2.73 the value was ignored.
         let value = if self.cx.microversion.at_least(2, 73) { value } else { Value::Null };
         let lock = api::body::read::<OrNull<Lock>>(value, self.cx)?;
         let reason = lock.and_then(|lock| lock.reason).unwrap_or_default();
         let lock = |server: &mut Server| {
             // An administrator's lock stays one, also if the owner locks the server again.
-            let is_kept = server.locked.is_some() && server.locked_by_admin;
-            server.locked_by_admin = is_kept || !self.caller.is_in(&server.project);
+            let is_admin_lock = server.locked.is_some() && server.locked_by_admin;
+            server.locked_by_admin = is_admin_lock || !self.caller.is_in(&server.project);
             server.locked = Some(reason.clone());
             Ok(())
         };
@@ -362,7 +364,7 @@ impl At<'_> {
         self.update("unlock", unlock).await
     }
 
-    /// Says that the server is well, or is not. What is being done to it goes on.
+    /// Sets the server's state to active or error. A running operation continues.
     async fn reset_state(&self, state: VmState) -> Result<Response, Fault> {
         let reset = |server: &mut Server| {
             if state == VmState::Active && server.node.is_none() {
@@ -371,8 +373,8 @@ impl At<'_> {
                     server.id
                 )));
             }
-            if !server.state.is_plain() {
-                // Its disk, its memory or its old size would be kept for ever.
+            if !server.state.is_in_first_releases() {
+                // Its disk, its saved memory or its old flavor's claim would be retained forever.
                 let status = server.status();
                 return Err(AcceptError::Conflict(format!("Instance {} is {status}: end that first", server.id)));
             }

@@ -1,21 +1,21 @@
-//! What was asked of a server and what came of it. A deleted server's actions are shown as long as they are kept.
+//! Instance actions and their results. A deleted server's actions are shown as long as they are retained.
 
 use api::time::iso_micro;
-use api::{Asked, Caller, Fault, Json, Microversion, Param, Parameters, Path, RequestCx};
+use api::{Caller, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx};
 use axum::extract::State;
 use serde_json::{Value, json};
 use servers::{Action, ActionStep, Server, ServerId};
 use store::{Reader, Record};
 use world::Wall;
 
-use super::shown::host_id;
+use super::render::host_id;
 use crate::common::{self, Cloud, LIMIT};
 use crate::fault;
 
 const PAGE_ENTRIES_MAX: usize = 1000;
 
-/// The actions of a server that the caller may see, newest first, and the server if there still is one.
-fn found(
+/// The server's actions that the caller may see, newest first, and the server if it still exists.
+fn visible_actions(
     reader: &Reader<'_>,
     caller: &Caller,
     version: Microversion,
@@ -25,7 +25,7 @@ fn found(
     let id: Option<ServerId> = text.parse().ok();
     let server = match (visible, id) {
         (Ok((server, _)), _) => Some(server),
-        // Since 2.21 what was deleted is remembered by those who had it.
+        // Since 2.21 the owner can list the actions of a deleted server.
         (Err(servers::AcceptError::NotFound { .. }), Some(id))
             if version.at_least(2, 21) && reader.get::<Server>(&id)?.is_none() =>
         {
@@ -47,7 +47,7 @@ fn found(
     Ok((server, actions))
 }
 
-/// Compares project ids as texts.
+/// Compares project ids as strings.
 trait InProject {
     fn is_in_text(&self, project: &str) -> bool;
 }
@@ -74,13 +74,13 @@ fn summary(action: &Action, version: Microversion) -> Value {
     out
 }
 
-/// What the list of actions can be asked for. All of it has an effect since 2.58.
+/// Query parameters of the action list. All take effect since 2.58.
 pub(crate) struct ListParameters;
 
 impl Parameters for ListParameters {
     const ALL: &'static [Param] = &[
         LIMIT,
-        Param::new("marker", "The id of the request of the last action of the page before."),
+        Param::new("marker", "The request id of the last action on the previous page."),
         Param::new("changes-since", "The earliest time of the last change."),
         Param::new("changes-before", "The latest time of the last change. Since 2.66."),
     ];
@@ -92,25 +92,25 @@ pub(crate) async fn list(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     let version = cx.microversion;
-    common::known::<ListParameters>(&pairs, version, 58)?;
-    let (_, mut actions) = cloud.view.read(|reader| found(reader, &caller, version, &id)).await??;
+    common::check_known_params::<ListParameters>(&pairs, version, 58)?;
+    let (_, mut actions) = cloud.view.read(|reader| visible_actions(reader, &caller, version, &id)).await??;
     if !version.at_least(2, 58) {
         let all: Vec<_> = actions.iter().map(|action| summary(action, version)).collect();
         return Ok(Json(json!({ "instanceActions": all })));
     }
-    let moment = |name: &str| -> Result<Option<Wall>, Fault> {
+    let time_param = |name: &str| -> Result<Option<Wall>, Fault> {
         let Some(text) = common::last(&pairs, name) else { return Ok(None) };
-        let wrong = || Fault::bad_request(format!("Invalid input for query parameters {name}. Value: {text}"));
-        api::time::parse(text).map(Some).ok_or_else(wrong)
+        let invalid = || Fault::bad_request(format!("Invalid input for query parameters {name}. Value: {text}"));
+        api::time::parse(text).map(Some).ok_or_else(invalid)
     };
-    if let Some(since) = moment("changes-since")? {
+    if let Some(since) = time_param("changes-since")? {
         actions.retain(|action| action.finish.unwrap_or(action.start) >= since);
     }
     if version.at_least(2, 66)
-        && let Some(before) = moment("changes-before")?
+        && let Some(before) = time_param("changes-before")?
     {
         actions.retain(|action| action.finish.unwrap_or(action.start) <= before);
     }
@@ -132,7 +132,7 @@ pub(crate) async fn show(
     Path((id, request)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
     let version = cx.microversion;
-    let (server, actions) = cloud.view.read(|reader| found(reader, &caller, version, &id)).await??;
+    let (server, actions) = cloud.view.read(|reader| visible_actions(reader, &caller, version, &id)).await??;
     let action = actions.iter().find(|action| action.request_id == request);
     let action = action
         .ok_or_else(|| Fault::not_found(format!("Action for request_id {request} on instance {id} not found")))?;

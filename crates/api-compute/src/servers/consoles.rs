@@ -1,52 +1,52 @@
-//! Addresses at which a person gets to a server's console. Each is good once and for ten minutes.
+//! Remote console URLs. Each is single-use and valid for ten minutes.
 
 use api::{Body, Caller, Fault, Json, One, Path, RequestCx};
 use axum::extract::State;
 use serde_json::{Value, json};
-use servers::Seat;
+use servers::ConsoleType;
 
-use super::records::with;
+use super::records::with_server;
 use crate::common::{Cloud, member, since};
 use crate::kinds::{Choice, OneOf};
 use crate::{Compute, fault};
 
-/// A kind of console.
+/// A remote console type.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
-    /// A page with the server's screen.
+pub(super) enum RemoteConsoleType {
+    /// A web page with the server's VNC console.
     Novnc,
-    /// Its serial port, as a WebSocket.
+    /// The serial port, over a WebSocket.
     Serial,
 }
 
-impl Kind {
+impl RemoteConsoleType {
     pub(super) fn word(self) -> &'static str {
         match self {
-            Kind::Novnc => "novnc",
-            Kind::Serial => "serial",
+            RemoteConsoleType::Novnc => "novnc",
+            RemoteConsoleType::Serial => "serial",
         }
     }
 
     fn protocol(self) -> &'static str {
         match self {
-            Kind::Novnc => "vnc",
-            Kind::Serial => "serial",
+            RemoteConsoleType::Novnc => "vnc",
+            RemoteConsoleType::Serial => "serial",
         }
     }
 }
 
-impl Choice for Kind {
+impl Choice for RemoteConsoleType {
     const WORDS: &'static str = "^(novnc|serial)$";
-    fn of(word: &str) -> Option<Kind> {
+    fn of(word: &str) -> Option<RemoteConsoleType> {
         match word {
-            "novnc" => Some(Kind::Novnc),
-            "serial" => Some(Kind::Serial),
+            "novnc" => Some(RemoteConsoleType::Novnc),
+            "serial" => Some(RemoteConsoleType::Serial),
             _ => None,
         }
     }
 }
 
-/// What a kind of console speaks.
+/// A console protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Vnc,
@@ -65,34 +65,34 @@ impl Choice for Protocol {
 }
 
 api::body! {
-    /// Which console is wanted.
-    pub(crate) struct Asked in "remote_console" {
+    /// A request for a remote console.
+    pub(crate) struct ConsoleRequest in "remote_console" {
         "protocol" => protocol: OneOf<Protocol>,
-        "type" => kind: OneOf<Kind>,
+        "type" => kind: OneOf<RemoteConsoleType>,
     }
 }
 
-/// The address of a console.
+/// Issues a console URL.
 pub(super) async fn address(
     cloud: &Compute,
     cx: &RequestCx,
     caller: &Caller,
     id: &str,
-    kind: Kind,
+    kind: RemoteConsoleType,
 ) -> Result<String, Fault> {
-    with(cloud, caller, id, |_, _| Ok(())).await?;
+    with_server(cloud, caller, id, |_, _| Ok(())).await?;
     member(caller)?;
     let (call, mut span) = cloud.open(cx, "remote console", Some(id));
-    let seat = match kind {
-        Kind::Novnc => Seat::Screen,
-        Kind::Serial => Seat::Serial,
+    let console_type = match kind {
+        RemoteConsoleType::Novnc => ConsoleType::Screen,
+        RemoteConsoleType::Serial => ConsoleType::Serial,
     };
-    let ticket = cloud.servers.console_ticket(&call, caller, id, seat).await;
+    let ticket = cloud.servers.console_ticket(&call, caller, id, console_type).await;
     let address = format!("{}/console?token={}", cx.platform.public_url, span.note(ticket).map_err(fault::accept)?);
     Ok(match kind {
-        Kind::Novnc => address,
-        // Programs connect to it. A browser that is sent there by `https` gets a page with a terminal.
-        Kind::Serial => address.replacen("http", "ws", 1),
+        RemoteConsoleType::Novnc => address,
+        // For programs. A browser that opens the URL over `https` gets a page with a terminal.
+        RemoteConsoleType::Serial => address.replacen("http", "ws", 1),
     })
 }
 
@@ -102,25 +102,25 @@ pub(crate) async fn create(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(Asked { protocol, kind }): Body<One<Asked>>,
+    Body(ConsoleRequest { protocol, kind }): Body<One<ConsoleRequest>>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 6)?;
     let fits = match kind {
-        Kind::Novnc => protocol == Protocol::Vnc,
-        Kind::Serial => protocol == Protocol::Serial,
+        RemoteConsoleType::Novnc => protocol == Protocol::Vnc,
+        RemoteConsoleType::Serial => protocol == Protocol::Serial,
     };
     if !fits {
-        return Err(Fault::bad_request(format!("The console type {} has another protocol.", kind.word())));
+        return Err(Fault::bad_request(format!("The console type {} requires a different protocol.", kind.word())));
     }
-    Ok(told(kind, &address(&cloud, &cx, &caller, &id, kind).await?))
+    Ok(console_response(kind, &address(&cloud, &cx, &caller, &id, kind).await?))
 }
 
-fn told(kind: Kind, url: &str) -> Json<Value> {
+fn console_response(kind: RemoteConsoleType, url: &str) -> Json<Value> {
     Json(json!({ "remote_console": { "protocol": kind.protocol(), "type": kind.word(), "url": url } }))
 }
 
-/// `POST /servers/{id}/remote-consoles` that has happened, and whose answer is lost. Nobody knows the ticket: the page says how to get
-/// another.
-pub(crate) async fn again(cx: RequestCx, Body(asked): Body<One<Asked>>) -> Json<Value> {
-    told(asked.kind, &format!("{}/console", cx.platform.public_url))
+/// Replays `POST /servers/{id}/remote-consoles` after a lost response. The ticket cannot be recovered: the page
+/// explains how to get another.
+pub(crate) async fn again(cx: RequestCx, Body(request): Body<One<ConsoleRequest>>) -> Json<Value> {
+    console_response(request.kind, &format!("{}/console", cx.platform.public_url))
 }

@@ -1,15 +1,15 @@
-//! `POST /servers`: makes servers, or finishes what an earlier try has made in part.
+//! `POST /servers`: creates servers, or completes a partial earlier attempt.
 
-use api::{Again, Body, Caller, Fault, Json, RequestCx};
+use api::{Body, Caller, Fault, Json, ReplayInfo, RequestCx};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::{LOCATION, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
-use networks::Who;
+use networks::Requester;
 use serde_json::json;
 use servers::Server;
 
-use super::request::{Asked, Request};
+use super::request::{ParsedRequest, Request};
 use crate::common::{self, Cloud};
 use crate::{Compute, fault};
 
@@ -23,55 +23,55 @@ pub(crate) async fn create(
     Body(request): Body<Request>,
 ) -> Result<Response, Fault> {
     common::member(&caller)?;
-    let mut asked = Asked::read(&cx, &caller, request)?;
-    if asked.new.admin_password.is_empty() {
-        asked.new.admin_password = password(&cloud);
+    let mut parsed = ParsedRequest::read(&cx, &caller, request)?;
+    if parsed.new.admin_password.is_empty() {
+        parsed.new.admin_password = password(&cloud);
     }
     let (call, mut span) = cloud.open(&cx, "POST /servers", None);
-    if asked.auto {
-        span.note(some_network(&cloud, &caller).await.map_err(|fault| fault.message.clone()).map(drop))
+    if parsed.auto {
+        span.note(require_default_network(&cloud, &caller).await.map_err(|fault| fault.message.clone()).map(drop))
             .map_err(Fault::bad_request)?;
     }
-    let made = span.note(cloud.servers.create(&call, &caller, &asked.new).await).map_err(fault::create)?;
-    for server in &made {
-        // So that the trace is found by the id of any of them.
+    let created = span.note(cloud.servers.create(&call, &caller, &parsed.new).await).map_err(fault::create)?;
+    for server in &created {
+        // Lets the trace be found by the id of any of the servers.
         drop(call.about(&server.id).span("server accepted"));
     }
-    let Some(first) = made.first() else { return Err(Fault::internal("a request for servers made none")) };
-    if asked.reservation {
+    let Some(first) = created.first() else { return Err(Fault::internal("the create request produced no servers")) };
+    if parsed.reservation {
         return Ok((StatusCode::ACCEPTED, Json(json!({ "reservation_id": first.reservation }))).into_response());
     }
-    Ok(answer(&cx, &asked, first))
+    Ok(created_response(&cx, &parsed, first))
 }
 
-/// `POST /servers` that has happened; what was made in part is finished.
+/// Replays `POST /servers` and completes a partial creation.
 pub(crate) async fn again(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    made: Again,
+    replay: ReplayInfo,
     Body(request): Body<Request>,
 ) -> Result<Response, Fault> {
-    let asked = Asked::read(&cx, &caller, request)?;
-    let first = made.ids().next().unwrap_or_default();
+    let parsed = ParsedRequest::read(&cx, &caller, request)?;
+    let first = replay.ids().next().unwrap_or_default();
     let (first, _) = cloud.servers.visible(&caller, first).await.map_err(fault::accept)?;
-    let there = u32::try_from(made.made.len()).unwrap_or(u32::MAX);
+    let existing = u32::try_from(replay.created.len()).unwrap_or(u32::MAX);
     let (call, mut span) = cloud.open(&cx, "POST /servers", None);
-    span.note(cloud.servers.finish(&call, &caller, &asked.new, (&first, there)).await).map_err(|error| {
+    span.note(cloud.servers.finish(&call, &caller, &parsed.new, (&first, existing)).await).map_err(|error| {
         let text = format!(
-            "This request was interrupted, and not all of its {} servers can be made now: {error} Ask again, with the same key, or \
-             delete those that are there.",
-            asked.new.min_count
+            "This request was interrupted, and not all of its {} servers can be created now: {error} Retry \
+             with the same key, or delete the servers already created.",
+            parsed.new.min_count
         );
         Fault::conflict(text).header(RETRY_AFTER, HeaderValue::from_static("5"))
     })?;
-    if asked.reservation {
+    if parsed.reservation {
         return Ok((StatusCode::ACCEPTED, Json(json!({ "reservation_id": first.reservation }))).into_response());
     }
-    Ok(answer(&cx, &asked, &first))
+    Ok(created_response(&cx, &parsed, &first))
 }
 
-fn answer(cx: &RequestCx, asked: &Asked, server: &Server) -> Response {
+fn created_response(cx: &RequestCx, parsed: &ParsedRequest, server: &Server) -> Response {
     let path = format!("servers/{}", server.id);
     let groups = if server.security_groups.is_empty() {
         json!([{ "name": "default" }])
@@ -84,18 +84,19 @@ fn answer(cx: &RequestCx, asked: &Asked, server: &Server) -> Response {
         "OS-DCF:diskConfig": if server.auto_disk_config { "AUTO" } else { "MANUAL" },
         "security_groups": groups,
     } });
-    // One that was drawn for a request whose answer was lost is known to the guest alone: none is better than a wrong one.
-    if !asked.new.admin_password.is_empty() {
-        body["server"]["adminPass"] = json!(asked.new.admin_password);
+    // A password generated for a request whose response was lost is known only to the guest: omit it rather than return
+    // a wrong one.
+    if !parsed.new.admin_password.is_empty() {
+        body["server"]["adminPass"] = json!(parsed.new.admin_password);
     }
     let mut response = (StatusCode::ACCEPTED, Json(body)).into_response();
-    if let Ok(place) = HeaderValue::from_str(&format!("{}/compute/v2.1/{path}", cx.platform.public_url)) {
-        response.headers_mut().insert(LOCATION, place);
+    if let Ok(location) = HeaderValue::from_str(&format!("{}/compute/v2.1/{path}", cx.platform.public_url)) {
+        response.headers_mut().insert(LOCATION, location);
     }
     response
 }
 
-/// A password with a letter of each kind and a digit: Windows refuses others.
+/// A password with an upper-case letter, a lower-case letter and a digit, as Windows requires.
 pub(super) fn password(cloud: &Compute) -> String {
     let kinds = [&b"abcdefghijkmnpqrstuvwxyz"[..], b"ABCDEFGHJKLMNPQRSTUVWXYZ", b"23456789"];
     let letter = |kind: &[u8]| char::from(kind[cloud.world.random_below(kind.len() as u64) as usize]);
@@ -103,9 +104,10 @@ pub(super) fn password(cloud: &Compute) -> String {
     kinds.into_iter().chain(std::iter::repeat(&any[..])).take(PASSWORD_CHARS).map(letter).collect()
 }
 
-async fn some_network(cloud: &Compute, caller: &Caller) -> Result<(), Fault> {
-    let who = Who { project: caller.project()?.clone(), admin: caller.is_admin() };
-    let found = cloud.view.read(|reader| networks::default_network(reader, &who)).await?.map_err(fault::network)?;
+async fn require_default_network(cloud: &Compute, caller: &Caller) -> Result<(), Fault> {
+    let requester = Requester { project: caller.project()?.clone(), admin: caller.is_admin() };
+    let found =
+        cloud.view.read(|reader| networks::default_network(reader, &requester)).await?.map_err(fault::network)?;
     found.map(drop).ok_or_else(|| {
         Fault::bad_request("Unable to automatically allocate a network for project: there is none that it may use.")
     })

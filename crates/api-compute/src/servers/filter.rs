@@ -1,25 +1,25 @@
-//! Which servers a list holds: what a query means by the parameters that [`params`](super::params) declares.
+//! Server list filters: the semantics of the query parameters that [`params`](super::params) declares.
 
 use std::collections::BTreeSet;
 
 use api::time::iso_micro;
 use api::{Caller, Fault, RequestCx};
 use regex::{Regex, RegexBuilder};
-use servers::list::{Listed, Which};
+use servers::list::{Existence, ListEntry};
 use servers::{Server, ServerId};
 use store::Reader;
 use world::Wall;
 
-use super::order::{Field, Moment, Order};
-use super::params::{Effect, KNOWN};
+use super::order::{Field, SortOrder, TimeField};
+use super::params::{Effect, PARAMS};
 use crate::common::{self, every};
 use crate::fault;
 
-/// The longest pattern that is compiled; a compiled one may take this many bytes.
+/// Limits on a pattern's length and on its compiled size in bytes.
 const PATTERN_CHARS_MAX: usize = 255;
 const PATTERN_BYTES_MAX: usize = 64 * 1024;
 
-/// Statuses that Nova knows; one that is none of these is refused since 2.38.
+/// Nova's statuses; any other is rejected since 2.38.
 const STATUSES: [&str; 20] = [
     "ACTIVE",
     "BUILD",
@@ -43,20 +43,20 @@ const STATUSES: [&str; 20] = [
     "VERIFY_RESIZE",
 ];
 
-/// What a client wants to see.
-pub(super) struct Wish {
+/// A parsed server list query.
+pub(super) struct ServerQuery {
     /// Only this project.
     pub(super) project: Option<String>,
-    /// Whether it is those that exist, or that were deleted.
-    pub(super) which: Which,
+    /// Existing servers, deleted ones, or both.
+    pub(super) which: Existence,
     /// Only this server.
     pub(super) id: Option<ServerId>,
     /// Nothing can match.
-    pub(super) nothing: bool,
+    pub(super) matches_nothing: bool,
     /// The project that the caller may see, unless it is an administrator.
     confined: Option<String>,
     filters: Vec<Filter>,
-    pub(super) order: Order,
+    pub(super) order: SortOrder,
 }
 
 enum Filter {
@@ -67,16 +67,16 @@ enum Filter {
     Is(Field, Vec<String>),
     Since(Wall),
     Before(Wall),
-    At(Moment, Time),
+    At(TimeField, TimePattern),
     DiskConfig(bool),
     Locked(bool),
-    /// Tags; whether one of them is enough; whether it is the others that are wanted.
+    /// Tags; whether any one suffices; whether the match is negated.
     Tags(Vec<String>, bool, bool),
     ConfigDrive(bool),
 }
 
-impl Wish {
-    pub(super) fn parse(cx: &RequestCx, caller: &Caller, pairs: &[(String, String)]) -> Result<Wish, Fault> {
+impl ServerQuery {
+    pub(super) fn parse(cx: &RequestCx, caller: &Caller, pairs: &[(String, String)]) -> Result<ServerQuery, Fault> {
         let admin = caller.is_admin();
         let own = caller.project()?.to_string();
         if !admin && !caller.has_role("reader") {
@@ -93,27 +93,29 @@ impl Wish {
                 "Policy doesn't allow os_compute_api:servers:index:get_all_tenants to be performed.",
             ));
         }
-        let asked = common::last(pairs, "project_id").or_else(|| common::last(pairs, "tenant_id")).map(str::to_owned);
-        let project = match asked {
-            // Without `all_tenants` the caller's own project is meant, whichever is named.
+        let requested =
+            common::last(pairs, "project_id").or_else(|| common::last(pairs, "tenant_id")).map(str::to_owned);
+        let project = match requested {
+            // Without `all_tenants` the caller's own project applies, even if another is named.
             Some(project) if all => Some(project),
             None if all => None,
             Some(_) | None => Some(own.clone()),
         };
         let confined = (!admin).then_some(own);
-        let order = Order::asked(pairs, cx.microversion, admin)?;
+        let order = SortOrder::from_query(pairs, cx.microversion, admin)?;
         let which = which(cx, admin, pairs)?;
-        let mut wish = Wish { project, which, id: None, nothing: false, confined, filters: Vec::new(), order };
+        let mut query =
+            ServerQuery { project, which, id: None, matches_nothing: false, confined, filters: Vec::new(), order };
         for pair in pairs {
-            wish.add(cx, admin, pair, pairs)?;
+            query.add(cx, admin, pair, pairs)?;
         }
-        let moment = |wanted: fn(&Filter) -> Option<Wall>| wish.filters.iter().find_map(wanted);
+        let moment = |wanted: fn(&Filter) -> Option<Wall>| query.filters.iter().find_map(wanted);
         let since = moment(|filter| if let Filter::Since(moment) = filter { Some(*moment) } else { None });
         let before = moment(|filter| if let Filter::Before(moment) = filter { Some(*moment) } else { None });
         if since.zip(before).is_some_and(|(since, before)| since > before) {
             return Err(Fault::bad_request("The value of changes-since must be less than or equal to changes-before."));
         }
-        Ok(wish)
+        Ok(query)
     }
 
     fn add(
@@ -124,19 +126,19 @@ impl Wish {
         pairs: &[(String, String)],
     ) -> Result<(), Fault> {
         let version = cx.microversion;
-        let effect = match KNOWN.iter().find(|known| known.name == name) {
+        let effect = match PARAMS.iter().find(|known| known.name == name) {
             Some(known) if !known.is_usable(version, admin) => return Ok(()),
             Some(known) => known.effect,
             None if version.at_least(2, 75) => return Err(common::unexpected(name)),
             None => return Ok(()),
         };
         let filter = match effect {
-            Effect::Frame => return Ok(()),
+            Effect::Scope => return Ok(()),
             Effect::Refused => return Err(Fault::bad_request(format!("Invalid filter field: {name}."))),
             Effect::Id => {
                 match value.parse() {
                     Ok(id) => self.id = Some(id),
-                    Err(_) => self.nothing = true,
+                    Err(_) => self.matches_nothing = true,
                 }
                 return Ok(());
             }
@@ -152,14 +154,14 @@ impl Wish {
             }
             Effect::Since => Filter::Since(moment(name, value)?),
             Effect::Before => Filter::Before(moment(name, value)?),
-            Effect::Locked => Filter::Locked(word(name, value)?),
+            Effect::Locked => Filter::Locked(parse_bool(name, value)?),
             Effect::Tags { any, not } => Filter::Tags(value.split(',').map(str::to_owned).collect(), any, not),
-            Effect::ConfigDrive => Filter::ConfigDrive(word(name, value)?),
-            Effect::At(moment) => Filter::At(moment, Time::parse(value)),
+            Effect::ConfigDrive => Filter::ConfigDrive(parse_bool(name, value)?),
+            Effect::At(moment) => Filter::At(moment, TimePattern::parse(value)),
             Effect::DiskConfig => match value.as_str() {
                 "AUTO" => Filter::DiskConfig(true),
                 "MANUAL" => Filter::DiskConfig(false),
-                other => Filter::DiskConfig(word(name, other)?),
+                other => Filter::DiskConfig(parse_bool(name, other)?),
             },
             Effect::Is(field) => Filter::Is(field, every(pairs, name).map(str::to_owned).collect()),
         };
@@ -167,13 +169,13 @@ impl Wish {
         Ok(())
     }
 
-    /// Whether the server is among those that are filtered at all.
+    /// Whether the server is in the query's project scope.
     pub(super) fn covers(&self, server: &Server) -> bool {
         let of = |project: &Option<String>| project.as_ref().is_none_or(|project| server.project.as_str() == project);
         of(&self.confined) && of(&self.project)
     }
 
-    /// The hosts that a server can be on, if that is asked for.
+    /// The hosts that the query filters by, if any.
     pub(super) fn hosts(&self) -> Option<BTreeSet<&str>> {
         let hosts = self.filters.iter().find_map(|filter| match filter {
             Filter::Is(Field::Host, hosts) => Some(hosts),
@@ -190,11 +192,11 @@ impl Wish {
             | Filter::Tags(..)
             | Filter::ConfigDrive(_) => None,
         })?;
-        // Servers without a host are in no index of hosts.
+        // Servers without a host are not in the host index.
         hosts.iter().map(|host| Some(host.as_str()).filter(|host| !host.is_empty())).collect()
     }
 
-    /// The status, if servers of exactly one are meant.
+    /// The status, if the query filters by exactly one.
     pub(super) fn status(&self) -> Option<&str> {
         self.filters.iter().find_map(|filter| match filter {
             Filter::Status(wanted) if wanted.len() == 1 => wanted.first().map(String::as_str),
@@ -213,8 +215,8 @@ impl Wish {
         })
     }
 
-    /// Whether a server of which no more is known can be meant.
-    pub(super) fn admits(&self, listed: &Listed<'_>) -> bool {
+    /// Whether a server can match, judging by its index entry alone.
+    pub(super) fn may_match(&self, listed: &ListEntry<'_>) -> bool {
         !self.filters.iter().any(|filter| match filter {
             Filter::Name(pattern) => !pattern.is_match(listed.name),
             Filter::Since(moment) => listed.deleted.is_some_and(|deleted| deleted.as_secs() < moment.as_secs()),
@@ -231,12 +233,12 @@ impl Wish {
         })
     }
 
-    pub(super) fn wants(&self, reader: &Reader<'_>, server: &Server) -> Result<bool, Fault> {
+    pub(super) fn matches(&self, reader: &Reader<'_>, server: &Server) -> Result<bool, Fault> {
         if !self.covers(server) {
             return Ok(false);
         }
         for filter in &self.filters {
-            if !filter.fits(reader, server)? {
+            if !filter.matches(reader, server)? {
                 return Ok(false);
             }
         }
@@ -245,7 +247,7 @@ impl Wish {
 }
 
 impl Filter {
-    fn fits(&self, reader: &Reader<'_>, server: &Server) -> Result<bool, Fault> {
+    fn matches(&self, reader: &Reader<'_>, server: &Server) -> Result<bool, Fault> {
         Ok(match self {
             Filter::Name(pattern) => pattern.is_match(&server.name),
             Filter::Description(pattern) => pattern.is_match(server.description.as_deref().unwrap_or_default()),
@@ -256,10 +258,10 @@ impl Filter {
             }
             Filter::Status(wanted) => wanted.iter().any(|status| status == server.status()),
             Filter::Is(field, wanted) => wanted.contains(&field.text(server)),
-            // Clients know the times of servers to the second.
+            // Clients see server timestamps with one-second resolution.
             Filter::Since(moment) => server.updated.as_secs() >= moment.as_secs(),
             Filter::Before(moment) => server.updated.as_secs() <= moment.as_secs(),
-            Filter::At(moment, time) => moment.of(server).is_some_and(|moment| time.fits(moment)),
+            Filter::At(moment, time) => moment.of(server).is_some_and(|moment| time.matches(moment)),
             Filter::DiskConfig(wanted) => server.auto_disk_config == *wanted,
             Filter::Locked(wanted) => server.locked.is_some() == *wanted,
             Filter::Tags(tags, any, not) => {
@@ -271,65 +273,65 @@ impl Filter {
     }
 }
 
-/// Which servers a query is about. Deleted ones are listed for those who ask for them, and for those who ask what has changed.
-fn which(cx: &RequestCx, admin: bool, pairs: &[(String, String)]) -> Result<Which, Fault> {
-    let has = |name: &str| pairs.iter().any(|(there, _)| there == name);
+/// Selects existing or deleted servers. Deleted ones are listed on explicit request and in queries by time of change.
+fn which(cx: &RequestCx, admin: bool, pairs: &[(String, String)]) -> Result<Existence, Fault> {
+    let has = |name: &str| pairs.iter().any(|(key, _)| key == name);
     let mut statuses = every(pairs, "status").peekable();
     if statuses.peek().is_some() && statuses.all(|status| status.eq_ignore_ascii_case("DELETED")) {
         let refused = || Fault::forbidden("Only administrators may list deleted instances");
-        return admin.then_some(Which::Deleted).ok_or_else(refused);
+        return admin.then_some(Existence::Deleted).ok_or_else(refused);
     }
     let changes = has("changes-since") || (cx.microversion.at_least(2, 66) && has("changes-before"));
     Ok(match common::last(pairs, "deleted").filter(|_| admin) {
-        // As with Nova, any other word is a no.
-        Some(word) if common::truth(word) == Some(true) => Which::Deleted,
-        Some(_) => Which::Present,
-        None if changes => Which::All,
-        None => Which::Present,
+        // As in Nova, any other value means false.
+        Some(word) if common::truth(word) == Some(true) => Existence::Deleted,
+        Some(_) => Existence::Present,
+        None if changes => Existence::All,
+        None => Existence::Present,
     })
 }
 
-/// A time as people write it: whole, or from its beginning on.
-struct Time {
-    whole: Option<Wall>,
-    start: String,
+/// A full timestamp, or a prefix of one.
+struct TimePattern {
+    full: Option<Wall>,
+    prefix: String,
 }
 
-impl Time {
-    fn parse(text: &str) -> Time {
-        // A plus in a query that was not escaped arrives as a space.
+impl TimePattern {
+    fn parse(text: &str) -> TimePattern {
+        // An unescaped plus in a query arrives as a space.
         let whole = api::time::parse(text).or_else(|| api::time::parse(&text.replace(' ', "+")));
-        Time { whole, start: text.trim().replacen(' ', "T", 1) }
+        TimePattern { full: whole, prefix: text.trim().replacen(' ', "T", 1) }
     }
 
-    /// Whether it is this moment, as far as it says.
-    fn fits(&self, moment: Wall) -> bool {
-        let is_fine = self.start.contains('.');
-        match self.whole {
+    /// Whether the time matches, at the precision of the pattern.
+    fn matches(&self, moment: Wall) -> bool {
+        let is_fine = self.prefix.contains('.');
+        match self.full {
             Some(whole) if is_fine => whole == moment,
             Some(whole) => whole.as_secs() == moment.as_secs(),
-            None => iso_micro(moment).starts_with(&self.start),
+            None => iso_micro(moment).starts_with(&self.prefix),
         }
     }
 }
 
-/// A pattern that is found anywhere, whatever its case.
+/// Compiles an unanchored, case-insensitive pattern.
 fn pattern(text: &str) -> Result<Regex, Fault> {
-    let wrong = || Fault::bad_request(format!("The filter '{text}' is not a valid regular expression."));
+    let invalid = || Fault::bad_request(format!("The filter '{text}' is not a valid regular expression."));
     if text.chars().count() > PATTERN_CHARS_MAX {
-        return Err(wrong());
+        return Err(invalid());
     }
-    RegexBuilder::new(text).case_insensitive(true).size_limit(PATTERN_BYTES_MAX).build().map_err(|_| wrong())
+    RegexBuilder::new(text).case_insensitive(true).size_limit(PATTERN_BYTES_MAX).build().map_err(|_| invalid())
 }
 
 fn moment(name: &str, text: &str) -> Result<Wall, Fault> {
-    // A plus in a query that was not escaped arrives as a space.
-    let mended = text.replace(' ', "+");
+    // An unescaped plus in a query arrives as a space.
+    let unescaped = text.replace(' ', "+");
     api::time::parse(text)
-        .or_else(|| api::time::parse(&mended))
+        .or_else(|| api::time::parse(&unescaped))
         .ok_or_else(|| Fault::bad_request(format!("Invalid filter field: {name}. '{text:.64}' is not a time.")))
 }
 
-fn word(name: &str, text: &str) -> Result<bool, Fault> {
+fn parse_bool(name: &str, text: &str) -> Result<bool, Fault> {
     common::truth(text).ok_or_else(|| Fault::bad_request(format!("Unrecognized value '{text}' for {name}")))
 }

@@ -1,7 +1,7 @@
-//! The network cards of a server, which come and go while it is there.
+//! Attaching and detaching the NICs of an existing server.
 //!
-//! Clients expect that a card is there when they are told that it is attached. So the answer waits for the node, but not for ever: what
-//! takes longer goes on, and the list shows how far it is.
+//! Clients expect a NIC to be present once the attach call returns. So the response waits for the node, up to a
+//! timeout: a slower attach continues, and the list shows its state.
 
 use std::time::Duration;
 
@@ -11,40 +11,40 @@ use axum::extract::State;
 use http::StatusCode;
 use networks::{NetworkId, Port, PortId, PortRequest};
 use serde_json::{Value, json};
-use servers::accept::{NewCard, is_coming};
+use servers::accept::{NewNic, is_attaching};
 use servers::{AcceptError, Action, VmState};
 use store::{Reader, Record};
 
-use super::records::{gather, with};
-use super::shown::{Around, Depth};
+use super::records::{gather, with_server};
+use super::render::{Depth, Renderer};
 use crate::common::{self, Cloud};
 use crate::kinds::{Id, Ip, Tag};
 use crate::{Compute, fault};
 
-/// How long the answer waits for a card to be there.
-const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(25);
+/// How long the response waits for the NIC to be attached.
+const ATTACH_WAIT_MAX: Duration = Duration::from_secs(25);
 
 api::body! {
-    /// A network card that the server shall have: behind a port, or on a network. Without either on the project's only network.
-    pub(crate) struct New in "interfaceAttachment" {
+    /// A NIC to attach, by port or by network. With neither, the project's only network is used.
+    pub(crate) struct AttachRequest in "interfaceAttachment" {
         "port_id" => port: OrNull<Id<PortId>>,
         "net_id" => network: OrNull<Id<NetworkId>>,
-        /// One address, of the network that is named.
-        "fixed_ips" => fixed_ips: Option<List<Fixed>>,
-        /// By which the guest finds it.
+        /// One address on the named network.
+        "fixed_ips" => fixed_ips: Option<List<FixedIpRequest>>,
+        /// The device tag by which the guest identifies the NIC.
         "tag" => tag: OrNull<Tag> = since(2, 49),
     }
 }
 
 api::body! {
-    /// An address that the card shall have.
-    pub(crate) struct Fixed {
+    /// A fixed IP for the NIC.
+    pub(crate) struct FixedIpRequest {
         "ip_address" => address: Ip,
     }
 }
 
-/// What is asked for, if it makes sense.
-fn wanted(new: New) -> Result<NewCard, Fault> {
+/// Validates the request.
+fn requested_nic(new: AttachRequest) -> Result<NewNic, Fault> {
     let mut fixed = new.fixed_ips.unwrap_or_default().into_iter();
     let fixed_ip = fixed.next().map(|fixed| fixed.address);
     let port = match (new.port, new.network) {
@@ -57,13 +57,13 @@ fn wanted(new: New) -> Result<NewCard, Fault> {
         (None, Some(network)) => Some(PortRequest::Network { network, fixed_ip }),
         (None, None) => None,
     };
-    Ok(NewCard { port, tag: new.tag })
+    Ok(NewNic { port, tag: new.tag })
 }
 
 fn shown(reader: &Reader<'_>, port: &Port, tag: Option<&str>, active: bool, cx: &RequestCx) -> Value {
     let fixed = |fixed: &networks::FixedIp| json!({ "subnet_id": fixed.subnet.to_string(), "ip_address": fixed.address.to_string() });
     let state = match active {
-        _ if is_coming(reader, port.id) => "BUILD",
+        _ if is_attaching(reader, port.id) => "BUILD",
         true => "ACTIVE",
         false => "DOWN",
     };
@@ -81,7 +81,7 @@ fn shown(reader: &Reader<'_>, port: &Port, tag: Option<&str>, active: bool, cx: 
 }
 
 async fn all(cloud: &Compute, cx: &RequestCx, caller: &Caller, id: &str) -> Result<Vec<Value>, Fault> {
-    let mut around = Around::new(cx, caller, Depth::Update);
+    let mut around = Renderer::new(cx, caller, Depth::Update);
     let server = gather(cloud, caller, &mut around, id).await?;
     let active = matches!(server.server.state, VmState::Active | VmState::Paused);
     let ports: Vec<&Port> = server.ports().collect();
@@ -125,43 +125,43 @@ pub(crate) async fn attach(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(new): Body<One<New>>,
+    Body(new): Body<One<AttachRequest>>,
 ) -> Result<Json<Value>, Fault> {
     common::member(&caller)?;
-    let wanted = wanted(new)?;
+    let nic = requested_nic(new)?;
     let (call, mut span) = cloud.open(&cx, "POST /servers/{id}/os-interface", Some(&id));
-    let port = span.note(cloud.servers.plug(&call, &caller, &id, &wanted).await).map_err(refused)?;
-    let arrival = async {
+    let port = span.note(cloud.servers.attach_port(&call, &caller, &id, &nic).await).map_err(attach_fault)?;
+    let attached = async {
         loop {
-            let (coming, at) = cloud.view.read(|reader| (is_coming(reader, port), reader.revision())).await?;
-            if !coming {
+            let (attaching, at) = cloud.view.read(|reader| (is_attaching(reader, port), reader.revision())).await?;
+            if !attaching {
                 return Ok::<_, Fault>(());
             }
             cloud.view.advanced(at).await;
         }
     };
-    if let Ok(arrived) = cloud.world.timeout(ARRIVAL_WAIT_MAX, arrival).await {
-        arrived?;
+    if let Ok(result) = cloud.world.timeout(ATTACH_WAIT_MAX, attached).await {
+        result?;
     }
     match one(&cloud, &cx, &caller, &id, &port.to_string()).await {
         Ok(shown) => Ok(shown),
-        Err(_) => Err(Fault::conflict(failure(&cloud, &cx, &caller, &id).await?)),
+        Err(_) => Err(Fault::conflict(failure_reason(&cloud, &cx, &caller, &id).await?)),
     }
 }
 
-/// Why the card did not come that this request has asked for.
-async fn failure(cloud: &Compute, cx: &RequestCx, caller: &Caller, id: &str) -> Result<String, Fault> {
-    let reason = with(cloud, caller, id, |reader, server| {
+/// The reason why this request's NIC was not attached.
+async fn failure_reason(cloud: &Compute, cx: &RequestCx, caller: &Caller, id: &str) -> Result<String, Fault> {
+    let reason = with_server(cloud, caller, id, |reader, server| {
         let key = Action::key_for(server.id, &cx.request_id.to_string());
         let action = reader.entry(&key).map(Action::decode_entry).transpose()?;
         Ok(action.and_then(|(action, _)| action.message))
     });
-    let reason = reason.await?.unwrap_or_else(|| "it was taken away again".to_owned());
+    let reason = reason.await?.unwrap_or_else(|| "it was detached again".to_owned());
     Ok(format!("Failed to attach network adapter device to {id}: {reason}"))
 }
 
-/// What the request names and is not there is not found; what it names and cannot be had is its own mistake.
-fn refused(error: AcceptError) -> Fault {
+/// Maps a missing network resource to 404, and one that is in use to 400.
+fn attach_fault(error: AcceptError) -> Fault {
     if matches!(error, AcceptError::Network(networks::NetError::NotFound { .. })) {
         return Fault::not_found(error.to_string());
     }
@@ -171,21 +171,21 @@ fn refused(error: AcceptError) -> Fault {
     fault::accept(error)
 }
 
-/// `POST /servers/{id}/os-interface` that has happened: the card that was asked for, or the newest on the same network.
+/// Replays `POST /servers/{id}/os-interface`: returns the requested NIC, or the newest on the same network.
 pub(crate) async fn again(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(new): Body<One<New>>,
+    Body(new): Body<One<AttachRequest>>,
 ) -> Result<Json<Value>, Fault> {
-    let is_it = |one: &Value| match (new.port, new.network) {
+    let is_match = |one: &Value| match (new.port, new.network) {
         (Some(port), _) => one["port_id"] == port.to_string(),
         (None, Some(network)) => one["net_id"] == network.to_string(),
         (None, None) => true,
     };
     let all = all(&cloud, &cx, &caller, &id).await?;
-    let found = all.into_iter().rev().find(is_it);
+    let found = all.into_iter().rev().find(is_match);
     let found = found.ok_or_else(|| Fault::not_found("The network interface is not attached any more."))?;
     Ok(Json(json!({ "interfaceAttachment": found })))
 }
@@ -199,6 +199,6 @@ pub(crate) async fn detach(
 ) -> Result<StatusCode, Fault> {
     common::member(&caller)?;
     let (call, mut span) = cloud.open(&cx, "DELETE /servers/{id}/os-interface/{port}", Some(&id));
-    span.note(cloud.servers.unplug(&call, &caller, &id, &port).await).map_err(fault::accept)?;
+    span.note(cloud.servers.detach_port(&call, &caller, &id, &port).await).map_err(fault::accept)?;
     Ok(StatusCode::ACCEPTED)
 }

@@ -1,24 +1,24 @@
-//! Lists of servers: which, in which order, which page of them.
+//! Server lists: filtering, sorting and pagination.
 
-use api::paging::{self, Page, Paged};
-use api::{Asked, Caller, Fault, Json, RequestCx};
+use api::paging::{self, Page, ResultPage};
+use api::{Caller, Fault, Json, QueryParams, RequestCx};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Serialize, Serializer};
-use servers::list::{self, Which, Whose};
+use servers::list::{self, Existence, ListScope};
 use servers::{BY_NODE, Server, ServerId};
 use store::{DecodeError, Reader};
 use world::Wall;
 
-use super::filter::Wish;
+use super::filter::ServerQuery;
 use super::params::ListParameters;
-use super::shown::{Around, Depth, Shown, Whole};
+use super::render::{Depth, Renderer, ServerDetails, ServerJson};
 use crate::Compute;
 use crate::common::{self, Cloud};
 use crate::presence::presence;
 
-/// Entries of a page, at most.
+/// The maximum number of entries per page.
 const PAGE_ENTRIES_MAX: usize = 1000;
 
 /// `GET /servers`
@@ -26,9 +26,9 @@ pub(crate) async fn brief(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    asked: Asked<ListParameters>,
+    params: QueryParams<ListParameters>,
 ) -> Result<Response, Fault> {
-    answer(&cloud, &cx, &caller, &asked.pairs, Depth::Brief, "servers").await
+    list_response(&cloud, &cx, &caller, &params.pairs, Depth::Brief, "servers").await
 }
 
 /// `GET /servers/detail`
@@ -36,12 +36,12 @@ pub(crate) async fn detail(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    asked: Asked<ListParameters>,
+    params: QueryParams<ListParameters>,
 ) -> Result<Response, Fault> {
-    answer(&cloud, &cx, &caller, &asked.pairs, Depth::Full, "servers/detail").await
+    list_response(&cloud, &cx, &caller, &params.pairs, Depth::Full, "servers/detail").await
 }
 
-async fn answer(
+async fn list_response(
     cloud: &Compute,
     cx: &RequestCx,
     caller: &Caller,
@@ -49,116 +49,117 @@ async fn answer(
     depth: Depth,
     path: &str,
 ) -> Result<Response, Fault> {
-    let wish = Wish::parse(cx, caller, pairs)?;
+    let query = ServerQuery::parse(cx, caller, pairs)?;
     let page = common::page(pairs);
     page.limit(PAGE_ENTRIES_MAX)?;
-    let around = Around::new(cx, caller, depth).listed();
+    let renderer = Renderer::new(cx, caller, depth).for_list();
     let now = cloud.world.wall();
-    let (shown, more, mut around) = cloud
+    let (shown, more, mut renderer) = cloud
         .view
         .read(|reader| {
-            let mut around = around.clone();
-            let found = find(reader, &wish, &page, now)?;
-            let shown = found.entries.into_iter().map(|server| around.gather(reader, server));
-            Ok::<_, Fault>((shown.collect::<Result<Vec<_>, _>>()?, found.more, around))
+            let mut renderer = renderer.clone();
+            let found = find(reader, &query, &page, now)?;
+            let shown = found.entries.into_iter().map(|server| renderer.gather(reader, server));
+            Ok::<_, Fault>((shown.collect::<Result<Vec<_>, _>>()?, found.more, renderer))
         })
         .await??;
-    if around.needs_presence() && shown.iter().any(|shown| shown.server.node.is_some()) {
-        around.with_presence(presence(cloud));
+    if renderer.needs_presence() && shown.iter().any(|shown| shown.server.node.is_some()) {
+        renderer.with_presence(presence(cloud));
     }
     let last = shown.last().filter(|_| more).map(|shown| shown.server.id.to_string());
     let links = last.map(|id| common::next(cx, path, pairs, &id));
-    Ok(Json(Many { around: &around, shown: &shown, links }).into_response())
+    Ok(Json(ListBody { renderer: &renderer, shown: &shown, links }).into_response())
 }
 
-/// The page that is wished for.
-fn find(reader: &Reader<'_>, wish: &Wish, page: &Page, now: Wall) -> Result<Paged<Server>, Fault> {
-    if wish.nothing {
-        return Ok(Paged { entries: Vec::new(), more: false });
+/// The requested page.
+fn find(reader: &Reader<'_>, query: &ServerQuery, page: &Page, now: Wall) -> Result<ResultPage<Server>, Fault> {
+    if query.matches_nothing {
+        return Ok(ResultPage { entries: Vec::new(), more: false });
     }
     // Deleted servers are on no host.
-    match (&wish.id, wish.hosts().filter(|_| wish.which == Which::Present)) {
+    match (&query.id, query.hosts().filter(|_| query.which == Existence::Present)) {
         (Some(id), _) => {
-            let found = list::known(reader, id)?.filter(|server| match wish.which {
-                Which::Present => server.terminated.is_none(),
-                Which::Deleted => server.terminated.is_some(),
-                Which::All => true,
+            let found = list::find_with_deleted(reader, id)?.filter(|server| match query.which {
+                Existence::Present => server.terminated.is_none(),
+                Existence::Deleted => server.terminated.is_some(),
+                Existence::All => true,
             });
-            sorted_page(reader, wish, page, found.into_iter().map(Ok))
+            sorted_page(reader, query, page, found.into_iter().map(Ok))
         }
         (None, Some(hosts)) => {
             let found = hosts.into_iter().flat_map(|host| reader.by::<Server>(BY_NODE, host));
-            sorted_page(reader, wish, page, found.map(|found| found.map(|(server, _)| server)))
+            sorted_page(reader, query, page, found.map(|found| found.map(|(server, _)| server)))
         }
-        (None, None) if wish.order.is_usual() => next_page(reader, wish, page, now),
-        (None, None) => sorted_page(reader, wish, page, newest_first(reader, wish, None, now)),
+        (None, None) if query.order.is_default() => next_page(reader, query, page, now),
+        (None, None) => sorted_page(reader, query, page, newest_first(reader, query, None, now)),
     }
 }
 
 fn newest_first<'r>(
     reader: &'r Reader<'_>,
-    wish: &'r Wish,
+    query: &'r ServerQuery,
     after: Option<&Server>,
     now: Wall,
 ) -> Box<dyn Iterator<Item = Result<Server, DecodeError>> + 'r> {
-    if let Some(status) = wish.status().filter(|_| wish.which == Which::Present)
-        && let Some(few) = list::with_status(reader, (status, wish.project.as_deref()), after, |it| wish.admits(it))
+    if let Some(status) = query.status().filter(|_| query.which == Existence::Present)
+        && let Some(few) =
+            list::with_status(reader, (status, query.project.as_deref()), after, |it| query.may_match(it))
     {
         return Box::new(few);
     }
-    let whose = wish.project.as_deref().map_or(Whose::All, Whose::Project);
-    Box::new(list::in_order(reader, wish.which, whose, after, now, |listed| wish.admits(listed)))
+    let owner = query.project.as_deref().map_or(ListScope::All, ListScope::Project);
+    Box::new(list::in_order(reader, query.which, owner, after, now, |listed| query.may_match(listed)))
 }
 
-/// In the order in which they are kept: only the servers of the page are read, and those that a filter other than `name` and `status`
-/// leaves out.
-fn next_page(reader: &Reader<'_>, wish: &Wish, page: &Page, now: Wall) -> Result<Paged<Server>, Fault> {
+/// Pages in index order: reads only the servers of the page, and those rejected by a filter other than `name` and
+/// `status`.
+fn next_page(reader: &Reader<'_>, query: &ServerQuery, page: &Page, now: Wall) -> Result<ResultPage<Server>, Fault> {
     let limit = page.limit(PAGE_ENTRIES_MAX)?;
-    let marker = page.marker().map(|marker| marked(reader, wish, marker)).transpose()?;
-    let all = newest_first(reader, wish, marker.as_ref(), now);
-    paging::fill(paging::wanted(all, |server| wish.wants(reader, server)), limit)
+    let marker = page.marker().map(|marker| marker_server(reader, query, marker)).transpose()?;
+    let all = newest_first(reader, query, marker.as_ref(), now);
+    paging::fill(paging::try_filter(all, |server| query.matches(reader, server)), limit)
 }
 
-/// The last server of the page before. It need not fit the filters any more, and may have been deleted since, but the caller must
-/// be able to see it.
-fn marked(reader: &Reader<'_>, wish: &Wish, marker: &str) -> Result<Server, Fault> {
+/// The last server of the previous page. It may have been deleted or stopped matching the filters, but must be visible
+/// to the caller.
+fn marker_server(reader: &Reader<'_>, query: &ServerQuery, marker: &str) -> Result<Server, Fault> {
     let found = match marker.parse::<ServerId>() {
-        Ok(id) => list::known(reader, &id)?,
+        Ok(id) => list::find_with_deleted(reader, &id)?,
         Err(_) => None,
     };
-    found.filter(|server| wish.covers(server)).ok_or_else(|| common::no_marker(marker))
+    found.filter(|server| query.covers(server)).ok_or_else(|| common::no_marker(marker))
 }
 
-/// In another order, or from another index: all that fit are read and sorted first.
+/// For another sort order or index: reads and sorts all matching servers first.
 fn sorted_page(
     reader: &Reader<'_>,
-    wish: &Wish,
+    query: &ServerQuery,
     page: &Page,
     all: impl Iterator<Item = Result<Server, DecodeError>>,
-) -> Result<Paged<Server>, Fault> {
-    let mut found = paging::wanted(all, |server| wish.wants(reader, server)).collect::<Result<Vec<_>, _>>()?;
+) -> Result<ResultPage<Server>, Fault> {
+    let mut found = paging::try_filter(all, |server| query.matches(reader, server)).collect::<Result<Vec<_>, _>>()?;
     if let Some(marker) = page.marker() {
-        // It need not fit the filters any more, and still has its place in the order.
-        let marker = marked(reader, wish, marker)?;
+        // The marker keeps its position in the sort order even if it no longer matches the filters.
+        let marker = marker_server(reader, query, marker)?;
         if !found.iter().any(|server| server.id == marker.id) {
             found.push(marker);
         }
     }
-    wish.order.sort(&mut found);
+    query.order.sort(&mut found);
     let cut = page.cut(found, PAGE_ENTRIES_MAX, |server| server.id.to_string());
     cut.map_err(|fault| page.marker().map_or(fault, common::no_marker))
 }
 
-struct Many<'a> {
-    around: &'a Around<'a>,
-    shown: &'a [Shown],
+struct ListBody<'a> {
+    renderer: &'a Renderer<'a>,
+    shown: &'a [ServerDetails],
     links: Option<serde_json::Value>,
 }
 
-impl Serialize for Many<'_> {
+impl Serialize for ListBody<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("servers", &Wholes(self.around, self.shown))?;
+        map.serialize_entry("servers", &ServerArray(self.renderer, self.shown))?;
         if let Some(links) = &self.links {
             map.serialize_entry("servers_links", links)?;
         }
@@ -166,13 +167,13 @@ impl Serialize for Many<'_> {
     }
 }
 
-struct Wholes<'a>(&'a Around<'a>, &'a [Shown]);
+struct ServerArray<'a>(&'a Renderer<'a>, &'a [ServerDetails]);
 
-impl Serialize for Wholes<'_> {
+impl Serialize for ServerArray<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut list = serializer.serialize_seq(Some(self.1.len()))?;
         for shown in self.1 {
-            list.serialize_element(&Whole(self.0, shown))?;
+            list.serialize_element(&ServerJson(self.0, shown))?;
         }
         list.end()
     }

@@ -1,4 +1,4 @@
-//! Metadata of a server: short texts under short names.
+//! Server metadata: key-value pairs of short strings.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::records::with;
+use super::records::with_server;
 use crate::common::Cloud;
 use crate::metadata::{Item, Items, no_item};
 use crate::{Compute, fault};
@@ -28,11 +28,11 @@ async fn change(
 
 /// `GET /servers/{id}/metadata`
 pub(crate) async fn list(State(cloud): Cloud, caller: Caller, Path(id): Path<String>) -> Result<Json<Value>, Fault> {
-    let metadata = with(&cloud, &caller, &id, |_, server| Ok(server.metadata)).await?;
+    let metadata = with_server(&cloud, &caller, &id, |_, server| Ok(server.metadata)).await?;
     Ok(Json(json!({ "metadata": metadata })))
 }
 
-/// `POST /servers/{id}/metadata`: more, or others under the same names.
+/// `POST /servers/{id}/metadata`: adds items or overwrites those with the same keys.
 pub(crate) async fn merge(
     State(cloud): Cloud,
     cx: RequestCx,
@@ -45,7 +45,7 @@ pub(crate) async fn merge(
     Ok(Json(json!({ "metadata": metadata })))
 }
 
-/// `PUT /servers/{id}/metadata`: these and no others.
+/// `PUT /servers/{id}/metadata`: replaces all items.
 pub(crate) async fn replace(
     State(cloud): Cloud,
     cx: RequestCx,
@@ -64,7 +64,7 @@ pub(crate) async fn show(
     caller: Caller,
     Path((id, key)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
-    let metadata = with(&cloud, &caller, &id, |_, server| Ok(server.metadata)).await?;
+    let metadata = with_server(&cloud, &caller, &id, |_, server| Ok(server.metadata)).await?;
     let value = metadata.get(&key).ok_or_else(no_item)?;
     Ok(Json(json!({ "meta": { key.as_str(): value } })))
 }
@@ -77,10 +77,10 @@ pub(crate) async fn set(
     Path((id, key)): Path<(String, String)>,
     Body(item): Body<Item>,
 ) -> Result<Json<Value>, Fault> {
-    let given = item.named(&key)?;
-    let set = |metadata: &mut BTreeMap<String, String>| metadata.extend(given.clone());
+    let items = item.named(&key)?;
+    let set = |metadata: &mut BTreeMap<String, String>| metadata.extend(items.clone());
     change(&cloud, &cx, &caller, &id, "PUT /servers/{id}/metadata/{key}", set).await?;
-    Ok(Json(json!({ "meta": given })))
+    Ok(Json(json!({ "meta": items })))
 }
 
 /// `DELETE /servers/{id}/metadata/{key}`
@@ -90,10 +90,10 @@ pub(crate) async fn remove(
     caller: Caller,
     Path((id, key)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
-    if !with(&cloud, &caller, &id, |_, server| Ok(server.metadata.contains_key(&key))).await? {
+    if !with_server(&cloud, &caller, &id, |_, server| Ok(server.metadata.contains_key(&key))).await? {
         return Err(no_item());
     }
-    let take = |metadata: &mut BTreeMap<String, String>| drop(metadata.remove(&key));
-    change(&cloud, &cx, &caller, &id, "DELETE /servers/{id}/metadata/{key}", take).await?;
+    let remove_key = |metadata: &mut BTreeMap<String, String>| drop(metadata.remove(&key));
+    change(&cloud, &cx, &caller, &id, "DELETE /servers/{id}/metadata/{key}", remove_key).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,25 +1,25 @@
-//! Migrations, for administrators: all that are remembered, and the live ones of a server that are under way.
+//! Migrations, for administrators: all retained records, and a server's live migrations in progress.
 
 use api::time::iso_micro;
-use api::{Asked, Body, Caller, Fault, Json, Microversion, Param, Parameters, Path, RequestCx};
+use api::{Body, Caller, Fault, Json, Microversion, Param, Parameters, Path, QueryParams, RequestCx};
 use axum::extract::State;
 use http::StatusCode;
-use node_spec::Wish;
+use node_spec::MigrationControl;
 use serde_json::{Value, json};
 use servers::Migration;
-use servers::migration::Way;
+use servers::migration::MigrationType;
 
-use super::records::with;
+use super::records::with_server;
 use crate::common::{self, Cloud, LIMIT, since};
 use crate::kinds::Anything;
 use crate::{Compute, fault};
 
 const PAGE_ENTRIES_MAX: usize = 1000;
 
-/// What the list of migrations can be asked for.
-pub(crate) struct OfMigrations;
+/// Query parameters of the migration list.
+pub(crate) struct MigrationParameters;
 
-impl Parameters for OfMigrations {
+impl Parameters for MigrationParameters {
     const ALL: &'static [Param] = &[
         Param::ignored("hidden", "No migration is hidden."),
         Param::new("host", "The source or the destination."),
@@ -27,32 +27,32 @@ impl Parameters for OfMigrations {
         Param::new("migration_type", "`live-migration`, `migration`, `resize` or `evacuation`."),
         Param::new("source_compute", "The source."),
         Param::new("status", "Such as `running`, `finished`, `completed` or `error`."),
-        Param::new("user_id", "Who asked for it."),
+        Param::new("user_id", "The user that requested the migration."),
         Param::new("project_id", "The server's project."),
         LIMIT,
-        Param::new("marker", "The `uuid` of the last migration of the page before."),
+        Param::new("marker", "The `uuid` of the last migration on the previous page."),
         Param::new("changes-since", "The earliest time of the last change."),
         Param::new("changes-before", "The latest time of the last change."),
     ];
 }
 
 api::body! {
-    /// What is wished of a live migration.
-    pub(crate) struct Forced {
-        /// The guest is held until all of it has arrived. It must be there.
+    /// An action on a live migration.
+    pub(crate) struct ForceCompleteRequest {
+        /// Pauses the guest until the transfer completes. Required.
         "force_complete" => force: Option<Anything>,
     }
 }
 
-fn is_live_now(migration: &Migration) -> bool {
-    migration.way == Way::Live && !migration.stage.is_over()
+fn is_live_in_progress(migration: &Migration) -> bool {
+    migration.migration_type == MigrationType::Live && !migration.stage.is_over()
 }
 
-/// What both forms of a migration have.
+/// The fields common to both representations of a migration.
 fn common_part(migration: &Migration, version: Microversion) -> Value {
     let mut out = json!({
         "id": migration.number,
-        "status": migration.stage.word(),
+        "status": migration.stage.as_str(),
         "source_compute": migration.source,
         "source_node": migration.source,
         "dest_compute": migration.destination,
@@ -72,16 +72,16 @@ fn common_part(migration: &Migration, version: Microversion) -> Value {
 }
 
 fn in_progress(migration: &Migration, version: Microversion) -> Value {
-    let (mut out, sent) = (common_part(migration, version), &migration.sent);
+    let (mut out, sent) = (common_part(migration, version), &migration.progress);
     out["server_uuid"] = json!(migration.server.to_string());
     let amounts = [
         ("memory_total_bytes", sent.memory_total),
         ("memory_processed_bytes", sent.memory_sent),
-        ("memory_remaining_bytes", sent.memory_left),
+        ("memory_remaining_bytes", sent.memory_remaining),
         ("disk_total_bytes", sent.disk_total),
         ("disk_processed_bytes", sent.disk_sent),
         ("disk_remaining_bytes", sent.disk_total.saturating_sub(sent.disk_sent)),
-        ("expected_hold_ms", sent.hold_ms),
+        ("expected_hold_ms", sent.downtime_ms),
     ];
     for (name, amount) in amounts {
         out[name] = json!(amount);
@@ -92,12 +92,12 @@ fn in_progress(migration: &Migration, version: Microversion) -> Value {
 fn listed(migration: &Migration, cx: &RequestCx) -> Value {
     let mut out = common_part(migration, cx.microversion);
     out["instance_uuid"] = json!(migration.server.to_string());
-    // Flavors have no numbers here; one that is written as a number stands for itself.
+    // Flavors have no separate numeric id here; a numeric flavor id is used as is.
     out["old_instance_type_id"] = json!(migration.old_flavor.id.parse::<u32>().ok());
     out["new_instance_type_id"] = json!(migration.new_flavor.id.parse::<u32>().ok());
     if cx.microversion.at_least(2, 23) {
-        out["migration_type"] = json!(migration.way.word());
-        if is_live_now(migration) {
+        out["migration_type"] = json!(migration.migration_type.as_str());
+        if is_live_in_progress(migration) {
             let path = format!("servers/{}/migrations/{}", migration.server, migration.number);
             out["links"] = common::links(&cx.platform.public_url, &path);
         }
@@ -110,24 +110,24 @@ pub(crate) async fn all(
     State(cloud): Cloud,
     cx: RequestCx,
     caller: Caller,
-    Asked { pairs, .. }: Asked<OfMigrations>,
+    QueryParams { pairs, .. }: QueryParams<MigrationParameters>,
 ) -> Result<Json<Value>, Fault> {
     common::admin(&caller, "os_compute_api:os-migrations:index")?;
-    common::known::<OfMigrations>(&pairs, cx.microversion, 59)?;
-    let moment = |name: &str| {
-        let wrong = |text| Fault::bad_request(format!("Invalid input for query parameters {name}. Value: {text}"));
-        common::last(&pairs, name).map(|text| api::time::parse(text).ok_or_else(|| wrong(text))).transpose()
+    common::check_known_params::<MigrationParameters>(&pairs, cx.microversion, 59)?;
+    let time_param = |name: &str| {
+        let invalid = |text| Fault::bad_request(format!("Invalid input for query parameters {name}. Value: {text}"));
+        common::last(&pairs, name).map(|text| api::time::parse(text).ok_or_else(|| invalid(text))).transpose()
     };
-    let (earliest, latest) = (moment("changes-since")?, moment("changes-before")?);
+    let (earliest, latest) = (time_param("changes-since")?, time_param("changes-before")?);
     let is =
         |name: &str, values: &[Option<&str>]| common::last(&pairs, name).is_none_or(|it| values.contains(&Some(it)));
     let is_wanted = |it: &Migration| {
-        it.way != Way::Unshelve
+        it.migration_type != MigrationType::Unshelve
             && is("host", &[it.source.as_deref(), it.destination.as_deref()])
             && is("source_compute", &[it.source.as_deref()])
             && is("instance_uuid", &[Some(&it.server.to_string())])
-            && is("migration_type", &[Some(it.way.word())])
-            && is("status", &[Some(it.stage.word())])
+            && is("migration_type", &[Some(it.migration_type.as_str())])
+            && is("status", &[Some(it.stage.as_str())])
             && is("user_id", &[Some(&it.user)])
             && is("project_id", &[Some(it.project.as_str())])
             && earliest.is_none_or(|earliest| it.updated >= earliest)
@@ -146,9 +146,9 @@ pub(crate) async fn all(
     Ok(Json(body))
 }
 
-async fn live_now(cloud: &Compute, caller: &Caller, id: &str) -> Result<Option<Migration>, Fault> {
-    let open = with(cloud, caller, id, |reader, server| Ok(Migration::open(reader, server.id)?)).await?;
-    Ok(open.map(|(it, _)| it).filter(is_live_now))
+async fn current_live_migration(cloud: &Compute, caller: &Caller, id: &str) -> Result<Option<Migration>, Fault> {
+    let open = with_server(cloud, caller, id, |reader, server| Ok(Migration::open(reader, server.id)?)).await?;
+    Ok(open.map(|(it, _)| it).filter(is_live_in_progress))
 }
 
 /// `GET /servers/{id}/migrations`
@@ -160,7 +160,7 @@ pub(crate) async fn list(
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 23)?;
     common::admin(&caller, "os_compute_api:servers:migrations:index")?;
-    let found = live_now(&cloud, &caller, &id).await?;
+    let found = current_live_migration(&cloud, &caller, &id).await?;
     Ok(Json(json!({ "migrations": Vec::from_iter(found.map(|it| in_progress(&it, cx.microversion))) })))
 }
 
@@ -177,24 +177,24 @@ pub(crate) async fn show(
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 23)?;
     common::admin(&caller, "os_compute_api:servers:migrations:show")?;
-    let found = live_now(&cloud, &caller, &id).await?.filter(|it| it.number.to_string() == number);
+    let found = current_live_migration(&cloud, &caller, &id).await?.filter(|it| it.number.to_string() == number);
     Ok(Json(json!({ "migration": in_progress(&found.ok_or_else(|| missing(&id, &number))?, cx.microversion) })))
 }
 
-async fn steer(
+async fn abort_or_force(
     cloud: &Compute,
     cx: &RequestCx,
     caller: &Caller,
     (id, number): (String, String),
-    wish: Wish,
+    options: MigrationControl,
 ) -> Result<StatusCode, Fault> {
     let number = number.parse().map_err(|_| missing(&id, &number))?;
-    let (call, mut span) = cloud.open(cx, "steer a migration", Some(&id));
-    span.note(cloud.servers.steer(&call, caller, (&id, number), wish).await).map_err(fault::accept)?;
+    let (call, mut span) = cloud.open(cx, "abort or force a migration", Some(&id));
+    span.note(cloud.servers.control_migration(&call, caller, (&id, number), options).await).map_err(fault::accept)?;
     Ok(StatusCode::ACCEPTED)
 }
 
-/// `DELETE /servers/{id}/migrations/{number}`: the server stays, unless it is too late for that.
+/// `DELETE /servers/{id}/migrations/{number}`: the server stays on the source, unless it is too late to abort.
 pub(crate) async fn abort(
     State(cloud): Cloud,
     cx: RequestCx,
@@ -203,7 +203,7 @@ pub(crate) async fn abort(
 ) -> Result<StatusCode, Fault> {
     since(cx.microversion, 24)?;
     common::admin(&caller, "os_compute_api:servers:migrations:delete")?;
-    steer(&cloud, &cx, &caller, path, Wish { abort: true, force: false }).await
+    abort_or_force(&cloud, &cx, &caller, path, MigrationControl { abort: true, force: false }).await
 }
 
 /// `POST /servers/{id}/migrations/{number}/action`
@@ -212,15 +212,15 @@ pub(crate) async fn force(
     cx: RequestCx,
     caller: Caller,
     Path(path): Path<(String, String)>,
-    Body(asked): Body<Forced>,
+    Body(request): Body<ForceCompleteRequest>,
 ) -> Result<StatusCode, Fault> {
     since(cx.microversion, 22)?;
     common::admin(&caller, "os_compute_api:servers:migrations:force_complete")?;
-    asked.force.ok_or_else(|| Fault::bad_request("'force_complete' is a required property"))?;
-    steer(&cloud, &cx, &caller, path, Wish { abort: false, force: true }).await
+    request.force.ok_or_else(|| Fault::bad_request("'force_complete' is a required property"))?;
+    abort_or_force(&cloud, &cx, &caller, path, MigrationControl { abort: false, force: true }).await
 }
 
-/// The same that has happened.
-pub(crate) async fn forced() -> Result<StatusCode, Fault> {
+/// Replays the force-complete action.
+pub(crate) async fn replay_force() -> Result<StatusCode, Fault> {
     Ok(StatusCode::ACCEPTED)
 }

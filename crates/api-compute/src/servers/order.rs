@@ -1,4 +1,4 @@
-//! The order of lists of servers, and the fields by which they are sorted and compared.
+//! Sorting of server lists, and the fields used to sort and filter.
 
 use std::cmp::Ordering;
 
@@ -8,7 +8,7 @@ use world::Wall;
 
 use crate::common::every;
 
-/// What can be compared.
+/// A field that can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Field {
     Id,
@@ -39,30 +39,30 @@ pub(super) enum Field {
     Progress,
     Terminated,
     RootDevice,
-    /// A kernel or a ramdisk of its own, which no server has.
+    /// A separate kernel or ramdisk, which no server has.
     Kernel,
 }
 
-/// What servers can be found by the time of.
+/// A timestamp by which servers can be filtered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Moment {
+pub(super) enum TimeField {
     Created,
     Launched,
     Terminated,
 }
 
-impl Moment {
-    /// When it was, if it was.
+impl TimeField {
+    /// The server's timestamp, if set.
     pub(super) fn of(self, server: &Server) -> Option<Wall> {
         match self {
-            Moment::Created => Some(server.created),
-            Moment::Launched => server.launched,
-            Moment::Terminated => server.terminated,
+            TimeField::Created => Some(server.created),
+            TimeField::Launched => server.launched,
+            TimeField::Terminated => server.terminated,
         }
     }
 }
 
-/// Sort keys of Nova's old versions that it takes and ignores; they are refused since 2.75.
+/// Legacy sort keys that Nova accepts and ignores; rejected since 2.75.
 const IGNORED: [&str; 21] = [
     "architecture",
     "cell_name",
@@ -154,22 +154,26 @@ impl Field {
             Field::LockedBy => if server.locked_by_admin { "admin" } else { "owner" }.to_owned(),
             Field::Progress => if server.status() == "ACTIVE" { "100" } else { "0" }.to_owned(),
             Field::Terminated => format!("{:020}", server.terminated.map_or(0, Wall::as_micros)),
-            Field::RootDevice => super::shown::ROOT_DEVICE.to_owned(),
+            Field::RootDevice => super::render::ROOT_DEVICE.to_owned(),
             Field::Kernel => String::new(),
         }
     }
 }
 
 /// The newest first.
-const USUAL: [(Field, bool); 1] = [(Field::Created, true)];
+const DEFAULT_ORDER: [(Field, bool); 1] = [(Field::Created, true)];
 
-/// An order: fields, and whether the greatest comes first. Without fields it is the usual one.
+/// A sort order: fields, each with a descending flag. Empty means the default order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Order(Vec<(Field, bool)>);
+pub(super) struct SortOrder(Vec<(Field, bool)>);
 
-impl Order {
-    /// The order that a query asks for.
-    pub(super) fn asked(pairs: &[(String, String)], version: Microversion, admin: bool) -> Result<Order, Fault> {
+impl SortOrder {
+    /// Parses the sort order of a query.
+    pub(super) fn from_query(
+        pairs: &[(String, String)],
+        version: Microversion,
+        admin: bool,
+    ) -> Result<SortOrder, Fault> {
         let mut directions = every(pairs, "sort_dir").map(|direction| match direction {
             "asc" => Ok(false),
             "desc" => Ok(true),
@@ -193,19 +197,19 @@ impl Order {
         {
             order.push((Field::Created, direction));
         }
-        Ok(Order(order))
+        Ok(SortOrder(order))
     }
 
-    /// Whether it is the usual one.
-    pub(super) fn is_usual(&self) -> bool {
-        self.0.is_empty() || self.0 == USUAL
+    /// Whether this is the default order.
+    pub(super) fn is_default(&self) -> bool {
+        self.0.is_empty() || self.0 == DEFAULT_ORDER
     }
 
-    /// Puts servers into this order, and those that are equal by it into that of their ids.
+    /// Sorts servers, breaking ties by id.
     pub(super) fn sort(&self, servers: &mut [Server]) {
-        let fields: &[(Field, bool)] = if self.0.is_empty() { &USUAL } else { &self.0 };
+        let fields: &[(Field, bool)] = if self.0.is_empty() { &DEFAULT_ORDER } else { &self.0 };
         servers.sort_by_cached_key(|server| {
-            let key = |(field, descending): &(Field, bool)| Sorted(field.text(server), *descending);
+            let key = |(field, descending): &(Field, bool)| SortKey(field.text(server), *descending);
             (fields.iter().map(key).collect::<Vec<_>>(), server.id)
         });
     }
@@ -213,17 +217,17 @@ impl Order {
 
 /// Text that sorts in either direction.
 #[derive(PartialEq, Eq)]
-struct Sorted(String, bool);
+struct SortKey(String, bool);
 
-impl Ord for Sorted {
-    fn cmp(&self, other: &Sorted) -> Ordering {
+impl Ord for SortKey {
+    fn cmp(&self, other: &SortKey) -> Ordering {
         let order = self.0.cmp(&other.0);
         if self.1 { order.reverse() } else { order }
     }
 }
 
-impl PartialOrd for Sorted {
-    fn partial_cmp(&self, other: &Sorted) -> Option<Ordering> {
+impl PartialOrd for SortKey {
+    fn partial_cmp(&self, other: &SortKey) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }

@@ -1,209 +1,239 @@
-//! What lists of servers can be asked for: one table, by which requests are filtered and the API is described.
+//! Query parameters of server lists: one table drives both filtering and the API description.
 //!
-//! Parameters that are not in it are ignored before 2.75, and refused since. From callers who may not use one it is ignored.
+//! Unknown parameters are ignored before 2.75 and rejected since. A parameter that the caller may not use is ignored.
 
 use api::{Microversion, Param, Parameters};
 
-use super::order::{Field, Moment};
+use super::order::{Field, TimeField};
 
-/// What a parameter does.
+/// The effect of a parameter.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Effect {
-    /// It says whose servers are listed, how many and in which order, and is read together with others.
-    Frame,
-    /// It is a pattern that the name must have.
+    /// Controls scope, pagination or sorting, and is read together with other parameters.
+    Scope,
+    /// A pattern that the name must match.
     Name,
-    /// It is a pattern that the description must have.
+    /// A pattern that the description must match.
     Description,
-    /// It is a pattern that an address must have.
+    /// A pattern that an address must match.
     Address { v6: bool },
-    /// It is a status.
+    /// A status.
     Status,
-    /// It is the id.
+    /// The server id.
     Id,
-    /// It is the earliest time of the last change.
+    /// The earliest time of the last change.
     Since,
-    /// It is the latest time of the last change.
+    /// The latest time of the last change.
     Before,
-    /// It says whether the server is locked.
+    /// Whether the server is locked.
     Locked,
-    /// It is a list of tags: whether one of them is enough, and whether all other servers are meant.
+    /// A list of tags: whether any one suffices, and whether the match is negated.
     Tags { any: bool, not: bool },
-    /// It says whether the server has a config drive.
+    /// Whether the server has a config drive.
     ConfigDrive,
-    /// It is the exact value of a field.
+    /// The exact value of a field.
     Is(Field),
-    /// It is a time, or the beginning of one.
-    At(Moment),
-    /// It says whether the disk's partition is grown: `AUTO` or `MANUAL`.
+    /// A timestamp, or a prefix of one.
+    At(TimeField),
+    /// Whether the disk's partition is grown: `AUTO` or `MANUAL`.
     DiskConfig,
-    /// It names something that servers cannot be found by.
+    /// Not a valid filter; the request is rejected.
     Refused,
 }
 
 /// A parameter.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Known {
+pub(super) struct ParamSpec {
     pub(super) name: &'static str,
     pub(super) effect: Effect,
     doc: &'static str,
-    /// The first minor version in which it has an effect.
+    /// The first microversion (minor) in which it takes effect.
     since: u16,
-    /// The first minor version in which it has one for callers who are not administrators.
-    others: u16,
+    /// The first microversion (minor) in which it takes effect for non-administrators.
+    non_admin_since: u16,
 }
 
-impl Known {
-    const fn new(name: &'static str, effect: Effect, doc: &'static str) -> Known {
-        Known { name, effect, doc, since: 1, others: 1 }
+impl ParamSpec {
+    const fn new(name: &'static str, effect: Effect, doc: &'static str) -> ParamSpec {
+        ParamSpec { name, effect, doc, since: 1, non_admin_since: 1 }
     }
 
-    const fn since(self, minor: u16) -> Known {
-        Known { since: minor, ..self }
+    const fn since(self, minor: u16) -> ParamSpec {
+        ParamSpec { since: minor, ..self }
     }
 
-    const fn for_others_since(self, minor: u16) -> Known {
-        Known { others: minor, ..self }
+    const fn for_non_admins_since(self, minor: u16) -> ParamSpec {
+        ParamSpec { non_admin_since: minor, ..self }
     }
 
-    const fn for_admins(self) -> Known {
-        Known { others: u16::MAX, ..self }
+    const fn for_admins(self) -> ParamSpec {
+        ParamSpec { non_admin_since: u16::MAX, ..self }
     }
 
     /// Whether it has an effect for this caller.
     pub(super) fn is_usable(&self, version: Microversion, admin: bool) -> bool {
-        version.at_least(2, self.since) && (admin || version.at_least(2, self.others))
+        version.at_least(2, self.since) && (admin || version.at_least(2, self.non_admin_since))
     }
 }
 
-const REFUSED: &str = "Refused: it is no filter, for Nova neither. For administrators.";
+const REFUSED: &str = "Rejected: not a valid filter, as in Nova. For administrators.";
 
 /// All parameters.
-pub(super) const KNOWN: &[Known] = &[
-    Known::new("all_tenants", Effect::Frame, "The servers of all projects. For administrators."),
-    Known::new("project_id", Effect::Frame, "With `all_tenants`: only the servers of this project."),
-    Known::new("tenant_id", Effect::Frame, "The old name of `project_id`."),
-    Known::new("limit", Effect::Frame, "The most servers of the answer, up to 1000."),
-    Known::new("marker", Effect::Frame, "The id of the last server of the page before."),
-    Known::new(
-        "sort_key",
-        Effect::Frame,
-        "A field to sort by, `created_at` by default. It may be there several times.",
+pub(super) const PARAMS: &[ParamSpec] = &[
+    ParamSpec::new("all_tenants", Effect::Scope, "The servers of all projects. For administrators."),
+    ParamSpec::new("project_id", Effect::Scope, "With `all_tenants`: only the servers of this project."),
+    ParamSpec::new("tenant_id", Effect::Scope, "The old name of `project_id`."),
+    ParamSpec::new("limit", Effect::Scope, "The maximum number of servers in the response, up to 1000."),
+    ParamSpec::new("marker", Effect::Scope, "The id of the last server on the previous page."),
+    ParamSpec::new("sort_key", Effect::Scope, "A field to sort by, `created_at` by default. May be repeated."),
+    ParamSpec::new("sort_dir", Effect::Scope, "`asc` or `desc` (default), for each `sort_key`."),
+    ParamSpec::new("name", Effect::Name, "A case-insensitive regular expression that matches part of the name."),
+    ParamSpec::new("display_name", Effect::Name, "The same as `name`."),
+    ParamSpec::new("status", Effect::Status, "A status such as `ACTIVE`. May be repeated."),
+    ParamSpec::new("flavor", Effect::Is(Field::Flavor), "The id of the flavor."),
+    ParamSpec::new("image", Effect::Is(Field::Image), "The id of the image."),
+    ParamSpec::new("ip", Effect::Address { v6: false }, "A regular expression that matches part of an IPv4 address."),
+    ParamSpec::new("ip6", Effect::Address { v6: true }, "The same for IPv6. For administrators; since 2.5 for all.")
+        .for_non_admins_since(5),
+    ParamSpec::new(
+        "reservation_id",
+        Effect::Is(Field::Reservation),
+        "The reservation id of the request that created the servers.",
     ),
-    Known::new("sort_dir", Effect::Frame, "`asc` or `desc` (default), for each `sort_key`."),
-    Known::new("name", Effect::Name, "A regular expression that is found in the name, in any case."),
-    Known::new("display_name", Effect::Name, "The same as `name`."),
-    Known::new("status", Effect::Status, "A status such as `ACTIVE`. It may be there several times."),
-    Known::new("flavor", Effect::Is(Field::Flavor), "The id of the flavor."),
-    Known::new("image", Effect::Is(Field::Image), "The id of the image."),
-    Known::new("ip", Effect::Address { v6: false }, "A regular expression that is found in an IPv4 address."),
-    Known::new("ip6", Effect::Address { v6: true }, "The same for IPv6. For administrators; since 2.5 for all.")
-        .for_others_since(5),
-    Known::new("reservation_id", Effect::Is(Field::Reservation), "The request that made several servers."),
-    Known::new(
+    ParamSpec::new(
         "changes-since",
         Effect::Since,
         "The earliest time of the last change. Servers that were deleted since then are listed, too.",
     ),
-    Known::new("changes-before", Effect::Before, "The latest time of the last change. Since 2.66.").since(66),
-    Known::new("locked", Effect::Locked, "Whether the server is locked. Since 2.73.").since(73),
-    Known::new("tags", Effect::Tags { any: false, not: false }, "Tags that the server has, with commas. Since 2.26.")
-        .since(26),
-    Known::new("tags-any", Effect::Tags { any: true, not: false }, "Tags of which it has one. Since 2.26.").since(26),
-    Known::new("not-tags", Effect::Tags { any: false, not: true }, "Tags of which it lacks one. Since 2.26.").since(26),
-    Known::new("not-tags-any", Effect::Tags { any: true, not: true }, "Tags that it lacks. Since 2.26.").since(26),
-    Known::new("uuid", Effect::Id, "The id. For administrators.").for_admins(),
-    Known::new("host", Effect::Is(Field::Host), "The host. For administrators.").for_admins(),
-    Known::new("node", Effect::Is(Field::Host), "The same as `host`.").for_admins(),
-    Known::new("launch_index", Effect::Is(Field::LaunchIndex), "Its place in its request. For administrators.")
+    ParamSpec::new("changes-before", Effect::Before, "The latest time of the last change. Since 2.66.").since(66),
+    ParamSpec::new("locked", Effect::Locked, "Whether the server is locked. Since 2.73.").since(73),
+    ParamSpec::new(
+        "tags",
+        Effect::Tags { any: false, not: false },
+        "Comma-separated tags; the server must have all. Since 2.26.",
+    )
+    .since(26),
+    ParamSpec::new(
+        "tags-any",
+        Effect::Tags { any: true, not: false },
+        "Tags; the server must have at least one. Since 2.26.",
+    )
+    .since(26),
+    ParamSpec::new(
+        "not-tags",
+        Effect::Tags { any: false, not: true },
+        "Tags; the server must lack at least one. Since 2.26.",
+    )
+    .since(26),
+    ParamSpec::new(
+        "not-tags-any",
+        Effect::Tags { any: true, not: true },
+        "Tags; the server must have none. Since 2.26.",
+    )
+    .since(26),
+    ParamSpec::new("uuid", Effect::Id, "The id. For administrators.").for_admins(),
+    ParamSpec::new("host", Effect::Is(Field::Host), "The host. For administrators.").for_admins(),
+    ParamSpec::new("node", Effect::Is(Field::Host), "The same as `host`.").for_admins(),
+    ParamSpec::new(
+        "launch_index",
+        Effect::Is(Field::LaunchIndex),
+        "The server's index in its create request. For administrators.",
+    )
+    .for_admins(),
+    ParamSpec::new("access_ip_v4", Effect::Is(Field::AccessV4), "Its `accessIPv4`. For administrators.").for_admins(),
+    ParamSpec::new("access_ip_v6", Effect::Is(Field::AccessV6), "Its `accessIPv6`. For administrators.").for_admins(),
+    ParamSpec::new("description", Effect::Description, "A regular expression in the description. For administrators.")
         .for_admins(),
-    Known::new("access_ip_v4", Effect::Is(Field::AccessV4), "Its `accessIPv4`. For administrators.").for_admins(),
-    Known::new("access_ip_v6", Effect::Is(Field::AccessV6), "Its `accessIPv6`. For administrators.").for_admins(),
-    Known::new("description", Effect::Description, "A regular expression in the description. For administrators.")
+    ParamSpec::new("display_description", Effect::Description, "The same as `description`.").for_admins(),
+    ParamSpec::new("deleted", Effect::Scope, "Whether to list only deleted servers. For administrators.").for_admins(),
+    ParamSpec::new("soft_deleted", Effect::Scope, "Whether to include soft-deleted servers; there are none.")
         .for_admins(),
-    Known::new("display_description", Effect::Description, "The same as `description`.").for_admins(),
-    Known::new("deleted", Effect::Frame, "Whether deleted servers are listed, and no others. For administrators.")
-        .for_admins(),
-    Known::new("soft_deleted", Effect::Frame, "Whether softly deleted servers are among them; there are none.")
-        .for_admins(),
-    Known::new(
+    ParamSpec::new(
         "availability_zone",
         Effect::Is(Field::Zone),
         "The availability zone. For administrators; since 2.83 for all.",
     )
-    .for_others_since(83),
-    Known::new(
+    .for_non_admins_since(83),
+    ParamSpec::new(
         "config_drive",
         Effect::ConfigDrive,
         "Whether it has a config drive. For administrators; since 2.83 for all.",
     )
-    .for_others_since(83),
-    Known::new(
+    .for_non_admins_since(83),
+    ParamSpec::new(
         "hostname",
         Effect::Is(Field::HostName),
         "The host name in the guest. For administrators; since 2.90 for all.",
     )
-    .for_others_since(90),
-    Known::new(
+    .for_non_admins_since(90),
+    ParamSpec::new(
         "key_name",
         Effect::Is(Field::KeyName),
         "The name of its key pair. For administrators; since 2.83 for all.",
     )
-    .for_others_since(83),
-    Known::new("power_state", Effect::Is(Field::PowerState), "A number. For administrators; since 2.83 for all.")
-        .for_others_since(83),
-    Known::new(
+    .for_non_admins_since(83),
+    ParamSpec::new("power_state", Effect::Is(Field::PowerState), "A number. For administrators; since 2.83 for all.")
+        .for_non_admins_since(83),
+    ParamSpec::new(
         "task_state",
         Effect::Is(Field::TaskState),
-        "What is being done to it. For administrators; since 2.83 for all.",
+        "The task in progress. For administrators; since 2.83 for all.",
     )
-    .for_others_since(83),
-    Known::new("user_id", Effect::Is(Field::User), "The user who made it. For administrators; since 2.83 for all.")
-        .for_others_since(83),
-    Known::new("vm_state", Effect::Is(Field::VmState), "Such as `active`. For administrators; since 2.83 for all.")
-        .for_others_since(83),
-    Known::new("progress", Effect::Is(Field::Progress), "0 to 100. For administrators; since 2.83 for all.")
-        .for_others_since(83),
-    Known::new("created_at", Effect::At(Moment::Created), "When it was made. For administrators; since 2.83 for all.")
-        .for_others_since(83),
-    Known::new(
+    .for_non_admins_since(83),
+    ParamSpec::new(
+        "user_id",
+        Effect::Is(Field::User),
+        "The user that created it. For administrators; since 2.83 for all.",
+    )
+    .for_non_admins_since(83),
+    ParamSpec::new("vm_state", Effect::Is(Field::VmState), "Such as `active`. For administrators; since 2.83 for all.")
+        .for_non_admins_since(83),
+    ParamSpec::new("progress", Effect::Is(Field::Progress), "0 to 100. For administrators; since 2.83 for all.")
+        .for_non_admins_since(83),
+    ParamSpec::new(
+        "created_at",
+        Effect::At(TimeField::Created),
+        "When it was created. For administrators; since 2.83 for all.",
+    )
+    .for_non_admins_since(83),
+    ParamSpec::new(
         "launched_at",
-        Effect::At(Moment::Launched),
+        Effect::At(TimeField::Launched),
         "When it first ran. For administrators; since 2.83 for all.",
     )
-    .for_others_since(83),
-    Known::new(
+    .for_non_admins_since(83),
+    ParamSpec::new(
         "terminated_at",
-        Effect::At(Moment::Terminated),
+        Effect::At(TimeField::Terminated),
         "When it was deleted. For administrators; since 2.83 for all.",
     )
-    .for_others_since(83),
-    Known::new("image_ref", Effect::Is(Field::Image), "The same as `image`. For administrators.").for_admins(),
-    Known::new("locked_by", Effect::Is(Field::LockedBy), "`owner` or `admin`. For administrators.").for_admins(),
-    Known::new("auto_disk_config", Effect::DiskConfig, "`AUTO` or `MANUAL`. For administrators.").for_admins(),
-    Known::new("kernel_id", Effect::Is(Field::Kernel), "No server has one. For administrators.").for_admins(),
-    Known::new("ramdisk_id", Effect::Is(Field::Kernel), "No server has one. For administrators.").for_admins(),
-    Known::new("root_device_name", Effect::Is(Field::RootDevice), "`/dev/vda`. For administrators.").for_admins(),
-    Known::new("block_device_mapping", Effect::Refused, REFUSED).for_admins(),
-    Known::new("info_cache", Effect::Refused, REFUSED).for_admins(),
-    Known::new("metadata", Effect::Refused, REFUSED).for_admins(),
-    Known::new("pci_devices", Effect::Refused, REFUSED).for_admins(),
-    Known::new("security_groups", Effect::Refused, REFUSED).for_admins(),
-    Known::new("services", Effect::Refused, REFUSED).for_admins(),
-    Known::new("system_metadata", Effect::Refused, REFUSED).for_admins(),
+    .for_non_admins_since(83),
+    ParamSpec::new("image_ref", Effect::Is(Field::Image), "The same as `image`. For administrators.").for_admins(),
+    ParamSpec::new("locked_by", Effect::Is(Field::LockedBy), "`owner` or `admin`. For administrators.").for_admins(),
+    ParamSpec::new("auto_disk_config", Effect::DiskConfig, "`AUTO` or `MANUAL`. For administrators.").for_admins(),
+    ParamSpec::new("kernel_id", Effect::Is(Field::Kernel), "No server has one. For administrators.").for_admins(),
+    ParamSpec::new("ramdisk_id", Effect::Is(Field::Kernel), "No server has one. For administrators.").for_admins(),
+    ParamSpec::new("root_device_name", Effect::Is(Field::RootDevice), "`/dev/vda`. For administrators.").for_admins(),
+    ParamSpec::new("block_device_mapping", Effect::Refused, REFUSED).for_admins(),
+    ParamSpec::new("info_cache", Effect::Refused, REFUSED).for_admins(),
+    ParamSpec::new("metadata", Effect::Refused, REFUSED).for_admins(),
+    ParamSpec::new("pci_devices", Effect::Refused, REFUSED).for_admins(),
+    ParamSpec::new("security_groups", Effect::Refused, REFUSED).for_admins(),
+    ParamSpec::new("services", Effect::Refused, REFUSED).for_admins(),
+    ParamSpec::new("system_metadata", Effect::Refused, REFUSED).for_admins(),
 ];
 
-const DESCRIBED: [Param; KNOWN.len()] = {
-    let mut all = [const { Param::new("", "") }; KNOWN.len()];
+const DESCRIBED: [Param; PARAMS.len()] = {
+    let mut all = [const { Param::new("", "") }; PARAMS.len()];
     let mut at = 0;
-    while at < KNOWN.len() {
-        all[at] = Param::new(KNOWN[at].name, KNOWN[at].doc);
+    while at < PARAMS.len() {
+        all[at] = Param::new(PARAMS[at].name, PARAMS[at].doc);
         at += 1;
     }
     all
 };
 
-/// The parameters of the lists of servers.
+/// Query parameters of server lists.
 pub(crate) struct ListParameters;
 
 impl Parameters for ListParameters {

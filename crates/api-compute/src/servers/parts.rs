@@ -1,4 +1,4 @@
-//! What hangs on a server: addresses, groups; and what it does not have here.
+//! Subresources of a server: addresses, security groups, and unsupported ones.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use http::StatusCode;
 use networks::SecurityGroup;
 use serde_json::{Value, json};
 
-use super::records::{gather, with};
-use super::shown::{Around, Depth};
+use super::records::{gather, with_server};
+use super::render::{Depth, Renderer};
 use crate::common::{self, Cloud};
 use crate::fault;
 use crate::security_groups::shown as shown_group;
@@ -21,8 +21,8 @@ pub(crate) async fn addresses(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    let mut around = Around::new(&cx, &caller, Depth::Update);
-    let shown = gather(&cloud, &caller, &mut around, &id).await?;
+    let mut renderer = Renderer::new(&cx, &caller, Depth::Update);
+    let shown = gather(&cloud, &caller, &mut renderer, &id).await?;
     Ok(Json(json!({ "addresses": shown.addresses(false) })))
 }
 
@@ -33,21 +33,21 @@ pub(crate) async fn addresses_on(
     caller: Caller,
     Path((id, label)): Path<(String, String)>,
 ) -> Result<Json<Value>, Fault> {
-    let mut around = Around::new(&cx, &caller, Depth::Update);
-    let shown = gather(&cloud, &caller, &mut around, &id).await?;
+    let mut renderer = Renderer::new(&cx, &caller, Depth::Update);
+    let shown = gather(&cloud, &caller, &mut renderer, &id).await?;
     let mut all = shown.addresses(false);
     let list = all.remove(label.as_str());
     let list = list.ok_or_else(|| Fault::not_found("Instance is not a member of specified network"))?;
     Ok(Json(json!({ label.as_str(): list })))
 }
 
-/// `GET /servers/{id}/os-security-groups`: the groups of its ports, with those rules that this old form can say.
+/// `GET /servers/{id}/os-security-groups`: the groups of its ports, with the rules that this legacy format can express.
 pub(crate) async fn security_groups(
     State(cloud): Cloud,
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    let groups = with(&cloud, &caller, &id, |reader, server| {
+    let groups = with_server(&cloud, &caller, &id, |reader, server| {
         let (mut out, mut seen) = (Vec::new(), BTreeSet::new());
         for port in servers::ports_of(reader, &server).map_err(fault::network)? {
             for id in &port.groups {
@@ -66,17 +66,17 @@ pub(crate) async fn security_groups(
 /// `GET /servers/{id}/diagnostics`
 pub(crate) async fn diagnostics(State(cloud): Cloud, caller: Caller, Path(id): Path<String>) -> Result<(), Fault> {
     common::admin(&caller, "os_compute_api:os-server-diagnostics")?;
-    with(&cloud, &caller, &id, |_, _| Ok(())).await?;
+    with_server(&cloud, &caller, &id, |_, _| Ok(())).await?;
     Err(fault::not_yet("show diagnostics of a server"))
 }
 
-/// `GET /servers/{id}/os-server-password`: what the guest has posted, encrypted for the server's key pair.
+/// `GET /servers/{id}/os-server-password`: the password posted by the guest, encrypted with the server's key pair.
 pub(crate) async fn password(
     State(cloud): Cloud,
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
-    let password = with(&cloud, &caller, &id, |_, server| Ok(server.password)).await?;
+    let password = with_server(&cloud, &caller, &id, |_, server| Ok(server.password)).await?;
     Ok(Json(json!({ "password": password })))
 }
 

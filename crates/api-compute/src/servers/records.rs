@@ -9,16 +9,16 @@ use serde::{Serialize, Serializer};
 use servers::{AcceptError, Access, Server};
 use store::Reader;
 
-use super::shown::{Around, Depth, Shown, Whole};
+use super::render::{Depth, Renderer, ServerDetails, ServerJson};
 use crate::common::{self, Cloud};
 use crate::kinds::{AccessV4, AccessV6, Choice, OneOf};
 use crate::presence::presence;
 use crate::{Compute, fault};
 
 /// `{"server": …}`
-struct Named<'a>(Whole<'a>);
+struct ServerBody<'a>(ServerJson<'a>);
 
-impl Serialize for Named<'_> {
+impl Serialize for ServerBody<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         use serde::ser::SerializeMap;
         let mut map = serializer.serialize_map(Some(1))?;
@@ -27,25 +27,25 @@ impl Serialize for Named<'_> {
     }
 }
 
-/// Reads one server that the caller may see, with what is around it.
+/// Reads one server that the caller may see, with its related resources.
 pub(super) async fn gather(
     cloud: &Compute,
     caller: &Caller,
-    around: &mut Around<'_>,
+    renderer: &mut Renderer<'_>,
     id: &str,
-) -> Result<Shown, Fault> {
+) -> Result<ServerDetails, Fault> {
     let read = |reader: &Reader<'_>| {
         let (server, _) = servers::accept::visible(reader, caller, id).map_err(fault::accept)?;
-        let mut seen = around.clone();
-        Ok::<_, Fault>((seen.gather(reader, server)?, seen))
+        let mut updated = renderer.clone();
+        Ok::<_, Fault>((updated.gather(reader, server)?, updated))
     };
-    let (shown, seen) = cloud.view.read(read).await??;
-    *around = seen;
+    let (shown, updated) = cloud.view.read(read).await??;
+    *renderer = updated;
     Ok(shown)
 }
 
-/// Reads with a server that the caller may see.
-pub(super) async fn with<T>(
+/// Runs `read` on a server that the caller may see.
+pub(super) async fn with_server<T>(
     cloud: &Compute,
     caller: &Caller,
     id: &str,
@@ -67,12 +67,12 @@ pub(crate) async fn show(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Response, Fault> {
-    let mut around = Around::new(&cx, &caller, Depth::Full);
-    if around.needs_presence() {
-        around.with_presence(presence(&cloud));
+    let mut renderer = Renderer::new(&cx, &caller, Depth::Full);
+    if renderer.needs_presence() {
+        renderer.with_presence(presence(&cloud));
     }
-    let shown = gather(&cloud, &caller, &mut around, &id).await?;
-    Ok(Json(Named(Whole(&around, &shown))).into_response())
+    let shown = gather(&cloud, &caller, &mut renderer, &id).await?;
+    Ok(Json(ServerBody(ServerJson(&renderer, &shown))).into_response())
 }
 
 /// How the disk's partition is treated when a server starts.
@@ -105,8 +105,8 @@ impl Choice for DiskConfig {
 }
 
 api::body! {
-    /// Changes to what its owner says about a server.
-    pub(crate) struct Changed in "server" {
+    /// Changes to a server's user-editable attributes.
+    pub(crate) struct ServerUpdate in "server" {
         "name" => name: Option<Name>,
         /// null: none.
         "description" => description: Nullable<Text<0, 255>> = since(2, 19),
@@ -119,7 +119,7 @@ api::body! {
     }
 }
 
-impl Changed {
+impl ServerUpdate {
     fn apply(&self, server: &mut Server) {
         if let Some(name) = &self.name {
             server.name.clone_from(name);
@@ -131,14 +131,14 @@ impl Changed {
             server.host_name.clone_from(name);
         }
         server.access = Access {
-            v4: self.access_v4.map_or(server.access.v4, |reached| reached.0),
-            v6: self.access_v6.map_or(server.access.v6, |reached| reached.0),
+            v4: self.access_v4.map_or(server.access.v4, |access| access.0),
+            v6: self.access_v6.map_or(server.access.v6, |access| access.0),
         };
         server.auto_disk_config = self.disk_config.map_or(server.auto_disk_config, DiskConfig::is_auto);
     }
 }
 
-/// A host name that is a DNS label, since 2.94 perhaps several with dots between them.
+/// Validates a host name: one DNS label or, since 2.94, several separated by dots.
 pub(super) fn checked_host_name(name: Option<String>, version: Microversion) -> Result<Option<String>, Fault> {
     let Some(name) = name else { return Ok(None) };
     let label = |label: &str| {
@@ -147,8 +147,8 @@ pub(super) fn checked_host_name(name: Option<String>, version: Microversion) -> 
             && !label.ends_with('-')
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
-    let is_good = if version.at_least(2, 94) { name.split('.').all(label) } else { label(&name) };
-    if is_good { Ok(Some(name)) } else { Err(fault::invalid("hostname", name, "It is no host name")) }
+    let is_valid = if version.at_least(2, 94) { name.split('.').all(label) } else { label(&name) };
+    if is_valid { Ok(Some(name)) } else { Err(fault::invalid("hostname", name, "It is not a valid host name")) }
 }
 
 /// `PUT /servers/{id}`
@@ -157,22 +157,22 @@ pub(crate) async fn update(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(mut changed): Body<One<Changed>>,
+    Body(mut request): Body<One<ServerUpdate>>,
 ) -> Result<Response, Fault> {
-    changed.host_name = checked_host_name(changed.host_name.take(), cx.microversion)?;
+    request.host_name = checked_host_name(request.host_name.take(), cx.microversion)?;
     let (call, mut span) = cloud.open(&cx, "PUT /servers/{id}", Some(&id));
     let apply = |server: &mut Server| {
-        changed.apply(server);
+        request.apply(server);
         Ok::<_, AcceptError>(())
     };
     span.note(cloud.servers.update(&call, &caller, &id, apply).await).map_err(fault::accept)?;
     let depth = if cx.microversion.at_least(2, 75) { Depth::Full } else { Depth::Update };
-    let mut around = Around::new(&cx, &caller, depth);
-    if around.needs_presence() {
-        around.with_presence(presence(&cloud));
+    let mut renderer = Renderer::new(&cx, &caller, depth);
+    if renderer.needs_presence() {
+        renderer.with_presence(presence(&cloud));
     }
-    let shown = gather(&cloud, &caller, &mut around, &id).await?;
-    Ok(Json(Named(Whole(&around, &shown))).into_response())
+    let shown = gather(&cloud, &caller, &mut renderer, &id).await?;
+    Ok(Json(ServerBody(ServerJson(&renderer, &shown))).into_response())
 }
 
 /// `DELETE /servers/{id}`

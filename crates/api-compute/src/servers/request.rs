@@ -1,17 +1,16 @@
-//! What `POST /servers` asks for: its body, and the request for servers that it means. What the cell cannot give is
-//! refused, never left out.
+//! Parses the body of `POST /servers` into a create request. Unsupported features are rejected, never ignored.
 
 mod disks;
 mod hints;
 
-use api::body::{Any, Count, List, Name, OrBlank, OrNull, Text, Truth};
+use api::body::{Any, Count, LenientBool, List, Name, OrBlank, OrNull, Text};
 use api::{Caller, Fault, Microversion, RequestCx};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use networks::{NetworkId, PortId, PortRequest};
 use serde_json::Value;
-use servers::accept::CardRequest;
-use servers::{Access, Card, File, NewServer};
+use servers::accept::NicRequest;
+use servers::{Access, File, NewServer, Nic};
 
 use super::records::{DiskConfig, checked_host_name};
 use super::tags::distinct;
@@ -19,16 +18,16 @@ use crate::common;
 use crate::fault::invalid;
 use crate::kinds::{AccessV4, AccessV6, Id, Ip, Metadata, OneOf, Tag, text_of};
 use disks::{Disk, Disks};
-use hints::{Hints, Wished};
+use hints::{Hints, ParsedHints};
 
-/// The most items of metadata.
+/// The maximum number of metadata items.
 const METADATA_MAX: usize = 128;
 pub(super) const NO_SIGNATURES: &str = "trusted_image_certificates: this cloud cannot verify the signatures of images.";
 
 api::body! {
-    /// Servers to be made, all alike.
+    /// A request for one or more identical servers.
     pub(crate) struct Request {
-        "server" => server: New,
+        "server" => server: ServerSpec,
         "os:scheduler_hints" => hints: Option<Hints>,
         /// The old name of `os:scheduler_hints`.
         "OS-SCH-HNT:scheduler_hints" => old_hints: Option<Hints>,
@@ -36,8 +35,8 @@ api::body! {
 }
 
 api::body! {
-    /// A server to be made.
-    pub(crate) struct New {
+    /// The server to create.
+    pub(crate) struct ServerSpec {
         "name" => name: Name,
         "description" => description: OrNull<Text<0, 255>> = since(2, 19),
         /// The id of a flavor, or a link to it.
@@ -45,24 +44,24 @@ api::body! {
         /// The id of an image, or a link to it.
         "imageRef" => image: Option<Text<0, 2048>>,
         "key_name" => key_name: OrBlank<Text<1, 255>>,
-        /// Objects with a `uuid` and perhaps a `fixed_ip`, or with a `port`. Since 2.37 it must be there, and may be `auto` or
-        /// `none`.
+        /// Objects with a `uuid` and an optional `fixed_ip`, or with a `port`. Since 2.37 it is required, and may be
+        /// `auto` or `none`.
         "networks" => networks: Option<Any>,
-        /// Without it the project's default group.
+        /// Defaults to the project's default group.
         "security_groups" => security_groups: Option<List<GroupName>>,
         /// In base64.
         "user_data" => user_data: OrNull<Text<0, 65_535>>,
-        /// Without it one is drawn.
+        /// Generated if absent.
         "adminPass" => admin_password: Option<Text<0, 255>>,
         "metadata" => metadata: Option<Metadata>,
-        "config_drive" => config_drive: OrBlank<Truth>,
+        "config_drive" => config_drive: OrBlank<LenientBool>,
         /// Administrators may write `zone:host`.
         "availability_zone" => zone: OrNull<Text<0, 255>>,
         /// For administrators.
         "host" => host: OrNull<Text<1, 255>> = since(2, 74),
         /// The same as `host`.
         "hypervisor_hostname" => node: OrNull<Text<1, 255>> = since(2, 74),
-        /// Without it derived from the name.
+        /// Derived from the name if absent.
         "hostname" => host_name: Option<Text<2, 255>> = since(2, 90),
         "tags" => tags: Option<List<Tag>> = since(2, 52),
         "accessIPv4" => access_v4: OrNull<AccessV4>,
@@ -70,15 +69,15 @@ api::body! {
         "OS-DCF:diskConfig" => disk_config: Option<OneOf<DiskConfig>>,
         "min_count" => min_count: Option<Count<1, 1000>>,
         "max_count" => max_count: Option<Count<1, 1000>>,
-        /// Whether the answer names the request and not the server.
-        "return_reservation_id" => reservation: OrBlank<Truth>,
-        /// The disk that it boots from, and volumes.
+        /// Whether to return the reservation id instead of the server.
+        "return_reservation_id" => reservation: OrBlank<LenientBool>,
+        /// The boot disk and volumes.
         "block_device_mapping_v2" => disks: Option<List<Disk>>,
-        /// Only empty.
+        /// Must be empty.
         "block_device_mapping" => old_disks: Option<List<Any>>,
-        /// Files for the guest. Their number and sizes have quotas.
+        /// Files to inject into the guest. Quotas limit their number and sizes.
         "personality" => files: OrNull<List<NewFile>> = until(2, 57),
-        /// Only null.
+        /// Must be null.
         "trusted_image_certificates" => certificates: OrNull<Any> = since(2, 63),
     }
 }
@@ -91,7 +90,7 @@ api::body! {
 }
 
 api::body! {
-    /// A file that the guest puts where it belongs.
+    /// A file to inject into the guest.
     pub(crate) struct NewFile {
         "path" => path: Text<1, { usize::MAX }>,
         /// In base64.
@@ -100,44 +99,44 @@ api::body! {
 }
 
 api::body! {
-    /// A network card: on a network, or with a port that exists.
-    struct NewCard {
+    /// A NIC: on a network, or with an existing port.
+    struct NewNic {
         "uuid" => network: OrNull<Id<NetworkId>>,
         "port" => port: OrNull<Id<PortId>>,
         "fixed_ip" => fixed_ip: OrNull<Ip>,
-        /// By which the guest finds it. Not in 2.37 to 2.41.
+        /// The device tag by which the guest identifies the NIC. Not in 2.37 to 2.41.
         "tag" => tag: OrNull<Tag> = since(2, 32),
     }
 }
 
-/// A request, and what its answer needs beside the servers.
-pub(super) struct Asked {
+/// A create request, with the options that shape its response.
+pub(super) struct ParsedRequest {
     pub(super) new: NewServer,
-    /// Whether the answer names the request.
+    /// Whether to return the reservation id.
     pub(super) reservation: bool,
-    /// `auto` was asked for by name: having no network is then an error.
+    /// `auto` was requested explicitly, so having no network is an error.
     pub(super) auto: bool,
 }
 
-impl Asked {
-    pub(super) fn read(cx: &RequestCx, caller: &Caller, request: Request) -> Result<Asked, Fault> {
+impl ParsedRequest {
+    pub(super) fn read(cx: &RequestCx, caller: &Caller, request: Request) -> Result<ParsedRequest, Fault> {
         let version = cx.microversion;
-        let wished = Wished::read(request.hints.or(request.old_hints))?;
+        let parsed_hints = ParsedHints::read(request.hints.or(request.old_hints))?;
         let mut server = request.server;
-        refuse_what_there_is_not(&server)?;
-        let (cards, auto) = cards(server.networks.take(), cx)?;
-        let (zone, host) = place(&mut server, caller)?;
+        reject_unsupported(&server)?;
+        let (nics, auto) = nics(server.networks.take(), cx)?;
+        let (zone, host) = zone_and_host(&mut server, caller)?;
         let (min_count, max_count) = counts(&server)?;
         let (image, disks) = image(server.image, server.disks.unwrap_or_default(), version)?;
         let new = NewServer {
             flavor: flavor(server.flavor)?,
             image,
-            disk: disks.own,
+            disk: disks.local,
             volumes: disks.volumes,
             name: server.name,
             description: server.description,
             key_name: server.key_name,
-            cards,
+            nics,
             security_groups: server.security_groups.into_iter().flatten().map(|group| group.name).collect(),
             user_data: user_data(server.user_data)?.into(),
             files: server.files.unwrap_or_default().into_iter().map(file).collect::<Result<_, _>>()?,
@@ -147,13 +146,13 @@ impl Asked {
             zone,
             host,
             host_name: checked_host_name(server.host_name, version)?,
-            group: wished.group,
-            hints: wished.hints,
-            reservation: wished.reservation,
+            group: parsed_hints.group,
+            hints: parsed_hints.hints,
+            reservation: parsed_hints.reservation,
             tags: distinct(server.tags.unwrap_or_default())?,
             access: Access {
-                v4: server.access_v4.and_then(|reached| reached.0),
-                v6: server.access_v6.and_then(|reached| reached.0),
+                v4: server.access_v4.and_then(|access| access.0),
+                v6: server.access_v6.and_then(|access| access.0),
             },
             auto_disk_config: server.disk_config.is_some_and(DiskConfig::is_auto),
             min_count,
@@ -165,13 +164,13 @@ impl Asked {
         if new.max_count > 1 && new.host_name.is_some() {
             return Err(Fault::bad_request("A hostname cannot be given for several servers at once."));
         }
-        Ok(Asked { new, reservation: server.reservation.unwrap_or(false), auto })
+        Ok(ParsedRequest { new, reservation: server.reservation.unwrap_or(false), auto })
     }
 }
 
-fn refuse_what_there_is_not(server: &New) -> Result<(), Fault> {
+fn reject_unsupported(server: &ServerSpec) -> Result<(), Fault> {
     if server.old_disks.as_ref().is_some_and(|disks| !disks.is_empty()) {
-        return Err(Fault::bad_request("block_device_mapping: write it as block_device_mapping_v2."));
+        return Err(Fault::bad_request("block_device_mapping is not supported: use block_device_mapping_v2."));
     }
     if server.certificates.is_some() {
         return Err(Fault::bad_request(NO_SIGNATURES));
@@ -179,25 +178,25 @@ fn refuse_what_there_is_not(server: &New) -> Result<(), Fault> {
     Ok(())
 }
 
-/// An id, which may be given as the last part of a link.
-pub(super) fn last_part(text: &str) -> String {
+/// Extracts an id, which may be given as the last segment of a link.
+pub(super) fn id_from_ref(text: &str) -> String {
     text.rsplit('/').next().unwrap_or_default().to_owned()
 }
 
-pub(super) fn flavor(asked: Value) -> Result<String, Fault> {
-    let text = text_of(asked).filter(|text| !text.is_empty());
+pub(super) fn flavor(requested: Value) -> Result<String, Fault> {
+    let text = text_of(requested).filter(|text| !text.is_empty());
     let missing = || Fault::bad_request("Invalid input for field/attribute flavorRef: it must name a flavor");
-    Ok(last_part(&text.ok_or_else(missing)?))
+    Ok(id_from_ref(&text.ok_or_else(missing)?))
 }
 
-/// The image that the server starts from, and what is said of its disks.
-fn image(asked: Option<String>, disks: Vec<Disk>, version: Microversion) -> Result<(String, Disks), Fault> {
+/// The server's boot image and its block device mappings.
+fn image(requested: Option<String>, disks: Vec<Disk>, version: Microversion) -> Result<(String, Disks), Fault> {
     let disks = disks::read(disks, version)?;
     if disks.boots_from_volume() {
-        // Some clients name the image of the volume as well.
+        // Some clients also name the volume's image.
         return Ok((String::new(), disks));
     }
-    let given = asked.filter(|text| !text.is_empty()).map(|text| last_part(&text));
+    let given = requested.filter(|text| !text.is_empty()).map(|text| id_from_ref(&text));
     match (given, disks.image.clone()) {
         (Some(given), Some(other)) if given != other => {
             Err(Fault::bad_request("imageRef and block_device_mapping_v2 name different images."))
@@ -207,20 +206,20 @@ fn image(asked: Option<String>, disks: Vec<Disk>, version: Microversion) -> Resu
     }
 }
 
-/// The network cards, and whether the word `auto` asks for one.
-fn cards(asked: Option<Value>, cx: &RequestCx) -> Result<(CardRequest, bool), Fault> {
-    let with_words = cx.microversion.at_least(2, 37);
-    match asked {
-        None if with_words => {
+/// The NICs, and whether `auto` was requested explicitly.
+fn nics(requested: Option<Value>, cx: &RequestCx) -> Result<(NicRequest, bool), Fault> {
+    let allows_keywords = cx.microversion.at_least(2, 37);
+    match requested {
+        None if allows_keywords => {
             Err(Fault::bad_request("Invalid input for field/attribute server. 'networks' is a required property"))
         }
-        None => Ok((CardRequest::Auto, false)),
-        Some(Value::String(word)) if with_words && word == "auto" => Ok((CardRequest::Auto, true)),
-        Some(Value::String(word)) if with_words && word == "none" => Ok((CardRequest::Nothing, false)),
-        Some(Value::Array(list)) if list.is_empty() => Ok((CardRequest::Auto, false)),
+        None => Ok((NicRequest::Auto, false)),
+        Some(Value::String(word)) if allows_keywords && word == "auto" => Ok((NicRequest::Auto, true)),
+        Some(Value::String(word)) if allows_keywords && word == "none" => Ok((NicRequest::Nothing, false)),
+        Some(Value::Array(list)) if list.is_empty() => Ok((NicRequest::Auto, false)),
         Some(Value::Array(list)) => {
-            let cards = list.into_iter().map(|value| card(api::body::read::<NewCard>(value, cx)?, cx.microversion));
-            Ok((CardRequest::Cards(cards.collect::<Result<_, _>>()?), false))
+            let nics = list.into_iter().map(|value| nic(api::body::read::<NewNic>(value, cx)?, cx.microversion));
+            Ok((NicRequest::Nics(nics.collect::<Result<_, _>>()?), false))
         }
         Some(_) => {
             Err(Fault::bad_request("Invalid input for field/attribute networks: it must be a list, 'auto' or 'none'"))
@@ -228,8 +227,8 @@ fn cards(asked: Option<Value>, cx: &RequestCx) -> Result<(CardRequest, bool), Fa
     }
 }
 
-fn card(new: NewCard, version: Microversion) -> Result<Card, Fault> {
-    // Nova forgot tags between these versions.
+fn nic(new: NewNic, version: Microversion) -> Result<Nic, Fault> {
+    // Nova dropped tags between these microversions.
     let is_tagged = !version.at_least(2, 37) || version.at_least(2, 42);
     if let Some(tag) = new.tag.as_ref().filter(|_| !is_tagged) {
         return Err(disks::unexpected_tag(tag));
@@ -242,17 +241,17 @@ fn card(new: NewCard, version: Microversion) -> Result<Card, Fault> {
         (Some(network), None) => PortRequest::Network { network, fixed_ip: new.fixed_ip },
         (None, None) => return Err(Fault::bad_request("Bad network format: missing 'uuid'")),
     };
-    Ok(Card { port, tag: new.tag })
+    Ok(Nic { port, tag: new.tag })
 }
 
 /// Availability zone and host. Administrators may write `zone:host`, or name the host on its own.
-fn place(server: &mut New, caller: &Caller) -> Result<(Option<String>, Option<String>), Fault> {
+fn zone_and_host(server: &mut ServerSpec, caller: &Caller) -> Result<(Option<String>, Option<String>), Fault> {
     let (host, node) = (server.host.take(), server.node.take());
     if host.is_some() || node.is_some() {
         common::admin(caller, "compute:servers:create:requested_destination")?;
     }
     if host.is_some() && node.is_some() && host != node {
-        return Err(Fault::bad_request("The host and the hypervisor are one here: name the same for both."));
+        return Err(Fault::bad_request("host and hypervisor_hostname must be the same in this cloud."));
     }
     let host = host.or(node);
     let Some(zone) = server.zone.take().filter(|zone| !zone.is_empty()) else { return Ok((None, host)) };
@@ -270,7 +269,7 @@ fn place(server: &mut New, caller: &Caller) -> Result<(Option<String>, Option<St
     Ok((plain, host))
 }
 
-fn counts(server: &New) -> Result<(u32, u32), Fault> {
+fn counts(server: &ServerSpec) -> Result<(u32, u32), Fault> {
     let min = server.min_count.unwrap_or(1);
     let max = server.max_count.unwrap_or(min);
     if min > max {
@@ -279,20 +278,20 @@ fn counts(server: &New) -> Result<(u32, u32), Fault> {
     Ok((u32::try_from(min).unwrap_or(1), u32::try_from(max).unwrap_or(1)))
 }
 
-/// What a text in base64 says, in however many lines.
+/// Decodes base64, ignoring whitespace and line breaks.
 fn decoded(text: &str) -> Option<Vec<u8>> {
     let packed: String = text.split_ascii_whitespace().collect();
     STANDARD.decode(packed).ok()
 }
 
-/// The user data of a server, in base64 as it was given.
+/// A server's user data, in base64.
 pub(super) fn user_data_of(reader: &store::Reader<'_>, server: servers::Server) -> Result<Option<String>, Fault> {
     let data = reader.get::<servers::UserData>(&server.id)?.map(|(data, _)| data.content);
     Ok(data.filter(|data| !data.is_empty()).map(|data| STANDARD.encode(data)))
 }
 
-pub(super) fn user_data(asked: Option<String>) -> Result<Vec<u8>, Fault> {
-    decoded(&asked.unwrap_or_default()).ok_or_else(|| {
+pub(super) fn user_data(requested: Option<String>) -> Result<Vec<u8>, Fault> {
+    decoded(&requested.unwrap_or_default()).ok_or_else(|| {
         Fault::bad_request("Invalid input for field/attribute user_data: it must be base64, at most 65535 characters")
     })
 }

@@ -1,4 +1,4 @@
-//! Tags of a server: a set of short words.
+//! Server tags: a set of short strings.
 
 use api::body::List;
 use api::{Body, Caller, Fault, Json, Path, RequestCx};
@@ -9,7 +9,7 @@ use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 use servers::{AcceptError, Server};
 
-use super::records::with;
+use super::records::with_server;
 use crate::common::{Cloud, since};
 use crate::kinds::{TAG_CHARS_MAX, Tag};
 use crate::{Compute, fault};
@@ -17,16 +17,16 @@ use crate::{Compute, fault};
 const TAGS_MAX: usize = 50;
 
 api::body! {
-    /// All tags that a server has from now on.
+    /// The server's new set of tags.
     pub(crate) struct Tags {
         "tags" => tags: List<Tag>,
     }
 }
 
-/// Each tag once, in their order. Stops at the first tag beyond the limit, so the cost is linear in the request.
-pub(super) fn distinct(asked: impl IntoIterator<Item = String>) -> Result<Vec<String>, Fault> {
+/// Removes duplicates, preserving order. Stops at the first tag over the limit, so the cost is linear in the request.
+pub(super) fn distinct(requested: impl IntoIterator<Item = String>) -> Result<Vec<String>, Fault> {
     let mut tags = Vec::new();
-    for tag in asked {
+    for tag in requested {
         if !tags.contains(&tag) {
             tags.push(tag);
         }
@@ -58,7 +58,7 @@ pub(crate) async fn list(
     Path(id): Path<String>,
 ) -> Result<Json<Value>, Fault> {
     since(cx.microversion, 26)?;
-    let tags = with(&cloud, &caller, &id, |_, server| Ok(server.tags)).await?;
+    let tags = with_server(&cloud, &caller, &id, |_, server| Ok(server.tags)).await?;
     Ok(Json(json!({ "tags": tags })))
 }
 
@@ -104,7 +104,7 @@ pub(crate) async fn check(
     Path((id, tag)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     since(cx.microversion, 26)?;
-    let tags = with(&cloud, &caller, &id, |_, server| Ok(server.tags)).await?;
+    let tags = with_server(&cloud, &caller, &id, |_, server| Ok(server.tags)).await?;
     if tags.contains(&tag) { Ok(StatusCode::NO_CONTENT) } else { Err(missing(&id, &tag)) }
 }
 
@@ -125,8 +125,8 @@ pub(crate) async fn add(
             "Invalid tag '{tag}': a tag has 1 to {TAG_CHARS_MAX} characters and neither a slash nor a comma"
         )));
     }
-    let had = with(&cloud, &caller, &id, |_, server| Ok(server.tags.contains(&tag))).await?;
-    if had {
+    let exists = with_server(&cloud, &caller, &id, |_, server| Ok(server.tags.contains(&tag))).await?;
+    if exists {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let add = |all: &mut Vec<String>| {
@@ -141,9 +141,9 @@ pub(crate) async fn add(
     };
     change(&cloud, &cx, &caller, &id, "PUT /servers/{id}/tags/{tag}", add).await?;
     let mut response = StatusCode::CREATED.into_response();
-    let place = format!("{}/compute/v2.1/servers/{id}/tags/{tag}", cx.platform.public_url);
-    if let Ok(place) = HeaderValue::from_str(&place) {
-        response.headers_mut().insert(LOCATION, place);
+    let location = format!("{}/compute/v2.1/servers/{id}/tags/{tag}", cx.platform.public_url);
+    if let Ok(location) = HeaderValue::from_str(&location) {
+        response.headers_mut().insert(LOCATION, location);
     }
     Ok(response)
 }
@@ -156,14 +156,14 @@ pub(crate) async fn remove(
     Path((id, tag)): Path<(String, String)>,
 ) -> Result<StatusCode, Fault> {
     since(cx.microversion, 26)?;
-    if !with(&cloud, &caller, &id, |_, server| Ok(server.tags.contains(&tag))).await? {
+    if !with_server(&cloud, &caller, &id, |_, server| Ok(server.tags.contains(&tag))).await? {
         return Err(missing(&id, &tag));
     }
-    let take = |all: &mut Vec<String>| {
-        all.retain(|there| *there != tag);
+    let remove_tag = |all: &mut Vec<String>| {
+        all.retain(|existing| *existing != tag);
         Ok(())
     };
-    change(&cloud, &cx, &caller, &id, "DELETE /servers/{id}/tags/{tag}", take).await?;
+    change(&cloud, &cx, &caller, &id, "DELETE /servers/{id}/tags/{tag}", remove_tag).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn too_many_tags_are_refused_without_reading_them_all() {
+    fn too_many_tags_are_rejected_early() {
         let mut tags = (0..90_000).map(|number| format!("t{number}"));
         assert!(distinct(tags.by_ref()).is_err());
         assert_eq!(tags.next(), Some(format!("t{}", TAGS_MAX + 1)));

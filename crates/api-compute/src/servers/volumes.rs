@@ -1,8 +1,8 @@
-//! The volumes of a server. What is asked here is accepted at once and done by an operation on the volume, whose state the block
-//! storage API shows.
+//! Volume attachments of a server. Requests are accepted at once and run as an operation on the volume, whose state the
+//! block storage API shows.
 
-use api::body::{OrBlank, OrNull, Text, Truth};
-use api::{Asked, Body, Caller, Fault, Json, Microversion, One, Param, Parameters, Path, RequestCx};
+use api::body::{LenientBool, OrBlank, OrNull, Text};
+use api::{Body, Caller, Fault, Json, Microversion, One, Param, Parameters, Path, QueryParams, RequestCx};
 use axum::extract::State;
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -14,41 +14,41 @@ use crate::fault;
 use crate::kinds::{Anything, Tag};
 
 api::body! {
-    /// A volume that the server shall have.
-    pub(crate) struct New in "volumeAttachment" {
+    /// A volume to attach.
+    pub(crate) struct AttachRequest in "volumeAttachment" {
         "volumeId" => volume: Text<1, 255>,
-        /// Shown, and otherwise without effect: the guest's system chooses the name.
+        /// Reported back, but has no effect: the guest OS chooses the name.
         "device" => device: OrBlank<Text<1, 255>>,
-        /// By which the guest finds it.
+        /// The device tag by which the guest identifies the volume.
         "tag" => tag: OrNull<Tag> = since(2, 49),
         /// Whether the volume is deleted with the server.
-        "delete_on_termination" => goes_with_server: Option<Truth> = since(2, 79),
+        "delete_on_termination" => delete_on_termination: Option<LenientBool> = since(2, 79),
     }
 }
 
 api::body! {
-    /// What changes about a volume that the server has.
-    pub(crate) struct Changed in "volumeAttachment" {
-        /// The same volume: it cannot be exchanged for another one.
+    /// An update to a volume attachment.
+    pub(crate) struct AttachmentUpdate in "volumeAttachment" {
+        /// Must be the attached volume: swapping is not supported.
         "volumeId" => volume: Text<1, 255>,
         /// Whether the volume is deleted with the server.
-        "delete_on_termination" => goes_with_server: Option<Truth> = since(2, 85),
-        /// Without effect.
+        "delete_on_termination" => delete_on_termination: Option<LenientBool> = since(2, 85),
+        /// Has no effect.
         "id" => _id: Option<Anything> = since(2, 85),
-        /// Without effect.
+        /// Has no effect.
         "device" => _device: Option<Anything> = since(2, 85),
-        /// Without effect.
+        /// Has no effect.
         "serverId" => _server: Option<Anything> = since(2, 85),
-        /// Without effect.
+        /// Has no effect.
         "tag" => _tag: Option<Anything> = since(2, 85),
     }
 }
 
-/// What the list can be asked for.
+/// Query parameters of the attachment list.
 pub(crate) struct ListParameters;
 
 impl Parameters for ListParameters {
-    const ALL: &'static [Param] = &[LIMIT, Param::new("offset", "How many to leave out at the beginning.")];
+    const ALL: &'static [Param] = &[LIMIT, Param::new("offset", "The number of entries to skip.")];
 }
 
 fn shown(attachment: &Attachment, version: Microversion) -> Value {
@@ -64,7 +64,7 @@ fn shown(attachment: &Attachment, version: Microversion) -> Value {
         out["tag"] = json!(attachment.tag);
     }
     if version.at_least(2, 79) {
-        out["delete_on_termination"] = json!(attachment.goes_with_server);
+        out["delete_on_termination"] = json!(attachment.delete_on_termination);
     }
     out
 }
@@ -75,7 +75,7 @@ pub(crate) async fn list(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Asked { pairs, .. }: Asked<ListParameters>,
+    QueryParams { pairs, .. }: QueryParams<ListParameters>,
 ) -> Result<Json<Value>, Fault> {
     let all = cloud.servers.attachments(&caller, &id).await.map_err(fault::accept)?;
     let (limit, offset) = common::window(&pairs, all.len())?;
@@ -107,18 +107,18 @@ pub(crate) async fn attach(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    Body(new): Body<One<New>>,
+    Body(new): Body<One<AttachRequest>>,
 ) -> Result<Json<Value>, Fault> {
     common::member(&caller)?;
     let new = NewAttachment {
         volume: new.volume,
         device: new.device,
         tag: new.tag,
-        goes_with_server: new.goes_with_server.unwrap_or_default(),
+        delete_on_termination: new.delete_on_termination.unwrap_or_default(),
     };
     let (call, mut span) = cloud.open(&cx, "POST /servers/{id}/os-volume_attachments", Some(&id));
-    let made = span.note(cloud.servers.attach(&call, &caller, &id, &new).await).map_err(fault::accept)?;
-    Ok(Json(json!({ "volumeAttachment": shown(&made, cx.microversion) })))
+    let attachment = span.note(cloud.servers.attach(&call, &caller, &id, &new).await).map_err(fault::accept)?;
+    Ok(Json(json!({ "volumeAttachment": shown(&attachment, cx.microversion) })))
 }
 
 /// `PUT /servers/{id}/os-volume_attachments/{volume}`
@@ -127,20 +127,20 @@ pub(crate) async fn update(
     cx: RequestCx,
     caller: Caller,
     Path((id, volume)): Path<(String, String)>,
-    Body(changed): Body<One<Changed>>,
+    Body(request): Body<One<AttachmentUpdate>>,
 ) -> Result<StatusCode, Fault> {
     common::member(&caller)?;
-    if changed.volume != volume {
-        let had = cloud.servers.attachments(&caller, &id).await.map_err(fault::accept)?;
-        if had.iter().all(|had| had.volume.to_string() != volume) {
+    if request.volume != volume {
+        let attached = cloud.servers.attachments(&caller, &id).await.map_err(fault::accept)?;
+        if attached.iter().all(|attached| attached.volume.to_string() != volume) {
             return Err(Fault::not_found(format!("Volume {volume:.64} could not be found.")));
         }
-        return Err(fault::not_yet("exchange a server's volume for another one"));
+        return Err(fault::not_yet("swap a server's volume for another one"));
     }
-    let Some(goes) = changed.goes_with_server else { return Ok(StatusCode::ACCEPTED) };
+    let Some(delete_on_termination) = request.delete_on_termination else { return Ok(StatusCode::ACCEPTED) };
     let (call, mut span) = cloud.open(&cx, "PUT /servers/{id}/os-volume_attachments/{volume}", Some(&id));
-    let kept = cloud.servers.keep_volume(&call, &caller, &id, &volume, !goes).await;
-    span.note(kept).map_err(fault::accept)?;
+    let result = cloud.servers.set_keep_on_termination(&call, &caller, &id, &volume, !delete_on_termination).await;
+    span.note(result).map_err(fault::accept)?;
     Ok(StatusCode::ACCEPTED)
 }
 

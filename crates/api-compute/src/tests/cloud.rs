@@ -1,4 +1,4 @@
-//! A cell's state with one node, one image, two projects, and the family's router over it.
+//! Test fixture: a cell with one node, one image and two projects, and the compute router over it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ::servers::console::{self, ConsoleContext};
 use ::servers::{DeletedServer, Server, Servers, VmState};
-use api::{Authenticator, Platform, Unobserved};
+use api::{Authenticator, NoopObserver, Platform};
 use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
@@ -17,7 +17,7 @@ use identity::record::Project;
 use identity::{AuthError, Identity, Passwords, ProjectScope};
 use images::{Images, Limits, Status};
 use networks::Networks;
-use nodes::{Attendance, Hosts};
+use nodes::{Hosts, NodeSessions};
 use pki::Role;
 use placement::{Inventory, Node, Provider, ProviderId};
 use serde_json::{Value, json};
@@ -32,10 +32,10 @@ use world::{Mono, Wall, World};
 use crate::Compute;
 
 /// A token is `project:role`.
-struct Anyone;
+struct FakeAuthenticator;
 
 #[async_trait]
-impl Authenticator for Anyone {
+impl Authenticator for FakeAuthenticator {
     async fn authenticate(&self, token: &str) -> Result<Arc<identity::Caller>, AuthError> {
         let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
         let mut roles = vec![role.to_owned()];
@@ -64,40 +64,40 @@ impl Authenticator for Anyone {
     }
 }
 
-/// Every target is the coordinator in this process.
-struct Here(Arc<dyn rpc::Wire>);
+/// Routes every target to the coordinator in this process.
+struct LocalPeers(Arc<dyn rpc::Wire>);
 
-impl rpc::Peers for Here {
+impl rpc::Peers for LocalPeers {
     fn channel(&self, _target: &rpc::Target, cx: &telemetry::Cx) -> rpc::Channel {
         rpc::Channel::new(Arc::clone(&self.0), cx)
     }
 }
 
-/// Nobody is reached: the coordinator has no nodes to call.
-struct Nowhere;
+/// Reaches no peer: the coordinator has no nodes to call.
+struct NoPeers;
 
-impl rpc::Peers for Nowhere {
+impl rpc::Peers for NoPeers {
     fn channel(&self, target: &rpc::Target, _cx: &telemetry::Cx) -> rpc::Channel {
-        unreachable!("{target} does not attend")
+        unreachable!("{target} is not connected")
     }
 }
 
-/// A store of which an answer can be lost. Until it is asked again, what was accepted has come to its end.
-pub(super) struct Lossy {
+/// A store that can lose a commit response. The accepted operations finish before the caller retries.
+pub(super) struct LossyStore {
     store: store::engine::Engine,
     armed: AtomicBool,
-    /// Whoever holds this keeps it from being listed.
+    /// Holding this lock blocks snapshots of the store.
     pub(super) listing: tokio::sync::Mutex<()>,
 }
 
-impl Lossy {
+impl LossyStore {
     pub(super) fn lose_next(&self) {
         self.armed.store(true, Ordering::Relaxed);
     }
 }
 
 #[async_trait]
-impl store::double::Double for Lossy {
+impl store::double::Double for LossyStore {
     fn real(&self) -> &dyn Store {
         &self.store
     }
@@ -112,23 +112,23 @@ impl store::double::Double for Lossy {
             return self.store.commit(txn).await;
         }
         let mut end = Txn::new();
-        let works = txn.ops.iter().map(Op::key).filter(|key| key.as_bytes().starts_with(b"w/"));
-        works.for_each(|key| {
+        let operations = txn.ops.iter().map(Op::key).filter(|key| key.as_bytes().starts_with(b"w/"));
+        operations.for_each(|key| {
             end.preconditions.push(Precondition::Exists(key.clone()));
             end.delete(key.clone());
         });
         self.store.commit(txn).await?;
         self.store.commit(end).await?;
-        Err(CommitError::Unknown { reason: "the answer was lost".into() })
+        Err(CommitError::Unknown { reason: "the response was lost".into() })
     }
 }
 
-pub(super) struct Answer {
+pub(super) struct TestResponse {
     pub(super) status: StatusCode,
     body: Value,
 }
 
-impl Answer {
+impl TestResponse {
     #[track_caller]
     pub(super) fn is(self, status: u16) -> Value {
         assert_eq!(self.status.as_u16(), status, "{}", self.body);
@@ -142,7 +142,7 @@ pub(super) struct Cloud {
     pub(super) image: String,
     pub(super) ring: Arc<Ring>,
     pub(super) identity: Arc<Identity>,
-    pub(super) store: Arc<Lossy>,
+    pub(super) store: Arc<LossyStore>,
     pub(super) view: Arc<View>,
     pub(super) world: World,
     pub(super) directory: Arc<names::Directory>,
@@ -163,7 +163,7 @@ impl Cloud {
         std::fs::create_dir_all(&dir).unwrap();
         let world: World = world::os::OsHost::world(tokio::runtime::Handle::current(), &dir);
         let (armed, listing) = (AtomicBool::new(false), tokio::sync::Mutex::new(()));
-        let store = Arc::new(Lossy { store: store::memory::open(&world), armed, listing });
+        let store = Arc::new(LossyStore { store: store::memory::open(&world), armed, listing });
         let view = View::open(&world, Arc::clone(&store) as Arc<dyn Store>, indexes()).await.unwrap();
         ::servers::bootstrap(&view).await.unwrap();
         let image = populate(&world, &view).await;
@@ -171,7 +171,7 @@ impl Cloud {
     }
 
     /// The same cloud in a process that has just started.
-    pub(super) async fn anew(&self) -> Cloud {
+    pub(super) async fn restarted(&self) -> Cloud {
         let dir = self.dir.join("anew");
         std::fs::create_dir_all(&dir).unwrap();
         let (world, store) = (self.world.clone(), Arc::clone(&self.store));
@@ -179,10 +179,10 @@ impl Cloud {
         Cloud::over(world, store, view, self.image.clone(), dir).await
     }
 
-    async fn over(world: World, store: Arc<Lossy>, view: Arc<View>, image: String, dir: PathBuf) -> Cloud {
+    async fn over(world: World, store: Arc<LossyStore>, view: Arc<View>, image: String, dir: PathBuf) -> Cloud {
         let ring = Ring::new(&world, "test");
         let context =
-            ConsoleContext { view: Arc::clone(&view), attendance: Attendance::new(), peers: Arc::new(Nowhere) };
+            ConsoleContext { view: Arc::clone(&view), sessions: NodeSessions::new(), peers: Arc::new(NoPeers) };
         let services = tonic::service::Routes::new(console::service(&context));
         let server = rpc::Server::new(&ring, &Metrics::default(), rpc::Limits::default(), services);
         let wire = server.local(pki::Identity { cell: "cell".into(), role: Role::Api, name: "test".into() });
@@ -206,14 +206,14 @@ impl Cloud {
             view: Arc::clone(&view),
             world: world.clone(),
             ring: Arc::clone(&ring),
-            peers: Arc::new(Here(wire)),
+            peers: Arc::new(LocalPeers(wire)),
             coordinator: rpc::Target { role: Role::Coordinator, name: "main".into(), endpoint: String::new() },
             directory: Arc::clone(&directory),
         });
         let platform = Platform {
             world: world.clone(),
-            auth: Arc::new(Anyone),
-            observer: Arc::new(Unobserved),
+            auth: Arc::new(FakeAuthenticator),
+            observer: Arc::new(NoopObserver),
             region: "RegionOne".into(),
             public_url: "https://cloud".into(),
             replays: api::Replays::new(&world, &view),
@@ -222,33 +222,33 @@ impl Cloud {
         Cloud { router, table, image, ring, identity, store, view, world, directory, dir }
     }
 
-    pub(super) async fn send(&self, who: &str, version: &str, method: &str, path: &str, body: Value) -> Answer {
+    pub(super) async fn send(&self, token: &str, version: &str, method: &str, path: &str, body: Value) -> TestResponse {
         let mut request = Request::builder().method(method).uri(path);
         request = request.header("openstack-api-version", format!("compute {version}"));
-        if !who.is_empty() {
-            request = request.header("x-auth-token", who);
+        if !token.is_empty() {
+            request = request.header("x-auth-token", token);
         }
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let request = request.header("content-type", "application/json").body(Body::from(body)).unwrap();
         let response = self.router.clone().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
-        Answer { status: parts.status, body: serde_json::from_slice(&body).unwrap_or(Value::Null) }
+        TestResponse { status: parts.status, body: serde_json::from_slice(&body).unwrap_or(Value::Null) }
     }
 
-    pub(super) async fn get(&self, who: &str, version: &str, path: &str) -> Answer {
-        self.send(who, version, "GET", path, Value::Null).await
+    pub(super) async fn get(&self, token: &str, version: &str, path: &str) -> TestResponse {
+        self.send(token, version, "GET", path, Value::Null).await
     }
 
-    /// A new server without network, with more members in its body; its id.
-    pub(super) async fn server(&self, who: &str, name: &str, more: Value) -> String {
+    /// Creates a server without a network, with extra body fields. Returns its id.
+    pub(super) async fn server(&self, token: &str, name: &str, more: Value) -> String {
         let mut server = json!({ "name": name, "flavorRef": "1", "imageRef": self.image, "networks": "none" });
         server.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        let made = self.send(who, "2.96", "POST", "/servers", json!({ "server": server })).await.is(202);
-        made["server"]["id"].as_str().unwrap().to_owned()
+        let created = self.send(token, "2.96", "POST", "/servers", json!({ "server": server })).await.is(202);
+        created["server"]["id"].as_str().unwrap().to_owned()
     }
 
-    /// What a boot would do: the server runs on the node, and its work has ended.
+    /// Simulates a boot: the server is active on the node, and its operation has finished.
     pub(super) async fn build(&self, id: &str) {
         let mut txn = Txn::new();
         self.view.peek(|reader| {
@@ -264,8 +264,8 @@ impl Cloud {
         self.view.read(|_| ()).await.unwrap();
     }
 
-    /// As if all servers that there are had been made at one moment.
-    pub(super) async fn make_equally_old(&self) {
+    /// Sets the same creation time on all servers.
+    pub(super) async fn equalize_created_times(&self) {
         let aged = self.view.read(|reader| {
             let mut txn = Txn::new();
             for found in reader.all::<Server>() {
@@ -277,7 +277,7 @@ impl Cloud {
         self.view.store().commit(aged.await.unwrap()).await.unwrap();
     }
 
-    /// Further nodes, which have nothing but their names.
+    /// Adds nodes that have only a name.
     pub(super) async fn nodes(&self, names: &[&str]) {
         let mut txn = Txn::new();
         for name in names {
@@ -289,7 +289,7 @@ impl Cloud {
         self.view.store().commit(txn).await.unwrap();
     }
 
-    /// A volume of `blue` with this many GiB; its id.
+    /// Creates a volume of `blue` with this many GiB. Returns its id.
     pub(super) async fn volume(&self, gib: u64) -> String {
         let now = self.world.wall();
         let volume = ::volumes::Volume {
@@ -308,12 +308,12 @@ impl Cloud {
             fault: None,
             snapshot_of: None,
             backup_of: None,
-            kept_metadata: BTreeMap::new(),
+            source_metadata: BTreeMap::new(),
             copy_of: None,
-            awaits: None,
-            is_void: false,
-            kind: None,
-            sealed: None,
+            pending_snapshot: None,
+            is_failed_copy: false,
+            volume_type: None,
+            encryption: None,
             is_read_only: None,
             failed_migration: None,
             properties: None,
@@ -326,21 +326,22 @@ impl Cloud {
         volume.id.to_string()
     }
 
-    /// The network that all projects share, which is made with its subnet.
+    /// Creates the network that all projects share, with its subnet.
     pub(super) async fn shared_network(&self) -> networks::NetworkId {
         let (networks, project) = (Networks::new(&self.world, Arc::clone(&self.view)), "admin".parse().unwrap());
         networks.bootstrap(&project, &[]).await.unwrap();
-        let who = networks::Who { project, admin: true };
-        self.view.read(|reader| networks::default_network(reader, &who)).await.unwrap().unwrap().unwrap()
+        let requester = networks::Requester { project, admin: true };
+        self.view.read(|reader| networks::default_network(reader, &requester)).await.unwrap().unwrap().unwrap()
     }
 
-    /// Gives a server a card on a network of its project.
+    /// Attaches a NIC to a server, on a network of its project.
     pub(super) async fn plug(&self, id: &str) {
         let networks = Networks::new(&self.world, Arc::clone(&self.view));
         let server = self.view.peek(|reader| reader.get::<Server>(&id).unwrap().unwrap().0);
-        let who = networks::Who { project: server.project.clone(), admin: false };
+        let requester = networks::Requester { project: server.project.clone(), admin: false };
         let new = networks::network::NewNetwork::default();
-        let network = networks.decide(&who, |plan| networks::network::create(plan, new.clone())).await.unwrap().id;
+        let network =
+            networks.decide(&requester, |plan| networks::network::create(plan, new.clone())).await.unwrap().id;
         let requests = [networks::PortRequest::Network { network, fixed_ip: None }];
         let needs = networks::ServerNeeds {
             server: server.id.guest(),
@@ -350,7 +351,7 @@ impl Cloud {
             node: Some("node-1"),
             zone: "nova",
         };
-        let ports = networks.decide(&who, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
+        let ports = networks.decide(&requester, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
         let mut txn = Txn::new();
         self.view.peek(|reader| {
             let (server, revision) = reader.get::<Server>(&id).unwrap().unwrap();
@@ -360,27 +361,27 @@ impl Cloud {
         self.store.commit(txn).await.unwrap();
     }
 
-    /// What a deletion leaves of a server, at this time after its creation in seconds.
-    pub(super) async fn end(&self, id: &str, after_secs: u64) {
+    /// Replaces a server with its deleted record, dated this many seconds after its creation.
+    pub(super) async fn mark_deleted(&self, id: &str, after_secs: u64) {
         let mut txn = Txn::new();
         self.view.peek(|reader| {
             let (server, revision) = reader.get::<Server>(&id).unwrap().unwrap();
             let end = Wall::from_micros(server.created.as_micros() + after_secs * 1_000_000);
             txn.remove(server.key(), revision);
-            let left = DeletedServer(Server { task: None, updated: end, terminated: Some(end), ..server });
-            txn.create(left.key(), left.encode());
+            let deleted = DeletedServer(Server { task: None, updated: end, terminated: Some(end), ..server });
+            txn.create(deleted.key(), deleted.encode());
         });
         self.view.store().commit(txn).await.unwrap();
         self.view.read(|_| ()).await.unwrap();
     }
 
-    /// The time by which durations are measured.
+    /// The monotonic time.
     pub(super) fn now(&self) -> Mono {
         self.world.now()
     }
 
-    /// Works that were accepted and have not ended.
-    pub(super) fn works(&self) -> usize {
+    /// The number of unfinished operations.
+    pub(super) fn operations(&self) -> usize {
         self.view.peek(|reader| reader.range(KeyRange::prefix(b"w/work/")).count())
     }
 
@@ -389,7 +390,7 @@ impl Cloud {
         self.view.peek(|reader| reader.range(KeyRange::all()).filter(|(key, _)| key.to_text().contains(id)).count())
     }
 
-    /// Servers that nobody has asked to delete.
+    /// The number of servers that are not being deleted.
     pub(super) async fn live_servers(&self) -> usize {
         let live = |reader: &store::Reader<'_>| {
             reader
@@ -400,18 +401,18 @@ impl Cloud {
         self.view.read(live).await.unwrap()
     }
 
-    /// What a death within a request for several servers leaves: its first one, and that it was made.
-    pub(super) async fn forget_all_but_one_made(&self) {
-        let kept = self.view.read(|reader| {
-            reader.range(idempotency::Kept::all()).next().map(|(key, entry)| (key.clone(), entry.clone()))
+    /// Simulates a crash during a multi-server request: its idempotency record lists only the first server.
+    pub(super) async fn truncate_replay_record(&self) {
+        let replay = self.view.read(|reader| {
+            reader.range(idempotency::IdempotencyRecord::all()).next().map(|(key, entry)| (key.clone(), entry.clone()))
         });
-        let (key, entry) = kept.await.unwrap().unwrap();
-        let (mut kept, revision) = idempotency::Kept::decode_entry(&entry).unwrap();
-        assert_eq!(kept.made.len(), 3);
-        kept.made.truncate(1);
-        (kept.answer, kept.at) = (Default::default(), Wall::from_micros(kept.at.as_micros() - 3_600_000_000));
+        let (key, entry) = replay.await.unwrap().unwrap();
+        let (mut replay, revision) = idempotency::IdempotencyRecord::decode_entry(&entry).unwrap();
+        assert_eq!(replay.created.len(), 3);
+        replay.created.truncate(1);
+        (replay.answer, replay.at) = (Default::default(), Wall::from_micros(replay.at.as_micros() - 3_600_000_000));
         let mut txn = Txn::new();
-        txn.replace(key, revision, kept.encode());
+        txn.replace(key, revision, replay.encode());
         self.view.store().commit(txn).await.unwrap();
     }
 
@@ -426,7 +427,7 @@ fn indexes() -> Vec<store::Index> {
     own.into_iter().chain(all).flatten().collect()
 }
 
-/// A node, projects, and an image that can be booted; the image's id.
+/// Creates a node, projects and a bootable image. Returns the image's id.
 async fn populate(world: &World, view: &View) -> String {
     let provider = Provider {
         inventories: [("VCPU", 8), ("MEMORY_MB", 65_536), ("DISK_GB", 1000)]

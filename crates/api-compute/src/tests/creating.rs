@@ -1,4 +1,4 @@
-//! What `POST /servers` takes beyond the usual: hints, files, tags, and the forms of old clients.
+//! Less common options of `POST /servers`: hints, files, tags and legacy request forms.
 
 use std::sync::Arc;
 
@@ -6,14 +6,14 @@ use ::servers::{Server, UserData};
 use networks::network::{self, NewNetwork};
 use networks::policy::{self, NewPolicy, Object, Target};
 use networks::subnet::{self, Gateway, NewSubnet};
-use networks::{GroupId, NetworkId, Networks, Who, group};
+use networks::{GroupId, NetworkId, Networks, Requester, group};
 use serde_json::{Value, json};
 use store::Record;
 
 use super::cloud::Cloud;
 use super::{ADMIN, BLUE};
 
-/// A cloud in which the project may have as many servers as it wants.
+/// A cloud in which the project has unlimited server quotas.
 async fn unlimited() -> Cloud {
     let cloud = Cloud::new().await;
     let limits = json!({ "quota_set": { "instances": -1, "cores": -1, "ram": -1 } });
@@ -22,12 +22,12 @@ async fn unlimited() -> Cloud {
 }
 
 impl Cloud {
-    /// A request for a server with more members in its body, and others beside it.
-    async fn ask(&self, version: &str, more: Value, beside: Value) -> super::cloud::Answer {
+    /// Posts a server with extra fields in the `server` object and at the top level.
+    async fn post_server(&self, version: &str, more: Value, top_level: Value) -> super::cloud::TestResponse {
         let mut server = json!({ "name": "n", "flavorRef": "1", "imageRef": self.image });
         server.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         let mut body = json!({ "server": server });
-        body.as_object_mut().unwrap().extend(beside.as_object().unwrap().clone());
+        body.as_object_mut().unwrap().extend(top_level.as_object().unwrap().clone());
         self.send(BLUE, version, "POST", "/servers", body).await
     }
 
@@ -36,10 +36,10 @@ impl Cloud {
     }
 
     /// A network with a subnet, and the group `web`.
-    async fn networks_of(&self, who: &Who) -> (NetworkId, GroupId) {
+    async fn networks_of(&self, requester: &Requester) -> (NetworkId, GroupId) {
         let networks = self.networks();
-        let made = networks.decide(who, |plan| network::create(plan, NewNetwork::default()));
-        let network = made.await.unwrap().id;
+        let created = networks.decide(requester, |plan| network::create(plan, NewNetwork::default()));
+        let network = created.await.unwrap().id;
         let new = NewSubnet {
             network,
             name: String::new(),
@@ -55,19 +55,19 @@ impl Cloud {
             address_mode: None,
             service_types: Vec::new(),
         };
-        networks.decide(who, |plan| subnet::create(plan, new.clone())).await.unwrap();
-        let made = networks.decide(who, |plan| group::create(plan, "web".into(), String::new(), None));
-        (network, made.await.unwrap().id)
+        networks.decide(requester, |plan| subnet::create(plan, new.clone())).await.unwrap();
+        let created = networks.decide(requester, |plan| group::create(plan, "web".into(), String::new(), None));
+        (network, created.await.unwrap().id)
     }
 
-    async fn record(&self, made: &Value) -> Server {
-        let id = made["server"]["id"].as_str().unwrap().to_owned();
+    async fn record(&self, created: &Value) -> Server {
+        let id = created["server"]["id"].as_str().unwrap().to_owned();
         self.view.read(|reader| reader.get::<Server>(&id).unwrap().unwrap().0).await.unwrap()
     }
 }
 
 #[tokio::test]
-async fn hints_are_kept_as_far_as_their_owner_sees() {
+async fn hints_retain_only_servers_visible_to_the_owner() {
     let cloud = unlimited().await;
     let own = cloud.server(BLUE, "own", json!({})).await;
     let foreign = cloud.server("red:member", "foreign", json!({})).await;
@@ -81,12 +81,12 @@ async fn hints_are_kept_as_far_as_their_owner_sees() {
         (json!({ "build_near_host_ip": "10.1.2.3", "cidr": "/16" }), vec!["build_near_host_ip 10.1.0.0/16".to_owned()]),
     ] {
         for name in ["os:scheduler_hints", "OS-SCH-HNT:scheduler_hints"] {
-            let made = cloud.ask("2.1", json!({}), json!({ name: hints })).await.is(202);
-            let server = cloud.record(&made).await;
+            let created = cloud.post_server("2.1", json!({}), json!({ name: hints })).await.is(202);
+            let server = cloud.record(&created).await;
             assert_eq!(server.hints.lines(), lines, "{name} {hints}");
         }
     }
-    for (hints, said) in [
+    for (hints, expected) in [
         (json!({ "same_host": "web" }), "same_host"),
         (json!({ "different_host": [7] }), "different_host"),
         (json!({ "cidr": "/24" }), "no effect without build_near_host_ip"),
@@ -94,14 +94,14 @@ async fn hints_are_kept_as_far_as_their_owner_sees() {
         (json!({ "query": "[\">=\",\"$free_ram_mb\",1024]" }), "query"),
         (json!({ "target_cell": "cell1" }), "target_cell"),
     ] {
-        let refused = cloud.ask("2.1", json!({}), json!({ "os:scheduler_hints": hints })).await.is(400);
+        let refused = cloud.post_server("2.1", json!({}), json!({ "os:scheduler_hints": hints })).await.is(400);
         let message = refused["badRequest"]["message"].as_str().unwrap().to_owned();
-        assert!(message.contains(said), "{hints}: {message}");
+        assert!(message.contains(expected), "{hints}: {message}");
     }
 }
 
 #[tokio::test]
-async fn group_says_how_many_servers_a_host_may_have() {
+async fn group_accepts_max_server_per_host() {
     let cloud = unlimited().await;
     let group =
         |policy: &str, rules: Value| json!({ "server_group": { "name": "g", "policy": policy, "rules": rules } });
@@ -110,8 +110,9 @@ async fn group_says_how_many_servers_a_host_may_have() {
         (json!({ "max_server_per_host": 1 }), json!({ "max_server_per_host": 1 })),
         (json!({ "max_server_per_host": "3" }), json!({ "max_server_per_host": 3 })),
     ] {
-        let made = cloud.send(BLUE, "2.64", "POST", "/os-server-groups", group("anti-affinity", rules)).await.is(200);
-        let path = format!("/os-server-groups/{}", made["server_group"]["id"].as_str().unwrap());
+        let created =
+            cloud.send(BLUE, "2.64", "POST", "/os-server-groups", group("anti-affinity", rules)).await.is(200);
+        let path = format!("/os-server-groups/{}", created["server_group"]["id"].as_str().unwrap());
         assert_eq!(cloud.get(BLUE, "2.64", &path).await.is(200)["server_group"]["rules"], shown);
     }
     for (policy, most) in [("anti-affinity", 0), ("affinity", 2), ("soft-anti-affinity", 2)] {
@@ -121,23 +122,25 @@ async fn group_says_how_many_servers_a_host_may_have() {
 }
 
 #[tokio::test]
-async fn files_are_kept_within_their_quotas() {
+async fn injected_files_are_limited_by_quotas() {
     let cloud = unlimited().await;
     let file = |path: &str, contents: &str| json!({ "path": path, "contents": contents });
-    let ask =
-        async |files: Value| cloud.ask("2.56", json!({ "networks": "none", "personality": files }), json!({})).await;
-    let made = ask(json!([file("/etc/motd", "aGVs\nbG8="), file("/etc/none", "")])).await.is(202);
-    let server = cloud.record(&made).await;
+    let ask = async |files: Value| {
+        cloud.post_server("2.56", json!({ "networks": "none", "personality": files }), json!({})).await
+    };
+    let created = ask(json!([file("/etc/motd", "aGVs\nbG8="), file("/etc/none", "")])).await.is(202);
+    let server = cloud.record(&created).await;
     assert!(server.has_files && !server.has_user_data);
-    let kept = cloud.view.read(|reader| reader.entry(&UserData::key_of(&server.id)).map(UserData::decode_entry)).await;
-    let (kept, _) = kept.unwrap().unwrap().unwrap();
-    let files: Vec<_> = kept.files.iter().map(|file| (&*file.path, &*file.content)).collect();
+    let stored =
+        cloud.view.read(|reader| reader.entry(&UserData::key_of(&server.id)).map(UserData::decode_entry)).await;
+    let (stored, _) = stored.unwrap().unwrap().unwrap();
+    let files: Vec<_> = stored.files.iter().map(|file| (&*file.path, &*file.content)).collect();
     assert_eq!(files, [("/etc/motd", &b"hello"[..]), ("/etc/none", b"")]);
     assert_eq!(
         cloud.get(ADMIN, "2.3", &format!("/servers/{}", server.id)).await.is(200)["server"]["OS-EXT-SRV-ATTR:user_data"],
         Value::Null
     );
-    // As many and as large as `/limits` says, and one more.
+    // Up to the count and sizes that `/limits` reports, and just over.
     let large = |bytes: usize| "AAAA".repeat(bytes / 3);
     ask(Value::from(vec![file("/a", &large(10_239)); 5])).await.is(202);
     ask(Value::from(vec![file("/a", ""); 6])).await.is(403);
@@ -154,25 +157,25 @@ async fn files_are_kept_within_their_quotas() {
 }
 
 #[tokio::test]
-async fn server_takes_networks_and_groups_that_are_shared() {
+async fn server_can_use_shared_networks_and_groups() {
     let cloud = unlimited().await;
     let networks = cloud.networks();
-    let red = Who { project: "red".parse().unwrap(), admin: false };
+    let red = Requester { project: "red".parse().unwrap(), admin: false };
     let (network, group) = cloud.networks_of(&red).await;
     let body = json!({ "networks": [{ "uuid": network.to_string() }], "security_groups": [{ "name": "web" }] });
-    cloud.ask("2.96", body.clone(), json!({})).await.is(400);
+    cloud.post_server("2.96", body.clone(), json!({})).await.is(400);
     for object in [Object::Network(network), Object::SecurityGroup(group)] {
         let new = NewPolicy { project: None, object, target: Target::Project("blue".parse().unwrap()) };
         networks.decide(&red, |plan| policy::create(plan, new.clone())).await.unwrap();
     }
-    let made = cloud.ask("2.96", body, json!({})).await.is(202);
-    assert_eq!(cloud.record(&made).await.security_groups, [(group.to_string(), "web".to_owned())]);
+    let created = cloud.post_server("2.96", body, json!({})).await.is(202);
+    assert_eq!(cloud.record(&created).await.security_groups, [(group.to_string(), "web".to_owned())]);
     let listed = cloud.get(BLUE, "2.1", "/os-networks").await.is(200);
     assert_eq!(listed["networks"][0]["id"], network.to_string());
 }
 
 #[tokio::test]
-async fn devices_have_tags_in_versions_that_know_them() {
+async fn device_tags_depend_on_microversion() {
     let cloud = unlimited().await;
     let network = cloud.shared_network().await.to_string();
     let disk = |more: Value| {
@@ -181,8 +184,8 @@ async fn devices_have_tags_in_versions_that_know_them() {
         disk.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         json!({ "networks": [], "block_device_mapping_v2": [disk] })
     };
-    let (card, tagged) = (json!({ "networks": [{ "uuid": network, "tag": "dmz" }] }), disk(json!({ "tag": "root" })));
-    for (version, of_card, of_disk) in [
+    let (nic, tagged) = (json!({ "networks": [{ "uuid": network, "tag": "dmz" }] }), disk(json!({ "tag": "root" })));
+    for (version, of_nic, of_disk) in [
         ("2.31", 400, 400),
         ("2.32", 202, 202),
         ("2.36", 202, 400),
@@ -190,22 +193,24 @@ async fn devices_have_tags_in_versions_that_know_them() {
         ("2.41", 400, 400),
         ("2.42", 202, 202),
     ] {
-        cloud.ask(version, card.clone(), json!({})).await.is(of_card);
-        cloud.ask(version, tagged.clone(), json!({})).await.is(of_disk);
+        cloud.post_server(version, nic.clone(), json!({})).await.is(of_nic);
+        cloud.post_server(version, tagged.clone(), json!({})).await.is(of_disk);
     }
-    let made = cloud.ask("2.96", tagged, json!({})).await.is(202);
-    assert_eq!(cloud.record(&made).await.disk_tag.as_deref(), Some("root"));
-    let made = cloud.ask("2.96", card, json!({})).await.is(202);
-    let id = made["server"]["id"].as_str().unwrap();
+    let created = cloud.post_server("2.96", tagged, json!({})).await.is(202);
+    assert_eq!(cloud.record(&created).await.disk_tag.as_deref(), Some("root"));
+    let created = cloud.post_server("2.96", nic, json!({})).await.is(202);
+    let id = created["server"]["id"].as_str().unwrap();
     cloud.build(id).await;
     cloud.plug(id).await;
     let path = format!("/servers/{id}/os-interface");
     assert_eq!(cloud.get(BLUE, "2.70", &path).await.is(200)["interfaceAttachments"][0]["tag"], "dmz");
     assert!(cloud.get(BLUE, "2.69", &path).await.is(200)["interfaceAttachments"][0].get("tag").is_none());
-    // What else is said of the disk is obeyed, or refused by name.
-    let made =
-        cloud.ask("2.96", disk(json!({ "disk_bus": "scsi", "device_name": "/dev/vda" })), json!({})).await.is(202);
-    assert_eq!(cloud.record(&made).await.content.hardware["hw_disk_bus"], "scsi");
+    // Other disk options are applied, or rejected with the field's name.
+    let created = cloud
+        .post_server("2.96", disk(json!({ "disk_bus": "scsi", "device_name": "/dev/vda" })), json!({}))
+        .await
+        .is(202);
+    assert_eq!(cloud.record(&created).await.content.hardware["hw_disk_bus"], "scsi");
     for (member, value) in [
         ("disk_bus", json!("fdc")),
         ("device_type", json!("cdrom")),
@@ -214,13 +219,13 @@ async fn devices_have_tags_in_versions_that_know_them() {
         ("volume_type", json!("fast")),
         ("no_device", json!(true)),
     ] {
-        let refused = cloud.ask("2.96", disk(json!({ member: value })), json!({})).await.is(400);
+        let refused = cloud.post_server("2.96", disk(json!({ member: value })), json!({})).await.is(400);
         assert!(refused["badRequest"]["message"].as_str().unwrap().contains(member), "{refused}");
     }
 }
 
 #[tokio::test]
-async fn forms_of_old_clients_are_understood() {
+async fn legacy_request_forms_are_accepted() {
     let cloud = unlimited().await;
     cloud.send(BLUE, "2.1", "POST", "/os-keypairs", json!({ "keypair": { "name": "k" } })).await.is(200);
     for (member, key) in [
@@ -228,10 +233,10 @@ async fn forms_of_old_clients_are_understood() {
         (json!({ "key_name": "" }), None),
         (json!({ "key_name": null, "config_drive": "" }), None),
     ] {
-        let made = cloud.ask("2.1", member, json!({})).await.is(202);
-        assert_eq!(cloud.record(&made).await.key.map(|(name, _)| name).as_deref(), key);
+        let created = cloud.post_server("2.1", member, json!({})).await.is(202);
+        assert_eq!(cloud.record(&created).await.key.map(|(name, _)| name).as_deref(), key);
     }
-    for (said, names_request) in [
+    for (flag, names_request) in [
         (json!("True"), true),
         (json!("1"), true),
         (json!(1), true),
@@ -239,10 +244,10 @@ async fn forms_of_old_clients_are_understood() {
         (json!(""), false),
         (json!(null), false),
     ] {
-        let disk = json!({ "boot_index": 0, "image_id": cloud.image, "delete_on_termination": said });
-        let more = json!({ "return_reservation_id": said, "block_device_mapping_v2": [disk] });
-        let made = cloud.ask("2.1", more, json!({})).await.is(202);
-        assert_eq!(made.get("reservation_id").is_some(), names_request, "{said}");
+        let disk = json!({ "boot_index": 0, "image_id": cloud.image, "delete_on_termination": flag });
+        let more = json!({ "return_reservation_id": flag, "block_device_mapping_v2": [disk] });
+        let created = cloud.post_server("2.1", more, json!({})).await.is(202);
+        assert_eq!(created.get("reservation_id").is_some(), names_request, "{flag}");
     }
-    cloud.ask("2.1", json!({ "return_reservation_id": "perhaps" }), json!({})).await.is(400);
+    cloud.post_server("2.1", json!({ "return_reservation_id": "perhaps" }), json!({})).await.is(400);
 }

@@ -1,4 +1,4 @@
-//! Bodies and parameters are as they are declared, and the API's description tells them.
+//! Bodies and parameters follow their declarations, and the API description documents them.
 
 use api::schema::Schema;
 use http::Method;
@@ -8,7 +8,7 @@ use super::BLUE;
 use super::cloud::Cloud;
 
 #[tokio::test]
-async fn members_come_and_go_with_microversions() {
+async fn body_fields_depend_on_microversion() {
     let cloud = Cloud::new().await;
     for (version, member, status) in [
         ("2.18", json!({ "description": "d" }), 400),
@@ -35,24 +35,24 @@ fn every_body_that_is_read_is_declared() {
     let with_body = routes.iter().filter(|route| [Method::POST, Method::PUT].contains(&route.method));
     let undeclared = with_body.filter(|route| matches!(route.about.body, None | Some(Schema::Any)));
     let undeclared: Vec<&str> = undeclared.map(|route| route.path.as_str()).collect();
-    // A tag is in the path. All others answer that this is not possible yet, whatever the body is.
+    // The tag is in the path. The other routes answer "not supported yet" for any body.
     let known = ["/servers/{id}/tags/{tag}", "/os-aggregates/{id}/images"];
     assert_eq!(undeclared, known);
 }
 
 #[tokio::test]
-async fn description_tells_parameters_without_effect() {
+async fn description_marks_ignored_parameters() {
     let cloud = Cloud::new().await;
     let document = cloud.get("", "2.1", "/openapi.json").await.is(200);
     assert_eq!(document["info"]["title"], "Compute");
-    let told = |path: &str, name: &str| {
+    let description = |path: &str, name: &str| {
         let all = document["paths"][path]["get"]["parameters"].as_array().unwrap();
         all.iter().find(|param| param["name"] == name).and_then(|param| param["description"].as_str()).unwrap()
     };
     for (path, name) in [("/limits", "reserved"), ("/os-migrations", "hidden")] {
-        assert!(told(path, name).starts_with("Without effect: "), "{path} {name}");
+        assert!(description(path, name).starts_with("Without effect: "), "{path} {name}");
     }
-    assert_eq!(told("/servers/detail", "uuid"), "The id. For administrators.");
+    assert_eq!(description("/servers/detail", "uuid"), "The id. For administrators.");
     let action = &document["paths"]["/servers/{id}/action"]["post"]["requestBody"]["content"]["application/json"];
     assert_ne!(action["schema"]["properties"]["reboot"]["properties"]["type"], Value::Null);
 }

@@ -1,4 +1,4 @@
-//! Deleted servers are told of for a while to those who ask for them, and their hours count.
+//! Deleted servers are listed on request for a while, and their hours count towards usage.
 
 use serde_json::{Value, json};
 
@@ -12,21 +12,21 @@ fn names(servers: &Value) -> String {
 }
 
 #[tokio::test]
-async fn deleted_servers_are_listed_only_if_asked_for() {
+async fn deleted_servers_are_listed_only_on_request() {
     let cloud = Cloud::new().await;
     let gone = cloud.server(BLUE, "gone", json!({})).await;
-    let kept = cloud.server(BLUE, "kept", json!({})).await;
+    let remaining = cloud.server(BLUE, "kept", json!({})).await;
     cloud.server("red:member", "other", json!({})).await;
-    for id in [&gone, &kept] {
+    for id in [&gone, &remaining] {
         cloud.build(id).await;
     }
-    cloud.end(&gone, 60).await;
+    cloud.mark_deleted(&gone, 60).await;
     cloud.get(BLUE, "2.1", &format!("/servers/{gone}")).await.is(404);
-    for (who, query, want) in [
+    for (token, query, want) in [
         (BLUE, "", "kept"),
         (BLUE, "?changes-since=2000-01-01T00:00:00Z", "kept gone"),
         (BLUE, "?changes-since=2999-01-01T00:00:00Z", ""),
-        // As with Nova, others than administrators have no such filter.
+        // As in Nova, only administrators have this filter.
         (BLUE, "?deleted=true", "kept"),
         (ADMIN, "?all_tenants=1&deleted=true", "gone"),
         (ADMIN, "?all_tenants=1&status=deleted", "gone"),
@@ -38,22 +38,22 @@ async fn deleted_servers_are_listed_only_if_asked_for() {
             "gone kept other",
         ),
     ] {
-        let found = cloud.get(who, "2.1", &format!("/servers{query}")).await.is(200);
-        assert_eq!(names(&found), want, "{who} {query}");
+        let found = cloud.get(token, "2.1", &format!("/servers{query}")).await.is(200);
+        assert_eq!(names(&found), want, "{token} {query}");
     }
     cloud.get(BLUE, "2.1", "/servers?status=DELETED").await.is(403);
     let shown = cloud.get(BLUE, "2.1", "/servers/detail?changes-since=2000-01-01T00:00:00Z&name=gone").await.is(200);
     let shown = &shown["servers"][0];
     assert_eq!((&shown["status"], &shown["OS-EXT-STS:vm_state"]), (&json!("DELETED"), &json!("deleted")));
     assert_ne!(shown["OS-SRV-USG:terminated_at"], Value::Null);
-    // A page goes on behind a server that was deleted since.
-    let next = cloud.get(BLUE, "2.1", &format!("/servers?marker={kept}")).await.is(200);
+    // Pagination continues after a marker that has since been deleted.
+    let next = cloud.get(BLUE, "2.1", &format!("/servers?marker={remaining}")).await.is(200);
     assert_eq!(names(&next), "");
-    cloud.end(&kept, 60).await;
-    cloud.get(BLUE, "2.1", &format!("/servers?marker={kept}")).await.is(200);
+    cloud.mark_deleted(&remaining, 60).await;
+    cloud.get(BLUE, "2.1", &format!("/servers?marker={remaining}")).await.is(200);
 }
 
-/// All pages of a project's usage, as Horizon asks for them: until one is empty.
+/// Fetches all pages of a project's usage as Horizon does: until one is empty.
 async fn pages(cloud: &Cloud, limit: usize) -> Vec<Value> {
     let (mut pages, mut marker) = (Vec::new(), String::new());
     loop {
@@ -65,19 +65,19 @@ async fn pages(cloud: &Cloud, limit: usize) -> Vec<Value> {
         };
         marker = format!("&marker={}", servers.last().unwrap()["instance_id"].as_str().unwrap());
         pages.push(page);
-        assert!(pages.len() < 10, "it goes on for ever");
+        assert!(pages.len() < 10, "pagination does not terminate");
     }
 }
 
 #[tokio::test]
-async fn usage_of_a_project_has_pages_that_end() {
+async fn project_usage_pagination_terminates() {
     let cloud = Cloud::new().await;
     let mut ids = Vec::new();
     for name in ["a", "b", "c"] {
         ids.push(cloud.server(BLUE, name, json!({})).await);
         cloud.build(ids.last().unwrap()).await;
     }
-    cloud.end(&ids[1], 7200).await;
+    cloud.mark_deleted(&ids[1], 7200).await;
     let two = pages(&cloud, 2).await;
     let servers = |pages: &[Value]| -> Vec<Value> {
         let all = pages.iter().flat_map(|page| page["tenant_usage"]["server_usages"].as_array().unwrap());

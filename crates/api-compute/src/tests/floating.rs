@@ -1,20 +1,20 @@
-//! Floating IPs of servers, by the calls that old clients make.
+//! Floating IPs of servers, through the legacy calls.
 
 use std::net::IpAddr;
 
-use config::{Scope, Slot, Wish};
+use config::{ChangeRequest, Scope, Slot};
 use networks::network::{self, NewNetwork};
 use networks::port;
-use networks::router::{self, Interface, NewRouter, WantedGateway};
+use networks::router::{self, GatewayRequest, Interface, NewRouter};
 use networks::subnet::{self, Gateway, NewSubnet, Range};
-use networks::{NetworkId, Provider, SubnetId, Who};
+use networks::{NetworkId, Provider, Requester, SubnetId};
 use serde_json::json;
 
 use super::BLUE;
 use super::cloud::Cloud;
 
 impl Cloud {
-    async fn range(&self, who: &Who, network: NetworkId, cidr: &str) -> SubnetId {
+    async fn create_subnet(&self, requester: &Requester, network: NetworkId, cidr: &str) -> SubnetId {
         let new = NewSubnet {
             network,
             name: String::new(),
@@ -30,47 +30,50 @@ impl Cloud {
             address_mode: None,
             service_types: Vec::new(),
         };
-        self.networks().decide(who, |plan| subnet::create(plan, new.clone())).await.unwrap().id
+        self.networks().decide(requester, |plan| subnet::create(plan, new.clone())).await.unwrap().id
     }
 
-    /// A server of `blue` behind a router that leads to the external network `public`; the server's id and address.
+    /// Creates a server of `blue` behind a router with a gateway on the external network `public`. Returns the server's
+    /// id and address.
     async fn behind_a_router(&self) -> (String, IpAddr) {
         let id = self.server(BLUE, "web", json!({})).await;
         self.build(&id).await;
         self.plug(&id).await;
         let slot = Slot { key: "network.physnets".into(), scope: Scope::Cell };
-        config::change(&self.world, &self.view, "operator", &Wish::Set(slot, "outer:br-ex".into())).await.unwrap();
+        config::change(&self.world, &self.view, "operator", &ChangeRequest::Set(slot, "outer:br-ex".into()))
+            .await
+            .unwrap();
         let networks = self.networks();
-        let boss = Who { project: "admin".parse().unwrap(), admin: true };
-        let blue = Who { project: "blue".parse().unwrap(), admin: false };
+        let admin = Requester { project: "admin".parse().unwrap(), admin: true };
+        let blue = Requester { project: "blue".parse().unwrap(), admin: false };
         let provider = Some(Provider { physical: "outer".into(), vlan: None });
         let public = NewNetwork { name: "public".into(), external: true, provider, ..NewNetwork::default() };
-        let public = networks.decide(&boss, |plan| network::create(plan, public.clone())).await.unwrap().id;
-        self.range(&boss, public, "203.0.113.0/24").await;
+        let public = networks.decide(&admin, |plan| network::create(plan, public.clone())).await.unwrap().id;
+        self.create_subnet(&admin, public, "203.0.113.0/24").await;
         let server = self.view.peek(|reader| reader.get::<::servers::Server>(&id).unwrap().unwrap().0);
-        let card = self.view.peek(|reader| ::networks::ports_of(reader, server.id.guest()).unwrap().remove(0).0);
-        let inner = self.range(&blue, card.network, "10.1.0.0/24").await;
-        let wanted = port::WantedIp { subnet: Some(inner), address: None };
+        let nic = self.view.peek(|reader| ::networks::ports_of(reader, server.id.guest()).unwrap().remove(0).0);
+        let inner = self.create_subnet(&blue, nic.network, "10.1.0.0/24").await;
+        let wanted = port::IpRequest { subnet: Some(inner), address: None };
         let change = port::Change { fixed_ips: Some(vec![wanted]), ..Default::default() };
-        let card = networks.decide(&blue, |plan| port::update(plan, card.id, change.clone())).await.unwrap();
-        let gateway = Some(WantedGateway { network: public, snat: None, addresses: None });
+        let nic = networks.decide(&blue, |plan| port::update(plan, nic.id, change.clone())).await.unwrap();
+        let gateway = Some(GatewayRequest { network: public, snat: None, addresses: None });
         let new = NewRouter { gateway, ..NewRouter::default() };
         let router = networks.decide(&blue, |plan| router::create(plan, new.clone())).await.unwrap().id;
-        let leg = networks.decide(&blue, |plan| router::add_interface(plan, router, Interface::Subnet(inner)));
-        leg.await.unwrap();
-        (id, card.fixed_ips[0].address)
+        let interface = networks.decide(&blue, |plan| router::add_interface(plan, router, Interface::Subnet(inner)));
+        interface.await.unwrap();
+        (id, nic.fixed_ips[0].address)
     }
 }
 
 #[tokio::test]
-async fn old_clients_lead_floating_ips_to_servers() {
+async fn legacy_api_associates_floating_ips() {
     let cloud = Cloud::new().await;
     cloud.send(BLUE, "2.1", "POST", "/os-floating-ips", json!({ "pool": "public" })).await.is(404);
     let (id, fixed) = cloud.behind_a_router().await;
     let pools = cloud.get(BLUE, "2.1", "/os-floating-ip-pools").await.is(200);
     assert_eq!(pools, json!({ "floating_ip_pools": [{ "name": "public" }] }));
-    let made = cloud.send(BLUE, "2.1", "POST", "/os-floating-ips", json!({ "pool": "public" })).await.is(200);
-    let floating = made["floating_ip"].clone();
+    let created = cloud.send(BLUE, "2.1", "POST", "/os-floating-ips", json!({ "pool": "public" })).await.is(200);
+    let floating = created["floating_ip"].clone();
     let action = format!("/servers/{id}/action");
     let body = |verb: &str, more: serde_json::Value| {
         let mut inner = json!({ "address": floating["ip"] });
@@ -85,8 +88,8 @@ async fn old_clients_lead_floating_ips_to_servers() {
     cloud.send(BLUE, "2.43", "POST", &action, add).await.is(202);
 
     let path = format!("/os-floating-ips/{}", floating["id"].as_str().unwrap());
-    let led = cloud.get(BLUE, "2.1", &path).await.is(200)["floating_ip"].clone();
-    assert_eq!((&led["instance_id"], &led["fixed_ip"]), (&json!(id), &json!(fixed)));
+    let associated = cloud.get(BLUE, "2.1", &path).await.is(200)["floating_ip"].clone();
+    assert_eq!((&associated["instance_id"], &associated["fixed_ip"]), (&json!(id), &json!(fixed)));
     cloud.get(BLUE, "2.36", &path).await.is(404);
     let server = cloud.get(BLUE, "2.96", &format!("/servers/{id}")).await.is(200)["server"].clone();
     let addresses = server["addresses"].as_object().unwrap().values().next().unwrap().clone();

@@ -1,4 +1,4 @@
-//! Quotas as clients of all times set them, and what a query may say.
+//! Quotas across microversions, and validation of query parameters.
 
 use serde_json::{Value, json};
 
@@ -6,16 +6,16 @@ use super::cloud::Cloud;
 use super::{ADMIN, BLUE};
 
 #[tokio::test]
-async fn old_members_of_quotas_are_kept_and_shown() {
+async fn legacy_quota_fields_are_stored_and_shown() {
     let cloud = Cloud::new().await;
-    // What Terraform sends, and reads again.
+    // The fields that Terraform sends and reads back.
     let set = json!({
         "fixed_ips": 2, "floating_ips": 2, "injected_file_content_bytes": 2, "injected_file_path_bytes": 1,
         "injected_files": 2, "key_pairs": 1, "metadata_items": 1, "ram": 2, "security_group_rules": 2,
         "security_groups": 2, "cores": 1, "instances": 2, "server_groups": 1, "server_group_members": 1,
     });
-    let asked = json!({ "quota_set": set });
-    assert_eq!(cloud.send(ADMIN, "2.1", "PUT", "/os-quota-sets/blue", asked.clone()).await.is(200), asked);
+    let request = json!({ "quota_set": set });
+    assert_eq!(cloud.send(ADMIN, "2.1", "PUT", "/os-quota-sets/blue", request.clone()).await.is(200), request);
     let mut shown = cloud.get(BLUE, "2.1", "/os-quota-sets/blue").await.is(200)["quota_set"].clone();
     assert_eq!(shown.as_object_mut().unwrap().remove("id"), Some(json!("blue")));
     assert_eq!(shown, set);
@@ -49,7 +49,7 @@ async fn default_quotas_are_changed_for_all_projects() {
     cloud.server(BLUE, "one", json!({})).await;
     let second = json!({ "server": { "name": "two", "flavorRef": "1", "imageRef": cloud.image, "networks": "none" } });
     cloud.send(BLUE, "2.37", "POST", "/servers", second).await.is(403);
-    // All that was shown can be sent back.
+    // The response can be sent back unchanged.
     let mut set = cloud.get(ADMIN, "2.50", path).await.is(200)["quota_class_set"].clone();
     assert_eq!(set.as_object_mut().unwrap().remove("id"), Some(json!("default")));
     set["instances"] = json!("10");
@@ -58,17 +58,17 @@ async fn default_quotas_are_changed_for_all_projects() {
 }
 
 #[tokio::test]
-async fn each_user_has_the_key_pairs_that_the_project_allows() {
+async fn key_pair_quota_applies_per_user() {
     let cloud = Cloud::new().await;
     let limit = json!({ "quota_set": { "key_pairs": 1 } });
     cloud.send(ADMIN, "2.36", "PUT", "/os-quota-sets/blue", limit).await.is(200);
     let first = json!({ "keypair": { "name": "one" } });
     let public = cloud.send(BLUE, "2.2", "POST", "/os-keypairs", first).await.is(201)["keypair"]["public_key"].clone();
     let more = |name: &str| json!({ "keypair": { "name": name, "public_key": public } });
-    let made_here = json!({ "keypair": { "name": "two" } });
-    for refused in [more("two"), made_here] {
-        let said = cloud.send(BLUE, "2.2", "POST", "/os-keypairs", refused).await.is(403);
-        assert_eq!(said["forbidden"]["message"], "Quota exceeded, too many key pairs.");
+    let generated = json!({ "keypair": { "name": "two" } });
+    for refused in [more("two"), generated] {
+        let response = cloud.send(BLUE, "2.2", "POST", "/os-keypairs", refused).await.is(403);
+        assert_eq!(response["forbidden"]["message"], "Quota exceeded, too many key pairs.");
     }
     // For the same user, in a project that allows more.
     let mut given = more("two");
@@ -79,7 +79,7 @@ async fn each_user_has_the_key_pairs_that_the_project_allows() {
 }
 
 #[tokio::test]
-async fn metadata_is_limited_wherever_it_is_given() {
+async fn metadata_quota_applies_to_every_call() {
     let cloud = Cloud::new().await;
     let limit = async |items: i64| {
         let limit = json!({ "quota_set": { "metadata_items": items } });
@@ -92,10 +92,10 @@ async fn metadata_is_limited_wherever_it_is_given() {
         json!({ "server": server })
     };
     let two = json!({ "a": "1", "b": "2" });
-    let said = cloud.send(BLUE, "2.37", "POST", "/servers", new(two.clone())).await.is(403);
-    assert_eq!(said["forbidden"]["message"], "Maximum number of metadata items exceeds 1");
-    let made = cloud.send(BLUE, "2.37", "POST", "/servers", new(json!({ "a": "1" }))).await.is(202);
-    let id = made["server"]["id"].as_str().unwrap().to_owned();
+    let response = cloud.send(BLUE, "2.37", "POST", "/servers", new(two.clone())).await.is(403);
+    assert_eq!(response["forbidden"]["message"], "Maximum number of metadata items exceeds 1");
+    let created = cloud.send(BLUE, "2.37", "POST", "/servers", new(json!({ "a": "1" }))).await.is(202);
+    let id = created["server"]["id"].as_str().unwrap().to_owned();
     cloud.build(&id).await;
     let path = format!("/servers/{id}/metadata");
     cloud.send(BLUE, "2.37", "POST", &path, json!({ "metadata": { "b": "2" } })).await.is(403);
@@ -103,7 +103,7 @@ async fn metadata_is_limited_wherever_it_is_given() {
     cloud.send(BLUE, "2.37", "POST", &format!("/servers/{id}/action"), image).await.is(403);
     let of_image = format!("/images/{}/metadata", cloud.image);
     cloud.send(ADMIN, "2.1", "PUT", &of_image, json!({ "metadata": two })).await.is(200);
-    // What is above a lowered limit can still be taken away.
+    // Items over a lowered limit can still be deleted.
     limit(0).await;
     cloud.send(BLUE, "2.37", "PUT", &format!("{path}/a"), json!({ "meta": { "a": "2" } })).await.is(403);
     cloud.send(BLUE, "2.37", "DELETE", &format!("{path}/a"), Value::Null).await.is(204);
@@ -115,8 +115,8 @@ async fn extra_specs_are_checked_by_newer_versions() {
     let path = "/flavors/1/os-extra_specs";
     for (key, value) in [("hw:cpu_policy", "nope"), ("hw:nope", "1"), ("hw:mem_page_sizes", "large")] {
         let specs = json!({ key: value });
-        let said = cloud.send(ADMIN, "2.86", "POST", path, json!({ "extra_specs": specs })).await.is(400);
-        assert!(said["badRequest"]["message"].as_str().unwrap().contains(key), "{said}");
+        let response = cloud.send(ADMIN, "2.86", "POST", path, json!({ "extra_specs": specs })).await.is(400);
+        assert!(response["badRequest"]["message"].as_str().unwrap().contains(key), "{response}");
         cloud.send(ADMIN, "2.86", "PUT", &format!("{path}/{key}"), specs.clone()).await.is(400);
         cloud.send(ADMIN, "2.85", "POST", path, json!({ "extra_specs": specs })).await.is(200);
     }
@@ -127,7 +127,7 @@ async fn extra_specs_are_checked_by_newer_versions() {
 #[tokio::test]
 async fn unknown_parameters_are_refused_by_newer_versions() {
     let cloud = Cloud::new().await;
-    for (who, path, since) in [
+    for (token, path, since) in [
         (BLUE, "/servers", 75),
         (BLUE, "/flavors", 75),
         (BLUE, "/os-keypairs", 75),
@@ -139,8 +139,8 @@ async fn unknown_parameters_are_refused_by_newer_versions() {
         (ADMIN, "/os-hypervisors/detail", 53),
     ] {
         let path = format!("{path}?colour=red");
-        cloud.get(who, &format!("2.{}", since - 1), &path).await.is(200);
-        let refused = cloud.get(who, &format!("2.{since}"), &path).await.is(400);
+        cloud.get(token, &format!("2.{}", since - 1), &path).await.is(200);
+        let refused = cloud.get(token, &format!("2.{since}"), &path).await.is(400);
         assert!(refused.to_string().contains("'colour' was unexpected"), "{path}: {refused}");
     }
 }

@@ -1,4 +1,4 @@
-//! Lists in pages: their links lead through the whole list, and no entry is lost or told twice.
+//! Pagination: the links traverse the whole list, and no entry is lost or repeated.
 
 use serde_json::{Value, json};
 
@@ -6,11 +6,11 @@ use super::cloud::Cloud;
 use super::{ADMIN, BLUE};
 
 /// The names in a list: all pages of it, or only the first.
-async fn names(cloud: &Cloud, who: &str, path: &str, all: bool) -> Vec<String> {
+async fn names(cloud: &Cloud, token: &str, path: &str, all: bool) -> Vec<String> {
     let kind = path.trim_start_matches("/os-").trim_start_matches('/').split(['?', '/']).next().unwrap();
     let (mut path, mut names) = (path.to_owned(), Vec::new());
     loop {
-        let page = cloud.get(who, "2.53", &path).await.is(200);
+        let page = cloud.get(token, "2.53", &path).await.is(200);
         let name = |entry: &Value| {
             let named = [&entry["name"], &entry["keypair"]["name"], &entry["hypervisor_hostname"]];
             named.into_iter().find_map(Value::as_str).unwrap().to_owned()
@@ -24,19 +24,19 @@ async fn names(cloud: &Cloud, who: &str, path: &str, all: bool) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn pages_of_all_lists_lead_to_their_ends() {
+async fn next_links_cover_every_list() {
     let cloud = Cloud::new().await;
     for name in ["b", "a b", "c/B", "d"] {
         cloud.server(BLUE, name, json!({})).await;
     }
-    cloud.make_equally_old().await;
+    cloud.equalize_created_times().await;
     for name in ["b", "a b", "d"] {
         cloud.server(BLUE, name, json!({})).await;
         let pair = json!({ "keypair": { "name": name } });
         cloud.send(BLUE, "2.2", "POST", "/os-keypairs", pair).await.is(201);
     }
     cloud.nodes(&["node-3", "node-2"]).await;
-    for (who, list, count) in [
+    for (token, list, count) in [
         (BLUE, "/servers?", 7),
         (BLUE, "/servers/detail?name=B&", 5),
         (BLUE, "/servers?sort_key=display_name&sort_dir=asc&", 7),
@@ -48,14 +48,14 @@ async fn pages_of_all_lists_lead_to_their_ends() {
         (ADMIN, "/os-hypervisors?", 3),
         (ADMIN, "/os-hypervisors/detail?hypervisor_hostname_pattern=node-&", 3),
     ] {
-        let whole = names(&cloud, who, list, false).await;
+        let whole = names(&cloud, token, list, false).await;
         assert_eq!(whole.len(), count, "{list}: {whole:?}");
         for limit in 1..=count {
             let path = format!("{list}limit={limit}");
-            assert_eq!(names(&cloud, who, &path, false).await, whole[..limit], "{path}");
-            assert_eq!(names(&cloud, who, &path, true).await, whole, "{path}");
+            assert_eq!(names(&cloud, token, &path, false).await, whole[..limit], "{path}");
+            assert_eq!(names(&cloud, token, &path, true).await, whole, "{path}");
         }
-        cloud.get(who, "2.53", &format!("{list}marker=none")).await.is(400);
+        cloud.get(token, "2.53", &format!("{list}marker=none")).await.is(400);
     }
 }
 
@@ -66,11 +66,11 @@ async fn groups_hosts_and_usage_are_found_by_index() {
     for server in &servers {
         cloud.build(server).await;
     }
-    for who in [BLUE, "red:member", BLUE] {
+    for token in [BLUE, "red:member", BLUE] {
         let group = json!({ "server_group": { "name": "g", "policies": ["affinity"] } });
-        cloud.send(who, "2.1", "POST", "/os-server-groups", group).await.is(200);
+        cloud.send(token, "2.1", "POST", "/os-server-groups", group).await.is(200);
     }
-    for (who, path, list, count) in [
+    for (token, path, list, count) in [
         (BLUE, "/os-server-groups", "server_groups", 2),
         (BLUE, "/os-server-groups?limit=5&offset=1", "server_groups", 1),
         (ADMIN, "/os-server-groups", "server_groups", 0),
@@ -83,8 +83,8 @@ async fn groups_hosts_and_usage_are_found_by_index() {
         (ADMIN, "/os-simple-tenant-usage", "tenant_usages", 2),
         (ADMIN, "/os-simple-tenant-usage?limit=1", "tenant_usages", 1),
     ] {
-        let found = cloud.get(who, "2.40", path).await.is(200);
-        assert_eq!(found[list].as_array().unwrap().len(), count, "{who} {path}: {found}");
+        let found = cloud.get(token, "2.40", path).await.is(200);
+        assert_eq!(found[list].as_array().unwrap().len(), count, "{token} {path}: {found}");
     }
     let behind = format!("/os-simple-tenant-usage?limit=5&marker={}", servers[0]);
     let usage = cloud.get(ADMIN, "2.40", &behind).await.is(200);

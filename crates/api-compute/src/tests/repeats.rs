@@ -1,16 +1,16 @@
-//! Every `POST` of the family, repeated with its key: it happens once.
+//! Every compute `POST` is idempotent when retried with its key.
 
 use std::sync::Arc;
 
-use api::conformance::{Case, Family, happens_once, without_case};
+use api::conformance::{Case, Family, assert_idempotent, without_case};
 use serde_json::{Value, json};
 
 use super::cloud::Cloud;
 use super::{ADMIN, BLUE};
 
-fn case(who: &str, version: &str, path: &str, body: Value, id: &'static str) -> Case {
+fn case(token: &str, version: &str, path: &str, body: Value, id: &'static str) -> Case {
     let headers = vec![("openstack-api-version", format!("compute {version}"))];
-    Case { path: path.to_owned(), token: who.to_owned(), headers, body, id }
+    Case { path: path.to_owned(), token: token.to_owned(), headers, body, id }
 }
 
 async fn cases(cloud: &Cloud) -> Vec<Case> {
@@ -120,39 +120,39 @@ async fn cases(cloud: &Cloud) -> Vec<Case> {
 }
 
 #[tokio::test]
-async fn every_post_that_is_repeated_with_its_key_happens_once() {
+async fn every_post_with_a_key_is_idempotent() {
     let cloud = Cloud::new().await;
     let family = Family { router: cloud.router.clone(), view: Arc::clone(&cloud.view) };
     let cases = cases(&cloud).await;
     for case in &cases {
-        happens_once(&family, case).await;
+        assert_idempotent(&family, case).await;
     }
     let paths: Vec<String> = cases.iter().map(|case| case.path.clone()).collect();
     assert_eq!(without_case(&cloud.table, &paths), Vec::<&str>::new());
 }
 
 #[tokio::test]
-async fn create_is_found_after_a_lost_answer() {
+async fn create_is_found_after_a_lost_response() {
     let cloud = Cloud::new().await;
     let family = Family { router: cloud.router.clone(), view: Arc::clone(&cloud.view) };
     let body = json!({ "server": { "name": "n", "flavorRef": "1", "imageRef": cloud.image, "networks": "none" } });
     cloud.store.lose_next();
-    happens_once(&family, &case(BLUE, "2.96", "/servers", body, "/server/id")).await;
+    assert_idempotent(&family, &case(BLUE, "2.96", "/servers", body, "/server/id")).await;
     assert_eq!(cloud.live_servers().await, 1);
 }
 
 #[tokio::test]
-async fn what_was_made_in_part_is_finished_and_no_more() {
+async fn partial_create_is_completed_on_retry() {
     let cloud = Cloud::new().await;
     let body = json!({ "server": {
         "name": "n", "flavorRef": "1", "imageRef": cloud.image, "networks": "none", "min_count": 3, "max_count": 3,
     } });
     let family = Family { router: cloud.router.clone(), view: Arc::clone(&cloud.view) };
     let case = case(BLUE, "2.96", "/servers", body, "/server/id");
-    happens_once(&family, &case).await;
+    assert_idempotent(&family, &case).await;
     assert_eq!(cloud.live_servers().await, 3);
-    // As if the process had died after the first.
-    cloud.forget_all_but_one_made().await;
+    // Simulates a crash after the first server.
+    cloud.truncate_replay_record().await;
     assert_eq!(family.repeat(&case).await, (202, true));
     assert_eq!(cloud.live_servers().await, 5);
 }

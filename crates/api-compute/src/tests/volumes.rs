@@ -1,4 +1,4 @@
-//! Volumes of servers, as compute's clients ask for them.
+//! Volume attachments through the compute API.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::BLUE;
 use super::cloud::Cloud;
 
 #[tokio::test]
-async fn volume_has_one_server_and_both_say_so() {
+async fn volume_attaches_to_one_server_and_is_listed() {
     let cloud = Cloud::new().await;
     let mut servers = Vec::new();
     for name in ["web", "db"] {
@@ -17,35 +17,35 @@ async fn volume_has_one_server_and_both_say_so() {
     let volume = cloud.volume(3).await;
     let path = |server: usize| format!("/servers/{}/os-volume_attachments", servers[server]);
     let body = |volume: &str, more: Value| {
-        let mut wanted = json!({ "volumeId": volume });
-        wanted.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        json!({ "volumeAttachment": wanted })
+        let mut attachment = json!({ "volumeId": volume });
+        attachment.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        json!({ "volumeAttachment": attachment })
     };
     cloud.send("red:member", "2.1", "POST", &path(0), body(&volume, json!({}))).await.is(404);
     cloud.send(BLUE, "2.1", "POST", &path(0), body("none", json!({}))).await.is(404);
     cloud.send(BLUE, "2.48", "POST", &path(0), body(&volume, json!({ "tag": "db" }))).await.is(400);
 
-    let made = cloud.send(BLUE, "2.79", "POST", &path(0), body(&volume, json!({ "tag": "db" }))).await.is(200);
+    let created = cloud.send(BLUE, "2.79", "POST", &path(0), body(&volume, json!({ "tag": "db" }))).await.is(200);
     let shown = json!({
         "id": volume, "volumeId": volume, "serverId": servers[0], "device": "/dev/vdb", "tag": "db",
         "delete_on_termination": false,
     });
-    assert_eq!(made["volumeAttachment"], shown);
+    assert_eq!(created["volumeAttachment"], shown);
     assert_eq!(cloud.get(BLUE, "2.79", &path(0)).await.is(200)["volumeAttachments"], json!([shown]));
     assert_eq!(cloud.get(BLUE, "2.79", &path(1)).await.is(200)["volumeAttachments"], json!([]));
     let server = cloud.get(BLUE, "2.1", &format!("/servers/{}", servers[0])).await.is(200);
     assert_eq!(server["server"]["os-extended-volumes:volumes_attached"], json!([{ "id": volume }]));
     cloud.send(BLUE, "2.1", "POST", &path(1), body(&volume, json!({}))).await.is(409);
 
-    // The first letter is the disk that the server starts from.
+    // The first device name belongs to the root disk.
     let further = cloud.volume(1).await;
     cloud.send(BLUE, "2.1", "POST", &path(0), body(&further, json!({ "device": "/dev/vda" }))).await.is(409);
     let second = cloud.send(BLUE, "2.1", "POST", &path(0), body(&further, json!({ "device": "vdd" }))).await.is(200);
     assert_eq!(second["volumeAttachment"]["device"], "/dev/vdd");
 
     let one = format!("{}/{volume}", path(0));
-    let kept = body(&volume, json!({ "delete_on_termination": true }));
-    cloud.send(BLUE, "2.85", "PUT", &one, kept).await.is(202);
+    let update = body(&volume, json!({ "delete_on_termination": true }));
+    cloud.send(BLUE, "2.85", "PUT", &one, update).await.is(202);
     let shown = cloud.get(BLUE, "2.89", &one).await.is(200)["volumeAttachment"].clone();
     assert_eq!((&shown["delete_on_termination"], &shown["id"]), (&json!(true), &Value::Null));
     cloud.send(BLUE, "2.85", "PUT", &one, body(&further, json!({}))).await.is(501);
@@ -54,7 +54,7 @@ async fn volume_has_one_server_and_both_say_so() {
 }
 
 #[tokio::test]
-async fn server_boots_from_a_volume_that_is_made_with_it() {
+async fn server_boots_from_a_volume_created_with_it() {
     let cloud = Cloud::new().await;
     let create = async |image: Value, disks: Value| {
         let server = json!({
@@ -86,23 +86,23 @@ async fn server_boots_from_a_volume_that_is_made_with_it() {
     }
     let spare = cloud.volume(1).await;
     // It is empty.
-    let there = json!({ "boot_index": 0, "source_type": "volume", "destination_type": "volume", "uuid": spare });
-    create(json!(""), json!([there])).await.is(400);
+    let existing = json!({ "boot_index": 0, "source_type": "volume", "destination_type": "volume", "uuid": spare });
+    create(json!(""), json!([existing])).await.is(400);
     assert_eq!(cloud.live_servers().await, 0);
 
     let second = json!({ "boot_index": null, "source_type": "volume", "destination_type": "volume", "uuid": spare });
     let third = json!({ "boot_index": -1, "source_type": "blank", "destination_type": "volume", "volume_size": 3 });
-    let made = create(json!(""), json!([root, second, third])).await.is(202);
-    let id = made["server"]["id"].as_str().unwrap();
+    let created = create(json!(""), json!([root, second, third])).await.is(202);
+    let id = created["server"]["id"].as_str().unwrap();
     let shown = cloud.get(BLUE, "2.96", &format!("/servers/{id}")).await.is(200)["server"].clone();
     assert_eq!(shown["image"], "");
-    let goes = shown["os-extended-volumes:volumes_attached"].as_array().unwrap().iter();
-    assert_eq!(goes.map(|it| it["delete_on_termination"] == true).collect::<Vec<_>>(), [true, false, false]);
+    let attachments = shown["os-extended-volumes:volumes_attached"].as_array().unwrap().iter();
+    assert_eq!(attachments.map(|it| it["delete_on_termination"] == true).collect::<Vec<_>>(), [true, false, false]);
     let path = format!("/servers/{id}/os-volume_attachments");
     let attached = cloud.get(BLUE, "2.96", &path).await.is(200)["volumeAttachments"].clone();
     let mut devices: Vec<_> = attached.as_array().unwrap().iter().map(|it| it["device"].as_str().unwrap()).collect();
     devices.sort_unstable();
     assert_eq!(devices, ["/dev/vda", "/dev/vdb", "/dev/vdc"]);
-    // The volume has its server from the moment on in which that is accepted.
+    // The volume is reserved for its server as soon as the request is accepted.
     create(json!(cloud.image), json!([second])).await.is(400);
 }

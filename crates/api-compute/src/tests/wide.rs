@@ -1,7 +1,7 @@
-//! Requests for servers that could never be built, or never end, are refused with what is wrong.
+//! Requests for servers that could never be built, or never finish, are rejected with the reason.
 
 use images::{Image, Status};
-use servers::accept::CARDS_MAX;
+use servers::accept::NICS_MAX;
 use store::{Record, Txn};
 
 use super::*;
@@ -19,7 +19,7 @@ async fn impossible_interfaces_are_refused_with_the_reason() {
         (json!([address, address]), 1, "requested twice"),
         (json!([port]), 2, "single configured port"),
         (json!([network, address]), 2, "max_count cannot be greater than 1"),
-        (json!(vec![network; CARDS_MAX + 1]), 1, "at most 16"),
+        (json!(vec![network; NICS_MAX + 1]), 1, "at most 16"),
     ];
     for (networks, max_count, why) in cases {
         let server = json!({
@@ -33,7 +33,7 @@ async fn impossible_interfaces_are_refused_with_the_reason() {
 }
 
 #[tokio::test]
-async fn server_record_keeps_room_for_what_becomes_of_it() {
+async fn server_record_reserves_space_for_growth() {
     let cloud = Cloud::new().await;
     let path = format!("/servers/{}/metadata", cloud.server(BLUE, "web", json!({})).await);
     let metadata = |count: usize| {
@@ -47,7 +47,7 @@ async fn server_record_keeps_room_for_what_becomes_of_it() {
 }
 
 #[tokio::test]
-async fn deactivated_image_boots_for_nobody() {
+async fn deactivated_image_cannot_be_booted() {
     let cloud = Cloud::new().await;
     let mut txn = Txn::new();
     cloud.view.peek(|reader| {
@@ -57,7 +57,7 @@ async fn deactivated_image_boots_for_nobody() {
     });
     cloud.view.store().commit(txn).await.unwrap();
     let server = json!({ "name": "web", "flavorRef": "1", "imageRef": cloud.image, "networks": "none" });
-    for who in [BLUE, ADMIN] {
-        cloud.send(who, "2.96", "POST", "/servers", json!({ "server": server })).await.is(400);
+    for token in [BLUE, ADMIN] {
+        cloud.send(token, "2.96", "POST", "/servers", json!({ "server": server })).await.is(400);
     }
 }

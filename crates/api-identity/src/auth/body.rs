@@ -1,16 +1,16 @@
-//! Tokens and the catalog as Keystone writes them.
+//! Tokens and the catalog in Keystone's JSON format.
 
 use api::time::{iso_micro, rfc3339_micro};
-use identity::Verified;
+use identity::VerifiedToken;
 use identity::record::{Endpoint, Service};
-use identity::token::Place;
+use identity::token::TokenScope;
 use serde_json::{Value, json};
 
-use crate::access_rules::brief;
+use crate::access_rules::summary;
 
 type Catalog = [(Service, Vec<Endpoint>)];
 
-/// The catalog, for somebody who reaches the API at `public`.
+/// The catalog, for a client that reaches the API at `public`.
 pub(crate) fn catalog(catalog: &Catalog, public: &str) -> Value {
     let endpoint = |endpoint: &Endpoint| {
         json!({
@@ -25,8 +25,8 @@ pub(crate) fn catalog(catalog: &Catalog, public: &str) -> Value {
     catalog.iter().map(service).collect()
 }
 
-/// The body that goes with a token; `services`: with these, for somebody who reaches the API there.
-pub(crate) fn token(verified: &Verified, services: Option<(&Catalog, &str)>) -> Value {
+/// The body of a token response. `services` is the catalog to include, with the API's public URL.
+pub(crate) fn token(verified: &VerifiedToken, services: Option<(&Catalog, &str)>) -> Value {
     let caller = &verified.caller;
     let domain = |(id, name): &(identity::DomainId, String)| json!({ "id": id.as_str(), "name": name });
     let mut token = json!({
@@ -49,10 +49,10 @@ pub(crate) fn token(verified: &Verified, services: Option<(&Catalog, &str)>) -> 
     if let Some(scope) = &caller.domain {
         token["domain"] = domain(scope);
     }
-    if verified.claims.place == Place::System {
+    if verified.claims.scope == TokenScope::System {
         token["system"] = json!({ "all": true });
     }
-    if verified.claims.place != Place::Nowhere {
+    if verified.claims.scope != TokenScope::Unscoped {
         let roles = verified.roles.iter().map(|(id, name)| json!({ "id": id.as_str(), "name": name }));
         token["roles"] = roles.collect();
     }
@@ -61,7 +61,7 @@ pub(crate) fn token(verified: &Verified, services: Option<(&Catalog, &str)>) -> 
             "id": credential.id, "name": credential.name, "restricted": !credential.unrestricted,
         });
         if !credential.access_rules.is_empty() {
-            token["application_credential"]["access_rules"] = credential.access_rules.iter().map(brief).collect();
+            token["application_credential"]["access_rules"] = credential.access_rules.iter().map(summary).collect();
         }
     }
     if let Some(trust) = &verified.trust {

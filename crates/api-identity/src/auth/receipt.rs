@@ -1,4 +1,4 @@
-//! The receipt for a login that has to go on with another method.
+//! Auth receipts, for logins that require another method.
 
 use api::time::rfc3339_micro;
 use api::{Fault, Json, Param};
@@ -7,26 +7,26 @@ use identity::login::Receipt;
 use identity::token::TOKEN_BYTES_MAX;
 use serde_json::json;
 
-use super::TokenAnswer;
+use super::TokenResponse;
 
 const RECEIPT: HeaderName = HeaderName::from_static("openstack-auth-receipt");
 pub(super) const PARAM: Param = Param {
     is_header: true,
     ..Param::new(
         "Openstack-Auth-Receipt",
-        "The receipt of a login that lacked a method. The methods of this one are added to it.",
+        "The receipt of an incomplete login. This request's methods are added to it.",
     )
 };
 
 /// The receipt that a client has sent.
 pub(super) fn sent(headers: &HeaderMap) -> Option<String> {
     let receipt = headers.get(RECEIPT)?.to_str().unwrap_or_default();
-    // One that is too long is none, and is not let pass as if it had not been sent.
+    // An oversized receipt must fail validation, rather than be treated as absent.
     Some(receipt.chars().take(TOKEN_BYTES_MAX + 1).collect())
 }
 
-/// 401, with what is still to prove.
-pub(super) fn answer(receipt: &Receipt) -> Result<TokenAnswer, Fault> {
+/// A 401 response that lists the required methods.
+pub(super) fn response(receipt: &Receipt) -> Result<TokenResponse, Fault> {
     let (user, domain) = (&receipt.user, &receipt.domain);
     let body = json!({
         "receipt": {
@@ -41,6 +41,7 @@ pub(super) fn answer(receipt: &Receipt) -> Result<TokenAnswer, Fault> {
         },
         "required_auth_methods": receipt.required,
     });
-    let value = HeaderValue::from_str(&receipt.text).map_err(|_| Fault::internal("a receipt is no text"))?;
+    let value =
+        HeaderValue::from_str(&receipt.text).map_err(|_| Fault::internal("a receipt is not a valid header value"))?;
     Ok((StatusCode::UNAUTHORIZED, HeaderMap::from_iter([(RECEIPT, value)]), Json(body)))
 }

@@ -1,41 +1,41 @@
-//! What a client sends to get a token.
+//! The body of a token request.
 
-use api::body::{Any, Ignored, List, OrNull, Value};
+use api::body::{Any, IgnoredMembers, List, OrNull, Value};
 use api::{Fault, RequestCx};
-use identity::login::{DomainRef, Proof, Ref, Wish};
+use identity::login::{DomainRef, Proof, Ref, ScopeRequest};
 use identity::password::PASSWORD_BYTES_MAX;
 
-use crate::kinds::AnyText;
+use crate::field_types::AnyText;
 
 api::body! {
-    /// Who asks for a token, and what it is to be good for.
+    /// A token request: identity and scope.
     pub(crate) struct Request in "auth" {
-        "identity" => ways: Ways,
-        /// `unscoped`, or an object with one of `project`, `domain`, `system` and `OS-TRUST:trust`. Without it the user's
-        /// default project.
+        "identity" => ways: AuthMethods,
+        /// `unscoped`, or an object with one of `project`, `domain`, `system` and `OS-TRUST:trust`. Defaults to the
+        /// user's default project.
         "scope" => scope: OrNull<Any>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
-    /// How the user proves who it is.
-    pub(crate) struct Ways {
-        /// `password`, `totp`, `token` or `application_credential`; what each needs stands beside it.
+    /// The authentication methods and their credentials.
+    pub(crate) struct AuthMethods {
+        /// `password`, `totp`, `token` or `application_credential`. Each needs the member of the same name.
         "methods" => methods: List<AnyText>,
-        "password" => password: OrNull<PasswordWay>,
-        "totp" => passcode: OrNull<PasscodeWay>,
-        "token" => token: OrNull<TokenWay>,
-        "application_credential" => credential: OrNull<CredentialWay>,
-        "*" => _others: Ignored,
+        "password" => password: OrNull<PasswordMethod>,
+        "totp" => passcode: OrNull<PasscodeMethod>,
+        "token" => token: OrNull<TokenMethod>,
+        "application_credential" => credential: OrNull<CredentialMethod>,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
     /// A user with its password.
-    pub(crate) struct PasswordWay {
+    pub(crate) struct PasswordMethod {
         "user" => user: UserWithPassword,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -46,15 +46,15 @@ api::body! {
         "name" => name: OrNull<AnyText>,
         "domain" => domain: OrNull<Domain>,
         "password" => password: AnyText,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
-    /// A user with the passcode that its device shows.
-    pub(crate) struct PasscodeWay {
+    /// A user with a TOTP passcode.
+    pub(crate) struct PasscodeMethod {
         "user" => user: UserWithPasscode,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -65,36 +65,36 @@ api::body! {
         "name" => name: OrNull<AnyText>,
         "domain" => domain: OrNull<Domain>,
         "passcode" => passcode: AnyText,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
     /// Another token of the user.
-    pub(crate) struct TokenWay {
+    pub(crate) struct TokenMethod {
         "id" => id: AnyText,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
     /// An application credential, by id or by name and user, with its secret.
-    pub(crate) struct CredentialWay {
+    pub(crate) struct CredentialMethod {
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,
-        "user" => user: OrNull<InDomain>,
+        "user" => user: OrNull<NameInDomain>,
         "secret" => secret: AnyText,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
     /// A user or a project, by id or by name and domain.
-    pub(crate) struct InDomain {
+    pub(crate) struct NameInDomain {
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,
         "domain" => domain: OrNull<Domain>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -103,19 +103,19 @@ api::body! {
     pub(crate) struct Domain {
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
-    /// What a token is to be good for: one of these.
-    pub(crate) struct Places {
-        "project" => project: OrNull<InDomain>,
+    /// The requested scope: exactly one of these.
+    pub(crate) struct ScopeObject {
+        "project" => project: OrNull<NameInDomain>,
         "domain" => domain: OrNull<Domain>,
         "system" => system: OrNull<Any>,
         "unscoped" => unscoped: OrNull<Any>,
         "OS-TRUST:trust" => trust: OrNull<TrustRef>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
@@ -123,22 +123,22 @@ api::body! {
     /// A trust.
     pub(crate) struct TrustRef {
         "id" => id: AnyText,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 enum Scope {
     Word(String),
-    Places(Box<Places>),
+    Object(Box<ScopeObject>),
 }
 
-fn missing(what: &str) -> Fault {
-    Fault::bad_request(format!("Expecting to find {what} in the request body."))
+fn missing(subject: &str) -> Fault {
+    Fault::bad_request(format!("Expecting to find {subject} in the request body."))
 }
 
 impl Request {
-    /// As identity understands it.
-    pub(crate) fn read(self, cx: &RequestCx) -> Result<(Vec<Proof>, Wish), Fault> {
+    /// Converts the request to proofs and a requested scope.
+    pub(crate) fn read(self, cx: &RequestCx) -> Result<(Vec<Proof>, ScopeRequest), Fault> {
         let Request { mut ways, scope, .. } = self;
         let scope = scope.map(|value| scope_in(value, cx)).transpose()?;
         if ways.methods.is_empty() {
@@ -162,15 +162,15 @@ impl Request {
                 _ => return Err(Fault::unauthorized("Attempted to authenticate with an unsupported method.")),
             });
         }
-        Ok((proofs, wish(scope)?))
+        Ok((proofs, parse_scope(scope)?))
     }
 }
 
 fn scope_in(value: Value, cx: &RequestCx) -> Result<Scope, Fault> {
     match value {
         Value::String(word) => Ok(Scope::Word(word)),
-        places @ (Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_)) => {
-            Ok(Scope::Places(Box::new(api::body::read::<Places>(places, cx)?)))
+        object @ (Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_)) => {
+            Ok(Scope::Object(Box::new(api::body::read::<ScopeObject>(object, cx)?)))
         }
     }
 }
@@ -182,24 +182,24 @@ fn password(user: UserWithPassword) -> Result<Proof, Fault> {
     Ok(Proof::Password(reference((user.id, user.name, user.domain), "user")?, user.password))
 }
 
-fn credential(way: CredentialWay) -> Result<Proof, Fault> {
-    let credential = match (way.id, way.name, way.user) {
+fn credential(method: CredentialMethod) -> Result<Proof, Fault> {
+    let credential = match (method.id, method.name, method.user) {
         (Some(id), _, _) => Ref::Id(id),
         (None, Some(name), Some(user)) => Ref::Name(name, reference((user.id, user.name, user.domain), "user")?),
         (None, _, _) => return Err(missing("the id, or the name and the user, of the application credential")),
     };
-    if way.secret.len() > PASSWORD_BYTES_MAX {
+    if method.secret.len() > PASSWORD_BYTES_MAX {
         return Err(Fault::bad_request("Invalid input for field 'secret': it is too long"));
     }
-    Ok(Proof::ApplicationCredential(credential, way.secret))
+    Ok(Proof::ApplicationCredential(credential, method.secret))
 }
 
-fn reference(named: (Option<String>, Option<String>, Option<Domain>), what: &str) -> Result<Ref<DomainRef>, Fault> {
+fn reference(named: (Option<String>, Option<String>, Option<Domain>), subject: &str) -> Result<Ref<DomainRef>, Fault> {
     match named {
         (Some(id), _, _) => Ok(Ref::Id(id)),
         (None, Some(name), Some(domain)) => Ok(Ref::Name(name, domain_ref(domain)?)),
-        (None, Some(_), None) => Err(missing(&format!("the domain of the {what}"))),
-        (None, None, _) => Err(missing(&format!("the id or name of the {what}"))),
+        (None, Some(_), None) => Err(missing(&format!("the domain of the {subject}"))),
+        (None, None, _) => Err(missing(&format!("the id or name of the {subject}"))),
     }
 }
 
@@ -211,31 +211,31 @@ fn domain_ref(domain: Domain) -> Result<DomainRef, Fault> {
     }
 }
 
-fn several() -> Fault {
-    Fault::bad_request("The scope names more than one place.")
+fn ambiguous_scope() -> Fault {
+    Fault::bad_request("The scope names more than one target.")
 }
 
-fn wish(scope: Option<Scope>) -> Result<Wish, Fault> {
-    let places = match scope {
-        None => return Ok(Wish::Default),
-        Some(Scope::Word(word)) if word == "unscoped" => return Ok(Wish::Unscoped),
+fn parse_scope(scope: Option<Scope>) -> Result<ScopeRequest, Fault> {
+    let object = match scope {
+        None => return Ok(ScopeRequest::Default),
+        Some(Scope::Word(word)) if word == "unscoped" => return Ok(ScopeRequest::Unscoped),
         Some(Scope::Word(_)) => return Err(Fault::bad_request("The scope is an object, or the word 'unscoped'.")),
-        Some(Scope::Places(places)) => places,
+        Some(Scope::Object(object)) => object,
     };
-    if let Some(TrustRef { id, .. }) = places.trust {
+    if let Some(TrustRef { id, .. }) = object.trust {
         let others =
-            [places.project.is_some(), places.domain.is_some(), places.system.is_some(), places.unscoped.is_some()];
-        return if others.contains(&true) { Err(several()) } else { Ok(Wish::Trust(id)) };
+            [object.project.is_some(), object.domain.is_some(), object.system.is_some(), object.unscoped.is_some()];
+        return if others.contains(&true) { Err(ambiguous_scope()) } else { Ok(ScopeRequest::Trust(id)) };
     }
-    match (places.project, places.domain, places.system, places.unscoped) {
+    match (object.project, object.domain, object.system, object.unscoped) {
         (Some(project), None, None, None) => {
-            Ok(Wish::Project(reference((project.id, project.name, project.domain), "project")?))
+            Ok(ScopeRequest::Project(reference((project.id, project.name, project.domain), "project")?))
         }
-        (None, Some(domain), None, None) => Ok(Wish::Domain(domain_ref(domain)?)),
-        (None, None, Some(system), None) if system["all"] == true => Ok(Wish::System),
+        (None, Some(domain), None, None) => Ok(ScopeRequest::Domain(domain_ref(domain)?)),
+        (None, None, Some(system), None) if system["all"] == true => Ok(ScopeRequest::System),
         (None, None, Some(_), None) => Err(Fault::bad_request("The only system scope is {\"all\": true}.")),
-        (None, None, None, Some(_)) => Ok(Wish::Unscoped),
-        (None, None, None, None) => Ok(Wish::Default),
-        (_, _, _, _) => Err(several()),
+        (None, None, None, Some(_)) => Ok(ScopeRequest::Unscoped),
+        (None, None, None, None) => Ok(ScopeRequest::Default),
+        (_, _, _, _) => Err(ambiguous_scope()),
     }
 }

@@ -1,8 +1,8 @@
-//! `/auth/projects`, `/auth/domains` and `/auth/system`: what one can get a token for.
+//! `/auth/projects`, `/auth/domains` and `/auth/system`: the scopes available to the caller.
 
 use std::sync::Arc;
 
-use api::{Asked, Caller, Dialect, Fault, Json, RequestCx, Routes};
+use api::{Caller, Dialect, Fault, Json, QueryParams, RequestCx, Routes};
 use axum::extract::State;
 use identity::Identity;
 use serde_json::{Value, json};
@@ -21,22 +21,22 @@ async fn projects(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    asked: Asked<projects::Filters>,
+    params: QueryParams<projects::Filters>,
 ) -> Result<Json<Value>, Fault> {
     let mut found = cloud.projects_of(caller.user_id.as_str()).await?;
     found.retain(|project| project.enabled && !project.deleting);
-    list::given(&cx, "/auth/projects", &asked, found)
+    list::from_items(&cx, "/auth/projects", &params, found)
 }
 
 async fn domains(
     caller: Caller,
     cx: RequestCx,
     State(cloud): Cloud,
-    asked: Asked<domains::Filters>,
+    params: QueryParams<domains::Filters>,
 ) -> Result<Json<Value>, Fault> {
     let mut found = cloud.domains_of(caller.user_id.as_str()).await?;
     found.retain(|domain| domain.enabled && !domain.deleting);
-    list::given(&cx, "/auth/domains", &asked, found)
+    list::from_items(&cx, "/auth/domains", &params, found)
 }
 
 async fn system(caller: Caller, cx: RequestCx, State(cloud): Cloud) -> Result<Json<Value>, Fault> {

@@ -1,89 +1,89 @@
-//! What somebody may read or manage, record by record: everything, or what is in one domain.
+//! Per-record authorization: a caller may read or manage everything, or the contents of one domain.
 //!
-//! What is in another domain answers exactly as what does not exist. No check here can be outrun: things stay in their domain,
-//! and a right that somebody gets a moment later could have been given after the change as well.
+//! Resources of other domains are reported exactly like missing ones. These checks have no races: resources never
+//! change domain, and a right granted a moment later could equally have been granted after the change.
 
 use api::Fault;
-use identity::beyond::{self, MANAGED_ROLES};
-use identity::ops::relatives::Node;
+use identity::ops::hierarchy::Node;
+use identity::privilege::{self, MANAGED_ROLES};
 use identity::record::{Actor, Domain, Grant, Group, Project, Role, Target, User};
 use identity::{DomainId, Identity};
 use store::Record;
 
-use super::{refuse, refuse_since};
-use crate::resource::Shown;
+use super::{refuse, refuse_because};
+use crate::resource::Resource;
 
-/// How far a right goes.
+/// The extent of a right.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Within {
+pub(crate) enum PolicyScope {
     /// Everywhere.
     Cloud,
-    /// In one domain, and not to the domain itself.
+    /// The contents of one domain, but not the domain itself.
     Domain(DomainId),
 }
 
-/// Something that is in a domain for as long as it exists.
-pub(crate) trait Inside: Shown + Record {
+/// A resource that belongs to one domain for its whole lifetime.
+pub(crate) trait DomainResource: Resource + Record {
     fn domain(&self) -> &DomainId;
 }
 
-impl Inside for User {
+impl DomainResource for User {
     fn domain(&self) -> &DomainId {
         &self.domain
     }
 }
 
-impl Inside for Group {
+impl DomainResource for Group {
     fn domain(&self) -> &DomainId {
         &self.domain
     }
 }
 
-impl Inside for Project {
+impl DomainResource for Project {
     fn domain(&self) -> &DomainId {
         &self.domain
     }
 }
 
-fn none(kind: &'static str, id: &str) -> Fault {
+fn not_found(kind: &'static str, id: &str) -> Fault {
     identity::Error::NotFound { kind, id: id.to_owned() }.into()
 }
 
-impl Within {
-    /// Whether it holds in this domain.
+impl PolicyScope {
+    /// Whether the scope includes this domain.
     pub(crate) fn has(&self, domain: &DomainId) -> bool {
         match self {
-            Within::Cloud => true,
-            Within::Domain(own) => own == domain,
+            PolicyScope::Cloud => true,
+            PolicyScope::Domain(own) => own == domain,
         }
     }
 
-    /// The only domain in which it holds, if it does not hold everywhere.
+    /// The single domain of the scope, unless it is cloud-wide.
     pub(crate) fn only(&self) -> Option<&DomainId> {
         match self {
-            Within::Cloud => None,
-            Within::Domain(own) => Some(own),
+            PolicyScope::Cloud => None,
+            PolicyScope::Domain(own) => Some(own),
         }
     }
 
-    /// The thing with this id.
-    pub(crate) async fn get<R: Inside>(&self, cloud: &Identity, id: &str) -> Result<R, Fault> {
-        let thing = cloud.get::<R>(R::ONE, id).await?;
-        if self.has(thing.domain()) { Ok(thing) } else { Err(none(R::ONE, id)) }
+    /// The resource with this id.
+    pub(crate) async fn get<R: DomainResource>(&self, cloud: &Identity, id: &str) -> Result<R, Fault> {
+        let resource = cloud.get::<R>(R::ONE, id).await?;
+        if self.has(resource.domain()) { Ok(resource) } else { Err(not_found(R::ONE, id)) }
     }
 
-    /// Refuses things of other domains.
-    pub(crate) async fn check<R: Inside>(&self, cloud: &Identity, id: &str) -> Result<(), Fault> {
+    /// Rejects resources of other domains.
+    pub(crate) async fn check<R: DomainResource>(&self, cloud: &Identity, id: &str) -> Result<(), Fault> {
         match self {
-            Within::Cloud => Ok(()),
-            Within::Domain(_) => self.get::<R>(cloud, id).await.map(drop),
+            PolicyScope::Cloud => Ok(()),
+            PolicyScope::Domain(_) => self.get::<R>(cloud, id).await.map(drop),
         }
     }
 
     /// The domain with this id.
     pub(crate) async fn domain(&self, cloud: &Identity, id: &str) -> Result<Domain, Fault> {
         let domain = cloud.get::<Domain>("domain", id).await?;
-        if self.has(&domain.id) { Ok(domain) } else { Err(none("domain", id)) }
+        if self.has(&domain.id) { Ok(domain) } else { Err(not_found("domain", id)) }
     }
 
     /// The project with this id, or the domain that acts as one.
@@ -93,62 +93,71 @@ impl Within {
             Node::Project(project) => &project.domain,
             Node::Domain(domain) => &domain.id,
         };
-        if self.has(domain) { Ok(node) } else { Err(none("project", id)) }
+        if self.has(domain) { Ok(node) } else { Err(not_found("project", id)) }
     }
 
-    /// The same for a change: who manages a domain changes neither the domain itself nor the cloud's own project.
+    /// Like `node`, for an update: a domain manager may change neither the domain itself nor the bootstrap project.
     pub(crate) async fn changeable_node(&self, cloud: &Identity, id: &str, action: &str) -> Result<Node, Fault> {
         let node = self.node(cloud, id).await?;
         match (self, &node) {
-            (Within::Cloud, _) => {}
-            (Within::Domain(_), Node::Domain(_)) => return Err(refuse(action)),
-            (Within::Domain(_), Node::Project(project)) => self.check_name(&project.domain, &project.name, action)?,
+            (PolicyScope::Cloud, _) => {}
+            (PolicyScope::Domain(_), Node::Domain(_)) => return Err(refuse(action)),
+            (PolicyScope::Domain(_), Node::Project(project)) => {
+                self.check_name(&project.domain, &project.name, action)?
+            }
         }
         Ok(node)
     }
 
-    /// Refuses a new thing in another domain.
+    /// Rejects creation of a resource in another domain.
     pub(crate) fn check_new(&self, domain: &DomainId, action: &str) -> Result<(), Fault> {
         if self.has(domain) { Ok(()) } else { Err(refuse(action)) }
     }
 
-    /// Refuses the names of the cloud's own user and project, which get rights at the next start.
+    /// Rejects the names of the bootstrap user and project, which are granted rights at the next start.
     pub(crate) fn check_name(&self, domain: &DomainId, name: &str, action: &str) -> Result<(), Fault> {
-        if *self == Within::Cloud || !beyond::is_clouds_own(domain, name) {
+        if *self == PolicyScope::Cloud || !privilege::is_bootstrap_name(domain, name) {
             return Ok(());
         }
-        Err(refuse_since(action, &format!("{name} in this domain is the cloud's own")))
+        Err(refuse_because(action, &format!("{name} in this domain is reserved for the cloud's own use")))
     }
 
-    /// Refuses a change to somebody whose rights could be taken over with it, if they reach beyond the domain.
-    pub(crate) async fn check_reach(&self, cloud: &Identity, actor: &Actor, action: &str) -> Result<(), Fault> {
-        let Within::Domain(own) = self else { return Ok(()) };
-        if cloud.ask(|reader| Ok(beyond::reaches_beyond(reader, actor, own)?)).await? {
-            let who = match actor {
+    /// Rejects a change to a user or group with rights outside the domain, since the change could be used to take them
+    /// over.
+    pub(crate) async fn check_not_privileged(
+        &self,
+        cloud: &Identity,
+        actor: &Actor,
+        action: &str,
+    ) -> Result<(), Fault> {
+        let PolicyScope::Domain(own) = self else { return Ok(()) };
+        if cloud.query(|reader| Ok(privilege::is_privileged_outside(reader, actor, own)?)).await? {
+            let subject = match actor {
                 Actor::User(_) => "the user",
                 Actor::Group(_) => "the group",
             };
-            return Err(refuse_since(
+            return Err(refuse_because(
                 action,
-                &format!("{who} has rights over the cloud, its own project or another domain"),
+                &format!("{subject} has rights over the cloud, its own project or another domain"),
             ));
         }
         Ok(())
     }
 
-    /// Refuses questions for roles elsewhere, or of somebody from elsewhere.
-    pub(crate) async fn check_place(
+    /// Rejects queries for assignments whose target or actor is outside the domain.
+    pub(crate) async fn check_assignment_scope(
         &self,
         cloud: &Identity,
         (actor, target): (&Actor, &Target),
         action: &str,
     ) -> Result<(), Fault> {
-        let Within::Domain(own) = self else { return Ok(()) };
+        let PolicyScope::Domain(own) = self else { return Ok(()) };
         match target {
-            // It may be the domain as a project: whoever wants to give a role there learns what to do instead.
+            // The id may be the domain acting as a project; allow it, so that the caller gets the error that explains
+            // the alternative.
             Target::Project(id) | Target::ProjectsBelow(id) => drop(self.node(cloud, id.as_str()).await?),
             Target::Domain(id) | Target::ProjectsOf(id) if id == own => {}
-            Target::Domain(id) | Target::ProjectsOf(id) => return Err(none("domain", id.as_str())),
+            Target::Domain(id) | Target::ProjectsOf(id) => return Err(not_found("domain", id.as_str())),
             Target::System => return Err(refuse(action)),
         }
         match actor {
@@ -157,20 +166,21 @@ impl Within {
         }
     }
 
-    /// Refuses to give or take a role elsewhere or in the cloud's own project, or one that reaches further than the domain.
+    /// Rejects assigning or revoking a role outside the domain or on the bootstrap project, or a role whose rights
+    /// exceed the domain.
     pub(crate) async fn check_grant(&self, cloud: &Identity, grant: &Grant, action: &str) -> Result<(), Fault> {
-        self.check_place(cloud, (&grant.actor, &grant.target), action).await?;
-        if *self == Within::Cloud {
+        self.check_assignment_scope(cloud, (&grant.actor, &grant.target), action).await?;
+        if *self == PolicyScope::Cloud {
             return Ok(());
         }
-        if cloud.ask(|reader| Ok(beyond::clouds_own_places(reader)?.contains(&grant.target))).await? {
-            return Err(refuse_since(action, "the role would hold in the cloud's own project"));
+        if cloud.query(|reader| Ok(privilege::bootstrap_project_targets(reader)?.contains(&grant.target))).await? {
+            return Err(refuse_because(action, "the role would apply to the cloud's own project"));
         }
         let role = cloud.get::<Role>(Role::ONE, grant.role.as_str()).await?;
-        if cloud.ask(|reader| Ok(beyond::is_managed(reader, &role)?)).await? {
+        if cloud.query(|reader| Ok(privilege::is_managed(reader, &role)?)).await? {
             return Ok(());
         }
         let roles = MANAGED_ROLES.join(", ");
-        Err(refuse_since(action, &format!("who manages a domain gives and takes only the roles {roles}")))
+        Err(refuse_because(action, &format!("a domain manager may assign and revoke only the roles {roles}")))
     }
 }

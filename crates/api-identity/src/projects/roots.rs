@@ -1,15 +1,15 @@
-//! Domains as projects: Keystone shows each domain also as the project at the top of its own, with `is_domain`.
+//! Domains as projects: Keystone also shows each domain as its root project, with `is_domain`.
 
 use identity::record::Domain;
 use serde_json::Value;
 
-use crate::kinds::options;
-use crate::resource::{Field, Object, Shown, fields};
+use crate::field_types::options;
+use crate::resource::{Field, Object, Resource, fields};
 
 /// A domain as a project.
 pub(super) struct Root(pub(super) Domain);
 
-impl Shown for Root {
+impl Resource for Root {
     const ONE: &'static str = "project";
     const MANY: &'static str = "projects";
     const FIELDS: &'static [&'static [Field<Root>]] = &[fields![
@@ -24,7 +24,7 @@ impl Shown for Root {
         "options" => |it| options(it.0.immutable),
     ]];
 
-    fn attached(&self) -> Object {
+    fn extra_attributes(&self) -> Object {
         self.0.extra.members()
     }
 }

@@ -1,4 +1,4 @@
-//! Endpoints as clients see them, and which of them the catalog of a project has.
+//! The endpoints API, and endpoint filtering of project catalogs.
 
 use serde_json::{Value, json};
 
@@ -23,15 +23,15 @@ impl Cloud {
 }
 
 #[tokio::test]
-async fn endpoints_have_the_address_that_the_catalog_names() {
+async fn endpoint_urls_match_the_catalog() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let endpoint = cloud.endpoint(&admin, "compute").await;
     let url = endpoint["url"].as_str().unwrap();
     assert!(url.starts_with("https://here:1/compute"), "{url}");
-    let line = format!("/endpoints/{}", endpoint["id"].as_str().unwrap());
+    let path = format!("/endpoints/{}", endpoint["id"].as_str().unwrap());
     let same = json!({ "endpoint": { "url": url, "name": "Compute" } });
-    let same = cloud.check(&admin, &format!("PATCH {line}"), same, 200).await;
+    let same = cloud.check(&admin, &format!("PATCH {path}"), same, 200).await;
     assert_eq!((&same["endpoint"]["url"], &same["endpoint"]["name"]), (&endpoint["url"], &json!("Compute")));
     let stored = cloud.view.read(|reader| {
         let id = endpoint["id"].as_str().unwrap();
@@ -40,15 +40,15 @@ async fn endpoints_have_the_address_that_the_catalog_names() {
     let stored = stored.await.unwrap();
     assert!(
         stored.starts_with(identity::record::PUBLIC_ENDPOINT),
-        "what is shown is not kept as it is shown: {stored}"
+        "the stored URL must retain the placeholder: {stored}"
     );
     let other = json!({ "endpoint": { "url": "https://elsewhere/compute" } });
-    let other = cloud.check(&admin, &format!("PATCH {line}"), other, 200).await;
+    let other = cloud.check(&admin, &format!("PATCH {path}"), other, 200).await;
     assert_eq!(other["endpoint"]["url"], "https://elsewhere/compute");
 }
 
 #[tokio::test]
-async fn catalog_has_only_endpoints_that_a_project_was_given() {
+async fn catalog_has_only_associated_endpoints() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let project = cloud.check(&admin, "GET /projects?name=admin", Value::Null, 200).await["projects"][0]["id"].clone();
@@ -65,7 +65,7 @@ async fn catalog_has_only_endpoints_that_a_project_was_given() {
 
     let filters = json!({ "service_id": network["service_id"], "interface": "public" });
     let group = json!({ "name": "g", "filters": filters });
-    let group = cloud.make(&admin, "/OS-EP-FILTER/endpoint_groups", "endpoint_group", group).await;
+    let group = cloud.create(&admin, "/OS-EP-FILTER/endpoint_groups", "endpoint_group", group).await;
     let group = format!("/OS-EP-FILTER/endpoint_groups/{group}");
     cloud.check(&admin, &format!("PUT {group}/projects/{project}"), Value::Null, 204).await;
     assert_eq!(cloud.catalog(&admin).await, "image network");
@@ -81,7 +81,7 @@ async fn catalog_has_only_endpoints_that_a_project_was_given() {
     }
     cloud.check(&admin, &format!("DELETE {one}"), Value::Null, 204).await;
     cloud.check(&admin, &format!("DELETE {group}"), Value::Null, 204).await;
-    assert_eq!(cloud.catalog(&admin).await, all, "what it was given is gone");
+    assert_eq!(cloud.catalog(&admin).await, all, "its associations are deleted");
 }
 
 #[tokio::test]

@@ -1,13 +1,13 @@
-//! Credentials that users keep, what is signed with them, and logins with several methods.
+//! Stored user credentials, signed requests, and multi-factor logins.
 
 use axum::body::Body;
 use http::Request;
 use ring::hmac;
 use serde_json::{Value, json};
 
-use super::{Answer, Cloud, cloud, id, login};
+use super::{Cloud, TestResponse, cloud, id, login};
 
-/// A request that was signed in version 2, and with which key pair.
+/// A key pair, and the version 2 signature of a request made with it.
 const ACCESS: &str = "966afbde20b84200ae4e62e09acf46b2";
 const SECRET: &str = "89cdf9e94e2643cab35b8b8ac5a51f83";
 const SIGNATURE: &str = "odsGmT811GffUO0Eu13Pq+xTzKNIjJ6NhgZU74tYX/w=";
@@ -20,23 +20,23 @@ fn signed_request() -> Value {
 }
 
 impl Cloud {
-    /// The user anna with a role in the project blue: both ids.
+    /// Creates the user anna with a role on the project blue, and returns both ids.
     async fn anna(&self, admin: &str, role: &str) -> (String, String) {
         let user = json!({ "user": { "name": "anna", "password": "Secret-1" } });
         let user = id(&self.check(admin, "POST /users", user, 201).await, "user");
         let project = json!({ "project": { "name": "blue" } });
         let project = id(&self.check(admin, "POST /projects", project, 201).await, "project");
-        self.give(admin, &user, &project, role).await;
+        self.assign(admin, &user, &project, role).await;
         (user, project)
     }
 
-    async fn give(&self, admin: &str, user: &str, project: &str, role: &str) {
+    async fn assign(&self, admin: &str, user: &str, project: &str, role: &str) {
         let roles = self.check(admin, &format!("GET /roles?name={role}"), Value::Null, 200).await;
         let role = roles["roles"][0]["id"].as_str().unwrap();
         self.check(admin, &format!("PUT /projects/{project}/users/{user}/roles/{role}"), Value::Null, 204).await;
     }
 
-    async fn log_in(&self, receipt: &str, identity: Value) -> Answer {
+    async fn log_in(&self, receipt: &str, identity: Value) -> TestResponse {
         let request = Request::builder().method("POST").uri("/identity/v3/auth/tokens");
         let request = match receipt {
             "" => request,
@@ -48,56 +48,59 @@ impl Cloud {
 }
 
 #[tokio::test]
-async fn key_pairs_are_made_shown_and_removed_by_their_owner() {
+async fn owner_creates_shows_and_deletes_key_pairs() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let (user, project) = cloud.anna(&admin, "member").await;
     let anna = cloud.token("anna", "Secret-1", "blue").await;
     let path = format!("/users/{user}/credentials/OS-EC2");
-    let made = cloud.check(&anna, &format!("POST {path}"), json!({ "tenant_id": project }), 201).await;
-    let made = &made["credential"];
+    let created = cloud.check(&anna, &format!("POST {path}"), json!({ "tenant_id": project }), 201).await;
+    let created = &created["credential"];
     assert_eq!(
-        (&made["user_id"], &made["tenant_id"], &made["trust_id"]),
+        (&created["user_id"], &created["tenant_id"], &created["trust_id"]),
         (&json!(user), &json!(project), &Value::Null)
     );
-    let one = format!("{path}/{}", made["access"].as_str().unwrap());
-    assert_eq!(made["links"]["self"], format!("https://here:1/identity/v3{one}"));
-    assert_eq!(cloud.check(&anna, &format!("GET {one}"), Value::Null, 200).await["credential"], *made);
-    assert_eq!(cloud.check(&anna, &format!("GET {path}"), Value::Null, 200).await["credentials"], json!([made]));
+    let one = format!("{path}/{}", created["access"].as_str().unwrap());
+    assert_eq!(created["links"]["self"], format!("https://here:1/identity/v3{one}"));
+    assert_eq!(cloud.check(&anna, &format!("GET {one}"), Value::Null, 200).await["credential"], *created);
+    assert_eq!(cloud.check(&anna, &format!("GET {path}"), Value::Null, 200).await["credentials"], json!([created]));
 
     // It is one of the user's credentials, too.
     let all = cloud.check(&anna, "GET /credentials?type=ec2", Value::Null, 200).await;
     let blob: Value = serde_json::from_str(all["credentials"][0]["blob"].as_str().unwrap()).unwrap();
-    assert_eq!((&blob["access"], &blob["secret"]), (&made["access"], &made["secret"]));
+    assert_eq!((&blob["access"], &blob["secret"]), (&created["access"], &created["secret"]));
     assert_eq!(cloud.check(&anna, "GET /credentials?type=cert", Value::Null, 200).await["credentials"], json!([]));
 
     let others = cloud.check(&admin, "GET /users?name=admin", Value::Null, 200).await;
     let others = format!("/users/{}/credentials/OS-EC2", others["users"][0]["id"].as_str().unwrap());
     cloud.check(&anna, &format!("GET {others}"), Value::Null, 403).await;
-    cloud.check(&admin, &format!("GET {others}/{}", made["access"].as_str().unwrap()), Value::Null, 404).await;
+    cloud.check(&admin, &format!("GET {others}/{}", created["access"].as_str().unwrap()), Value::Null, 404).await;
     cloud.check(&anna, &format!("DELETE {one}"), Value::Null, 204).await;
     cloud.check(&anna, &format!("GET {one}"), Value::Null, 404).await;
 }
 
 #[tokio::test]
-async fn credentials_are_changed_by_their_owner_and_given_to_nobody() {
+async fn owner_updates_but_cannot_transfer_credentials() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let (user, project) = cloud.anna(&admin, "member").await;
     let anna = cloud.token("anna", "Secret-1", "blue").await;
     let new =
         |user: &Value| json!({ "credential": { "type": "cert", "blob": "one", "user_id": user, "place": "desk" } });
-    let made = cloud.check(&anna, "POST /credentials", new(&json!(user)), 201).await["credential"].clone();
-    assert_eq!((&made["blob"], &made["place"], &made["project_id"]), (&json!("one"), &json!("desk"), &Value::Null));
-    let line = format!("/credentials/{}", made["id"].as_str().unwrap());
+    let created = cloud.check(&anna, "POST /credentials", new(&json!(user)), 201).await["credential"].clone();
+    assert_eq!(
+        (&created["blob"], &created["place"], &created["project_id"]),
+        (&json!("one"), &json!("desk"), &Value::Null)
+    );
+    let path = format!("/credentials/{}", created["id"].as_str().unwrap());
     let change = |change: Value| json!({ "credential": change });
     let changed = change(json!({ "blob": "two", "project_id": project }));
-    let changed = cloud.check(&anna, &format!("PATCH {line}"), changed, 200).await["credential"].clone();
+    let changed = cloud.check(&anna, &format!("PATCH {path}"), changed, 200).await["credential"].clone();
     assert_eq!((&changed["blob"], &changed["project_id"]), (&json!("two"), &json!(project)));
 
     let boss = cloud.check(&admin, "GET /users?name=admin", Value::Null, 200).await["users"][0]["id"].clone();
     cloud.check(&anna, "POST /credentials", new(&boss), 403).await;
-    cloud.check(&anna, &format!("PATCH {line}"), change(json!({ "user_id": boss })), 403).await;
+    cloud.check(&anna, &format!("PATCH {path}"), change(json!({ "user_id": boss })), 403).await;
     cloud.check(&admin, "POST /credentials", new(&boss), 201).await;
     let listed = async |token: &str, query: &str| {
         let all = cloud.check(token, &format!("GET /credentials{query}"), Value::Null, 200).await;
@@ -111,7 +114,7 @@ async fn credentials_are_changed_by_their_owner_and_given_to_nobody() {
     );
     cloud.check(&anna, "GET /credentials/nothing", Value::Null, 403).await;
     cloud.check(&admin, "GET /credentials/nothing", Value::Null, 404).await;
-    cloud.check(&anna, &format!("DELETE {line}"), Value::Null, 204).await;
+    cloud.check(&anna, &format!("DELETE {path}"), Value::Null, 204).await;
 }
 
 #[tokio::test]
@@ -129,14 +132,14 @@ async fn only_services_get_tokens_for_signed_requests() {
     cloud.check(&anna, "POST /s3tokens", json!({ "credentials": { "access": ACCESS, "token": "eA==" } }), 403).await;
     let swift =
         cloud.check(&admin, "POST /users", json!({ "user": { "name": "swift", "password": "Secret-1" } }), 201).await;
-    cloud.give(&admin, &id(&swift, "user"), &project, "service").await;
+    cloud.assign(&admin, &id(&swift, "user"), &project, "service").await;
     let swift = cloud.token("swift", "Secret-1", "blue").await;
 
     let answer = cloud.call(&swift, "POST", "/ec2tokens", signed_request()).await;
     assert_eq!((answer.status.as_u16(), &answer.body["token"]["user"]["name"]), (200, &json!("anna")));
     assert_eq!(answer.body["token"]["project"]["id"], project.as_str());
     let token = answer.headers["x-subject-token"].to_str().unwrap();
-    // It is good for the cloud's other services, and not for more secrets.
+    // The token is valid for other services, but not for reading secrets.
     cloud.check(token, "GET /auth/catalog", Value::Null, 200).await;
     cloud.check(token, "GET /credentials", Value::Null, 403).await;
     cloud.check(token, &format!("GET /users/{user}/credentials/OS-EC2"), Value::Null, 403).await;
@@ -171,7 +174,7 @@ fn base64(bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn application_credentials_reach_only_what_permits_no_more() {
+async fn application_credential_cannot_read_wider_secrets() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let (user, project) = cloud.anna(&admin, "member").await;
@@ -182,10 +185,10 @@ async fn application_credentials_reach_only_what_permits_no_more() {
     let robot = async |name: &str, mut new: Value| {
         (new["name"], new["secret"]) = (json!(name), json!("Secret-2"));
         let new = json!({ "application_credential": new });
-        let made = cloud.check(&anna, &format!("POST /users/{user}/application_credentials"), new, 201).await;
-        let way = json!({ "id": made["application_credential"]["id"], "secret": "Secret-2" });
-        let way = json!({ "methods": ["application_credential"], "application_credential": way });
-        cloud.log_in("", way).await.headers["x-subject-token"].to_str().unwrap().to_owned()
+        let created = cloud.check(&anna, &format!("POST /users/{user}/application_credentials"), new, 201).await;
+        let method = json!({ "id": created["application_credential"]["id"], "secret": "Secret-2" });
+        let method = json!({ "methods": ["application_credential"], "application_credential": method });
+        cloud.log_in("", method).await.headers["x-subject-token"].to_str().unwrap().to_owned()
     };
     let narrow = robot("narrow", json!({})).await;
     cloud.check(&narrow, &format!("GET {own}"), Value::Null, 403).await;
@@ -197,7 +200,7 @@ async fn application_credentials_reach_only_what_permits_no_more() {
     cloud.check(&wide, &format!("GET {own}"), Value::Null, 200).await;
     cloud.check(&wide, &format!("POST {path}"), json!({ "tenant_id": project }), 201).await;
 
-    // It may make others, and yet permits less than its user's own.
+    // An unrestricted credential can still have fewer rights than its user.
     let reads = json!([{ "service": "identity", "method": "GET", "path": "/v3/users/**" }]);
     for (name, less) in
         [("reader", json!({ "roles": [{ "name": "reader" }] })), ("ruled", json!({ "access_rules": reads }))]
@@ -211,16 +214,16 @@ async fn application_credentials_reach_only_what_permits_no_more() {
 }
 
 #[tokio::test]
-async fn idempotency_key_gives_no_credential_its_users_answers() {
+async fn credential_cannot_replay_its_users_response() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let (user, project) = cloud.anna(&admin, "member").await;
     let anna = cloud.token("anna", "Secret-1", "blue").await;
     let new = json!({ "application_credential": { "name": "robot", "secret": "Secret-2" } });
-    let made = cloud.check(&anna, &format!("POST /users/{user}/application_credentials"), new, 201).await;
-    let way = json!({ "id": made["application_credential"]["id"], "secret": "Secret-2" });
-    let way = json!({ "methods": ["application_credential"], "application_credential": way });
-    let robot = cloud.log_in("", way).await.headers["x-subject-token"].to_str().unwrap().to_owned();
+    let created = cloud.check(&anna, &format!("POST /users/{user}/application_credentials"), new, 201).await;
+    let method = json!({ "id": created["application_credential"]["id"], "secret": "Secret-2" });
+    let method = json!({ "methods": ["application_credential"], "application_credential": method });
+    let robot = cloud.log_in("", method).await.headers["x-subject-token"].to_str().unwrap().to_owned();
     let ask = async |token: &str| {
         let request =
             Request::post(format!("/identity/v3/users/{user}/credentials/OS-EC2")).header("x-auth-token", token);
@@ -235,16 +238,16 @@ async fn idempotency_key_gives_no_credential_its_users_answers() {
 }
 
 #[tokio::test]
-async fn application_credentials_get_no_device_for_passcodes() {
+async fn application_credential_has_no_totp_access() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let (user, project) = cloud.anna(&admin, "member").await;
     let anna = cloud.token("anna", "Secret-1", "blue").await;
     let new = json!({ "application_credential": { "name": "robot", "secret": "Secret-2", "unrestricted": true } });
-    let made = cloud.check(&anna, &format!("POST /users/{user}/application_credentials"), new, 201).await;
-    let way = json!({ "id": made["application_credential"]["id"], "secret": "Secret-2" });
-    let way = json!({ "methods": ["application_credential"], "application_credential": way });
-    let robot = cloud.log_in("", way).await.headers["x-subject-token"].to_str().unwrap().to_owned();
+    let created = cloud.check(&anna, &format!("POST /users/{user}/application_credentials"), new, 201).await;
+    let method = json!({ "id": created["application_credential"]["id"], "secret": "Secret-2" });
+    let method = json!({ "methods": ["application_credential"], "application_credential": method });
+    let robot = cloud.log_in("", method).await.headers["x-subject-token"].to_str().unwrap().to_owned();
 
     let secret = |kind: &str| {
         let secret = json!({ "type": kind, "blob": "GEZDGNBVGY3TQOJQ", "user_id": user, "project_id": project });
@@ -263,7 +266,7 @@ async fn application_credentials_get_no_device_for_passcodes() {
 }
 
 #[tokio::test]
-async fn a_login_that_lacks_a_method_gets_a_receipt() {
+async fn incomplete_login_gets_a_receipt() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let (user, _) = cloud.anna(&admin, "member").await;

@@ -1,31 +1,31 @@
-//! Inherited roles as clients see them.
+//! The inherited roles API.
 
 use serde_json::{Value, json};
 
 use super::cloud;
 
 #[tokio::test]
-async fn inherited_roles_are_given_checked_listed_and_taken_away() {
+async fn inherited_role_lifecycle() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
-    let make = async |path: &str, kind: &str, body: Value| cloud.make(&admin, path, kind, body).await;
-    let user = make("/users", "user", json!({ "name": "anna" })).await;
-    let group = make("/groups", "group", json!({ "name": "staff" })).await;
-    let top = make("/projects", "project", json!({ "name": "top" })).await;
-    let leaf = make("/projects", "project", json!({ "name": "leaf", "parent_id": top })).await;
+    let create = async |path: &str, kind: &str, body: Value| cloud.create(&admin, path, kind, body).await;
+    let user = create("/users", "user", json!({ "name": "anna" })).await;
+    let group = create("/groups", "group", json!({ "name": "staff" })).await;
+    let top = create("/projects", "project", json!({ "name": "top" })).await;
+    let leaf = create("/projects", "project", json!({ "name": "leaf", "parent_id": top })).await;
     cloud.check(&admin, &format!("PUT /groups/{group}/users/{user}"), Value::Null, 204).await;
     let reader = cloud.role(&admin, "reader").await;
     let assignments = async |query: String| {
         let found = cloud.check(&admin, &format!("GET /role_assignments?{query}"), Value::Null, 200).await;
         found["role_assignments"].as_array().unwrap().clone()
     };
-    for (place, actor) in [
+    for (target, actor) in [
         (format!("projects/{top}"), format!("users/{user}")),
         (format!("projects/{top}"), format!("groups/{group}")),
         ("domains/default".to_owned(), format!("users/{user}")),
         ("domains/default".to_owned(), format!("groups/{group}")),
     ] {
-        let roles = format!("/OS-INHERIT/{place}/{actor}/roles");
+        let roles = format!("/OS-INHERIT/{target}/{actor}/roles");
         let (all, one) = (format!("{roles}/inherited_to_projects"), format!("{roles}/{reader}/inherited_to_projects"));
         cloud.check(&admin, &format!("HEAD {one}"), Value::Null, 404).await;
         for _ in 0..2 {
@@ -33,11 +33,11 @@ async fn inherited_roles_are_given_checked_listed_and_taken_away() {
         }
         cloud.check(&admin, &format!("HEAD {one}"), Value::Null, 204).await;
         assert_eq!(cloud.check(&admin, &format!("GET {all}"), Value::Null, 200).await["roles"][0]["id"], json!(reader));
-        let direct = cloud.check(&admin, &format!("GET /{place}/{actor}/roles"), Value::Null, 200).await;
+        let direct = cloud.check(&admin, &format!("GET /{target}/{actor}/roles"), Value::Null, 200).await;
         assert_eq!(direct["roles"], json!([]));
 
         let found = assignments(format!("scope.project.id={leaf}&user.id={user}&effective&include_names")).await;
-        assert_eq!(found.len(), 1, "{place} {actor}");
+        assert_eq!(found.len(), 1, "{target} {actor}");
         assert_eq!(found[0]["scope"]["OS-INHERIT:inherited_to"], "projects");
         assert_eq!(
             (&found[0]["scope"]["project"]["name"], &found[0]["user"]["name"]),
@@ -45,8 +45,11 @@ async fn inherited_roles_are_given_checked_listed_and_taken_away() {
         );
         assert_eq!(found[0]["links"]["assignment"], json!(format!("https://here:1/identity/v3{one}")));
         assert_eq!(found[0]["links"].get("membership").is_some(), actor.starts_with("groups"));
-        let given = assignments("scope.OS-INHERIT:inherited_to=projects".to_owned()).await;
-        assert_eq!((given.len(), &given[0]["links"]["assignment"]), (1, &found[0]["links"]["assignment"]));
+        let direct_grants = assignments("scope.OS-INHERIT:inherited_to=projects".to_owned()).await;
+        assert_eq!(
+            (direct_grants.len(), &direct_grants[0]["links"]["assignment"]),
+            (1, &found[0]["links"]["assignment"])
+        );
 
         cloud.check(&admin, &format!("DELETE {one}"), Value::Null, 204).await;
         cloud.check(&admin, &format!("DELETE {one}"), Value::Null, 404).await;

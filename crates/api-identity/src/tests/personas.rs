@@ -1,47 +1,47 @@
-//! What roles permit in a domain and in the system, and that nothing leads out of a domain.
+//! Permissions of domain and system roles, and isolation between domains.
 
 use serde_json::{Value, json};
 
 use super::{Cloud, cloud};
 
 /// Two domains, each with a project `shop`, a user `ann` and a group `staff`.
-struct Two {
+struct TwoDomains {
     cloud: Cloud,
     admin: String,
-    acme: Place,
-    beta: Place,
+    acme: DomainFixture,
+    beta: DomainFixture,
 }
 
-struct Place {
+struct DomainFixture {
     domain: String,
     project: String,
     user: String,
     group: String,
 }
 
-async fn two() -> Two {
+async fn two_domains() -> TwoDomains {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
-    let place = async |name: &str| {
-        let domain = cloud.make(&admin, "/domains", "domain", json!({ "name": name })).await;
-        let make = async |path: &str, kind: &str, name: &str| {
+    let create_domain = async |name: &str| {
+        let domain = cloud.create(&admin, "/domains", "domain", json!({ "name": name })).await;
+        let create = async |path: &str, kind: &str, name: &str| {
             let body = json!({ "name": name, "domain_id": domain });
-            cloud.make(&admin, path, kind, body).await
+            cloud.create(&admin, path, kind, body).await
         };
-        let project = make("/projects", "project", "shop").await;
-        let (user, group) = (make("/users", "user", "ann").await, make("/groups", "group", "staff").await);
-        Place { domain, project, user, group }
+        let project = create("/projects", "project", "shop").await;
+        let (user, group) = (create("/users", "user", "ann").await, create("/groups", "group", "staff").await);
+        DomainFixture { domain, project, user, group }
     };
-    let (acme, beta) = (place("acme").await, place("beta").await);
-    Two { cloud, admin, acme, beta }
+    let (acme, beta) = (create_domain("acme").await, create_domain("beta").await);
+    TwoDomains { cloud, admin, acme, beta }
 }
 
-impl Two {
-    /// A token for `scope` of a new user of acme, who has been given `role` at `place`.
-    async fn person(&self, role: &str, place: &str, scope: Value) -> String {
+impl TwoDomains {
+    /// A token for `scope` of a new acme user that has `role` on `target`.
+    async fn person(&self, role: &str, target: &str, scope: Value) -> String {
         let new = json!({ "name": role, "password": "Secret-1", "domain_id": self.acme.domain });
-        let user = self.cloud.make(&self.admin, "/users", "user", new).await;
-        self.put(&format!("{place}/users/{user}"), role).await;
+        let user = self.cloud.create(&self.admin, "/users", "user", new).await;
+        self.put(&format!("{target}/users/{user}"), role).await;
         self.login(&user, scope).await
     }
 
@@ -54,10 +54,10 @@ impl Two {
         answer.headers["x-subject-token"].to_str().unwrap().to_owned()
     }
 
-    /// Gives a role as the cloud's administrator.
-    async fn put(&self, place: &str, role: &str) {
+    /// Assigns a role as the cloud's administrator.
+    async fn put(&self, target: &str, role: &str) {
         let role = self.cloud.role(&self.admin, role).await;
-        self.cloud.check(&self.admin, &format!("PUT {place}/roles/{role}"), Value::Null, 204).await;
+        self.cloud.check(&self.admin, &format!("PUT {target}/roles/{role}"), Value::Null, 204).await;
     }
 
     async fn of_acme(&self, role: &str) -> String {
@@ -69,7 +69,7 @@ impl Two {
         self.person(role, "/system", json!({ "system": { "all": true } })).await
     }
 
-    /// How many a list has.
+    /// The number of entries in a list.
     async fn count(&self, token: &str, list: &str) -> usize {
         let found = self.cloud.check(token, &format!("GET /{list}"), Value::Null, 200).await;
         found[list.split('?').next().unwrap()].as_array().unwrap().len()
@@ -77,46 +77,46 @@ impl Two {
 }
 
 #[tokio::test]
-async fn admin_and_manager_of_a_domain_manage_what_is_in_it() {
-    let two = two().await;
-    let Two { cloud, admin, acme, .. } = &two;
+async fn domain_admin_and_manager_manage_its_contents() {
+    let two_domains = two_domains().await;
+    let TwoDomains { cloud, admin, acme, .. } = &two_domains;
     let member = cloud.role(admin, "member").await;
     for role in ["admin", "manager"] {
-        let token = two.of_acme(role).await;
+        let token = two_domains.of_acme(role).await;
         let check = async |call: String, body: Value, status: u16| cloud.check(&token, &call, body, status).await;
-        // Without a domain in the body it is that of the token.
-        let user = cloud.make(&token, "/users", "user", json!({ "name": "bob", "password": "Secret-1" })).await;
-        let group = cloud.make(&token, "/groups", "group", json!({ "name": "new" })).await;
+        // The domain defaults to that of the token.
+        let user = cloud.create(&token, "/users", "user", json!({ "name": "bob", "password": "Secret-1" })).await;
+        let group = cloud.create(&token, "/groups", "group", json!({ "name": "new" })).await;
         let below = json!({ "name": "new", "parent_id": acme.project });
-        let project = cloud.make(&token, "/projects", "project", below).await;
+        let project = cloud.create(&token, "/projects", "project", below).await;
         let shown = check(format!("GET /projects/{project}"), Value::Null, 200).await;
         assert_eq!(shown["project"]["domain_id"], acme.domain.as_str());
         check(format!("PUT /groups/{group}/users/{user}"), Value::Null, 204).await;
         check(format!("PUT /projects/{project}/tags/x"), Value::Null, 201).await;
-        for place in [format!("/projects/{project}"), format!("/domains/{}", acme.domain)] {
-            for who in [format!("users/{user}"), format!("groups/{group}")] {
-                check(format!("PUT {place}/{who}/roles/{member}"), Value::Null, 204).await;
-                check(format!("HEAD {place}/{who}/roles/{member}"), Value::Null, 204).await;
-                check(format!("DELETE {place}/{who}/roles/{member}"), Value::Null, 204).await;
+        for target in [format!("/projects/{project}"), format!("/domains/{}", acme.domain)] {
+            for actor in [format!("users/{user}"), format!("groups/{group}")] {
+                check(format!("PUT {target}/{actor}/roles/{member}"), Value::Null, 204).await;
+                check(format!("HEAD {target}/{actor}/roles/{member}"), Value::Null, 204).await;
+                check(format!("DELETE {target}/{actor}/roles/{member}"), Value::Null, 204).await;
             }
         }
         check("GET /roles?name=member".to_owned(), Value::Null, 200).await;
         check(format!("PATCH /users/{user}"), json!({ "user": { "password": "Secret-2" } }), 200).await;
         check(format!("DELETE /groups/{group}/users/{user}"), Value::Null, 204).await;
-        for thing in [format!("users/{user}"), format!("groups/{group}"), format!("projects/{project}")] {
-            check(format!("DELETE /{thing}"), Value::Null, 204).await;
-            check(format!("GET /{thing}"), Value::Null, 404).await;
+        for resource in [format!("users/{user}"), format!("groups/{group}"), format!("projects/{project}")] {
+            check(format!("DELETE /{resource}"), Value::Null, 204).await;
+            check(format!("GET /{resource}"), Value::Null, 404).await;
         }
     }
 }
 
 #[tokio::test]
-async fn nothing_outside_of_a_domain_can_be_changed_from_it() {
-    let two = two().await;
-    let Two { cloud, admin, acme, beta } = &two;
+async fn manager_cannot_change_other_domains() {
+    let two_domains = two_domains().await;
+    let TwoDomains { cloud, admin, acme, beta } = &two_domains;
     let member = cloud.role(admin, "member").await;
     for role in ["admin", "manager"] {
-        let token = two.of_acme(role).await;
+        let token = two_domains.of_acme(role).await;
         let change = |kind: &str| json!({ kind: { "description": "x", "enabled": false } });
         let new = json!({ "name": "x", "domain_id": beta.domain });
         for (call, body, status) in [
@@ -127,7 +127,7 @@ async fn nothing_outside_of_a_domain_can_be_changed_from_it() {
             (format!("PATCH /projects/{}", beta.project), change("project"), 404),
             (format!("DELETE /projects/{}", beta.project), Value::Null, 404),
             (format!("PUT /projects/{}/tags/x", beta.project), Value::Null, 404),
-            // Nor the domains themselves, also as projects.
+            // Nor the domains themselves, not even as projects.
             (format!("PATCH /domains/{}", beta.domain), change("domain"), 403),
             (format!("PATCH /domains/{}", acme.domain), change("domain"), 403),
             (format!("PATCH /projects/{}", beta.domain), change("project"), 404),
@@ -136,20 +136,20 @@ async fn nothing_outside_of_a_domain_can_be_changed_from_it() {
             (format!("PUT /projects/{}/tags/x", acme.domain), Value::Null, 403),
             ("POST /domains".to_owned(), json!({ "domain": { "name": "x" } }), 403),
             ("POST /projects".to_owned(), json!({ "project": { "name": "x", "is_domain": true } }), 403),
-            // Nothing is made there or moved there.
+            // Nothing can be created in or transferred to the other domain.
             ("POST /users".to_owned(), json!({ "user": new }), 403),
             ("POST /groups".to_owned(), json!({ "group": new }), 403),
             ("POST /projects".to_owned(), json!({ "project": new }), 403),
             ("POST /projects".to_owned(), json!({ "project": { "name": "x", "parent_id": beta.project } }), 404),
             ("POST /projects".to_owned(), json!({ "project": { "name": "x", "parent_id": beta.domain } }), 404),
             (format!("PATCH /users/{}", acme.user), json!({ "user": { "domain_id": beta.domain } }), 400),
-            // Nobody from there gets anything here, or the other way round.
+            // No memberships or grants across domains, in either direction.
             (format!("PUT /groups/{}/users/{}", acme.group, beta.user), Value::Null, 404),
             (format!("PUT /groups/{}/users/{}", beta.group, acme.user), Value::Null, 404),
             (format!("PUT /projects/{}/users/{}/roles/{member}", acme.project, beta.user), Value::Null, 404),
             (format!("PUT /projects/{}/users/{}/roles/{member}", beta.project, acme.user), Value::Null, 404),
             (format!("PUT /domains/{}/groups/{}/roles/{member}", beta.domain, acme.group), Value::Null, 404),
-            // The cloud's own things.
+            // Cloud-wide resources.
             ("POST /roles".to_owned(), json!({ "role": { "name": "x" } }), 403),
             ("POST /regions".to_owned(), json!({ "region": { "id": "x" } }), 403),
             ("GET /services".to_owned(), Value::Null, 403),
@@ -159,44 +159,44 @@ async fn nothing_outside_of_a_domain_can_be_changed_from_it() {
         ] {
             cloud.check(&token, &call, body, status).await;
         }
-        // What is elsewhere answers as what does not exist.
-        let there = cloud.check(&token, &format!("GET /users/{}", beta.user), Value::Null, 404).await.to_string();
-        let nowhere = cloud.check(&token, "GET /users/nobody", Value::Null, 404).await.to_string();
-        assert_eq!(there.replace(&beta.user, "nobody"), nowhere);
+        // A resource in another domain is reported like a missing one.
+        let foreign = cloud.check(&token, &format!("GET /users/{}", beta.user), Value::Null, 404).await.to_string();
+        let missing = cloud.check(&token, "GET /users/nobody", Value::Null, 404).await.to_string();
+        assert_eq!(foreign.replace(&beta.user, "nobody"), missing);
     }
 }
 
 #[tokio::test]
 async fn manager_of_a_domain_never_administers_the_cloud() {
-    let two = two().await;
-    let Two { cloud, admin, acme, beta } = &two;
+    let two_domains = two_domains().await;
+    let TwoDomains { cloud, admin, acme, beta } = &two_domains;
     let (role, member) = (cloud.role(admin, "admin").await, cloud.role(admin, "member").await);
-    // Somebody in the domain has rights beyond it: directly, in a group, and by a trust.
+    // Some users of the domain have rights outside it: directly, through a group, and through a trust.
     let person = async |name: &str| {
         let new = json!({ "name": name, "password": "Secret-1", "domain_id": acme.domain });
-        cloud.make(admin, "/users", "user", new).await
+        cloud.create(admin, "/users", "user", new).await
     };
     let (chief, ruler, friend) = (person("chief").await, person("ruler").await, person("friend").await);
-    two.put(&format!("/projects/{}/users/{chief}", acme.project), "admin").await;
-    two.put(&format!("/domains/{}/users/{ruler}", beta.domain), "manager").await;
-    two.put(&format!("/system/groups/{}", acme.group), "reader").await;
+    two_domains.put(&format!("/projects/{}/users/{chief}", acme.project), "admin").await;
+    two_domains.put(&format!("/domains/{}/users/{ruler}", beta.domain), "manager").await;
+    two_domains.put(&format!("/system/groups/{}", acme.group), "reader").await;
     let trust = json!({ "trust": {
         "trustor_user_id": chief, "trustee_user_id": friend, "project_id": acme.project, "impersonation": false,
         "roles": [{ "name": "admin" }],
     } });
-    let token = two.login(&chief, json!({ "project": { "id": acme.project } })).await;
+    let token = two_domains.login(&chief, json!({ "project": { "id": acme.project } })).await;
     cloud.check(&token, "POST /OS-TRUST/trusts", trust, 201).await;
-    // An operator lets more follow from a role.
-    let clerk = cloud.make(admin, "/roles", "role", json!({ "name": "clerk" })).await;
+    // An operator makes a role imply a broader one.
+    let clerk = cloud.create(admin, "/roles", "role", json!({ "name": "clerk" })).await;
     cloud.check(admin, &format!("PUT /roles/{clerk}/implies/{role}"), Value::Null, 201).await;
 
-    let tokens = [two.of_acme("admin").await, two.of_acme("manager").await];
+    let tokens = [two_domains.of_acme("admin").await, two_domains.of_acme("manager").await];
     for token in &tokens {
         let me = cloud.check(token, "GET /users?name__startswith=ann", Value::Null, 200).await;
         let me = me["users"][0]["id"].as_str().unwrap();
         assert_eq!(me, acme.user);
         let (domain, project) = (&acme.domain, &acme.project);
-        for place in [
+        for target in [
             format!("/system/users/{me}/roles/{role}"),
             format!("/system/users/{me}/roles/{member}"),
             format!("/system/groups/{}/roles/{role}", acme.group),
@@ -207,7 +207,7 @@ async fn manager_of_a_domain_never_administers_the_cloud() {
             format!("/OS-INHERIT/domains/{domain}/users/{me}/roles/{role}/inherited_to_projects"),
             format!("/OS-INHERIT/projects/{project}/users/{me}/roles/{role}/inherited_to_projects"),
         ] {
-            cloud.check(token, &format!("PUT {place}"), Value::Null, 403).await;
+            cloud.check(token, &format!("PUT {target}"), Value::Null, 403).await;
         }
         for user in [&chief, &ruler, &friend] {
             let password = json!({ "user": { "password": "Secret-2" } });
@@ -224,55 +224,56 @@ async fn manager_of_a_domain_never_administers_the_cloud() {
         let credential = json!({ "application_credential": { "name": "x" } });
         cloud.check(token, &format!("POST /users/{chief}/application_credentials"), credential, 403).await;
     }
-    // The same role may come to reach further.
+    // A managed role can later come to imply a broader one.
     let manager = cloud.role(admin, "manager").await;
     cloud.check(admin, &format!("DELETE /roles/{role}/implies/{manager}"), Value::Null, 204).await;
     cloud.check(admin, &format!("PUT /roles/{manager}/implies/{clerk}"), Value::Null, 201).await;
-    let place = format!("/projects/{}/users/{}/roles", acme.project, acme.user);
-    cloud.check(&tokens[1], &format!("PUT {place}/{manager}"), Value::Null, 403).await;
-    cloud.check(&tokens[1], &format!("PUT {place}/{member}"), Value::Null, 204).await;
+    let target = format!("/projects/{}/users/{}/roles", acme.project, acme.user);
+    cloud.check(&tokens[1], &format!("PUT {target}/{manager}"), Value::Null, 403).await;
+    cloud.check(&tokens[1], &format!("PUT {target}/{member}"), Value::Null, 204).await;
 }
 
 #[tokio::test]
-async fn first_domains_manager_leaves_the_clouds_own_alone() {
-    let two = two().await;
-    let Two { cloud, admin, .. } = &two;
+async fn manager_cannot_change_bootstrap_resources() {
+    let two_domains = two_domains().await;
+    let TwoDomains { cloud, admin, .. } = &two_domains;
     let scope = json!({ "domain": { "id": "default" } });
-    let token = two.person("manager", "/domains/default", scope).await;
+    let token = two_domains.person("manager", "/domains/default", scope).await;
     let own = async |kind: &str| {
         let found = cloud.check(admin, &format!("GET /{kind}s?name=admin"), Value::Null, 200).await;
         format!("/{kind}s/{}", found[format!("{kind}s")][0]["id"].as_str().unwrap())
     };
-    // The shared network is that project's: no role leads into it, and nobody who has one there can be taken over.
+    // That project owns the shared network: the manager can assign no role on it, and cannot take over a user that has
+    // one.
     let member = cloud.role(admin, "member").await;
-    let bob = cloud.make(&token, "/users", "user", json!({ "name": "bob" })).await;
-    for place in [
+    let bob = cloud.create(&token, "/users", "user", json!({ "name": "bob" })).await;
+    for target in [
         format!("{}/users/{bob}/roles/{member}", own("project").await),
         format!("/OS-INHERIT/domains/default/users/{bob}/roles/{member}/inherited_to_projects"),
     ] {
         let password = json!({ "user": { "password": "Secret-2" } });
-        cloud.check(&token, &format!("PUT {place}"), Value::Null, 403).await;
+        cloud.check(&token, &format!("PUT {target}"), Value::Null, 403).await;
         cloud.check(&token, &format!("PATCH /users/{bob}"), password.clone(), 200).await;
-        cloud.check(admin, &format!("PUT {place}"), Value::Null, 204).await;
+        cloud.check(admin, &format!("PUT {target}"), Value::Null, 204).await;
         cloud.check(&token, &format!("PATCH /users/{bob}"), password, 403).await;
-        cloud.check(admin, &format!("DELETE {place}"), Value::Null, 204).await;
+        cloud.check(admin, &format!("DELETE {target}"), Value::Null, 204).await;
     }
-    for (kind, line) in [("user", own("user").await), ("project", own("project").await)] {
-        cloud.check(&token, &format!("GET {line}"), Value::Null, 200).await;
-        cloud.check(&token, &format!("PATCH {line}"), json!({ kind: { "enabled": false } }), 403).await;
-        cloud.check(&token, &format!("DELETE {line}"), Value::Null, 403).await;
-        // If it was renamed, the next start makes another and gives it rights.
-        cloud.check(admin, &format!("PATCH {line}"), json!({ kind: { "name": "root" } }), 200).await;
+    for (kind, path) in [("user", own("user").await), ("project", own("project").await)] {
+        cloud.check(&token, &format!("GET {path}"), Value::Null, 200).await;
+        cloud.check(&token, &format!("PATCH {path}"), json!({ kind: { "enabled": false } }), 403).await;
+        cloud.check(&token, &format!("DELETE {path}"), Value::Null, 403).await;
+        // After a rename, the next start would grant rights to a new one with that name.
+        cloud.check(admin, &format!("PATCH {path}"), json!({ kind: { "name": "root" } }), 200).await;
         cloud.check(&token, &format!("POST /{kind}s"), json!({ kind: { "name": "admin" } }), 403).await;
-        let other = cloud.make(&token, &format!("/{kind}s"), kind, json!({ "name": "other" })).await;
+        let other = cloud.create(&token, &format!("/{kind}s"), kind, json!({ "name": "other" })).await;
         cloud.check(&token, &format!("PATCH /{kind}s/{other}"), json!({ kind: { "name": "admin" } }), 403).await;
     }
 }
 
 #[tokio::test]
 async fn cloud_administrator_keeps_its_power_in_a_domain() {
-    let two = two().await;
-    let Two { cloud, admin, beta, .. } = &two;
+    let two_domains = two_domains().await;
+    let TwoDomains { cloud, admin, beta, .. } = &two_domains;
     let scope = json!({ "domain": { "id": "default" } });
     let rescope = json!({ "auth": { "identity": { "methods": ["token"], "token": { "id": admin } }, "scope": scope } });
     let answer = cloud.call("", "POST", "/auth/tokens", rescope).await;
@@ -281,23 +282,23 @@ async fn cloud_administrator_keeps_its_power_in_a_domain() {
     let disabled = json!({ "user": { "enabled": false } });
     cloud.check(token, &format!("PATCH /users/{}", beta.user), disabled, 200).await;
     cloud.check(token, "POST /domains", json!({ "domain": { "name": "more" } }), 201).await;
-    assert_eq!(two.count(token, "users").await, 3);
+    assert_eq!(two_domains.count(token, "users").await, 3);
 }
 
 #[tokio::test]
-async fn reader_of_a_domain_sees_what_is_in_it() {
-    let two = two().await;
-    let Two { cloud, admin, acme, beta } = &two;
+async fn domain_reader_sees_only_its_domain() {
+    let two_domains = two_domains().await;
+    let TwoDomains { cloud, admin, acme, beta } = &two_domains;
     let reader = cloud.role(admin, "reader").await;
-    for Place { domain, project, user, group } in [acme, beta] {
-        two.put(&format!("/projects/{project}/users/{user}"), "member").await;
+    for DomainFixture { domain, project, user, group } in [acme, beta] {
+        two_domains.put(&format!("/projects/{project}/users/{user}"), "member").await;
         cloud.check(admin, &format!("PUT /groups/{group}/users/{user}"), Value::Null, 204).await;
         let inherited = format!("/OS-INHERIT/domains/{domain}/groups/{group}/roles/{reader}/inherited_to_projects");
         cloud.check(admin, &format!("PUT {inherited}"), Value::Null, 204).await;
     }
-    let token = two.of_acme("reader").await;
+    let token = two_domains.of_acme("reader").await;
     for (list, expected) in [
-        // The reader itself is one.
+        // Includes the reader itself.
         ("users".to_owned(), 2),
         ("users?name=ann".to_owned(), 1),
         (format!("users?domain_id={}", beta.domain), 0),
@@ -308,7 +309,7 @@ async fn reader_of_a_domain_sees_what_is_in_it() {
         ("domains".to_owned(), 1),
         ("domains?name=beta".to_owned(), 0),
         ("role_assignments?include_names".to_owned(), 3),
-        // In the project ann is a member, so a reader, and has inherited that as well.
+        // On the project ann is a member, hence a reader, and also inherits the reader role.
         ("role_assignments?effective".to_owned(), 4),
         (format!("role_assignments?scope.domain.id={}", acme.domain), 2),
         (format!("role_assignments?scope.project.id={}", acme.project), 1),
@@ -317,10 +318,10 @@ async fn reader_of_a_domain_sees_what_is_in_it() {
         (format!("role_assignments?user.id={}", beta.user), 0),
         ("role_assignments?scope.system=all".to_owned(), 0),
     ] {
-        assert_eq!(two.count(&token, &list).await, expected, "{list}");
+        assert_eq!(two_domains.count(&token, &list).await, expected, "{list}");
     }
-    let paths = |place: &Place| {
-        let Place { domain, project, user, group } = place;
+    let paths = |target: &DomainFixture| {
+        let DomainFixture { domain, project, user, group } = target;
         [
             format!("/users/{user}"),
             format!("/users/{user}/groups"),
@@ -334,8 +335,8 @@ async fn reader_of_a_domain_sees_what_is_in_it() {
             format!("/domains/{domain}/groups/{group}/roles"),
         ]
     };
-    for (place, status) in [(acme, 200), (beta, 404)] {
-        for path in paths(place) {
+    for (target, status) in [(acme, 200), (beta, 404)] {
+        for path in paths(target) {
             cloud.check(&token, &format!("GET {path}"), Value::Null, status).await;
         }
     }
@@ -351,16 +352,16 @@ async fn reader_of_a_domain_sees_what_is_in_it() {
 
 #[tokio::test]
 async fn reader_of_the_system_sees_all_but_secrets() {
-    let two = two().await;
-    let Two { cloud, admin, beta, .. } = &two;
+    let two_domains = two_domains().await;
+    let TwoDomains { cloud, admin, beta, .. } = &two_domains;
     let secret = json!({ "credential": { "type": "x", "blob": "b", "user_id": beta.user } });
     cloud.check(admin, "POST /credentials", secret, 201).await;
-    let token = two.of_system("reader").await;
+    let token = two_domains.of_system("reader").await;
     for list in ["users", "groups", "projects", "domains", "roles", "role_assignments", "services", "endpoints"] {
-        assert_eq!(two.count(&token, list).await, two.count(admin, list).await, "{list}");
+        assert_eq!(two_domains.count(&token, list).await, two_domains.count(admin, list).await, "{list}");
     }
     cloud.check(&token, &format!("GET /users/{}/application_credentials", beta.user), Value::Null, 200).await;
-    assert_eq!(two.count(&token, "credentials").await, 0);
+    assert_eq!(two_domains.count(&token, "credentials").await, 0);
     for call in [
         format!("GET /users/{}/credentials/OS-EC2", beta.user),
         format!("DELETE /users/{}", beta.user),

@@ -1,4 +1,4 @@
-//! Projects among others: domains that act as one, tags, and what stands above and below.
+//! Projects: domains acting as projects, tags, and the hierarchy.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::{Cloud, cloud, id};
 
 impl Cloud {
     /// The names of the projects that a list finds, sorted.
-    async fn found(&self, admin: &str, query: &str) -> String {
+    async fn project_names(&self, admin: &str, query: &str) -> String {
         let found = self.check(admin, &format!("GET /projects?{query}"), Value::Null, 200).await;
         let mut names: Vec<_> =
             found["projects"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned()).collect();
@@ -22,26 +22,26 @@ async fn domain_acts_as_a_project() {
     let top = json!({ "project": { "name": "top", "is_domain": true, "domain_id": null, "tags": ["a"] } });
     let top = cloud.check(&admin, "POST /projects", top, 201).await["project"].clone();
     assert_eq!((&top["is_domain"], &top["domain_id"], &top["parent_id"]), (&json!(true), &Value::Null, &Value::Null));
-    let line = format!("/projects/{}", top["id"].as_str().unwrap());
+    let path = format!("/projects/{}", top["id"].as_str().unwrap());
     let domain = cloud.check(&admin, &format!("GET /domains/{}", top["id"].as_str().unwrap()), Value::Null, 200).await;
     assert_eq!((&domain["domain"]["name"], &domain["domain"]["tags"]), (&json!("top"), &json!(["a"])));
-    assert_eq!(cloud.found(&admin, "is_domain=true").await, "Default top");
-    assert_eq!(cloud.found(&admin, "is_domain=true&tags=a&name=top").await, "top");
-    assert_eq!(cloud.found(&admin, "").await, "admin");
-    let below = cloud.make(&admin, "/projects", "project", json!({ "name": "below", "parent_id": top["id"] })).await;
+    assert_eq!(cloud.project_names(&admin, "is_domain=true").await, "Default top");
+    assert_eq!(cloud.project_names(&admin, "is_domain=true&tags=a&name=top").await, "top");
+    assert_eq!(cloud.project_names(&admin, "").await, "admin");
+    let below = cloud.create(&admin, "/projects", "project", json!({ "name": "below", "parent_id": top["id"] })).await;
     let below = cloud.check(&admin, &format!("GET /projects/{below}"), Value::Null, 200).await["project"].clone();
     assert_eq!((&below["domain_id"], &below["is_domain"]), (&top["id"], &json!(false)));
 
-    let user = cloud.make(&admin, "/users", "user", json!({ "name": "anna" })).await;
-    let grant = format!("PUT {line}/users/{user}/roles/{}", cloud.role(&admin, "reader").await);
+    let user = cloud.create(&admin, "/users", "user", json!({ "name": "anna" })).await;
+    let grant = format!("PUT {path}/users/{user}/roles/{}", cloud.role(&admin, "reader").await);
     let refused = cloud.check(&admin, &grant, Value::Null, 403).await;
     assert!(refused["error"]["message"].as_str().unwrap().contains("give the role on the domain"));
 
     let change = |changes: Value| json!({ "project": changes });
-    cloud.check(&admin, &format!("PATCH {line}"), change(json!({ "is_domain": false })), 400).await;
-    cloud.check(&admin, &format!("DELETE {line}"), Value::Null, 403).await;
-    cloud.check(&admin, &format!("PATCH {line}"), change(json!({ "enabled": false })), 200).await;
-    cloud.check(&admin, &format!("DELETE {line}"), Value::Null, 204).await;
+    cloud.check(&admin, &format!("PATCH {path}"), change(json!({ "is_domain": false })), 400).await;
+    cloud.check(&admin, &format!("DELETE {path}"), Value::Null, 403).await;
+    cloud.check(&admin, &format!("PATCH {path}"), change(json!({ "enabled": false })), 200).await;
+    cloud.check(&admin, &format!("DELETE {path}"), Value::Null, 204).await;
     cloud.check(&admin, &format!("GET /domains/{}", top["id"].as_str().unwrap()), Value::Null, 404).await;
     let inside = json!({ "project": { "name": "x", "is_domain": true, "domain_id": "default" } });
     cloud.check(&admin, "POST /projects", inside, 400).await;
@@ -54,7 +54,7 @@ async fn projects_are_found_by_their_tags() {
     for (name, tags) in
         [("none", json!([])), ("a", json!(["a"])), ("ab", json!(["a", "b"])), ("abc", json!(["a", "b", "c"]))]
     {
-        cloud.make(&admin, "/projects", "project", json!({ "name": name, "tags": tags })).await;
+        cloud.create(&admin, "/projects", "project", json!({ "name": name, "tags": tags })).await;
     }
     for (query, expected) in [
         ("tags=a,b", "ab abc"),
@@ -65,7 +65,7 @@ async fn projects_are_found_by_their_tags() {
         ("tags=a&not-tags=c&name__startswith=a", "a ab"),
         ("tags=a&not-tags-any=b&limit=5", "a"),
     ] {
-        assert_eq!(cloud.found(&admin, query).await, expected, "{query}");
+        assert_eq!(cloud.project_names(&admin, query).await, expected, "{query}");
     }
 }
 
@@ -73,7 +73,7 @@ async fn projects_are_found_by_their_tags() {
 async fn tags_are_changed_one_by_one_or_all() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
-    let project = cloud.make(&admin, "/projects", "project", json!({ "name": "p", "tags": ["old"] })).await;
+    let project = cloud.create(&admin, "/projects", "project", json!({ "name": "p", "tags": ["old"] })).await;
     for of in [project.as_str(), "default"] {
         let tags = format!("/projects/{of}/tags");
         cloud.check(&admin, &format!("PUT {tags}"), json!({ "tags": ["a", "b"] }), 200).await;
@@ -96,7 +96,7 @@ async fn tags_are_changed_one_by_one_or_all() {
 }
 
 #[tokio::test]
-async fn project_shows_what_is_above_and_below() {
+async fn project_shows_parents_and_subtree() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     let user = cloud.check(&admin, "GET /users?name=admin", Value::Null, 200).await["users"][0]["id"].clone();
@@ -104,7 +104,7 @@ async fn project_shows_what_is_above_and_below() {
     let mut ids: Vec<String> = Vec::new();
     for name in ["one", "two", "three"] {
         let project = json!({ "name": name, "parent_id": ids.last() });
-        ids.push(cloud.make(&admin, "/projects", "project", project).await);
+        ids.push(cloud.create(&admin, "/projects", "project", project).await);
     }
     // Lists have only projects in which the caller has a role.
     for id in [&ids[0], &ids[2]] {
@@ -137,8 +137,8 @@ async fn project_shows_what_is_above_and_below() {
 async fn project_and_those_below_are_disabled_in_order() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
-    let above = cloud.make(&admin, "/projects", "project", json!({ "name": "above" })).await;
-    let below = cloud.make(&admin, "/projects", "project", json!({ "name": "below", "parent_id": above })).await;
+    let above = cloud.create(&admin, "/projects", "project", json!({ "name": "above" })).await;
+    let below = cloud.create(&admin, "/projects", "project", json!({ "name": "below", "parent_id": above })).await;
     for (id, enabled, status) in [
         (&above, false, 403),
         (&below, false, 200),
@@ -166,20 +166,20 @@ async fn domain_names_differ_in_more_than_letter_case() {
 }
 
 #[tokio::test]
-async fn immutable_things_refuse_changes_until_told() {
+async fn immutable_resources_reject_changes_until_unset() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
     for kind in ["project", "role", "domain"] {
         let new = json!({ kind: { "name": "kept", "options": { "immutable": true } } });
-        let made = cloud.check(&admin, &format!("POST /{kind}s"), new, 201).await;
-        let line = format!("/{kind}s/{}", id(&made, kind));
-        assert_eq!(made[kind]["options"], json!({ "immutable": true }));
-        cloud.check(&admin, &format!("PATCH {line}"), json!({ kind: { "description": "x" } }), 403).await;
-        cloud.check(&admin, &format!("DELETE {line}"), Value::Null, 403).await;
-        cloud.check(&admin, &format!("PATCH {line}"), json!({ kind: { "options": { "immutable": null } } }), 200).await;
+        let created = cloud.check(&admin, &format!("POST /{kind}s"), new, 201).await;
+        let path = format!("/{kind}s/{}", id(&created, kind));
+        assert_eq!(created[kind]["options"], json!({ "immutable": true }));
+        cloud.check(&admin, &format!("PATCH {path}"), json!({ kind: { "description": "x" } }), 403).await;
+        cloud.check(&admin, &format!("DELETE {path}"), Value::Null, 403).await;
+        cloud.check(&admin, &format!("PATCH {path}"), json!({ kind: { "options": { "immutable": null } } }), 200).await;
         let changed = json!({ kind: { "description": "x", "enabled": false } });
-        let changed = cloud.check(&admin, &format!("PATCH {line}"), changed, 200).await;
+        let changed = cloud.check(&admin, &format!("PATCH {path}"), changed, 200).await;
         assert_eq!(changed[kind]["options"], json!({}));
-        cloud.check(&admin, &format!("DELETE {line}"), Value::Null, 204).await;
+        cloud.check(&admin, &format!("DELETE {path}"), Value::Null, 204).await;
     }
 }

@@ -1,34 +1,34 @@
-//! Trusts as clients see them.
+//! The trusts API.
 
 use serde_json::{Value, json};
 
-use super::{Answer, Cloud, cloud, login};
+use super::{Cloud, TestResponse, cloud, login};
 
-/// anna has the role member in blue, and lends it to bob.
-struct Friends {
+/// anna has the role member on blue, and delegates it to bob.
+struct Fixture {
     cloud: Cloud,
     admin: String,
     anna: String,
     ids: [String; 3],
 }
 
-async fn friends() -> Friends {
+async fn fixture() -> Fixture {
     let cloud = cloud().await;
     let admin = cloud.admin().await;
-    let blue = cloud.make(&admin, "/projects", "project", json!({ "name": "blue" })).await;
+    let blue = cloud.create(&admin, "/projects", "project", json!({ "name": "blue" })).await;
     let user = async |name: &str| {
         let user = json!({ "name": name, "password": "Secret-1" });
-        cloud.make(&admin, "/users", "user", user).await
+        cloud.create(&admin, "/users", "user", user).await
     };
     let (anna, bob) = (user("anna").await, user("bob").await);
     let member = cloud.role(&admin, "member").await;
     let grant = format!("PUT /projects/{blue}/users/{anna}/roles/{member}");
     cloud.check(&admin, &grant, Value::Null, 204).await;
     let token = cloud.token("anna", "Secret-1", "blue").await;
-    Friends { cloud, admin, anna: token, ids: [anna, bob, blue] }
+    Fixture { cloud, admin, anna: token, ids: [anna, bob, blue] }
 }
 
-impl Friends {
+impl Fixture {
     fn trust(&self, more: Value) -> Value {
         let [anna, bob, blue] = &self.ids;
         let mut trust = json!({
@@ -39,7 +39,7 @@ impl Friends {
         json!({ "trust": trust })
     }
 
-    async fn borrow(&self, trust: &Value) -> Answer {
+    async fn log_in_with(&self, trust: &Value) -> TestResponse {
         let mut login = login("bob", "Secret-1", "");
         login["auth"]["scope"] = json!({ "OS-TRUST:trust": { "id": trust["id"] } });
         self.cloud.call("", "POST", "/auth/tokens", login).await
@@ -47,30 +47,30 @@ impl Friends {
 }
 
 #[tokio::test]
-async fn trust_is_made_shown_used_and_removed() {
-    let friends = friends().await;
-    let Friends { cloud, admin, anna, ids: [anna_id, bob_id, _] } = &friends;
-    let new = friends.trust(json!({ "expires_at": "2999-01-01T00:00:00Z" }));
-    let made = cloud.check(anna, "POST /OS-TRUST/trusts", new, 201).await["trust"].clone();
+async fn trust_lifecycle() {
+    let fixture = fixture().await;
+    let Fixture { cloud, admin, anna, ids: [anna_id, bob_id, _] } = &fixture;
+    let new = fixture.trust(json!({ "expires_at": "2999-01-01T00:00:00Z" }));
+    let created = cloud.check(anna, "POST /OS-TRUST/trusts", new, 201).await["trust"].clone();
     assert_eq!(
-        (&made["roles"][0]["name"], &made["expires_at"]),
+        (&created["roles"][0]["name"], &created["expires_at"]),
         (&json!("member"), &json!("2999-01-01T00:00:00.000000Z"))
     );
     assert_eq!(
-        (&made["deleted_at"], &made["remaining_uses"], &made["redelegation_count"]),
+        (&created["deleted_at"], &created["remaining_uses"], &created["redelegation_count"]),
         (&Value::Null, &Value::Null, &json!(0))
     );
-    let path = format!("/OS-TRUST/trusts/{}", made["id"].as_str().unwrap());
-    assert_eq!(cloud.check(anna, &format!("GET {path}"), Value::Null, 200).await["trust"], made);
+    let path = format!("/OS-TRUST/trusts/{}", created["id"].as_str().unwrap());
+    assert_eq!(cloud.check(anna, &format!("GET {path}"), Value::Null, 200).await["trust"], created);
 
-    let token = friends.borrow(&made).await;
+    let token = fixture.log_in_with(&created).await;
     assert_eq!(token.status, 201, "{}", token.body);
-    let lent = &token.body["token"];
-    assert_eq!((&lent["user"]["name"], &lent["project"]["name"]), (&json!("anna"), &json!("blue")));
+    let delegated = &token.body["token"];
+    assert_eq!((&delegated["user"]["name"], &delegated["project"]["name"]), (&json!("anna"), &json!("blue")));
     let trust = json!({
-        "id": made["id"], "impersonation": true, "trustor_user": { "id": anna_id }, "trustee_user": { "id": bob_id },
+        "id": created["id"], "impersonation": true, "trustor_user": { "id": anna_id }, "trustee_user": { "id": bob_id },
     });
-    assert_eq!(lent["OS-TRUST:trust"], trust);
+    assert_eq!(delegated["OS-TRUST:trust"], trust);
     let token = token.headers["x-subject-token"].to_str().unwrap();
     let credentials = format!("/users/{anna_id}/application_credentials");
     let credential = json!({ "application_credential": { "name": "forever" } });
@@ -87,7 +87,7 @@ async fn trust_is_made_shown_used_and_removed() {
         cloud.check(token, &format!("GET /OS-TRUST/trusts{query}"), Value::Null, status).await["trusts"].clone()
     };
     let bob = cloud.call("", "POST", "/auth/tokens", login("bob", "Secret-1", "blue")).await;
-    assert_eq!(bob.status, 401, "bob himself has nothing there");
+    assert_eq!(bob.status, 401, "bob has no role of his own there");
     let own = format!("?trustor_user_id={anna_id}");
     assert_eq!(list(anna, &own, 200).await.as_array().unwrap().len(), 1);
     assert_eq!(list(admin, "", 200).await[0].get("roles"), None);
@@ -98,13 +98,13 @@ async fn trust_is_made_shown_used_and_removed() {
     cloud.check(anna, &format!("DELETE {path}"), Value::Null, 204).await;
     cloud.check(anna, &format!("GET {path}"), Value::Null, 404).await;
     cloud.check(token, "GET /auth/projects", Value::Null, 401).await;
-    assert_eq!(friends.borrow(&made).await.status, 401);
+    assert_eq!(fixture.log_in_with(&created).await.status, 401);
 }
 
 #[tokio::test]
-async fn refused_trusts_are_answered_as_keystone_does() {
-    let friends = friends().await;
-    let Friends { cloud, admin, anna, ids: [_, bob, _] } = &friends;
+async fn invalid_trusts_get_keystones_statuses() {
+    let fixture = fixture().await;
+    let Fixture { cloud, admin, anna, ids: [_, bob, _] } = &fixture;
     for (token, more, status) in [
         (admin, json!({}), 403),
         (anna, json!({ "roles": [] }), 403),
@@ -121,13 +121,13 @@ async fn refused_trusts_are_answered_as_keystone_does() {
         (anna, json!({ "redelegated_trust_id": "x" }), 403),
         (anna, json!({ "impersonation": null }), 400),
     ] {
-        cloud.check(token, "POST /OS-TRUST/trusts", friends.trust(more), status).await;
+        cloud.check(token, "POST /OS-TRUST/trusts", fixture.trust(more), status).await;
     }
-    let once = friends.trust(json!({ "remaining_uses": 1 }));
+    let once = fixture.trust(json!({ "remaining_uses": 1 }));
     let once = cloud.check(anna, "POST /OS-TRUST/trusts", once, 201).await["trust"].clone();
     let path = format!("/OS-TRUST/trusts/{}", once["id"].as_str().unwrap());
-    assert_eq!(friends.borrow(&once).await.status, 201);
-    assert_eq!(friends.borrow(&once).await.status, 401);
+    assert_eq!(fixture.log_in_with(&once).await.status, 201);
+    assert_eq!(fixture.log_in_with(&once).await.status, 401);
     cloud.check(anna, &format!("GET {path}"), Value::Null, 404).await;
     cloud.check(anna, &format!("DELETE {path}"), Value::Null, 204).await;
 }

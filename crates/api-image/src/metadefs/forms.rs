@@ -1,22 +1,22 @@
-//! What clients send of metadata definitions.
+//! Request bodies for metadata definitions.
 
-use api::body::{ByName, Flag, Ignored, Kind, List, OrNull, Set, Text};
+use api::body::{BodyType, ByName, Flag, IgnoredMembers, List, OrNull, Set, Text};
 use api::schema::{Form, Member, Object, Schema};
 use images::metadefs::NAME_CHARS_MAX;
 use serde_json::Value;
 
 /// The name of a namespace.
 type Title = Text<1, NAME_CHARS_MAX>;
-/// Its name for people.
+/// The display name of a namespace.
 type DisplayName = Text<0, NAME_CHARS_MAX>;
 /// The name of a part.
 pub(super) type Name = Text<1, 255>;
-type About = OrNull<Text<0, 500>>;
+type Description = OrNull<Text<0, 500>>;
 
 const ANY_TEXT: Schema = Schema::Text(0, usize::MAX, None);
 const AMOUNT: Schema = Schema::Whole(Some(0), None);
 
-/// What a property is, in a subset of JSON Schema.
+/// The definition of a property, in a subset of JSON Schema.
 const PROPERTY: &[Member] = &[
     Member::new("name", Schema::Text(1, 255, None)),
     Member::new("title", ANY_TEXT),
@@ -27,9 +27,9 @@ const PROPERTY: &[Member] = &[
             0,
             usize::MAX,
             Some(&Form {
-                what: "type of a value",
+                name: "type of a value",
                 pattern: "^(array|boolean|integer|number|object|string)$",
-                fits: |text| ["array", "boolean", "integer", "number", "object", "string"].contains(&text),
+                matches: |text| ["array", "boolean", "integer", "number", "object", "string"].contains(&text),
             }),
         ),
     ),
@@ -50,10 +50,10 @@ const PROPERTY: &[Member] = &[
     Member::new("readonly", Schema::Flag),
 ];
 
-/// A property under a name that stands elsewhere; kept as it is.
+/// A property definition whose name is specified elsewhere; stored verbatim.
 pub(crate) struct Definition;
 
-impl Kind for Definition {
+impl BodyType for Definition {
     type Out = Value;
     const SCHEMA: Schema = Schema::Object(&Object::of(PROPERTY, &["title", "type"]));
     fn read(value: Value) -> Option<Value> {
@@ -61,10 +61,10 @@ impl Kind for Definition {
     }
 }
 
-/// A property with its name in it.
+/// A property definition that includes its name.
 pub(crate) struct NamedDefinition;
 
-impl Kind for NamedDefinition {
+impl BodyType for NamedDefinition {
     type Out = Value;
     const SCHEMA: Schema = Schema::Object(&Object::of(PROPERTY, &["name", "title", "type"]));
     fn read(value: Value) -> Option<Value> {
@@ -75,15 +75,15 @@ impl Kind for NamedDefinition {
 /// Whether every project sees it.
 pub(crate) struct IsPublic;
 
-impl Kind for IsPublic {
+impl BodyType for IsPublic {
     type Out = bool;
     const SCHEMA: Schema = Schema::Text(
         0,
         usize::MAX,
         Some(&Form {
-            what: "visibility",
+            name: "visibility",
             pattern: "^(public|private)$",
-            fits: |word| matches!(word, "public" | "private"),
+            matches: |word| matches!(word, "public" | "private"),
         }),
     );
     fn read(value: Value) -> Option<bool> {
@@ -92,37 +92,37 @@ impl Kind for IsPublic {
 }
 
 api::body! {
-    /// A namespace to be made, with its parts.
+    /// A namespace to create, with its parts.
     pub(crate) struct NewNamespace {
         "namespace" => name: Title,
         "display_name" => display_name: OrNull<DisplayName>,
-        "description" => description: About,
-        /// `private` without it.
+        "description" => description: Description,
+        /// Defaults to `private`.
         "visibility" => public: Option<IsPublic>,
-        /// Whether nothing of it can be deleted.
+        /// Whether the namespace and its contents are protected from deletion.
         "protected" => protected: Option<Flag>,
-        /// The project that owns it; without it, that of the request.
+        /// The owning project. Defaults to the caller's.
         "owner" => owner: Option<Text<1, 255>>,
         "properties" => properties: Option<ByName<Definition, 255>>,
         "objects" => objects: Option<List<NewObject>>,
         "tags" => tags: Option<List<NewTag>>,
         "resource_type_associations" => resource_types: Option<List<NewResourceType>>,
-        "*" => _read_only: Ignored,
+        "*" => _read_only: IgnoredMembers,
     }
 }
 
 api::body! {
-    /// All that a namespace is to say of itself. What is not there gets its default.
-    pub(crate) struct ChangedNamespace {
+    /// A full replacement of a namespace's attributes. Omitted ones are reset to their defaults.
+    pub(crate) struct NamespaceUpdate {
         "namespace" => name: Title,
         "display_name" => display_name: OrNull<DisplayName>,
-        "description" => description: About,
-        /// `private` without it.
+        "description" => description: Description,
+        /// Defaults to `private`.
         "visibility" => public: Option<IsPublic>,
-        /// Whether nothing of it can be deleted.
+        /// Whether the namespace and its contents are protected from deletion.
         "protected" => protected: Option<Flag>,
         "owner" => owner: Option<Text<1, 255>>,
-        "*" => _read_only: Ignored,
+        "*" => _read_only: IgnoredMembers,
     }
 }
 
@@ -132,9 +132,9 @@ api::body! {
         "name" => name: Name,
         "description" => description: OrNull<Text<0, 65535>>,
         "properties" => properties: OrNull<ByName<Definition, 255>>,
-        /// The names of properties that have to be set.
+        /// The names of the required properties.
         "required" => required: OrNull<Set<Name>>,
-        "*" => _read_only: Ignored,
+        "*" => _read_only: IgnoredMembers,
     }
 }
 
@@ -142,38 +142,38 @@ api::body! {
     /// A tag.
     pub(crate) struct NewTag {
         "name" => name: Name,
-        "*" => _read_only: Ignored,
+        "*" => _read_only: IgnoredMembers,
     }
 }
 
 api::body! {
-    /// Tags that replace those that a namespace has.
+    /// Tags that replace the namespace's current tags.
     pub(crate) struct NewTags {
         "tags" => tags: List<NewTag>,
-        "*" => _others: Ignored,
+        "*" => _others: IgnoredMembers,
     }
 }
 
 api::body! {
-    /// A type of resources that a namespace is for.
+    /// A resource type associated with a namespace.
     pub(crate) struct NewResourceType {
         "name" => name: Name,
-        /// What stands before the names of properties of such resources.
+        /// The prefix of property names on resources of this type.
         "prefix" => prefix: OrNull<Text<0, 80>>,
-        /// Which of several sets of properties is meant, if such resources have some.
+        /// The targeted set of properties, if the resource type has several.
         "properties_target" => properties_target: OrNull<Text<0, 80>>,
-        "*" => _read_only: Ignored,
+        "*" => _read_only: IgnoredMembers,
     }
 }
 
-/// A name as it stands in a path or a query.
+/// Percent-encodes a name for a path or query.
 pub(super) fn encoded(name: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte);
     name.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
 }
 
-/// An object with those members that are there.
+/// Builds a JSON object from the members that are `Some`.
 pub(super) fn object(members: impl IntoIterator<Item = (&'static str, Option<Value>)>) -> Value {
-    let there = members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    Value::Object(there.collect())
+    let present = members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    Value::Object(present.collect())
 }

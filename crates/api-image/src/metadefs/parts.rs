@@ -1,10 +1,11 @@
-//! What is in a namespace: properties, objects, tags and types of resources. They have the same handlers; [`Shown`] says what differs.
+//! The parts of a namespace: properties, objects, tags and resource types. They share their handlers; [`PartView`]
+//! defines the differences.
 
 use std::sync::Arc;
 
-use api::body::Kind;
+use api::body::BodyType;
 use api::time::rfc3339;
-use api::{Asked, Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, Repeat, Routes};
+use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, Routes};
 use axum::extract::State;
 use http::{HeaderMap, StatusCode};
 use images::metadefs::Part;
@@ -15,31 +16,31 @@ use super::forms::{NamedDefinition, NewObject, NewResourceType, NewTag, NewTags,
 use super::{ShowParameters, change, fault, path};
 use crate::viewer;
 
-/// A kind of part, as clients see it.
-pub(crate) trait Shown: 'static {
+/// The API representation of one kind of part.
+pub(crate) trait PartView: 'static {
     const KIND: PartKind;
-    /// Its name in paths, and in lists of its own.
-    const MANY: &'static str;
-    /// Its name in a namespace.
+    /// The collection name in paths and lists.
+    const COLLECTION: &'static str;
+    /// The member name within a namespace.
     const IN_NAMESPACE: &'static str;
-    /// What clients send.
-    type Form: Kind<Out: Send> + 'static;
+    /// The request body.
+    type Form: BodyType<Out: Send> + 'static;
 
-    /// The name of a part that was sent, and what it says.
-    fn read(form: <Self::Form as Kind>::Out) -> (String, Value);
+    /// Splits a request body into name and definition.
+    fn read(form: <Self::Form as BodyType>::Out) -> (String, Value);
 
-    /// What is shown beside the name and what the part says.
-    fn more(namespace: &Namespace, name: &str, part: &Part) -> Value;
+    /// The members shown in addition to name and definition.
+    fn extra_members(namespace: &Namespace, name: &str, part: &Part) -> Value;
 
-    /// One part.
+    /// Renders one part.
     fn one(namespace: &Namespace, name: &str, part: &Part) -> Value {
         let mut body: Map<String, Value> = serde_json::from_str(&part.definition).unwrap_or_default();
         body.insert("name".to_owned(), Value::from(name));
-        body.extend(Self::more(namespace, name, part).as_object().cloned().unwrap_or_default());
+        body.extend(Self::extra_members(namespace, name, part).as_object().cloned().unwrap_or_default());
         Value::Object(body)
     }
 
-    /// All of a namespace.
+    /// Renders all parts of this kind in a namespace.
     fn all(namespace: &Namespace) -> Value {
         namespace.of(Self::KIND).map(|(name, part)| Self::one(namespace, name, part)).collect()
     }
@@ -51,12 +52,12 @@ pub(crate) struct Property;
 pub(crate) struct Object;
 /// A tag.
 pub(crate) struct Tag;
-/// A type of resources that the namespace is for.
+/// A resource type associated with the namespace.
 pub(crate) struct ResourceType;
 
-impl Shown for Property {
+impl PartView for Property {
     const KIND: PartKind = PartKind::Property;
-    const MANY: &'static str = "properties";
+    const COLLECTION: &'static str = "properties";
     const IN_NAMESPACE: &'static str = "properties";
     type Form = NamedDefinition;
 
@@ -64,10 +65,10 @@ impl Shown for Property {
         let name = form.as_object_mut().and_then(|members| members.remove("name"));
         (name.as_ref().and_then(Value::as_str).unwrap_or_default().to_owned(), form)
     }
-    fn more(_: &Namespace, _: &str, _: &Part) -> Value {
+    fn extra_members(_: &Namespace, _: &str, _: &Part) -> Value {
         Value::Null
     }
-    /// By name, and not as a list.
+    /// Renders a map by name instead of a list.
     fn all(namespace: &Namespace) -> Value {
         let definition = |part: &Part| serde_json::from_str(&part.definition).unwrap_or_default();
         let all = namespace.of(Property::KIND).map(|(name, part)| (name.to_owned(), definition(part)));
@@ -75,9 +76,9 @@ impl Shown for Property {
     }
 }
 
-impl Shown for Object {
+impl PartView for Object {
     const KIND: PartKind = PartKind::Object;
-    const MANY: &'static str = "objects";
+    const COLLECTION: &'static str = "objects";
     const IN_NAMESPACE: &'static str = "objects";
     type Form = NewObject;
 
@@ -90,7 +91,7 @@ impl Shown for Object {
         ];
         (form.name, object(members))
     }
-    fn more(namespace: &Namespace, name: &str, part: &Part) -> Value {
+    fn extra_members(namespace: &Namespace, name: &str, part: &Part) -> Value {
         json!({
             "created_at": rfc3339(part.created),
             "updated_at": rfc3339(part.updated),
@@ -100,27 +101,27 @@ impl Shown for Object {
     }
 }
 
-fn moments(part: &Part) -> Value {
+fn timestamps(part: &Part) -> Value {
     json!({ "created_at": rfc3339(part.created), "updated_at": rfc3339(part.updated) })
 }
 
-impl Shown for Tag {
+impl PartView for Tag {
     const KIND: PartKind = PartKind::Tag;
-    const MANY: &'static str = "tags";
+    const COLLECTION: &'static str = "tags";
     const IN_NAMESPACE: &'static str = "tags";
     type Form = NewTag;
 
     fn read(form: NewTag) -> (String, Value) {
         (form.name, json!({}))
     }
-    fn more(_: &Namespace, _: &str, part: &Part) -> Value {
-        moments(part)
+    fn extra_members(_: &Namespace, _: &str, part: &Part) -> Value {
+        timestamps(part)
     }
 }
 
-impl Shown for ResourceType {
+impl PartView for ResourceType {
     const KIND: PartKind = PartKind::ResourceType;
-    const MANY: &'static str = "resource_types";
+    const COLLECTION: &'static str = "resource_types";
     const IN_NAMESPACE: &'static str = "resource_type_associations";
     type Form = NewResourceType;
 
@@ -129,65 +130,65 @@ impl Shown for ResourceType {
             [("prefix", form.prefix.map(Value::from)), ("properties_target", form.properties_target.map(Value::from))];
         (form.name, object(members))
     }
-    fn more(_: &Namespace, _: &str, part: &Part) -> Value {
-        moments(part)
+    fn extra_members(_: &Namespace, _: &str, part: &Part) -> Value {
+        timestamps(part)
     }
 }
 
-/// A part that was sent, as a namespace takes it.
-pub(super) fn read<K: Shown>(form: <K::Form as Kind>::Out) -> (PartKind, String, Value) {
+/// Converts a request body to the kind, name and definition of a part.
+pub(super) fn read<K: PartView>(form: <K::Form as BodyType>::Out) -> (PartKind, String, Value) {
     let (name, definition) = K::read(form);
     (K::KIND, name, definition)
 }
 
 const APPEND: &str = "X-Openstack-Append";
 
-/// What can be said when several tags are made.
+/// Parameters of bulk tag creation.
 struct TagsParameters;
 
 impl Parameters for TagsParameters {
     const ALL: &'static [Param] =
-        &[Param { is_header: true, ..Param::new(APPEND, "If true, the tags are added to those that there are.") }];
+        &[Param { is_header: true, ..Param::new(APPEND, "If true, the tags are appended to the existing ones.") }];
 }
 
 pub(super) fn routes() -> Routes<Arc<Images>> {
     let within = |part: &str| format!("/v2/metadefs/namespaces/{{namespace}}/{part}");
     let routes = Routes::new(Dialect::Glance)
         .get(&within("tags"), list::<Tag>)
-        .post(&within("tags"), create_tags, Repeat::again())
-        .again(&within("tags"), tags_again)
+        .post(&within("tags"), create_tags, Repeat::custom())
+        .replay(&within("tags"), replay_create_tags)
         .delete(&within("tags"), clear::<Tag>)
         .get(&within("tags/{tag}"), show::<Tag>)
-        .post(&within("tags/{tag}"), create_tag, Repeat::again())
-        .again(&within("tags/{tag}"), tag_again)
+        .post(&within("tags/{tag}"), create_tag, Repeat::custom())
+        .replay(&within("tags/{tag}"), replay_create_tag)
         .put(&within("tags/{tag}"), update::<Tag>)
         .delete(&within("tags/{tag}"), remove::<Tag>)
         .get(&within("resource_types"), list::<ResourceType>)
-        .post(&within("resource_types"), create::<ResourceType>, Repeat::again())
-        .again(&within("resource_types"), again::<ResourceType>)
+        .post(&within("resource_types"), create::<ResourceType>, Repeat::custom())
+        .replay(&within("resource_types"), replay_create::<ResourceType>)
         .delete(&within("resource_types/{name}"), remove::<ResourceType>);
-    defined::<Object>(defined::<Property>(routes))
+    definition_routes::<Object>(definition_routes::<Property>(routes))
 }
 
 /// The routes that properties and objects have.
-fn defined<K: Shown>(routes: Routes<Arc<Images>>) -> Routes<Arc<Images>> {
-    let all = format!("/v2/metadefs/namespaces/{{namespace}}/{}", K::MANY);
+fn definition_routes<K: PartView>(routes: Routes<Arc<Images>>) -> Routes<Arc<Images>> {
+    let all = format!("/v2/metadefs/namespaces/{{namespace}}/{}", K::COLLECTION);
     let one = format!("{all}/{{name}}");
     routes
         .get(&all, list::<K>)
-        .post(&all, create::<K>, Repeat::again())
-        .again(&all, again::<K>)
+        .post(&all, create::<K>, Repeat::custom())
+        .replay(&all, replay_create::<K>)
         .delete(&all, clear::<K>)
         .get(&one, show::<K>)
         .put(&one, update::<K>)
         .delete(&one, remove::<K>)
 }
 
-fn one<K: Shown>(namespace: &Namespace, name: &str) -> Result<Json<Value>, Fault> {
+fn one<K: PartView>(namespace: &Namespace, name: &str) -> Result<Json<Value>, Fault> {
     Ok(Json(K::one(namespace, name, namespace.part(K::KIND, name).map_err(fault)?)))
 }
 
-async fn list<K: Shown>(
+async fn list<K: PartView>(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(namespace): Path<String>,
@@ -196,19 +197,19 @@ async fn list<K: Shown>(
     Ok(Json(json!({ K::IN_NAMESPACE: K::all(&namespace) })))
 }
 
-async fn show<K: Shown>(
+async fn show<K: PartView>(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path((namespace, name)): Path<(String, String)>,
-    asked: Asked<ShowParameters>,
+    params: QueryParams<ShowParameters>,
 ) -> Result<Json<Value>, Fault> {
     let namespace = images.namespace(&viewer(&caller), &namespace).await.map_err(fault)?;
-    let resource = asked.pairs.iter().find(|(name, _)| name == "resource_type");
+    let resource = params.pairs.iter().find(|(name, _)| name == "resource_type");
     let prefix = resource.and_then(|(_, resource)| prefix(&namespace, resource)).unwrap_or_default();
     one::<K>(&namespace, name.strip_prefix(&prefix).unwrap_or(&name))
 }
 
-async fn create<K: Shown>(
+async fn create<K: PartView>(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(namespace): Path<String>,
@@ -221,8 +222,8 @@ async fn create<K: Shown>(
     Ok((StatusCode::CREATED, one::<K>(&changed.await?, &name)?))
 }
 
-/// A part whose making has happened, as it is now.
-async fn again<K: Shown>(
+/// Replays a completed creation: returns the current part.
+async fn replay_create<K: PartView>(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(namespace): Path<String>,
@@ -232,7 +233,7 @@ async fn again<K: Shown>(
     Ok((StatusCode::CREATED, one::<K>(&namespace, &K::read(form).0)?))
 }
 
-async fn update<K: Shown>(
+async fn update<K: PartView>(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path((namespace, name)): Path<(String, String)>,
@@ -246,7 +247,7 @@ async fn update<K: Shown>(
     one::<K>(&changed.await?, &next)
 }
 
-async fn remove<K: Shown>(
+async fn remove<K: PartView>(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path((namespace, name)): Path<(String, String)>,
@@ -256,7 +257,7 @@ async fn remove<K: Shown>(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn clear<K: Shown>(
+async fn clear<K: PartView>(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(namespace): Path<String>,
@@ -276,8 +277,8 @@ async fn create_tag(
     Ok((StatusCode::CREATED, one::<Tag>(&changed.await?, &name)?))
 }
 
-/// The same that has happened.
-async fn tag_again(
+/// Replays a completed `create_tag`.
+async fn replay_create_tag(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path((namespace, name)): Path<(String, String)>,
@@ -286,12 +287,12 @@ async fn tag_again(
     Ok((StatusCode::CREATED, one::<Tag>(&namespace, &name)?))
 }
 
-/// `POST /v2/metadefs/namespaces/{namespace}/tags`: these and no others, unless they are to be added.
+/// `POST /v2/metadefs/namespaces/{namespace}/tags`: replaces all tags, or appends if the header requests it.
 async fn create_tags(
     State(images): State<Arc<Images>>,
     caller: Caller,
     Path(namespace): Path<String>,
-    _asked: Asked<TagsParameters>,
+    _params: QueryParams<TagsParameters>,
     headers: HeaderMap,
     Body(NewTags { tags, .. }): Body<NewTags>,
 ) -> Result<(StatusCode, Json<Value>), Fault> {
@@ -303,11 +304,11 @@ async fn create_tags(
         tags.iter().try_for_each(|tag| namespace.add(PartKind::Tag, &tag.name, "{}", now))
     });
     let changed = changed.await?;
-    Ok((StatusCode::CREATED, Json(json!({ Tag::MANY: Tag::all(&changed) }))))
+    Ok((StatusCode::CREATED, Json(json!({ Tag::COLLECTION: Tag::all(&changed) }))))
 }
 
-/// The same that has happened.
-async fn tags_again(
+/// Replays a completed `create_tags`.
+async fn replay_create_tags(
     images: State<Arc<Images>>,
     caller: Caller,
     namespace: Path<String>,
@@ -315,20 +316,20 @@ async fn tags_again(
     Ok((StatusCode::CREATED, list::<Tag>(images, caller, namespace).await?))
 }
 
-/// Which set of properties is meant, where resources of a type have several.
+/// The targeted set of properties, if the resource type has several.
 pub(super) fn target(resource_type: &Part) -> Option<String> {
     let definition: Value = serde_json::from_str(&resource_type.definition).ok()?;
     Some(definition.get("properties_target")?.as_str()?.to_owned())
 }
 
-/// What stands before the names of properties on resources of this type.
+/// The prefix of property names on resources of this type.
 fn prefix(namespace: &Namespace, resource: &str) -> Option<String> {
     let part = namespace.part(PartKind::ResourceType, resource).ok()?;
     let definition: Value = serde_json::from_str(&part.definition).ok()?;
     Some(definition.get("prefix")?.as_str()?.to_owned())
 }
 
-/// Names all properties as resources of this type do.
+/// Adds the resource type's prefix to all property names.
 pub(super) fn add_prefix(namespace: &mut Namespace, resource: &str) {
     let Some(prefix) = prefix(namespace, resource) else { return };
     let parts = std::mem::take(&mut namespace.parts).into_iter().map(|((kind, name), part)| match kind {
@@ -339,7 +340,7 @@ pub(super) fn add_prefix(namespace: &mut Namespace, resource: &str) {
     namespace.parts = parts.collect();
 }
 
-/// The definition of an object whose properties have a prefix.
+/// Adds a prefix to the property names in an object's definition.
 fn prefixed(definition: &str, prefix: &str) -> String {
     let mut definition: Value = serde_json::from_str(definition).unwrap_or_default();
     if let Some(Value::Object(properties)) = definition.get_mut("properties") {

@@ -1,4 +1,4 @@
-//! JSON schemas of metadata definitions, from which clients make their own types.
+//! JSON schemas of metadata definitions, from which clients generate their models.
 
 use api::{Caller, Fault, Json, Path};
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ fn name() -> Value {
     json!({ "type": "string", "maxLength": 255 })
 }
 
-fn moment(description: &str) -> Value {
+fn timestamp(description: &str) -> Value {
     json!({ "type": "string", "format": "date-time", "readOnly": true, "description": description })
 }
 
@@ -59,13 +59,13 @@ fn namespace() -> Value {
         "required": ["namespace"],
         "properties": {
             "namespace": { "type": "string", "maxLength": 80, "description": "The unique name of the namespace" },
-            "display_name": { "type": "string", "maxLength": 80, "description": "Its name for people" },
-            "description": { "type": "string", "maxLength": 500, "description": "What it is for" },
-            "visibility": { "type": "string", "enum": ["public", "private"], "description": "Who sees it" },
-            "protected": { "type": "boolean", "description": "If true, nothing of it can be deleted" },
+            "display_name": { "type": "string", "maxLength": 80, "description": "The display name" },
+            "description": { "type": "string", "maxLength": 500, "description": "The purpose of the namespace" },
+            "visibility": { "type": "string", "enum": ["public", "private"], "description": "The visibility of the namespace" },
+            "protected": { "type": "boolean", "description": "If true, the namespace and its contents cannot be deleted" },
             "owner": { "type": "string", "maxLength": 255, "description": "The project that owns it" },
-            "created_at": moment("When it was created"),
-            "updated_at": moment("When it was last changed"),
+            "created_at": timestamp("When it was created"),
+            "updated_at": timestamp("When it was last changed"),
             "schema": { "type": "string", "readOnly": true },
             "self": { "type": "string", "readOnly": true },
             "properties": { "type": "object", "additionalProperties": property() },
@@ -82,11 +82,11 @@ fn object() -> Value {
         "required": ["name"],
         "properties": {
             "name": name(),
-            "description": text("What the properties are for"),
+            "description": text("The purpose of the properties"),
             "properties": { "type": "object", "additionalProperties": property() },
             "required": { "type": "array", "items": { "type": "string" }, "uniqueItems": true },
-            "created_at": moment("When it was created"),
-            "updated_at": moment("When it was last changed"),
+            "created_at": timestamp("When it was created"),
+            "updated_at": timestamp("When it was last changed"),
             "schema": { "type": "string", "readOnly": true },
             "self": { "type": "string", "readOnly": true },
         },
@@ -100,8 +100,8 @@ fn property() -> Value {
         "required": ["title", "type"],
         "properties": {
             "name": name(),
-            "title": text("Its name for people"),
-            "description": text("What it means"),
+            "title": text("The display name"),
+            "description": text("The meaning of the property"),
             "type": { "type": "string", "enum": ["array", "boolean", "integer", "number", "object", "string"] },
             "operators": { "type": "array", "items": { "type": "string" } },
             "required": { "type": "array", "items": { "type": "string" }, "uniqueItems": true },
@@ -128,8 +128,8 @@ fn tag() -> Value {
         "required": ["name"],
         "properties": {
             "name": name(),
-            "created_at": moment("When it was created"),
-            "updated_at": moment("When it was last changed"),
+            "created_at": timestamp("When it was created"),
+            "updated_at": timestamp("When it was last changed"),
         },
     })
 }
@@ -140,10 +140,10 @@ fn resource_type() -> Value {
         "required": ["name"],
         "properties": {
             "name": name(),
-            "prefix": text("What stands before the names of properties of such resources"),
-            "properties_target": text("Which of several sets of properties is meant"),
-            "created_at": moment("When it was created"),
-            "updated_at": moment("When it was last changed"),
+            "prefix": text("The prefix of property names on resources of this type"),
+            "properties_target": text("The targeted set of properties, if there are several"),
+            "created_at": timestamp("When it was created"),
+            "updated_at": timestamp("When it was last changed"),
         },
     })
 }

@@ -1,18 +1,18 @@
-//! What a project may have of images, as an administrator says it in identity.
+//! Per-project image quotas, set through identity's unified limits.
 
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use identity::ops::own_limits::NewLimit;
-use identity::record::{Holder, Limited, RegisteredLimit, Service};
+use identity::ops::project_limits::NewLimit;
+use identity::record::{LimitOwner, LimitScope, RegisteredLimit, Service};
 use identity::{BootstrapParams, Identity, Passwords, ProjectId};
 use serde_json::{Value, json};
 
-use super::{Answer, Cloud};
+use super::{Cloud, TestResponse};
 
 const MIB: usize = 1024 * 1024;
 
-/// Identity over the records of a cloud, with a project.
+/// An identity service on the cloud's store, with one project.
 struct Admin {
     identity: Arc<Identity>,
     project: ProjectId,
@@ -31,32 +31,32 @@ impl Admin {
         Admin { identity, project, service }
     }
 
-    fn of_resource(&self, resource: &str) -> Limited {
-        Limited { service: self.service.clone(), region: None, resource: resource.to_owned() }
+    fn of_resource(&self, resource: &str) -> LimitScope {
+        LimitScope { service: self.service.clone(), region: None, resource: resource.to_owned() }
     }
 
     /// Sets a limit of the project.
     async fn limit(&self, resource: &str, limit: i64) {
-        let holder = Holder::Project(self.project.clone());
-        let new = NewLimit { holder, of: self.of_resource(resource), limit, description: String::new() };
-        if let Ok(made) = self.identity.made_limits(std::slice::from_ref(&new)).await {
-            self.identity.update_limit(&made[0].id, Some(limit), None).await.unwrap();
+        let holder = LimitOwner::Project(self.project.clone());
+        let new = NewLimit { owner: holder, of: self.of_resource(resource), limit, description: String::new() };
+        if let Ok(created) = self.identity.created_limits(std::slice::from_ref(&new)).await {
+            self.identity.update_limit(&created[0].id, Some(limit), None).await.unwrap();
         } else {
             self.identity.create_limits(&[new]).await.unwrap();
         }
     }
 }
 
-async fn create(cloud: &Cloud, who: &str) -> Answer {
+async fn create(cloud: &Cloud, token: &str) -> TestResponse {
     let body = json!({ "disk_format": "raw", "container_format": "bare" });
-    cloud.json(who, "POST", "/v2/images", body).await
+    cloud.json(token, "POST", "/v2/images", body).await
 }
 
 #[tokio::test]
-async fn project_has_as_many_images_as_its_limit_says() {
+async fn image_count_limit_is_enforced() {
     let cloud = Cloud::new().await;
     let admin = Admin::of(&cloud).await;
-    let who = format!("{}:member", admin.project);
+    let token = format!("{}:member", admin.project);
     let registered = RegisteredLimit {
         id: "1".repeat(32),
         of: admin.of_resource("image_count_total"),
@@ -64,59 +64,62 @@ async fn project_has_as_many_images_as_its_limit_says() {
         description: String::new(),
     };
     admin.identity.create_registered_limits(&[registered]).await.unwrap();
-    let first = create(&cloud, &who).await.is(201).json();
-    create(&cloud, &who).await.is(413).says("image_count_total");
+    let first = create(&cloud, &token).await.is(201).json();
+    create(&cloud, &token).await.is(413).assert_contains("image_count_total");
     create(&cloud, "other:member").await.is(201);
     create(&cloud, "other:member").await.is(413);
 
     admin.limit("image_count_total", 4).await;
-    let tries = join_all((0..8).map(|_| create(&cloud, &who))).await;
-    assert_eq!(tries.iter().filter(|made| made.status == 201).count(), 3, "with the one that was there");
-    let usage = cloud.get(&who, "/v2/info/usage").await.is(200).json()["usage"].clone();
+    let tries = join_all((0..8).map(|_| create(&cloud, &token))).await;
+    assert_eq!(tries.iter().filter(|created| created.status == 201).count(), 3, "one image existed already");
+    let usage = cloud.get(&token, "/v2/info/usage").await.is(200).json()["usage"].clone();
     assert_eq!(usage["image_count_total"], json!({ "limit": 4, "usage": 4 }));
     assert_eq!(usage["image_size_total"], json!({ "limit": -1, "usage": 0 }));
-    cloud.send(&who, "DELETE", &format!("/v2/images/{}", first["id"].as_str().unwrap()), &[], Vec::new()).await.is(204);
-    create(&cloud, &who).await.is(201);
+    cloud
+        .send(&token, "DELETE", &format!("/v2/images/{}", first["id"].as_str().unwrap()), &[], Vec::new())
+        .await
+        .is(204);
+    create(&cloud, &token).await.is(201);
 }
 
 #[tokio::test]
-async fn data_comes_until_the_project_has_too_much() {
+async fn size_and_staging_limits_are_enforced() {
     let cloud = Cloud::new().await;
     let admin = Admin::of(&cloud).await;
-    let who = &format!("{}:member", admin.project);
+    let token = &format!("{}:member", admin.project);
     let data = vec![0; MIB];
-    let image = async || create(&cloud, who).await.is(201).json()["id"].as_str().unwrap().to_owned();
+    let image = async || create(&cloud, token).await.is(201).json()["id"].as_str().unwrap().to_owned();
     let stage = async |id: &str| {
         let octets = [("content-type", "application/octet-stream")];
-        cloud.send(who, "PUT", &format!("/v2/images/{id}/stage"), &octets, data.clone()).await
+        cloud.send(token, "PUT", &format!("/v2/images/{id}/stage"), &octets, data.clone()).await
     };
     admin.limit("image_size_total", 0).await;
     let [first, second, third] = [image().await, image().await, image().await];
-    cloud.put_file(who, &first, b"few").await.is(413).says("image_size_total");
+    cloud.put_file(token, &first, b"few").await.is(413).assert_contains("image_size_total");
     admin.limit("image_size_total", 1).await;
-    cloud.put_file(who, &first, &data).await.is(204);
+    cloud.put_file(token, &first, &data).await.is(204);
     let announced = [("content-type", "application/octet-stream"), ("x-openstack-image-size", "1048576")];
-    cloud.send(who, "PUT", &format!("/v2/images/{second}/file"), &announced, data.clone()).await.is(413);
-    // Nobody has said how much comes: so it may pass the limit once.
-    cloud.put_file(who, &second, &data).await.is(204);
-    cloud.put_file(who, &third, &data).await.is(413);
-    assert_eq!(cloud.get(who, &format!("/v2/images/{third}")).await.json()["status"], "queued");
+    cloud.send(token, "PUT", &format!("/v2/images/{second}/file"), &announced, data.clone()).await.is(413);
+    // The size is not declared, so one upload may exceed the limit.
+    cloud.put_file(token, &second, &data).await.is(204);
+    cloud.put_file(token, &third, &data).await.is(413);
+    assert_eq!(cloud.get(token, &format!("/v2/images/{third}")).await.json()["status"], "queued");
 
     admin.limit("image_count_uploading", 1).await;
     stage(&third).await.is(204);
     let fourth = image().await;
-    stage(&fourth).await.is(413).says("image_count_uploading");
+    stage(&fourth).await.is(413).assert_contains("image_count_uploading");
     admin.limit("image_count_uploading", -1).await;
     admin.limit("image_stage_total", 0).await;
-    stage(&fourth).await.is(413).says("image_stage_total");
+    stage(&fourth).await.is(413).assert_contains("image_stage_total");
     let import = async || {
         let direct = json!({ "method": { "name": "glance-direct" } });
-        cloud.json(who, "POST", &format!("/v2/images/{third}/import"), direct).await
+        cloud.json(token, "POST", &format!("/v2/images/{third}/import"), direct).await
     };
-    import().await.is(413).says("image_size_total");
+    import().await.is(413).assert_contains("image_size_total");
     admin.limit("image_size_total", 3).await;
     import().await.is(202);
-    let usage = cloud.get(who, "/v2/info/usage").await.is(200).json()["usage"].clone();
+    let usage = cloud.get(token, "/v2/info/usage").await.is(200).json()["usage"].clone();
     assert_eq!(usage["image_size_total"], json!({ "limit": 3, "usage": 3 }));
     assert_eq!(usage["image_stage_total"]["usage"], Value::from(0));
 }

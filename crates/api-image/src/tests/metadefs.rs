@@ -1,25 +1,25 @@
-//! Metadata definitions, as the clients of dashboards use them.
+//! Metadata definitions, as dashboards use them.
 
 use super::*;
 
 const NAMESPACES: &str = "/v2/metadefs/namespaces";
 
-async fn all_named(cloud: &Cloud, who: &str, query: &str) -> Vec<String> {
-    let found = cloud.get(who, &format!("{NAMESPACES}?{query}")).await.is(200).json();
+async fn all_named(cloud: &Cloud, token: &str, query: &str) -> Vec<String> {
+    let found = cloud.get(token, &format!("{NAMESPACES}?{query}")).await.is(200).json();
     found["namespaces"].as_array().unwrap().iter().map(|it| it["namespace"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Without those that every cell has.
-async fn named(cloud: &Cloud, who: &str, query: &str) -> Vec<String> {
-    let mut named = all_named(cloud, who, query).await;
+/// Omits the built-in namespaces.
+async fn named(cloud: &Cloud, token: &str, query: &str) -> Vec<String> {
+    let mut named = all_named(cloud, token, query).await;
     named.retain(|name| !name.starts_with("Mainstay::"));
     named
 }
 
 #[tokio::test]
-async fn what_the_cloud_obeys_is_offered_and_stays() {
+async fn built_in_namespaces_are_listed_and_immutable() {
     let cloud = Cloud::new().await;
-    // What Horizon asks for; it fails where there is nothing.
+    // Horizon's queries; Horizon fails on an empty result.
     for (query, name) in [
         ("resource_types=OS::Glance::Image", "Mainstay::Images"),
         ("resource_types=OS::Nova::Flavor&properties_target=", "Mainstay::Flavors"),
@@ -36,8 +36,8 @@ async fn what_the_cloud_obeys_is_offered_and_stays() {
 
     let same = json!({ "namespace": "Mainstay::Images" });
     cloud.json("p1:admin", "POST", NAMESPACES, same.clone()).await.is(409);
-    cloud.json("p1:admin", "PUT", &path, same.clone()).await.is(403).says("cannot be changed");
-    cloud.json("p1:member", "PUT", &path, same.clone()).await.is(403).says("only administrators");
+    cloud.json("p1:admin", "PUT", &path, same.clone()).await.is(403).assert_contains("cannot be changed");
+    cloud.json("p1:member", "PUT", &path, same.clone()).await.is(403).assert_contains("only administrators");
     cloud.json("p1:admin", "POST", &format!("{path}/objects"), json!({ "name": "a" })).await.is(403);
     cloud.send("p1:admin", "DELETE", &path, &[], vec![]).await.is(403);
     cloud.json("p1:admin", "POST", NAMESPACES, json!({ "namespace": "own" })).await.is(201);
@@ -46,7 +46,7 @@ async fn what_the_cloud_obeys_is_offered_and_stays() {
 }
 
 #[tokio::test]
-async fn a_namespace_lives_from_create_to_delete() {
+async fn namespace_lifecycle() {
     let cloud = Cloud::new().await;
     let (name, path) = ("OS::Compute::Example", format!("{NAMESPACES}/OS::Compute::Example"));
     let property = json!({ "title": "Boot Menu", "type": "string", "enum": ["true", "false"] });
@@ -61,8 +61,8 @@ async fn a_namespace_lives_from_create_to_delete() {
         "resource_type_associations": [{ "name": "OS::Glance::Image", "prefix": "hw_" }],
     });
     cloud.json("p1:member", "POST", NAMESPACES, body.clone()).await.is(403);
-    let made = cloud.json("p1:admin", "POST", NAMESPACES, body.clone()).await.is(201);
-    assert_eq!(made.headers["location"], format!("https://cloud:8774/image{path}"));
+    let created = cloud.json("p1:admin", "POST", NAMESPACES, body.clone()).await.is(201);
+    assert_eq!(created.headers["location"], format!("https://cloud:8774/image{path}"));
     cloud.json("p1:admin", "POST", NAMESPACES, body).await.is(409);
     let shown = cloud.get("p1:reader", &path).await.is(200).json();
     assert_eq!(shown["properties"], json!({ "boot_menu": property }));
@@ -74,7 +74,7 @@ async fn a_namespace_lives_from_create_to_delete() {
     cloud.get("p2:member", &path).await.is(404);
     assert!(named(&cloud, "p2:member", "").await.is_empty());
     cloud.send("p1:member", "DELETE", &path, &[], vec![]).await.is(403);
-    cloud.send("p1:admin", "DELETE", &path, &[], vec![]).await.is(403).says("protected");
+    cloud.send("p1:admin", "DELETE", &path, &[], vec![]).await.is(403).assert_contains("protected");
     cloud.send("p1:admin", "DELETE", &format!("{path}/tags/t"), &[], vec![]).await.is(403);
     let changed = json!({ "namespace": "Renamed", "visibility": "public", "self": path });
     let changed = cloud.json("p1:admin", "PUT", &path, changed).await.is(200).json();
@@ -87,7 +87,7 @@ async fn a_namespace_lives_from_create_to_delete() {
 }
 
 #[tokio::test]
-async fn namespaces_are_found_by_what_they_are_for() {
+async fn namespaces_are_filtered_by_resource_type() {
     let cloud = Cloud::new().await;
     for (name, kind, visibility) in
         [("a", "OS::Nova::Flavor", "public"), ("b", "My::Type", "private"), ("c", "My::Type", "public")]
@@ -110,7 +110,7 @@ async fn namespaces_are_found_by_what_they_are_for() {
 }
 
 #[tokio::test]
-async fn parts_of_a_namespace_are_kept_one_by_one() {
+async fn namespace_parts_are_managed_individually() {
     let cloud = Cloud::new().await;
     let nameless = json!({ "namespace": "n", "display_name": "", "visibility": "public" });
     cloud.json("p1:admin", "POST", NAMESPACES, nameless).await.is(201);
@@ -125,7 +125,7 @@ async fn parts_of_a_namespace_are_kept_one_by_one() {
         cloud.json("p1:admin", "POST", &all, json!({ "name": 7 })).await.is(400);
         let mut twice = body.clone();
         twice["required"] = json!(["a", "a"]);
-        cloud.json("p1:admin", "POST", &all, twice).await.is(400).says("unique");
+        cloud.json("p1:admin", "POST", &all, twice).await.is(400).assert_contains("unique");
         assert_eq!(cloud.json("p1:admin", "POST", &all, body.clone()).await.is(201).json()["name"], "a");
         cloud.json("p1:admin", "POST", &all, body).await.is(409);
         cloud.json("p1:admin", "PUT", &format!("{all}/a"), renamed).await.is(200);

@@ -1,4 +1,4 @@
-//! What the API says of the cell itself: agents, zones, addresses that are left.
+//! API views of the cell itself: agents, zones and IP availability.
 
 use names::{Listing, Status, Version};
 use networks::{Holder, Port};
@@ -25,10 +25,10 @@ impl Site {
         }
         self.cloud.view().store().commit(txn).await.unwrap();
         let listing = |(number, (name, _)): (usize, &(&str, &str))| {
-            let who = Identity { cell: "c".to_owned(), role: Role::Agent, name: (*name).to_owned() };
+            let requester = Identity { cell: "c".to_owned(), role: Role::Agent, name: (*name).to_owned() };
             let left = Status::Left { since: Wall::from_micros(1_795_348_800_000_000) };
             let status = if number == 0 { Status::Alive } else { left };
-            Arc::new(Listing { status, ..Listing::new(who, [Role::Agent], "192.0.2.7:9000") })
+            Arc::new(Listing { status, ..Listing::new(requester, [Role::Agent], "192.0.2.7:9000") })
         };
         self.directory.replace(Version { instance: 1, number: 1 }, nodes.iter().enumerate().map(listing));
     }
@@ -76,7 +76,7 @@ async fn agents_host_the_networks_and_routers_of_their_servers() {
         let (port, revision) = reader.get::<Port>(&port.as_str().unwrap())?.unwrap();
         let server = port.id.to_string().parse().unwrap();
         let (node, zone) = (Some("n1".to_owned()), "nova".to_owned());
-        let holder = Holder::Server { server, made_for_it: false, node, zone, card: 0 };
+        let holder = Holder::Server { server, created_for_server: false, node, zone, nic: 0 };
         let mut txn = Txn::new();
         txn.replace(port.key(), revision, Port { holder, ..port }.encode());
         Ok(txn)
@@ -121,8 +121,8 @@ async fn zones_are_those_of_nodes_and_may_be_named() {
     assert_eq!(json!(shown), json!(by_resource.map(|(name, resource)| zone(name, resource))));
     for (one, path) in [("network", "networks"), ("router", "routers")] {
         let hints = |hints: Value| json!({ one: { "availability_zone_hints": hints } });
-        let made = site.ok(ME, &format!("POST {path}"), hints(json!(["west"]))).await[one].clone();
-        let shown = site.ok(ME, &format!("GET {path}/{}", made["id"].as_str().unwrap()), Value::Null).await;
+        let created = site.ok(ME, &format!("POST {path}"), hints(json!(["west"]))).await[one].clone();
+        let shown = site.ok(ME, &format!("GET {path}/{}", created["id"].as_str().unwrap()), Value::Null).await;
         assert_eq!(shown[one]["availability_zone_hints"], json!(["west"]));
         let refused = site.refused(ME, &format!("POST {path}"), hints(json!(["east"]))).await;
         assert_eq!(refused, "404 AvailabilityZoneNotFound");

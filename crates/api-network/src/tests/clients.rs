@@ -1,4 +1,4 @@
-//! What Terraform, dashboards and exporters ask for, and get from Neutron too.
+//! Behaviour that Terraform, dashboards and exporters expect from Neutron.
 
 use super::*;
 
@@ -50,9 +50,9 @@ async fn values_come_back_as_clients_compare_them() {
         "host_routes": [{ "destination": "10.9.0.0/16", "nexthop": "10.1.0.9" }, { "destination": "10.8.0.0/16", "nexthop": "10.1.0.9" }],
         "allocation_pools": [{ "start": "10.1.0.100", "end": "10.1.0.120" }, { "start": "10.1.0.10", "end": "10.1.0.20" }],
     } });
-    let made = site.ok(ME, "POST subnets", subnet.clone()).await["subnet"].clone();
+    let created = site.ok(ME, "POST subnets", subnet.clone()).await["subnet"].clone();
     for name in ["dns_nameservers", "host_routes", "allocation_pools"] {
-        assert_eq!(made[name], subnet["subnet"][name], "{name}");
+        assert_eq!(created[name], subnet["subnet"][name], "{name}");
     }
     let ips = |ips: &[&str]| ips.iter().map(|ip| json!({ "ip_address": ip })).collect::<Vec<_>>();
     let pairs = ["10.9.0.1", "10.9.0.2/32", "10.9.1.7/24"];
@@ -60,7 +60,7 @@ async fn values_come_back_as_clients_compare_them() {
                                  "allowed_address_pairs": ips(&pairs) } });
     let port = site.ok(ME, "POST ports", port).await["port"].clone();
     let of = |list: &Value| list.as_array().unwrap().iter().map(|it| it["ip_address"].clone()).collect::<Vec<_>>();
-    assert_eq!(of(&port["fixed_ips"]), ["10.1.0.200", "10.1.0.23", "10.1.0.9"], "in the order of their texts");
+    assert_eq!(of(&port["fixed_ips"]), ["10.1.0.200", "10.1.0.23", "10.1.0.9"], "sorted as text");
     assert_eq!(of(&port["allowed_address_pairs"]), pairs);
     let group = site.ok(ME, "POST security-groups", json!({ "security_group": { "name": "g" } })).await;
     let rule = |prefix: &str| {
@@ -68,8 +68,11 @@ async fn values_come_back_as_clients_compare_them() {
             "security_group_id": group["security_group"]["id"], "direction": "ingress", "remote_ip_prefix": prefix,
         } })
     };
-    let made = site.ok(ME, "POST security-group-rules", rule("10.2.3.4/24")).await["security_group_rule"].clone();
-    assert_eq!((&made["remote_ip_prefix"], &made["normalized_cidr"]), (&json!("10.2.3.4/24"), &json!("10.2.3.0/24")));
+    let created = site.ok(ME, "POST security-group-rules", rule("10.2.3.4/24")).await["security_group_rule"].clone();
+    assert_eq!(
+        (&created["remote_ip_prefix"], &created["normalized_cidr"]),
+        (&json!("10.2.3.4/24"), &json!("10.2.3.0/24"))
+    );
     assert_eq!(site.refused(ME, "POST security-group-rules", rule("10.2.3.0/24")).await, "409 SecurityGroupRuleExists");
 }
 
@@ -83,20 +86,20 @@ async fn subnet_of_one_address_needs_dhcp_to_be_off() {
         let version = if cidr.contains(':') { 6 } else { 4 };
         let subnet = |dhcp: bool| json!({ "subnet": { "network_id": network, "cidr": cidr, "ip_version": version, "enable_dhcp": dhcp } });
         assert_eq!(site.refused(ME, "POST subnets", subnet(true)).await, "400 InvalidInput", "{cidr}");
-        let made = site.ok(ME, "POST subnets", subnet(false)).await["subnet"].clone();
-        assert_eq!(made["gateway_ip"], gateway, "Terraform takes none for a change");
-        assert_eq!(made["allocation_pools"], json!([{ "start": address, "end": address }]));
+        let created = site.ok(ME, "POST subnets", subnet(false)).await["subnet"].clone();
+        assert_eq!(created["gateway_ip"], gateway, "Terraform treats a missing gateway as a change");
+        assert_eq!(created["allocation_pools"], json!([{ "start": address, "end": address }]));
         let port = json!({ "port": { "network_id": network, "fixed_ips": [{ "ip_address": address }] } });
         assert_eq!(site.ok(ME, "POST ports", port).await["port"]["fixed_ips"][0]["ip_address"], address);
         let enable = json!({ "subnet": { "enable_dhcp": true } });
-        let line = format!("PUT subnets/{}", made["id"].as_str().unwrap());
+        let line = format!("PUT subnets/{}", created["id"].as_str().unwrap());
         assert_eq!(site.refused(ME, &line, enable).await, "400 InvalidInput", "{cidr}");
         site.ok(ME, &line, json!({ "subnet": { "name": "one" } })).await;
     }
 }
 
 #[tokio::test]
-async fn quotas_of_what_is_not_there_yet_are_kept() {
+async fn quotas_of_later_resources_are_stored() {
     let site = site().await;
     let now = site.ok(ME, "GET quotas/p1", Value::Null).await["quota"].clone();
     assert_eq!((&now["floatingip"], &now["subnetpool"], &now["rbac_policy"]), (&json!(50), &json!(-1), &json!(10)));
@@ -164,8 +167,8 @@ async fn refusal_of_a_bulk_names_the_item() {
         assert!(kind.is_empty() || answer["NeutronError"]["type"] == kind, "{answer}");
     }
     let two = json!({ "security_group_rules": [rule("tcp", "ingress"), rule("udp", "ingress")] });
-    let made = site.ok(ME, "POST security-group-rules", two).await["security_group_rules"].clone();
-    assert_eq!((&made[0]["protocol"], &made[1]["protocol"]), (&json!("tcp"), &json!("udp")));
+    let created = site.ok(ME, "POST security-group-rules", two).await["security_group_rules"].clone();
+    assert_eq!((&created[0]["protocol"], &created[1]["protocol"]), (&json!("tcp"), &json!("udp")));
 }
 
 #[tokio::test]
@@ -232,8 +235,8 @@ async fn subnets_serve_ports_of_their_service_types() {
     assert_eq!(site.refused(ME, "POST subnets", typed(&network, "lamp")).await, "400 InvalidInput");
     let port = |owner: &str| json!({ "port": { "network_id": network, "device_owner": owner } });
     for (owner, subnet) in [("network:distributed", &special), ("network:other", &general), ("", &general)] {
-        let made = site.ok(ME, "POST ports", port(owner)).await["port"]["fixed_ips"].clone();
-        assert_eq!((made.as_array().unwrap().len(), &made[0]["subnet_id"]), (1, &subnet["id"]), "{owner}");
+        let created = site.ok(ME, "POST ports", port(owner)).await["port"]["fixed_ips"].clone();
+        assert_eq!((created.as_array().unwrap().len(), &created[0]["subnet_id"]), (1, &subnet["id"]), "{owner}");
     }
     let mut named = port("");
     named["port"]["fixed_ips"] = json!([{ "subnet_id": special["id"] }]);
@@ -249,7 +252,7 @@ async fn subnets_serve_ports_of_their_service_types() {
 }
 
 #[tokio::test]
-async fn binding_profile_is_kept_for_administrators() {
+async fn binding_profile_is_stored_for_administrators() {
     let site = site().await;
     let network = site.network().await;
     let profile = json!({ "local_link_information": [{ "port_id": "Ethernet3/4" }], "vlan_type": "allowed" });
@@ -278,18 +281,18 @@ async fn stateful_ipv6_subnet_gives_addresses_of_its_pool() {
     };
     let stateful = "dhcpv6-stateful";
     assert_eq!(site.refused(ME, "POST subnets", subnet([stateful, "slaac"], "fd00:1::/64")).await, "400 InvalidInput");
-    let made = site.ok(ME, "POST subnets", subnet([stateful, stateful], "fd00:1::/80")).await["subnet"].clone();
-    assert_eq!((&made["ipv6_ra_mode"], &made["ipv6_address_mode"]), (&json!(stateful), &json!(stateful)));
+    let created = site.ok(ME, "POST subnets", subnet([stateful, stateful], "fd00:1::/80")).await["subnet"].clone();
+    assert_eq!((&created["ipv6_ra_mode"], &created["ipv6_address_mode"]), (&json!(stateful), &json!(stateful)));
     let new = json!({ "port": { "network_id": network } });
     let port = site.ok(ME, "POST ports", new.clone()).await["port"].clone();
     assert_eq!(port["fixed_ips"][0]["ip_address"], "fd00:1::a0");
     assert_eq!(site.refused(ME, "POST ports", new).await, "409 IpAddressGenerationFailure");
-    let line = format!("DELETE subnets/{}", made["id"].as_str().unwrap());
+    let line = format!("DELETE subnets/{}", created["id"].as_str().unwrap());
     assert_eq!(site.refused(ME, &line, Value::Null).await, "409 SubnetInUse");
 }
 
 #[tokio::test]
-async fn ids_are_found_in_whatever_letters_they_are_written() {
+async fn id_filters_are_case_insensitive() {
     let site = site().await;
     let network = site.network().await;
     let port = json!({ "port": { "network_id": network, "device_id": "Rack-7" } });
@@ -306,7 +309,7 @@ async fn ids_are_found_in_whatever_letters_they_are_written() {
 }
 
 #[tokio::test]
-async fn ipv6_comes_to_ports_that_are_there_and_goes_again() {
+async fn slaac_subnet_is_added_to_and_removed_from_ports() {
     let site = site().await;
     let network = site.network().await;
     let v4 = site.subnet(&network, "10.1.0.0/24").await;

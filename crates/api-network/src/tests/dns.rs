@@ -1,4 +1,4 @@
-//! Names of ports, as Neutron's extensions for DNS describe them.
+//! DNS names of ports, as in Neutron's DNS extensions.
 
 use super::*;
 

@@ -1,6 +1,6 @@
-//! What leads out of the cloud: external networks, gateways of routers, floating IPs.
+//! External connectivity: external networks, router gateways and floating IPs.
 
-use config::{Scope, Slot, Wish};
+use config::{ChangeRequest, Scope, Slot};
 
 use super::*;
 
@@ -9,12 +9,14 @@ async fn site() -> Site {
     let site = super::site().await;
     let slot = Slot { key: "network.physnets".into(), scope: Scope::Zone("nova".into()) };
     let bridges = "public:br-ex, one:br-1, two:br-2, lan:br-lan, dmz:br-dmz";
-    config::change(&site.world, site.cloud.view(), "operator", &Wish::Set(slot, bridges.into())).await.unwrap();
+    config::change(&site.world, site.cloud.view(), "operator", &ChangeRequest::Set(slot, bridges.into()))
+        .await
+        .unwrap();
     site
 }
 
 impl Site {
-    /// An external network with a range, as an administrator makes it; its id.
+    /// Creates an external network with a subnet, as an administrator. Returns its id.
     async fn external(&self, name: &str, cidr: &str) -> String {
         let network = json!({ "network": {
             "name": name, "router:external": true,
@@ -28,14 +30,14 @@ impl Site {
     }
 }
 
-/// The ids of what a list has.
+/// The ids in a list response.
 fn ids(answer: &Value) -> Vec<&str> {
     let all = answer.as_object().unwrap().values().next().unwrap().as_array().unwrap();
     all.iter().map(|it| it["id"].as_str().unwrap()).collect()
 }
 
 #[tokio::test]
-async fn external_networks_are_seen_by_all_and_joined_by_few() {
+async fn external_network_is_visible_but_needs_sharing() {
     let site = site().await;
     let own = site.network().await;
     let public = site.external("public", "203.0.113.0/24").await;
@@ -54,7 +56,7 @@ async fn external_networks_are_seen_by_all_and_joined_by_few() {
 }
 
 #[tokio::test]
-async fn one_network_of_the_operator_is_one_network_here() {
+async fn provider_segment_belongs_to_one_network() {
     let site = site().await;
     let new = |kind: &str, physical: &str, number: Value| {
         json!({ "network": { "provider:network_type": kind, "provider:physical_network": physical,
@@ -64,7 +66,7 @@ async fn one_network_of_the_operator_is_one_network_here() {
     assert_eq!((&flat["provider:network_type"], &flat["provider:segmentation_id"]), (&json!("flat"), &Value::Null));
     let vlan = site.ok(ADMIN, "POST networks", new("vlan", "lan", json!("7"))).await["network"].clone();
     assert_eq!((&vlan["provider:physical_network"], &vlan["provider:segmentation_id"]), (&json!("lan"), &json!(7)));
-    // Terraform writes it so, with a zero for no number.
+    // Terraform sends it this way, with 0 for no number.
     let segment = |kind: &str, number: u16| {
         json!({ "network": { "segments": [{ "provider:network_type": kind, "provider:physical_network": "dmz",
                                             "provider:segmentation_id": number }] } })
@@ -75,10 +77,10 @@ async fn one_network_of_the_operator_is_one_network_here() {
     assert_eq!((&own["provider:network_type"], &own["provider:physical_network"]), (&json!("vxlan"), &Value::Null));
     let both = json!({ "networks": [segment("vlan", 8)["network"], segment("vlan", 8)["network"]] });
     let alone = json!({ "network": { "router:external": true } });
-    // Some clients make one before anybody has thought of where it leads.
-    let made = site.ok(ADMIN, "POST networks", alone.clone()).await;
-    assert_eq!(made["network"]["router:external"], true);
-    for (who, body, refusal) in [
+    // Some clients create an external network without a provider segment.
+    let created = site.ok(ADMIN, "POST networks", alone.clone()).await;
+    assert_eq!(created["network"]["router:external"], true);
+    for (requester, body, refusal) in [
         (ADMIN, new("flat", "lan", Value::Null), "409 FlatNetworkInUse"),
         (ADMIN, new("vlan", "lan", json!(7)), "409 VlanIdInUse"),
         (ADMIN, both, "409 VlanIdInUse"),
@@ -92,7 +94,7 @@ async fn one_network_of_the_operator_is_one_network_here() {
         (ME, new("vlan", "lan", json!(9)), "403 PolicyNotAuthorized"),
         (ME, new("vxlan", "", Value::Null), "403 PolicyNotAuthorized"),
     ] {
-        assert_eq!(site.refused(who, "POST networks", body.clone()).await, refusal, "{body}");
+        assert_eq!(site.refused(requester, "POST networks", body.clone()).await, refusal, "{body}");
     }
     site.ok(ADMIN, &format!("DELETE networks/{}", flat["id"].as_str().unwrap()), Value::Null).await;
     site.ok(ADMIN, "POST networks", new("flat", "lan", Value::Null)).await;
@@ -113,16 +115,16 @@ async fn there_is_one_default_external_network() {
     site.ok(ADMIN, &line, is_default(true)).await;
     site.ok(ADMIN, &format!("DELETE networks/{two}"), Value::Null).await;
     let own = site.network().await;
-    for (who, change, refusal) in [
+    for (requester, change, refusal) in [
         (ADMIN, is_default(true), "400 InvalidInput"),
         (ME, set(json!({ "router:external": true })), "403 PolicyNotAuthorized"),
     ] {
-        assert_eq!(site.refused(who, &format!("PUT networks/{own}"), change.clone()).await, refusal, "{change}");
+        assert_eq!(site.refused(requester, &format!("PUT networks/{own}"), change.clone()).await, refusal, "{change}");
     }
 }
 
 impl Site {
-    /// A router of mine that leads out by `network`.
+    /// A router of [`ME`] with its gateway on `network`.
     async fn router(&self, network: &str) -> Value {
         let router = json!({ "router": { "name": "r", "external_gateway_info": { "network_id": network } } });
         self.ok(ME, "POST routers", router).await["router"].clone()
@@ -134,7 +136,7 @@ fn gateway(info: Value) -> Value {
 }
 
 #[tokio::test]
-async fn router_gateway_comes_changes_and_goes() {
+async fn router_gateway_is_set_changed_and_cleared() {
     let site = site().await;
     let (one, two) = (site.external("one", "203.0.113.0/24").await, site.external("two", "198.51.100.0/24").await);
     let router = site.router(&one).await;
@@ -142,7 +144,11 @@ async fn router_gateway_comes_changes_and_goes() {
     assert_eq!((&info["network_id"], &info["enable_snat"]), (&json!(one), &json!(true)));
     let address = info["external_fixed_ips"][0]["ip_address"].as_str().unwrap();
     assert!(address.starts_with("203.0.113."), "{info}");
-    assert_eq!(site.ok(ME, "GET ports", Value::Null).await["ports"], json!([]), "its port is the cloud's own");
+    assert_eq!(
+        site.ok(ME, "GET ports", Value::Null).await["ports"],
+        json!([]),
+        "the gateway port belongs to no project"
+    );
     let port = site.ok(ADMIN, &format!("GET ports?device_id={id}"), Value::Null).await["ports"][0].clone();
     let shown = [&port["device_owner"], &port["project_id"], &port["status"], &port["fixed_ips"]];
     assert_eq!(shown, [&json!("network:router_gateway"), &json!(""), &json!("ACTIVE"), &info["external_fixed_ips"]]);
@@ -187,7 +193,7 @@ async fn gateways_are_refused_as_neutron_does() {
     let interface = json!({ "subnet_id": subnet["id"] });
     site.ok(ME, &format!("{line}/add_router_interface"), interface.clone()).await;
     let named = |address: Value| gateway(json!({ "network_id": public, "external_fixed_ips": [address] }));
-    for (who, body, refusal) in [
+    for (requester, body, refusal) in [
         (ME, gateway(json!({ "network_id": inner })), "400 BadRequest"),
         (ME, gateway(json!({ "network_id": router })), "404 NetworkNotFound"),
         (ME, gateway(json!({ "enable_snat": true })), "400 InvalidInput"),
@@ -195,10 +201,10 @@ async fn gateways_are_refused_as_neutron_does() {
         (ME, gateway(json!({ "network_id": public })), "400 InvalidInput"),
         (ADMIN, named(json!({ "ip_address": "203.0.113.1" })), "400 BadRequest"),
         (ADMIN, named(json!({ "subnet_id": other["id"] })), "400 InvalidInput"),
-        // Terraform tries the next subnet then.
+        // Terraform then tries the next subnet.
         (ADMIN, named(json!({ "subnet_id": router })), "404 SubnetNotFound"),
     ] {
-        assert_eq!(site.refused(who, &line, body.clone()).await, refusal, "{body}");
+        assert_eq!(site.refused(requester, &line, body.clone()).await, refusal, "{body}");
     }
     site.ok(ME, &format!("{line}/remove_router_interface"), interface.clone()).await;
     site.ok(ME, &line, gateway(json!({ "network_id": public }))).await;
@@ -211,7 +217,7 @@ async fn gateways_are_refused_as_neutron_does() {
 }
 
 #[tokio::test]
-async fn routes_lead_where_the_router_has_an_interface() {
+async fn routes_need_a_connected_next_hop() {
     let site = site().await;
     let public = site.external("public", "203.0.113.0/24").await;
     let network = site.network().await;
@@ -238,7 +244,7 @@ async fn routes_lead_where_the_router_has_an_interface() {
     site.ok(ME, &line, gateway(json!({ "network_id": public }))).await;
     let added = site.ok(ME, &format!("{line}/add_extraroutes"), routes(std::slice::from_ref(&one))).await;
     assert_eq!(added["router"]["routes"], json!([one]));
-    // What is there already changes nothing.
+    // Adding existing routes changes nothing.
     let both = routes(&[one.clone(), two.clone()]);
     for _ in 0..2 {
         let added = site.ok(ME, &format!("{line}/add_extraroutes"), both.clone()).await["router"].clone();
@@ -256,8 +262,8 @@ async fn routes_lead_where_the_router_has_an_interface() {
     site.ok(ME, &line, gateway(json!({}))).await;
 }
 
-/// A port of mine that a router leads outside of.
-struct Inside {
+/// A port of [`ME`] behind a router with an external gateway.
+struct RoutedPort {
     port: Value,
     subnet: Value,
     router: String,
@@ -265,7 +271,7 @@ struct Inside {
 }
 
 impl Site {
-    async fn inside(&self) -> Inside {
+    async fn routed_port(&self) -> RoutedPort {
         let public = self.external("public", "203.0.113.0/24").await;
         let network = self.network().await;
         let subnet = self.subnet(&network, "10.1.0.0/24").await["id"].clone();
@@ -273,24 +279,24 @@ impl Site {
         let interface = json!({ "subnet_id": subnet });
         self.ok(ME, &format!("PUT routers/{router}/add_router_interface"), interface).await;
         let port = self.ok(ME, "POST ports", json!({ "port": { "network_id": network } })).await["port"].clone();
-        Inside { port, subnet, router, public }
+        RoutedPort { port, subnet, router, public }
     }
 
-    /// A floating IP of mine with these attributes.
+    /// A floating IP of [`ME`] associated with `port`.
     async fn floating(&self, public: &str, port: &Value) -> Value {
         let new = json!({ "floatingip": { "floating_network_id": public, "port_id": port } });
         self.ok(ME, "POST floatingips", new).await["floatingip"].clone()
     }
 }
 
-fn led(to: Value) -> Value {
+fn association(to: Value) -> Value {
     json!({ "floatingip": { "port_id": to } })
 }
 
 #[tokio::test]
-async fn everything_goes_in_the_order_in_which_terraform_destroys() {
+async fn teardown_works_in_terraform_order() {
     let site = site().await;
-    let Inside { port, subnet, router, public } = site.inside().await;
+    let RoutedPort { port, subnet, router, public } = site.routed_port().await;
     let floating = site.floating(&public, &port["id"]).await;
     let shown = [&floating["port_id"], &floating["fixed_ip_address"], &floating["router_id"], &floating["status"]];
     assert_eq!(shown, [&port["id"], &port["fixed_ips"][0]["ip_address"], &json!(router), &json!("ACTIVE")]);
@@ -305,7 +311,7 @@ async fn everything_goes_in_the_order_in_which_terraform_destroys() {
     assert_eq!(site.ok(OTHER, "GET floatingips", Value::Null).await["floatingips"], json!([]));
     assert_eq!(site.refused(OTHER, &format!("GET {line}"), Value::Null).await, "404 FloatingIPNotFound");
 
-    // What a floating IP needs stays.
+    // Resources that a floating IP needs cannot be removed.
     let interface = json!({ "subnet_id": subnet });
     let without = format!("PUT routers/{router}/remove_router_interface");
     assert_eq!(site.refused(ME, &without, interface.clone()).await, "409 RouterInterfaceInUseByFloatingIP");
@@ -313,7 +319,7 @@ async fn everything_goes_in_the_order_in_which_terraform_destroys() {
     assert_eq!(close, "409 RouterExternalGatewayInUseByFloatingIp");
     assert_eq!(site.refused(ME, &format!("DELETE routers/{router}"), Value::Null).await, "409 RouterInUse");
 
-    let off = site.ok(ME, &format!("PUT {line}"), led(Value::Null)).await["floatingip"].clone();
+    let off = site.ok(ME, &format!("PUT {line}"), association(Value::Null)).await["floatingip"].clone();
     assert_eq!([&off["port_id"], &off["router_id"], &off["status"]], [&Value::Null, &Value::Null, &json!("DOWN")]);
     site.ok(ME, &format!("DELETE {line}"), Value::Null).await;
     site.ok(ME, &format!("DELETE ports/{}", port["id"].as_str().unwrap()), Value::Null).await;
@@ -330,7 +336,7 @@ async fn everything_goes_in_the_order_in_which_terraform_destroys() {
 #[tokio::test]
 async fn floating_ips_are_refused_as_neutron_does() {
     let site = site().await;
-    let Inside { port, subnet, public, .. } = site.inside().await;
+    let RoutedPort { port, subnet, public, .. } = site.routed_port().await;
     let island = site.network().await;
     site.subnet(&island, "10.2.0.0/24").await;
     let alone = site.ok(ME, "POST ports", json!({ "port": { "network_id": island } })).await["port"]["id"].clone();
@@ -345,7 +351,7 @@ async fn floating_ips_are_refused_as_neutron_does() {
         json!({ "floatingip": new })
     };
     let address = &taken["floating_ip_address"];
-    for (who, more, refusal) in [
+    for (requester, more, refusal) in [
         (ME, json!({ "floating_network_id": island }), "400 BadRequest"),
         (ME, json!({ "port_id": alone }), "404 ExternalGatewayForFloatingIPNotFound"),
         (ME, json!({ "port_id": port["id"] }), "409 FloatingIPPortAlreadyAssociated"),
@@ -359,7 +365,7 @@ async fn floating_ips_are_refused_as_neutron_does() {
         (ADMIN, json!({ "floating_ip_address": address }), "409 IpAddressInUse"),
         (ADMIN, json!({ "floating_ip_address": "203.0.113.1" }), "400 BadRequest"),
     ] {
-        assert_eq!(site.refused(who, "POST floatingips", new(more.clone())).await, refusal, "{more}");
+        assert_eq!(site.refused(requester, "POST floatingips", new(more.clone())).await, refusal, "{more}");
     }
     for fixed in [0, 1] {
         let fixed = &double["fixed_ips"][fixed]["ip_address"];
@@ -369,23 +375,23 @@ async fn floating_ips_are_refused_as_neutron_does() {
 }
 
 #[tokio::test]
-async fn floating_ip_outlives_its_port_and_moves() {
+async fn floating_ip_is_reassociated_and_outlives_port() {
     let site = site().await;
-    let Inside { port, subnet, router, public } = site.inside().await;
+    let RoutedPort { port, subnet, router, public } = site.routed_port().await;
     let network = json!({ "port": { "network_id": port["network_id"] } });
     let second = site.ok(ME, "POST ports", network).await["port"].clone();
     let floating = site.floating(&public, &port["id"]).await;
     let line = format!("floatingips/{}", floating["id"].as_str().unwrap());
-    let moved = site.ok(ME, &format!("PUT {line}"), led(second["id"].clone())).await["floatingip"].clone();
+    let moved = site.ok(ME, &format!("PUT {line}"), association(second["id"].clone())).await["floatingip"].clone();
     assert_eq!(moved["fixed_ip_address"], second["fixed_ips"][0]["ip_address"]);
     let described = json!({ "floatingip": { "description": "web" } });
     let described = site.ok(ME, &format!("PUT {line}"), described).await["floatingip"].clone();
     assert_eq!((&described["port_id"], &described["description"]), (&second["id"], &json!("web")));
-    // With its address, or its port, a port loses what leads there.
+    // Removing the fixed IP, or deleting the port, disassociates the floating IP.
     let other = json!({ "port": { "fixed_ips": [{ "subnet_id": subnet, "ip_address": "10.1.0.200" }] } });
     site.ok(ME, &format!("PUT ports/{}", second["id"].as_str().unwrap()), other).await;
     assert_eq!(site.ok(ME, &format!("GET {line}"), Value::Null).await["floatingip"]["port_id"], Value::Null);
-    site.ok(ME, &format!("PUT {line}"), led(port["id"].clone())).await;
+    site.ok(ME, &format!("PUT {line}"), association(port["id"].clone())).await;
     site.ok(ME, &format!("DELETE ports/{}", port["id"].as_str().unwrap()), Value::Null).await;
     let left = site.ok(ME, &format!("GET {line}"), Value::Null).await["floatingip"].clone();
     assert_eq!((&left["port_id"], &left["status"]), (&Value::Null, &json!("DOWN")));
@@ -394,7 +400,7 @@ async fn floating_ip_outlives_its_port_and_moves() {
 }
 
 #[tokio::test]
-async fn repeated_request_makes_one_floating_ip() {
+async fn repeated_request_creates_one_floating_ip() {
     let site = site().await;
     let public = site.external("public", "203.0.113.0/24").await;
     let family = Family { router: site.router.clone(), view: Arc::clone(site.cloud.view()) };
@@ -403,7 +409,7 @@ async fn repeated_request_makes_one_floating_ip() {
         ("routers", json!({ "router": { "external_gateway_info": { "network_id": public } } }), "/router/id"),
     ] {
         let (path, token) = (format!("/network/v2.0/{path}"), ME.to_owned());
-        happens_once(&family, &Case { path, token, headers: Vec::new(), body, id }).await;
+        assert_idempotent(&family, &Case { path, token, headers: Vec::new(), body, id }).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Networks and security groups that are shared with single projects.
+//! Networks and security groups shared with individual projects.
 
 use std::slice::from_ref;
 
@@ -13,16 +13,16 @@ fn policy(kind: &str, object: &Value, target: &str) -> Value {
 }
 
 impl Site {
-    /// What a list has of one attribute.
-    async fn column(&self, who: &str, query: &str, many: &str, attribute: &str) -> Vec<Value> {
-        let found = self.ok(who, &format!("GET {query}"), Value::Null).await;
+    /// The values of one attribute in a list.
+    async fn column(&self, requester: &str, query: &str, many: &str, attribute: &str) -> Vec<Value> {
+        let found = self.ok(requester, &format!("GET {query}"), Value::Null).await;
         found[many].as_array().unwrap().iter().map(|it| it[attribute].clone()).collect()
     }
 
-    /// Shares something of [`ME`], and returns the policy's path.
+    /// Shares an object of [`ME`], and returns the policy's path.
     async fn share(&self, kind: &str, object: &Value, target: &str) -> String {
-        let made = self.ok(ME, "POST rbac-policies", policy(kind, object, target)).await;
-        format!("rbac-policies/{}", made["rbac_policy"]["id"].as_str().unwrap())
+        let created = self.ok(ME, "POST rbac-policies", policy(kind, object, target)).await;
+        format!("rbac-policies/{}", created["rbac_policy"]["id"].as_str().unwrap())
     }
 }
 
@@ -35,11 +35,11 @@ async fn network_is_shared_with_one_project_and_no_other() {
     assert_eq!(site.refused(OTHER, &format!("GET {line}"), Value::Null).await, "404 NetworkNotFound");
     let before = site.ok(ME, &format!("GET {line}"), Value::Null).await["network"]["revision_number"].as_u64();
 
-    let made = site.ok(ME, "POST rbac-policies", policy("network", &network, "p2")).await["rbac_policy"].clone();
+    let created = site.ok(ME, "POST rbac-policies", policy("network", &network, "p2")).await["rbac_policy"].clone();
     assert_eq!(
-        made,
+        created,
         json!({
-            "id": made["id"], "object_type": "network", "object_id": network, "action": "access_as_shared",
+            "id": created["id"], "object_type": "network", "object_id": network, "action": "access_as_shared",
             "target_tenant": "p2", "project_id": "p1", "tenant_id": "p1",
         })
     );
@@ -56,7 +56,7 @@ async fn network_is_shared_with_one_project_and_no_other() {
     }
     site.ok(OTHER, &format!("GET subnets/{}", subnet["id"].as_str().unwrap()), Value::Null).await;
 
-    // It may be used, and not be changed.
+    // It may be used but not changed.
     let port = |more: Value| {
         let mut port = json!({ "network_id": network });
         port.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -73,17 +73,19 @@ async fn network_is_shared_with_one_project_and_no_other() {
     let router = site.ok(OTHER, "POST routers", json!({ "router": {} })).await["router"]["id"].clone();
     let interface = format!("PUT routers/{}/add_router_interface", router.as_str().unwrap());
     assert_eq!(site.call(OTHER, &interface, json!({ "subnet_id": subnet["id"] })).await.0, 403);
-    let made_port = site.ok(OTHER, "POST ports", port(json!({}))).await["port"]["id"].clone();
+    let created_port = site.ok(OTHER, "POST ports", port(json!({}))).await["port"]["id"].clone();
 
-    // While it is used it stays shared.
-    let (policy_line, port_line) =
-        (format!("rbac-policies/{}", made["id"].as_str().unwrap()), format!("ports/{}", made_port.as_str().unwrap()));
-    let move_on = json!({ "rbac_policy": { "target_tenant": "p3" } });
+    // It cannot be unshared while in use.
+    let (policy_line, port_line) = (
+        format!("rbac-policies/{}", created["id"].as_str().unwrap()),
+        format!("ports/{}", created_port.as_str().unwrap()),
+    );
+    let retarget = json!({ "rbac_policy": { "target_tenant": "p3" } });
     assert_eq!(site.refused(ME, &format!("DELETE {policy_line}"), Value::Null).await, "409 RbacPolicyInUse");
-    assert_eq!(site.refused(ME, &format!("PUT {policy_line}"), move_on.clone()).await, "409 RbacPolicyInUse");
+    assert_eq!(site.refused(ME, &format!("PUT {policy_line}"), retarget.clone()).await, "409 RbacPolicyInUse");
     assert_eq!(site.refused(OTHER, &format!("DELETE {policy_line}"), Value::Null).await, "404 RbacPolicyNotFound");
     site.ok(OTHER, &format!("DELETE {port_line}"), Value::Null).await;
-    let moved = site.ok(ME, &format!("PUT {policy_line}"), move_on).await;
+    let moved = site.ok(ME, &format!("PUT {policy_line}"), retarget).await;
     assert_eq!(moved["rbac_policy"]["target_tenant"], "p3");
     assert_eq!(site.refused(OTHER, &format!("GET {line}"), Value::Null).await, "404 NetworkNotFound");
     site.ok(THIRD, &format!("GET {line}"), Value::Null).await;
@@ -100,24 +102,24 @@ async fn network_for_every_project_is_a_policy_too() {
     let line = format!("networks/{}", network.as_str().unwrap());
     let for_all = policy("network", &network, "*");
     assert_eq!(site.refused(ME, "POST rbac-policies", for_all.clone()).await, "403 PolicyNotAuthorized");
-    let made = site.ok(ADMIN, "POST rbac-policies", for_all.clone()).await["rbac_policy"].clone();
-    assert_eq!((&made["target_tenant"], &made["project_id"]), (&json!("*"), &json!("p1")));
+    let created = site.ok(ADMIN, "POST rbac-policies", for_all.clone()).await["rbac_policy"].clone();
+    assert_eq!((&created["target_tenant"], &created["project_id"]), (&json!("*"), &json!("p1")));
     assert_eq!(site.refused(ADMIN, "POST rbac-policies", for_all).await, "409 DuplicateRbacPolicy");
     assert_eq!(site.ok(THIRD, &format!("GET {line}"), Value::Null).await["network"]["shared"], true);
-    let policy_line = format!("rbac-policies/{}", made["id"].as_str().unwrap());
-    assert_eq!(site.ok(ME, &format!("GET {policy_line}"), Value::Null).await["rbac_policy"], made);
+    let policy_line = format!("rbac-policies/{}", created["id"].as_str().unwrap());
+    assert_eq!(site.ok(ME, &format!("GET {policy_line}"), Value::Null).await["rbac_policy"], created);
     site.ok(OTHER, "POST ports", json!({ "port": { "network_id": network } })).await;
     assert_eq!(site.refused(ADMIN, &format!("DELETE {policy_line}"), Value::Null).await, "409 RbacPolicyInUse");
-    // With a policy of its own that project needs no other.
+    // With its own policy, that project no longer depends on the shared flag.
     site.share("network", &network, "p2").await;
     site.ok(ADMIN, &format!("DELETE {policy_line}"), Value::Null).await;
     assert_eq!(site.refused(THIRD, &format!("GET {line}"), Value::Null).await, "404 NetworkNotFound");
     site.ok(ADMIN, &format!("PUT {line}"), json!({ "network": { "shared": true } })).await;
-    assert_eq!(site.column(ME, "rbac-policies?target_tenant=*", "rbac_policies", "id").await, [made["id"].clone()]);
+    assert_eq!(site.column(ME, "rbac-policies?target_tenant=*", "rbac_policies", "id").await, [created["id"].clone()]);
 }
 
 #[tokio::test]
-async fn policies_come_in_pages_with_those_for_all() {
+async fn policy_pages_include_share_with_all_policies() {
     let site = site().await;
     let names: Vec<Value> = (0..6).map(|number| json!({ "name": number.to_string() })).collect();
     let networks = site.ok(ME, "POST networks", json!({ "networks": names })).await["networks"].clone();
@@ -166,8 +168,8 @@ async fn shared_group_is_put_on_ports_and_not_changed() {
     let line = format!("security-groups/{}", group.as_str().unwrap());
     let rename = json!({ "security_group": { "name": "x" } });
     assert_eq!(site.refused(OTHER, &format!("PUT {line}"), rename).await, "403 PolicyNotAuthorized");
-    let made = site.ok(OTHER, "POST ports", port).await["port"]["id"].clone();
-    let port_line = format!("ports/{}", made.as_str().unwrap());
+    let created = site.ok(OTHER, "POST ports", port).await["port"]["id"].clone();
+    let port_line = format!("ports/{}", created.as_str().unwrap());
     site.ok(OTHER, &format!("PUT {port_line}"), json!({ "port": { "name": "renamed" } })).await;
     assert_eq!(site.refused(ME, &format!("DELETE {shared}"), Value::Null).await, "409 RbacPolicyInUse");
     assert_eq!(site.refused(ME, &format!("DELETE {line}"), Value::Null).await, "409 SecurityGroupInUse");
@@ -177,7 +179,7 @@ async fn shared_group_is_put_on_ports_and_not_changed() {
 }
 
 #[tokio::test]
-async fn policies_that_cannot_be_are_refused_by_name() {
+async fn invalid_policies_are_rejected_by_name() {
     let site = site().await;
     let network = Value::from(site.network().await);
     let with = |member: &str, value: &str| {
@@ -185,7 +187,7 @@ async fn policies_that_cannot_be_are_refused_by_name() {
         body["rbac_policy"][member] = json!(value);
         body
     };
-    for (who, body, status, word) in [
+    for (requester, body, status, word) in [
         (ME, with("action", "access_as_external"), 501, "access_as_external"),
         (ME, with("action", "access_as_owner"), 400, "access_as_owner"),
         (ME, with("object_type", "qos_policy"), 501, "qos_policy"),
@@ -196,10 +198,10 @@ async fn policies_that_cannot_be_are_refused_by_name() {
         (OTHER, with("target_tenant", "p3"), 404, "network"),
         (READER, with("target_tenant", "p3"), 403, ""),
     ] {
-        let (got, answer) = site.call(who, "POST rbac-policies", body.clone()).await;
+        let (got, answer) = site.call(requester, "POST rbac-policies", body.clone()).await;
         assert!(got == status && answer.to_string().contains(word), "{body}: {got} {answer}");
     }
-    // Spelled as people do.
+    // Whitespace and letter case are tolerated.
     site.ok(ME, "POST rbac-policies", with("target_tenant", "p2\n")).await;
     assert_eq!(site.refused(ME, "POST rbac-policies", with("object_type", "Network")).await, "409 DuplicateRbacPolicy");
     assert_eq!(site.refused(OTHER, "POST rbac-policies", with("target_tenant", "p3")).await, "400 InvalidInput");

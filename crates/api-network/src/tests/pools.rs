@@ -3,23 +3,23 @@
 use super::*;
 
 impl Site {
-    async fn pool(&self, who: &str, pool: Value) -> Value {
+    async fn pool(&self, requester: &str, pool: Value) -> Value {
         let mut body = json!({ "subnetpool": { "name": "p" } });
         body["subnetpool"].as_object_mut().unwrap().extend(pool.as_object().unwrap().clone());
-        self.ok(who, "POST subnetpools", body).await["subnetpool"].clone()
+        self.ok(requester, "POST subnetpools", body).await["subnetpool"].clone()
     }
 
-    async fn scope(&self, who: &str, version: u8, shared: bool) -> Value {
+    async fn scope(&self, requester: &str, version: u8, shared: bool) -> Value {
         let body = json!({ "address_scope": { "name": "s", "ip_version": version, "shared": shared } });
-        self.ok(who, "POST address-scopes", body).await["address_scope"]["id"].clone()
+        self.ok(requester, "POST address-scopes", body).await["address_scope"]["id"].clone()
     }
 
-    /// A subnet on a network of its own: its range, or why there is none.
-    async fn range(&self, who: &str, subnet: Value) -> String {
-        let network = self.ok(who, "POST networks", json!({ "network": {} })).await["network"]["id"].clone();
+    /// Creates a subnet on a new network. Returns its CIDR, or the error.
+    async fn range(&self, requester: &str, subnet: Value) -> String {
+        let network = self.ok(requester, "POST networks", json!({ "network": {} })).await["network"]["id"].clone();
         let mut body = json!({ "subnet": { "network_id": network, "ip_version": 4 } });
         body["subnet"].as_object_mut().unwrap().extend(subnet.as_object().unwrap().clone());
-        let (status, answer) = self.call(who, "POST subnets", body).await;
+        let (status, answer) = self.call(requester, "POST subnets", body).await;
         if status == 201 {
             answer["subnet"]["cidr"].as_str().unwrap().to_owned()
         } else {
@@ -43,7 +43,7 @@ async fn subnets_get_free_ranges_of_their_pool() {
         (&json!(4), &Value::Null, &json!(false))
     );
     let id = &pool["id"];
-    for (asked, range) in [
+    for (request, range) in [
         (json!({}), "10.0.0.0/24"),
         (json!({ "prefixlen": "26" }), "10.0.1.0/26"),
         (json!({ "cidr": "10.0.2.0/23" }), "10.0.2.0/23"),
@@ -59,8 +59,8 @@ async fn subnets_get_free_ranges_of_their_pool() {
         (json!({ "subnetpool_id": ids_like(&site.world) }), "404 SubnetPoolNotFound"),
     ] {
         let mut subnet = json!({ "subnetpool_id": id });
-        subnet.as_object_mut().unwrap().extend(asked.as_object().unwrap().clone());
-        assert_eq!(site.range(ME, subnet).await, range, "{asked}");
+        subnet.as_object_mut().unwrap().extend(request.as_object().unwrap().clone());
+        assert_eq!(site.range(ME, subnet).await, range, "{request}");
     }
     assert_eq!(site.range(OTHER, json!({ "subnetpool_id": id })).await, "404 SubnetPoolNotFound");
     site.range(ME, json!({ "cidr": "10.0.0.0/24" })).await;
@@ -76,15 +76,15 @@ async fn subnets_get_free_ranges_of_their_pool() {
 }
 
 #[tokio::test]
-async fn several_subnets_of_a_pool_are_made_at_once() {
+async fn bulk_create_allocates_from_pool() {
     let site = site().await;
     let pool = site.pool(ME, json!({ "prefixes": ["10.0.0.0/23"], "min_prefixlen": 24 })).await;
     let network = site.network().await;
     let subnet = json!({ "network_id": network, "subnetpool_id": pool["id"] });
     let three = json!({ "subnets": [subnet, subnet, subnet] });
     assert_eq!(site.refused(ME, "POST subnets", three).await, "409 SubnetAllocationError");
-    let made = site.ok(ME, "POST subnets", json!({ "subnets": [subnet, subnet] })).await;
-    assert_eq!([&made["subnets"][0]["cidr"], &made["subnets"][1]["cidr"]], ["10.0.0.0/24", "10.0.1.0/24"]);
+    let created = site.ok(ME, "POST subnets", json!({ "subnets": [subnet, subnet] })).await;
+    assert_eq!([&created["subnets"][0]["cidr"], &created["subnets"][1]["cidr"]], ["10.0.0.0/24", "10.0.1.0/24"]);
 }
 
 #[tokio::test]
@@ -97,10 +97,10 @@ async fn projects_have_no_more_of_a_pool_than_its_quota() {
     );
     let pool = site.pool(ADMIN, pool).await;
     let from = json!({ "subnetpool_id": pool["id"] });
-    for who in [ME, OTHER] {
-        site.range(who, from.clone()).await;
-        assert!(site.range(who, from.clone()).await.ends_with("/25"));
-        assert_eq!(site.range(who, from.clone()).await, "409 SubnetPoolQuotaExceeded");
+    for requester in [ME, OTHER] {
+        site.range(requester, from.clone()).await;
+        assert!(site.range(requester, from.clone()).await.ends_with("/25"));
+        assert_eq!(site.range(requester, from.clone()).await, "409 SubnetPoolQuotaExceeded");
     }
     let change = json!({ "subnetpool": { "default_quota": null } });
     assert_eq!(

@@ -1,9 +1,9 @@
-//! Changes that are made only if nobody else has changed the same thing meanwhile.
+//! Conditional updates with `If-Match`.
 
 use super::*;
 
 impl Site {
-    /// A change of what had `revision` when the client saw it: status and type.
+    /// Sends a change conditional on `revision`. Returns the status and error type.
     async fn since(&self, revision: &Value, line: &str, body: Value) -> (u16, String) {
         let (method, path) = line.split_once(' ').unwrap();
         let seen = revision.as_str().map_or_else(|| format!("revision_number={revision}"), str::to_owned);
@@ -44,8 +44,8 @@ async fn changes_of_an_older_revision_are_refused() {
         assert_eq!(site.since(&seen, &format!("PUT {line}/tags"), json!({ "tags": ["red"] })).await, changed);
         assert_eq!(site.since(&seen, &format!("DELETE {line}/tags"), Value::Null).await, changed, "{line}");
         assert_eq!(site.since(&seen, &format!("DELETE {line}"), Value::Null).await, changed, "{line}");
-        let there = now().await;
-        assert_eq!((&there["name"], &there["tags"]), (&json!("first"), &json!([])), "{line}");
+        let current = now().await;
+        assert_eq!((&current["name"], &current["tags"]), (&json!("first"), &json!([])), "{line}");
         assert_eq!(site.since(&json!("revision=1"), &format!("DELETE {line}"), Value::Null).await.0, 400);
     }
 
@@ -71,7 +71,7 @@ async fn changes_of_an_older_revision_are_refused() {
 }
 
 #[tokio::test]
-async fn of_changes_of_one_revision_that_race_one_happens() {
+async fn one_of_racing_conditional_updates_wins() {
     let site = Arc::new(site().await);
     let network = site.network().await;
     let mut tasks = tokio::task::JoinSet::new();

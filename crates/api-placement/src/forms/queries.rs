@@ -1,4 +1,4 @@
-//! What queries must look like, from version to version. The small languages in their values are read in `crate::query`.
+//! Query schemas by microversion. `crate::query` parses the syntax of their values.
 
 use api::schema::{Form, Member, Object, Schema};
 
@@ -6,16 +6,16 @@ use super::{WORD, explained, is_name, required, since};
 
 const TEXT: Schema = Schema::Text(0, usize::MAX, None);
 
-const RESOURCES: Member = explained("`CLASS:AMOUNT`, with commas between.", Member::new("resources", TEXT));
+const RESOURCES: Member = explained("Comma-separated `CLASS:AMOUNT` pairs.", Member::new("resources", TEXT));
 const REQUIRED: Member = explained(
-    "Traits, with commas between. Since 1.22 `!TRAIT`: without it. Since 1.39 `in:` before them: one of them.",
+    "Comma-separated traits. Since 1.22 `!TRAIT` forbids one. Since 1.39 the prefix `in:` requires any one of them.",
     Member::new("required", TEXT),
 );
 const MEMBER_OF: Member = explained(
-    "An aggregate, or `in:` and several, with commas between. Since 1.32 `!` before it: outside of them.",
+    "An aggregate, or `in:` and a comma-separated list. Since 1.32 the prefix `!` forbids them.",
     Member::new("member_of", TEXT),
 );
-const SAME_TREE: &str = "A provider: those in its tree are found.";
+const SAME_TREE: &str = "A provider; only providers in its tree match.";
 const IN_TREE: Member = since(14, explained(SAME_TREE, Member::new("in_tree", Schema::DashedUuid)));
 
 /// `GET /resource_providers`
@@ -32,7 +32,7 @@ pub(crate) static PROVIDERS: Schema = Schema::Object(&Object::of(
 ));
 
 const TRAIT_NAMES: Member =
-    explained("`in:` and names with commas between, or `startswith:` and a prefix.", Member::new("name", TEXT));
+    explained("`in:` and comma-separated names, or `startswith:` and a prefix.", Member::new("name", TEXT));
 const ASSOCIATED: Member =
     explained("`true`: those that a provider has; `false`: the others.", Member::new("associated", TEXT));
 
@@ -40,9 +40,9 @@ const ASSOCIATED: Member =
 pub(crate) static TRAITS: Schema = Schema::Object(&Object::of(&[TRAIT_NAMES, ASSOCIATED], &[]));
 
 static TYPE: Form = Form {
-    what: "type of consumers",
+    name: "consumer type",
     pattern: "^[A-Z0-9_]+$|^all|^unknown$",
-    fits: |text| is_name(text) || text.starts_with("all") || text == "unknown",
+    matches: |text| is_name(text) || text.starts_with("all") || text == "unknown",
 };
 const CONSUMER_TYPE: Member = since(
     38,
@@ -53,15 +53,15 @@ const CONSUMER_TYPE: Member = since(
 pub(crate) static USAGES: Schema =
     Schema::Object(&Object::of(&[required("project_id", WORD), Member::new("user_id", WORD), CONSUMER_TYPE], &[]));
 
-/// Parameters of a group of requirements. The name of the group may stand behind each.
+/// The parameters of a request group. Each may have the group's name as a suffix.
 const OF_GROUP: [&str; 4] = ["resources", "required", "member_of", "in_tree"];
 
-/// Whether a text is one of these words, perhaps with the name of a group behind it.
+/// Whether a text is one of these words, with an optional group suffix.
 fn is_of_group(text: &str, words: &[&str], is_name: fn(&str) -> bool) -> bool {
     words.iter().filter_map(|word| text.strip_prefix(word)).any(|name| name.is_empty() || is_name(name))
 }
 
-/// A number above zero, without zeros before it.
+/// A positive number without leading zeros.
 fn is_number(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit()) && !text.starts_with('0') && !text.is_empty()
 }
@@ -70,25 +70,25 @@ fn is_group_name(text: &str) -> bool {
     text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'))
 }
 
-/// The patterns are several in one, because complaints list them one after the other.
+/// Each pattern holds several, because error messages list them in sequence.
 static SINCE_25: Form = Form {
-    what: "parameter of a group",
+    name: "parameter of a group",
     pattern: "^member_of([1-9][0-9]*)?$', '^required([1-9][0-9]*)?$', '^resources([1-9][0-9]*)?$",
-    fits: |text| is_of_group(text, &OF_GROUP[..3], is_number),
+    matches: |text| is_of_group(text, &OF_GROUP[..3], is_number),
 };
 static SINCE_31: Form = Form {
-    what: "parameter of a group",
+    name: "parameter of a group",
     pattern: "^in_tree([1-9][0-9]*)?$', '^member_of([1-9][0-9]*)?$', '^required([1-9][0-9]*)?$', \
               '^resources([1-9][0-9]*)?$",
-    fits: |text| is_of_group(text, &OF_GROUP, is_number),
+    matches: |text| is_of_group(text, &OF_GROUP, is_number),
 };
 static SINCE_33: Form = Form {
-    what: "parameter of a group",
+    name: "parameter of a group",
     pattern: "^in_tree([a-zA-Z0-9_-]{1,64})?$', '^member_of([a-zA-Z0-9_-]{1,64})?$', \
               '^required([a-zA-Z0-9_-]{1,64})?$', '^resources([a-zA-Z0-9_-]{1,64})?$",
-    fits: |text| is_of_group(text, &OF_GROUP, is_group_name),
+    matches: |text| is_of_group(text, &OF_GROUP, is_group_name),
 };
-static COUNT: Form = Form { what: "number above zero", pattern: "^[1-9][0-9]*$", fits: is_number };
+static COUNT: Form = Form { name: "number above zero", pattern: "^[1-9][0-9]*$", matches: is_number };
 
 const LIMIT: Member = since(16, Member::new("limit", Schema::Text(1, usize::MAX, Some(&COUNT))));
 const GROUP_REQUIRED: Member = since(17, REQUIRED);
@@ -103,23 +103,20 @@ const GROUP_POLICY: Member = since(
 const GROUP_IN_TREE: Member = since(31, explained(SAME_TREE, Member::new("in_tree", TEXT)));
 const ROOT_REQUIRED: Member = since(
     35,
-    explained(
-        "Traits of the root of the tree, with commas between. `!TRAIT`: without it.",
-        Member::new("root_required", TEXT),
-    ),
+    explained("Comma-separated traits of the tree's root. `!TRAIT` forbids one.", Member::new("root_required", TEXT)),
 );
 const SAME_SUBTREE: Member = since(
     36,
     explained(
-        "Names of groups, with commas between: the provider of one of them has all others below it.",
+        "Comma-separated group suffixes: one group's provider must be an ancestor of all the others.",
         Member::new("same_subtree", TEXT),
     ),
 );
 
 /// `GET /allocation_candidates`
 ///
-/// The form of names covers the group without a name as well. Its parameters are listed all the same, because the API's
-/// description has no place for forms of names.
+/// The name pattern also covers the unsuffixed group. Its parameters are listed anyway, because the API description
+/// cannot express name patterns.
 pub(crate) static CANDIDATES: Schema = Schema::Object(&Object::with(
     &[RESOURCES, GROUP_REQUIRED, GROUP_MEMBER_OF, GROUP_IN_TREE, LIMIT, GROUP_POLICY, ROOT_REQUIRED, SAME_SUBTREE],
     &SINCE_33,
@@ -127,11 +124,11 @@ pub(crate) static CANDIDATES: Schema = Schema::Object(&Object::with(
 ));
 static CANDIDATES_31: Schema = Schema::Object(&Object::with(&[LIMIT, GROUP_POLICY], &SINCE_31, &TEXT));
 static CANDIDATES_25: Schema = Schema::Object(&Object::with(&[LIMIT, GROUP_POLICY], &SINCE_25, &TEXT));
-/// There was one group, without a name.
+/// Before 1.25 there is only the unsuffixed group.
 static CANDIDATES_10: Schema =
     Schema::Object(&Object::of(&[RESOURCES, LIMIT, GROUP_REQUIRED, GROUP_MEMBER_OF], &["resources"]));
 
-/// What a version wants of `GET /allocation_candidates`.
+/// The schema of `GET /allocation_candidates` in a microversion.
 pub(crate) fn candidates(minor: u16) -> &'static Schema {
     match minor {
         0..25 => &CANDIDATES_10,

@@ -1,7 +1,7 @@
-//! Candidates as OpenStack's own service finds them, and as it does not.
+//! Allocation candidates compared with OpenStack's own service, and deliberate differences.
 //!
-//! `candidates.json` holds random forests, random questions about them, and what openstack-placement 16.0.0 answered; `#` stands
-//! for the zeros that ids begin with. An inventory is its total, reserved, least, greatest, step, ratio, and what is used.
+//! `candidates.json` holds random forests, random queries, and the responses of openstack-placement 16.0.0; `#` stands
+//! for the leading zeros of ids. An inventory is total, reserved, min unit, max unit, step size, ratio and usage.
 
 use ids::uuid::Uuid;
 use placement::provider::used_key;
@@ -14,7 +14,7 @@ use super::cloud::{Cloud, id};
 const ANSWERS: &str = include_str!("candidates.json");
 const ZEROS: &str = "00000000-0000-0000-0000-000000000";
 
-/// Everything in an order of its own: lists here are sets.
+/// Sorts all arrays recursively: they are sets here.
 fn sorted(value: &Value) -> Value {
     match value {
         Value::Array(all) => {
@@ -27,31 +27,32 @@ fn sorted(value: &Value) -> Value {
     }
 }
 
-/// A provider as `candidates.json` tells it.
+/// A provider from `candidates.json`.
 #[derive(Debug)]
-struct Told(Provider, Vec<(String, i64)>);
+struct RecordedProvider(Provider, Vec<(String, i64)>);
 
-impl Told {
-    fn new(number: usize, told: &Value) -> Told {
+impl RecordedProvider {
+    fn new(number: usize, recorded: &Value) -> RecordedProvider {
         let id = |number: u64| ProviderId::from_uuid(Uuid::from_u128(number.into()));
-        let list = |name: &str| told[name].as_array().unwrap().iter();
+        let list = |name: &str| recorded[name].as_array().unwrap().iter();
         let mut used = Vec::new();
         let mut provider = Provider::new(id(number as u64 + 1), number.to_string());
-        provider.parent = told["parent"].as_u64().map(id);
+        provider.parent = recorded["parent"].as_u64().map(id);
         provider.aggregates = list("aggregates").map(|id| Uuid::from_u128(id.as_u64().unwrap().into())).collect();
         provider.traits = list("traits").map(|name| name.as_str().unwrap().to_owned()).collect();
-        for (class, held) in told["inventories"].as_object().unwrap() {
-            let [total, reserved, min_unit, max_unit, step_size] = [0, 1, 2, 3, 4].map(|at| held[at].as_u64().unwrap());
-            let ratio = Ratio::new(held[5].as_f64().unwrap()).unwrap();
+        for (class, fields) in recorded["inventories"].as_object().unwrap() {
+            let [total, reserved, min_unit, max_unit, step_size] =
+                [0, 1, 2, 3, 4].map(|at| fields[at].as_u64().unwrap());
+            let ratio = Ratio::new(fields[5].as_f64().unwrap()).unwrap();
             let inventory = Inventory { total, reserved, min_unit, max_unit, step_size, ratio, lowered_from: 0 };
             provider.inventories.insert(class.clone(), inventory);
-            used.push((class.clone(), held[6].as_i64().unwrap()));
+            used.push((class.clone(), fields[6].as_i64().unwrap()));
         }
-        Told(provider, used)
+        RecordedProvider(provider, used)
     }
 
     async fn put(&self, cloud: &Cloud) {
-        let Told(provider, used) = self;
+        let RecordedProvider(provider, used) = self;
         let mut txn = Txn::new();
         txn.create(provider.key(), provider.encode());
         for (class, used) in used {
@@ -74,24 +75,24 @@ async fn candidates_are_those_that_openstack_finds() {
     let forests: Vec<Value> = serde_json::from_str(&ANSWERS.replace('#', ZEROS)).unwrap();
     for forest in &forests {
         let cloud = cloud().await;
-        for (number, told) in forest["providers"].as_array().unwrap().iter().enumerate() {
-            Told::new(number, told).put(&cloud).await;
+        for (number, recorded) in forest["providers"].as_array().unwrap().iter().enumerate() {
+            RecordedProvider::new(number, recorded).put(&cloud).await;
         }
-        for asked in forest["asked"].as_array().unwrap() {
-            let [version, query] = ["version", "query"].map(|name| asked[name].as_str().unwrap());
+        for case in forest["asked"].as_array().unwrap() {
+            let [version, query] = ["version", "query"].map(|name| case[name].as_str().unwrap());
             let line = format!("GET /allocation_candidates?{query}");
-            let answer = cloud.ask("admin:admin", version, &line, None, &[]).await;
-            assert_eq!(json!(answer.status), asked["status"], "{version} {query}: {answer:?}");
-            match asked["said"].as_str() {
-                Some(said) => assert_eq!(answer.body["errors"][0]["detail"], said, "{version} {query}"),
-                None => assert_eq!(sorted(&answer.body), sorted(&asked["body"]), "{version} {query}"),
+            let answer = cloud.send("admin:admin", version, &line, None, &[]).await;
+            assert_eq!(json!(answer.status), case["status"], "{version} {query}: {answer:?}");
+            match case["said"].as_str() {
+                Some(message) => assert_eq!(answer.body["errors"][0]["detail"], message, "{version} {query}"),
+                None => assert_eq!(sorted(&answer.body), sorted(&case["body"]), "{version} {query}"),
             }
         }
     }
 }
 
 #[tokio::test]
-async fn what_is_asked_wrongly_is_refused_by_name() {
+async fn invalid_queries_get_specific_errors() {
     let cloud = cloud().await;
     for (version, query, code, text) in [
         ("1.9", "resources=VCPU:1", "404", ""),
@@ -119,27 +120,28 @@ async fn what_is_asked_wrongly_is_refused_by_name() {
         ("1.36", "resourcesA=VCPU:1&same_subtree=A,B", "placement.query.bad_value", "Real suffixes should be"),
         ("1.36", "limit=1", "placement.query.missing_value", "There must be at least one resources"),
     ] {
-        let answer = cloud.ask("admin:admin", version, &format!("GET /allocation_candidates?{query}"), None, &[]).await;
+        let answer =
+            cloud.send("admin:admin", version, &format!("GET /allocation_candidates?{query}"), None, &[]).await;
         let error = &answer.body["errors"][0];
         let is = |code: &str| answer.status.to_string() == code || error["code"] == code;
         assert!(is(code) && error["detail"].as_str().unwrap().contains(text), "{version} {query}: {answer:?}");
     }
-    for (who, status) in [("blue:service", 200), ("blue:member", 403), (":admin", 403), ("", 401)] {
-        let answer = cloud.by(who, "GET /allocation_candidates?resources=VCPU:1", Value::Null).await;
-        assert_eq!(answer.status, status, "{who}");
+    for (token, status) in [("blue:service", 200), ("blue:member", 403), (":admin", 403), ("", 401)] {
+        let answer = cloud.send_as(token, "GET /allocation_candidates?resources=VCPU:1", Value::Null).await;
+        assert_eq!(answer.status, status, "{token}");
     }
 }
 
 #[tokio::test]
-async fn a_question_that_explodes_is_refused_with_what_to_do_about_it() {
+async fn exponential_request_is_rejected_with_advice() {
     let cloud = cloud().await;
     let root = id(1);
     cloud.ok("POST /resource_providers", json!({ "name": "host", "uuid": root })).await;
     for number in 2..18 {
-        let card = json!({ "name": number.to_string(), "uuid": id(number), "parent_provider_uuid": root });
-        cloud.ok("POST /resource_providers", card).await;
-        let held = json!({ "resource_provider_generation": 0, "inventories": { "VGPU": { "total": 1 } } });
-        cloud.ok(&format!("PUT /resource_providers/{}/inventories", id(number)), held).await;
+        let device = json!({ "name": number.to_string(), "uuid": id(number), "parent_provider_uuid": root });
+        cloud.ok("POST /resource_providers", device).await;
+        let fields = json!({ "resource_provider_generation": 0, "inventories": { "VGPU": { "total": 1 } } });
+        cloud.ok(&format!("PUT /resource_providers/{}/inventories", id(number)), fields).await;
     }
     let groups: Vec<String> = (0..16).map(|group| format!("resources{group}=VGPU:1")).collect();
     let line = format!("GET /allocation_candidates?group_policy=none&{}", groups.join("&"));

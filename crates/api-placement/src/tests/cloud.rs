@@ -1,8 +1,8 @@
-//! A cloud that is nothing but this API, and who asks it.
+//! Test fixture: the placement API alone, and its callers.
 
 use std::sync::Arc;
 
-use api::{Authenticator, Platform, Unobserved};
+use api::{Authenticator, NoopObserver, Platform};
 use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
@@ -11,17 +11,17 @@ use http_body_util::BodyExt;
 use identity::{AuthError, ProjectScope};
 use ids::uuid::Uuid;
 use placement::Placement;
-use placement::catalog::{self, Kind};
+use placement::catalog::{self, CatalogKind};
 use serde_json::Value;
 use store::View;
 use tower::ServiceExt;
 use world::{Wall, World};
 
-/// A token is `project:role`; without project it is for the system.
-struct Anyone;
+/// A token is `project:role`; without a project it is system-scoped.
+struct FakeAuthenticator;
 
 #[async_trait]
-impl Authenticator for Anyone {
+impl Authenticator for FakeAuthenticator {
     async fn authenticate(&self, token: &str) -> Result<Arc<identity::Caller>, AuthError> {
         let (project, role) = token.split_once(':').ok_or(AuthError::Invalid("no such token"))?;
         let domain = ("default".parse().unwrap(), "Default".to_owned());
@@ -53,7 +53,7 @@ pub(super) struct Cloud {
 }
 
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct TestResponse {
     pub(super) status: u16,
     pub(super) headers: HeaderMap,
     pub(super) text: String,
@@ -74,8 +74,8 @@ impl Cloud {
         let platform = Platform {
             replays: api::Replays::new(&world, &view),
             world: world.clone(),
-            auth: Arc::new(Anyone),
-            observer: Arc::new(Unobserved),
+            auth: Arc::new(FakeAuthenticator),
+            observer: Arc::new(NoopObserver),
             region: "RegionOne".into(),
             public_url: "https://cloud".into(),
         };
@@ -84,18 +84,18 @@ impl Cloud {
     }
 
     /// One request: `METHOD /path`.
-    pub(super) async fn ask(
+    pub(super) async fn send(
         &self,
-        who: &str,
+        token: &str,
         version: &str,
         line: &str,
         body: Option<String>,
         headers: &[(&str, &str)],
-    ) -> Answer {
+    ) -> TestResponse {
         let (method, path) = line.split_once(' ').unwrap();
         let mut request = Request::builder().method(method).uri(path);
-        if !who.is_empty() {
-            request = request.header("x-auth-token", who);
+        if !token.is_empty() {
+            request = request.header("x-auth-token", token);
         }
         if !version.is_empty() {
             request = request.header("openstack-api-version", format!("placement {version}"));
@@ -115,37 +115,40 @@ impl Cloud {
         let body = body.collect().await.unwrap().to_bytes();
         let text = String::from_utf8_lossy(&body).into_owned();
         let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
-        Answer { status: parts.status.as_u16(), headers: parts.headers, text, body }
+        TestResponse { status: parts.status.as_u16(), headers: parts.headers, text, body }
     }
 
-    /// By somebody, in the newest version.
-    pub(super) async fn by(&self, who: &str, line: &str, body: Value) -> Answer {
+    /// Sends a request with this token, in the newest microversion.
+    pub(super) async fn send_as(&self, token: &str, line: &str, body: Value) -> TestResponse {
         let body = (!body.is_null()).then(|| body.to_string());
-        self.ask(who, "latest", line, body, &[]).await
+        self.send(token, "latest", line, body, &[]).await
     }
 
-    pub(super) async fn admin(&self, line: &str, body: Value) -> Answer {
-        self.by("admin:admin", line, body).await
+    pub(super) async fn admin(&self, line: &str, body: Value) -> TestResponse {
+        self.send_as("admin:admin", line, body).await
     }
 
-    /// What must go well.
+    /// Sends a request that must succeed.
     pub(super) async fn ok(&self, line: &str, body: Value) -> Value {
         let answer = self.admin(line, body).await;
         assert!((200..300).contains(&answer.status), "{line}: {answer:?}");
         answer.body
     }
 
-    /// What must be refused: status and code.
+    /// Sends a request that must fail. Returns its status and error code.
     pub(super) async fn code(&self, line: &str, body: Value) -> String {
         let answer = self.admin(line, body).await;
         let code = answer.body["errors"][0]["code"].as_str().unwrap_or("no code");
         format!("{} {code}", answer.status)
     }
 
-    /// A custom trait, without the way through the router.
-    pub(super) async fn make_trait(&self, name: &str) {
+    /// Creates a custom trait, bypassing the router.
+    pub(super) async fn create_trait(&self, name: &str) {
         let until = self.world.now() + std::time::Duration::from_secs(10);
         let now = self.world.wall();
-        self.placement.decide(until, |reader, txn| catalog::make(reader, Kind::Trait, name, now, txn)).await.unwrap();
+        self.placement
+            .decide(until, |reader, txn| catalog::create(reader, CatalogKind::Trait, name, now, txn))
+            .await
+            .unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! The API's description against what handlers read.
+//! Checks the API description against the inputs that handlers read.
 
 use serde_json::json;
 
@@ -13,7 +13,7 @@ async fn routes_describe_the_bodies_and_queries_they_read() {
         let path = route.path.replace("{id}", &id(number)).replace("{consumer}", &id(number));
         let path = path.replace("{class}", "VCPU").replace("{name}", "CUSTOM_A");
         let line = format!("{} {path}?colour=red", route.method);
-        let answer = cloud.ask("admin:service", "latest", &line, Some("{".to_owned()), &[]).await;
+        let answer = cloud.send("admin:service", "latest", &line, Some("{".to_owned()), &[]).await;
         let detail = answer.body["errors"][0]["detail"].as_str().unwrap_or_default();
         let read = ["Malformed JSON", "Invalid query string"].map(|complaint| detail.starts_with(complaint));
         assert_eq!([route.about.body.is_some(), route.about.query.is_some()], read, "{line}: {answer:?}");

@@ -1,4 +1,4 @@
-//! Lists of providers, narrowed in every way that a query can.
+//! Provider lists with every query filter.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use super::cloud::{Cloud, id};
 /// Three trees: `a` (1) with `b` (2) under it, which has `c` (3); `d` (4); `e` (5).
 async fn forest() -> Cloud {
     let cloud = Cloud::new().await;
-    cloud.make_trait("CUSTOM_FAST").await;
+    cloud.create_trait("CUSTOM_FAST").await;
     for (number, name, parent, aggregates, traits, vcpus) in [
         (1, "a", None, vec![0xa1, 0xa2], vec!["HW_CPU_X86_AVX2"], 0),
         (2, "b", Some(1), vec![0xa1], vec!["CUSTOM_FAST", "HW_CPU_X86_AVX2"], 4),
@@ -33,7 +33,7 @@ async fn forest() -> Cloud {
 }
 
 #[tokio::test]
-async fn all_of_a_query_must_be_so() {
+async fn all_query_filters_must_match() {
     let cloud = forest().await;
     let (one, two) = (id(0xa1), id(0xa2));
     for (query, names) in [
@@ -66,7 +66,7 @@ async fn all_of_a_query_must_be_so() {
         let found = found["resource_providers"].as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap());
         assert_eq!(found.collect::<String>(), names, "{query}");
     }
-    // What is taken counts, and who is above is told.
+    // Usage is taken into account, and parent and root are shown.
     let takes = json!({ id(3): { "resources": { "VCPU": 6 } } });
     cloud.ok(&format!("PUT /allocations/{}", id(0xc1)), super::allocation(&takes, &Value::Null)).await;
     let found = cloud.ok("GET /resource_providers?resources=VCPU:3&required=CUSTOM_FAST", Value::Null).await;
@@ -91,7 +91,7 @@ async fn each_filter_is_known_from_its_version_on() {
     ] {
         for (minor, status) in [(since - 1, 400), (since, 200)] {
             let line = format!("GET /resource_providers?{query}");
-            let answer = cloud.ask("admin:admin", &format!("1.{minor}"), &line, None, &[]).await;
+            let answer = cloud.send("admin:admin", &format!("1.{minor}"), &line, None, &[]).await;
             assert_eq!(answer.status, status, "1.{minor} {query}: {answer:?}");
         }
     }
@@ -119,9 +119,9 @@ async fn each_filter_is_known_from_its_version_on() {
 }
 
 #[tokio::test]
-async fn traits_are_listed_by_name_and_by_whether_somebody_has_them() {
+async fn traits_are_filtered_by_name_and_association() {
     let cloud = forest().await;
-    cloud.make_trait("CUSTOM_IDLE").await;
+    cloud.create_trait("CUSTOM_IDLE").await;
     let list = async |query: &str| cloud.ok(&format!("GET /traits?{query}"), Value::Null).await["traits"].clone();
     assert_eq!(list("name=startswith:CUSTOM_").await, json!(["CUSTOM_FAST", "CUSTOM_IDLE"]));
     assert_eq!(list("associated=true").await, json!(["HW_CPU_X86_AVX2", "STORAGE_DISK_SSD", "CUSTOM_FAST"]));

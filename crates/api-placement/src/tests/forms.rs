@@ -1,4 +1,4 @@
-//! Complaints about the form of a request, to the letter: clients and OpenStack's own tests look for them.
+//! Exact schema validation messages: clients and OpenStack's own tests match on them.
 
 use serde_json::{Value, json};
 
@@ -13,14 +13,14 @@ async fn members_are_refused_or_required_by_version() {
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         body
     };
-    let seen = |more: Value| {
+    let with_generation = |more: Value| {
         let mut body = of(more);
         body["consumer_generation"] = Value::Null;
         body
     };
     let provider = |parent: Value| json!({ "name": "a", "parent_provider_uuid": parent });
     let consumer = format!("['patternProperties']['^[0-9a-fA-F-]{{36}}$'] (at '{}')", id(1));
-    for (version, line, body, complaint, keyword, place) in [
+    for (version, line, body, complaint, keyword, schema_path) in [
         (
             "1.13",
             "POST /resource_providers",
@@ -42,12 +42,19 @@ async fn members_are_refused_or_required_by_version() {
         ("1.8", &take, json!({ "allocations": [] }), "'project_id' is a required property", "required", ""),
         ("1.12", &take, of(json!({})), "{} should be non-empty", "minProperties", "['properties']['allocations']"),
         ("1.28", &take, of(json!({})), "'consumer_generation' is a required property", "required", ""),
-        ("1.37", &take, seen(json!({ "consumer_type": "A" })), "'consumer_type'", "additionalProperties", ""),
-        ("1.38", &take, seen(json!({})), "'consumer_type' is a required property", "required", ""),
+        (
+            "1.37",
+            &take,
+            with_generation(json!({ "consumer_type": "A" })),
+            "'consumer_type'",
+            "additionalProperties",
+            "",
+        ),
+        ("1.38", &take, with_generation(json!({})), "'consumer_type' is a required property", "required", ""),
         (
             "1.33",
             many,
-            json!({ id(1): seen(json!({ "mappings": {} })) }),
+            json!({ id(1): with_generation(json!({ "mappings": {} })) }),
             "'mappings'",
             "additionalProperties",
             consumer.as_str(),
@@ -57,8 +64,9 @@ async fn members_are_refused_or_required_by_version() {
             "additionalProperties" => format!("Additional properties are not allowed ({complaint} was unexpected)"),
             _ => complaint.to_owned(),
         };
-        let expected = format!("JSON does not validate: {complaint}\n\nFailed validating '{keyword}' in schema{place}");
-        let answer = cloud.ask("admin:admin", version, line, Some(body.to_string()), &[]).await;
+        let expected =
+            format!("JSON does not validate: {complaint}\n\nFailed validating '{keyword}' in schema{schema_path}");
+        let answer = cloud.send("admin:admin", version, line, Some(body.to_string()), &[]).await;
         assert_eq!(answer.body["errors"][0]["detail"], expected, "{version} {line} {body}");
     }
 }
@@ -83,7 +91,7 @@ async fn parameters_are_refused_before_their_version() {
         let expected = format!(
             "Invalid query string parameters: {complaint}\n\nFailed validating 'additionalProperties' in schema"
         );
-        let answer = cloud.ask("admin:admin", version, line, None, &[]).await;
+        let answer = cloud.send("admin:admin", version, line, None, &[]).await;
         assert_eq!(answer.body["errors"][0]["detail"], expected, "{version} {line}");
     }
 }

@@ -1,11 +1,11 @@
-//! Methods, media types, versions and the headers that go with them.
+//! Methods, media types, microversions and their headers.
 
 use serde_json::{Value, json};
 
 use super::cloud::{Cloud, id};
 
 #[tokio::test]
-async fn methods_and_media_types_are_told_as_placement_tells_them() {
+async fn methods_and_media_types_match_placement() {
     let cloud = Cloud::new().await;
     for (line, status, allow) in [
         ("DELETE /", 405, "GET"),
@@ -15,7 +15,7 @@ async fn methods_and_media_types_are_told_as_placement_tells_them() {
         ("GET /reshaper", 405, "POST"),
         ("GET /nowhere", 404, ""),
     ] {
-        let answer = cloud.ask("admin:admin", "1.39", line, None, &[]).await;
+        let answer = cloud.send("admin:admin", "1.39", line, None, &[]).await;
         let allowed = answer.headers.get("allow").map_or("", |value| value.to_str().unwrap());
         assert_eq!((answer.status, allowed), (status, allow), "{line}");
     }
@@ -29,7 +29,7 @@ async fn methods_and_media_types_are_told_as_placement_tells_them() {
         ("POST /resource_providers", Some(&provider), ("content-type", "application/json; charset=utf-8"), 200),
         ("POST /resource_providers", Some(&"{".to_owned()), ("accept", "*/*"), 400),
     ] {
-        let answer = cloud.ask("admin:admin", "1.39", line, body.cloned(), &[headers]).await;
+        let answer = cloud.send("admin:admin", "1.39", line, body.cloned(), &[headers]).await;
         assert_eq!(answer.status, status, "{line} {headers:?}: {answer:?}");
     }
     for (accept, kind, text) in [
@@ -37,23 +37,23 @@ async fn methods_and_media_types_are_told_as_placement_tells_them() {
         ("text/html", "text/html; charset=UTF-8", "<h1>404 Not Found</h1>"),
         ("image/png", "text/plain; charset=UTF-8", "404 Not Found"),
     ] {
-        let answer = cloud.ask("admin:admin", "", "GET /nowhere", None, &[("accept", accept)]).await;
+        let answer = cloud.send("admin:admin", "", "GET /nowhere", None, &[("accept", accept)]).await;
         assert_eq!(answer.headers["content-type"], kind, "{accept}");
         assert!(answer.text.contains(text), "{accept}: {}", answer.text);
     }
 }
 
 #[tokio::test]
-async fn answers_say_their_version_their_age_and_where_things_are() {
+async fn responses_have_version_cache_and_location_headers() {
     let cloud = Cloud::new().await;
     let provider = json!({ "name": "a", "uuid": id(1) }).to_string();
-    let made = cloud.ask("admin:admin", "1.19", "POST /resource_providers", Some(provider), &[]).await;
-    assert_eq!((made.status, made.text.as_str()), (201, ""));
-    assert_eq!(made.headers["location"], format!("https://cloud/placement/resource_providers/{}", id(1)));
-    assert!(!made.headers.contains_key("content-type"));
+    let created = cloud.send("admin:admin", "1.19", "POST /resource_providers", Some(provider), &[]).await;
+    assert_eq!((created.status, created.text.as_str()), (201, ""));
+    assert_eq!(created.headers["location"], format!("https://cloud/placement/resource_providers/{}", id(1)));
+    assert!(!created.headers.contains_key("content-type"));
     let at = format!("GET /resource_providers/{}", id(1));
     for (minor, links, dated) in [(0, 3, false), (1, 4, false), (6, 5, false), (11, 6, false), (15, 6, true)] {
-        let shown = cloud.ask("admin:admin", &format!("1.{minor}"), &at, None, &[]).await;
+        let shown = cloud.send("admin:admin", &format!("1.{minor}"), &at, None, &[]).await;
         assert_eq!(shown.headers["openstack-api-version"], format!("placement 1.{minor}"));
         assert_eq!(shown.headers["vary"], "openstack-api-version");
         assert_eq!(shown.body["links"].as_array().map(Vec::len), Some(links), "1.{minor}");
@@ -64,7 +64,7 @@ async fn answers_say_their_version_their_age_and_where_things_are() {
         cloud.admin(&at, Value::Null).await.body["links"][0]["href"],
         format!("/placement/resource_providers/{}", id(1))
     );
-    let too_new = cloud.ask("admin:admin", "1.40", &at, None, &[]).await;
+    let too_new = cloud.send("admin:admin", "1.40", &at, None, &[]).await;
     assert_eq!((too_new.status, &too_new.body["errors"][0]["max_version"]), (406, &json!("1.39")));
 }
 
@@ -84,14 +84,14 @@ async fn each_path_is_known_from_its_version_on() {
         (9, "GET /usages?project_id=p".to_owned(), 404),
     ] {
         for (minor, known) in [(since - 1, false), (since, true)] {
-            let answer = cloud.ask("admin:admin", &format!("1.{minor}"), &line, None, &[]).await;
+            let answer = cloud.send("admin:admin", &format!("1.{minor}"), &line, None, &[]).await;
             let expected = if known { answer.status < 300 } else { answer.status == before };
             assert!(expected, "1.{minor} {line}: {answer:?}");
         }
     }
     for (since, line) in [(13, "POST /allocations"), (30, "POST /reshaper")] {
         for (minor, status) in [(since - 1, 404), (since, 400)] {
-            let answer = cloud.ask("admin:service", &format!("1.{minor}"), line, Some("{}".into()), &[]).await;
+            let answer = cloud.send("admin:service", &format!("1.{minor}"), line, Some("{}".into()), &[]).await;
             assert_eq!(answer.status, status, "1.{minor} {line}: {answer:?}");
         }
     }

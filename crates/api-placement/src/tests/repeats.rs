@@ -1,16 +1,16 @@
-//! `POST`s that are repeated with their key.
+//! `POST` requests retried with their idempotency key.
 
-use api::conformance::{Case, Family, happens_once, without_case};
+use api::conformance::{Case, Family, assert_idempotent, without_case};
 use serde_json::{Value, json};
 
 use super::cloud::{Cloud, id};
 
 #[tokio::test]
-async fn every_post_that_is_repeated_with_its_key_happens_once() {
+async fn every_post_with_a_key_is_idempotent() {
     let cloud = Cloud::new().await;
     cloud.ok("POST /resource_providers", json!({ "name": "a", "uuid": id(1) })).await;
-    let stock = json!({ "resource_class": "VCPU", "total": 8 });
-    cloud.ok(&format!("POST /resource_providers/{}/inventories", id(1)), stock).await;
+    let inventory = json!({ "resource_class": "VCPU", "total": 8 });
+    cloud.ok(&format!("POST /resource_providers/{}/inventories", id(1)), inventory).await;
     let case = |path: &str, version: &str, body: Value, id: &'static str| Case {
         path: path.to_owned(),
         token: "admin:service".to_owned(),
@@ -20,7 +20,7 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
     };
     let takes = super::allocation(&json!({ id(1): { "resources": { "VCPU": 1 } } }), &Value::Null);
     let inventories = json!({ "VCPU": { "total": 4 } });
-    // Two generations are left behind by what comes before it.
+    // The earlier cases increment the generation twice.
     let shapes = json!({ id(1): { "resource_provider_generation": 3, "inventories": inventories } });
     let cases = [
         case("/resource_providers", "1.39", json!({ "name": "b" }), "/uuid"),
@@ -38,7 +38,7 @@ async fn every_post_that_is_repeated_with_its_key_happens_once() {
     ];
     let family = Family { router: cloud.router.clone(), view: cloud.view.clone() };
     for case in &cases {
-        happens_once(&family, case).await;
+        assert_idempotent(&family, case).await;
     }
     let paths: Vec<String> = cases.iter().map(|case| case.path.clone()).collect();
     assert_eq!(without_case(&cloud.routes, &paths), Vec::<&str>::new());

@@ -1,4 +1,4 @@
-//! Backups as clients meet them.
+//! Tests the backup API.
 
 use serde_json::{Value, json};
 
@@ -11,33 +11,33 @@ async fn backups_outlive_their_volumes_and_are_restored() {
         cloud.volume(BLUE, "data", json!({ "size": 2, "imageRef": cloud.image, "metadata": { "of": "it" } })).await;
     let id = volume["id"].as_str().unwrap().to_owned();
     let new = json!({ "backup": { "volume_id": id, "name": "monday", "incremental": true, "metadata": { "a": "b" } } });
-    let made = cloud.call(BLUE, "POST backups", new).await.is(202)["backup"].clone();
-    assert_eq!(made.as_object().unwrap().keys().collect::<Vec<_>>(), ["id", "links", "name"]);
-    let backup = format!("backups/{}", made["id"].as_str().unwrap());
+    let created = cloud.call(BLUE, "POST backups", new).await.is(202)["backup"].clone();
+    assert_eq!(created.as_object().unwrap().keys().collect::<Vec<_>>(), ["id", "links", "name"]);
+    let backup = format!("backups/{}", created["id"].as_str().unwrap());
     cloud.call(BLUE, &format!("DELETE volumes/{id}"), Value::Null).await.is(202);
     let shown = cloud.get(BLUE, &backup).await.is(200)["backup"].clone();
     assert_eq!((&shown["status"], &shown["size"], &shown["volume_id"]), (&json!("available"), &json!(2), &json!(id)));
-    // The volume had no data, so there is none of which a part could be kept.
+    // The volume had no data, so the backup cannot be incremental.
     assert_eq!((&shown["is_incremental"], &shown["metadata"]), (&json!(false), &json!({ "a": "b" })));
     cloud.get(RED, &backup).await.is(404);
-    cloud.get(BLUE, &format!("volumes/{}", made["id"].as_str().unwrap())).await.is(404);
+    cloud.get(BLUE, &format!("volumes/{}", created["id"].as_str().unwrap())).await.is(404);
     assert_eq!(cloud.get(BLUE, "backups/detail?name=monday").await.is(200)["backups"].as_array().unwrap().len(), 1);
     assert_eq!(cloud.get(BLUE, "volumes").await.is(200)["volumes"], json!([]));
     let limits = cloud.get(BLUE, "limits").await.is(200)["limits"]["absolute"].clone();
     assert_eq!((&limits["totalBackupsUsed"], &limits["totalBackupGigabytesUsed"]), (&json!(1), &json!(2)));
     cloud.call(BLUE, &format!("DELETE /image/v2/images/{}", cloud.image), Value::Null).await;
 
-    // Its volume starts as the first one did.
+    // The restored volume has the same source as the original.
     let restored = cloud.call(BLUE, &format!("POST {backup}/restore"), json!({ "restore": {} })).await.is(202);
     let restored = format!("volumes/{}", restored["restore"]["volume_id"].as_str().unwrap());
     let found = cloud.get(BLUE, &restored).await.is(200)["volume"].clone();
     assert_eq!((&found["size"], &found["bootable"]), (&json!(2), &json!("true")));
     assert_eq!(found["volume_image_metadata"]["image_id"], json!(cloud.image));
     assert_eq!(found["metadata"], json!({ "of": "it" }));
-    let of_backup = json!({ "backup_id": made["id"], "size": 3 });
+    let of_backup = json!({ "backup_id": created["id"], "size": 3 });
     assert_eq!(cloud.volume(BLUE, "larger", of_backup).await["bootable"], "true");
 
-    // Into one that is there, if it is large enough and no server has it.
+    // An existing volume can be the target if it is large enough and detached.
     let target = |volume: &Value| json!({ "restore": { "volume_id": volume["id"] } });
     let (small, large) =
         (cloud.volume(BLUE, "small", json!({})).await, cloud.volume(BLUE, "large", json!({ "size": 5 })).await);

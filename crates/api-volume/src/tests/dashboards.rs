@@ -1,4 +1,4 @@
-//! What dashboards ask on their way to every page.
+//! Tests the requests that dashboards send for every page.
 
 use super::*;
 
@@ -7,17 +7,17 @@ async fn limits_of_another_project_are_for_administrators() {
     let cloud = Cloud::new().await;
     cloud.volume(BLUE, "one", json!({})).await;
     for name in ["project_id", "tenant_id"] {
-        for (who, used) in [(ADMIN, 1), (BLUE, 1), (RED, 0)] {
-            let limits = cloud.get(who, &format!("limits?{name}=blue&unknown=1")).await.is(200);
-            assert_eq!(limits["limits"]["absolute"]["totalVolumesUsed"], used, "{who}, {name}");
+        for (token, used) in [(ADMIN, 1), (BLUE, 1), (RED, 0)] {
+            let limits = cloud.get(token, &format!("limits?{name}=blue&unknown=1")).await.is(200);
+            assert_eq!(limits["limits"]["absolute"]["totalVolumesUsed"], used, "{token}, {name}");
         }
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_made_is_listed_as_none() {
+async fn unsupported_resources_have_empty_lists() {
     let cloud = Cloud::new().await;
-    for (path, _) in crate::absent::REFUSED {
+    for (path, _) in crate::unsupported::UNSUPPORTED {
         let name = path.trim_start_matches('/');
         assert_eq!(cloud.get(ADMIN, name).await.is(200)[name], json!([]), "{name}");
     }

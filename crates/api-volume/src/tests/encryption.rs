@@ -5,12 +5,13 @@ use serde_json::{Value, json};
 use super::{ADMIN, BLUE, Cloud};
 
 #[tokio::test]
-async fn type_says_how_its_volumes_are_encrypted() {
+async fn type_sets_the_encryption_of_its_volumes() {
     let cloud = Cloud::new().await;
     cloud.call(ADMIN, "POST types", json!({ "volume_type": { "name": "secret" } })).await.is(200);
-    let say =
-        async |who, body: Value| cloud.call(who, "POST types/secret/encryption", json!({ "encryption": body })).await;
-    say(BLUE, json!({ "provider": "luks" })).await.is(403);
+    let create = async |token, body: Value| {
+        cloud.call(token, "POST types/secret/encryption", json!({ "encryption": body })).await
+    };
+    create(BLUE, json!({ "provider": "luks" })).await.is(403);
     for wrong in [
         json!({}),
         json!({ "provider": "rot13" }),
@@ -18,13 +19,13 @@ async fn type_says_how_its_volumes_are_encrypted() {
         json!({ "provider": "luks", "key_size": 128 }),
         json!({ "provider": "luks", "control_location": "back-end" }),
     ] {
-        say(ADMIN, wrong).await.is(400);
+        create(ADMIN, wrong).await.is(400);
     }
     assert_eq!(cloud.get(BLUE, "types/secret/encryption").await.is(200), json!({}));
     let plain = cloud.volume(BLUE, "plain", json!({})).await;
-    let said = say(ADMIN, json!({ "provider": "LUKS", "key_size": 512 })).await.is(200)["encryption"].clone();
-    assert_eq!((&said["cipher"], &said["key_size"]), (&json!("aes-xts-plain64"), &json!(512)));
-    say(ADMIN, json!({ "provider": "luks" })).await.is(400);
+    let created = create(ADMIN, json!({ "provider": "LUKS", "key_size": 512 })).await.is(200)["encryption"].clone();
+    assert_eq!((&created["cipher"], &created["key_size"]), (&json!("aes-xts-plain64"), &json!(512)));
+    create(ADMIN, json!({ "provider": "luks" })).await.is(400);
     assert_eq!(cloud.get(BLUE, "types/secret/encryption/provider").await.is(200), json!({ "provider": "LUKS" }));
 
     let volume = cloud.volume(BLUE, "letters", json!({ "volume_type": "secret" })).await;
@@ -33,7 +34,7 @@ async fn type_says_how_its_volumes_are_encrypted() {
     cloud.get(BLUE, &format!("volumes/{id}/encryption")).await.is(403);
     assert_eq!(cloud.get(ADMIN, &format!("volumes/{id}/encryption")).await.is(200)["key_size"], 512);
 
-    // What has data stays as it is.
+    // A volume with data cannot be retyped to an encrypted type.
     let plain = plain["id"].as_str().unwrap();
     cloud.change(plain, |volume| volume.node = Some("node-1".into())).await;
     let retype = json!({ "os-retype": { "new_type": "secret", "migration_policy": "on-demand" } });

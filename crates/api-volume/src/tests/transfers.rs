@@ -1,11 +1,11 @@
-//! Volumes that go to other projects.
+//! Tests volume transfers between projects.
 
 use serde_json::{Value, json};
 
 use super::{ADMIN, BLUE, Cloud, RED};
 
 #[tokio::test]
-async fn volume_goes_to_whoever_knows_the_key_of_its_offer() {
+async fn transfer_is_accepted_with_its_auth_key() {
     let cloud = Cloud::new().await;
     let id = cloud.volume(BLUE, "data", json!({ "size": 2 })).await["id"].as_str().unwrap().to_owned();
     let offer = json!({ "transfer": { "volume_id": id, "name": "for red" } });
@@ -14,7 +14,7 @@ async fn volume_goes_to_whoever_knows_the_key_of_its_offer() {
     let (transfer, key) = (offered["id"].as_str().unwrap(), offered["auth_key"].as_str().unwrap());
     assert_eq!(cloud.get(BLUE, &format!("volumes/{id}")).await.is(200)["volume"]["status"], "awaiting-transfer");
 
-    // Nothing else is done to it meanwhile, and others see nothing of it.
+    // The transfer blocks other operations, and is invisible to other projects.
     cloud.call(BLUE, "POST os-volume-transfer", offer.clone()).await.is(409);
     cloud.call(BLUE, &format!("DELETE volumes/{id}"), Value::Null).await.is(409);
     cloud.get(RED, &format!("os-volume-transfer/{transfer}")).await.is(404);
@@ -33,13 +33,13 @@ async fn volume_goes_to_whoever_knows_the_key_of_its_offer() {
     cloud.get(BLUE, &format!("volumes/{id}")).await.is(404);
     let taken = cloud.get(RED, &format!("volumes/{id}")).await.is(200)["volume"].clone();
     assert_eq!((&taken["status"], &taken["os-vol-tenant-attr:tenant_id"]), (&json!("available"), &json!("red")));
-    let used = async |who, project: &str| {
+    let used = async |token, project: &str| {
         let path = format!("os-quota-sets/{project}?usage=true");
-        cloud.get(who, &path).await.is(200)["quota_set"]["gigabytes"]["in_use"].clone()
+        cloud.get(token, &path).await.is(200)["quota_set"]["gigabytes"]["in_use"].clone()
     };
     assert_eq!((used(BLUE, "blue").await, used(RED, "red").await), (json!(0), json!(2)));
 
-    // An offer that is taken back leaves the volume as it was.
+    // Cancelling a transfer leaves the volume unchanged.
     let offered = cloud.call(RED, "POST os-volume-transfer", offer).await.is(202)["transfer"].clone();
     cloud.call(BLUE, &format!("DELETE os-volume-transfer/{id}"), Value::Null).await.is(404);
     cloud.call(RED, &format!("DELETE os-volume-transfer/{id}"), Value::Null).await.is(202);

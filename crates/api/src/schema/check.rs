@@ -1,46 +1,46 @@
-//! Holds a document to its schema. Of several mistakes the outermost is told.
+//! Validates a document against its schema. Of several errors, the outermost is reported.
 
 use serde_json::{Map, Value};
 
-use super::words::{self, dashed, truth, uuid, whole};
+use super::words::{self, dashed, parse_bool, uuid, whole};
 use super::{Form, Object, Schema};
 use crate::fault::{Dialect, Fault};
 use crate::microversion::Microversion;
 
-/// What is wrong with a value.
+/// The reason why a value is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Problem {
     /// It is not of this type.
     Type(&'static str),
-    /// It is no UUID.
+    /// It is not a UUID.
     Uuid,
-    /// It does not say true or false.
-    Truth,
-    /// It has too few letters, of at least so many.
+    /// It is not a boolean.
+    NotBoolean,
+    /// It is shorter than this minimum length.
     Short(usize),
-    /// It has too many letters, of at most so many.
+    /// It is longer than this maximum length.
     Long(usize),
-    /// It is not of a form: what that is, and its pattern.
+    /// It does not match a format, given by name and pattern.
     Form(&'static str, &'static str),
-    /// It is below the least.
+    /// It is below the minimum.
     Below(i64),
-    /// It is above the greatest.
+    /// It is above the maximum.
     Above(String),
     /// The list has too few items, or the object too few members.
     Few(&'static str),
     /// The list has more items than this.
     Many(usize),
-    /// The list has something twice.
-    Twice,
-    /// It asks for something that this cloud does not have.
+    /// The list has duplicates.
+    Duplicate,
+    /// It requests an unsupported feature.
     Unsupported,
     /// A member is missing.
     Missing(&'static str),
-    /// Nobody knows a member; the pattern that names have, if they have one.
+    /// A member is unknown. Includes the pattern for member names, if any.
     Unknown(String, Option<&'static str>),
 }
 
-/// A step into a document.
+/// One segment of a path into a document.
 #[derive(Clone, Copy)]
 enum Step<'a> {
     Member(&'a str),
@@ -48,133 +48,136 @@ enum Step<'a> {
     Item(usize),
 }
 
-/// Where in a document something is.
+/// A location in a document.
 #[derive(Clone, Copy)]
-struct Place<'a> {
-    up: Option<&'a Place<'a>>,
+struct Location<'a> {
+    up: Option<&'a Location<'a>>,
     step: Step<'a>,
     depth: usize,
 }
 
-/// A document is not what it must be.
+/// A schema validation error.
 #[derive(Clone, Debug)]
-pub struct Mistake {
+pub struct ValidationError {
     pub(super) problem: Problem,
     /// The value, as it is quoted.
     pub(super) value: String,
-    /// The names and numbers that lead to it.
+    /// The member names and indexes of its path.
     pub(super) path: Vec<String>,
-    /// Where the rule stands that was broken, as validators of JSON Schema write it.
+    /// The schema path of the violated rule, in the notation of JSON Schema validators.
     pub(super) rule: String,
     depth: usize,
 }
 
-impl Mistake {
-    /// In the words of JSON Schema's validators, because programs look for them.
+impl ValidationError {
+    /// The message in the wording of JSON Schema validators, which clients match on.
     pub fn in_schema_words(&self) -> String {
         let (text, keyword) = words::of_schema(&self.problem, &self.value);
         format!("{text}\n\nFailed validating '{keyword}' in schema{}", self.rule)
     }
 
-    /// The refusal, in the words of a dialect.
+    /// The error response in a dialect.
     pub fn fault(&self, dialect: Dialect) -> Fault {
         words::fault(self, dialect)
     }
 }
 
-/// Says what is wrong with `value` for a client that speaks `version`, if anything is.
+/// Validates `value` for a client that uses the microversion `version`.
 ///
 /// # Errors
-/// The outermost mistake.
-pub fn check(value: &Value, schema: &Schema, version: Microversion) -> Result<(), Mistake> {
-    let mut search = Search { version, found: None };
-    search.look(value, schema, None);
-    search.found.map_or(Ok(()), Err)
+/// The outermost error.
+pub fn check(value: &Value, schema: &Schema, version: Microversion) -> Result<(), ValidationError> {
+    let mut validator = Validator { version, found: None };
+    validator.validate(value, schema, None);
+    validator.found.map_or(Ok(()), Err)
 }
 
-struct Search {
+struct Validator {
     version: Microversion,
-    found: Option<Mistake>,
+    found: Option<ValidationError>,
 }
 
-impl Search {
-    fn note(&mut self, value: &Value, place: Option<&Place<'_>>, problem: Problem) {
-        // What cannot be had is told before what is missing: it may be missing because of that.
+impl Validator {
+    fn report(&mut self, value: &Value, location: Option<&Location<'_>>, problem: Problem) {
+        // Report an unsupported attribute before a missing one, which it may have been meant to replace.
         let is_supported = problem != Problem::Unsupported;
-        let depth = if is_supported { place.map_or(0, |place| place.depth) } else { 0 };
-        let is_first = |found: &Mistake| depth < found.depth || !is_supported && found.problem != Problem::Unsupported;
+        let depth = if is_supported { location.map_or(0, |location| location.depth) } else { 0 };
+        let is_first =
+            |found: &ValidationError| depth < found.depth || !is_supported && found.problem != Problem::Unsupported;
         if self.found.as_ref().is_none_or(is_first) {
-            let (path, rule) = (path(place), rule(place));
-            self.found = Some(Mistake { problem, value: words::quoted(value), path, rule, depth });
+            let (path, rule) = (path(location), rule(location));
+            self.found = Some(ValidationError { problem, value: words::quoted(value), path, rule, depth });
         }
     }
 
-    fn look(&mut self, value: &Value, schema: &Schema, place: Option<&Place<'_>>) {
+    fn validate(&mut self, value: &Value, schema: &Schema, location: Option<&Location<'_>>) {
         match (schema, value) {
-            (Schema::Unsupported, _) if asks_for_something(value) => self.note(value, place, Problem::Unsupported),
+            (Schema::Unsupported, _) if is_set(value) => self.report(value, location, Problem::Unsupported),
             (Schema::Any | Schema::Unsupported, _)
             | (Schema::UuidOrNull | Schema::WholeOrNull | Schema::Nullable(_), Value::Null) => {}
             (Schema::Flag, Value::Bool(_)) => {}
-            (Schema::OrBlank(of), _) if !(value.is_null() || value == "") => self.look(value, of, place),
+            (Schema::OrBlank(of), _) if !(value.is_null() || value == "") => self.validate(value, of, location),
             (Schema::OrBlank(_), _) => {}
-            (Schema::OneOrList(of), Value::Array(all)) => self.list(value, all, of, (0, usize::MAX), place),
-            (Schema::Nullable(of) | Schema::OneOrList(of), _) => self.look(value, of, place),
+            (Schema::OneOrList(of), Value::Array(all)) => self.list(value, all, of, (0, usize::MAX), location),
+            (Schema::Nullable(of) | Schema::OneOrList(of), _) => self.validate(value, of, location),
             (Schema::Text(least, most, form), Value::String(text)) => {
-                let letters = text.chars().count();
-                let form = form.filter(|form| !(form.fits)(text));
-                if letters < *least {
-                    self.note(value, place, Problem::Short(*least));
-                } else if letters > *most {
-                    self.note(value, place, Problem::Long(*most));
+                let length = text.chars().count();
+                let form = form.filter(|form| !(form.matches)(text));
+                if length < *least {
+                    self.report(value, location, Problem::Short(*least));
+                } else if length > *most {
+                    self.report(value, location, Problem::Long(*most));
                 } else if let Some(form) = form {
-                    self.note(value, place, Problem::Form(form.what, form.pattern));
+                    self.report(value, location, Problem::Form(form.name, form.pattern));
                 }
             }
             (Schema::Uuid | Schema::UuidOrNull, Value::String(text)) if uuid(text).is_none() => {
-                self.note(value, place, Problem::Uuid);
+                self.report(value, location, Problem::Uuid);
             }
             (Schema::DashedUuid, Value::String(text)) if dashed(text).is_none() => {
-                self.note(value, place, Problem::Uuid);
+                self.report(value, location, Problem::Uuid);
             }
             (Schema::Uuid | Schema::UuidOrNull | Schema::DashedUuid, Value::String(_)) => {}
-            (Schema::Truth, _) if truth(value).is_none() => self.note(value, place, Problem::Truth),
-            (Schema::Truth, _) => {}
+            (Schema::LenientBool, _) if parse_bool(value).is_none() => {
+                self.report(value, location, Problem::NotBoolean)
+            }
+            (Schema::LenientBool, _) => {}
             (Schema::Whole(least, most), _) => match whole(value) {
-                Some(number) => self.range(value, number, (*least, *most), place),
-                None => self.note(value, place, Problem::Type("'integer'")),
+                Some(number) => self.range(value, number, (*least, *most), location),
+                None => self.report(value, location, Problem::Type("'integer'")),
             },
             (Schema::Count(least, most), _) => match words::count(value) {
-                Some(number) => self.range(value, number, (Some(*least), Some(*most)), place),
-                None => self.note(value, place, Problem::Type("'integer'")),
+                Some(number) => self.range(value, number, (Some(*least), Some(*most)), location),
+                None => self.report(value, location, Problem::Type("'integer'")),
             },
             (Schema::WholeOrNull, _) if whole(value).is_some() => {}
-            (Schema::WholeOrNull, _) => self.note(value, place, Problem::Type("'integer', 'null'")),
+            (Schema::WholeOrNull, _) => self.report(value, location, Problem::Type("'integer', 'null'")),
             (Schema::Number(most), Value::Number(number)) => {
                 if number.as_f64().is_none_or(|number| number > *most) {
-                    self.note(value, place, Problem::Above(format!("{most:e}")));
+                    self.report(value, location, Problem::Above(format!("{most:e}")));
                 }
             }
-            (Schema::List(of, least, most), Value::Array(all)) => self.list(value, all, of, (*least, *most), place),
+            (Schema::List(of, least, most), Value::Array(all)) => self.list(value, all, of, (*least, *most), location),
             (Schema::Set(of), Value::Array(all)) => {
                 let mut texts: Vec<&str> = all.iter().filter_map(Value::as_str).collect();
                 texts.sort_unstable();
                 if texts.windows(2).any(|pair| pair[0] == pair[1]) {
-                    self.note(value, place, Problem::Twice);
+                    self.report(value, location, Problem::Duplicate);
                 }
-                self.list(value, all, of, (0, usize::MAX), place);
+                self.list(value, all, of, (0, usize::MAX), location);
             }
-            (Schema::Object(object), Value::Object(members)) => self.object(value, members, object, place),
+            (Schema::Object(object), Value::Object(members)) => self.object(value, members, object, location),
             (Schema::OneOrMany(one, many), Value::Object(members)) => {
                 let is_many = many.known.iter().any(|member| members.contains_key(member.name));
-                self.object(value, members, if is_many { many } else { one }, place);
+                self.object(value, members, if is_many { many } else { one }, location);
             }
             (Schema::Text(..) | Schema::Uuid | Schema::UuidOrNull | Schema::DashedUuid, _) => {
-                self.note(value, place, Problem::Type("'string'"))
+                self.report(value, location, Problem::Type("'string'"))
             }
-            (Schema::Flag, _) => self.note(value, place, Problem::Type("'boolean'")),
-            (Schema::Number(_), _) => self.note(value, place, Problem::Type("'number'")),
-            (Schema::List(..) | Schema::Set(_), _) => self.note(value, place, Problem::Type("'array'")),
-            (Schema::Object(_) | Schema::OneOrMany(..), _) => self.note(value, place, Problem::Type("'object'")),
+            (Schema::Flag, _) => self.report(value, location, Problem::Type("'boolean'")),
+            (Schema::Number(_), _) => self.report(value, location, Problem::Type("'number'")),
+            (Schema::List(..) | Schema::Set(_), _) => self.report(value, location, Problem::Type("'array'")),
+            (Schema::Object(_) | Schema::OneOrMany(..), _) => self.report(value, location, Problem::Type("'object'")),
         }
     }
 
@@ -183,12 +186,12 @@ impl Search {
         value: &Value,
         number: i128,
         (least, most): (Option<i64>, Option<i64>),
-        place: Option<&Place<'_>>,
+        location: Option<&Location<'_>>,
     ) {
         if let Some(least) = least.filter(|least| number < i128::from(*least)) {
-            self.note(value, place, Problem::Below(least));
+            self.report(value, location, Problem::Below(least));
         } else if let Some(most) = most.filter(|most| number > i128::from(*most)) {
-            self.note(value, place, Problem::Above(most.to_string()));
+            self.report(value, location, Problem::Above(most.to_string()));
         }
     }
 
@@ -198,49 +201,55 @@ impl Search {
         all: &[Value],
         of: &Schema,
         (least, most): (usize, usize),
-        place: Option<&Place<'_>>,
+        location: Option<&Location<'_>>,
     ) {
         if all.len() < least {
-            self.note(value, place, Problem::Few("minItems"));
+            self.report(value, location, Problem::Few("minItems"));
         } else if all.len() > most {
-            self.note(value, place, Problem::Many(most));
+            self.report(value, location, Problem::Many(most));
             return;
         }
         for (number, item) in all.iter().enumerate() {
-            self.look(item, of, Some(&within(place, Step::Item(number))));
+            self.validate(item, of, Some(&within(location, Step::Item(number))));
         }
     }
 
-    fn object(&mut self, value: &Value, members: &Map<String, Value>, object: &Object, place: Option<&Place<'_>>) {
+    fn object(
+        &mut self,
+        value: &Value,
+        members: &Map<String, Value>,
+        object: &Object,
+        location: Option<&Location<'_>>,
+    ) {
         if members.len() < object.least {
-            self.note(value, place, Problem::Few("minProperties"));
+            self.report(value, location, Problem::Few("minProperties"));
         }
         let version = self.version;
         let own = object.known.iter().filter(|member| member.required && member.is_in(version));
         for name in own.map(|member| member.name).chain(object.required.iter().copied()) {
             if !members.contains_key(name) {
-                self.note(value, place, Problem::Missing(name));
+                self.report(value, location, Problem::Missing(name));
             }
         }
         for (name, member) in members {
             let known = object.known.iter().find(|known| known.name == name && known.is_in(self.version));
-            match (known, object.named.filter(|(form, _)| (form.fits)(name))) {
-                (Some(known), _) => self.look(member, &known.schema, Some(&within(place, Step::Member(name)))),
+            match (known, object.named.filter(|(form, _)| (form.matches)(name))) {
+                (Some(known), _) => self.validate(member, &known.schema, Some(&within(location, Step::Member(name)))),
                 (None, Some((form, schema))) => {
-                    self.look(member, schema, Some(&within(place, Step::Named(name, form))));
+                    self.validate(member, schema, Some(&within(location, Step::Named(name, form))));
                 }
                 (None, None) if object.open => {}
                 (None, None) => {
                     let pattern = object.named.map(|(form, _)| form.pattern);
-                    self.note(value, place, Problem::Unknown(name.clone(), pattern));
+                    self.report(value, location, Problem::Unknown(name.clone(), pattern));
                 }
             }
         }
     }
 }
 
-/// Whether a value is more than another way to leave it out.
-fn asks_for_something(value: &Value) -> bool {
+/// Whether a value is other than null, false or empty.
+fn is_set(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => false,
         Value::String(text) => !text.is_empty(),
@@ -250,33 +259,33 @@ fn asks_for_something(value: &Value) -> bool {
     }
 }
 
-fn within<'a>(up: Option<&'a Place<'a>>, step: Step<'a>) -> Place<'a> {
-    Place { up, step, depth: up.map_or(0, |up| up.depth) + 1 }
+fn within<'a>(up: Option<&'a Location<'a>>, step: Step<'a>) -> Location<'a> {
+    Location { up, step, depth: up.map_or(0, |up| up.depth) + 1 }
 }
 
-fn path(place: Option<&Place<'_>>) -> Vec<String> {
-    let Some(place) = place else { return Vec::new() };
-    let mut path = path(place.up);
-    path.push(match place.step {
-        Step::Member(name) | Step::Named(name, _) => words::cut(name.to_owned()),
+fn path(location: Option<&Location<'_>>) -> Vec<String> {
+    let Some(location) = location else { return Vec::new() };
+    let mut path = path(location.up);
+    path.push(match location.step {
+        Step::Member(name) | Step::Named(name, _) => words::truncate(name.to_owned()),
         Step::Item(number) => number.to_string(),
     });
     path
 }
 
-fn rule(place: Option<&Place<'_>>) -> String {
-    let Some(place) = place else { return String::new() };
-    let step = match place.step {
+fn rule(location: Option<&Location<'_>>) -> String {
+    let Some(location) = location else { return String::new() };
+    let step = match location.step {
         Step::Member(name) => format!("['properties']['{name}']"),
         Step::Named(_, form) => format!("['patternProperties']['{}']", form.pattern),
         Step::Item(_) => "['items']".to_owned(),
     };
-    let at = match place.step {
+    let at = match location.step {
         Step::Member(_) => String::new(),
         Step::Named(name, _) => format!(" (at {})", words::quote(name)),
         Step::Item(number) => format!(" (at {number})"),
     };
-    format!("{}{step}{at}", rule(place.up))
+    format!("{}{step}{at}", rule(location.up))
 }
 
 #[cfg(test)]
@@ -287,9 +296,9 @@ mod tests {
     use super::*;
 
     const UPPER: Form = Form {
-        what: "upper-case word",
+        name: "upper-case word",
         pattern: "^[A-Z]+$",
-        fits: |text| text.bytes().all(|b| b.is_ascii_uppercase()),
+        matches: |text| text.bytes().all(|b| b.is_ascii_uppercase()),
     };
     static INNER: Schema =
         Schema::Object(&Object::of(&[Member::new("total", Schema::Whole(Some(1), Some(10)))], &["total"]));
@@ -299,13 +308,13 @@ mod tests {
             Member::new("ids", Schema::Set(&Schema::Uuid)),
             Member::new("ratio", Schema::Number(2.0)),
             Member::new("seen", Schema::WholeOrNull),
-            Member { since: Some(Microversion(2, 5)), ..Member::new("late", Schema::Truth) },
+            Member { since: Some(Microversion(2, 5)), ..Member::new("late", Schema::LenientBool) },
         ],
         &[],
     ));
 
     fn found(value: &Value) -> Option<String> {
-        check(value, &OUTER, Microversion(2, 1)).err().map(|mistake| mistake.in_schema_words())
+        check(value, &OUTER, Microversion(2, 1)).err().map(|error| error.in_schema_words())
     }
 
     fn expect(value: &Value, expected: Option<&str>) {
@@ -317,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn outermost_mistake_is_told_in_schema_words() {
+    fn outermost_error_is_reported_in_schema_wording() {
         let id = "83a3d69d-8920-48e2-8914-cadfd8fa2f91";
         expect(&json!({ "all": { "A": { "total": 3.0 } }, "ids": [id], "ratio": 1, "seen": null }), None);
         expect(&json!([]), Some("[] is not of type 'object'"));
@@ -336,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_known_from_their_version_on() {
+    fn members_are_gated_by_microversion() {
         let body = json!({ "late": "yes" });
         assert!(check(&body, &OUTER, Microversion(2, 4)).is_err());
         assert!(check(&body, &OUTER, Microversion(2, 5)).is_ok());

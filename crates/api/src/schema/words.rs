@@ -1,23 +1,23 @@
-//! How values are read and quoted, and how each dialect says what is wrong with one. What a client sent is quoted, and never more
-//! than a line of it.
+//! Parsing and quoting of values, and each dialect's validation messages. Client input is quoted, and truncated to one
+//! line.
 
 use serde_json::Value;
 
-use super::check::{Mistake, Problem};
+use super::check::{Problem, ValidationError};
 use crate::fault::{Dialect, Fault};
 
-/// The most letters of a document that a complaint quotes.
+/// The maximum characters of a document that an error message quotes.
 const QUOTED_MAX: usize = 200;
 
-/// A whole number, however it is written.
+/// An integer, in any JSON notation.
 pub fn whole(value: &Value) -> Option<i128> {
     let number = value.as_number()?;
     let plain = number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from));
-    // Saturates: what is so large is too large anyway.
+    // The cast saturates; such a large value is out of range anyway.
     plain.or_else(|| number.as_f64().filter(|number| number.fract() == 0.0).map(|number| number as i128))
 }
 
-/// A whole number, or the text of one.
+/// An integer, or a string that contains one.
 pub(crate) fn count(value: &Value) -> Option<i128> {
     match value {
         Value::String(text) => text.parse().ok(),
@@ -25,8 +25,8 @@ pub(crate) fn count(value: &Value) -> Option<i128> {
     }
 }
 
-/// True or false, in the ways in which clients write it.
-pub fn truth(value: &Value) -> Option<bool> {
+/// A boolean, in any of the spellings that clients use.
+pub fn parse_bool(value: &Value) -> Option<bool> {
     match value {
         Value::Bool(given) => Some(*given),
         Value::Number(number) => match number.as_i64() {
@@ -43,33 +43,33 @@ pub fn truth(value: &Value) -> Option<bool> {
     }
 }
 
-/// The UUID that a text says, however it is written.
+/// Parses a UUID in any notation.
 pub fn uuid(text: &str) -> Option<ids::uuid::Uuid> {
     ids::uuid::Uuid::try_parse(text).ok()
 }
 
-/// The UUID that a text says in its usual form.
+/// Parses a UUID in its hyphenated form.
 pub fn dashed(text: &str) -> Option<ids::uuid::Uuid> {
     uuid(text).filter(|_| text.len() == 36)
 }
 
-/// What is wrong in the words of JSON Schema's validators, and the keyword that says so.
+/// The message in the wording of JSON Schema validators, and the violated keyword.
 pub(super) fn of_schema(problem: &Problem, value: &str) -> (String, &'static str) {
     match problem {
         Problem::Type(kind) => (format!("{value} is not of type {kind}"), "type"),
         Problem::Uuid => (format!("{value} is not a 'uuid'"), "format"),
-        Problem::Truth => (format!("{value} is not one of [True, False]"), "enum"),
+        Problem::NotBoolean => (format!("{value} is not one of [True, False]"), "enum"),
         Problem::Short(1) => (format!("{value} should be non-empty"), "minLength"),
         Problem::Short(_) => (format!("{value} is too short"), "minLength"),
         Problem::Few(keyword) => (format!("{value} should be non-empty"), keyword),
         Problem::Long(_) => (format!("{value} is too long"), "maxLength"),
         Problem::Many(_) => (format!("{value} is too long"), "maxItems"),
-        Problem::Form(what, "") => (format!("{value} is not a {what}"), "format"),
+        Problem::Form(format_name, "") => (format!("{value} is not a {format_name}"), "format"),
         Problem::Form(_, pattern) => (format!("{value} does not match '{pattern}'"), "pattern"),
         Problem::Below(least) => (format!("{value} is less than the minimum of {least}"), "minimum"),
         Problem::Above(most) => (format!("{value} is greater than the maximum of {most}"), "maximum"),
         Problem::Unsupported => (format!("{value} is not supported by this cloud"), "not"),
-        Problem::Twice => (format!("{value} has non-unique elements"), "uniqueItems"),
+        Problem::Duplicate => (format!("{value} has non-unique elements"), "uniqueItems"),
         Problem::Missing(name) => (format!("'{name}' is a required property"), "required"),
         Problem::Unknown(name, None) => {
             let text = format!("Additional properties are not allowed ({} was unexpected)", quote(name));
@@ -82,9 +82,9 @@ pub(super) fn of_schema(problem: &Problem, value: &str) -> (String, &'static str
     }
 }
 
-/// The refusal of a document.
-pub(super) fn fault(mistake: &Mistake, dialect: Dialect) -> Fault {
-    let Mistake { problem, value, path, .. } = mistake;
+/// The error response for an invalid document.
+pub(super) fn fault(error: &ValidationError, dialect: Dialect) -> Fault {
+    let ValidationError { problem, value, path, .. } = error;
     let (text, _) = of_schema(problem, value);
     if let Problem::Unsupported = problem {
         let name = path.last().map_or("", String::as_str);
@@ -98,7 +98,7 @@ pub(super) fn fault(mistake: &Mistake, dialect: Dialect) -> Fault {
         Dialect::Keystone if path.is_empty() => text,
         Dialect::Keystone => format!("Invalid input for field '{}': {text}", path.join("/")),
         Dialect::Glance => format!("Provided object does not match schema: {text}"),
-        Dialect::Placement => format!("JSON does not validate: {}", mistake.in_schema_words()),
+        Dialect::Placement => format!("JSON does not validate: {}", error.in_schema_words()),
         Dialect::Neutron => of_neutron(problem, value, path),
     })
 }
@@ -109,38 +109,38 @@ fn of_neutron(problem: &Problem, value: &str, path: &[String]) -> String {
         Problem::Missing(name) => {
             return format!("Failed to parse request. Required attribute '{name}' not specified");
         }
-        Problem::Unknown(name, _) => return format!("Unrecognized attribute(s) '{}'", cut(name.clone())),
+        Problem::Unknown(name, _) => return format!("Unrecognized attribute(s) '{}'", truncate(name.clone())),
         Problem::Type("'string'") => format!("{value} is not a valid string."),
         Problem::Type("'object'") => format!("'{value}' is not a dictionary."),
         Problem::Type("'array'") => format!("'{value}' is not a list."),
         Problem::Type(_) => format!("{value} is not an integer."),
         Problem::Uuid => format!("{value} is not a valid UUID."),
-        Problem::Truth => format!("{value} cannot be converted to boolean."),
+        Problem::NotBoolean => format!("{value} cannot be converted to boolean."),
         Problem::Long(most) => format!("{value} exceeds maximum length of {most}."),
-        Problem::Form(what, _) => format!("{value} is not a valid {what}."),
+        Problem::Form(format_name, _) => format!("{value} is not a valid {format_name}."),
         Problem::Short(_) | Problem::Few(_) => format!("{value} is empty."),
         Problem::Many(most) => format!("at most {most} are possible in one request: send several."),
-        Problem::Below(_) | Problem::Above(_) | Problem::Twice | Problem::Unsupported => {
+        Problem::Below(_) | Problem::Above(_) | Problem::Duplicate | Problem::Unsupported => {
             of_schema(problem, value).0 + "."
         }
     };
-    // An item of a list is told by the list's name.
+    // An error in a list item is reported under the list's name.
     let name = path.iter().rev().find(|step| !step.bytes().all(|byte| byte.is_ascii_digit()));
     format!("Invalid input for {}. Reason: {reason}", name.map_or("the body", String::as_str))
 }
 
-/// A value as those who wrote the validators would see it, cut to a line.
+/// A value in Python notation, as OpenStack's validators print it, truncated to one line.
 pub(super) fn quoted(value: &Value) -> String {
     let mut out = String::new();
     write(value, &mut out);
-    cut(out)
+    truncate(out)
 }
 
 pub(super) fn quote(text: &str) -> String {
-    cut(format!("'{text}'"))
+    truncate(format!("'{text}'"))
 }
 
-pub(super) fn cut(text: String) -> String {
+pub(super) fn truncate(text: String) -> String {
     match text.char_indices().nth(QUOTED_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,

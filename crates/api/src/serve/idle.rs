@@ -1,10 +1,10 @@
-//! A connection that breaks when nothing has moved on it for a while, in either direction.
+//! A stream that fails after an idle timeout in both directions.
 //!
-//! It catches whoever stops reading its answer or stops sending its body, however far it got. One timer a connection,
-//! looked at only when it fires: a byte that moves costs one reading of the clock.
+//! It catches clients that stop reading the response or sending the body at any point. Each connection has one timer,
+//! checked only when it fires, so a transfer costs one clock read.
 //!
-//! When our side has said its last, the client is heard out for a bounded while before the connection is closed. To close
-//! it while there is unread input would make the kernel reset it, and the client lose the answer that it was sent.
+//! After our side shuts down, input is drained for a bounded time before the connection is closed (lingering close).
+//! Closing with unread input would make the kernel send a reset, and the client would lose the response.
 
 use std::io;
 use std::pin::Pin;
@@ -17,73 +17,73 @@ use tokio::sync::watch;
 use world::{BoxFuture, Mono, World};
 
 use super::Limits;
-use super::rooms::Room;
+use super::connections::Connection;
 
-/// A stream with a longest silence.
-pub(super) struct Bounded<T> {
+/// A stream with an idle timeout.
+pub(super) struct IdleTimeoutStream<T> {
     inner: T,
     world: World,
-    silence: Duration,
-    moved: Mono,
-    alarm: BoxFuture<'static, ()>,
-    room: Arc<Room>,
-    hearing: Duration,
-    hearing_bytes: usize,
+    idle_timeout: Duration,
+    last_activity: Mono,
+    timer: BoxFuture<'static, ()>,
+    connection: Arc<Connection>,
+    linger: Duration,
+    linger_bytes: usize,
     end: watch::Receiver<bool>,
-    /// Our side is shut: until when, and for how many more bytes, the other one is heard.
-    last_words: Option<(BoxFuture<'static, ()>, usize)>,
+    /// Set after our side shuts down: the deadline and remaining byte budget for draining input.
+    draining: Option<(BoxFuture<'static, ()>, usize)>,
 }
 
-impl<T> Bounded<T> {
-    /// Nobody is heard out once `end` says that the process ends.
+impl<T> IdleTimeoutStream<T> {
+    /// Lingering stops once `end` signals shutdown.
     pub(super) fn new(
         inner: T,
         world: &World,
         limits: &Limits,
-        room: &Arc<Room>,
+        connection: &Arc<Connection>,
         end: &watch::Receiver<bool>,
-    ) -> Bounded<T> {
-        let (moved, silence) = (world.now(), limits.silence);
-        Bounded {
+    ) -> IdleTimeoutStream<T> {
+        let (last_activity, idle_timeout) = (world.now(), limits.idle_timeout);
+        IdleTimeoutStream {
             inner,
             world: world.clone(),
-            silence,
-            moved,
-            alarm: world.sleep_until(moved + silence),
-            room: Arc::clone(room),
-            hearing: limits.hearing,
-            hearing_bytes: limits.hearing_bytes,
+            idle_timeout,
+            last_activity,
+            timer: world.sleep_until(last_activity + idle_timeout),
+            connection: Arc::clone(connection),
+            linger: limits.linger,
+            linger_bytes: limits.linger_bytes,
             end: end.clone(),
-            last_words: None,
+            draining: None,
         }
     }
 
-    /// Notes what was written.
+    /// Records a successful write.
     fn wrote(&mut self, outcome: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if matches!(outcome, Poll::Ready(Ok(_))) {
-            self.room.sent(self.moved);
+            self.connection.sent(self.last_activity);
         }
         outcome
     }
 
-    /// Passes on `outcome`, unless it is that nothing moves and the time for that is over.
+    /// Passes on `outcome`, unless it is pending and the idle timeout has expired.
     fn watch<R>(&mut self, cx: &mut Context<'_>, outcome: Poll<io::Result<R>>) -> Poll<io::Result<R>> {
         if outcome.is_ready() {
-            self.moved = self.world.now();
+            self.last_activity = self.world.now();
             return outcome;
         }
         loop {
-            ready!(self.alarm.as_mut().poll(cx));
-            let until = self.moved + self.silence;
+            ready!(self.timer.as_mut().poll(cx));
+            let until = self.last_activity + self.idle_timeout;
             if self.world.now() >= until {
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client was silent for too long")));
+                return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client was idle for too long")));
             }
-            self.alarm = self.world.sleep_until(until);
+            self.timer = self.world.sleep_until(until);
         }
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Bounded<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for IdleTimeoutStream<T> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let outcome = Pin::new(&mut this.inner).poll_read(cx, buffer);
@@ -91,7 +91,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Bounded<T> {
     }
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Bounded<T> {
+impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for IdleTimeoutStream<T> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let outcome = Pin::new(&mut this.inner).poll_write(cx, bytes);
@@ -101,7 +101,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Bounded<T> {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // An empty flush is no progress: only its waiting is watched.
+        // An empty flush is not progress; only a pending one is subject to the timeout.
         match Pin::new(&mut this.inner).poll_flush(cx) {
             Poll::Pending => this.watch(cx, Poll::Pending),
             done @ Poll::Ready(_) => done,
@@ -110,18 +110,18 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Bounded<T> {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.last_words.is_none() {
+        if this.draining.is_none() {
             let outcome = Pin::new(&mut this.inner).poll_shutdown(cx);
             ready!(this.watch(cx, outcome))?;
-            this.last_words = Some((this.world.sleep(this.hearing), this.hearing_bytes));
+            this.draining = Some((this.world.sleep(this.linger), this.linger_bytes));
         }
-        let Some((until, left)) = &mut this.last_words else { return Poll::Ready(Ok(())) };
-        let mut heard = [0; 8192];
+        let Some((until, left)) = &mut this.draining else { return Poll::Ready(Ok(())) };
+        let mut discarded = [0; 8192];
         while *left > 0 && !*this.end.borrow() && until.as_mut().poll(cx).is_pending() {
-            let mut buffer = ReadBuf::new(&mut heard);
+            let mut buffer = ReadBuf::new(&mut discarded);
             match ready!(Pin::new(&mut this.inner).poll_read(cx, &mut buffer)) {
                 Ok(()) if !buffer.filled().is_empty() => *left = left.saturating_sub(buffer.filled().len()),
-                // Its end, or the connection's: there is nothing more to hear.
+                // EOF or a connection error: there is no more input.
                 Ok(()) | Err(_) => break,
             }
         }

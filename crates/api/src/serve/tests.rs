@@ -1,4 +1,4 @@
-//! Rude clients against the real server on loopback.
+//! Misbehaving clients against the real server on loopback.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use world::World;
-use world_sim::hurry::Hurry;
+use world_sim::hurry::FastClock;
 
 use super::{Limits, serve};
-use crate::{Authenticator, Caller, Dialect, Fault, Json, Platform, Routes, Unobserved};
+use crate::{Authenticator, Caller, Dialect, Fault, Json, NoopObserver, Platform, Routes};
 
-struct Nobody;
+struct RejectAll;
 
 #[async_trait]
-impl Authenticator for Nobody {
+impl Authenticator for RejectAll {
     async fn authenticate(&self, _token: &str) -> Result<Arc<identity::Caller>, AuthError> {
-        Err(AuthError::Invalid("nobody is known here"))
+        Err(AuthError::Invalid("all tokens are rejected"))
     }
 }
 
@@ -45,8 +45,8 @@ async fn server_in(world: World, limits: Limits) -> Server {
     let platform = Platform {
         replays: crate::Replays::new(&world, &view),
         world: world.clone(),
-        auth: Arc::new(Nobody),
-        observer: Arc::new(Unobserved),
+        auth: Arc::new(RejectAll),
+        observer: Arc::new(NoopObserver),
         region: "RegionOne".to_owned(),
         public_url: "https://here:1".to_owned(),
     };
@@ -56,9 +56,9 @@ async fn server_in(world: World, limits: Limits) -> Server {
         .get("/broken", async || -> Result<(), Fault> { panic!("a defect") })
         .post("/echo", async |Json(body): Json<Value>| Json(body), crate::Repeat::harmless());
     let (router, _) = routes.build((), &platform);
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let root = made.cert.der().clone();
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let certificate = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let root = certificate.cert.der().clone();
+    let key = PrivatePkcs8KeyDer::from(certificate.signing_key.serialize_der());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let tls = tls.with_no_client_auth().with_single_cert(vec![root.clone()], key.into()).unwrap();
@@ -82,9 +82,9 @@ impl Server {
     }
 
     /// Sends `bytes` over HTTP/1.1 and reads until the server closes.
-    async fn say(&self, bytes: &[u8]) -> String {
+    async fn send(&self, bytes: &[u8]) -> String {
         let mut stream = self.connect(b"http/1.1").await;
-        // The server may have heard enough before all is said.
+        // The server may close the connection before everything is sent.
         let _cut = stream.write_all(bytes).await;
         read(&mut stream).await
     }
@@ -106,10 +106,10 @@ async fn read(stream: &mut TlsStream<TcpStream>) -> String {
 }
 
 #[tokio::test]
-async fn answers_are_nova_s() {
+async fn responses_use_the_nova_dialect() {
     let server = server(Limits::default()).await;
     let get = async |path: &str| {
-        server.say(format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").as_bytes()).await
+        server.send(format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").as_bytes()).await
     };
     assert!(get("/fine").await.starts_with("HTTP/1.1 200 "));
     let closed = get("/closed").await;
@@ -127,44 +127,44 @@ async fn answers_are_nova_s() {
 }
 
 #[tokio::test]
-async fn huge_requests_are_refused_before_they_are_held() {
+async fn oversized_requests_are_rejected_early() {
     let server = server(Limits::default()).await;
     let head = format!("GET /fine HTTP/1.1\r\nhost: x\r\nx-huge: {}\r\n\r\n", "a".repeat(1024 * 1024));
-    assert!(server.say(head.as_bytes()).await.starts_with("HTTP/1.1 431 "));
+    assert!(server.send(head.as_bytes()).await.starts_with("HTTP/1.1 431 "));
     let many: String = (0..2000).map(|number| format!("x-{number}: a\r\n")).collect();
     let many = format!("GET /fine HTTP/1.1\r\nhost: x\r\n{many}\r\n");
-    assert!(server.say(many.as_bytes()).await.starts_with("HTTP/1.1 431 "));
-    // What the buffers of the reader would let pass is refused all the same, in the family's words.
+    assert!(server.send(many.as_bytes()).await.starts_with("HTTP/1.1 431 "));
+    // Heads that the parser's buffers would accept are still rejected, in the family's dialect.
     for (name, bytes) in [("x-huge", 70 << 10), ("x-huge", 100 << 10), ("x-auth-token", 65 << 10)] {
         let head =
             format!("GET /fine HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{name}: {}\r\n\r\n", "a".repeat(bytes));
-        let answer = server.say(head.as_bytes()).await;
+        let answer = server.send(head.as_bytes()).await;
         assert!(answer.starts_with("HTTP/1.1 431 ") && answer.contains("{\"badRequest\":"), "{answer}");
     }
     let long = format!("GET /fine?{} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n", "a".repeat(20 << 10));
-    let answer = server.say(long.as_bytes()).await;
+    let answer = server.send(long.as_bytes()).await;
     assert!(answer.starts_with("HTTP/1.1 414 ") && answer.contains("{\"badRequest\":"), "{answer}");
     let post = "POST /echo HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\nconnection: close\r\n";
-    let announced = server.say(format!("{post}content-length: 99999999999\r\n\r\n{{").as_bytes()).await;
+    let announced = server.send(format!("{post}content-length: 99999999999\r\n\r\n{{").as_bytes()).await;
     assert!(announced.starts_with("HTTP/1.1 413 ") && announced.contains("overLimit"), "{announced}");
     let chunk = format!("10000\r\n{}\r\n", " ".repeat(0x10000));
-    // The last one goes on sending long after it was refused, and hears the refusal nevertheless.
+    // The last client keeps sending long after the rejection, and still receives it.
     for chunks in [17, 100, 300] {
         let chunked = format!("{post}transfer-encoding: chunked\r\n\r\n{}", chunk.repeat(chunks));
-        let answer = server.say(chunked.as_bytes()).await;
+        let answer = server.send(chunked.as_bytes()).await;
         assert!(answer.starts_with("HTTP/1.1 413 ") && answer.contains("overLimit"), "{chunks} chunks: {answer}");
     }
 }
 
 #[tokio::test]
-async fn slow_clients_are_left() {
-    let (hurry, hurried) = Hurry::new(world());
-    // The time for a head is the HTTP library's own: no clock of ours moves it.
+async fn slow_clients_are_disconnected() {
+    let (hurry, hurried) = FastClock::new(world());
+    // The head timeout uses the HTTP library's own clock, which the test cannot advance.
     let server = server_in(hurried, Limits { head: Duration::from_millis(300), ..Limits::default() }).await;
-    // No handshake, half a head, half a body: all end by the server's hand.
+    // No handshake, a partial head, a partial body: the server closes all three.
     let mut mute = TcpStream::connect(server.address).await.unwrap();
     assert_eq!(hurry.while_waiting(mute.read(&mut [0])).await.unwrap_or(0), 0);
-    server.say(b"GET /fine HTTP/1.1\r\nhost:").await;
+    server.send(b"GET /fine HTTP/1.1\r\nhost:").await;
     let mut half = server.connect(b"http/1.1").await;
     let body = b"POST /echo HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: 100\r\n\r\n{";
     half.write_all(body).await.unwrap();
@@ -173,9 +173,9 @@ async fn slow_clients_are_left() {
 }
 
 #[tokio::test]
-async fn who_says_nothing_makes_room_for_others() {
+async fn idle_connections_are_evicted_for_new_ones() {
     let server = server(Limits { connections: permits::Permits::new(8), ..Limits::default() }).await;
-    // All are taken: by clients that do not even shake hands, that say half a head, and that had an answer and stay.
+    // Fill all slots with clients that skip the handshake, send a partial head, or stay idle after a response.
     let mut silent = Vec::new();
     for _ in 0..8 {
         silent.push(TcpStream::connect(server.address).await.unwrap());
@@ -191,14 +191,14 @@ async fn who_says_nothing_makes_room_for_others() {
         stream.write_all(b"GET /fine HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
         let mut word = [0; 12];
         let answered = world().timeout(Duration::from_secs(10), stream.read_exact(&mut word)).await;
-        answered.expect("there is room").unwrap();
+        answered.expect("a slot is freed").unwrap();
         assert_eq!(&word, b"HTTP/1.1 200");
         rude.push(stream);
     }
 }
 
 #[tokio::test]
-async fn a_lowered_bound_lets_the_idle_go_when_somebody_comes() {
+async fn lowered_limit_evicts_idle_on_next_connection() {
     let connections = permits::Permits::new(64);
     let server = server(Limits { connections: connections.clone(), ..Limits::default() }).await;
     let mut idle = Vec::new();
@@ -210,7 +210,7 @@ async fn a_lowered_bound_lets_the_idle_go_when_somebody_comes() {
     stream.write_all(b"GET /fine HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     let mut word = [0; 12];
     let answered = world().timeout(Duration::from_secs(10), stream.read_exact(&mut word)).await;
-    answered.expect("there is room").unwrap();
+    answered.expect("a slot is freed").unwrap();
     assert_eq!(&word, b"HTTP/1.1 200");
     assert_eq!(connections.over(), 0);
     let mut stay = 0;
@@ -218,11 +218,11 @@ async fn a_lowered_bound_lets_the_idle_go_when_somebody_comes() {
         let gone = world().timeout(Duration::from_millis(50), one.read_u8()).await;
         stay += usize::from(gone.is_err());
     }
-    assert!(stay < 4, "{stay} of the idle stay beside who came");
+    assert!(stay < 4, "{stay} idle connections remain beside the new one");
 }
 
 #[tokio::test]
-async fn http2_is_spoken_with_those_who_ask() {
+async fn http2_is_negotiated_with_alpn() {
     let server = server(Limits::default()).await;
     let mut stream = server.connect(b"h2").await;
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));

@@ -1,4 +1,4 @@
-//! A real `nats-server` on loopback, with mutual TLS under a cell's authority. It ends with the value that started it.
+//! A real `nats-server` on loopback, with mutual TLS under a cell's CA. It is killed when its handle is dropped.
 
 #![expect(clippy::unwrap_used, reason = "it is for tests")]
 
@@ -63,8 +63,8 @@ impl Server {
         }
     }
 
-    /// Hears what is published under `subject` from now on.
-    pub(crate) async fn subscribe(&self, credentials: &Credentials, subject: &str) -> Ear {
+    /// Subscribes to `subject`.
+    pub(crate) async fn subscribe(&self, credentials: &Credentials, subject: &str) -> Subscriber {
         let mut config = credentials.client_config().unwrap();
         config.alpn_protocols.clear();
         let tls = TlsConnector::from(Arc::new(config));
@@ -80,9 +80,9 @@ impl Server {
                 let hello =
                     format!("CONNECT {{\"verbose\":false,\"tls_required\":true}}\r\nSUB {subject} 1\r\nPING\r\n");
                 stream.write_all(hello.as_bytes()).await.unwrap();
-                let mut ear = Ear { stream };
-                while ear.line().await != "PONG" {}
-                return ear;
+                let mut subscriber = Subscriber { stream };
+                while subscriber.line().await != "PONG" {}
+                return subscriber;
             }
             tokio::task::yield_now().await;
         }
@@ -95,11 +95,11 @@ impl Drop for Server {
     }
 }
 
-pub(crate) struct Ear {
+pub(crate) struct Subscriber {
     stream: BufReader<TlsStream<TcpStream>>,
 }
 
-impl Ear {
+impl Subscriber {
     async fn line(&mut self) -> String {
         let mut line = String::new();
         assert!(self.stream.read_line(&mut line).await.unwrap() > 0, "nats-server has ended");

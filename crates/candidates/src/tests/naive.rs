@@ -1,27 +1,27 @@
-//! The same question, answered by trying everybody for everything and judging the whole.
+//! A brute-force reference: tries every provider for every slot and validates each full assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{Provider, ProviderId};
 
-use super::Said;
-use crate::{Group, Question};
+use super::CandidateSummary;
+use crate::{CandidateRequest, Group};
 
 const SHARES: &str = "MISC_SHARES_VIA_AGGREGATE";
 
 #[derive(Default)]
-pub(super) struct Plain {
+pub(super) struct BruteForce {
     pub(super) providers: BTreeMap<ProviderId, Provider>,
     pub(super) used: BTreeMap<(ProviderId, String), u64>,
 }
 
-/// What somebody serves: a group, and what of it.
+/// A slot: a group index and the resources that one provider supplies.
 type Part = (usize, Vec<(String, u64)>);
 
-impl Plain {
-    pub(super) fn answers(&self, question: &Question) -> BTreeSet<Said> {
+impl BruteForce {
+    pub(super) fn answers(&self, request: &CandidateRequest) -> BTreeSet<CandidateSummary> {
         let mut parts: Vec<Part> = Vec::new();
-        for (at, group) in question.groups.iter().enumerate() {
+        for (at, group) in request.groups.iter().enumerate() {
             let wants = group.resources.clone().into_iter();
             match group.spread {
                 true => parts.extend(wants.map(|want| (at, vec![want]))),
@@ -31,15 +31,16 @@ impl Plain {
         let mut found = BTreeSet::new();
         for root in self.providers.values().filter(|provider| provider.parent.is_none()) {
             let near: Vec<&Provider> = self.providers.values().filter(|one| self.is_near(root, one)).collect();
-            self.try_all(question, &parts, root, &near, &mut Vec::new(), &mut found);
+            self.try_all(request, &parts, root, &near, &mut Vec::new(), &mut found);
         }
         found
     }
 
-    /// Those that can serve all of a group by themselves.
+    /// The providers that can serve a whole group by themselves.
     pub(super) fn able(&self, group: &Group) -> BTreeSet<ProviderId> {
         let wants: Vec<(String, u64)> = group.resources.clone().into_iter().collect();
-        let able = self.providers.values().filter(|one| self.can(group, &wants, &self.providers[&self.root(one)], one));
+        let able =
+            self.providers.values().filter(|one| self.can_serve(group, &wants, &self.providers[&self.root(one)], one));
         able.map(|one| one.id).collect()
     }
 
@@ -60,47 +61,49 @@ impl Plain {
 
     fn try_all<'a>(
         &self,
-        question: &Question,
+        request: &CandidateRequest,
         parts: &[Part],
         root: &Provider,
         near: &[&'a Provider],
         chosen: &mut Vec<&'a Provider>,
-        found: &mut BTreeSet<Said>,
+        found: &mut BTreeSet<CandidateSummary>,
     ) {
         if chosen.len() == parts.len() {
-            if self.is_right(question, parts, root, chosen) {
-                found.insert(said(question, parts, chosen));
+            if self.is_valid(request, parts, root, chosen) {
+                found.insert(summarize(request, parts, chosen));
             }
             return;
         }
         for one in near {
             let (group, wants) = &parts[chosen.len()];
-            if self.can(&question.groups[*group], wants, root, one) {
+            if self.can_serve(&request.groups[*group], wants, root, one) {
                 chosen.push(one);
-                self.try_all(question, parts, root, near, chosen, found);
+                self.try_all(request, parts, root, near, chosen, found);
                 chosen.pop();
             }
         }
     }
 
     /// Whether `one` by itself can serve a part of a group.
-    fn can(&self, group: &Group, wants: &[(String, u64)], root: &Provider, one: &Provider) -> bool {
+    fn can_serve(&self, group: &Group, wants: &[(String, u64)], root: &Provider, one: &Provider) -> bool {
         let is_own = self.root(one) == root.id;
         let is_member = |one: &Provider| group.member_of.iter().all(|any| !one.aggregates.is_disjoint(any));
-        let has_room = wants.iter().all(|(class, amount)| {
-            one.inventories.get(class).is_some_and(|held| held.allows(*amount) && self.free(one, class) >= *amount)
+        let has_capacity = wants.iter().all(|(class, amount)| {
+            one.inventories
+                .get(class)
+                .is_some_and(|inventory| inventory.allows(*amount) && self.free(one, class) >= *amount)
         });
-        let says_nothing = group.resources.is_empty() && group.required.is_empty() && group.member_of.is_empty();
-        has_room
-            && !says_nothing
+        let is_unconstrained = group.resources.is_empty() && group.required.is_empty() && group.member_of.is_empty();
+        has_capacity
+            && !is_unconstrained
             && !group.forbidden.iter().any(|name| one.has(name))
             && one.aggregates.is_disjoint(&group.not_member_of)
             && (!group.spread || root.aggregates.is_disjoint(&group.not_member_of))
             && (is_member(one) || (group.spread && is_own && is_member(root)))
             && (group.spread || group.required.iter().all(|any| any.iter().any(|name| one.has(name))))
-            && group.in_tree.is_none_or(|there| {
-                let there = self.providers.get(&there).map(|there| self.root(there));
-                there == Some(self.root(one)) && (is_own || !group.spread)
+            && group.in_tree.is_none_or(|tree| {
+                let tree = self.providers.get(&tree).map(|tree| self.root(tree));
+                tree == Some(self.root(one)) && (is_own || !group.spread)
             })
     }
 
@@ -109,16 +112,16 @@ impl Plain {
         one.inventories[class].capacity().saturating_sub(used)
     }
 
-    fn is_right(&self, question: &Question, parts: &[Part], root: &Provider, chosen: &[&Provider]) -> bool {
+    fn is_valid(&self, request: &CandidateRequest, parts: &[Part], root: &Provider, chosen: &[&Provider]) -> bool {
         let serving =
             |at: usize| parts.iter().zip(chosen).filter(move |((group, _), _)| *group == at).map(|(_, one)| *one);
-        let groups = || question.groups.iter().enumerate();
+        let groups = || request.groups.iter().enumerate();
         let alone: Vec<ProviderId> =
             groups().filter(|(_, group)| !group.spread).flat_map(|(at, _)| serving(at)).map(|one| one.id).collect();
         let has_traits = groups().filter(|(_, group)| group.spread).all(|(at, group)| {
             group.required.iter().all(|any| serving(at).any(|one| any.iter().any(|name| one.has(name))))
         });
-        let under_one = question.same_subtree.iter().all(|set| {
+        let under_one = request.same_subtree.iter().all(|set| {
             let together: Vec<&Provider> = set.iter().flat_map(|at| serving(*at)).collect();
             together.len() < 2
                 || together
@@ -127,22 +130,22 @@ impl Plain {
         });
         let of_one_tree =
             |one: &&&Provider| chosen.iter().any(|other| other.id != one.id && self.root(other) == self.root(one));
-        let fits = said(question, parts, chosen).0.iter().all(|((id, class), amount)| {
+        let fits = summarize(request, parts, chosen).0.iter().all(|((id, class), amount)| {
             let one = &self.providers[id];
             *amount <= self.free(one, class) && *amount <= one.inventories[class].max_unit
         });
         fits && has_traits
             && under_one
-            && question.root_required.iter().all(|name| root.has(name))
-            && !question.root_forbidden.iter().any(|name| root.has(name))
-            && (!question.isolate || alone.iter().collect::<BTreeSet<_>>().len() == alone.len())
-            && (question.nested || !chosen.iter().any(|one| of_one_tree(&one)))
+            && request.root_required.iter().all(|name| root.has(name))
+            && !request.root_forbidden.iter().any(|name| root.has(name))
+            && (!request.isolate || alone.iter().collect::<BTreeSet<_>>().len() == alone.len())
+            && (request.nested || !chosen.iter().any(|one| of_one_tree(&one)))
     }
 }
 
-fn said(question: &Question, parts: &[Part], chosen: &[&Provider]) -> Said {
+fn summarize(request: &CandidateRequest, parts: &[Part], chosen: &[&Provider]) -> CandidateSummary {
     let mut takes = BTreeMap::new();
-    let mut served = vec![BTreeSet::new(); question.groups.len()];
+    let mut served = vec![BTreeSet::new(); request.groups.len()];
     for ((group, wants), one) in parts.iter().zip(chosen) {
         served[*group].insert(one.id);
         for (class, amount) in wants {

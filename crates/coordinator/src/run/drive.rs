@@ -14,41 +14,40 @@ use tokio::sync::Notify;
 use world::Mono;
 
 use super::{Attempt, Coordinator};
-use crate::progress::{Next, Progress};
-use crate::record::{self, Event, JournalEntry, Work, WorkId};
+use crate::progress::{NextStep, Progress};
+use crate::record::{self, Event, JournalEntry, Operation, OperationId};
 use crate::workflow::{Advance, Effect, Outcome, StepCx, StepError, StepTime, Workflow};
 
-/// How long one attempt of a step may take. After that it is sent again, and joins what is in progress.
+/// The timeout of one attempt of a step. After that it is resent, and joins the call in progress.
 const ATTEMPT_MAX: Duration = Duration::from_secs(60);
-/// The pause between attempts doubles from the first to the last of these.
+/// The backoff between attempts doubles from the first to the last of these.
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 const BACKOFF_LAST: Duration = Duration::from_secs(5);
 /// Why a step is run again.
-const STALE: &str = "what the step read has changed";
-/// How many times in a row a step may find that what it read has changed; after that, its operation may be given up when its
-/// time is over.
+const STALE: &str = "the data that the step read has changed";
+/// How many conflicts in a row a step may have; after that, its operation may fail once its timeout has expired.
 const STALE_MAX: u32 = 10;
-/// Bytes of a reason that are kept: it goes into records of limited size.
+/// Maximum stored length of a reason: it goes into records of limited size.
 const REASON_BYTES_MAX: usize = 4096;
-/// Attempts whose times are kept: the first ones, and the newest.
+/// Maximum number of attempt times retained: the first ones, and the newest.
 const TIMES_MAX: usize = 128;
 
 /// Why a drive stops before its operation has ended.
 #[derive(Debug)]
-enum Stop {
+enum StopReason {
     /// The operation has ended or belongs to another owner.
     Lost,
 }
 
 /// The result of a commit after which the drive continues.
 #[derive(Debug)]
-enum Committed {
+enum CommitOutcome {
     Yes,
-    /// Something that the step read has changed: run it again.
+    /// Data that the step read has changed: run it again.
     Stale,
     /// Another process changed the operation itself: read it again.
-    WorkChanged,
-    /// No store accepts such a transaction, however often it is sent.
+    OperationChanged,
+    /// No store accepts such a transaction, so a retry is pointless.
     Impossible(String),
 }
 
@@ -56,7 +55,7 @@ struct Drive<'a> {
     coordinator: &'a Arc<Coordinator>,
     workflow: &'a Workflow,
     changed: &'a Notify,
-    work: Work,
+    operation: Operation,
     revision: Revision,
     created: Revision,
     progress: Progress,
@@ -70,17 +69,18 @@ struct Drive<'a> {
 }
 
 /// Drives `id` until it has ended, or until it belongs to another owner.
-pub(super) async fn drive(coordinator: &Arc<Coordinator>, id: WorkId, changed: &Notify) {
+pub(super) async fn drive(coordinator: &Arc<Coordinator>, id: OperationId, changed: &Notify) {
     let Some(mut drive) = load(coordinator, id, changed).await else { return };
     loop {
-        match drive.turn().await {
+        match drive.advance().await {
             Ok(true) => return,
             Ok(false) => {}
-            Err(Stop::Lost) => {
+            Err(StopReason::Lost) => {
                 tracing::info!(work = %id, "this operation has ended, or another owner has taken it over");
-                // If another coordinator has taken the operation, this one lets go. If another incarnation of this name has it,
-                // then either that one has the name too, and this process learns that it must end; or that one is over, and
-                // this process continues the operation. Letting go in that case would leave the operation without an owner.
+                // If another coordinator has taken the operation, this one stops driving it. If another incarnation of
+                // this name has it, then either that one has the name too, and this process learns that it must exit;
+                // or that one has ended, and this process continues the operation. Stopping in that case would leave
+                // the operation without an owner.
                 match load(coordinator, id, changed).await {
                     Some(again) => drive = again,
                     None => return,
@@ -90,22 +90,23 @@ pub(super) async fn drive(coordinator: &Arc<Coordinator>, id: WorkId, changed: &
     }
 }
 
-async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: WorkId, changed: &'a Notify) -> Option<Drive<'a>> {
-    let (mut work, mut revision) = coordinator.reload(id).await?;
-    if work.owner != coordinator.options.owner {
+async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: OperationId, changed: &'a Notify) -> Option<Drive<'a>> {
+    let (mut operation, mut revision) = coordinator.reload(id).await?;
+    if operation.owner != coordinator.options.owner {
         return None;
     }
-    if work.life != coordinator.life()? && !planted::is(Bug::DrivesAnothersLife) {
-        // It was given to an earlier incarnation of this name, by a process that may not know that this one has replaced it.
-        coordinator.raise(work, revision).await;
-        (work, revision) = coordinator.reload(id).await?;
-        if work.owner != coordinator.options.owner || work.life != coordinator.life()? {
+    if operation.incarnation != coordinator.incarnation()? && !planted::is(Bug::DrivesOtherIncarnation) {
+        // It was assigned to an earlier incarnation of this name, by a process that may not know that this one has
+        // replaced it.
+        coordinator.raise(operation, revision).await;
+        (operation, revision) = coordinator.reload(id).await?;
+        if operation.owner != coordinator.options.owner || operation.incarnation != coordinator.incarnation()? {
             return None;
         }
     }
-    let Some(workflow) = coordinator.workflow(&work) else {
+    let Some(workflow) = coordinator.workflow(&operation) else {
         tracing::error!(
-            work = %id, kind = work.kind, version = work.version,
+            work = %id, kind = operation.kind, version = operation.version,
             "this release does not know the workflow of this operation; it is not run"
         );
         return None;
@@ -114,14 +115,14 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: WorkId, changed: &'a No
         match coordinator.view.read_skipping_unreadable(|reader| read_journal(reader, id)).await {
             Ok(Some(found)) => break found,
             Ok(None) => return None,
-            Err(_) => coordinator.ring.world().sleep(super::RETRY_PAUSE).await,
+            Err(_) => coordinator.ring.world().sleep(super::RETRY_BACKOFF).await,
         }
     };
     let (journal, created, runs) = journal;
     if !runs {
         return None;
     }
-    let left = journal.last().map_or(work.budget_ms, |entry| entry.left_ms);
+    let left = journal.last().map_or(operation.budget_ms, |entry| entry.left_ms);
     let times = journal.iter().map(|entry| StepTime {
         name: workflow.steps.name(entry.step),
         undo: entry.event == Event::Undone,
@@ -131,10 +132,10 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: WorkId, changed: &'a No
     });
     Some(Drive {
         times: times.collect(),
-        progress: Progress::replay(workflow.steps.len(), &journal).restored(work.restores),
+        progress: Progress::replay(workflow.steps.len(), &journal).restored(operation.restores),
         give_up_at: coordinator.ring.world().now() + Duration::from_millis(left),
         // An earlier owner may have begun the step that comes next.
-        maybe_sent: !journal.is_empty() || !work.epoch.is_first(),
+        maybe_sent: !journal.is_empty() || !operation.epoch.is_first(),
         coordinator,
         workflow,
         changed,
@@ -143,22 +144,24 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: WorkId, changed: &'a No
         ahead: None,
         failures: 0,
         permit: None,
-        work,
+        operation,
     })
 }
 
 /// The context of the request that `work` is for, as its trace shows it.
-pub(super) fn trace_of(coordinator: &Coordinator, work: &Work) -> Cx {
+pub(super) fn trace_of(coordinator: &Coordinator, operation: &Operation) -> Cx {
     let ring = &coordinator.ring;
-    let request = (!work.request_id.is_empty()).then(|| work.request_id.as_str().into());
+    let request = (!operation.request_id.is_empty()).then(|| operation.request_id.as_str().into());
     let deadline = ring.world().now() + ATTEMPT_MAX;
-    Cx::continued(ring, work.trace, work.span, request, deadline).about(&work.subject).within(&work.id)
+    Cx::continued(ring, operation.trace, operation.span, request, deadline)
+        .about(&operation.subject)
+        .within(&operation.id)
 }
 
 /// The journal, the age of the operation, and whether it is the one that holds its subject.
-fn read_journal(reader: &store::Reader<'_>, id: WorkId) -> Option<(Vec<JournalEntry>, Revision, bool)> {
-    let entry = reader.entry(&Work::key_of(&id))?;
-    let (work, _) = Work::decode_entry(entry).ok()?;
+fn read_journal(reader: &store::Reader<'_>, id: OperationId) -> Option<(Vec<JournalEntry>, Revision, bool)> {
+    let entry = reader.entry(&Operation::key_of(&id))?;
+    let (operation, _) = Operation::decode_entry(entry).ok()?;
     let journal = match record::journal(reader, id) {
         Ok(journal) => journal,
         Err(error) => {
@@ -166,64 +169,64 @@ fn read_journal(reader: &store::Reader<'_>, id: WorkId) -> Option<(Vec<JournalEn
             return None;
         }
     };
-    let runs = reader.entry(&record::busy_key(&work.subject)).and_then(record::id_in) == Some(id);
-    Some((journal, work.began_at(entry), runs))
+    let runs = reader.entry(&record::busy_key(&operation.subject)).and_then(record::id_in) == Some(id);
+    Some((journal, operation.began_at(entry), runs))
 }
 
 impl Drive<'_> {
-    /// Does what comes next. `true`: the operation has ended.
-    async fn turn(&mut self) -> Result<bool, Stop> {
+    /// Performs the next transition. Returns `true` if the operation has ended.
+    async fn advance(&mut self) -> Result<bool, StopReason> {
         if self.permit.is_none() {
             self.permit = Some(self.coordinator.permits.acquire().await);
         }
         let next = match &self.ahead {
-            Some((step, _)) => Next::Run(step + 1),
+            Some((step, _)) => NextStep::Run(step + 1),
             None => self.progress.next(),
         };
-        if let (Next::Run(step) | Next::Undo(step), 0) = (&next, self.failures) {
+        if let (NextStep::Run(step) | NextStep::Undo(step), 0) = (&next, self.failures) {
             let (step, undoing) = (self.workflow.steps.name(*step), self.progress.undoing());
-            self.coordinator.tell(self.work.id, Attempt { step, undoing, ..Attempt::default() });
+            self.coordinator.publish_attempt(self.operation.id, Attempt { step, undoing, ..Attempt::default() });
         }
         match next {
-            Next::Run(step) if self.shall_abort(step) => {
-                let reason = self.work.abort.clone().unwrap_or_default();
+            NextStep::Run(step) if self.should_abort(step) => {
+                let reason = self.operation.abort.clone().unwrap_or_default();
                 self.give_up(step, !self.maybe_sent, None, reason).await?;
                 Ok(false)
             }
-            Next::Run(step) => self.run(step).await,
-            Next::Undo(step) => self.undo(step).await.map(|()| false),
-            Next::Fail(reason) => self.end(Txn::new(), None, Outcome::Failed(reason)).await,
+            NextStep::Run(step) => self.run(step).await,
+            NextStep::Undo(step) => self.undo(step).await.map(|()| false),
+            NextStep::Fail(reason) => self.end(Txn::new(), None, Outcome::Failed(reason)).await,
             // The last step of every workflow changes the store and ends the operation; this is for a journal in which all
             // steps are done.
-            Next::Succeed => self.end(Txn::new(), None, Outcome::Succeeded).await,
+            NextStep::Succeed => self.end(Txn::new(), None, Outcome::Succeeded).await,
         }
     }
 
-    fn shall_abort(&self, step: usize) -> bool {
-        self.work.abort.is_some() && step < self.workflow.no_return
+    fn should_abort(&self, step: usize) -> bool {
+        self.operation.abort.is_some() && step < self.workflow.no_return
     }
 
     fn trace(&self) -> Cx {
-        trace_of(self.coordinator, &self.work)
+        trace_of(self.coordinator, &self.operation)
     }
 
     fn cx(&self, step: usize, failure: Option<String>) -> StepCx {
         let coordinator = self.coordinator;
         StepCx {
             cx: self.trace(),
-            work: self.work.id,
+            operation: self.operation.id,
             created: self.created,
             floor: coordinator.view.peek(floor).unwrap_or(self.created),
-            epoch: self.work.epoch,
-            subject: self.work.subject.clone(),
-            order: self.progress.order(step),
-            input: self.work.input.clone(),
+            epoch: self.operation.epoch,
+            subject: self.operation.subject.clone(),
+            command_number: self.progress.command_number(step),
+            input: self.operation.input.clone(),
             view: Arc::clone(&coordinator.view),
             peers: Arc::clone(&coordinator.peers),
             maybe_sent: self.maybe_sent,
-            restored: self.work.restores > 0,
+            restored: self.operation.restores > 0,
             failure,
-            held: parking_lot::Mutex::default(),
+            guards: parking_lot::Mutex::default(),
         }
     }
 
@@ -231,7 +234,7 @@ impl Drive<'_> {
         self.ahead.as_ref().map_or_else(|| self.progress.state.clone(), |(_, state)| state.clone())
     }
 
-    async fn run(&mut self, step: usize) -> Result<bool, Stop> {
+    async fn run(&mut self, step: usize) -> Result<bool, StopReason> {
         let mut state = self.state();
         let workflow = self.workflow;
         let name = workflow.steps.name(step);
@@ -245,16 +248,17 @@ impl Drive<'_> {
             Either::Right(_) => None,
         };
         let Some(result) = result else {
-            // Another process changed the operation while the step was running. What the step sent may still take effect.
-            self.maybe_sent |= workflow.steps.effect(step) == Effect::Call && !planted::is(Bug::ForgetsWhatItSent);
-            self.look_again().await?;
+            // Another process changed the operation while the step was running. The step's command may still take
+            // effect.
+            self.maybe_sent |= workflow.steps.effect(step) == Effect::Call && !planted::is(Bug::ForgetsSentStep);
+            self.reload().await?;
             return Ok(false);
         };
         let took = cx.cx.world().now().since(start.1);
         let error = result.as_ref().err().map(ToString::to_string);
-        self.note(StepTime { name, undo: false, start: start.0, took, error });
+        self.record_time(StepTime { name, undo: false, start: start.0, took, error });
         drop(span);
-        // Until its commit is through, nothing else says that a call has had its effect.
+        // Until its commit succeeds, only this flag records that a call has taken effect.
         self.maybe_sent |= workflow.steps.effect(step) == Effect::Call && result.is_ok();
         match result {
             Ok(Advance::Done(txn)) if workflow.steps.effect(step) == Effect::Call && txn.ops.is_empty() => {
@@ -268,57 +272,60 @@ impl Drive<'_> {
             }
             Ok(Advance::Done(txn)) => {
                 let committed = self.journal(Event::Done, step, state, txn).await?;
-                self.went(step, committed).await.map(|()| false)
+                self.after_commit(step, committed).await.map(|()| false)
             }
             Ok(Advance::Again(txn)) => {
                 let committed = self.journal(Event::Progress, step, state, txn).await?;
-                self.went(step, committed).await.map(|()| false)
+                self.after_commit(step, committed).await.map(|()| false)
             }
             Err(error) => self.failed(step, error).await.map(|()| false),
         }
     }
 
     /// Continues after the commit of a step that was run.
-    async fn went(&mut self, step: usize, committed: Committed) -> Result<(), Stop> {
+    async fn after_commit(&mut self, step: usize, committed: CommitOutcome) -> Result<(), StopReason> {
         match committed {
-            Committed::Yes => self.failures = 0,
-            Committed::Stale if self.failures < STALE_MAX => self.pause(STALE).await?,
-            Committed::Stale => self.failed(step, StepError::Retry { reason: STALE.into(), unknown: false }).await?,
-            Committed::WorkChanged => self.look_again().await?,
-            Committed::Impossible(reason) => self.failed(step, StepError::fatal(reason)).await?,
+            CommitOutcome::Yes => self.failures = 0,
+            CommitOutcome::Stale if self.failures < STALE_MAX => self.pause(STALE).await?,
+            CommitOutcome::Stale => {
+                self.failed(step, StepError::Retry { reason: STALE.into(), unknown: false }).await?
+            }
+            CommitOutcome::OperationChanged => self.reload().await?,
+            CommitOutcome::Impossible(reason) => self.failed(step, StepError::fatal(reason)).await?,
         }
         Ok(())
     }
 
     /// Continues after a commit while undoing, which is retried until it succeeds.
-    async fn went_back(&mut self, committed: Committed) -> Result<(), Stop> {
+    async fn after_undo_commit(&mut self, committed: CommitOutcome) -> Result<(), StopReason> {
         match committed {
-            Committed::Yes => self.failures = 0,
-            Committed::Stale => self.pause(STALE).await?,
-            Committed::WorkChanged => self.look_again().await?,
-            Committed::Impossible(reason) => self.pause(&reason).await?,
+            CommitOutcome::Yes => self.failures = 0,
+            CommitOutcome::Stale => self.pause(STALE).await?,
+            CommitOutcome::OperationChanged => self.reload().await?,
+            CommitOutcome::Impossible(reason) => self.pause(&reason).await?,
         }
         Ok(())
     }
 
-    /// Notes how long an attempt took. Of an attempt that is repeated for days, only the first and the newest times are kept.
-    fn note(&mut self, time: StepTime) {
+    /// Records how long an attempt took. For a step that is retried for days, only the first and the newest times are
+    /// retained.
+    fn record_time(&mut self, time: StepTime) {
         if self.times.len() >= TIMES_MAX {
             self.times.remove(TIMES_MAX / 2);
         }
         self.times.push(time);
     }
 
-    async fn failed(&mut self, step: usize, error: StepError) -> Result<(), Stop> {
-        let tired = planted::is(Bug::ReturnIsPossible) && self.failures > 0;
-        let forward_only = step >= self.workflow.no_return && !tired;
+    async fn failed(&mut self, step: usize, error: StepError) -> Result<(), StopReason> {
+        let gives_up_early = planted::is(Bug::ReturnIsPossible) && self.failures > 0;
+        let forward_only = step >= self.workflow.no_return && !gives_up_early;
         let reason = error.to_string();
         match error {
             StepError::Failed { clean, resume, .. } if !forward_only => self.give_up(step, clean, resume, reason).await,
             StepError::Failed { .. } => self.pause(&reason).await,
             StepError::Retry { unknown, .. } => {
                 self.maybe_sent |= unknown;
-                if !forward_only && (tired || self.coordinator.ring.world().now() >= self.give_up_at) {
+                if !forward_only && (gives_up_early || self.coordinator.ring.world().now() >= self.give_up_at) {
                     return self.give_up(step, !self.maybe_sent, None, reason).await;
                 }
                 self.pause(&reason).await
@@ -326,15 +333,16 @@ impl Drive<'_> {
         }
     }
 
-    /// Journals that `step` failed, with what the user is to see at once; undoing follows.
+    /// Journals that `step` failed, together with the failure that the user sees immediately; the undo follows.
     async fn give_up(
         &mut self,
         step: usize,
         clean: bool,
         resume: Option<usize>,
         mut reason: String,
-    ) -> Result<(), Stop> {
-        // Once an attempt has journalled progress, something exists, whatever the next attempt says.
+    ) -> Result<(), StopReason> {
+        // Once an attempt has journalled progress, the step has had an effect, even if a later attempt reports a clean
+        // failure.
         let clean = clean && !self.progress.is_partly(step);
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
         let mut state = self.state();
@@ -350,13 +358,13 @@ impl Drive<'_> {
         let failed = Event::Failed { clean, resume, reason };
         let committed = match self.journal(failed.clone(), step, state, txn).await? {
             // Undoing must not depend on whether the failure can be recorded for the user.
-            Committed::Impossible(_) => self.journal(failed, step, self.state(), Txn::new()).await?,
-            committed @ (Committed::Yes | Committed::Stale | Committed::WorkChanged) => committed,
+            CommitOutcome::Impossible(_) => self.journal(failed, step, self.state(), Txn::new()).await?,
+            committed @ (CommitOutcome::Yes | CommitOutcome::Stale | CommitOutcome::OperationChanged) => committed,
         };
-        self.went_back(committed).await
+        self.after_undo_commit(committed).await
     }
 
-    async fn undo(&mut self, step: usize) -> Result<(), Stop> {
+    async fn undo(&mut self, step: usize) -> Result<(), StopReason> {
         let mut state = self.progress.state.clone();
         let name = self.workflow.steps.name(step);
         let mut cx = self.cx(step, self.progress.reason().map(str::to_owned));
@@ -371,11 +379,11 @@ impl Drive<'_> {
         let Some(result) = result else {
             // Another process changed the operation, which may have another owner now. An undo is repeated until it succeeds,
             // however far it got.
-            return self.look_again().await;
+            return self.reload().await;
         };
         let took = cx.cx.world().now().since(start.1);
         let error = result.as_ref().err().map(ToString::to_string);
-        self.note(StepTime { name, undo: true, start: start.0, took, error });
+        self.record_time(StepTime { name, undo: true, start: start.0, took, error });
         drop(span);
         let (event, txn) = match result {
             Ok(Advance::Done(txn)) => (Event::Undone, txn),
@@ -384,11 +392,11 @@ impl Drive<'_> {
             Err(error) => return self.pause(&error.to_string()).await,
         };
         let committed = self.journal(event, step, state, txn).await?;
-        self.went_back(committed).await
+        self.after_undo_commit(committed).await
     }
 
-    /// Ends the operation, with the last step's change if there is one. `true`: it has ended.
-    async fn end(&mut self, txn: Txn, state: Option<Bytes>, outcome: Outcome) -> Result<bool, Stop> {
+    /// Ends the operation, with the last step's change if there is one. Returns `true` if it has ended.
+    async fn end(&mut self, txn: Txn, state: Option<Bytes>, outcome: Outcome) -> Result<bool, StopReason> {
         if self.shorten().await? {
             return Ok(false);
         }
@@ -401,7 +409,7 @@ impl Drive<'_> {
         let concluded = self.workflow.steps.ended(&cx, &state, &outcome, &self.times).await;
         let ending = self.coordinator.view.read(|reader| {
             let mut ending = Txn::new();
-            record::end(reader, &self.work, &mut ending);
+            record::end(reader, &self.operation, &mut ending);
             ending
         });
         let (conclusion, ending) = match (concluded, ending.await) {
@@ -412,36 +420,45 @@ impl Drive<'_> {
         let mut all = txn;
         all.merge(conclusion);
         all.merge(ending);
-        all.unchanged(self.work.key(), self.revision);
+        all.unchanged(self.operation.key(), self.revision);
         let committed = self.commit(all, None).await?;
         match (&committed, outcome) {
-            (Committed::Yes, _) => Ok(true),
-            (_, Outcome::Succeeded) => self.went(self.workflow.steps.len() - 1, committed).await.map(|()| false),
-            (_, Outcome::Failed(_)) => self.went_back(committed).await.map(|()| false),
+            (CommitOutcome::Yes, _) => Ok(true),
+            (_, Outcome::Succeeded) => {
+                self.after_commit(self.workflow.steps.len() - 1, committed).await.map(|()| false)
+            }
+            (_, Outcome::Failed(_)) => self.after_undo_commit(committed).await.map(|()| false),
         }
     }
 
     /// Removes unneeded entries of a journal that is too long to be removed with the end of the operation. Returns whether it
     /// did, or tried.
-    async fn shorten(&mut self) -> Result<bool, Stop> {
+    async fn shorten(&mut self) -> Result<bool, StopReason> {
         let planned = self.coordinator.view.read(|reader| {
             let mut txn = Txn::new();
-            record::shorten(reader, &self.work, self.progress.since, &mut txn).then_some(txn)
+            record::shorten(reader, &self.operation, self.progress.since, &mut txn).then_some(txn)
         });
         let mut txn = match planned.await {
             Ok(Some(txn)) => txn,
             Ok(None) => return Ok(false),
             Err(error) => return self.pause(&error.to_string()).await.map(|()| true),
         };
-        txn.unchanged(self.work.key(), self.revision);
+        txn.unchanged(self.operation.key(), self.revision);
         let committed = self.commit(txn, None).await?;
-        self.went_back(committed).await.map(|()| true)
+        self.after_undo_commit(committed).await.map(|()| true)
     }
 
-    async fn journal(&mut self, event: Event, step: usize, state: Bytes, mut txn: Txn) -> Result<Committed, Stop> {
+    async fn journal(
+        &mut self,
+        event: Event,
+        step: usize,
+        state: Bytes,
+        mut txn: Txn,
+    ) -> Result<CommitOutcome, StopReason> {
         let world = self.coordinator.ring.world();
-        // Further progress of a step replaces its previous progress entry, so that a journal does not grow with what a user has
-        // made. For calls each entry is a new one, because their orders are numbered by the journal.
+        // Further progress of a store step replaces its previous progress entry, so that a journal does not grow with
+        // the number of a user's resources. For calls each entry is a new one, because their commands are numbered by
+        // the journal.
         let before = match event {
             Event::Progress if self.progress.is_partly(step) && self.workflow.steps.effect(step) == Effect::Store => {
                 self.progress.entries.checked_sub(1)
@@ -449,34 +466,36 @@ impl Drive<'_> {
             Event::Progress | Event::Done | Event::Undone | Event::Failed { .. } => None,
         };
         let entry = JournalEntry {
-            work: self.work.id,
+            operation: self.operation.id,
             number: before.unwrap_or(self.progress.entries),
             event,
             step,
             state,
             left_ms: u64::try_from(self.give_up_at.since(world.now()).as_millis()).unwrap_or(u64::MAX),
             at: world.wall(),
-            epoch: self.work.epoch.as_u64(),
+            epoch: self.operation.epoch.as_u64(),
         };
         if planted::is(Bug::JournalsAfterwards) && !txn.ops.is_empty() {
             match self.commit(std::mem::take(&mut txn), None).await? {
-                Committed::Yes => {}
-                other @ (Committed::Stale | Committed::WorkChanged | Committed::Impossible(_)) => return Ok(other),
+                CommitOutcome::Yes => {}
+                other @ (CommitOutcome::Stale | CommitOutcome::OperationChanged | CommitOutcome::Impossible(_)) => {
+                    return Ok(other);
+                }
             }
         }
-        if !planted::is(Bug::JournalsWithoutTheWork) {
-            txn.unchanged(self.work.key(), self.revision);
+        if !planted::is(Bug::JournalsWithoutTheOperation) {
+            txn.unchanged(self.operation.key(), self.revision);
         }
-        let key = JournalEntry::key_at(entry.work, entry.number);
+        let key = JournalEntry::key_at(entry.operation, entry.number);
         match before {
             None => txn.create(key, entry.encode()),
             Some(_) => match self.written(&key).await {
                 Some(revision) => txn.replace(key, revision, entry.encode()),
-                None => return Ok(Committed::WorkChanged),
+                None => return Ok(CommitOutcome::OperationChanged),
             },
         };
         let committed = self.commit(txn, Some(&entry)).await?;
-        if let Committed::Yes = committed {
+        if let CommitOutcome::Yes = committed {
             self.progress.apply(&entry);
             self.ahead = None;
             self.maybe_sent = false;
@@ -485,22 +504,22 @@ impl Drive<'_> {
     }
 
     /// Commits, and repeats a transaction with an unknown outcome until the outcome is known.
-    async fn commit(&mut self, txn: Txn, entry: Option<&JournalEntry>) -> Result<Committed, Stop> {
+    async fn commit(&mut self, txn: Txn, entry: Option<&JournalEntry>) -> Result<CommitOutcome, StopReason> {
         let number = entry.map_or(self.progress.entries, |entry| entry.number);
-        let own = [self.work.key(), JournalEntry::key_at(self.work.id, number)];
+        let own = [self.operation.key(), JournalEntry::key_at(self.operation.id, number)];
         let mut unknown = false;
         let (_, mut span) = self.trace().span("commit");
         loop {
             match span.note(self.coordinator.view.store().commit(txn.clone()).await) {
-                Ok(_) => return Ok(Committed::Yes),
+                Ok(_) => return Ok(CommitOutcome::Yes),
                 Err(CommitError::Conflict { key, .. }) if own.contains(&key) || unknown => {
                     return if unknown && self.happened(entry).await? {
-                        Ok(Committed::Yes)
+                        Ok(CommitOutcome::Yes)
                     } else {
-                        Ok(Committed::WorkChanged)
+                        Ok(CommitOutcome::OperationChanged)
                     };
                 }
-                Err(CommitError::Conflict { .. } | CommitError::OverLimit { .. }) => return Ok(Committed::Stale),
+                Err(CommitError::Conflict { .. } | CommitError::OverLimit { .. }) => return Ok(CommitOutcome::Stale),
                 Err(CommitError::Unknown { reason }) => {
                     unknown = true;
                     self.wait(&reason).await;
@@ -508,10 +527,13 @@ impl Drive<'_> {
                 Err(CommitError::NotNow { reason }) => self.wait(&reason).await,
                 Err(CommitError::Invalid(error)) => {
                     tracing::error!(
-                        work = %self.work.id, %error,
+                        work = %self.operation.id, %error,
                         "no store accepts the transaction of this step: the step fails"
                     );
-                    return Ok(Committed::Impossible(format!("the change cannot be written: {}", error.plainly())));
+                    return Ok(CommitOutcome::Impossible(format!(
+                        "the change cannot be written: {}",
+                        error.tenant_reason()
+                    )));
                 }
             }
         }
@@ -528,15 +550,15 @@ impl Drive<'_> {
     }
 
     /// Whether the commit with an unknown outcome happened: its journal entry exists, or the operation has ended.
-    async fn happened(&self, entry: Option<&JournalEntry>) -> Result<bool, Stop> {
-        let id = self.work.id;
+    async fn happened(&self, entry: Option<&JournalEntry>) -> Result<bool, StopReason> {
+        let id = self.operation.id;
         loop {
             let read = self.coordinator.view.read(|reader| match entry {
                 Some(entry) => {
-                    let there = reader.entry(&JournalEntry::key_at(id, entry.number));
-                    there.and_then(store::Entry::record).is_some_and(|bytes| *bytes == entry.encode())
+                    let stored = reader.entry(&JournalEntry::key_at(id, entry.number));
+                    stored.and_then(store::Entry::record).is_some_and(|bytes| *bytes == entry.encode())
                 }
-                None => reader.entry(&Work::key_of(&id)).is_none(),
+                None => reader.entry(&Operation::key_of(&id)).is_none(),
             });
             match read.await {
                 Ok(happened) => return Ok(happened),
@@ -546,43 +568,43 @@ impl Drive<'_> {
     }
 
     /// Reads the operation again after others changed it; stops if it has another owner now.
-    async fn look_again(&mut self) -> Result<(), Stop> {
-        let (work, revision) = self.coordinator.reload(self.work.id).await.ok_or(Stop::Lost)?;
-        let same = |work: &Work| (work.owner.clone(), work.life, work.epoch);
-        if same(&work) != same(&self.work) {
-            return Err(Stop::Lost);
+    async fn reload(&mut self) -> Result<(), StopReason> {
+        let (operation, revision) = self.coordinator.reload(self.operation.id).await.ok_or(StopReason::Lost)?;
+        let same = |operation: &Operation| (operation.owner.clone(), operation.incarnation, operation.epoch);
+        if same(&operation) != same(&self.operation) {
+            return Err(StopReason::Lost);
         }
-        self.work = work;
+        self.operation = operation;
         self.revision = revision;
         Ok(())
     }
 
-    /// Waits before the next attempt; cut short when the operation is changed or a retry is requested.
-    async fn pause(&mut self, reason: &str) -> Result<(), Stop> {
+    /// Backs off before the next attempt; cut short when the operation is changed or a retry is requested.
+    async fn pause(&mut self, reason: &str) -> Result<(), StopReason> {
         self.failures += 1;
         let backoff = BACKOFF_FIRST.saturating_mul(1 << self.failures.min(10).saturating_sub(1)).min(BACKOFF_LAST);
         if self.failures > 3 {
-            tracing::info!(work = %self.work.id, failures = self.failures, reason, "a step keeps failing; retrying");
+            tracing::info!(work = %self.operation.id, failures = self.failures, reason, "a step keeps failing; retrying");
         }
-        self.coordinator.tell(self.work.id, self.attempt(reason));
+        self.coordinator.publish_attempt(self.operation.id, self.attempt(reason));
         self.permit = None;
         let sleep = self.coordinator.ring.world().sleep(backoff);
         if let Either::Right(_) = select(sleep, std::pin::pin!(self.changed.notified())).await {
-            self.look_again().await?;
+            self.reload().await?;
         }
         Ok(())
     }
 
     fn attempt(&self, reason: &str) -> Attempt {
         let step = match self.progress.next() {
-            Next::Run(step) | Next::Undo(step) => self.workflow.steps.name(step),
-            Next::Succeed | Next::Fail(_) => "end",
+            NextStep::Run(step) | NextStep::Undo(step) => self.workflow.steps.name(step),
+            NextStep::Succeed | NextStep::Fail(_) => "end",
         };
         Attempt { step, undoing: self.progress.undoing(), failures: self.failures, error: Some(reason.to_owned()) }
     }
 
     async fn wait(&self, reason: &str) {
-        tracing::debug!(work = %self.work.id, reason, "the store does not answer yet; retrying");
+        tracing::debug!(work = %self.operation.id, reason, "the store does not answer yet; retrying");
         self.coordinator.ring.world().sleep(BACKOFF_FIRST).await;
     }
 }
@@ -590,12 +612,12 @@ impl Drive<'_> {
 /// The age of the oldest unfinished operation. Only records that came with a copy of the store are decoded for it: an operation
 /// that was created here is as old as its entry.
 fn floor(reader: &store::Reader<'_>) -> Option<Revision> {
-    let came = reader.entry(&Mark::KEY).map_or(Revision::ZERO, |mark| mark.modified);
-    let age = |entry: &store::Entry| match Work::decode_entry(entry) {
-        Ok((work, _)) => work.began_at(entry),
-        // Written by another release, which has to cope with what nodes forget of it.
+    let copied_at = reader.entry(&Mark::KEY).map_or(Revision::ZERO, |mark| mark.modified);
+    let age = |entry: &store::Entry| match Operation::decode_entry(entry) {
+        Ok((operation, _)) => operation.began_at(entry),
+        // Written by another release, which has to cope with nodes forgetting its operation.
         Err(_) => entry.created,
     };
-    let works = reader.range(Work::all()).map(|(_, entry)| entry);
-    works.map(|entry| if entry.created < came { age(entry) } else { entry.created }).min()
+    let operations = reader.range(Operation::all()).map(|(_, entry)| entry);
+    operations.map(|entry| if entry.created < copied_at { age(entry) } else { entry.created }).min()
 }

@@ -1,8 +1,8 @@
-//! The shell of taking over: gives the state machine what is known, makes the attempts that it asks for, and drives what was
-//! taken.
+//! The I/O shell of the takeover: feeds the state machine, makes the attempts that it requests, and drives the
+//! operations taken over.
 //!
-//! It sleeps until the list of coordinators changes, an operation without a live owner changes, or the machine wants to look
-//! again; which it does only while there is such an operation.
+//! It sleeps until the list of coordinators changes, an orphaned operation changes, or the state machine's timer
+//! expires. That timer runs only while there is an orphaned operation.
 
 use std::sync::Arc;
 
@@ -10,26 +10,26 @@ use futures_util::future::select;
 use planted::Bug;
 use store::{CommitError, Entry, Reader, Record, Revision, Txn};
 
-use super::{Coordinator, RETRY_PAUSE, drive};
-use crate::record::{JournalEntry, Work, WorkId};
-use crate::takeover::{Seen, Told, Tried};
+use super::{Coordinator, RETRY_BACKOFF, drive};
+use crate::record::{JournalEntry, Operation, OperationId};
+use crate::takeover::{AttemptResult, CoordinatorList, ObservedOperation};
 
 /// An operation as it is in the store.
-struct Found {
-    work: Work,
+struct StoredOperation {
+    operation: Operation,
     revision: Revision,
     mark: Revision,
 }
 
-impl Found {
-    fn seen(&self) -> Seen {
-        Seen { work: self.work.id, owner: self.work.owner.clone(), mark: self.mark }
+impl StoredOperation {
+    fn observed(&self) -> ObservedOperation {
+        ObservedOperation { operation: self.operation.id, owner: self.operation.owner.clone(), mark: self.mark }
     }
 }
 
 /// The newest revision of an operation's record, written at `revision`, and its journal.
-fn mark(reader: &Reader<'_>, work: WorkId, revision: Revision) -> Revision {
-    reader.range(JournalEntry::of(work)).map(|(_, entry)| entry.modified).max().unwrap_or_default().max(revision)
+fn mark(reader: &Reader<'_>, operation: OperationId, revision: Revision) -> Revision {
+    reader.range(JournalEntry::of(operation)).map(|(_, entry)| entry.modified).max().unwrap_or_default().max(revision)
 }
 
 impl Coordinator {
@@ -38,55 +38,61 @@ impl Coordinator {
         let world = self.ring.world().clone();
         loop {
             let changes = self.directory.changes();
-            let news = self.take_over.lock().told(Told::by(&self.directory));
-            if news {
-                self.look_through().await;
+            let is_changed = self.take_over.lock().members(CoordinatorList::from_directory(&self.directory));
+            if is_changed {
+                self.scan_orphans().await;
             }
-            let look = self.take_over.lock().look(world.now());
-            for attempt in look.take {
+            let plan = self.take_over.lock().poll(world.now());
+            for attempt in plan.take {
                 let coordinator = Arc::clone(&self);
                 world.spawn("take over", async move { coordinator.attempt_to_take(attempt).await });
             }
-            let told = std::pin::pin!(self.directory.changed(changes));
-            let stirred = std::pin::pin!(self.stirred.notified());
+            let directory_changed = std::pin::pin!(self.directory.changed(changes));
+            let orphans_changed = std::pin::pin!(self.orphans_changed.notified());
             let due = std::pin::pin!(async {
-                match look.again {
+                match plan.again {
                     Some(when) => world.sleep_until(when).await,
                     None => std::future::pending().await,
                 }
             });
-            let _whichever_comes_first = select(select(told, stirred), due).await;
+            let _whichever_comes_first = select(select(directory_changed, orphans_changed), due).await;
         }
     }
 
-    /// Gives the machine every operation whose owner is not alive.
-    async fn look_through(&self) {
-        let forsaken = |owner: &str| self.take_over.lock().forsaken(owner);
-        let seen = loop {
+    /// Reports every operation whose owner is not alive to the state machine.
+    async fn scan_orphans(&self) {
+        let is_abandoned = |owner: &str| self.take_over.lock().is_abandoned(owner);
+        let observed = loop {
             let read = self.view.read_skipping_unreadable(|reader| {
-                let works = reader.all::<Work>().filter_map(Result::ok).filter(|(work, _)| forsaken(&work.owner));
-                let found =
-                    works.map(|(work, revision)| Found { mark: mark(reader, work.id, revision), work, revision });
-                found.map(|found| found.seen()).collect::<Vec<_>>()
+                let operations = reader
+                    .all::<Operation>()
+                    .filter_map(Result::ok)
+                    .filter(|(operation, _)| is_abandoned(&operation.owner));
+                let found = operations.map(|(operation, revision)| StoredOperation {
+                    mark: mark(reader, operation.id, revision),
+                    operation,
+                    revision,
+                });
+                found.map(|found| found.observed()).collect::<Vec<_>>()
             });
             match read.await {
-                Ok(seen) => break seen,
+                Ok(observed) => break observed,
                 Err(error) => tracing::warn!(%error, "cannot look for operations without an owner yet; retrying"),
             }
-            self.ring.world().sleep(RETRY_PAUSE).await;
+            self.ring.world().sleep(RETRY_BACKOFF).await;
         };
         let (now, mut machine) = (self.ring.world().now(), self.take_over.lock());
-        for seen in seen {
-            machine.seen(now, seen);
+        for observed in observed {
+            machine.observed(now, observed);
         }
     }
 
     /// Called when an operation's record was written or removed.
-    pub(super) fn notice_work(self: &Arc<Self>, id: WorkId, entry: Option<&Entry>) {
+    pub(super) fn notice_operation(self: &Arc<Self>, id: OperationId, entry: Option<&Entry>) {
         let Some(entry) = entry else { return self.take_over.lock().ended(id) };
-        let Ok((Work { owner, .. }, mark)) = Work::decode_entry(entry) else { return };
+        let Ok((Operation { owner, .. }, mark)) = Operation::decode_entry(entry) else { return };
         let (now, own) = (self.ring.world().now(), owner == self.options.owner);
-        // The creation of an operation is no news to the one who drives it; a later change by another process is.
+        // The driver of an operation need not be notified of its creation, only of a later change by another process.
         if entry.modified > entry.created {
             let driven = self.active.lock().get(&id).map(|active| Arc::clone(&active.changed));
             match driven {
@@ -101,8 +107,8 @@ impl Coordinator {
                 None => {}
             }
         }
-        if self.take_over.lock().seen(now, Seen { work: id, owner, mark }) {
-            self.stirred.notify_one();
+        if self.take_over.lock().observed(now, ObservedOperation { operation: id, owner, mark }) {
+            self.orphans_changed.notify_one();
         }
     }
 
@@ -112,46 +118,46 @@ impl Coordinator {
         if machine.is_idle() {
             return;
         }
-        let work = key.split('/').next().and_then(|work| work.parse::<WorkId>().ok());
-        if let (Some(work), Some(entry)) = (work, entry)
-            && machine.moved(self.ring.world().now(), work, entry.modified)
+        let operation = key.split('/').next().and_then(|operation| operation.parse::<OperationId>().ok());
+        if let (Some(operation), Some(entry)) = (operation, entry)
+            && machine.journal_changed(self.ring.world().now(), operation, entry.modified)
         {
-            self.stirred.notify_one();
+            self.orphans_changed.notify_one();
         }
     }
 
-    async fn attempt_to_take(self: &Arc<Self>, seen: Seen) {
-        let work = seen.work;
-        let tried = self.take(&seen).await;
-        let taken = tried == Tried::Taken;
-        self.take_over.lock().tried(self.ring.world().now(), work, tried);
-        self.stirred.notify_one();
+    async fn attempt_to_take(self: &Arc<Self>, observed: ObservedOperation) {
+        let operation = observed.operation;
+        let result = self.take(&observed).await;
+        let taken = result == AttemptResult::Taken;
+        self.take_over.lock().attempted(self.ring.world().now(), operation, result);
+        self.orphans_changed.notify_one();
         if taken {
-            self.begin(work);
+            self.begin(operation);
         }
     }
 
     /// Takes an operation over, if it is still in the state that was seen.
-    async fn take(&self, seen: &Seen) -> Tried {
-        let id = seen.work;
+    async fn take(&self, observed: &ObservedOperation) -> AttemptResult {
+        let id = observed.operation;
         let read = self.view.read_skipping_unreadable(|reader| {
-            let found = reader.get::<Work>(&id).ok().flatten();
-            found.map(|(work, revision)| Found { mark: mark(reader, id, revision), work, revision })
+            let found = reader.get::<Operation>(&id).ok().flatten();
+            found.map(|(operation, revision)| StoredOperation { mark: mark(reader, id, revision), operation, revision })
         });
         let found = match read.await {
-            Ok(Some(found)) if self.knows(&found.work) => found,
-            Ok(_) => return Tried::Nothing,
-            Err(_) => return Tried::NotNow,
+            Ok(Some(found)) if self.knows(&found.operation) => found,
+            Ok(_) => return AttemptResult::Nothing,
+            Err(_) => return AttemptResult::NotNow,
         };
-        if found.seen() != *seen {
-            return Tried::Moved(found.seen());
+        if found.observed() != *observed {
+            return AttemptResult::Moved(found.observed());
         }
-        let Some(name) = self.name.lock().clone() else { return Tried::Nothing };
+        let Some(name) = self.name.lock().clone() else { return AttemptResult::Nothing };
         let generation = self.view.revision().generation();
-        let taken = taken(&found.work, &self.options.owner, name.life(), generation);
+        let taken = taken(&found.operation, &self.options.owner, name.incarnation(), generation);
         let mut txn = Txn::new();
         name.bind(&mut txn);
-        if planted::is(Bug::TakesWithoutALook) {
+        if planted::is(Bug::TakesOverUnchecked) {
             txn.put(taken.key(), taken.encode());
         } else {
             txn.replace(taken.key(), found.revision, taken.encode());
@@ -159,27 +165,39 @@ impl Coordinator {
         let (_, mut span) = drive::trace_of(self, &taken).span("take over");
         match span.note(self.view.store().commit(txn).await) {
             Ok(_) => {
-                let (from, epoch) = (&seen.owner, taken.epoch.as_u64());
+                let (from, epoch) = (&observed.owner, taken.epoch.as_u64());
                 tracing::info!(work = %id, subject = taken.subject, from, epoch, "took over an operation");
-                Tried::Taken
+                AttemptResult::Taken
             }
-            Err(CommitError::Conflict { key, .. }) if self.loses_name(&key) => Tried::Nothing,
-            Err(CommitError::Conflict { .. }) => Tried::Lost,
+            Err(CommitError::Conflict { key, .. }) if self.loses_name(&key) => AttemptResult::Nothing,
+            Err(CommitError::Conflict { .. }) => AttemptResult::Lost,
             // If it happened after all, the watch reports an operation of this coordinator.
             Err(error) => {
                 tracing::info!(work = %id, %error, "cannot take over an operation yet; retrying");
-                Tried::NotNow
+                AttemptResult::NotNow
             }
         }
     }
 
-    fn knows(&self, work: &Work) -> bool {
-        self.workflow(work).is_some()
+    fn knows(&self, operation: &Operation) -> bool {
+        self.workflow(operation).is_some()
     }
 }
 
 /// `work` as an operation of another owner.
-fn taken(work: &Work, owner: &str, life: crate::name::Life, generation: store::Generation) -> Work {
-    let epoch = if planted::is(Bug::TakesUnderTheOldEpoch) { work.epoch } else { work.epoch.raised(generation) };
-    Work { owner: owner.to_owned(), life, epoch, taken_from: Some(work.owner.clone()), ..work.clone() }
+fn taken(
+    operation: &Operation,
+    owner: &str,
+    incarnation: crate::name::Incarnation,
+    generation: store::Generation,
+) -> Operation {
+    let epoch =
+        if planted::is(Bug::TakesUnderTheOldEpoch) { operation.epoch } else { operation.epoch.raised(generation) };
+    Operation {
+        owner: owner.to_owned(),
+        incarnation,
+        epoch,
+        taken_from: Some(operation.owner.clone()),
+        ..operation.clone()
+    }
 }

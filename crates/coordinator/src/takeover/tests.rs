@@ -1,4 +1,4 @@
-//! The state machine, given one input after the other.
+//! Tests the state machine, one input at a time.
 
 use ids::uuid::Uuid;
 
@@ -16,24 +16,24 @@ fn ms(span: Duration) -> u64 {
 }
 
 /// An operation for which this one is the `rank`th of `names`.
-fn work_for(rank: u32, names: &[&str]) -> WorkId {
-    let works = (1..).map(|number| WorkId::from_uuid(Uuid::from_u128(number)));
-    works.into_iter().find(|work| rendezvous::rank(*work, OWN, names.iter().copied()) == rank).unwrap()
+fn operation_for(rank: u32, names: &[&str]) -> OperationId {
+    let operations = (1..).map(|number| OperationId::from_uuid(Uuid::from_u128(number)));
+    operations.into_iter().find(|operation| rendezvous::rank(*operation, OWN, names.iter().copied()) == rank).unwrap()
 }
 
-fn told(coordinators: &[(&str, Standing)], complete_from: Option<Mono>) -> Told {
-    let named = |(name, standing): &(&str, Standing)| ((*name).to_owned(), *standing);
-    Told { coordinators: coordinators.iter().map(named).collect(), complete_from }
+fn coordinator_list(coordinators: &[(&str, CoordinatorStatus)], complete_from: Option<Mono>) -> CoordinatorList {
+    let named = |(name, standing): &(&str, CoordinatorStatus)| ((*name).to_owned(), *standing);
+    CoordinatorList { coordinators: coordinators.iter().map(named).collect(), complete_from }
 }
 
-fn seen(work: WorkId, owner: &str, mark: u64) -> Seen {
-    Seen { work, owner: owner.to_owned(), mark: Revision::from_u64(mark) }
+fn observed(operation: OperationId, owner: &str, mark: u64) -> ObservedOperation {
+    ObservedOperation { operation, owner: owner.to_owned(), mark: Revision::from_u64(mark) }
 }
 
-/// When `machine` tries an operation for the first time, if it looks only when it asked to; `None`: never.
-fn tries_at(machine: &mut TakeOver, mut now: Mono) -> Option<(Mono, Seen)> {
+/// When `machine` first tries an operation, if it is polled only when it asks to be; `None` for never.
+fn tries_at(machine: &mut TakeOver, mut now: Mono) -> Option<(Mono, ObservedOperation)> {
     loop {
-        let look = machine.look(now);
+        let look = machine.poll(now);
         if let Some(first) = look.take.into_iter().next() {
             return Some((now, first));
         }
@@ -42,25 +42,31 @@ fn tries_at(machine: &mut TakeOver, mut now: Mono) -> Option<(Mono, Seen)> {
 }
 
 /// Checks when an operation of `owner` is tried, given these coordinators: after so many milliseconds, or never.
-fn check(coordinators: &[(&str, Standing)], complete_from: Option<Mono>, owner: &str, rank: u32, want: Option<u64>) {
-    let takers = coordinators.iter().filter(|(_, standing)| *standing == Standing::Takes);
+fn check(
+    coordinators: &[(&str, CoordinatorStatus)],
+    complete_from: Option<Mono>,
+    owner: &str,
+    rank: u32,
+    want: Option<u64>,
+) {
+    let takers = coordinators.iter().filter(|(_, standing)| *standing == CoordinatorStatus::Serving);
     let names: Vec<&str> = takers.map(|(name, _)| *name).collect();
-    let work = work_for(rank, &names);
+    let operation = operation_for(rank, &names);
     let mut machine = TakeOver::new(OWN);
-    assert!(machine.told(told(coordinators, complete_from)));
-    machine.seen(at(0), seen(work, owner, 7));
+    assert!(machine.members(coordinator_list(coordinators, complete_from)));
+    machine.observed(at(0), observed(operation, owner, 7));
     let tried = tries_at(&mut machine, at(0));
-    let want = want.map(|after| (at(after), seen(work, owner, 7)));
-    assert_eq!(tried, want, "{coordinators:?}, complete from {complete_from:?}, a work of {owner}, rank {rank}");
+    let want = want.map(|after| (at(after), observed(operation, owner, 7)));
+    assert_eq!(tried, want, "{coordinators:?}, complete from {complete_from:?}, an operation of {owner}, rank {rank}");
 }
 
 #[test]
-fn work_is_taken_only_from_who_went_and_by_whoever_it_is_for() {
-    use Standing::{Gone, Keeps, Takes, Unreachable};
+fn only_orphans_are_taken_in_rendezvous_order() {
+    use CoordinatorStatus::{Gone, NotServing, Serving, Unreachable};
     let long_ago = Some(Mono::default());
-    let (settle, turn) = (ms(SETTLE), ms(TURN));
-    check(&[("other", Takes)], long_ago, "other", 0, None);
-    check(&[("other", Keeps)], long_ago, "other", 0, None);
+    let (settle, stagger) = (ms(SETTLE), ms(STAGGER));
+    check(&[("other", Serving)], long_ago, "other", 0, None);
+    check(&[("other", NotServing)], long_ago, "other", 0, None);
     check(&[("other", Gone)], long_ago, OWN, 0, None);
     check(&[("other", Gone)], long_ago, "other", 0, Some(0));
     check(&[("other", Unreachable)], long_ago, "other", 0, Some(settle));
@@ -69,87 +75,92 @@ fn work_is_taken_only_from_who_went_and_by_whoever_it_is_for() {
     check(&[], Some(at(3000)), "nobody", 0, Some(3000));
     check(&[("other", Gone)], None, "other", 0, None);
     // Other coordinators are alive, and come first for this operation.
-    let four = [("other", Gone), ("a", Takes), ("b", Takes), ("c", Keeps)];
+    let four = [("other", Gone), ("a", Serving), ("b", Serving), ("c", NotServing)];
     check(&four, long_ago, "other", 0, Some(0));
-    check(&four, long_ago, "other", 1, Some(turn));
-    check(&four, long_ago, "other", 2, Some(2 * turn));
-    check(&[("other", Unreachable), ("a", Takes)], long_ago, "other", 1, Some(settle + turn));
+    check(&four, long_ago, "other", 1, Some(stagger));
+    check(&four, long_ago, "other", 2, Some(2 * stagger));
+    check(&[("other", Unreachable), ("a", Serving)], long_ago, "other", 1, Some(settle + stagger));
 }
 
 #[test]
-fn a_journal_that_moves_outweighs_what_liveness_says() {
-    let work = work_for(0, &[]);
+fn journal_progress_outweighs_suspicion() {
+    let operation = operation_for(0, &[]);
     let mut machine = TakeOver::new(OWN);
-    machine.told(told(&[("other", Standing::Unreachable)], Some(Mono::default())));
-    machine.seen(at(0), seen(work, "other", 1));
+    machine.members(coordinator_list(&[("other", CoordinatorStatus::Unreachable)], Some(Mono::default())));
+    machine.observed(at(0), observed(operation, "other", 1));
     for step in 1..10 {
-        assert_eq!(machine.look(at(step * 400)).take, Vec::new(), "it moves");
-        machine.moved(at(step * 400), work, Revision::from_u64(1 + step));
+        assert_eq!(machine.poll(at(step * 400)).take, Vec::new(), "its journal is advancing");
+        machine.journal_changed(at(step * 400), operation, Revision::from_u64(1 + step));
     }
-    // Old news changes nothing.
-    assert!(!machine.moved(at(3900), work, Revision::from_u64(3)));
-    assert_eq!(tries_at(&mut machine, at(3900)), Some((at(3600) + SETTLE, seen(work, "other", 10))));
-    // The store was ahead of what this one had seen.
-    machine.tried(at(4200), work, Tried::Moved(seen(work, "other", 11)));
-    assert_eq!(tries_at(&mut machine, at(4200)), Some((at(4200) + SETTLE, seen(work, "other", 11))));
-    // Its owner is alive again; and once its end is seen, there is no need to wait.
-    machine.tried(at(5000), work, Tried::NotNow);
-    machine.told(told(&[("other", Standing::Takes)], Some(Mono::default())));
-    assert_eq!((machine.look(at(90_000)), machine.is_idle()), (Look::default(), true));
-    machine.told(told(&[("other", Standing::Gone)], Some(Mono::default())));
-    machine.seen(at(90_000), seen(work, "other", 12));
-    assert_eq!(machine.look(at(90_000)).take, vec![seen(work, "other", 12)]);
-    machine.tried(at(90_001), work, Tried::Taken);
-    assert_eq!((machine.look(at(99_000)), machine.is_idle()), (Look::default(), true));
+    // A stale event changes nothing.
+    assert!(!machine.journal_changed(at(3900), operation, Revision::from_u64(3)));
+    assert_eq!(tries_at(&mut machine, at(3900)), Some((at(3600) + SETTLE, observed(operation, "other", 10))));
+    // The store had a newer state than this coordinator had seen.
+    machine.attempted(at(4200), operation, AttemptResult::Moved(observed(operation, "other", 11)));
+    assert_eq!(tries_at(&mut machine, at(4200)), Some((at(4200) + SETTLE, observed(operation, "other", 11))));
+    // Its owner is alive again; and once it is known to be dead, there is no need to wait.
+    machine.attempted(at(5000), operation, AttemptResult::NotNow);
+    machine.members(coordinator_list(&[("other", CoordinatorStatus::Serving)], Some(Mono::default())));
+    assert_eq!((machine.poll(at(90_000)), machine.is_idle()), (TakeOverPlan::default(), true));
+    machine.members(coordinator_list(&[("other", CoordinatorStatus::Gone)], Some(Mono::default())));
+    machine.observed(at(90_000), observed(operation, "other", 12));
+    assert_eq!(machine.poll(at(90_000)).take, vec![observed(operation, "other", 12)]);
+    machine.attempted(at(90_001), operation, AttemptResult::Taken);
+    assert_eq!((machine.poll(at(99_000)), machine.is_idle()), (TakeOverPlan::default(), true));
 }
 
 #[test]
 fn mutual_suspects_back_off_from_taking_over() {
     let names = ["a", "b"];
-    let work = work_for(0, &[]);
+    let operation = operation_for(0, &[]);
     let mut machines = names.map(|name| {
         let mut machine = TakeOver::new(name);
         let other = if name == "a" { "b" } else { "a" };
-        machine.told(told(&[(other, Standing::Unreachable)], Some(Mono::default())));
+        machine.members(coordinator_list(&[(other, CoordinatorStatus::Unreachable)], Some(Mono::default())));
         machine
     });
     let (mut owner, mut now, mut taken) = (0, at(0), Vec::new());
     for mark in 1..9 {
         let taker = 1 - owner;
-        machines[taker].seen(now, seen(work, names[owner], mark));
+        machines[taker].observed(now, observed(operation, names[owner], mark));
         let (when, _) = tries_at(&mut machines[taker], now).unwrap();
-        machines[taker].tried(when, work, Tried::Taken);
-        machines[owner].lost(when, work);
+        machines[taker].attempted(when, operation, AttemptResult::Taken);
+        machines[owner].lost(when, operation);
         taken.push(ms(when.since(now)));
         (owner, now) = (taker, when);
     }
     assert_eq!(taken, [500, 1000, 1000, 2000, 2000, 4000, 4000, 8000]);
-    machines[0].ended(work);
-    machines[0].seen(now, seen(work, "b", 99));
-    assert_eq!(tries_at(&mut machines[0], now).map(|(when, _)| when), Some(now + SETTLE), "that is over with the work");
+    machines[0].ended(operation);
+    machines[0].observed(now, observed(operation, "b", 99));
+    assert_eq!(
+        tries_at(&mut machines[0], now).map(|(when, _)| when),
+        Some(now + SETTLE),
+        "the backoff ends with the operation"
+    );
 }
 
 #[test]
 fn take_over_tries_a_bounded_number_at_a_time() {
     let mut machine = TakeOver::new(OWN);
-    assert_eq!(machine.look(at(0)), Look::default());
-    machine.told(told(&[("other", Standing::Gone)], Some(Mono::default())));
-    let works: Vec<WorkId> = (1..=100).map(|number| WorkId::from_uuid(Uuid::from_u128(number))).collect();
-    for work in &works {
-        machine.seen(at(0), seen(*work, "other", 1));
+    assert_eq!(machine.poll(at(0)), TakeOverPlan::default());
+    machine.members(coordinator_list(&[("other", CoordinatorStatus::Gone)], Some(Mono::default())));
+    let operations: Vec<OperationId> =
+        (1..=100).map(|number| OperationId::from_uuid(Uuid::from_u128(number))).collect();
+    for operation in &operations {
+        machine.observed(at(0), observed(*operation, "other", 1));
     }
     let mut tried = BTreeSet::new();
     loop {
-        let look = machine.look(at(0));
+        let look = machine.poll(at(0));
         if look.take.is_empty() {
             break;
         }
-        assert_eq!(look.take.len(), AT_ONCE.min(works.len() - tried.len()));
-        assert_eq!(machine.look(at(0)), Look::default(), "one after the other");
+        assert_eq!(look.take.len(), CONCURRENT_MAX.min(operations.len() - tried.len()));
+        assert_eq!(machine.poll(at(0)), TakeOverPlan::default(), "one after the other");
         for attempt in look.take {
-            assert!(tried.insert(attempt.work));
-            machine.tried(at(0), attempt.work, Tried::Taken);
+            assert!(tried.insert(attempt.operation));
+            machine.attempted(at(0), attempt.operation, AttemptResult::Taken);
         }
     }
-    assert_eq!((tried.len(), machine.look(at(0)), machine.is_idle()), (100, Look::default(), true));
+    assert_eq!((tried.len(), machine.poll(at(0)), machine.is_idle()), (100, TakeOverPlan::default(), true));
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use world::World;
 use world::os::OsHost;
-use world_sim::hurry::Hurry;
+use world_sim::hurry::FastClock;
 
 use super::*;
 use crate::{ListenError, Listener};
@@ -49,26 +49,26 @@ async fn over_tcp(address: SocketAddr) -> std::io::Result<Message> {
 }
 
 #[tokio::test]
-async fn who_holds_many_connections_keeps_out_nobody() {
+async fn many_idle_connections_do_not_block_clients() {
     let (world, address) = start().await;
     let mut held = Vec::new();
     for _ in 0..600 {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        // Half a length, and then nothing.
+        // Send half of the length prefix, then stall.
         stream.write_all(&[0]).await.unwrap();
         held.push(stream);
     }
-    // Well before any of them has been quiet for too long.
-    let told = world.timeout(Duration::from_secs(3), over_tcp(address)).await.unwrap().unwrap();
-    assert_eq!(told.answers.len(), 1);
+    // Well before any of them reaches the idle timeout.
+    let response = world.timeout(Duration::from_secs(3), over_tcp(address)).await.unwrap().unwrap();
+    assert_eq!(response.answers.len(), 1);
     let ended = world.timeout(PATIENCE, held[0].read_u8()).await.unwrap();
-    assert!(ended.is_err(), "the oldest made room");
+    assert!(ended.is_err(), "the oldest connection was evicted");
 }
 
 #[tokio::test]
-async fn a_connection_has_its_questions_and_its_time() {
+async fn connection_has_query_limit_and_idle_timeout() {
     let real = OsHost::world(tokio::runtime::Handle::current(), Path::new("/nonexistent"));
-    let (hurry, world) = Hurry::new(real);
+    let (hurry, world) = FastClock::new(real);
     let address = serve(&world).await;
     let mut busy = TcpStream::connect(address).await.unwrap();
     let asking = async {
@@ -105,27 +105,27 @@ async fn garbage_is_dropped_and_the_next_is_answered() {
     for garbage in [&b""[..], b"hello", &[0xff; 60], &[0x80; 9000]] {
         socket.send(garbage).await.unwrap();
     }
-    let asked = question(&format!("store.{CELL}"), RecordType::A);
-    socket.send(&asked.to_vec().unwrap()).await.unwrap();
+    let query = question(&format!("store.{CELL}"), RecordType::A);
+    socket.send(&query.to_vec().unwrap()).await.unwrap();
     let mut answer = vec![0; 2000];
-    let told = async {
+    let response = async {
         loop {
             let length = socket.recv(&mut answer).await.unwrap();
-            if let Ok(told) = Message::from_vec(&answer[..length])
-                && told.metadata.id == asked.metadata.id
+            if let Ok(response) = Message::from_vec(&answer[..length])
+                && response.metadata.id == query.metadata.id
             {
-                return told;
+                return response;
             }
         }
     };
-    assert_eq!(world.timeout(PATIENCE, told).await.unwrap().answers.len(), 1);
+    assert_eq!(world.timeout(PATIENCE, response).await.unwrap().answers.len(), 1);
 }
 
 #[tokio::test]
-async fn an_address_in_use_and_a_cell_without_a_name_are_refused() {
+async fn used_address_and_invalid_cell_name_are_refused() {
     let (world, address) = start().await;
     let again = Listener::bind(address).await.err().unwrap();
-    assert!(matches!(again, ListenError::Address { address: told, .. } if told == address));
+    assert!(matches!(again, ListenError::Address { address: response, .. } if response == address));
     let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let nameless = listener.serve(&world, &"x".repeat(64), Directory::new(), || TTL).unwrap_err();
     assert!(matches!(nameless, ListenError::Cell { .. }));

@@ -1,7 +1,7 @@
-//! Resolvers of the system's own kind: `dig`, and what programs call (`getaddrinfo`), in a network namespace whose
-//! resolv.conf names this server.
+//! Tests with the system's resolvers, `dig` and `getaddrinfo`, in a network namespace whose resolv.conf names this
+//! server.
 //!
-//! The test starts itself again inside the namespace, where port 53 is free and the machine's resolver is far away.
+//! The test reruns itself inside the namespace, where port 53 is free and the machine's resolver is unreachable.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -47,13 +47,13 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        // Whatever is left of them; the test's own failure is what is worth telling.
+        // Best-effort cleanup: its errors must not hide the test's own failure.
         let _done = Command::new("ip").args(["netns", "delete", &self.name]).status();
         let _done = std::fs::remove_dir_all(self.etc());
     }
 }
 
-/// What a command prints. One that is missing fails the test.
+/// Runs a command and returns its output. A missing program fails the test.
 fn run(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output();
     let output = output.unwrap_or_else(|error| panic!("{program} is needed and cannot be run: {error}"));
@@ -71,8 +71,8 @@ fn the_systems_own_resolvers_find_everybody() {
     let myself = std::env::current_exe().unwrap();
     let (inside, myself) = (format!("{INSIDE}=1"), myself.to_str().unwrap());
     let command = ["netns", "exec", &lab.name, "env", &inside, myself, "--exact", TEST, "--nocapture"];
-    let said = run("ip", &command);
-    assert!(said.contains("1 passed"), "{said}");
+    let output = run("ip", &command);
+    assert!(output.contains("1 passed"), "{output}");
 }
 
 fn inside() {
@@ -94,13 +94,13 @@ fn inside() {
     dig();
     getaddrinfo();
 
-    // It moves: who asks again when the answer has lost its validity is told so.
+    // The process changes its address: a query after the TTL gets the new one.
     let moved = control("main", "10.1.0.77:7000");
     directory.apply(10, at(11), [names::Change::Put(Arc::new(moved))]).unwrap();
     answers_from(11);
     assert_eq!(addresses("main.control"), "10.1.0.77");
 
-    // Too many for a datagram: both go on over TCP by themselves.
+    // Too many for a datagram: both resolvers fall back to TCP.
     let many = (0..150).map(|i| Arc::new(control(&format!("c{i}"), &format!("10.2.0.{}:7000", i + 1))));
     directory.replace(at(12), many);
     answers_from(12);
@@ -120,9 +120,9 @@ fn dig() {
     for over in ["+notcp", "+tcp"] {
         let check = |name: &str, kind: &str, expected: &str| {
             let full = if name.is_empty() { CELL.to_owned() } else { format!("{name}.{CELL}") };
-            let mut said: Vec<String> = short(&[over, &full, kind]).lines().map(str::to_owned).collect();
-            said.sort();
-            assert_eq!(said.join(" | "), expected, "{over} {name} {kind}");
+            let mut output: Vec<String> = short(&[over, &full, kind]).lines().map(str::to_owned).collect();
+            output.sort();
+            assert_eq!(output.join(" | "), expected, "{over} {name} {kind}");
         };
         check("", "SOA", &format!("names.{CELL}. hostmaster.{CELL}. 10 3600 600 86400 1"));
         check("", "NS", &format!("names.{CELL}."));
@@ -163,7 +163,7 @@ fn getaddrinfo() {
     assert_eq!(addresses("nobody.control"), "none");
 }
 
-/// What a program that knows nothing of DNS is told.
+/// The addresses that `getaddrinfo` returns to a program.
 fn addresses(name: &str) -> String {
     let program = format!(
         "import socket\n\

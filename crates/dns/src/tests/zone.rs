@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, RecordType};
-use names::{Cause, Dying, Listing, Status};
+use names::{Cause, DeathEvidence, Listing, Status};
 use pki::Role;
 use world::Wall;
 
@@ -25,14 +25,17 @@ fn unreachable() -> Status {
 }
 
 fn gone() -> [Status; 2] {
-    [Status::Dead { since: SINCE, seen: Dying::Refused, by: "liveness/l".into() }, Status::Left { since: SINCE }]
+    [
+        Status::Dead { since: SINCE, seen: DeathEvidence::Refused, by: "liveness/l".into() },
+        Status::Left { since: SINCE },
+    ]
 }
 
 /// Asks for `NAME TYPE`, below the cell, and compares.
-fn check(zone: &Zone, asked: &str, expected: &str) {
-    let (text, kind) = asked.split_once(' ').unwrap();
+fn check(zone: &Zone, query: &str, expected: &str) {
+    let (text, kind) = query.split_once(' ').unwrap();
     let full = if text == "@" { CELL.to_owned() } else { format!("{text}.{CELL}") };
-    assert_eq!(short(&ask(zone, &full, kind.parse().unwrap())), expected, "{asked}");
+    assert_eq!(short(&ask(zone, &full, kind.parse().unwrap())), expected, "{query}");
 }
 
 #[test]
@@ -67,9 +70,9 @@ fn every_name_has_its_records() {
 }
 
 #[test]
-fn what_is_not_there_is_told_from_what_has_no_such_records() {
+fn nxdomain_is_distinguished_from_nodata() {
     let zone = zone([control("main", "10.0.0.1:7000"), agent("n1", "10.0.0.3:7002")]);
-    for (asked, expected) in [
+    for (query, expected) in [
         ("main.control AAAA", "NoData"),
         ("main.control SRV", "NoData"),
         ("@ A", "NoData"),
@@ -83,7 +86,7 @@ fn what_is_not_there_is_told_from_what_has_no_such_records() {
         ("* A", "NXDomain"),
         (r"main\.control A", "NXDomain"),
     ] {
-        check(&zone, asked, expected);
+        check(&zone, query, expected);
     }
     for transfer in [RecordType::AXFR, RecordType::IXFR] {
         assert_eq!(ask(&zone, CELL, transfer).code, ResponseCode::Refused);
@@ -119,10 +122,10 @@ fn suspected_processes_are_called_only_as_a_last_resort() {
     check(&both, "b.control A", "10.0.0.2");
     check(&zone([is(a(), suspected()), is(b(), suspected())]), "store A", "10.0.0.1 | 10.0.0.2");
     check(&zone([is(a(), suspected()), is(b(), unreachable())]), "store A", "10.0.0.1");
-    let nobody = zone([Listing { serving: false, ..a() }, is(b(), unreachable())]);
-    check(&nobody, "store A", "NXDomain");
-    check(&nobody, "_store._tcp SRV", "NXDomain");
-    check(&nobody, "a.control A", "10.0.0.1");
+    let none_callable = zone([Listing { serving: false, ..a() }, is(b(), unreachable())]);
+    check(&none_callable, "store A", "NXDomain");
+    check(&none_callable, "_store._tcp SRV", "NXDomain");
+    check(&none_callable, "a.control A", "10.0.0.1");
     for status in gone() {
         check(&zone([is(a(), status.clone())]), "store A", "NXDomain");
         check(&zone([is(a(), status)]), "a.control A", "NXDomain");
@@ -130,12 +133,12 @@ fn suspected_processes_are_called_only_as_a_last_resort() {
 }
 
 #[test]
-fn a_node_is_there_until_its_agent_is_dead_or_has_left() {
+fn node_is_listed_until_its_agent_is_dead_or_left() {
     let n1 = || agent("n1", "10.0.0.3:1");
     for status in [Status::Alive, suspected(), unreachable()] {
         let zone = zone([is(n1(), status)]);
-        for asked in ["n1.node A", "n1.agent A", "agent A", "host-of-n1.machine A"] {
-            check(&zone, asked, "10.0.0.3");
+        for query in ["n1.node A", "n1.agent A", "agent A", "host-of-n1.machine A"] {
+            check(&zone, query, "10.0.0.3");
         }
     }
     for status in gone() {
@@ -153,7 +156,7 @@ fn several_agents_of_a_machine_are_one_machine() {
 }
 
 #[test]
-fn an_endpoint_that_says_nothing_to_others_is_left_out() {
+fn unusable_endpoints_are_omitted() {
     let zone = zone([control("a", "0.0.0.0:1"), control("b", "[::]:1"), control("c", ""), control("d", "host:1")]);
     check(&zone, "store A", "NXDomain");
     check(&zone, "a.control A", "NXDomain");
@@ -163,7 +166,7 @@ fn an_endpoint_that_says_nothing_to_others_is_left_out() {
 }
 
 #[test]
-fn what_moves_less_lasts_longer() {
+fn node_records_have_a_longer_ttl() {
     let zone = zone([control("main", "10.0.0.1:1"), agent("n1", "10.0.0.3:1")]);
     let lasts =
         |text: &str, kind, ttl| zone.answer(&Query::query(name(&format!("{text}.{CELL}")), kind), ttl).answers[0].ttl;
@@ -177,7 +180,7 @@ fn what_moves_less_lasts_longer() {
 }
 
 #[test]
-fn of_very_many_the_least_loaded_are_told() {
+fn large_sets_list_the_least_loaded() {
     let many = |load: fn(u32) -> u32| {
         (0..1000_u32).map(move |i| Listing {
             load: load(i),

@@ -10,16 +10,16 @@ use parking_lot::Mutex;
 use world::World;
 
 use super::paths::Paths;
-use super::{Card, Net, Plugged};
+use super::{Net, NetInventory, NicBackend};
 use crate::layout::off_thread;
 
 pub(crate) struct NodeNetworks {
     node: Arc<NodeNet>,
-    /// The node's public key for the encrypted way to others, or why there is none.
+    /// The node's WireGuard public key, or why there is none.
     key: Result<String, String>,
     world: World,
     paths: Arc<Paths>,
-    /// The host's bridges, as they were found last.
+    /// The host's bridges, as last seen.
     bridges: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -31,10 +31,10 @@ impl NodeNetworks {
         Ok(NodeNetworks { node: Arc::new(node), key, world: world.clone(), paths: Arc::default(), bridges })
     }
 
-    /// Tells `watcher` when the host has other bridges.
+    /// Notifies `watcher` when the host's bridges change.
     fn follow_bridges(&self, watcher: &Arc<dyn Watcher>) {
         let (bridges, watcher) = (Arc::downgrade(&self.bridges), Arc::clone(watcher));
-        let look = move || {
+        let refresh = move || {
             let Some(known) = bridges.upgrade() else { return false };
             match node_net::bridges() {
                 Ok(found) => {
@@ -43,22 +43,22 @@ impl NodeNetworks {
                         watcher.changed();
                     }
                 }
-                Err(error) => tracing::warn!(%error, "the host's bridges cannot be found out"),
+                Err(error) => tracing::warn!(%error, "cannot list the host's bridges"),
             }
             true
         };
-        if let Err(error) = node_net::when_devices_change(look) {
+        if let Err(error) = node_net::when_devices_change(refresh) {
             tracing::warn!(%error, "new bridges of the host are noticed only after a restart");
         }
     }
 
     async fn on<T: Send + 'static>(
         &self,
-        what: &str,
-        act: impl FnOnce(&NodeNet) -> Result<T, NetError> + Send + 'static,
+        name: &str,
+        action: impl FnOnce(&NodeNet) -> Result<T, NetError> + Send + 'static,
     ) -> Result<T, DriverError> {
         let node = Arc::clone(&self.node);
-        off_thread(what, move || act(&node).map_err(DriverError::from)).await
+        off_thread(name, move || action(&node).map_err(DriverError::from)).await
     }
 }
 
@@ -90,7 +90,7 @@ impl Net for NodeNetworks {
 
     async fn ensure(&self, network: &NetworkState) -> Result<(), DriverError> {
         let wanted = network.clone();
-        self.on("make a network", move |node| node.ensure(&wanted)).await?;
+        self.on("create a network", move |node| node.ensure(&wanted)).await?;
         self.paths.note(self.world.now(), network);
         Ok(())
     }
@@ -99,23 +99,23 @@ impl Net for NodeNetworks {
         self.on("remove a network", move |node| node.remove(network)).await
     }
 
-    async fn stand_by(&self, nic: &Nic) -> Result<Card, DriverError> {
+    async fn stand_by(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
         let (network, port) = (nic.network, nic.port);
-        self.on("make the tap of a port", move |node| node.stand_by(network, port)).await.map(Card::Tap)
+        self.on("create the tap of a port", move |node| node.stand_by(network, port)).await.map(NicBackend::Tap)
     }
 
-    async fn plug(&self, nic: &Nic) -> Result<Card, DriverError> {
+    async fn plug(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
         let (network, port) = (nic.network, nic.port);
-        self.on("plug a port", move |node| node.plug(network, port)).await.map(Card::Tap)
+        self.on("plug a port", move |node| node.plug(network, port)).await.map(NicBackend::Tap)
     }
 
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError> {
         self.on("unplug a port", move |node| node.unplug(network, port)).await
     }
 
-    async fn found(&self) -> Result<Plugged, DriverError> {
-        let found = self.on("look at networks", NodeNet::found).await?;
-        Ok(Plugged {
+    async fn inventory(&self) -> Result<NetInventory, DriverError> {
+        let found = self.on("list networks", NodeNet::found).await?;
+        Ok(NetInventory {
             networks: found.iter().map(|network| network.id).collect(),
             taps: Some(found.into_iter().flat_map(|network| network.taps).collect()),
         })

@@ -1,6 +1,6 @@
-//! Whether packets get through to the hosts that share networks with this one: tried at the first contact, when nothing comes back
-//! any more, and again while they are lost. A host's firewall or a switch may swallow all of them, or only the large ones, and
-//! nobody else would say so.
+//! Probes the paths to the hosts that share networks with this one: at first contact, when replies stop, and repeatedly
+//! while packets are lost. A host's firewall or a switch may drop all packets, or only large ones, and nothing else
+//! would report that.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,66 +15,66 @@ use world::{Mono, World};
 
 use crate::layout::off_thread;
 
-/// The other host may hear of this one a little later.
-const FIRST: Duration = Duration::from_secs(3);
-const AGAIN: Duration = Duration::from_secs(30);
-/// How often it is looked whether all that was sent has been in vain. Nothing is sent for that.
-const LOOK: Duration = Duration::from_secs(30);
-/// For how long WireGuard uses keys, at most.
-const KEYS_LAST: Duration = Duration::from_secs(180);
-/// What a host says is believed after so many tries.
+/// The other host may learn of this one a little later.
+const FIRST_PROBE_DELAY: Duration = Duration::from_secs(3);
+const REPROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// How often traffic counters are checked for unanswered traffic. The check sends nothing.
+const TRAFFIC_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The maximum lifetime of WireGuard session keys.
+const KEY_LIFETIME: Duration = Duration::from_secs(180);
+/// A failure is reported after this many probes.
 const TRIES: u32 = 3;
-/// A packet that gets through anywhere.
+/// A packet size that passes any path.
 const SMALL: u16 = 100;
-/// What VXLAN puts around a packet of a network, over IPv6.
-const AROUND: u16 = 70;
-/// Hosts that are named; of further ones there is only a number.
+/// The VXLAN encapsulation overhead over IPv6.
+const VXLAN_OVERHEAD: u16 = 70;
+/// The maximum number of hosts named in a report; further ones are only counted.
 const NAMED_MAX: usize = 5;
 
-/// How far packets get.
+/// The status of the path to a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum PathStatus {
     /// Not known yet.
-    Untried,
-    /// All get through.
+    Unknown,
+    /// All packets pass.
     Open,
-    /// Only those that are smaller than this.
-    Narrow(u16),
-    /// None does.
-    Shut,
+    /// Only packets smaller than this pass.
+    MtuLimited(u16),
+    /// No packet passes.
+    Blocked,
 }
 
 /// A host that shares a network with this one.
 #[derive(Clone, Debug)]
-struct Contact {
+struct PeerPath {
     address: IpAddr,
-    /// Whether it must answer. Without encryption its firewall may have reasons not to.
-    is_ours: bool,
-    /// The largest packets that go there.
+    /// Whether it must answer probes. Without encryption its firewall may legitimately drop them.
+    is_encrypted: bool,
+    /// The largest packet size sent to it.
     bytes: u16,
-    way: Way,
+    status: PathStatus,
     tries: u32,
     due: Option<Mono>,
     traffic: Traffic,
-    /// When it was seen that the two had agreed on keys.
-    agreed: Mono,
+    /// When a WireGuard handshake with it was last observed.
+    last_handshake: Mono,
 }
 
 #[derive(Default)]
 struct State {
-    contacts: BTreeMap<String, Contact>,
+    contacts: BTreeMap<String, PeerPath>,
     watcher: Option<Arc<dyn Watcher>>,
 }
 
-/// The ways from this host to others.
+/// The paths from this host to others.
 #[derive(Default)]
 pub(super) struct Paths {
     state: Mutex<State>,
-    news: Notify,
+    changed: Notify,
 }
 
 impl Paths {
-    /// Tries what there is to try from now on, and tells `watcher` of what is new.
+    /// Starts probing, and notifies `watcher` of changes.
     pub(super) fn follow(self: &Arc<Self>, world: &World, node: &Arc<NodeNet>, watcher: &Arc<dyn Watcher>) {
         let first = self.state.lock().watcher.replace(Arc::clone(watcher)).is_none();
         if first {
@@ -83,91 +83,92 @@ impl Paths {
         }
     }
 
-    /// Takes note of the hosts that `network` is on.
+    /// Registers the hosts that `network` is on.
     pub(super) fn note(&self, now: Mono, network: &NetworkState) {
-        let underlay = &network.beyond.underlay;
-        let places = network.beyond.places.iter().flat_map(|places| places.values());
-        let bytes = network.spec.mtu.saturating_add(AROUND);
+        let underlay = &network.remote.underlay;
+        let locations = network.remote.locations.iter().flat_map(|locations| locations.values());
+        let bytes = network.spec.mtu.saturating_add(VXLAN_OVERHEAD);
         let mut state = self.state.lock();
         let before = state.contacts.len();
         let mut changed = false;
-        state
-            .contacts
-            .retain(|name, contact| underlay.peers.get(name).is_some_and(|peer| peer.frames.ip() == contact.address));
-        for place in places {
-            let Some(peer) = underlay.peers.get(&*place.node) else { continue };
-            let fresh = Contact {
-                address: peer.frames.ip(),
-                is_ours: peer.tunnel.is_some(),
+        state.contacts.retain(|name, contact| {
+            underlay.peers.get(name).is_some_and(|peer| peer.vxlan_endpoint.ip() == contact.address)
+        });
+        for location in locations {
+            let Some(peer) = underlay.peers.get(&*location.node) else { continue };
+            let fresh = PeerPath {
+                address: peer.vxlan_endpoint.ip(),
+                is_encrypted: peer.tunnel.is_some(),
                 bytes,
-                way: Way::Untried,
+                status: PathStatus::Unknown,
                 tries: 0,
-                due: Some(now + FIRST),
+                due: Some(now + FIRST_PROBE_DELAY),
                 traffic: Traffic::default(),
-                agreed: now,
+                last_handshake: now,
             };
-            match state.contacts.get_mut(&*place.node) {
+            match state.contacts.get_mut(&*location.node) {
                 Some(known) if known.bytes >= bytes => {}
-                Some(known) => (*known, changed) = (Contact { way: known.way, ..fresh }, true),
-                None => changed = state.contacts.insert(place.node.to_string(), fresh).is_none(),
+                Some(known) => (*known, changed) = (PeerPath { status: known.status, ..fresh }, true),
+                None => changed = state.contacts.insert(location.node.to_string(), fresh).is_none(),
             }
         }
         if changed || before != state.contacts.len() {
-            self.news.notify_one();
+            self.changed.notify_one();
         }
     }
 
-    /// What does not get through, in words; `None`: nothing of that kind is known.
+    /// Describes the paths that lose packets; `None`: no such path is known.
     pub(super) fn describe(&self) -> Option<String> {
         let state = self.state.lock();
-        let sayings: Vec<String> = state.contacts.iter().filter_map(|(name, contact)| contact.saying(name)).collect();
-        let more = sayings.len().saturating_sub(NAMED_MAX);
+        let problems: Vec<String> = state.contacts.iter().filter_map(|(name, contact)| contact.problem(name)).collect();
+        let more = problems.len().saturating_sub(NAMED_MAX);
         let rest = (more > 0).then(|| format!("and {more} more like these"));
-        let words: Vec<String> = sayings.into_iter().take(NAMED_MAX).chain(rest).collect();
+        let words: Vec<String> = problems.into_iter().take(NAMED_MAX).chain(rest).collect();
         (!words.is_empty()).then(|| words.join("; "))
     }
 
-    /// Has those tried to whom something was sent since the last time, and who seem not to have got it: nothing has come from
-    /// them, or only calls for new keys.
+    /// Schedules a probe of each host that was sent traffic since the last check and seems not to have received it: it
+    /// sent nothing back, or only handshake initiations.
     fn compare(&self, now: Mono, counted: &BTreeMap<IpAddr, Traffic>) {
         for contact in self.state.lock().contacts.values_mut() {
             let Some(traffic) = counted.get(&contact.address).copied() else { continue };
             let before = std::mem::replace(&mut contact.traffic, traffic);
-            if traffic.agreed != before.agreed {
-                contact.agreed = now;
+            if traffic.last_handshake != before.last_handshake {
+                contact.last_handshake = now;
             }
-            let is_silent = traffic.received == before.received || now.since(contact.agreed) > KEYS_LAST;
+            let is_silent = traffic.received == before.received || now.since(contact.last_handshake) > KEY_LIFETIME;
             if traffic.sent > before.sent && is_silent {
                 contact.due = contact.due.or(Some(now));
             }
         }
     }
 
-    /// Whether there is anybody whose traffic is counted.
+    /// Whether any host has traffic counters.
     fn has_counted(&self) -> bool {
-        self.state.lock().contacts.values().any(|contact| contact.is_ours)
+        self.state.lock().contacts.values().any(|contact| contact.is_encrypted)
     }
 
-    /// Who is to be tried next, and when.
-    fn next(&self) -> Option<(Mono, String, Contact)> {
+    /// The next host to probe, and when.
+    fn next(&self) -> Option<(Mono, String, PeerPath)> {
         let state = self.state.lock();
         let due = state.contacts.iter().filter_map(|(name, contact)| Some((contact.due?, name, contact)));
         due.min_by_key(|(due, ..)| *due).map(|(due, name, contact)| (due, name.clone(), contact.clone()))
     }
 
-    /// Takes note of how a try went; tells of it if that changes what is to be said.
-    fn tried(&self, now: Mono, name: &str, tried: &Contact, way: Way) {
+    /// Records the result of a probe, and notifies the watcher if the report changes.
+    fn record_probe(&self, now: Mono, name: &str, tried: &PeerPath, status: PathStatus) {
         let mut state = self.state.lock();
         let Some(contact) = state.contacts.get_mut(name).filter(|known| known.address == tried.address) else { return };
-        let before = contact.saying(name);
-        contact.tries = if way == Way::Open { 0 } else { contact.tries + 1 };
-        if way == Way::Open || contact.tries >= TRIES {
-            contact.way = way;
+        let before = contact.problem(name);
+        contact.tries = if status == PathStatus::Open { 0 } else { contact.tries + 1 };
+        if status == PathStatus::Open || contact.tries >= TRIES {
+            contact.status = status;
         }
         if contact.bytes == tried.bytes {
-            contact.due = (way != Way::Open).then_some(now + if contact.tries < TRIES { FIRST } else { AGAIN });
+            contact.due = (status != PathStatus::Open)
+                .then_some(now + if contact.tries < TRIES { FIRST_PROBE_DELAY } else { REPROBE_INTERVAL });
         }
-        let watcher = if contact.saying(name) == before { None } else { state.watcher.clone() };
+        let watcher = if contact.problem(name) == before { None } else { state.watcher.clone() };
         drop(state);
         if let Some(watcher) = watcher {
             watcher.changed();
@@ -175,25 +176,25 @@ impl Paths {
     }
 }
 
-impl Contact {
-    fn saying(&self, name: &str) -> Option<String> {
-        match self.way {
-            Way::Untried | Way::Open => None,
-            Way::Narrow(bytes) => Some(format!("packets of {bytes} bytes are lost on the way to {name}")),
-            Way::Shut if self.is_ours => Some(format!("nothing gets through to {name}")),
-            Way::Shut => None,
+impl PeerPath {
+    fn problem(&self, name: &str) -> Option<String> {
+        match self.status {
+            PathStatus::Unknown | PathStatus::Open => None,
+            PathStatus::MtuLimited(bytes) => Some(format!("packets of {bytes} bytes are lost on the way to {name}")),
+            PathStatus::Blocked if self.is_encrypted => Some(format!("nothing gets through to {name}")),
+            PathStatus::Blocked => None,
         }
     }
 }
 
-/// It must not keep `node`: a driver that is dropped gives up the ports of its networks' services.
+/// Must not keep `node` alive: a dropped driver releases the ports of its networks' services.
 async fn run(paths: Weak<Paths>, node: Weak<NodeNet>, world: World) {
-    let mut questions: u16 = 0;
-    let mut look = world.now() + LOOK;
+    let mut probe_id: u16 = 0;
+    let mut next_check = world.now() + TRAFFIC_CHECK_INTERVAL;
     while let Some(these) = paths.upgrade() {
         let now = world.now();
-        if now >= look {
-            look = now + LOOK;
+        if now >= next_check {
+            next_check = now + TRAFFIC_CHECK_INTERVAL;
             let Some(node) = node.upgrade() else { return };
             match off_thread("count traffic", move || Ok(node.traffic()?)).await {
                 Ok(counted) => these.compare(now, &counted),
@@ -202,40 +203,40 @@ async fn run(paths: Weak<Paths>, node: Weak<NodeNet>, world: World) {
         }
         let next = these.next();
         let Some((_, name, contact)) = next.as_ref().filter(|(due, ..)| *due <= now) else {
-            let looks = these.has_counted().then_some(look);
+            let looks = these.has_counted().then_some(next_check);
             let wake = next.iter().map(|(due, ..)| *due).chain(looks).min();
             match wake {
-                Some(wake) => drop(world.timeout(wake.since(now), these.news.notified()).await),
-                None => these.news.notified().await,
+                Some(wake) => drop(world.timeout(wake.since(now), these.changed.notified()).await),
+                None => these.changed.notified().await,
             }
             continue;
         };
-        questions = questions.wrapping_add(1);
+        probe_id = probe_id.wrapping_add(1);
         let (address, bytes) = (contact.address, contact.bytes);
-        let asked = off_thread("ask for an echo", move || Ok(way(address, bytes, questions))).await;
-        these.tried(world.now(), name, contact, asked.unwrap_or(Way::Shut));
+        let asked = off_thread("probe a host", move || Ok(status(address, bytes, probe_id))).await;
+        these.record_probe(world.now(), name, contact, asked.unwrap_or(PathStatus::Blocked));
     }
 }
 
-fn way(address: IpAddr, bytes: u16, id: u16) -> Way {
-    // What this host cannot send does not get through either.
+fn status(address: IpAddr, bytes: u16, id: u16) -> PathStatus {
+    // A packet that this host cannot send counts as lost.
     let passes = |bytes| node_net::answers(address, bytes, id).unwrap_or(false);
     match () {
-        () if passes(bytes) => Way::Open,
-        () if passes(SMALL) => Way::Narrow(bytes),
-        () => Way::Shut,
+        () if passes(bytes) => PathStatus::Open,
+        () if passes(SMALL) => PathStatus::MtuLimited(bytes),
+        () => PathStatus::Blocked,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use driver::{Beyond, NetworkSpec, Place, Underlay, across};
+    use driver::{NetworkSpec, PortLocation, RemoteState, Underlay, underlay};
 
     use super::*;
 
     fn network(mtu: u16, hosts: &[&str]) -> NetworkState {
-        let place = |(number, host): (usize, &&str)| {
-            let place = Place {
+        let location = |(number, host): (usize, &&str)| {
+            let location = PortLocation {
                 port: format!("00000000-0000-4000-8000-{number:012}").parse().unwrap(),
                 node: (*host).into(),
                 mac: [2; 6],
@@ -244,68 +245,68 @@ mod tests {
                 domain: String::new(),
                 project: String::new(),
             };
-            (place.port, Arc::new(place))
+            (location.port, Arc::new(location))
         };
         let endpoint = "192.0.2.7:5011".parse().unwrap();
-        let tunnel = Some(across::Tunnel { key: "k".into(), endpoint });
-        let peer = across::Peer { frames: "[fd00::7]:5010".parse().unwrap(), tunnel };
+        let tunnel = Some(underlay::Tunnel { key: "k".into(), endpoint });
+        let peer = underlay::Peer { vxlan_endpoint: "[fd00::7]:5010".parse().unwrap(), tunnel };
         let peers = hosts.iter().map(|host| ((*host).to_owned(), peer.clone())).collect();
-        let beyond = Beyond {
+        let remote = RemoteState {
             underlay: Arc::new(Underlay { peers, ..Underlay::default() }),
-            places: Some(Arc::new(hosts.iter().enumerate().map(place).collect())),
-            ..Beyond::default()
+            locations: Some(Arc::new(hosts.iter().enumerate().map(location).collect())),
+            ..RemoteState::default()
         };
         let plain = crate::tests_support::network(&crate::tests_support::spec().nics[0]);
         let spec = NetworkSpec { mtu, ..(*plain.spec).clone() };
-        NetworkState { spec: Arc::new(spec), beyond, ..plain }
+        NetworkState { spec: Arc::new(spec), remote, ..plain }
     }
 
-    fn try_all(paths: &Paths, way: impl Fn(&str) -> Way) {
+    fn try_all(paths: &Paths, status: impl Fn(&str) -> PathStatus) {
         for _ in 0..TRIES {
             let hosts = paths.state.lock().contacts.clone();
-            hosts.iter().for_each(|(name, contact)| paths.tried(Mono::START, name, contact, way(name)));
+            hosts.iter().for_each(|(name, contact)| paths.record_probe(Mono::START, name, contact, status(name)));
         }
     }
 
     #[test]
-    fn what_is_lost_between_hosts_is_said_until_it_passes() {
+    fn packet_loss_is_reported_until_it_clears() {
         let paths = Paths::default();
         paths.note(Mono::START, &network(1350, &["n2", "n3", "n4"]));
         assert_eq!((paths.describe(), paths.next().is_some()), (None, true));
         let lost = |name: &str| match name {
-            "n2" => Way::Open,
-            "n3" => Way::Narrow(1420),
-            _ => Way::Shut,
+            "n2" => PathStatus::Open,
+            "n3" => PathStatus::MtuLimited(1420),
+            _ => PathStatus::Blocked,
         };
         try_all(&paths, lost);
-        let said = "packets of 1420 bytes are lost on the way to n3; nothing gets through to n4";
-        assert_eq!(paths.describe().as_deref(), Some(said));
-        try_all(&paths, |_| Way::Open);
+        let expected = "packets of 1420 bytes are lost on the way to n3; nothing gets through to n4";
+        assert_eq!(paths.describe().as_deref(), Some(expected));
+        try_all(&paths, |_| PathStatus::Open);
         assert_eq!(
             (paths.describe(), paths.next().is_none()),
             (None, true),
-            "all is well, and nothing is asked any more"
+            "all paths are open, and probing has stopped"
         );
         paths.note(Mono::START, &network(8850, &["n2", "n3", "n4"]));
-        assert!(paths.next().is_some(), "larger packets go there now");
+        assert!(paths.next().is_some(), "a larger MTU triggers a new probe");
     }
 
     #[test]
-    fn a_host_from_which_nothing_comes_back_is_tried_again() {
+    fn silent_host_is_probed_again() {
         let paths = Paths::default();
         paths.note(Mono::START, &network(1350, &["n2"]));
-        try_all(&paths, |_| Way::Open);
+        try_all(&paths, |_| PathStatus::Open);
         let count = |seconds, agreed, sent, received| {
-            let traffic = Traffic { received, sent, agreed };
+            let traffic = Traffic { received, sent, last_handshake: agreed };
             let now = Mono::START + Duration::from_secs(seconds);
             paths.compare(now, &[("fd00::7".parse().unwrap(), traffic)].into());
             let is_tried = paths.next().is_some();
-            try_all(&paths, |_| Way::Open);
+            try_all(&paths, |_| PathStatus::Open);
             is_tried
         };
         let counted = [count(30, 7, 10, 10), count(60, 7, 10, 10), count(90, 7, 20, 11), count(120, 7, 30, 11)];
         assert_eq!(counted, [false, false, false, true]);
-        // It calls for new keys, and does not hear the answers.
+        // The peer initiates handshakes, and does not receive the responses.
         assert_eq!([count(200, 7, 40, 12), count(230, 7, 50, 13), count(260, 8, 60, 14)], [false, true, false]);
         assert!(!count(600, 8, 60, 14), "nothing was sent");
     }
@@ -315,7 +316,7 @@ mod tests {
         let paths = Paths::default();
         let names: Vec<String> = (10..30).map(|number| format!("n{number}")).collect();
         paths.note(Mono::START, &network(1350, &names.iter().map(String::as_str).collect::<Vec<_>>()));
-        try_all(&paths, |_| Way::Shut);
+        try_all(&paths, |_| PathStatus::Blocked);
         assert!(paths.describe().is_some_and(|words| words.ends_with("to n14; and 15 more like these")));
     }
 }

@@ -1,4 +1,4 @@
-//! Networking without root: QEMU's user-mode network, one for each card.
+//! Networking without root: QEMU's user-mode network, one for each NIC.
 //!
 //! A guest gets the address of its port from QEMU's own DHCP server and connects to the outside through the agent's host. It
 //! cannot be reached, guests cannot reach each other, and security groups are not enforced. `mainstay dev` uses this when it
@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use driver::{DriverError, NetworkId, NetworkState, Nic, PortId};
 use ipnet::IpNet;
 
-use super::{Card, Net, Plugged};
+use super::{Net, NetInventory, NicBackend};
 
 /// Where clouds serve metadata.
 const METADATA: &str = "169.254.169.254";
@@ -48,24 +48,24 @@ impl Net for UserNet {
         Ok(())
     }
 
-    async fn plug(&self, nic: &Nic) -> Result<Card, DriverError> {
+    async fn plug(&self, nic: &Nic) -> Result<NicBackend, DriverError> {
         let networks = self.networks.lock();
         let network = networks
             .get(&nic.network)
-            .ok_or_else(|| DriverError::Failed(format!("the network {} was not made on this node", nic.network)))?;
-        Ok(Card::User(options(network, nic.port)))
+            .ok_or_else(|| DriverError::Failed(format!("the network {} is not set up on this node", nic.network)))?;
+        Ok(NicBackend::User(options(network, nic.port)))
     }
 
     async fn unplug(&self, _network: NetworkId, _port: PortId) -> Result<(), DriverError> {
         Ok(())
     }
 
-    async fn found(&self) -> Result<Plugged, DriverError> {
-        Ok(Plugged { networks: self.networks.lock().keys().copied().collect(), taps: None })
+    async fn inventory(&self) -> Result<NetInventory, DriverError> {
+        Ok(NetInventory { networks: self.networks.lock().keys().copied().collect(), taps: None })
     }
 }
 
-/// Options that make QEMU's DHCP server give exactly the port's first IPv4 address.
+/// Options that make QEMU's DHCP server assign exactly the port's first IPv4 address.
 fn options(network: &NetworkState, port: PortId) -> String {
     let addresses = network.ports.iter().find(|known| known.id == port).map_or(&[][..], |known| &known.addresses[..]);
     let mut out = format!(",dns={METADATA}");
@@ -73,7 +73,7 @@ fn options(network: &NetworkState, port: PortId) -> String {
         let own = addresses.iter().map(IpNet::addr).find(|address| subnet.cidr.contains(address));
         match (subnet.cidr, subnet.gateway, own) {
             (IpNet::V4(cidr), gateway, Some(IpAddr::V4(own))) if !out.contains(",net=") => {
-                // QEMU's end must be in the range and must not be the guest.
+                // QEMU's own address must be in the subnet and differ from the guest's.
                 let host = match gateway {
                     Some(IpAddr::V4(gateway)) => Some(gateway),
                     Some(IpAddr::V6(_)) | None => cidr.hosts().find(|host| *host != own),
@@ -107,7 +107,7 @@ mod tests {
     use command_fds::{CommandFdExt, FdMapping};
 
     use super::*;
-    use crate::tests_support::{network, outside, spec};
+    use crate::tests_support::{network, rerun_in_namespaces, spec};
 
     fn own_options() -> String {
         let nic = spec().nics[0].clone();
@@ -124,19 +124,19 @@ mod tests {
 
     const OWN: [u8; 4] = [10, 9, 0, 5];
     const MAC: [u8; 6] = [0xfa, 0x16, 0x3e, 0, 0, 1];
-    const ELSEWHERE: [u8; 4] = [192, 0, 2, 1];
+    const REMOTE: [u8; 4] = [192, 0, 2, 1];
     const SYN_ACK: u8 = 0x12;
 
-    /// In a network of its own this test is the host, where something answers at both addresses.
+    /// In its own network namespace this test acts as the host, and listens at both addresses.
     #[test]
     fn guest_without_node_network_cannot_ask_host_metadata() {
         let name = "net::user::tests::guest_without_node_network_cannot_ask_host_metadata";
         let addresses = "ip address add 169.254.169.254/32 dev lo && ip address add 192.0.2.1/32 dev lo";
-        if outside(name, "--net", &format!("ip link set lo up && {addresses}")) {
+        if rerun_in_namespaces(name, "--net", &format!("ip link set lo up && {addresses}")) {
             return;
         }
         let metadata = METADATA.parse::<Ipv4Addr>().unwrap().octets();
-        let _hosts = [metadata, ELSEWHERE].map(|address| TcpListener::bind((Ipv4Addr::from(address), 80)).unwrap());
+        let _hosts = [metadata, REMOTE].map(|address| TcpListener::bind((Ipv4Addr::from(address), 80)).unwrap());
         let (mut guest, far) = UnixStream::pair().unwrap();
         guest.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         let mut qemu = Command::new("qemu-system-x86_64");
@@ -145,10 +145,10 @@ mod tests {
         qemu.args(["-netdev", "hubport,id=a,hubid=0,netdev=net", "-netdev", "hubport,id=b,hubid=0,netdev=card"]);
         qemu.fd_mappings(vec![FdMapping { parent_fd: far.into(), child_fd: 3 }]).unwrap();
         let mut qemu = qemu.spawn().unwrap();
-        // It learns who the guest is from the guest's question for its gateway.
+        // QEMU learns the guest's MAC address from its ARP request for the gateway.
         send(&mut guest, [0x08, 0x06], &[&[0, 1, 8, 0, 6, 4, 0, 1], &MAC[..], &OWN, &[0; 6], &[10, 9, 0, 1]].concat());
         let mut answers = Vec::new();
-        for (port, to) in [(1001, ELSEWHERE), (1002, metadata)] {
+        for (port, to) in [(1001, REMOTE), (1002, metadata)] {
             send(&mut guest, [0x08, 0x00], &syn(port, to));
             answers.push(flags_from(&mut guest, to));
         }
@@ -164,7 +164,7 @@ mod tests {
         guest.write_all(&frame).unwrap();
     }
 
-    /// The request for a connection to port 80.
+    /// A TCP SYN to port 80.
     fn syn(port: u16, to: [u8; 4]) -> Vec<u8> {
         let mut ip = [&[0x45, 0, 0, 40, 0, 1, 0, 0, 64, 6, 0, 0], &OWN[..], &to].concat();
         let sum = checksum(&ip);
@@ -184,7 +184,7 @@ mod tests {
         (!u16::try_from(sum).unwrap()).to_be_bytes()
     }
 
-    /// The flags of the next TCP segment that comes from there, or 0 for an ICMP error.
+    /// The flags of the next TCP segment from that address, or 0 for an ICMP error.
     fn flags_from(guest: &mut UnixStream, from: [u8; 4]) -> u8 {
         loop {
             let mut length = [0; 4];

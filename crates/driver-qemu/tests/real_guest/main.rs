@@ -1,13 +1,13 @@
 //! A real guest from its image to its removal through the public API, with the agent replaced in between.
 //!
-//! Needs QEMU and the guest image `tiny`; both are told in the failure text if they are missing.
+//! Needs QEMU and the guest image `tiny`; the failure message names whichever is missing.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by it")]
 
-mod cards;
+mod console_session;
 mod encrypted;
-mod lent;
-mod seats;
+mod nbd_export;
+mod nics;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::{
-    Beyond, Driver, DriverError, GuestId, GuestSpec, ImageFormat, ImageRef, ImageSource, NetworkId, NetworkSpec,
-    NetworkState, Nic, Observed, PortId, PortState, Run, StopCause, Subnet, Watcher,
+    Driver, DriverError, GuestId, GuestSpec, ImageFormat, ImageRef, ImageSource, NetworkId, NetworkSpec, NetworkState,
+    Nic, ObservedState, PortId, PortState, RemoteState, Run, StopCause, Subnet, Watcher,
 };
 use driver_qemu::{Acceleration, Config, Networking, QemuDriver, Share, Tools};
 use world::World;
@@ -34,9 +34,9 @@ impl ImageSource for File {
     }
 }
 
-struct Heard(tokio::sync::mpsc::UnboundedSender<(GuestId, Run, StopCause)>);
+struct EndRecorder(tokio::sync::mpsc::UnboundedSender<(GuestId, Run, StopCause)>);
 
-impl Watcher for Heard {
+impl Watcher for EndRecorder {
     fn ended(&self, guest: GuestId, run: Run, cause: StopCause) {
         self.0.send((guest, run, cause)).unwrap();
     }
@@ -46,7 +46,7 @@ impl Watcher for Heard {
     fn changed(&self) {}
 }
 
-/// The image `tiny`, as the chores of the repository build it.
+/// The image `tiny`, as built by `cargo xtask`.
 fn tiny() -> PathBuf {
     let built = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/guest/tiny.qcow2");
     let path = std::env::var_os("MAINSTAY_TINY").map_or(built, PathBuf::from);
@@ -118,11 +118,11 @@ fn spec(world: &World, image: ImageRef) -> (GuestSpec, NetworkState) {
         spec: Arc::new(itself),
         ports: vec![Arc::new(port)],
         groups: BTreeMap::new(),
-        beyond: Beyond::default(),
+        remote: RemoteState::default(),
     };
     let spec = GuestSpec {
-        seat: 0,
-        stand: <_>::default(),
+        placement_epoch: 0,
+        migration_state: <_>::default(),
         rescue: None,
         is_flat: false,
         id,
@@ -181,7 +181,7 @@ fn processes(guest: GuestId) -> Vec<(u32, u32)> {
     found
 }
 
-/// Ends the guest's process if the test does not come to it.
+/// Kills the guest's process if the test fails to.
 struct Cleanup(GuestId);
 
 impl Drop for Cleanup {
@@ -211,16 +211,16 @@ async fn real_guest_outlives_its_agent_and_leaves_nothing() {
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
     let source = File(tiny());
     let (spec, network) = spec(&world, describe(&source.0));
-    let (told, mut heard) = tokio::sync::mpsc::unbounded_channel();
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     let guest = spec.id;
     let _cleanup = Cleanup(guest);
     if root() {
         node_net::destroy_all(TAG).unwrap();
     }
 
-    // The first agent builds and starts it; each step a second time changes nothing.
+    // The first agent builds and starts it; each step is idempotent.
     let agent = open(&world, dir.path(), networking()).await;
-    agent.watch(Arc::new(Heard(told.clone())));
+    agent.watch(Arc::new(EndRecorder(sender.clone())));
     agent.ensure_network(&network).await.unwrap();
     for _ in 0..2 {
         agent.ensure_prepared(&spec, &source).await.unwrap();
@@ -235,10 +235,10 @@ async fn real_guest_outlives_its_agent_and_leaves_nothing() {
     // Another takes over while it boots, and finds the same process.
     drop(agent);
     let agent = open(&world, dir.path(), networking()).await;
-    agent.watch(Arc::new(Heard(told.clone())));
+    agent.watch(Arc::new(EndRecorder(sender.clone())));
     agent.ensure_network(&network).await.unwrap();
     let found = agent.find().await.unwrap();
-    assert_eq!((found.len(), found[0].guest, found[0].observed), (1, guest, Observed::Running(Run(1))));
+    assert_eq!((found.len(), found[0].guest, found[0].observed), (1, guest, ObservedState::Running(Run(1))));
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     assert!(
         matches!(agent.ensure_running(&spec, Run(0)).await, Err(DriverError::Refused(_))),
@@ -249,7 +249,7 @@ async fn real_guest_outlives_its_agent_and_leaves_nothing() {
     assert_eq!(processes(guest), before);
 
     agent.ensure_paused(guest, true).await.unwrap();
-    assert_eq!(agent.find().await.unwrap()[0].observed, Observed::Paused(Run(1)));
+    assert_eq!(agent.find().await.unwrap()[0].observed, ObservedState::Paused(Run(1)));
     let export = dir.path().join("export.qcow2");
     agent.export_disk(guest, &export).await.unwrap();
     agent.ensure_paused(guest, false).await.unwrap();
@@ -261,16 +261,16 @@ async fn real_guest_outlives_its_agent_and_leaves_nothing() {
         exported.size_bytes
     );
 
-    // It is stopped by its power button, which is no news for the watcher; killed from outside, it is.
+    // A stop by the power button is not reported to the watcher; a kill from outside is.
     agent.ensure_stopped(guest, Some(Duration::from_secs(30))).await.unwrap();
     assert_eq!(processes(guest), []);
-    assert_eq!(agent.find().await.unwrap()[0].observed, Observed::Stopped);
-    assert!(agent.console(guest, 4096).await.unwrap().contains("Power down"), "its system did it itself");
+    assert_eq!(agent.find().await.unwrap()[0].observed, ObservedState::Stopped);
+    assert!(agent.console(guest, 4096).await.unwrap().contains("Power down"), "the guest OS shut down by itself");
     agent.ensure_running(&spec, Run(2)).await.unwrap();
     let process = rustix::process::Pid::from_raw(processes(guest)[0].0 as i32).unwrap();
     rustix::process::kill_process(process, rustix::process::Signal::KILL).unwrap();
-    let news = world.timeout(Duration::from_secs(10), heard.recv()).await.unwrap().unwrap();
-    assert_eq!(news, (guest, Run(2), StopCause::Died("its QEMU process was killed by signal 9".into())));
+    let event = world.timeout(Duration::from_secs(10), receiver.recv()).await.unwrap().unwrap();
+    assert_eq!(event, (guest, Run(2), StopCause::Died("its QEMU process was killed by signal 9".into())));
 
     for _ in 0..2 {
         agent.ensure_absent(guest).await.unwrap();
@@ -281,7 +281,7 @@ async fn real_guest_outlives_its_agent_and_leaves_nothing() {
     let groups = ["", "memory/", "cpu/", "pids/", "unified/"]
         .map(|part| PathBuf::from(format!("/sys/fs/cgroup/{part}mainstay/{guest}")));
     assert!(groups.iter().all(|group| !group.exists()), "no control group is left");
-    assert!(heard.try_recv().is_err(), "nothing else was told");
+    assert!(receiver.try_recv().is_err(), "nothing else was reported");
 }
 
 #[tokio::test]
@@ -292,9 +292,9 @@ async fn guest_reports_power_off_and_failed_starts_at_once() {
     let (mut spec, network) = spec(&world, describe(&source.0));
     let _cleanup = Cleanup(spec.id);
     spec.user_data = [&spec.user_data[..], b"echo off it goes > /dev/ttyS0\npoweroff\n"].concat();
-    let (told, mut heard) = tokio::sync::mpsc::unbounded_channel();
+    let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
     let agent = open(&world, dir.path(), Networking::User).await;
-    agent.watch(Arc::new(Heard(told)));
+    agent.watch(Arc::new(EndRecorder(sender)));
     agent.ensure_network(&network).await.unwrap();
     let unprepared = agent.ensure_running(&spec, Run(1)).await;
     assert!(matches!(&unprepared, Err(DriverError::Failed(text)) if text.contains("not prepared")), "{unprepared:?}");
@@ -307,11 +307,11 @@ async fn guest_reports_power_off_and_failed_starts_at_once() {
     }
     spec.nics[0].mac = mac;
     agent.ensure_running(&spec, Run(2)).await.unwrap();
-    let news = world.timeout(BOOT, heard.recv()).await.unwrap().unwrap();
-    assert_eq!(news, (spec.id, Run(2), StopCause::PoweredOff));
+    let event = world.timeout(BOOT, receiver.recv()).await.unwrap().unwrap();
+    assert_eq!(event, (spec.id, Run(2), StopCause::PoweredOff));
     let console = agent.console(spec.id, 1 << 20).await.unwrap();
     assert!(console.contains("address: 10.9.0.5") && console.contains("off it goes"), "{console}");
-    assert_eq!(agent.find().await.unwrap()[0].observed, Observed::Stopped);
+    assert_eq!(agent.find().await.unwrap()[0].observed, ObservedState::Stopped);
 
     let export = dir.path().join("export.qcow2");
     agent.export_disk(spec.id, &export).await.unwrap();
@@ -320,9 +320,10 @@ async fn guest_reports_power_off_and_failed_starts_at_once() {
     assert_eq!(std::fs::read_dir(dir.path().join("guests")).unwrap().count(), 0);
 }
 
-/// The image has no boot loader for it, which the firmware says on the console: it runs, and has looked at the disk.
+/// The image has no UEFI boot loader. The firmware reports that on the console, which shows that it runs and has probed
+/// the disk.
 #[tokio::test]
-async fn guest_with_uefi_and_other_cards_keeps_its_hardware() {
+async fn guest_with_uefi_and_other_devices_keeps_its_hardware() {
     let dir = tempfile::tempdir().unwrap();
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
     let source = File(tiny());
@@ -334,14 +335,14 @@ async fn guest_with_uefi_and_other_cards_keeps_its_hardware() {
     let agent = open(&world, dir.path(), Networking::User).await;
     agent.ensure_network(&network).await.unwrap();
     agent.ensure_prepared(&spec, &source).await.unwrap();
-    let kept = || std::fs::read_to_string(dir.path().join(format!("guests/{}/hardware.json", spec.id))).unwrap();
+    let recorded = || std::fs::read_to_string(dir.path().join(format!("guests/{}/hardware.json", spec.id))).unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
-    let first = kept();
+    let first = recorded();
     assert!(first.contains("pc-q35-") && first.contains("scsi"), "{first}");
     wait_for_console(&world, &agent, spec.id, "BdsDxe: ").await;
     agent.ensure_stopped(spec.id, None).await.unwrap();
     agent.ensure_running(&spec, Run(2)).await.unwrap();
-    assert_eq!(kept(), first);
+    assert_eq!(recorded(), first);
     agent.ensure_absent(spec.id).await.unwrap();
 
     spec.hardware.insert("hw_disk_bus".into(), "punched cards".into());
@@ -375,8 +376,8 @@ async fn guest_boots_from_a_compressed_vmdk() {
     agent.ensure_absent(spec.id).await.unwrap();
 }
 
-/// One agent after the other is killed while it starts the guest; each time the next one finds what is there, goes on
-/// from it, and there is exactly one process.
+/// Successive agents are killed while starting the guest; each next agent continues from the state it finds, and there
+/// is exactly one process.
 #[test]
 fn agents_killed_during_a_start_never_start_two_guests() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -408,20 +409,23 @@ fn agents_killed_during_a_start_never_start_two_guests() {
             agent.ensure_prepared(&spec, &File(tiny())).await.unwrap();
             agent.ensure_running(&spec, Run(run)).await.unwrap();
             assert_eq!(processes(spec.id).len(), 1, "after {delay_ms} ms");
-            // The last agent's orders still stand when the next one comes: odd runs go on running.
+            // The previous agent's commands remain in effect for the next one: odd runs keep running.
             if run % 2 == 0 {
                 agent.ensure_stopped(spec.id, None).await.unwrap();
                 assert_eq!(processes(spec.id), []);
             }
         });
     }
-    println!("what was found after each kill: {found:?}");
+    println!("state found after each kill: {found:?}");
     runtime.block_on(async {
         let agent = open(&world, &dir.path().join("state"), Networking::User).await;
         agent.ensure_absent(spec.id).await.unwrap();
         assert_eq!((processes(spec.id), agent.find().await.unwrap()), (vec![], vec![]));
     });
-    assert!(found.iter().any(|one| matches!(one, Some(Observed::Running(_)))), "no kill came after a start: {found:?}");
+    assert!(
+        found.iter().any(|one| matches!(one, Some(ObservedState::Running(_)))),
+        "no kill came after a start: {found:?}"
+    );
 }
 
 async fn agent_to_be_killed(dir: &Path, run: Run) {

@@ -1,4 +1,4 @@
-//! A real guest whose volumes come, grow and go while it runs.
+//! Attaching, extending and detaching volumes on a running real guest.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,11 +10,11 @@ use world::World;
 
 use super::{Cleanup, File, describe, open, spec, tiny, wait_for_console};
 
-/// How long the guest's system may take to let go.
+/// How long the guest OS may take to release a disk.
 pub(super) const GRACE: Option<Duration> = Some(Duration::from_secs(60));
 
-/// The second disk is the config drive. Says on the console which volumes it has, with their sizes and what is written on them, at each change; then writes a word on
-/// those that have none.
+/// The second disk is the config drive. At each change, prints the guest's volumes with their sizes and first bytes on
+/// the console; then writes a word to the blank ones.
 pub(super) const WATCHER: &[u8] = br#"#!/bin/sh
 watch() {
     before=none
@@ -48,16 +48,16 @@ pub(super) fn fresh(world: &World, gib: u64) -> Volume {
         is_root: false,
         limits,
         pool,
-        turn: 0,
+        attachment_epoch: 0,
         copy_of: None,
-        lender: None,
+        exporter: None,
         encryption: None,
         is_read_only: false,
     }
 }
 
 /// The same volume once it has data.
-pub(super) fn kept(volume: &Volume) -> Volume {
+pub(super) fn existing(volume: &Volume) -> Volume {
     Volume { fresh: false, ..volume.clone() }
 }
 
@@ -65,7 +65,7 @@ pub(super) fn data(dir: &Path, volume: &Volume) -> std::path::PathBuf {
     dir.join(format!("volumes/{}/disk.qcow2", volume.id))
 }
 
-/// What is refused, and in which words.
+/// Asserts a refusal that contains `text`.
 #[track_caller]
 pub(super) fn refused(answer: Result<(), DriverError>, text: &str) {
     match answer {
@@ -75,7 +75,7 @@ pub(super) fn refused(answer: Result<(), DriverError>, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn volumes_come_grow_and_go_while_a_guest_runs() {
+async fn volumes_attach_extend_and_detach_while_running() {
     let dir = tempfile::tempdir().unwrap();
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
     let source = File(tiny());
@@ -97,41 +97,44 @@ async fn volumes_come_grow_and_go_while_a_guest_runs() {
     }
     says(&agent, "disks vdc:1:kept vdd:2:.").await;
     for _ in 0..2 {
-        agent.ensure_size(Some(guest), &second.data(), 3).await.unwrap();
+        agent.ensure_size(Some(guest), &second.location(), 3).await.unwrap();
     }
     says(&agent, "disks vdc:1:kept vdd:3:kept.").await;
 
-    // The next agent finds what the last one has plugged in.
+    // The next agent finds the volumes that the previous one plugged in.
     drop(agent);
     let agent = open(&world, dir.path(), Networking::User).await;
     agent.ensure_network(&network).await.unwrap();
     agent.ensure_running(&spec, Run(1)).await.unwrap();
-    assert!(matches!(agent.ensure_no_volume(&first.data()).await, Err(DriverError::Failed(_))), "a guest has it open");
+    assert!(
+        matches!(agent.ensure_no_volume(&first.location()).await, Err(DriverError::Failed(_))),
+        "a guest has it open"
+    );
     for _ in 0..2 {
         agent.ensure_detached(guest, first.id, GRACE).await.unwrap();
     }
     says(&agent, "disks vdd:3:kept.").await;
-    agent.ensure_attached(&spec, &kept(&first), &source).await.unwrap();
+    agent.ensure_attached(&spec, &existing(&first), &source).await.unwrap();
     says(&agent, "disks vdc:1:kept vdd:3:kept.").await;
 
-    // A guest that is not asked has a disk that fails, and nothing more of it reaches the data.
+    // After a force detach the guest's disk fails, and no further write reaches the data.
     agent.ensure_detached(guest, second.id, None).await.unwrap();
-    agent.ensure_no_volume(&second.data()).await.unwrap();
+    agent.ensure_no_volume(&second.location()).await.unwrap();
     assert!(!data(dir.path(), &second).exists());
-    refused(agent.ensure_attached(&spec, &kept(&second), &source).await, "is not on this node");
-    assert_eq!(agent.take_stock().await.unwrap().volumes, [first.id]);
+    refused(agent.ensure_attached(&spec, &existing(&second), &source).await, "is not on this node");
+    assert_eq!(agent.inventory().await.unwrap().volumes, [first.id]);
 
-    // What was cut off is not given to a guest: it would write over what can still be saved.
+    // A truncated volume is not attached: the guest would overwrite recoverable data.
     agent.ensure_detached(guest, first.id, GRACE).await.unwrap();
     let file = std::fs::File::options().write(true).open(data(dir.path(), &first)).unwrap();
     file.set_len(file.metadata().unwrap().len() / 2).unwrap();
-    refused(agent.ensure_attached(&spec, &kept(&first), &source).await, "damaged");
+    refused(agent.ensure_attached(&spec, &existing(&first), &source).await, "damaged");
     let alone = GuestSpec { volumes: Vec::new(), ..spec };
     agent.ensure_stopped(guest, None).await.unwrap();
     agent.ensure_prepared(&alone, &source).await.unwrap();
     agent.ensure_running(&alone, Run(2)).await.unwrap();
     agent.ensure_absent(guest).await.unwrap();
-    agent.ensure_no_volume(&first.data()).await.unwrap();
+    agent.ensure_no_volume(&first.location()).await.unwrap();
     assert_eq!(std::fs::read_dir(dir.path().join("volumes")).unwrap().count(), 0);
 }
 
@@ -153,14 +156,14 @@ async fn guest_boots_from_a_volume() {
     wait_for_console(&world, &agent, guest, "named-by-drive login:").await;
     let console = agent.console(guest, 1 << 20).await.unwrap();
     assert!(console.contains("[vda] 4194304 512-byte") && console.contains("[vdc] 2097152 512-byte"), "{console}");
-    assert_eq!(agent.take_stock().await.unwrap().disks, [guest]);
+    assert_eq!(agent.inventory().await.unwrap().disks, [guest]);
     agent.ensure_absent(guest).await.unwrap();
-    assert_eq!(agent.take_stock().await.unwrap().volumes.len(), 2, "volumes outlive the guest");
+    assert_eq!(agent.inventory().await.unwrap().volumes.len(), 2, "volumes outlive the guest");
 }
 
-/// A copy is what the volume was at that moment, whether a guest has it or not, and lives on without it.
+/// A copy is point-in-time, whether or not the volume is attached, and outlives its source.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_of_volumes_are_whole_and_stand_alone() {
+async fn volume_copies_are_complete_and_independent() {
     let dir = tempfile::tempdir().unwrap();
     let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
     let source = File(tiny());
@@ -178,24 +181,25 @@ async fn copies_of_volumes_are_whole_and_stand_alone() {
     agent.ensure_running(&spec, Run(1)).await.unwrap();
     let says = async |line: &str| wait_for_console(&world, &agent, guest, line).await;
     says("disks vdc:1:.").await;
-    // The guest says what it has before it writes its word: another disk shows that this has happened.
+    // The guest prints its disks before it writes its word; attaching another disk confirms that the write has
+    // happened.
     agent.ensure_attached(&spec, &Volume { limits, ..later.clone() }, &source).await.unwrap();
     says("disks vdc:1:kept vdd:1:.").await;
 
     for _ in 0..2 {
-        agent.ensure_copied(Some(guest), &first.data(), &hot).await.unwrap();
+        agent.ensure_copied(Some(guest), &first.location(), &hot).await.unwrap();
     }
     let image = dir.path().join("image.raw");
-    agent.export_volume(Some(guest), &first.data(), driver::ImageFormat::Raw, &image).await.unwrap();
+    agent.export_volume(Some(guest), &first.location(), driver::ImageFormat::Raw, &image).await.unwrap();
     assert_eq!(std::fs::read(&image).unwrap()[..4], *b"kept");
     agent.ensure_detached(guest, first.id, GRACE).await.unwrap();
-    agent.ensure_copied(None, &first.data(), &cold).await.unwrap();
-    agent.ensure_no_volume(&first.data()).await.unwrap();
+    agent.ensure_copied(None, &first.location(), &cold).await.unwrap();
+    agent.ensure_no_volume(&first.location()).await.unwrap();
     for copy in [&hot, &cold] {
-        agent.ensure_attached(&spec, &kept(copy), &source).await.unwrap();
+        agent.ensure_attached(&spec, &existing(copy), &source).await.unwrap();
     }
     says("disks vdc:1:kept vdd:1:kept vde:2:kept.").await;
-    refused(agent.ensure_copied(None, &first.data(), &fresh(&world, 1)).await, "is not on this node");
+    refused(agent.ensure_copied(None, &first.location(), &fresh(&world, 1)).await, "is not on this node");
     agent.ensure_absent(guest).await.unwrap();
 }
 
@@ -208,8 +212,8 @@ async fn export_above_the_size_limit_is_refused_at_once() {
     let driver = open(&world, dir.path(), Networking::User).await;
     let (volume, into) = (fresh(&world, 70), dir.path().join("export"));
     driver.ensure_attached(&spec, &volume, &source).await.unwrap();
-    driver.export_volume(None, &volume.data(), driver::ImageFormat::Qcow2, &into).await.unwrap();
+    driver.export_volume(None, &volume.location(), driver::ImageFormat::Qcow2, &into).await.unwrap();
     std::fs::remove_file(&into).unwrap();
-    refused(driver.export_volume(None, &volume.data(), driver::ImageFormat::Raw, &into).await, "70 GiB of data");
+    refused(driver.export_volume(None, &volume.location(), driver::ImageFormat::Raw, &into).await, "70 GiB of data");
     assert!(!into.exists());
 }

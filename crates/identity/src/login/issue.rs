@@ -1,61 +1,67 @@
-//! The token for what was proven.
+//! Issues the token after authentication.
 
 use std::sync::Arc;
 
 use store::Reader;
 use world::Wall;
 
-use super::{LoginError, Proven, Wish, find, rules};
+use super::{Authentication, LoginError, ScopeRequest, find, rules};
 use crate::error::Error;
 use crate::keys;
 use crate::record::{User, UserCredential};
 use crate::service::Identity;
-use crate::token::{self, Claims, Place};
+use crate::token::{self, Claims, TokenScope};
 use crate::trust;
-use crate::verify::{Unsupported, Verified};
+use crate::verify::{ClaimsError, VerifiedToken};
 
-/// How often a login sees to a new key before it gives up: a rotation may come in between.
+/// Maximum attempts to obtain a signing key per login; a concurrent rotation may retire it.
 const SIGN_ATTEMPTS_MAX: usize = 4;
 
 impl Identity {
-    pub(super) async fn issue(&self, proven: Proven, wish: &Wish) -> Result<(String, Arc<Verified>), LoginError> {
+    pub(super) async fn issue(
+        &self,
+        proven: Authentication,
+        requested: &ScopeRequest,
+    ) -> Result<(String, Arc<VerifiedToken>), LoginError> {
         let audit = self.world.random();
         for _ in 0..SIGN_ATTEMPTS_MAX {
             let now = self.world.wall();
-            let issue = |reader: &Reader<'_>| self.issue_on(reader, &proven, wish, now, audit);
-            let issued = match wish {
-                Wish::Trust(id) => self.issue_counted(id, issue).await?,
-                Wish::Default | Wish::Unscoped | Wish::Project(_) | Wish::Domain(_) | Wish::System => {
-                    self.view.read(issue).await??
-                }
+            let issue = |reader: &Reader<'_>| self.issue_on(reader, &proven, requested, now, audit);
+            let issued = match requested {
+                ScopeRequest::Trust(id) => self.issue_counted(id, issue).await?,
+                ScopeRequest::Default
+                | ScopeRequest::Unscoped
+                | ScopeRequest::Project(_)
+                | ScopeRequest::Domain(_)
+                | ScopeRequest::System => self.view.read(issue).await??,
             };
             match issued {
                 Some(issued) => return Ok(issued),
                 None => self.prepare_to_sign().await.map_err(LoginError::NoKey)?,
             }
         }
-        Err(LoginError::NoKey(Error::Unsigned("keys are being rotated; try again".to_owned())))
+        Err(LoginError::NoKey(Error::Signing("keys are being rotated; try again".to_owned())))
     }
 
-    /// The token as this state has it; `None`: this process has no key that may sign in it.
+    /// Issues the token against this state; `None`: this process has no key that may sign in it.
     fn issue_on(
         &self,
         reader: &Reader<'_>,
-        proven: &Proven,
-        wish: &Wish,
+        proven: &Authentication,
+        requested: &ScopeRequest,
         now: Wall,
         audit: [u8; 16],
-    ) -> Result<Option<(String, Arc<Verified>)>, LoginError> {
+    ) -> Result<Option<(String, Arc<VerifiedToken>)>, LoginError> {
         let user = reader.get::<User>(&proven.user)?.map(|(user, _)| user);
         let valid_from = user.as_ref().map(|user| user.tokens_valid_from).unwrap_or_default();
         if proven.since.is_some_and(|since| since < valid_from) {
             return Err(LoginError::Refused("its user's password was changed since"));
         }
-        // Where the password was changed the clock may be ahead of this one.
+        // The process that changed the password may have a clock that is ahead of this one.
         let issued = now.max(valid_from).max(signed_from(reader, proven)?).max(devices_from(reader, proven)?);
-        let claims = |place: Place| Claims {
+        let claims = |scope: TokenScope| Claims {
             user: proven.user.clone(),
-            place,
+            scope,
             issued,
             expires: proven.expires,
             audit,
@@ -67,58 +73,58 @@ impl Identity {
             devices: proven.devices.iter().map(|(id, _)| id.clone()).collect(),
         };
         let required = match &proven.signed_with {
-            // The rules are about logins.
+            // MFA rules do not apply to signed requests.
             Some(_) => None,
             None => user.and_then(|user| rules::unmet(user.options.rules(), &proven.methods)),
         };
         if required.is_some() && proven.credential.is_some() {
-            // A receipt speaks for the user, who may do more than the credential.
-            return Err(LoginError::Refused("its user's rules ask for more than an application credential"));
+            // A receipt represents the user, which may have more rights than the credential.
+            return Err(LoginError::Refused("its user's MFA rules require more than an application credential"));
         }
-        let verified = match (wish, &proven.default_place) {
-            _ if required.is_some() => self.support(reader, claims(Place::Nowhere), now),
-            // An application credential is bound to its project, whatever else is asked for.
-            (Wish::Default, Some(place)) => self.support(reader, claims(place.clone()), now),
+        let verified = match (requested, &proven.default_scope) {
+            _ if required.is_some() => self.resolve_claims(reader, claims(TokenScope::Unscoped), now),
+            // An application credential is always scoped to its own project.
+            (ScopeRequest::Default, Some(scope)) => self.resolve_claims(reader, claims(scope.clone()), now),
             (_, Some(_)) => return Err(LoginError::Refused("an application credential has its scope already")),
-            (Wish::System, None) => self.support(reader, claims(Place::System), now),
-            (Wish::Unscoped, None) => self.support(reader, claims(Place::Nowhere), now),
-            (Wish::Default, None) => match find::default_project(reader, &proven.user)? {
+            (ScopeRequest::System, None) => self.resolve_claims(reader, claims(TokenScope::System), now),
+            (ScopeRequest::Unscoped, None) => self.resolve_claims(reader, claims(TokenScope::Unscoped), now),
+            (ScopeRequest::Default, None) => match find::default_project(reader, &proven.user)? {
                 Some(project) => self
-                    .support(reader, claims(Place::Project(project)), now)
-                    .or_else(|_| self.support(reader, claims(Place::Nowhere), now)),
-                None => self.support(reader, claims(Place::Nowhere), now),
+                    .resolve_claims(reader, claims(TokenScope::Project(project)), now)
+                    .or_else(|_| self.resolve_claims(reader, claims(TokenScope::Unscoped), now)),
+                None => self.resolve_claims(reader, claims(TokenScope::Unscoped), now),
             },
-            (Wish::Project(wanted), None) => {
-                let project = find::project(reader, wanted)?.ok_or(LoginError::Refused("no such project"))?;
-                self.support(reader, claims(Place::Project(project)), now)
+            (ScopeRequest::Project(reference), None) => {
+                let project = find::project(reader, reference)?.ok_or(LoginError::Refused("no such project"))?;
+                self.resolve_claims(reader, claims(TokenScope::Project(project)), now)
             }
-            (Wish::Domain(wanted), None) => {
-                let domain = find::domain(reader, wanted)?.ok_or(LoginError::Refused("no such domain"))?;
-                self.support(reader, claims(Place::Domain(domain)), now)
+            (ScopeRequest::Domain(reference), None) => {
+                let domain = find::domain(reader, reference)?.ok_or(LoginError::Refused("no such domain"))?;
+                self.resolve_claims(reader, claims(TokenScope::Domain(domain)), now)
             }
-            (Wish::Trust(id), None) => {
-                let claims = trust::claims(reader, id, claims(Place::Nowhere), now)?;
-                self.support(reader, claims.ok_or(LoginError::Refused("no such trust"))?, now)
+            (ScopeRequest::Trust(id), None) => {
+                let claims = trust::claims(reader, id, claims(TokenScope::Unscoped), now)?;
+                self.resolve_claims(reader, claims.ok_or(LoginError::Refused("no such trust"))?, now)
             }
         };
         let verified = verified.map_err(|unsupported| match unsupported {
-            Unsupported::Refused(why) => LoginError::Refused(why),
-            Unsupported::Forbidden(why) => LoginError::Forbidden(why),
-            Unsupported::Damaged(error) => LoginError::Damaged(error),
+            ClaimsError::Refused(why) => LoginError::Refused(why),
+            ClaimsError::Forbidden(why) => LoginError::Forbidden(why),
+            ClaimsError::Damaged(error) => LoginError::Damaged(error),
         })?;
         let Some(key) = self.signer.current() else { return Ok(None) };
         if !keys::signs(reader, &key)? {
             return Ok(None);
         }
         match required {
-            Some(required) => Err(LoginError::Unfinished(Box::new(rules::receipt(&verified, required, &key)))),
+            Some(required) => Err(LoginError::Incomplete(Box::new(rules::receipt(&verified, required, &key)))),
             None => Ok(Some((token::sign(&verified.claims, &key), Arc::new(verified)))),
         }
     }
 }
 
-/// From when on tokens of the EC2 credential that has signed are valid.
-fn signed_from(reader: &Reader<'_>, proven: &Proven) -> Result<Wall, LoginError> {
+/// The time from which tokens of the signing EC2 credential are valid.
+fn signed_from(reader: &Reader<'_>, proven: &Authentication) -> Result<Wall, LoginError> {
     let Some(signed_with) = &proven.signed_with else { return Ok(Wall::default()) };
     let found = reader.get::<UserCredential>(&signed_with.id)?;
     match found.filter(|(found, _)| found.valid_from == signed_with.valid_from) {
@@ -127,14 +133,14 @@ fn signed_from(reader: &Reader<'_>, proven: &Proven) -> Result<Wall, LoginError>
     }
 }
 
-/// From when on tokens are valid that the user's devices have made passcodes for.
-fn devices_from(reader: &Reader<'_>, proven: &Proven) -> Result<Wall, LoginError> {
+/// The time from which tokens obtained with the user's TOTP credentials are valid.
+fn devices_from(reader: &Reader<'_>, proven: &Authentication) -> Result<Wall, LoginError> {
     let mut from = Wall::default();
     for (id, since) in &proven.devices {
         let device = reader.get::<UserCredential>(id)?.map(|(device, _)| device.valid_from);
         match device.filter(|valid_from| valid_from <= since) {
             Some(valid_from) => from = from.max(valid_from),
-            None => return Err(LoginError::Refused("its device for passcodes was changed or removed since")),
+            None => return Err(LoginError::Refused("its TOTP credential was changed or removed since")),
         }
     }
     Ok(from)

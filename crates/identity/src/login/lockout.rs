@@ -1,74 +1,73 @@
-//! What wrong passwords and passcodes lead to.
+//! Account lockout and TOTP rate limiting.
 //!
-//! A cloud can be configured to lock users after some of them. They are counted in the store, in the commit that decides
-//! whether the user is let in: so guesses that arrive together, at whichever processes, count as if they had come one after the
-//! other.
+//! A cloud can be configured to lock a user out after a number of failed attempts. Failures are counted in the store,
+//! in the commit that decides the login, so concurrent guesses on any processes count as if they were sequential.
 //!
-//! Passcodes have only a million values, and checking one is quick. So there is a limit that does not depend on the
-//! configuration: each process takes few wrong ones of a user in a while ([`Guesses`]). A try counts before it is looked at, so
-//! tries that arrive together count as well.
+//! A passcode has only a million values and is cheap to check. So regardless of configuration, each process accepts
+//! only a few wrong passcodes per user and time step ([`PasscodeLimiter`]). An attempt is counted before it is checked,
+//! so concurrent attempts count too.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use config::keys;
 use parking_lot::Mutex;
-use store::{Record, Rides, Txn};
+use store::{Hookable, Record, Txn};
 use world::Wall;
 
 use crate::error::Error;
 use crate::name::UserId;
 use crate::record::options::IGNORE_LOCKOUT;
 use crate::record::{FailedLogins, User};
-use crate::service::{Decided, Identity};
+use crate::service::{Decision, Identity};
 use crate::totp;
 
-/// Wrong passcodes of a user that a process takes while one is good.
+/// Maximum wrong passcodes per user, process and time step.
 const WRONG_PASSCODES_MAX: u32 = 10;
 
-/// When users are locked.
+/// The lockout policy.
 struct Lockout {
     failures: u64,
-    /// For how long; zero: until somebody enables them again.
+    /// The lockout duration; zero: until the user is enabled again.
     span: Duration,
 }
 
 impl Lockout {
-    fn holds(&self, failed: &FailedLogins, now: Wall) -> bool {
+    fn is_locked(&self, failed: &FailedLogins, now: Wall) -> bool {
         failed.count >= self.failures && (self.span.is_zero() || now < failed.last + self.span)
     }
 }
 
 impl Identity {
-    /// Whether `password` is that of `user`, and the user is not locked. It takes as long for a user who does not exist.
+    /// Whether `password` is that of `user`, and the user is not locked out. Takes equally long for an unknown user.
     pub(crate) async fn is_password_of(&self, user: Option<&User>, password: &str) -> Result<bool, Error> {
         let hash = user.and_then(|user| user.password_hash.clone());
         let good = self.passwords.verify(password, hash).await.map_err(|_| Error::Busy)?;
         match user {
-            Some(user) => self.lets_in(user, good).await,
+            Some(user) => self.apply_lockout(user, good).await,
             None => Ok(false),
         }
     }
 
-    /// Whether a user is let in whose proof was `good`, or not. What was not is counted.
-    pub(super) async fn lets_in(&self, user: &User, good: bool) -> Result<bool, Error> {
+    /// Whether the user may log in, given whether the proof was `good`. Failures are counted.
+    pub(super) async fn apply_lockout(&self, user: &User, good: bool) -> Result<bool, Error> {
         let (failures, span) = (self.settings.get(&keys::LOCKOUT_FAILURES), self.settings.get(&keys::LOCKOUT_SPAN));
         if failures == 0 || user.options.is_on(IGNORE_LOCKOUT) {
             return Ok(good);
         }
         let (lockout, now) = (Lockout { failures, span }, self.world.wall());
-        // What a login writes down is not what a request was for, so no record of a request rides on it.
-        self.riding(None)
+        // This write is not the request's own change, so the request's commit hook is detached.
+        self.with_commit_hook(None)
             .change(|reader| {
                 let found = reader.get::<FailedLogins>(&user.id)?;
-                if found.as_ref().is_some_and(|(failed, _)| lockout.holds(failed, now)) {
-                    return Decided::nothing(false);
+                if found.as_ref().is_some_and(|(failed, _)| lockout.is_locked(failed, now)) {
+                    return Decision::nothing(false);
                 }
                 let mut txn = Txn::new();
                 match found {
                     Some((failed, revision)) if good => drop(txn.remove(failed.key(), revision)),
                     None if good => {}
-                    // It goes with its user, so none is made for one who is gone.
+                    // The record is deleted with its user, so none is created for a deleted user.
                     _ if reader.entry(&user.key()).is_none() => {}
                     found => {
                         // After a lock has ended the count starts again.
@@ -81,19 +80,19 @@ impl Identity {
                         };
                     }
                 }
-                Decided::plain(txn, good)
+                Decision::plain(txn, good)
             })
             .await
     }
 }
 
-/// Passcodes that this process was sent lately and that were wrong, or are still looked at. They are counted by the step of
-/// time that the first number names.
+/// Counts of wrong or pending passcodes per user in this process. The first field is the TOTP time step that they
+/// belong to.
 #[derive(Default)]
-pub(crate) struct Guesses(Mutex<(u64, HashMap<UserId, u32>)>);
+pub(crate) struct PasscodeLimiter(Mutex<(u64, HashMap<UserId, u32>)>);
 
-impl Guesses {
-    /// Whether another passcode of the user is looked at. If so, it counts as a wrong one until it is forgiven.
+impl PasscodeLimiter {
+    /// Whether the user may try another passcode. If so, it counts as wrong until it is refunded.
     pub(super) fn may_try(&self, user: &UserId, now: Wall) -> bool {
         let mut guesses = self.0.lock();
         let step = totp::step(now);
@@ -107,8 +106,8 @@ impl Guesses {
         may
     }
 
-    /// Takes back the try that was allowed at `now`: its passcode was right.
-    pub(super) fn forgive(&self, user: &UserId, now: Wall) {
+    /// Refunds the attempt allowed at `now`, because its passcode was correct.
+    pub(super) fn refund(&self, user: &UserId, now: Wall) {
         let mut guesses = self.0.lock();
         if guesses.0 == totp::step(now)
             && let Some(tries) = guesses.1.get_mut(user)
@@ -123,15 +122,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrong_passcodes_of_one_user_are_few_in_a_while() {
-        let (guesses, now) = (Guesses::default(), Wall::from_micros(60_000_000));
+    fn wrong_passcodes_are_limited_per_user_and_step() {
+        let (guesses, now) = (PasscodeLimiter::default(), Wall::from_micros(60_000_000));
         let (anna, bob): (UserId, UserId) = ("anna".parse().unwrap(), "bob".parse().unwrap());
-        // None of them has an answer yet.
+        // All of these attempts are still pending.
         for _ in 0..WRONG_PASSCODES_MAX {
             assert!(guesses.may_try(&anna, now));
         }
         assert!(!guesses.may_try(&anna, now) && guesses.may_try(&bob, now));
-        guesses.forgive(&anna, now);
+        guesses.refund(&anna, now);
         assert!(guesses.may_try(&anna, now) && !guesses.may_try(&anna, now), "one was right");
         let next = now + Duration::from_secs(30);
         for _ in 0..WRONG_PASSCODES_MAX {

@@ -1,10 +1,10 @@
-//! With which methods a user has to log in, and the receipt for a login that has only some of them.
+//! Multi-factor authentication rules, and auth receipts for partial logins.
 //!
-//! A rule is a list of methods, and a login has to follow one rule. Methods that this cloud does not know are ignored in all
-//! rules, as Keystone ignores those that are not configured: nobody is locked out by a word.
+//! A rule is a list of methods, and a login must satisfy one rule. Unknown methods are ignored in all rules, as
+//! Keystone ignores unconfigured ones, so an unknown name locks no user out.
 //!
-//! Without rules any method is enough, except for a passcode, since six digits can be guessed. It needs the password beside it,
-//! unless a rule says that it lets in alone. In Keystone passcodes are off until an operator allows them.
+//! Without rules any method suffices except TOTP, since six digits can be guessed: it also needs the password, unless a
+//! rule allows it alone. In Keystone, TOTP is off until an operator enables it.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use world::Wall;
 
 use crate::name::{DomainId, UserId};
 use crate::signing::SigningKey;
-use crate::token::{self, Claims, Method, Place};
-use crate::verify::Verified;
+use crate::token::{self, Claims, Method, TokenScope};
+use crate::verify::VerifiedToken;
 
-/// How long a receipt is good.
+/// The lifetime of a receipt.
 const RECEIPT_SPAN: Duration = Duration::from_secs(300);
 /// The methods that a login can have.
 const METHODS: [Method; 4] = [Method::Password, Method::Token, Method::ApplicationCredential, Method::Totp];
 
-/// For a login that has proven something and not all that it has to.
+/// An auth receipt, for a login that has completed only some of the required methods.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Receipt {
     /// The receipt itself. It is a [`super::Proof`].
@@ -29,13 +29,13 @@ pub struct Receipt {
     pub user: (UserId, String),
     /// The user's domain: id and name.
     pub domain: (DomainId, String),
-    /// What was proven.
+    /// The completed methods.
     pub methods: Vec<&'static str>,
-    /// The rules that it is part of.
+    /// The rules that those methods partly satisfy.
     pub required: Vec<Vec<String>>,
     /// When it was issued.
     pub issued: Wall,
-    /// When it ends.
+    /// When it expires.
     pub expires: Wall,
 }
 
@@ -45,7 +45,7 @@ impl std::fmt::Debug for Receipt {
     }
 }
 
-/// The rules that a login with `methods` has begun to follow, if it follows none to the end; `None`: it may go on.
+/// The rules that `methods` partly satisfy, if they fully satisfy none; `None`: the login may proceed.
 pub(super) fn unmet(rules: &[Vec<String>], methods: &[Method]) -> Option<Vec<Vec<String>>> {
     let is_known = |name: &&String| METHODS.iter().any(|method| method.as_str() == **name);
     let is_proven = |name: &String| methods.iter().any(|method| method.as_str() == *name);
@@ -63,11 +63,11 @@ pub(super) fn unmet(rules: &[Vec<String>], methods: &[Method]) -> Option<Vec<Vec
     Some(known.into_iter().filter(|rule| rule.iter().any(is_proven)).collect())
 }
 
-/// The receipt for what `verified` has proven.
-pub(super) fn receipt(verified: &Verified, required: Vec<Vec<String>>, key: &SigningKey) -> Receipt {
+/// Issues a receipt for the methods that `verified` has completed.
+pub(super) fn receipt(verified: &VerifiedToken, required: Vec<Vec<String>>, key: &SigningKey) -> Receipt {
     let (caller, issued) = (&verified.caller, verified.claims.issued);
     let claims = Claims {
-        place: Place::Nowhere,
+        scope: TokenScope::Unscoped,
         expires: issued + RECEIPT_SPAN,
         credential: None,
         trust: None,
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_has_to_follow_one_rule_to_its_end() {
+    fn login_must_fully_satisfy_one_rule() {
         let rules = |rules: &[&[&str]]| -> Vec<Vec<String>> {
             rules.iter().map(|rule| rule.iter().map(|&method| method.to_owned()).collect()).collect()
         };
@@ -100,15 +100,19 @@ mod tests {
         assert_eq!(unmet(&strict, password), Some(rules(&[&["password", "totp"]])));
         assert_eq!(unmet(&strict, both), None);
         assert_eq!(unmet(&strict, &[Method::ApplicationCredential]), None);
-        assert_eq!(unmet(&strict, &[Method::Token, Method::Password, Method::Totp]), None, "more is enough");
-        assert_eq!(unmet(&rules(&[&["password", "retina"]]), password), None, "what nobody knows does not count");
+        assert_eq!(unmet(&strict, &[Method::Token, Method::Password, Method::Totp]), None, "extra methods are allowed");
+        assert_eq!(unmet(&rules(&[&["password", "retina"]]), password), None, "unknown methods are ignored");
         assert_eq!(unmet(&rules(&[&["retina"]]), password), None);
         assert_eq!(unmet(&rules(&[&["totp"]]), password), Some(Vec::new()));
         let passcode = &[Method::Totp][..];
         for none in [rules(&[]), rules(&[&["retina"]])] {
-            assert_eq!(unmet(&none, passcode), Some(rules(&[&["password", "totp"]])), "a passcode alone is guessed");
+            assert_eq!(
+                unmet(&none, passcode),
+                Some(rules(&[&["password", "totp"]])),
+                "a passcode alone can be guessed"
+            );
             assert_eq!(unmet(&none, both), None);
         }
-        assert_eq!(unmet(&rules(&[&["totp"]]), passcode), None, "a rule says so");
+        assert_eq!(unmet(&rules(&[&["totp"]]), passcode), None, "a rule allows it");
     }
 }

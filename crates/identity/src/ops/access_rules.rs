@@ -1,4 +1,4 @@
-//! Access rules, which users make together with application credentials and can use again.
+//! Access rules, which users create with application credentials and can reuse.
 
 use std::sync::Arc;
 
@@ -9,45 +9,45 @@ use crate::error::Error;
 use crate::index::CREDENTIALS_BY_USER;
 use crate::name::UserId;
 use crate::record::{AccessRule, AccessRules, ApplicationCredential, User};
-use crate::service::{Decided, Identity, require};
+use crate::service::{Decision, Identity, require};
 
-/// How these are called in refusals.
+/// The resource name in error messages.
 const KIND: &str = "access rule";
-/// Rules of one user: they are in one record.
+/// Maximum rules per user; they share one record.
 const RULES_OF_USER_MAX: usize = 500;
 
-/// A rule that an application credential is to have: one that there is, or all of a new one.
+/// A rule requested for an application credential: an existing id, or a complete new rule.
 #[derive(Clone, Debug, Default)]
-pub struct WantedRule {
-    /// The id of one that there is.
+pub struct RuleRequest {
+    /// The id of an existing rule.
     pub id: Option<String>,
     /// The type of the service.
     pub service: Option<String>,
     /// The method.
     pub method: Option<String>,
-    /// The path below the service.
+    /// The path, relative to the service root.
     pub path: Option<String>,
 }
 
-impl WantedRule {
-    /// One that there is.
-    pub(super) fn known(rule: &AccessRule) -> WantedRule {
+impl RuleRequest {
+    /// Refers to an existing rule.
+    pub(super) fn existing(rule: &AccessRule) -> RuleRequest {
         let AccessRule { id, service, method, path } = rule.clone();
-        WantedRule { id: Some(id), service: Some(service), method: Some(method), path: Some(path) }
+        RuleRequest { id: Some(id), service: Some(service), method: Some(method), path: Some(path) }
     }
 }
 
 impl Identity {
     /// The access rules of a user.
     pub async fn access_rules_of(&self, user: &str) -> Result<Vec<AccessRule>, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (user, _) = require::<User>(reader, "user", &user)?;
             Ok(reader.get::<AccessRules>(&user.id)?.map(|(all, _)| all.rules).unwrap_or_default())
         })
         .await
     }
 
-    /// Removes an access rule of a user, which no credential has any more.
+    /// Deletes a user's access rule, unless a credential uses it.
     pub async fn delete_access_rule(&self, user: &str, id: &str) -> Result<(), Error> {
         self.change(|reader| {
             let (user, _) = require::<User>(reader, "user", &user)?;
@@ -65,24 +65,24 @@ impl Identity {
             }
             let mut txn = Txn::new();
             txn.replace(all.key(), revision, all.encode());
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await
     }
 }
 
-/// The rules that a credential is to have. Those that `user` does not have yet are made with the ids in `fresh`.
-pub(super) fn take(
+/// Resolves the rules for a credential. Those that `user` lacks are created with the ids in `fresh`.
+pub(super) fn resolve(
     reader: &Reader<'_>,
     txn: &mut Txn,
     user: &UserId,
-    wanted: &[WantedRule],
+    requested: &[RuleRequest],
     fresh: &[String],
 ) -> Result<Arc<[AccessRule]>, Error> {
-    if wanted.is_empty() {
+    if requested.is_empty() {
         return Ok(Arc::default());
     }
-    if wanted.len() > access::RULES_MAX {
+    if requested.len() > access::RULES_MAX {
         let text = format!("an application credential has at most {} access rules", access::RULES_MAX);
         return Err(Error::Invalid(text));
     }
@@ -90,31 +90,31 @@ pub(super) fn take(
     let revision = found.as_ref().map(|(_, revision)| *revision);
     let none = || AccessRules { user: user.clone(), rules: Vec::new() };
     let mut all = found.map_or_else(none, |(all, _)| all);
-    let mut taken: Vec<AccessRule> = Vec::new();
-    for (wanted, fresh) in wanted.iter().zip(fresh) {
-        let rule = find_or_make(&mut all.rules, wanted, fresh)?;
-        if !taken.contains(&rule) {
-            taken.push(rule);
+    let mut resolved: Vec<AccessRule> = Vec::new();
+    for (requested, fresh) in requested.iter().zip(fresh) {
+        let rule = find_or_create(&mut all.rules, requested, fresh)?;
+        if !resolved.contains(&rule) {
+            resolved.push(rule);
         }
     }
     if all.rules.len() > RULES_OF_USER_MAX {
         let text = format!("A user has at most {RULES_OF_USER_MAX} access rules: delete some that are not in use.");
         return Err(Error::Refused(text));
     }
-    // Also if it stays as it is: so none of the rules is removed at the same moment.
+    // Write the record even if unchanged, so that a concurrent deletion of a rule conflicts.
     match revision {
         Some(revision) => txn.replace(all.key(), revision, all.encode()),
         None => txn.create(all.key(), all.encode()),
     };
-    Ok(taken.into())
+    Ok(resolved.into())
 }
 
-fn find_or_make(all: &mut Vec<AccessRule>, wanted: &WantedRule, fresh: &str) -> Result<AccessRule, Error> {
-    if let Some(known) = all.iter().find(|rule| wanted.id.as_ref() == Some(&rule.id)) {
+fn find_or_create(all: &mut Vec<AccessRule>, requested: &RuleRequest, fresh: &str) -> Result<AccessRule, Error> {
+    if let Some(known) = all.iter().find(|rule| requested.id.as_ref() == Some(&rule.id)) {
         return Ok(known.clone());
     }
-    let (Some(service), Some(method), Some(path)) = (&wanted.service, &wanted.method, &wanted.path) else {
-        return Err(Error::Invalid(match &wanted.id {
+    let (Some(service), Some(method), Some(path)) = (&requested.service, &requested.method, &requested.path) else {
+        return Err(Error::Invalid(match &requested.id {
             Some(id) => format!("Could not find {KIND}: {id}."),
             None => "Invalid input for field 'access_rules': each needs service, method and path, or an id".to_owned(),
         }));

@@ -1,7 +1,7 @@
-//! Who has which role where: as the roles were given, or as they take effect.
+//! Role assignment listings, direct or effective.
 //!
-//! Only the grants to which a filter points are read: those of a user with its groups, of a project, or of a role. They are
-//! read in slices ([`crate::gather`]) and put together outside of the view, so a cloud with many roles holds up nobody.
+//! Only the grants that a filter selects are read: those of a user and its groups, of a project, or of a role. They are
+//! read in slices ([`crate::gather`]) and combined outside the view, so a large listing blocks no other request.
 
 mod rules;
 
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use store::Record;
 
-use self::rules::Rules;
+use self::rules::RoleGraph;
 use crate::error::Error;
 use crate::gather::Source;
 use crate::index::{GRANTS_BY_ROLE, GRANTS_BY_TARGET, MEMBERS_BY_GROUP};
@@ -18,76 +18,75 @@ use crate::record::{Actor, Grant, Membership, Target};
 use crate::rights;
 use crate::service::Identity;
 
-/// Inherited assignments that are worked out for one answer: members of groups times projects that inherit can be very many.
+/// Maximum inherited assignments expanded per response: group members times inheriting projects can be very many.
 const INHERITED_MAX: usize = 50_000;
 
-/// Which assignments are wanted; `None`: any.
+/// A filter for assignments; `None` matches any.
 #[derive(Clone, Debug, Default)]
 pub struct AssignmentFilter {
-    /// Who has the role.
+    /// The user or group.
     pub actor: Option<Actor>,
-    /// Where: a project, a domain or the system.
+    /// The project, domain or system.
     pub target: Option<Target>,
-    /// In all projects below the target as well.
+    /// Whether to include all projects below the target.
     pub subtree: bool,
-    /// Whether it is for projects to inherit, or was inherited.
+    /// Whether the assignment is inheritable or inherited.
     pub inherited: Option<bool>,
     /// The role.
     pub role: Option<RoleId>,
 }
 
-/// An actor has a role somewhere.
+/// A role assignment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Assignment {
-    /// Who has which role where.
+    /// Actor, target and role.
     pub grant: Grant,
-    /// The grant from which it follows; `None`: it was given like this.
+    /// The grant that it derives from; `None`: it is a direct assignment.
     pub through: Option<Grant>,
 }
 
-/// Where grants take effect, by where they were given.
+/// Maps the target of a grant to the targets where it takes effect.
 type Effects = BTreeMap<Target, Vec<Target>>;
 
 impl Assignment {
-    /// Whether it is for projects to inherit, or was inherited.
+    /// Whether the assignment is inheritable or inherited.
     pub fn is_inherited(&self) -> bool {
         self.through.as_ref().unwrap_or(&self.grant).target.is_inherited()
     }
 }
 
 impl AssignmentFilter {
-    fn admits(&self, grant: &Grant) -> bool {
+    fn matches(&self, grant: &Grant) -> bool {
         self.inherited.is_none_or(|inherited| inherited == grant.target.is_inherited())
     }
 }
 
 impl Identity {
-    /// The roles that were given.
+    /// The direct assignments.
     pub async fn assignments(&self, filter: &AssignmentFilter) -> Result<Vec<Assignment>, Error> {
-        let places = match &filter.target {
+        let targets = match &filter.target {
             None => None,
             Some(target) => {
                 let below = self.below(target, filter.subtree).await?;
                 let all = std::iter::once(target.clone()).chain(below.into_iter().map(|(id, _)| Target::Project(id)));
-                Some(all.flat_map(|place| [place.clone(), place.inherited()]).collect::<BTreeSet<Target>>())
+                Some(all.flat_map(|scope| [scope.clone(), scope.inherited()]).collect::<BTreeSet<Target>>())
             }
         };
         let actors = filter.actor.as_ref().map(std::slice::from_ref);
         let roles = filter.role.clone().map(|role| BTreeSet::from([role]));
-        let mut grants = self.gather::<Grant>(&sources(actors, places.as_ref(), roles.as_ref())).await?;
+        let mut grants = self.gather::<Grant>(&sources(actors, targets.as_ref(), roles.as_ref())).await?;
         grants.retain(|grant| {
-            filter.admits(grant)
-                && places.as_ref().is_none_or(|places| places.contains(&grant.target))
+            filter.matches(grant)
+                && targets.as_ref().is_none_or(|targets| targets.contains(&grant.target))
                 && roles.as_ref().is_none_or(|roles| roles.contains(&grant.role))
         });
         grants.sort_by_cached_key(Grant::key);
         Ok(grants.into_iter().map(|grant| Assignment { grant, through: None }).collect())
     }
 
-    /// The roles that users have in effect: those of their groups as well, those that projects inherit, and what follows from
-    /// each role.
+    /// The effective assignments of users, including group, inherited and implied roles.
     pub async fn effective_assignments(&self, filter: &AssignmentFilter) -> Result<Vec<Assignment>, Error> {
-        let rules = Rules::read(self).await?;
+        let rules = RoleGraph::read(self).await?;
         let mut effects = match &filter.target {
             Some(target) => Some(self.effects_at(target, filter.subtree).await?),
             None => None,
@@ -95,16 +94,16 @@ impl Identity {
         let actors = match &filter.actor {
             None => None,
             Some(Actor::User(user)) => {
-                let groups = self.ask(|reader| Ok(rights::groups_of(reader, user)?)).await?;
+                let groups = self.query(|reader| Ok(rights::groups_of(reader, user)?)).await?;
                 Some(groups.into_iter().map(Actor::Group).chain([Actor::User(user.clone())]).collect::<Vec<_>>())
             }
-            // Only users have roles in effect.
+            // Only users have effective roles.
             Some(Actor::Group(_)) => return Ok(Vec::new()),
         };
-        let places = effects.as_ref().map(|effects| effects.keys().cloned().collect::<BTreeSet<_>>());
+        let targets = effects.as_ref().map(|effects| effects.keys().cloned().collect::<BTreeSet<_>>());
         let roles = filter.role.as_ref().map(|role| rules.priors(role));
-        let mut grants = self.gather::<Grant>(&sources(actors.as_deref(), places.as_ref(), roles.as_ref())).await?;
-        grants.retain(|grant| filter.admits(grant));
+        let mut grants = self.gather::<Grant>(&sources(actors.as_deref(), targets.as_ref(), roles.as_ref())).await?;
+        grants.retain(|grant| filter.matches(grant));
         let effects = match effects.take() {
             Some(effects) => effects,
             None => self.effects_of(&grants).await?,
@@ -114,34 +113,35 @@ impl Identity {
             Some(Actor::Group(_)) | None => self.members_through(&grants).await?,
         };
         combine(&grants, &effects, &members, |role| {
-            let mut follow = rules.following(role);
+            let mut follow = rules.implied_by(role);
             follow.retain(|role| filter.role.as_ref().is_none_or(|wanted| wanted == role));
             follow
         })
     }
 
-    /// The projects below a target with what each stands below, parents first; none unless they are asked for.
+    /// The projects below a target, each with its parent, parents first. Empty unless `subtree` is set.
     async fn below(&self, target: &Target, subtree: bool) -> Result<Vec<(ProjectId, Option<ProjectId>)>, Error> {
-        let heirs = if subtree { self.heirs(&target.clone().inherited()).await? } else { Vec::new() };
-        Ok(heirs.into_iter().map(|project| (project.id, project.parent)).collect())
+        let descendants =
+            if subtree { self.inheriting_projects(&target.clone().inherited()).await? } else { Vec::new() };
+        Ok(descendants.into_iter().map(|project| (project.id, project.parent)).collect())
     }
 
-    /// All grants that take effect at `target`, and in the projects below it if these are asked for.
+    /// The grant targets that take effect at `target` and, with `subtree`, in the projects below it.
     async fn effects_at(&self, target: &Target, subtree: bool) -> Result<Effects, Error> {
-        let sources = self.ask(|reader| Ok(rights::sources_of(reader, target)?)).await?;
+        let sources = self.query(|reader| Ok(rights::sources_of(reader, target)?)).await?;
         let below = self.below(target, subtree).await?;
         let parents: BTreeMap<&ProjectId, &ProjectId> =
             below.iter().filter_map(|(id, parent)| Some((id, parent.as_ref()?))).collect();
         let all = std::iter::once(target.clone()).chain(below.iter().map(|(id, _)| Target::Project(id.clone())));
         let all: Vec<Target> = all.collect();
-        // What holds here from above holds below as well.
+        // Roles inherited from above also apply below.
         let mut effects: Effects = sources.into_iter().map(|source| (source, all.clone())).collect();
-        for place in &all {
-            effects.insert(place.clone(), vec![place.clone()]);
+        for scope in &all {
+            effects.insert(scope.clone(), vec![scope.clone()]);
         }
         if let (Target::Domain(_), true) = (target, subtree) {
-            let heirs = below.iter().map(|(id, _)| Target::Project(id.clone())).collect();
-            effects.insert(target.clone().inherited(), heirs);
+            let descendants = below.iter().map(|(id, _)| Target::Project(id.clone())).collect();
+            effects.insert(target.clone().inherited(), descendants);
         }
         for (id, _) in &below {
             let mut above = parents.get(id);
@@ -160,12 +160,12 @@ impl Identity {
             if effects.contains_key(target) {
                 continue;
             }
-            let places = if target.is_inherited() {
-                self.heirs(target).await?.into_iter().map(|project| Target::Project(project.id)).collect()
+            let targets = if target.is_inherited() {
+                self.inheriting_projects(target).await?.into_iter().map(|project| Target::Project(project.id)).collect()
             } else {
                 vec![target.clone()]
             };
-            effects.insert(target.clone(), places);
+            effects.insert(target.clone(), targets);
         }
         Ok(effects)
     }
@@ -185,25 +185,25 @@ impl Identity {
     }
 }
 
-/// Where the grants are read among which are all that are wanted.
+/// Chooses sources that contain all matching grants.
 fn sources(
     actors: Option<&[Actor]>,
-    places: Option<&BTreeSet<Target>>,
+    targets: Option<&BTreeSet<Target>>,
     roles: Option<&BTreeSet<RoleId>>,
 ) -> Vec<Source> {
-    match (actors, places, roles) {
+    match (actors, targets, roles) {
         (Some(actors), _, _) => actors.iter().map(|actor| Source::Range(actor.grants())).collect(),
-        (None, Some(places), _) => places.iter().map(|at| Source::Term(GRANTS_BY_TARGET, at.part())).collect(),
+        (None, Some(targets), _) => targets.iter().map(|at| Source::Term(GRANTS_BY_TARGET, at.part())).collect(),
         (None, None, Some(roles)) => roles.iter().map(|role| Source::Term(GRANTS_BY_ROLE, role.to_string())).collect(),
         (None, None, None) => vec![Source::Range(Grant::all())],
     }
 }
 
-/// Who is meant by a group.
+/// How groups expand to users.
 enum Members {
-    /// One user, who is in all groups whose grants were read.
+    /// A single user, a member of all groups whose grants were read.
     Only(UserId),
-    /// These.
+    /// The members of each group.
     Of(BTreeMap<GroupId, Vec<UserId>>),
 }
 
@@ -216,34 +216,32 @@ impl Members {
     }
 }
 
-/// What follows from `grants` for each user, in the order of grants. What was given to the user itself is told before what
-/// follows.
+/// Expands `grants` into sorted per-user assignments. A direct assignment takes precedence over a derived one.
 fn combine(
     grants: &[Grant],
     effects: &Effects,
     members: &Members,
     roles_from: impl Fn(&RoleId) -> BTreeSet<RoleId>,
 ) -> Result<Vec<Assignment>, Error> {
-    // A role that a user has in a project and inherits as well is told twice, as Keystone does.
+    // A role that is both assigned on a project and inherited there is listed twice, as in Keystone.
     let mut found: BTreeMap<(Grant, bool), Option<&Grant>> = BTreeMap::new();
-    let mut room = INHERITED_MAX;
-    for given in grants {
-        let places = effects.get(&given.target).map_or(&[][..], Vec::as_slice);
-        let (users, roles) = (members.of(&given.actor), roles_from(&given.role));
-        if given.target.is_inherited() {
-            let all = users.len().saturating_mul(places.len()).saturating_mul(roles.len());
-            room = room.checked_sub(all).ok_or_else(|| {
+    let mut budget = INHERITED_MAX;
+    for source_grant in grants {
+        let targets = effects.get(&source_grant.target).map_or(&[][..], Vec::as_slice);
+        let (users, roles) = (members.of(&source_grant.actor), roles_from(&source_grant.role));
+        if source_grant.target.is_inherited() {
+            let all = users.len().saturating_mul(targets.len()).saturating_mul(roles.len());
+            budget = budget.checked_sub(all).ok_or_else(|| {
                 Error::Invalid(format!(
-                    "Projects inherit more than {INHERITED_MAX} role assignments. Ask for those of a user, a project or a \
-                     role."
+                    "Projects inherit more than {INHERITED_MAX} role assignments. Filter by user, project or role."
                 ))
             })?;
         }
-        for (user, place) in users.iter().flat_map(|user| places.iter().map(move |place| (user, place))) {
+        for (user, scope) in users.iter().flat_map(|user| targets.iter().map(move |scope| (user, scope))) {
             for role in &roles {
-                let grant = Grant { actor: Actor::User(user.clone()), target: place.clone(), role: role.clone() };
-                let through = (grant != *given).then_some(given);
-                let known = found.entry((grant, given.target.is_inherited())).or_insert(through);
+                let grant = Grant { actor: Actor::User(user.clone()), target: scope.clone(), role: role.clone() };
+                let through = (grant != *source_grant).then_some(source_grant);
+                let known = found.entry((grant, source_grant.target.is_inherited())).or_insert(through);
                 *known = (*known).min(through);
             }
         }
@@ -261,7 +259,7 @@ mod tests {
     fn only_inherited_assignments_are_limited() {
         let project: ProjectId = "p".parse().unwrap();
         let roles: BTreeSet<RoleId> = ["member", "reader"].map(|role| role.parse().unwrap()).into();
-        let told = |target: Target| {
+        let count = |target: Target| {
             let grant = |number: usize| Grant {
                 actor: Actor::User(format!("u{number}").parse().unwrap()),
                 target: target.clone(),
@@ -271,7 +269,7 @@ mod tests {
             let effects = Effects::from([(target.clone(), vec![Target::Project(project.clone())])]);
             combine(&grants, &effects, &Members::Of(BTreeMap::new()), |_| roles.clone()).map(|all| all.len())
         };
-        assert_eq!(told(Target::Project(project.clone())), Ok(INHERITED_MAX + 2));
-        assert!(matches!(told(Target::ProjectsBelow(project.clone())), Err(Error::Invalid(_))));
+        assert_eq!(count(Target::Project(project.clone())), Ok(INHERITED_MAX + 2));
+        assert!(matches!(count(Target::ProjectsBelow(project.clone())), Err(Error::Invalid(_))));
     }
 }

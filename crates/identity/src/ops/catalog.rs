@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use store::{ReadError, Reader, Record, Stale, Txn};
+use store::{ReadError, Reader, Record, Staleness, Txn};
 
 use super::filters::endpoints_for;
 use super::limits::refuse_while_limited;
@@ -11,13 +11,13 @@ use crate::caller::Caller;
 use crate::check;
 use crate::error::Error;
 use crate::record::extra::Members;
-use crate::record::{Choice, Endpoint, Interface, PUBLIC_ENDPOINT, Region, Service};
-use crate::service::{Decided, Identity, require};
+use crate::record::{Endpoint, EndpointSelector, Interface, PUBLIC_ENDPOINT, Region, Service};
+use crate::service::{Decision, Identity, require};
 
-/// Characters of a region's id, or of a service's type.
+/// Maximum characters in a region id or a service type.
 const ID_CHARS_MAX: usize = 255;
 
-/// What may be changed of a service; `None` leaves it.
+/// Changes to a service; `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct ServicePatch {
     /// The type.
@@ -28,31 +28,32 @@ pub struct ServicePatch {
     pub description: Option<String>,
     /// Whether the catalog shows it.
     pub enabled: Option<bool>,
-    /// Changes to whatever else clients attach.
+    /// Changes to the extra attributes.
     pub extra: Members,
 }
 
-/// What may be changed of an endpoint; `None` leaves it.
+/// Changes to an endpoint; `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct EndpointPatch {
     /// The service.
     pub service: Option<String>,
     /// The region.
     pub region: Option<Option<String>>,
-    /// For whom it is.
+    /// The interface.
     pub interface: Option<Interface>,
     /// The URL.
     pub url: Option<String>,
     /// Whether the catalog shows it.
     pub enabled: Option<bool>,
-    /// Changes to whatever else clients attach.
+    /// Changes to the extra attributes.
     pub extra: Members,
 }
 
 /// Services with their endpoints.
 pub type Catalog = Vec<(Service, Vec<Endpoint>)>;
 
-/// The catalog for `caller`. As with Keystone, it has services without endpoints too, unless some were chosen for the project.
+/// The catalog for `caller`. As in Keystone, it includes services without endpoints, unless the project has endpoint
+/// associations.
 fn catalog(reader: &Reader<'_>, caller: &Caller) -> Result<Catalog, Error> {
     let services = all::<Service>(reader)?;
     let endpoints = all::<Endpoint>(reader)?;
@@ -72,7 +73,8 @@ fn catalog(reader: &Reader<'_>, caller: &Caller) -> Result<Catalog, Error> {
     Ok(shown.filter(|(_, endpoints)| chosen.is_empty() || !endpoints.is_empty()).collect())
 }
 
-/// The endpoint as `caller` reaches it. `None`: its URL has the project in it, and the caller has none.
+/// The endpoint with its URL placeholders filled in for `caller`. `None`: the URL needs a project, and the caller has
+/// none.
 fn addressed(endpoint: &Endpoint, caller: &Caller) -> Option<Endpoint> {
     let project = caller.project.as_ref().map(|project| project.id.as_str());
     let values = [("project_id", project), ("tenant_id", project), ("user_id", Some(caller.user_id.as_str()))];
@@ -92,14 +94,14 @@ fn all<R: Record>(reader: &Reader<'_>) -> Result<Vec<R>, Error> {
 }
 
 impl Identity {
-    /// What is shown to `caller`: enabled services with their enabled endpoints, or with those that were chosen for its
-    /// project. Goes on without the store, and says then how old it may be.
-    pub async fn catalog(&self, caller: &Caller) -> Result<(Catalog, Option<Stale>), Error> {
+    /// The catalog for `caller`: enabled services with their enabled endpoints, or with those associated with its
+    /// project. If the store is unavailable, it uses the cached view and reports its staleness.
+    pub async fn catalog(&self, caller: &Caller) -> Result<(Catalog, Option<Staleness>), Error> {
         let loaded = self.view.is_complete();
         let (catalog, stale) = self.view.read_or_peek(|reader| catalog(reader, caller)).await;
         match stale {
-            // Nothing older is here either.
-            Some(Stale { reason, .. }) if !loaded => Err(ReadError { reason }.into()),
+            // There is no cached state either.
+            Some(Staleness { reason, .. }) if !loaded => Err(ReadError { reason }.into()),
             stale => Ok((catalog?, stale)),
         }
     }
@@ -117,7 +119,7 @@ impl Identity {
                 link(&mut txn);
             }
             txn.create(region.key(), region.encode());
-            Decided::plain(txn, region.clone())
+            Decision::plain(txn, region.clone())
         })
         .await
     }
@@ -142,7 +144,7 @@ impl Identity {
                 link(&mut txn);
             }
             txn.replace(region.key(), revision, region.encode());
-            Decided::plain(txn, region)
+            Decision::plain(txn, region)
         })
         .await
     }
@@ -165,7 +167,7 @@ impl Identity {
             let mut txn = Txn::new();
             require_no_link(reader, &mut txn);
             txn.remove(region.key(), revision);
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await
     }
@@ -176,7 +178,7 @@ impl Identity {
         self.change(|_| {
             let mut txn = Txn::new();
             txn.create(service.key(), service.encode());
-            Decided::plain(txn, service.clone())
+            Decision::plain(txn, service.clone())
         })
         .await
     }
@@ -193,7 +195,7 @@ impl Identity {
             check_service(&service)?;
             let mut txn = Txn::new();
             txn.replace(service.key(), revision, service.encode());
-            Decided::plain(txn, service)
+            Decision::plain(txn, service)
         })
         .await
     }
@@ -206,27 +208,27 @@ impl Identity {
             let mut txn = Txn::new();
             require_no_link(reader, &mut txn);
             txn.remove(service.key(), revision);
-            let mut gone = Vec::new();
+            let mut deleted = Vec::new();
             for found in reader.all::<Endpoint>() {
                 let (endpoint, _) = found?;
                 if endpoint.service == id {
                     txn.delete(endpoint.key());
-                    gone.push(endpoint.id);
+                    deleted.push(endpoint.id);
                 }
             }
             if txn.ops.len() > crate::service::CHANGE_OPERATIONS_MAX {
                 let text = "this service has very many endpoints: remove most of them first";
                 return Err(Error::Refused(text.to_owned()));
             }
-            Decided::plain(txn, gone)
+            Decision::plain(txn, deleted)
         });
         for endpoint in endpoints.await? {
-            self.forget_choice(&Choice::Endpoint(endpoint)).await?;
+            self.delete_associations(&EndpointSelector::Endpoint(endpoint)).await?;
         }
         Ok(())
     }
 
-    /// A new endpoint. Its region is made if it does not exist.
+    /// Creates an endpoint, and its region if that does not exist.
     pub async fn create_endpoint(&self, endpoint: Endpoint) -> Result<Endpoint, Error> {
         check_endpoint(&endpoint)?;
         self.change(|reader| {
@@ -235,12 +237,12 @@ impl Identity {
             link(&mut txn);
             with_region(reader, &mut txn, &endpoint);
             txn.create(endpoint.key(), endpoint.encode());
-            Decided::plain(txn, endpoint.clone())
+            Decision::plain(txn, endpoint.clone())
         })
         .await
     }
 
-    /// Changes an endpoint. Its region is made if it does not exist.
+    /// Updates an endpoint, and creates its region if that does not exist.
     pub async fn update_endpoint(&self, id: &str, patch: &EndpointPatch) -> Result<Endpoint, Error> {
         self.change(|reader| {
             let (mut endpoint, revision) = require::<Endpoint>(reader, "endpoint", &id)?;
@@ -256,7 +258,7 @@ impl Identity {
             link(&mut txn);
             with_region(reader, &mut txn, &endpoint);
             txn.replace(endpoint.key(), revision, endpoint.encode());
-            Decided::plain(txn, endpoint)
+            Decision::plain(txn, endpoint)
         })
         .await
     }
@@ -267,17 +269,17 @@ impl Identity {
             let (endpoint, revision) = require::<Endpoint>(reader, "endpoint", &id)?;
             let mut txn = Txn::new();
             txn.remove(endpoint.key(), revision);
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await?;
-        self.forget_choice(&Choice::Endpoint(id.to_owned())).await
+        self.delete_associations(&EndpointSelector::Endpoint(id.to_owned())).await
     }
 }
 
-/// Requires the endpoint's region, or makes it.
+/// Requires the endpoint's region, or creates it.
 fn with_region(reader: &Reader<'_>, txn: &mut Txn, endpoint: &Endpoint) {
     let Some(id) = &endpoint.region else { return };
-    let region = Region::called(id);
+    let region = Region::with_id(id);
     if reader.entry(&region.key()).is_some() {
         txn.exists(region.key());
     } else {
@@ -310,7 +312,7 @@ fn check_service(service: &Service) -> Result<(), Error> {
 }
 
 fn check_endpoint(endpoint: &Endpoint) -> Result<(), Error> {
-    // The address of this cloud is one wherever it is.
+    // The placeholder for the cloud's own address is always valid.
     let url = endpoint.url.replace(PUBLIC_ENDPOINT, "https://here");
     let (scheme, rest) = url.split_once("://").unwrap_or(("", ""));
     if endpoint.url.len() > 1024 || rest.is_empty() || !matches!(scheme, "http" | "https") {

@@ -1,21 +1,21 @@
-//! Settings of domains. They are kept and shown, and change nothing: all users are in this cloud's own records, and log in with
-//! those.
+//! Domain-specific configuration. It is stored and returned, but has no effect: all users are stored in this cloud's
+//! own records and authenticate against them.
 
 use store::{Reader, Record, Txn};
 
-use super::hang_on;
+use super::depend_on;
 use crate::error::Error;
 use crate::record::config::Options;
 use crate::record::{Domain, DomainConfig};
-use crate::service::{Decided, Identity, require};
+use crate::service::{Decision, Identity, require};
 
-/// Bytes of all settings of a domain.
+/// Maximum total size of a domain's options.
 const BYTES_MAX: usize = 64 * 1024;
 
 /// Settings that are secrets.
 const SECRET: (&str, &str) = ("ldap", "password");
 
-/// The settings that there are, by group: those of Keystone.
+/// The supported options by group, as in Keystone.
 pub const KNOWN: &[(&str, &[&str])] = &[
     ("identity", &["driver", "list_limit"]),
     (
@@ -74,21 +74,21 @@ pub const KNOWN: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Settings of a domain: all, those of a group, or one.
+/// Selects a domain's options: all, one group, or a single option.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Part<'a> {
+pub struct ConfigSelector<'a> {
     /// Only this group.
     pub group: Option<&'a str>,
     /// Only this one of the group.
     pub name: Option<&'a str>,
 }
 
-impl Part<'_> {
+impl ConfigSelector<'_> {
     fn has(&self, (group, name): &(String, String)) -> bool {
         self.group.is_none_or(|wanted| wanted == group) && self.name.is_none_or(|wanted| wanted == name)
     }
 
-    /// Refuses groups and settings that Keystone does not know either.
+    /// Rejects groups and options that Keystone does not support either.
     pub fn check(&self) -> Result<(), Error> {
         let Some(group) = self.group else { return Ok(()) };
         let Some((_, names)) = KNOWN.iter().find(|(known, _)| *known == group) else {
@@ -103,20 +103,20 @@ impl Part<'_> {
     }
 
     fn missing(&self, domain: &str) -> Error {
-        let what = match (self.group, self.name) {
+        let subject = match (self.group, self.name) {
             (Some(group), Some(name)) => format!("option {name} in group {group}"),
             (Some(group), None) => format!("group {group}"),
             (None, _) => "any options".to_owned(),
         };
-        Error::not_found("domain configuration", format!("{what} of domain {domain}"))
+        Error::not_found("domain configuration", format!("{subject} of domain {domain}"))
     }
 }
 
 impl Identity {
     /// Settings of a domain, without secrets. Fails if there are none.
-    pub async fn domain_config(&self, domain: &str, part: Part<'_>) -> Result<Options, Error> {
+    pub async fn domain_config(&self, domain: &str, part: ConfigSelector<'_>) -> Result<Options, Error> {
         part.check()?;
-        self.ask(|reader| {
+        self.query(|reader| {
             require::<Domain>(reader, "domain", &domain)?;
             let mut options = of(reader, domain)?.map(|(config, _)| config.options).unwrap_or_default();
             options.retain(|key, value| part.has(key) && !value.is_empty());
@@ -125,25 +125,30 @@ impl Identity {
         .await
     }
 
-    /// Gives a domain these settings and no others; whether it had none.
+    /// Replaces a domain's options. Returns whether it had none.
     pub async fn set_domain_config(&self, domain: &str, options: &Options) -> Result<bool, Error> {
         let options = checked(options)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            let domain = hang_on::<Domain>(reader, &mut txn, &domain)?.id;
+            let domain = depend_on::<Domain>(reader, &mut txn, &domain)?.id;
             let found = of(reader, domain.as_str())?;
             let config = DomainConfig { domain, options: options.clone() };
             match &found {
                 Some((_, revision)) => txn.replace(config.key(), *revision, config.encode()),
                 None => txn.create(config.key(), config.encode()),
             };
-            Decided::plain(txn, found.is_none())
+            Decision::plain(txn, found.is_none())
         })
         .await
     }
 
-    /// Changes settings of a domain; the others stay. Where only a part is to change, it must be there.
-    pub async fn update_domain_config(&self, domain: &str, part: Part<'_>, options: &Options) -> Result<(), Error> {
+    /// Updates some of a domain's options. A selected group or option must exist.
+    pub async fn update_domain_config(
+        &self,
+        domain: &str,
+        part: ConfigSelector<'_>,
+        options: &Options,
+    ) -> Result<(), Error> {
         part.check()?;
         if let Some((group, name)) = options.keys().find(|key| !part.has(key)) {
             return Err(invalid(format!(
@@ -153,7 +158,7 @@ impl Identity {
         let options = checked(options)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            let record = hang_on::<Domain>(reader, &mut txn, &domain)?;
+            let record = depend_on::<Domain>(reader, &mut txn, &domain)?;
             let found = of(reader, domain)?;
             let before = found.as_ref().map(|(config, _)| config.options.clone()).unwrap_or_default();
             if part.group.is_some() && !before.keys().any(|key| part.has(key)) {
@@ -166,13 +171,13 @@ impl Identity {
                 Some((_, revision)) => txn.replace(config.key(), revision, config.encode()),
                 None => txn.create(config.key(), config.encode()),
             };
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await
     }
 
-    /// Removes settings of a domain. Where only a part is to go, it must be there.
-    pub async fn delete_domain_config(&self, domain: &str, part: Part<'_>) -> Result<(), Error> {
+    /// Deletes a domain's options. A selected group or option must exist.
+    pub async fn delete_domain_config(&self, domain: &str, part: ConfigSelector<'_>) -> Result<(), Error> {
         part.check()?;
         self.change(|reader| {
             require::<Domain>(reader, "domain", &domain)?;
@@ -180,7 +185,7 @@ impl Identity {
             let Some((mut config, revision)) =
                 found.filter(|(config, _)| config.options.keys().any(|key| part.has(key)))
             else {
-                return if part.group.is_some() { Err(part.missing(domain)) } else { Decided::nothing(()) };
+                return if part.group.is_some() { Err(part.missing(domain)) } else { Decision::nothing(()) };
             };
             config.options.retain(|key, _| !part.has(key));
             let mut txn = Txn::new();
@@ -189,7 +194,7 @@ impl Identity {
             } else {
                 txn.replace(config.key(), revision, config.encode());
             }
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await
     }
@@ -203,13 +208,13 @@ fn invalid(reason: String) -> Error {
     Error::Refused(format!("Invalid domain specific configuration: {reason}."))
 }
 
-/// Settings that may be kept, without the secrets among them.
+/// Validates options for storage and blanks the secrets.
 fn checked(options: &Options) -> Result<Options, Error> {
     if options.is_empty() {
         return Err(invalid("No options specified".to_owned()));
     }
     for (group, name) in options.keys() {
-        Part { group: Some(group), name: Some(name) }.check()?;
+        ConfigSelector { group: Some(group), name: Some(name) }.check()?;
     }
     if options.values().map(String::len).sum::<usize>() > BYTES_MAX {
         return Err(invalid(format!("all options of a domain have at most {BYTES_MAX} bytes")));

@@ -1,4 +1,4 @@
-//! Consumers of OAuth 1.0a. They can be kept; nobody can give them rights here.
+//! OAuth 1.0a consumers. They can be stored, but not authorized.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -9,13 +9,13 @@ use crate::check;
 use crate::error::Error;
 use crate::record::extra::Members;
 use crate::record::{Consumer, Extra};
-use crate::service::{Decided, Identity, require};
+use crate::service::{Decision, Identity, require};
 
-/// What they are called in refusals.
+/// The resource name in error messages.
 const KIND: &str = "consumer";
 
 impl Identity {
-    /// A new consumer, and its secret, which is told this once.
+    /// Creates a consumer. Its secret is returned only this once.
     pub async fn create_consumer(&self, description: String, extra: Members) -> Result<(Consumer, String), Error> {
         let secret = BASE64_URL_SAFE_NO_PAD.encode(self.world.random::<32>());
         let consumer = Consumer {
@@ -28,7 +28,7 @@ impl Identity {
         self.change(|_| {
             let mut txn = Txn::new();
             txn.create(consumer.key(), consumer.encode());
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await?;
         Ok((consumer, secret))
@@ -48,7 +48,7 @@ impl Identity {
             check_consumer(&consumer)?;
             let mut txn = Txn::new();
             txn.replace(consumer.key(), revision, consumer.encode());
-            Decided::plain(txn, consumer)
+            Decision::plain(txn, consumer)
         })
         .await
     }
@@ -59,7 +59,7 @@ impl Identity {
             let (consumer, revision) = require::<Consumer>(reader, KIND, &id)?;
             let mut txn = Txn::new();
             txn.remove(consumer.key(), revision);
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await
     }

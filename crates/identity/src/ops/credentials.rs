@@ -1,6 +1,6 @@
 //! Application credentials.
 //!
-//! One that was made with another one permits no more than that, ends no later, and goes with it.
+//! A credential created with another one (its parent) has no more rights, expires no later, and is deleted with it.
 
 use std::cmp::Reverse;
 
@@ -9,52 +9,52 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use store::{Key, Reader, Record, Txn};
 use world::Wall;
 
-use super::access_rules::{self, WantedRule};
-use super::{claim, hang_on};
+use super::access_rules::{self, RuleRequest};
+use super::{claim, depend_on};
 use crate::access;
 use crate::check;
 use crate::error::Error;
-use crate::index::{CREDENTIALS_BY_MAKER, CREDENTIALS_BY_USER, SECRETS_BY_MAKER};
+use crate::index::{CREDENTIALS_BY_ANCESTOR, CREDENTIALS_BY_USER, SECRETS_BY_PARENT};
 use crate::name::{ProjectId, RoleId, UserId};
 use crate::record::{ApplicationCredential, NameOf, Project, Target, User};
 use crate::rights;
-use crate::service::{CHANGE_OPERATIONS_MAX, Decided, Identity, require};
+use crate::service::{CHANGE_OPERATIONS_MAX, Decision, Identity, require};
 
 const KIND: (NameOf, &str) = (NameOf::ApplicationCredential, "application credential");
-/// Application credentials that can be made one with the other, after the first.
-const MAKERS_MAX: usize = 8;
-/// What the removal of one needs: the record as it is, and its name.
+/// Maximum number of ancestors of an application credential.
+const ANCESTORS_MAX: usize = 8;
+/// Transaction operations to delete one credential: the precondition, the record and its name.
 const REMOVAL_OPERATIONS: usize = 3;
 
-/// An application credential to be.
+/// An application credential to create.
 #[derive(Clone)]
 pub struct NewCredential {
-    /// The user for whom it will act.
+    /// The user that it acts for.
     pub user: UserId,
     /// The project in which it will act.
     pub project: ProjectId,
     /// Unique for the user.
     pub name: String,
-    /// For people.
+    /// The description.
     pub description: String,
-    /// The secret; none: one is made.
+    /// The secret; generated if `None`.
     pub secret: Option<String>,
-    /// Roles by id or name; none: all that the user has there now.
+    /// Roles by id or name; `None`: all of the user's current roles on the project.
     pub roles: Option<Vec<String>>,
-    /// When it ends; none: with the one that it is made with, or never.
+    /// The expiry; `None`: that of its parent, or never.
     pub expires: Option<Wall>,
-    /// Whether it may make other credentials.
+    /// Whether it may create other credentials.
     pub unrestricted: bool,
-    /// The requests that it may make; none: all that the one may that it is made with.
-    pub access_rules: Vec<WantedRule>,
-    /// The names of the roles of whoever asks: it gets no others, whatever its user has.
-    pub within: Vec<String>,
-    /// The application credential that it is made with.
-    pub made_with: Option<String>,
+    /// The requests that it may make; empty: all that its parent may make.
+    pub access_rules: Vec<RuleRequest>,
+    /// The caller's role names. The credential gets no other roles, even if its user has them.
+    pub caller_roles: Vec<String>,
+    /// The application credential used to create it.
+    pub parent: Option<String>,
 }
 
 impl Identity {
-    /// A new application credential, and its secret, which is told this once.
+    /// Creates an application credential. Its secret is returned only this once.
     pub async fn create_credential(&self, new: NewCredential) -> Result<(ApplicationCredential, String), Error> {
         check::name(&new.name, check::LONG_NAME_CHARS_MAX)?;
         check::text("description", &new.description)?;
@@ -66,21 +66,21 @@ impl Identity {
         let fresh = || ids::random_uuid(&self.world).simple().to_string();
         let id = fresh();
         let rule_ids: Vec<String> = new.access_rules.iter().map(|_| fresh()).collect();
-        let made = self
+        let created = self
             .change(|reader| {
                 let mut txn = Txn::new();
-                hang_on::<User>(reader, &mut txn, &new.user)?;
-                hang_on::<Project>(reader, &mut txn, &new.project)?;
-                let maker = new.made_with.as_ref().map(|id| maker(reader, &mut txn, id)).transpose()?;
+                depend_on::<User>(reader, &mut txn, &new.user)?;
+                depend_on::<Project>(reader, &mut txn, &new.project)?;
+                let parent = new.parent.as_ref().map(|id| parent(reader, &mut txn, id)).transpose()?;
                 let mut has = rights::roles_at(reader, &new.user, &Target::Project(new.project.clone()))?;
-                has.retain(|_, role| new.within.contains(&role.name));
+                has.retain(|_, role| new.caller_roles.contains(&role.name));
                 let roles = pick(&has, new.roles.as_deref())?;
                 claim(reader, &mut txn, KIND, (new.user.as_str(), &new.name), &id)?;
                 let inherited =
-                    maker.iter().filter(|_| new.access_rules.is_empty()).flat_map(|it| it.access_rules.iter());
-                let (mut wanted, mut ids): (Vec<_>, Vec<_>) =
-                    inherited.map(|rule| (WantedRule::known(rule), rule.id.clone())).unzip();
-                wanted.extend(new.access_rules.iter().cloned());
+                    parent.iter().filter(|_| new.access_rules.is_empty()).flat_map(|it| it.access_rules.iter());
+                let (mut requested, mut ids): (Vec<_>, Vec<_>) =
+                    inherited.map(|rule| (RuleRequest::existing(rule), rule.id.clone())).unzip();
+                requested.extend(new.access_rules.iter().cloned());
                 ids.extend(rule_ids.iter().cloned());
                 let credential = ApplicationCredential {
                     id: id.clone(),
@@ -90,24 +90,24 @@ impl Identity {
                     description: new.description.clone(),
                     secret_hash: hash.clone(),
                     roles,
-                    expires: new.expires.or(maker.as_ref().and_then(|maker| maker.expires)),
+                    expires: new.expires.or(parent.as_ref().and_then(|parent| parent.expires)),
                     unrestricted: new.unrestricted,
-                    access_rules: access_rules::take(reader, &mut txn, &new.user, &wanted, &ids)?,
-                    makers: maker.iter().flat_map(with_makers).cloned().collect(),
+                    access_rules: access_rules::resolve(reader, &mut txn, &new.user, &requested, &ids)?,
+                    ancestors: parent.iter().flat_map(with_ancestors).cloned().collect(),
                 };
-                if let Some(maker) = &maker {
-                    refuse_more_than(maker, &credential)?;
+                if let Some(parent) = &parent {
+                    check_within_parent(parent, &credential)?;
                 }
                 txn.create(credential.key(), credential.encode());
-                Decided::plain(txn, credential)
+                Decision::plain(txn, credential)
             })
             .await?;
-        Ok((made, secret))
+        Ok((created, secret))
     }
 
     /// The application credentials of a user.
     pub async fn credentials_of(&self, user: &str) -> Result<Vec<ApplicationCredential>, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (user, _) = require::<User>(reader, "user", &user)?;
             let found = reader.by::<ApplicationCredential>(CREDENTIALS_BY_USER, user.id.as_str());
             Ok(found.map(|found| Ok(found?.0)).collect::<Result<_, store::DecodeError>>()?)
@@ -115,43 +115,44 @@ impl Identity {
         .await
     }
 
-    /// Removes an application credential of `user`; its tokens end with it, and so do the credentials that were made with it.
+    /// Deletes an application credential of `user`, which invalidates its tokens and deletes the credentials created
+    /// with it.
     pub async fn delete_credential(&self, user: &str, id: &str) -> Result<(), Error> {
         while !self.change(|reader| remove_step(reader, user, id)).await? {}
         Ok(())
     }
 }
 
-/// An application credential and those that it was made with.
-fn with_makers(credential: &ApplicationCredential) -> impl Iterator<Item = &String> {
-    std::iter::once(&credential.id).chain(&credential.makers)
+/// The ids of an application credential and its ancestors.
+fn with_ancestors(credential: &ApplicationCredential) -> impl Iterator<Item = &String> {
+    std::iter::once(&credential.id).chain(&credential.ancestors)
 }
 
-/// The application credential that another one is made with. It and its own makers are written as they are: so the removal of
-/// one of them, if one is under way, sees the new one.
-fn maker(reader: &Reader<'_>, txn: &mut Txn, id: &str) -> Result<ApplicationCredential, Error> {
-    let (maker, _) = require::<ApplicationCredential>(reader, KIND.1, &id)?;
-    if maker.makers.len() >= MAKERS_MAX {
-        let text = format!("At most {MAKERS_MAX} application credentials can be made one with the other.");
+/// Loads the parent of a new credential. The parent and its ancestors are rewritten unchanged, so that a concurrent
+/// deletion of one of them conflicts and sees the new credential.
+fn parent(reader: &Reader<'_>, txn: &mut Txn, id: &str) -> Result<ApplicationCredential, Error> {
+    let (parent, _) = require::<ApplicationCredential>(reader, KIND.1, &id)?;
+    if parent.ancestors.len() >= ANCESTORS_MAX {
+        let text = format!("At most {ANCESTORS_MAX} application credentials can be created one from another.");
         return Err(Error::Refused(text));
     }
-    for id in with_makers(&maker) {
+    for id in with_ancestors(&parent) {
         let (above, revision) = require::<ApplicationCredential>(reader, KIND.1, id)?;
         txn.replace(above.key(), revision, above.encode());
     }
-    Ok(maker)
+    Ok(parent)
 }
 
-/// Refuses a credential that permits what the one does not that it is made with. Its roles are among the caller's already.
-fn refuse_more_than(maker: &ApplicationCredential, made: &ApplicationCredential) -> Result<(), Error> {
-    if maker.expires.is_some_and(|end| made.expires.is_none_or(|expires| expires > end)) {
-        let text = "expires_at is later than the end of the application credential that you use.";
+/// Rejects a credential with more rights than its parent. Its roles are already limited to the caller's.
+fn check_within_parent(parent: &ApplicationCredential, created: &ApplicationCredential) -> Result<(), Error> {
+    if parent.expires.is_some_and(|end| created.expires.is_none_or(|expires| expires > end)) {
+        let text = "expires_at is later than the expiry of the application credential that you use.";
         return Err(Error::Refused(text.to_owned()));
     }
-    if maker.access_rules.is_empty() {
+    if parent.access_rules.is_empty() {
         return Ok(());
     }
-    match made.access_rules.iter().find(|rule| !access::covers(&maker.access_rules, rule)) {
+    match created.access_rules.iter().find(|rule| !access::covers(&parent.access_rules, rule)) {
         Some(rule) => Err(Error::Refused(format!(
             "The access rule {} {} ({}) permits more than the application credential that you use.",
             rule.method, rule.path, rule.service
@@ -160,24 +161,24 @@ fn refuse_more_than(maker: &ApplicationCredential, made: &ApplicationCredential)
     }
 }
 
-/// One transaction of the removal; whether it was the last one. What was made last goes first, and the credential itself last:
-/// so a removal that was cut off can be asked for again.
-fn remove_step(reader: &Reader<'_>, user: &str, id: &str) -> Result<Decided<bool>, Error> {
+/// Runs one transaction of the deletion and returns whether it was the last. The deepest descendants are deleted first
+/// and the credential itself last, so an interrupted deletion can be retried.
+fn remove_step(reader: &Reader<'_>, user: &str, id: &str) -> Result<Decision<bool>, Error> {
     const REASON: &str = "an application credential was removed";
     let (credential, revision) = require::<ApplicationCredential>(reader, KIND.1, &id)?;
     if credential.user.as_str() != user {
         return Err(Error::not_found(KIND.1, id));
     }
-    let mut going = vec![(credential, revision)];
-    for made in reader.by::<ApplicationCredential>(CREDENTIALS_BY_MAKER, id) {
-        going.push(made?);
+    let mut to_delete = vec![(credential, revision)];
+    for created in reader.by::<ApplicationCredential>(CREDENTIALS_BY_ANCESTOR, id) {
+        to_delete.push(created?);
     }
-    going.sort_by_key(|(credential, _)| Reverse(credential.makers.len()));
+    to_delete.sort_by_key(|(credential, _)| Reverse(credential.ancestors.len()));
     let mut txn = Txn::new();
-    for (credential, revision) in going {
-        for secret in reader.keys_by(SECRETS_BY_MAKER, &credential.id) {
+    for (credential, revision) in to_delete {
+        for secret in reader.keys_by(SECRETS_BY_PARENT, &credential.id) {
             if txn.operations() + REMOVAL_OPERATIONS > CHANGE_OPERATIONS_MAX {
-                return Decided::rights(REASON, txn, false);
+                return Decision::rights(REASON, txn, false);
             }
             if txn.preconditions.is_empty() {
                 txn.exists(secret.clone());
@@ -185,12 +186,12 @@ fn remove_step(reader: &Reader<'_>, user: &str, id: &str) -> Result<Decided<bool
             txn.delete(secret.clone());
         }
         if txn.operations() + REMOVAL_OPERATIONS > CHANGE_OPERATIONS_MAX {
-            return Decided::rights(REASON, txn, false);
+            return Decision::rights(REASON, txn, false);
         }
         let [record, name] = keys_of(&credential);
         txn.remove(record, revision).delete(name);
     }
-    Decided::rights(REASON, txn, true)
+    Decision::rights(REASON, txn, true)
 }
 
 /// The keys of a credential: the record, and its name.
@@ -198,13 +199,13 @@ pub(crate) fn keys_of(credential: &ApplicationCredential) -> [Key; 2] {
     [credential.key(), NameOf::ApplicationCredential.key(credential.user.as_str(), &credential.name)]
 }
 
-fn pick(has: &rights::Roles, wanted: Option<&[String]>) -> Result<Vec<RoleId>, Error> {
-    let Some(wanted) = wanted else { return Ok(has.keys().cloned().collect()) };
-    let find = |wanted: &String| {
-        let found = has.values().find(|role| role.id.as_str() == wanted || role.name == *wanted);
+fn pick(has: &rights::Roles, requested: Option<&[String]>) -> Result<Vec<RoleId>, Error> {
+    let Some(requested) = requested else { return Ok(has.keys().cloned().collect()) };
+    let find = |requested: &String| {
+        let found = has.values().find(|role| role.id.as_str() == requested || role.name == *requested);
         found.map(|role| role.id.clone()).ok_or_else(|| {
-            Error::Invalid(format!("the user has no role {wanted:?} in the project, so it cannot be delegated"))
+            Error::Invalid(format!("the user has no role {requested:?} in the project, so it cannot be delegated"))
         })
     };
-    wanted.iter().map(find).collect()
+    requested.iter().map(find).collect()
 }

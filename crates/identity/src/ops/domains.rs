@@ -6,14 +6,14 @@ use super::{claim, rename, set};
 use crate::check;
 use crate::error::Error;
 use crate::gather::Source;
-use crate::index::{DOMAINS, GRANTS_BY_TARGET, GROUPS, LIMITS_BY_HOLDER, PROJECTS, ROLES, Term, USERS};
+use crate::index::{DOMAINS, GRANTS_BY_TARGET, GROUPS, LIMITS_BY_OWNER, PROJECTS, ROLES, Term, USERS};
 use crate::record::extra::Members;
-use crate::record::{Domain, DomainConfig, Epoch, Group, Holder, NameOf, Project, Role, Target, User};
-use crate::service::{Decided, Identity, require};
+use crate::record::{Domain, DomainConfig, Epoch, Group, LimitOwner, NameOf, Project, Role, Target, User};
+use crate::service::{Decision, Identity, require};
 
 const KIND: (NameOf, &str) = (NameOf::Domain, "domain");
 
-/// What may be changed; `None` leaves it.
+/// Changes to a domain; `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct DomainPatch {
     /// The name.
@@ -24,9 +24,9 @@ pub struct DomainPatch {
     pub enabled: Option<bool>,
     /// The tags.
     pub tags: Option<Vec<String>>,
-    /// Changes to whatever else clients attach.
+    /// Changes to the extra attributes.
     pub extra: Members,
-    /// Whether it refuses other changes; `Some(None)`: as if nobody had said so.
+    /// The `immutable` option; `Some(None)` unsets it.
     pub immutable: Option<Option<bool>>,
 }
 
@@ -39,10 +39,10 @@ impl Identity {
             if reader.entry(&domain.key()).is_some() {
                 return Err(Error::duplicate("domain", domain.id.as_str()));
             }
-            refuse_alike(reader, &mut txn, &domain)?;
+            check_name_unique(reader, &mut txn, &domain)?;
             claim(reader, &mut txn, KIND, ("", &domain.name), domain.id.as_str())?;
             txn.create(domain.key(), domain.encode());
-            Decided::plain(txn, domain.clone())
+            Decision::plain(txn, domain.clone())
         })
         .await
     }
@@ -64,18 +64,18 @@ impl Identity {
             check_domain(&domain)?;
             let mut txn = Txn::new();
             if domain.name != before.name {
-                refuse_alike(reader, &mut txn, &domain)?;
+                check_name_unique(reader, &mut txn, &domain)?;
             }
             rename(reader, &mut txn, KIND, "", (&before.name, &domain.name), id)?;
             txn.replace(domain.key(), revision, domain.encode());
-            Decided::rights("a domain was changed", txn, domain)
+            Decision::rights("a domain was changed", txn, domain)
         })
         .await
     }
 
-    /// Removes a domain with all that is in it. It must have been disabled first, and nothing in it may be immutable.
+    /// Deletes a domain and its contents. It must be disabled, and must contain nothing immutable.
     pub async fn delete_domain(&self, id: &str) -> Result<(), Error> {
-        let may_go = |domain: &Domain| {
+        let check_deletable = |domain: &Domain| {
             check::mutable(domain.immutable, "domain", id)?;
             if domain.enabled {
                 let text = "Cannot delete a domain that is enabled, please disable it first.";
@@ -85,23 +85,23 @@ impl Identity {
         };
         let domain = self.get::<Domain>("domain", id).await?;
         if !domain.deleting {
-            may_go(&domain)?;
+            check_deletable(&domain)?;
             self.refuse_immutable_within(id).await?;
         }
-        self.doom::<Domain>(id, |_, domain| may_go(domain)).await?;
+        self.begin_deletion::<Domain>(id, |_, domain| check_deletable(domain)).await?;
         self.empty_domain(id).await?;
-        let hanging = |reader: &Reader<'_>, domain: &Domain| {
+        let dependents = |reader: &Reader<'_>, domain: &Domain| {
             let at = Target::Domain(domain.id.clone());
             let at = [at.part(), at.inherited().part()];
             let grants = at.iter().flat_map(|at| reader.keys_by(GRANTS_BY_TARGET, at));
-            let holder = Holder::Domain(domain.id.clone()).part();
-            Ok(grants.chain(reader.keys_by(LIMITS_BY_HOLDER, &holder)).cloned().collect::<Vec<Key>>())
+            let owner = LimitOwner::Domain(domain.id.clone()).part();
+            Ok(grants.chain(reader.keys_by(LIMITS_BY_OWNER, &owner)).cloned().collect::<Vec<Key>>())
         };
         let names = |domain: &Domain| vec![NameOf::Domain.key("", &domain.name), DomainConfig::key_of(&domain.id)];
-        self.finish::<Domain>(id, hanging, names).await
+        self.finish_deletion::<Domain>(id, dependents, names).await
     }
 
-    /// Refuses if something in a domain may not be removed.
+    /// Fails if the domain contains an immutable resource.
     async fn refuse_immutable_within(&self, id: &str) -> Result<(), Error> {
         let within = |index: &'static str| [Source::Term(index, Term::Domain(id).text())];
         for project in self.gather::<Project>(&within(PROJECTS)).await? {
@@ -113,28 +113,28 @@ impl Identity {
         Ok(())
     }
 
-    /// Removes what is in a domain, thing by thing. What has become immutable since the removal began goes as well: half a
-    /// domain is of no use.
+    /// Deletes a domain's contents one by one, including resources made immutable since the deletion began: a
+    /// half-deleted domain is useless.
     async fn empty_domain(&self, id: &str) -> Result<(), Error> {
         for project in self.within::<Project>(PROJECTS, id).await? {
-            gone(self.remove_project(project.id.as_str(), false).await)?;
+            ignore_not_found(self.remove_project(project.id.as_str(), false).await)?;
         }
         for user in self.within::<User>(USERS, id).await? {
-            gone(self.delete_user(user.id.as_str()).await)?;
+            ignore_not_found(self.delete_user(user.id.as_str()).await)?;
         }
         for group in self.within::<Group>(GROUPS, id).await? {
-            gone(self.delete_group(group.id.as_str()).await)?;
+            ignore_not_found(self.delete_group(group.id.as_str()).await)?;
         }
         for role in self.within::<Role>(ROLES, id).await? {
-            gone(self.remove_role(role.id.as_str(), |_| Ok(())).await)?;
+            ignore_not_found(self.remove_role(role.id.as_str(), |_| Ok(())).await)?;
         }
         Ok(())
     }
 
-    /// What is in a domain, of the kind that this index is for.
+    /// A domain's records of the kind that this index covers.
     async fn within<R: Record>(&self, index: &'static str, domain: &str) -> Result<Vec<R>, Error> {
         let term = Term::Domain(domain).text();
-        self.ask(|reader| {
+        self.query(|reader| {
             let found = reader.by::<R>(index, &term);
             Ok(found.map(|found| Ok(found?.0)).collect::<Result<_, store::DecodeError>>()?)
         })
@@ -142,9 +142,9 @@ impl Identity {
     }
 }
 
-/// Refuses a name that another domain has in any letter case, as Keystone's database does. Keys tell such names apart, so
-/// domains get their names one after the other.
-fn refuse_alike(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Result<(), Error> {
+/// Rejects a name that another domain has, ignoring case, as Keystone's database does. Keys are case-sensitive, so an
+/// epoch record serializes domain naming.
+fn check_name_unique(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Result<(), Error> {
     for found in reader.by::<Domain>(DOMAINS, &domain.name.to_lowercase()) {
         if found?.0.id != domain.id {
             return Err(Error::duplicate(KIND.1, domain.name.as_str()));
@@ -158,8 +158,8 @@ fn refuse_alike(reader: &Reader<'_>, txn: &mut Txn, domain: &Domain) -> Result<(
     Ok(())
 }
 
-/// Somebody else may have been faster.
-fn gone(outcome: Result<(), Error>) -> Result<(), Error> {
+/// Ignores `NotFound`: a concurrent request may have deleted the resource.
+fn ignore_not_found(outcome: Result<(), Error>) -> Result<(), Error> {
     match outcome {
         Err(Error::NotFound { .. }) => Ok(()),
         other => other,

@@ -1,30 +1,32 @@
-//! Which endpoints the catalog of a project has, if not all: endpoint groups, and what is associated with projects.
+//! Endpoint filtering for project catalogs: endpoint groups and project associations.
 
 use std::collections::BTreeSet;
 
 use store::{DecodeError, Key, Reader, Record, Txn};
 
-use super::{hang_on, set};
+use super::{depend_on, set};
 use crate::check;
 use crate::error::Error;
-use crate::index::PROJECTS_BY_CHOICE;
+use crate::index::PROJECTS_BY_ENDPOINT;
 use crate::name::ProjectId;
-use crate::record::{Choice, Endpoint, EndpointFilter, EndpointGroup, Project, ProjectEndpoint, Region, Service};
-use crate::service::{Decided, Identity, require};
+use crate::record::{
+    Endpoint, EndpointFilter, EndpointGroup, EndpointSelector, Project, ProjectEndpoint, Region, Service,
+};
+use crate::service::{Decision, Identity, require};
 
-/// What endpoint groups are called in refusals.
+/// The resource name in error messages.
 const KIND: &str = "endpoint group";
-/// Associations that go with one commit.
+/// Maximum associations deleted per commit.
 const STEP_KEYS_MAX: usize = 64;
 
-/// What may be changed of an endpoint group; `None` leaves it.
+/// Changes to an endpoint group; `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct GroupPatch {
     /// The name.
     pub name: Option<String>,
     /// The description.
     pub description: Option<String>,
-    /// What its endpoints have in common.
+    /// The filter that selects its endpoints.
     pub filter: Option<EndpointFilter>,
 }
 
@@ -34,9 +36,9 @@ impl Identity {
         check_group(&group)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            require_place(reader, &mut txn, &group.filter)?;
+            require_filter_targets(reader, &mut txn, &group.filter)?;
             txn.create(group.key(), group.encode());
-            Decided::plain(txn, group.clone())
+            Decision::plain(txn, group.clone())
         })
         .await
     }
@@ -51,78 +53,78 @@ impl Identity {
             check_group(&group)?;
             let mut txn = Txn::new();
             if patch.filter.is_some() {
-                require_place(reader, &mut txn, &group.filter)?;
+                require_filter_targets(reader, &mut txn, &group.filter)?;
             }
             txn.replace(group.key(), revision, group.encode());
-            Decided::plain(txn, group)
+            Decision::plain(txn, group)
         })
         .await
     }
 
-    /// Removes an endpoint group, and then what associates it with projects.
+    /// Deletes an endpoint group, and then its project associations.
     pub async fn delete_endpoint_group(&self, id: &str) -> Result<(), Error> {
         self.change(|reader| {
             let (group, revision) = require::<EndpointGroup>(reader, KIND, &id)?;
             let mut txn = Txn::new();
             txn.remove(group.key(), revision);
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await?;
-        self.forget_choice(&Choice::Group(id.to_owned())).await
+        self.delete_associations(&EndpointSelector::Group(id.to_owned())).await
     }
 
-    /// Removes what associates something with projects that is gone: nobody can add to it any more.
-    pub(super) async fn forget_choice(&self, choice: &Choice) -> Result<(), Error> {
+    /// Deletes the project associations of a deleted endpoint or group. No new ones can be added.
+    pub(super) async fn delete_associations(&self, selector: &EndpointSelector) -> Result<(), Error> {
         let step = |reader: &Reader<'_>| {
             let mut txn = Txn::new();
-            for key in reader.keys_by(PROJECTS_BY_CHOICE, &choice.part()).take(STEP_KEYS_MAX) {
+            for key in reader.keys_by(PROJECTS_BY_ENDPOINT, &selector.part()).take(STEP_KEYS_MAX) {
                 txn.exists(key.clone()).delete(key.clone());
             }
             let more = !txn.ops.is_empty();
-            Decided::plain(txn, more)
+            Decision::plain(txn, more)
         };
         while self.change(step).await? {}
         Ok(())
     }
 
-    /// Lets the catalog of a project have an endpoint, or those of a group.
-    pub async fn associate(&self, project: &str, choice: &Choice) -> Result<(), Error> {
+    /// Adds an endpoint or an endpoint group to a project's catalog.
+    pub async fn associate(&self, project: &str, selector: &EndpointSelector) -> Result<(), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            let project = hang_on::<Project>(reader, &mut txn, &project)?.id;
-            txn.exists(chosen(reader, choice)?);
-            let record = ProjectEndpoint { project, choice: choice.clone() };
+            let project = depend_on::<Project>(reader, &mut txn, &project)?.id;
+            txn.exists(selector_key(reader, selector)?);
+            let record = ProjectEndpoint { project, selector: selector.clone() };
             if reader.entry(&record.key()).is_some() {
-                return Err(Error::duplicate("endpoint of the project", choice.part()));
+                return Err(Error::duplicate("endpoint of the project", selector.part()));
             }
             txn.create(record.key(), record.encode());
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await
     }
 
-    /// Ends that.
-    pub async fn dissociate(&self, project: &str, choice: &Choice) -> Result<(), Error> {
+    /// Removes such an association.
+    pub async fn dissociate(&self, project: &str, selector: &EndpointSelector) -> Result<(), Error> {
         self.change(|reader| {
-            let (key, revision) = association(reader, project, choice)?;
+            let (key, revision) = association(reader, project, selector)?;
             let mut txn = Txn::new();
             txn.remove(key, revision);
-            Decided::plain(txn, ())
+            Decision::plain(txn, ())
         })
         .await
     }
 
     /// Fails if there is no such association.
-    pub async fn require_association(&self, project: &str, choice: &Choice) -> Result<(), Error> {
-        self.ask(|reader| association(reader, project, choice).map(drop)).await
+    pub async fn require_association(&self, project: &str, selector: &EndpointSelector) -> Result<(), Error> {
+        self.query(|reader| association(reader, project, selector).map(drop)).await
     }
 
-    /// The projects that something is associated with.
-    pub async fn projects_with(&self, choice: &Choice) -> Result<Vec<Project>, Error> {
-        self.ask(|reader| {
-            chosen(reader, choice)?;
+    /// The projects that an endpoint or endpoint group is associated with.
+    pub async fn projects_with(&self, selector: &EndpointSelector) -> Result<Vec<Project>, Error> {
+        self.query(|reader| {
+            selector_key(reader, selector)?;
             let mut projects = Vec::new();
-            for found in reader.by::<ProjectEndpoint>(PROJECTS_BY_CHOICE, &choice.part()) {
+            for found in reader.by::<ProjectEndpoint>(PROJECTS_BY_ENDPOINT, &selector.part()) {
                 projects.extend(reader.get::<Project>(&found?.0.project)?.map(|(project, _)| project));
             }
             Ok(projects)
@@ -132,20 +134,20 @@ impl Identity {
 
     /// The endpoints of a group.
     pub async fn endpoints_of_group(&self, id: &str) -> Result<Vec<Endpoint>, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (group, _) = require::<EndpointGroup>(reader, KIND, &id)?;
-            Ok(admitted(reader, &group.filter)?)
+            Ok(matching_endpoints(reader, &group.filter)?)
         })
         .await
     }
 
     /// The endpoint groups that are associated with a project.
     pub async fn endpoint_groups_of(&self, project: &str) -> Result<Vec<EndpointGroup>, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (project, _) = require::<Project>(reader, "project", &project)?;
             let mut groups = Vec::new();
-            for choice in choices(reader, &project.id)? {
-                if let Choice::Group(id) = choice {
+            for selector in selectors(reader, &project.id)? {
+                if let EndpointSelector::Group(id) = selector {
                     groups.extend(reader.get::<EndpointGroup>(&id)?.map(|(group, _)| group));
                 }
             }
@@ -154,9 +156,9 @@ impl Identity {
         .await
     }
 
-    /// The endpoints that are associated with a project, themselves or through a group.
+    /// The endpoints associated with a project, directly or through a group.
     pub async fn endpoints_of(&self, project: &str) -> Result<Vec<Endpoint>, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (project, _) = require::<Project>(reader, "project", &project)?;
             let wanted = endpoints_for(reader, &project.id)?;
             let mut endpoints = Vec::new();
@@ -169,15 +171,16 @@ impl Identity {
     }
 }
 
-/// The ids of the endpoints that are associated with a project, themselves or through a group. None: its catalog has all.
+/// The ids of the endpoints associated with a project, directly or through a group. If empty, its catalog has all
+/// endpoints.
 pub(super) fn endpoints_for(reader: &Reader<'_>, project: &ProjectId) -> Result<BTreeSet<String>, DecodeError> {
     let mut ids = BTreeSet::new();
-    for choice in choices(reader, project)? {
-        match choice {
-            Choice::Endpoint(id) => ids.extend(reader.entry(&Endpoint::key_of(&id)).map(|_| id)),
-            Choice::Group(id) => {
+    for selector in selectors(reader, project)? {
+        match selector {
+            EndpointSelector::Endpoint(id) => ids.extend(reader.entry(&Endpoint::key_of(&id)).map(|_| id)),
+            EndpointSelector::Group(id) => {
                 if let Some((group, _)) = reader.get::<EndpointGroup>(&id)? {
-                    ids.extend(admitted(reader, &group.filter)?.into_iter().map(|endpoint| endpoint.id));
+                    ids.extend(matching_endpoints(reader, &group.filter)?.into_iter().map(|endpoint| endpoint.id));
                 }
             }
         }
@@ -185,35 +188,39 @@ pub(super) fn endpoints_for(reader: &Reader<'_>, project: &ProjectId) -> Result<
     Ok(ids)
 }
 
-fn choices(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Choice>, DecodeError> {
+fn selectors(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<EndpointSelector>, DecodeError> {
     let records = reader.range(ProjectEndpoint::of(project)).map(|(_, entry)| ProjectEndpoint::decode_entry(entry));
-    records.map(|found| Ok(found?.0.choice)).collect()
+    records.map(|found| Ok(found?.0.selector)).collect()
 }
 
-fn admitted(reader: &Reader<'_>, filter: &EndpointFilter) -> Result<Vec<Endpoint>, DecodeError> {
+fn matching_endpoints(reader: &Reader<'_>, filter: &EndpointFilter) -> Result<Vec<Endpoint>, DecodeError> {
     let endpoints = reader.all::<Endpoint>().map(|found| Ok(found?.0));
-    endpoints.filter(|found| found.as_ref().map_or(true, |endpoint| filter.admits(endpoint))).collect()
+    endpoints.filter(|found| found.as_ref().map_or(true, |endpoint| filter.matches(endpoint))).collect()
 }
 
-/// The key of what is chosen, which must exist.
-fn chosen(reader: &Reader<'_>, choice: &Choice) -> Result<Key, Error> {
-    Ok(match choice {
-        Choice::Endpoint(id) => require::<Endpoint>(reader, "endpoint", id)?.0.key(),
-        Choice::Group(id) => require::<EndpointGroup>(reader, KIND, id)?.0.key(),
+/// The key of the endpoint or group, which must exist.
+fn selector_key(reader: &Reader<'_>, selector: &EndpointSelector) -> Result<Key, Error> {
+    Ok(match selector {
+        EndpointSelector::Endpoint(id) => require::<Endpoint>(reader, "endpoint", id)?.0.key(),
+        EndpointSelector::Group(id) => require::<EndpointGroup>(reader, KIND, id)?.0.key(),
     })
 }
 
-fn association(reader: &Reader<'_>, project: &str, choice: &Choice) -> Result<(Key, store::Revision), Error> {
+fn association(
+    reader: &Reader<'_>,
+    project: &str,
+    selector: &EndpointSelector,
+) -> Result<(Key, store::Revision), Error> {
     let (project, _) = require::<Project>(reader, "project", &project)?;
-    chosen(reader, choice)?;
-    let record = ProjectEndpoint { project: project.id, choice: choice.clone() };
-    let missing = || Error::not_found("association with the project", choice.part());
+    selector_key(reader, selector)?;
+    let record = ProjectEndpoint { project: project.id, selector: selector.clone() };
+    let missing = || Error::not_found("association with the project", selector.part());
     let entry = reader.entry(&record.key()).ok_or_else(missing)?;
     Ok((record.key(), entry.modified))
 }
 
-/// A filter that names what there is not would never admit anything.
-fn require_place(reader: &Reader<'_>, txn: &mut Txn, filter: &EndpointFilter) -> Result<(), Error> {
+/// Requires the filter's service and region to exist; otherwise it could never match.
+fn require_filter_targets(reader: &Reader<'_>, txn: &mut Txn, filter: &EndpointFilter) -> Result<(), Error> {
     let wrong = |error: Error| Error::Invalid(error.to_string());
     if let Some(service) = &filter.service {
         txn.exists(require::<Service>(reader, "service", service).map_err(wrong)?.0.key());

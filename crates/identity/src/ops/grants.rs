@@ -1,63 +1,63 @@
-//! Assignments of roles.
+//! Role assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use store::{Key, KeyRange, Reader, Record, Revision, Txn};
 
-use super::hang_on;
+use super::depend_on;
 use crate::error::Error;
 use crate::gather::Source;
 use crate::name::ProjectId;
 use crate::record::{Actor, Domain, Grant, Group, Project, Role, Target, User};
 use crate::rights;
-use crate::service::{Decided, Identity, require};
+use crate::service::{Decision, Identity, require};
 
 impl Identity {
-    /// Gives a role; it may be given already.
+    /// Assigns a role. Idempotent.
     pub async fn grant(&self, grant: &Grant) -> Result<(), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
             match &grant.actor {
-                Actor::User(id) => drop(hang_on::<User>(reader, &mut txn, id)?),
-                Actor::Group(id) => drop(hang_on::<Group>(reader, &mut txn, id)?),
+                Actor::User(id) => drop(depend_on::<User>(reader, &mut txn, id)?),
+                Actor::Group(id) => drop(depend_on::<Group>(reader, &mut txn, id)?),
             }
             match &grant.target {
                 Target::Project(id) | Target::ProjectsBelow(id) => {
                     refuse_domain(reader, id)?;
-                    hang_on::<Project>(reader, &mut txn, id)?;
+                    depend_on::<Project>(reader, &mut txn, id)?;
                 }
-                Target::Domain(id) | Target::ProjectsOf(id) => drop(hang_on::<Domain>(reader, &mut txn, id)?),
+                Target::Domain(id) | Target::ProjectsOf(id) => drop(depend_on::<Domain>(reader, &mut txn, id)?),
                 Target::System => {}
             }
-            hang_on::<Role>(reader, &mut txn, &grant.role)?;
+            depend_on::<Role>(reader, &mut txn, &grant.role)?;
             if reader.entry(&grant.key()).is_some() {
-                return Decided::nothing(());
+                return Decision::nothing(());
             }
             txn.create(grant.key(), grant.encode());
-            Decided::rights("a role was given", txn, ())
+            Decision::rights("a role was given", txn, ())
         })
         .await
     }
 
-    /// Takes a role away that was given.
-    pub async fn withdraw(&self, grant: &Grant) -> Result<(), Error> {
+    /// Revokes a role assignment.
+    pub async fn revoke_grant(&self, grant: &Grant) -> Result<(), Error> {
         self.change(|reader| {
-            let (key, revision) = given(reader, grant)?;
+            let (key, revision) = require_grant(reader, grant)?;
             let mut txn = Txn::new();
             txn.remove(key, revision);
-            Decided::rights("a role was taken away", txn, ())
+            Decision::rights("a role was taken away", txn, ())
         })
         .await
     }
 
-    /// Whether a role was given directly: an error if it was not.
+    /// Fails unless the role is directly assigned.
     pub async fn check_grant(&self, grant: &Grant) -> Result<(), Error> {
-        self.ask(|reader| given(reader, grant).map(drop)).await
+        self.query(|reader| require_grant(reader, grant).map(drop)).await
     }
 
-    /// The roles that `actor` was given directly at `target`.
-    pub async fn roles_given(&self, actor: &Actor, target: &Target) -> Result<Vec<Role>, Error> {
-        self.ask(|reader| {
+    /// The roles directly assigned to `actor` on `target`.
+    pub async fn assigned_roles(&self, actor: &Actor, target: &Target) -> Result<Vec<Role>, Error> {
+        self.query(|reader| {
             exist(reader, actor, target)?;
             let mut roles = Vec::new();
             for (_, entry) in reader.range(actor.grants_at(target)) {
@@ -68,7 +68,7 @@ impl Identity {
         .await
     }
 
-    /// The projects in which a user has a role, also one that they inherit.
+    /// The projects on which a user has a role, including inherited roles.
     pub async fn projects_of(&self, user: &str) -> Result<Vec<Project>, Error> {
         let mut projects: BTreeMap<ProjectId, Project> = BTreeMap::new();
         let mut single = Vec::new();
@@ -76,25 +76,27 @@ impl Identity {
             if let Target::Project(id) = &target {
                 single.push(Source::Range(KeyRange::one(&Project::key_of(id))));
             }
-            projects.extend(self.heirs(&target).await?.into_iter().map(|project| (project.id.clone(), project)));
+            projects.extend(
+                self.inheriting_projects(&target).await?.into_iter().map(|project| (project.id.clone(), project)),
+            );
         }
         let single = self.gather::<Project>(&single).await?;
         projects.extend(single.into_iter().map(|project| (project.id.clone(), project)));
         Ok(projects.into_values().collect())
     }
 
-    /// Where a user has a role.
+    /// The targets on which a user has a role.
     async fn targets_of(&self, user: &str) -> Result<BTreeSet<Target>, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (user, _) = require::<User>(reader, "user", &user)?;
             Ok(rights::grants_of(reader, &user.id)?.into_iter().map(|grant| grant.target).collect())
         })
         .await
     }
 
-    /// Whether a user has a role for the cloud itself.
+    /// Whether a user has a role on the system.
     pub async fn has_system_role(&self, user: &str) -> Result<bool, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (user, _) = require::<User>(reader, "user", &user)?;
             Ok(!rights::roles_at(reader, &user.id, &Target::System)?.is_empty())
         })
@@ -112,12 +114,12 @@ impl Identity {
     }
 }
 
-/// In Keystone people can have roles in a domain also as in the project that it acts as. Here that project owns nothing, so the
-/// role would be of no use.
+/// Keystone also allows roles on the project that a domain acts as. Here that project owns nothing, so such a role
+/// would be useless.
 fn refuse_domain(reader: &Reader<'_>, id: &ProjectId) -> Result<(), Error> {
     let is_domain = reader.entry(&Project::key_of(id)).is_none() && reader.entry(&Domain::key_of(id)).is_some();
     if is_domain {
-        return Err(Error::Refused(format!("The project {id} acts as a domain: give the role on the domain {id}.")));
+        return Err(Error::Refused(format!("The project {id} acts as a domain: assign the role on the domain {id}.")));
     }
     Ok(())
 }
@@ -135,7 +137,7 @@ fn exist(reader: &Reader<'_>, actor: &Actor, target: &Target) -> Result<(), Erro
     Ok(())
 }
 
-fn given(reader: &Reader<'_>, grant: &Grant) -> Result<(Key, Revision), Error> {
+fn require_grant(reader: &Reader<'_>, grant: &Grant) -> Result<(Key, Revision), Error> {
     exist(reader, &grant.actor, &grant.target)?;
     require::<Role>(reader, "role", &grant.role)?;
     let key = grant.key();

@@ -1,15 +1,15 @@
-//! Groups and who is in them.
+//! Groups and their members.
 
 use store::{Reader, Record, Txn};
 
-use super::{claim, hang_on, rename, set};
+use super::{claim, depend_on, rename, set};
 use crate::check;
 use crate::error::Error;
 use crate::index::MEMBERS_BY_GROUP;
 use crate::record::extra::Members;
 use crate::record::{Actor, Domain, Group, Membership, NameOf, User};
 use crate::rights;
-use crate::service::{Decided, Identity, require};
+use crate::service::{Decision, Identity, require};
 
 const KIND: (NameOf, &str) = (NameOf::Group, "group");
 
@@ -19,10 +19,10 @@ impl Identity {
         check_group(&group)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            hang_on::<Domain>(reader, &mut txn, &group.domain)?;
+            depend_on::<Domain>(reader, &mut txn, &group.domain)?;
             claim(reader, &mut txn, KIND, (group.domain.as_str(), &group.name), group.id.as_str())?;
             txn.create(group.key(), group.encode());
-            Decided::plain(txn, group.clone())
+            Decision::plain(txn, group.clone())
         })
         .await
     }
@@ -45,39 +45,39 @@ impl Identity {
             let mut txn = Txn::new();
             rename(reader, &mut txn, KIND, group.domain.as_str(), (&old, &group.name), id)?;
             txn.replace(group.key(), revision, group.encode());
-            Decided::plain(txn, group)
+            Decision::plain(txn, group)
         })
         .await
     }
 
     /// Removes a group, with its memberships and assignments.
     pub async fn delete_group(&self, id: &str) -> Result<(), Error> {
-        let hanging = |reader: &Reader<'_>, group: &Group| {
+        let dependents = |reader: &Reader<'_>, group: &Group| {
             let grants = reader.range(Actor::Group(group.id.clone()).grants());
             let members = reader.keys_by(MEMBERS_BY_GROUP, group.id.as_str());
             Ok(grants.map(|(key, _)| key).chain(members).cloned().collect())
         };
         let names = |group: &Group| vec![NameOf::Group.key(group.domain.as_str(), &group.name)];
-        self.remove::<Group>(id, |_, _| Ok(()), hanging, names).await
+        self.remove::<Group>(id, |_, _| Ok(()), dependents, names).await
     }
 
-    /// Puts a user into a group; it may be in it already.
+    /// Adds a user to a group. Idempotent.
     pub async fn add_member(&self, group: &str, user: &str) -> Result<(), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            let group = hang_on::<Group>(reader, &mut txn, &group)?.id;
-            let user = hang_on::<User>(reader, &mut txn, &user)?.id;
+            let group = depend_on::<Group>(reader, &mut txn, &group)?.id;
+            let user = depend_on::<User>(reader, &mut txn, &user)?.id;
             let membership = Membership { user, group };
             if reader.entry(&membership.key()).is_some() {
-                return Decided::nothing(());
+                return Decision::nothing(());
             }
             txn.create(membership.key(), membership.encode());
-            Decided::rights("a user was put into a group", txn, ())
+            Decision::rights("a user was put into a group", txn, ())
         })
         .await
     }
 
-    /// Takes a user out of a group that it is in.
+    /// Removes a member from a group.
     pub async fn remove_member(&self, group: &str, user: &str) -> Result<(), Error> {
         self.change(|reader| {
             let (group, _) = require::<Group>(reader, "group", &group)?;
@@ -88,14 +88,14 @@ impl Identity {
             };
             let mut txn = Txn::new();
             txn.remove(key, entry.modified);
-            Decided::rights("a user was taken out of a group", txn, ())
+            Decision::rights("a user was taken out of a group", txn, ())
         })
         .await
     }
 
     /// The users of a group.
     pub async fn members(&self, group: &str) -> Result<Vec<User>, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (group, _) = require::<Group>(reader, "group", &group)?;
             let mut users = Vec::new();
             for found in reader.by::<Membership>(MEMBERS_BY_GROUP, group.id.as_str()) {
@@ -108,7 +108,7 @@ impl Identity {
 
     /// Whether a user is in a group.
     pub async fn is_member(&self, group: &str, user: &str) -> Result<bool, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (group, _) = require::<Group>(reader, "group", &group)?;
             let Some((user, _)) = reader.get::<User>(&user)? else { return Ok(false) };
             Ok(reader.entry(&Membership { user: user.id, group: group.id }.key()).is_some())
@@ -118,7 +118,7 @@ impl Identity {
 
     /// The groups of a user.
     pub async fn groups_of(&self, user: &str) -> Result<Vec<Group>, Error> {
-        self.ask(|reader| {
+        self.query(|reader| {
             let (user, _) = require::<User>(reader, "user", &user)?;
             let mut groups = Vec::new();
             for group in rights::groups_of(reader, &user.id)? {

@@ -1,4 +1,4 @@
-//! Passwords of users, and what is configured for them: how long they last, how soon they may change, and which may come back.
+//! User passwords and the password policy: expiry, minimum age and history.
 
 use std::time::Duration;
 
@@ -10,29 +10,29 @@ use crate::check;
 use crate::error::Error;
 use crate::record::User;
 use crate::record::options::{IGNORE_EXPIRY, IGNORE_FIRST_USE, LOCK_PASSWORD};
-use crate::service::{Decided, Identity, require};
+use crate::service::{Decision, Identity, require};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// What is configured for passwords.
+/// The configured password policy.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PasswordRules {
-    /// After so many days one expires; 0: never.
+    /// Days until a password expires; 0: never.
     days: u64,
-    /// So many of the last ones, with the present one, cannot be chosen again.
+    /// The number of recent passwords, including the current one, that cannot be reused.
     history: u64,
-    /// So many days have to pass until a user can change it again.
+    /// Days until a user may change the password again.
     min_days: u64,
-    /// One that an administrator has set has to be changed first.
+    /// Whether a password set by an administrator must be changed at first use.
     change_first: bool,
 }
 
-/// Who sets a password.
+/// The party that sets a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SetBy {
     /// The user.
     User,
-    /// Somebody else.
+    /// Any other user.
     Administrator,
 }
 
@@ -46,7 +46,7 @@ impl PasswordRules {
         }
     }
 
-    /// Gives `user` the password with this hash.
+    /// Sets the password hash of `user`.
     pub(crate) fn set(&self, user: &mut User, hash: String, by: SetBy, now: Wall) {
         user.earlier_hashes.splice(..0, user.password_hash.replace(hash));
         user.earlier_hashes.truncate(usize::try_from(self.history.saturating_sub(1)).unwrap_or(usize::MAX));
@@ -55,7 +55,7 @@ impl PasswordRules {
         user.password_expires = if by == SetBy::Administrator && self.must_change(user) {
             Some(now)
         } else if self.days > 0 && !user.options.is_on(IGNORE_EXPIRY) {
-            // In whole seconds, as Keystone has it.
+            // In whole seconds, as in Keystone.
             let end = now.as_secs() + self.days * DAY.as_secs();
             Some(Wall::from_micros(end * 1_000_000))
         } else {
@@ -67,7 +67,7 @@ impl PasswordRules {
         self.change_first && !user.options.is_on(IGNORE_FIRST_USE)
     }
 
-    /// Why the user cannot change its password now.
+    /// Fails if the policy forbids the user to change its password at `now`.
     fn check_change(&self, user: &User, now: Wall) -> Result<(), Error> {
         if user.options.is_on(LOCK_PASSWORD) {
             let text = "You cannot change your password at this time due to password policy disallowing password changes. \
@@ -86,8 +86,8 @@ impl PasswordRules {
         Ok(())
     }
 
-    /// The hashes of passwords that the user cannot choose.
-    fn taken<'a>(&self, user: &'a User) -> impl Iterator<Item = &'a String> + use<'a> {
+    /// The hashes of the passwords that the user cannot reuse.
+    fn recent_hashes<'a>(&self, user: &'a User) -> impl Iterator<Item = &'a String> + use<'a> {
         let all = user.password_hash.iter().chain(&user.earlier_hashes);
         all.take(usize::try_from(self.history).unwrap_or(usize::MAX))
     }
@@ -98,11 +98,11 @@ impl Identity {
         PasswordRules::of(&self.settings)
     }
 
-    /// Changes a password for someone who knows the old one; `false`: it is another one, or there is no such user.
+    /// Changes a password, given the old one. `false`: the old password is wrong, or there is no such user.
     pub async fn change_password(&self, id: &str, old: &str, new: &str) -> Result<bool, Error> {
-        let user = self.ask(|reader| Ok(reader.get::<User>(&id)?)).await?;
+        let user = self.query(|reader| Ok(reader.get::<User>(&id)?)).await?;
         let user = user.map(|(user, _)| user).filter(|user| user.enabled && !user.deleting);
-        // As with logins, it takes as long for a user who does not exist.
+        // As for logins, this takes equally long for an unknown user.
         if !self.is_password_of(user.as_ref(), old).await? {
             return Ok(false);
         }
@@ -110,8 +110,8 @@ impl Identity {
         let (rules, now) = (self.password_rules(), self.world.wall());
         rules.check_change(&known, now)?;
         check::password(new)?;
-        for taken in rules.taken(&known) {
-            if self.passwords.verify(new, Some(taken.clone())).await.map_err(|_| Error::Busy)? {
+        for recent in rules.recent_hashes(&known) {
+            if self.passwords.verify(new, Some(recent.clone())).await.map_err(|_| Error::Busy)? {
                 return Err(Error::Invalid(format!(
                     "The new password cannot be identical to a previous password. The total number which includes the new \
                      password must be unique is {}.",
@@ -123,14 +123,14 @@ impl Identity {
         self.change(|reader| {
             let (mut user, revision) = require::<User>(reader, "user", &id)?;
             if user.password_hash != known.password_hash {
-                // Somebody was faster: the old one is none any more.
-                return Decided::nothing(false);
+                // The password was changed concurrently, so the old one is no longer valid.
+                return Decision::nothing(false);
             }
             rules.set(&mut user, hash.clone(), SetBy::User, now);
             user.tokens_valid_from = now;
             let mut txn = Txn::new();
             txn.replace(user.key(), revision, user.encode());
-            Decided::rights("a password was changed", txn, true)
+            Decision::rights("a password was changed", txn, true)
         })
         .await
     }

@@ -2,19 +2,19 @@
 
 use store::{Reader, Record, Txn};
 
-use super::{claim, hang_on, link, rename, require_no_link, set};
+use super::{claim, depend_on, link, rename, require_no_link, set};
 use crate::check;
 use crate::error::Error;
 use crate::index::{CREDENTIALS_BY_PROJECT, GRANTS_BY_TARGET, PROJECTS, SECRETS_BY_PROJECT, TRUSTS, Term, TrustTerm};
 use crate::record::extra::Members;
 use crate::record::{ApplicationCredential, Domain, NameOf, Project, ProjectEndpoint, Target};
-use crate::service::{Decided, Identity, require};
+use crate::service::{Decision, Identity, require};
 
 const KIND: (NameOf, &str) = (NameOf::Project, "project");
-/// Projects above a project.
+/// Maximum number of ancestors of a project.
 const DEPTH_MAX: usize = 5;
 
-/// What may be changed; `None` leaves it.
+/// Changes to a project; `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct ProjectPatch {
     /// The name.
@@ -25,9 +25,9 @@ pub struct ProjectPatch {
     pub enabled: Option<bool>,
     /// The tags.
     pub tags: Option<Vec<String>>,
-    /// Changes to whatever else clients attach.
+    /// Changes to the extra attributes.
     pub extra: Members,
-    /// Whether it refuses other changes; `Some(None)`: as if nobody had said so.
+    /// The `immutable` option; `Some(None)` unsets it.
     pub immutable: Option<Option<bool>>,
 }
 
@@ -37,14 +37,14 @@ impl Identity {
         check_project(&project)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            hang_on::<Domain>(reader, &mut txn, &project.domain)?;
+            depend_on::<Domain>(reader, &mut txn, &project.domain)?;
             check_parents(reader, &mut txn, &project)?;
             if project.parent.is_some() {
                 link(&mut txn);
             }
             claim(reader, &mut txn, KIND, (project.domain.as_str(), &project.name), project.id.as_str())?;
             txn.create(project.key(), project.encode());
-            Decided::plain(txn, project.clone())
+            Decision::plain(txn, project.clone())
         })
         .await
     }
@@ -72,12 +72,12 @@ impl Identity {
             }
             rename(reader, &mut txn, KIND, project.domain.as_str(), (&before.name, &project.name), id)?;
             txn.replace(project.key(), revision, project.encode());
-            Decided::rights("a project was changed", txn, project)
+            Decision::rights("a project was changed", txn, project)
         })
         .await
     }
 
-    /// Removes a project, with its assignments, credentials and trusts. Projects below it forbid that.
+    /// Deletes a project with its assignments, credentials and trusts. Fails if it has child projects.
     pub async fn delete_project(&self, id: &str) -> Result<(), Error> {
         self.remove_project(id, true).await
     }
@@ -98,7 +98,7 @@ impl Identity {
             }
             Ok(())
         };
-        let hanging = |reader: &Reader<'_>, project: &Project| {
+        let dependents = |reader: &Reader<'_>, project: &Project| {
             let at = Target::Project(project.id.clone());
             let at = [at.part(), at.inherited().part()];
             let mut keys: Vec<_> = at.iter().flat_map(|at| reader.keys_by(GRANTS_BY_TARGET, at)).cloned().collect();
@@ -106,13 +106,13 @@ impl Identity {
                 keys.extend(super::credentials::keys_of(&found?.0));
             }
             keys.extend(reader.keys_by(TRUSTS, &TrustTerm::Project(&project.id).text()).cloned());
-            keys.extend(self.limits_hanging_on(reader, &project.id));
+            keys.extend(self.project_limit_keys(reader, &project.id));
             keys.extend(reader.range(ProjectEndpoint::of(&project.id)).map(|(key, _)| key.clone()));
             keys.extend(reader.keys_by(SECRETS_BY_PROJECT, project.id.as_str()).cloned());
             Ok(keys)
         };
         let names = |project: &Project| vec![NameOf::Project.key(project.domain.as_str(), &project.name)];
-        self.remove::<Project>(id, leaf, hanging, names).await
+        self.remove::<Project>(id, leaf, dependents, names).await
     }
 }
 
@@ -127,7 +127,7 @@ fn check_parents(reader: &Reader<'_>, txn: &mut Txn, project: &Project) -> Resul
     let mut parent = project.parent.clone();
     for _ in 0..=DEPTH_MAX {
         let Some(id) = parent else { return Ok(()) };
-        let above = hang_on::<Project>(reader, txn, &id)?;
+        let above = depend_on::<Project>(reader, txn, &id)?;
         if above.domain != project.domain {
             return Err(Error::Invalid("the parent is in another domain".to_owned()));
         }
@@ -139,12 +139,12 @@ fn check_parents(reader: &Reader<'_>, txn: &mut Txn, project: &Project) -> Resul
     Err(Error::Refused(format!("projects are at most {DEPTH_MAX} deep")))
 }
 
-/// Refuses to enable a project below a disabled one. Those above cannot be disabled at the same moment: see
+/// Rejects enabling a project below a disabled one. Its ancestors cannot be disabled concurrently: see
 /// [`check_disabled_below`].
 fn check_enabled_above(reader: &Reader<'_>, txn: &mut Txn, project: &Project) -> Result<(), Error> {
     let mut parent = project.parent.clone();
     while let Some(id) = parent {
-        let above = hang_on::<Project>(reader, txn, &id)?;
+        let above = depend_on::<Project>(reader, txn, &id)?;
         if !above.enabled {
             let text = format!("Cannot enable project {}: {id} above it is disabled. Enable that first.", project.id);
             return Err(Error::Refused(text));
@@ -177,7 +177,7 @@ fn check_disabled_below(reader: &Reader<'_>, txn: &mut Txn, project: &Project) -
             above.push(below.id);
         }
     }
-    // None is made or enabled there at the same moment.
+    // No descendant may be created or enabled concurrently.
     require_no_link(reader, txn);
     Ok(())
 }

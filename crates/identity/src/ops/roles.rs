@@ -1,28 +1,28 @@
-//! Roles, and which follows from which.
+//! Roles and implied roles.
 
 use store::{Reader, Record, Txn};
 
-use super::{claim, hang_on, rename, set};
+use super::{claim, depend_on, rename, set};
 use crate::check;
 use crate::error::Error;
 use crate::index::GRANTS_BY_ROLE;
 use crate::record::extra::Members;
 use crate::record::{Domain, Implication, NameOf, Role};
 use crate::rights;
-use crate::service::{Decided, Identity, require};
+use crate::service::{Decision, Identity, require};
 
 const KIND: (NameOf, &str) = (NameOf::Role, "role");
 
-/// What may be changed; `None` leaves it.
+/// Changes to a role; `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct RolePatch {
     /// The name.
     pub name: Option<String>,
     /// The description.
     pub description: Option<String>,
-    /// Changes to whatever else clients attach.
+    /// Changes to the extra attributes.
     pub extra: Members,
-    /// Whether it refuses other changes; `Some(None)`: as if nobody had said so.
+    /// The `immutable` option; `Some(None)` unsets it.
     pub immutable: Option<Option<bool>>,
 }
 
@@ -33,11 +33,11 @@ impl Identity {
         self.change(|reader| {
             let mut txn = Txn::new();
             if let Some(domain) = &role.domain {
-                hang_on::<Domain>(reader, &mut txn, domain)?;
+                depend_on::<Domain>(reader, &mut txn, domain)?;
             }
             claim(reader, &mut txn, KIND, (Role::name_scope(role.domain.as_ref()), &role.name), role.id.as_str())?;
             txn.create(role.key(), role.encode());
-            Decided::plain(txn, role.clone())
+            Decision::plain(txn, role.clone())
         })
         .await
     }
@@ -58,19 +58,23 @@ impl Identity {
             let mut txn = Txn::new();
             rename(reader, &mut txn, KIND, Role::name_scope(role.domain.as_ref()), (&before.name, &role.name), id)?;
             txn.replace(role.key(), revision, role.encode());
-            Decided::rights("a role was changed", txn, role)
+            Decision::rights("a role was changed", txn, role)
         })
         .await
     }
 
-    /// Removes a role from everybody and everywhere.
+    /// Deletes a role with all its assignments.
     pub async fn delete_role(&self, id: &str) -> Result<(), Error> {
         self.remove_role(id, |role| check::mutable(role.immutable, "role", id)).await
     }
 
-    /// The same, if `may_go` does not refuse.
-    pub(crate) async fn remove_role(&self, id: &str, may_go: impl Fn(&Role) -> Result<(), Error>) -> Result<(), Error> {
-        let hanging = |reader: &Reader<'_>, role: &Role| {
+    /// Deletes a role if `check_deletable` succeeds.
+    pub(crate) async fn remove_role(
+        &self,
+        id: &str,
+        check_deletable: impl Fn(&Role) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let dependents = |reader: &Reader<'_>, role: &Role| {
             let mut keys: Vec<_> = reader.keys_by(GRANTS_BY_ROLE, role.id.as_str()).cloned().collect();
             for found in reader.all::<Implication>() {
                 let (implication, _) = found?;
@@ -81,39 +85,39 @@ impl Identity {
             Ok(keys)
         };
         let names = |role: &Role| vec![NameOf::Role.key(Role::name_scope(role.domain.as_ref()), &role.name)];
-        self.remove::<Role>(id, |_, role| may_go(role), hanging, names).await
+        self.remove::<Role>(id, |_, role| check_deletable(role), dependents, names).await
     }
 
-    /// Lets `implied` follow from `prior`; it may do so already. A circle is refused.
+    /// Makes `prior` imply `implied`. Idempotent. Cycles are rejected.
     pub async fn imply(&self, prior: &str, implied: &str) -> Result<(Role, Role), Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
-            let prior = hang_on::<Role>(reader, &mut txn, &prior)?;
-            let implied = hang_on::<Role>(reader, &mut txn, &implied)?;
+            let prior = depend_on::<Role>(reader, &mut txn, &prior)?;
+            let implied = depend_on::<Role>(reader, &mut txn, &implied)?;
             if implied.domain.is_some() && prior.domain.is_none() {
-                let text = "a role that is private to a domain does not follow from one that is everybody's";
+                let text = "a global role cannot imply a domain-specific role";
                 return Err(Error::Refused(text.to_owned()));
             }
             let below = rights::closure(reader, [implied.id.clone()].into())?;
             if below.contains(&prior.id) {
-                return Err(Error::Invalid(format!("the role {} follows from {} already", prior.name, implied.name)));
+                return Err(Error::Invalid(format!("the role {} is already implied by {}", prior.name, implied.name)));
             }
             let implication = Implication { prior: prior.id.clone(), implied: implied.id.clone() };
             if reader.entry(&implication.key()).is_some() {
-                return Decided::nothing((prior, implied));
+                return Decision::nothing((prior, implied));
             }
-            // Another implication that is made at the same moment could close a circle with this one. Each moves the epoch of
-            // rights.
+            // A concurrent implication could form a cycle with this one. Each advances the rights epoch, so one of them
+            // conflicts.
             if let Some(entry) = reader.entry(&self.epoch) {
                 txn.unchanged(self.epoch.clone(), entry.modified);
             }
             txn.create(implication.key(), implication.encode());
-            Decided::rights("a role follows from another", txn, (prior, implied))
+            Decision::rights("a role follows from another", txn, (prior, implied))
         })
         .await
     }
 
-    /// Ends that `implied` follows from `prior`.
+    /// Removes the implication from `prior` to `implied`.
     pub async fn unimply(&self, prior: &str, implied: &str) -> Result<(), Error> {
         self.change(|reader| {
             let (prior, _) = require::<Role>(reader, "role", &prior)?;
@@ -124,7 +128,7 @@ impl Identity {
             };
             let mut txn = Txn::new();
             txn.remove(key, entry.modified);
-            Decided::rights("a role does not follow any more", txn, ())
+            Decision::rights("a role does not follow any more", txn, ())
         })
         .await
     }

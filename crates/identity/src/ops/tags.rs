@@ -5,16 +5,16 @@ use store::{Record, Txn};
 use crate::check;
 use crate::error::Error;
 use crate::record::{Domain, Project};
-use crate::service::{Decided, Identity, require};
+use crate::service::{Decision, Identity, require};
 
-/// What becomes of a thing's tags.
+/// A change to a resource's tags.
 #[derive(Clone, Debug)]
 pub enum TagChange {
-    /// It has these and no others.
+    /// Replaces all tags.
     Set(Vec<String>),
-    /// It has this one as well; it may have it already.
+    /// Adds a tag, unless it is present.
     Add(String),
-    /// It has this one no more.
+    /// Removes a tag.
     Remove(String),
 }
 
@@ -34,14 +34,14 @@ impl TagChange {
 impl Identity {
     /// The tags of a project, or of a domain.
     pub async fn tags(&self, id: &str) -> Result<Vec<String>, Error> {
-        self.ask(|reader| match reader.get::<Project>(&id)? {
+        self.query(|reader| match reader.get::<Project>(&id)? {
             Some((project, _)) => Ok(project.tags),
             None => Ok(require::<Domain>(reader, "project", &id)?.0.tags),
         })
         .await
     }
 
-    /// Changes them; what they are then.
+    /// Applies a change and returns the resulting tags.
     pub async fn change_tags(&self, id: &str, change: &TagChange) -> Result<Vec<String>, Error> {
         self.change(|reader| {
             let mut txn = Txn::new();
@@ -57,7 +57,7 @@ impl Identity {
                 txn.replace(domain.key(), revision, domain.encode());
                 domain.tags
             };
-            Decided::plain(txn, tags)
+            Decision::plain(txn, tags)
         })
         .await
     }

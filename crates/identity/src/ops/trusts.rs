@@ -1,4 +1,4 @@
-//! Trusts: made by a user who lends some of its roles, or by somebody who passes on what it has borrowed.
+//! Trusts: a user delegates some of its roles, or a trustee redelegates them.
 
 use std::collections::BTreeSet;
 
@@ -6,54 +6,54 @@ use bytes::Bytes;
 use store::{Reader, Record, Txn};
 use world::Wall;
 
-use super::hang_on;
+use super::depend_on;
 use crate::error::Error;
 use crate::gather::Source;
 use crate::index::{TRUSTS, TrustTerm};
 use crate::name::{ProjectId, RoleId, UserId};
 use crate::record::{Project, Target, Trust, TrustLink, User};
 use crate::rights;
-use crate::service::{Decided, Identity};
+use crate::service::{Decision, Identity};
 use crate::trust;
 
-/// Trusts that can be made one from the other.
+/// Maximum redelegation depth.
 const REDELEGATIONS_MAX: u32 = 3;
-/// Trusts of one trustor.
+/// Maximum trusts per trustor.
 const TRUSTS_MAX: usize = 10_000;
 
-/// A trust to be.
+/// A trust to create.
 #[derive(Clone, Debug)]
 pub struct NewTrust {
-    /// Who lends.
+    /// The delegating user.
     pub trustor: UserId,
-    /// Who may log in with it.
+    /// The user that may log in with the trust.
     pub trustee: UserId,
-    /// Where.
+    /// The project.
     pub project: ProjectId,
-    /// What is lent: roles by id or name.
+    /// The delegated roles, by id or name.
     pub roles: Vec<String>,
-    /// Whether the trustee acts under the name of the trustor.
+    /// Whether the trustee impersonates the trustor.
     pub impersonation: bool,
-    /// When it ends.
+    /// When it expires.
     pub expires: Option<Wall>,
-    /// For how many tokens it is good.
+    /// The number of tokens that it may issue.
     pub remaining_uses: Option<u64>,
-    /// Whether the trustee may pass on what it borrows.
+    /// Whether the trustee may redelegate.
     pub redelegates: bool,
-    /// How many more trusts can be made one from the other.
+    /// The remaining redelegation depth.
     pub redelegation_count: Option<u32>,
-    /// The trust that the trustor itself uses: this one is made from it.
+    /// The trust that the trustor is using, from which this one is redelegated.
     pub from: Option<String>,
 }
 
-/// Whose trusts are wanted.
+/// Selects the trusts to list.
 #[derive(Clone, Debug)]
-pub enum TrustsOf {
-    /// Everybody's.
-    Anybody,
-    /// Those with which this user lends.
+pub enum TrustFilter {
+    /// All trusts.
+    All,
+    /// Trusts with this trustor.
     Trustor(UserId),
-    /// Those with which this user borrows.
+    /// Trusts with this trustee.
     Trustee(UserId),
 }
 
@@ -67,7 +67,7 @@ impl Identity {
         let id = ids::random_uuid(&self.world).simple().to_string();
         self.change(|reader| {
             let mut txn = Txn::new();
-            hang_on::<Project>(reader, &mut txn, &new.project)?;
+            depend_on::<Project>(reader, &mut txn, &new.project)?;
             let from = match &new.from {
                 Some(from) => Some(parent(reader, &mut txn, from, now)?),
                 None => None,
@@ -80,8 +80,8 @@ impl Identity {
             let chain: Vec<TrustLink> =
                 from.iter().flat_map(|from| std::iter::once(link(from)).chain(from.chain.clone())).collect();
             for link in chain.iter().skip(1) {
-                // Its removal, if one is under way, must not miss the new trust.
-                hang_on::<Trust>(reader, &mut txn, &link.trust)?;
+                // A concurrent deletion of the ancestor must not miss the new trust.
+                depend_on::<Trust>(reader, &mut txn, &link.trust)?;
             }
             let mut trust = Trust {
                 id: id.clone(),
@@ -98,12 +98,12 @@ impl Identity {
                 deleting: false,
             };
             for user in trust.users().collect::<BTreeSet<_>>() {
-                hang_on::<User>(reader, &mut txn, user)?;
+                depend_on::<User>(reader, &mut txn, user)?;
             }
-            trust.roles = roles(reader, new, trust.lender())?;
+            trust.roles = roles(reader, new, trust.root_trustor())?;
             if let Some(from) = &from {
                 trust.expires = trust.expires.or(from.expires);
-                refuse_more_than(from, &trust)?;
+                check_within_parent(from, &trust)?;
             }
             if reader.keys_by(TRUSTS, &TrustTerm::Trustor(&trust.trustor).text()).take(TRUSTS_MAX).count() == TRUSTS_MAX
             {
@@ -111,51 +111,51 @@ impl Identity {
                 return Err(Error::Refused(text));
             }
             txn.create(trust.key(), trust.encode());
-            Decided::plain(txn, trust)
+            Decision::plain(txn, trust)
         })
         .await
     }
 
-    /// A trust that has not ended; one that is used up as well.
+    /// An unexpired trust, even if it has no remaining uses.
     pub async fn trust(&self, id: &str) -> Result<Trust, Error> {
         let now = self.world.wall();
-        self.ask(|reader| trust::find(reader, id, now)?.ok_or_else(|| Error::not_found("trust", id))).await
+        self.query(|reader| trust::find(reader, id, now)?.ok_or_else(|| Error::not_found("trust", id))).await
     }
 
-    /// Trusts that have not ended, in the order of their ids.
-    pub async fn trusts(&self, of: &TrustsOf) -> Result<Vec<Trust>, Error> {
+    /// Unexpired trusts, sorted by id.
+    pub async fn trusts(&self, of: &TrustFilter) -> Result<Vec<Trust>, Error> {
         let term = match of {
-            TrustsOf::Anybody => None,
-            TrustsOf::Trustor(user) => Some(TrustTerm::Trustor(user).text()),
-            TrustsOf::Trustee(user) => Some(TrustTerm::Trustee(user).text()),
+            TrustFilter::All => None,
+            TrustFilter::Trustor(user) => Some(TrustTerm::Trustor(user).text()),
+            TrustFilter::Trustee(user) => Some(TrustTerm::Trustee(user).text()),
         };
         let source = term.map_or_else(|| Source::Range(Trust::all()), |term| Source::Term(TRUSTS, term));
         let now = self.world.wall();
         let mut trusts = self.gather::<Trust>(&[source]).await?;
-        trusts.retain(|trust| !trust.deleting && !trust.has_ended(now));
+        trusts.retain(|trust| !trust.deleting && !trust.has_expired(now));
         Ok(trusts)
     }
 
-    /// Removes a trust, and all that were made from it. What they lend ends with the first commit.
+    /// Deletes a trust and all trusts redelegated from it. Their delegations end with the first commit.
     pub async fn delete_trust(&self, id: &str) -> Result<(), Error> {
-        let made_from_it = |reader: &Reader<'_>, trust: &Trust| {
+        let redelegated = |reader: &Reader<'_>, trust: &Trust| {
             Ok(reader.keys_by(TRUSTS, &TrustTerm::From(&trust.id).text()).cloned().collect())
         };
-        self.remove::<Trust>(id, |_, _| Ok(()), made_from_it, |_| Vec::new()).await
+        self.remove::<Trust>(id, |_, _| Ok(()), redelegated, |_| Vec::new()).await
     }
 }
 
-/// The trust from which another one is to be made. It must stay as it is until then, so that it cannot be removed unnoticed.
+/// Loads the trust to redelegate from, and requires it to be unchanged so that a concurrent deletion conflicts.
 fn parent(reader: &Reader<'_>, txn: &mut Txn, id: &str, now: Wall) -> Result<Trust, Error> {
-    let trust = hang_on::<Trust>(reader, txn, &id)?;
-    if trust.has_ended(now) { Err(Error::not_found("trust", id)) } else { Ok(trust) }
+    let trust = depend_on::<Trust>(reader, txn, &id)?;
+    if trust.has_expired(now) { Err(Error::not_found("trust", id)) } else { Ok(trust) }
 }
 
 fn refused<T>(text: impl Into<String>) -> Result<T, Error> {
     Err(Error::Refused(text.into()))
 }
 
-/// How many more trusts can be made one from the other, beginning with the new one.
+/// The remaining redelegation depth of the new trust.
 fn redelegations(new: &NewTrust, from: Option<&Trust>) -> Result<u32, Error> {
     if !new.redelegates || new.redelegation_count == Some(0) {
         return Ok(0);
@@ -174,27 +174,27 @@ fn redelegations(new: &NewTrust, from: Option<&Trust>) -> Result<u32, Error> {
     Ok(left)
 }
 
-/// Roles by id or name, all of which `lender` has in the project.
-fn roles(reader: &Reader<'_>, new: &NewTrust, lender: &UserId) -> Result<Vec<RoleId>, Error> {
+/// Resolves roles by id or name; `root_trustor` must have all of them on the project.
+fn roles(reader: &Reader<'_>, new: &NewTrust, root_trustor: &UserId) -> Result<Vec<RoleId>, Error> {
     if new.roles.is_empty() {
         return refused("At least one role should be specified");
     }
-    let has = rights::held_at(reader, lender, &Target::Project(new.project.clone()))?;
+    let has = rights::all_roles_at(reader, root_trustor, &Target::Project(new.project.clone()))?;
     let mut roles = Vec::new();
-    for wanted in &new.roles {
-        let by_id = has.values().find(|role| role.id.as_str() == wanted);
-        let found = by_id.or_else(|| has.values().find(|role| role.domain.is_none() && role.name == *wanted));
-        roles.push(found.ok_or_else(|| Error::not_found("role", wanted))?.id.clone());
+    for requested in &new.roles {
+        let by_id = has.values().find(|role| role.id.as_str() == requested);
+        let found = by_id.or_else(|| has.values().find(|role| role.domain.is_none() && role.name == *requested));
+        roles.push(found.ok_or_else(|| Error::not_found("role", requested))?.id.clone());
     }
     roles.sort();
     roles.dedup();
     Ok(roles)
 }
 
-/// Refuses a trust that lends more than the one from which it is made.
-fn refuse_more_than(from: &Trust, trust: &Trust) -> Result<(), Error> {
+/// Rejects a trust that delegates more than its parent.
+fn check_within_parent(from: &Trust, trust: &Trust) -> Result<(), Error> {
     if from.redelegation_count == 0 {
-        return refused("The trust that this token was got with may not be redelegated.");
+        return refused("The trust that this token was obtained with may not be redelegated.");
     }
     if trust.remaining_uses.is_some() {
         return refused("remaining_uses must not be set in order to redelegate a trust");

@@ -4,7 +4,7 @@ use store::{KeyRange, Reader, Record, Txn};
 use world::Wall;
 
 use super::passwords::SetBy;
-use super::{claim, hang_on, rename, set};
+use super::{claim, depend_on, rename, set};
 use crate::check;
 use crate::error::Error;
 use crate::index::{CREDENTIALS_BY_USER, SECRETS_BY_USER, TRUSTS, TrustTerm};
@@ -14,47 +14,47 @@ use crate::record::options::OptionsPatch;
 use crate::record::{
     AccessRules, Actor, ApplicationCredential, Domain, Extra, FailedLogins, Membership, NameOf, User, UserOptions,
 };
-use crate::service::{CHANGE_OPERATIONS_MAX, Decided, HangingOnUser, Identity, require};
+use crate::service::{CHANGE_OPERATIONS_MAX, Decision, Identity, UserCleanup, require};
 
 const KIND: (NameOf, &str) = (NameOf::User, "user");
 
-/// A user to be.
+/// A user to create.
 #[derive(Clone, Default)]
 pub struct NewUser {
     /// The name.
     pub name: String,
     /// The description.
     pub description: String,
-    /// The address.
+    /// The email address.
     pub email: String,
     /// Whether it can log in.
     pub enabled: bool,
-    /// The project for logins that name none.
+    /// The project for logins that request no scope.
     pub default_project: Option<ProjectId>,
     /// The password, if it gets one.
     pub password: Option<String>,
-    /// Whatever else clients attach.
+    /// Extra attributes.
     pub extra: Members,
     /// Its options.
     pub options: OptionsPatch,
 }
 
-/// What may be changed; `None` leaves it.
+/// Changes to a user; `None` leaves a field unchanged.
 #[derive(Clone, Default)]
 pub struct UserPatch {
     /// The name.
     pub name: Option<String>,
     /// The description.
     pub description: Option<String>,
-    /// The address.
+    /// The email address.
     pub email: Option<String>,
     /// Whether it can log in.
     pub enabled: Option<bool>,
-    /// The project for logins that name none.
+    /// The project for logins that request no scope.
     pub default_project: Option<Option<ProjectId>>,
-    /// The password: tokens from before are void.
+    /// The password. Setting it invalidates existing tokens.
     pub password: Option<String>,
-    /// Changes to whatever else clients attach.
+    /// Changes to the extra attributes.
     pub extra: Members,
     /// Changes to its options.
     pub options: OptionsPatch,
@@ -89,10 +89,10 @@ impl Identity {
         check_user(&user)?;
         self.change(|reader| {
             let mut txn = Txn::new();
-            hang_on::<Domain>(reader, &mut txn, domain)?;
+            depend_on::<Domain>(reader, &mut txn, domain)?;
             claim(reader, &mut txn, KIND, (user.domain.as_str(), &user.name), user.id.as_str())?;
             txn.create(user.key(), user.encode());
-            Decided::plain(txn, user.clone())
+            Decision::plain(txn, user.clone())
         })
         .await
     }
@@ -125,14 +125,14 @@ impl Identity {
                 txn.delete(failed);
             }
             txn.replace(user.key(), revision, user.encode());
-            Decided::rights("a user was changed", txn, user)
+            Decision::rights("a user was changed", txn, user)
         })
         .await
     }
 
-    /// Removes a user, with its assignments, memberships, credentials and trusts, and what others keep for it.
+    /// Deletes a user with its assignments, memberships, credentials and trusts, and other services' records for it.
     pub async fn delete_user(&self, id: &str) -> Result<(), Error> {
-        let hanging = |reader: &Reader<'_>, user: &User| {
+        let dependents = |reader: &Reader<'_>, user: &User| {
             let grants = reader.range(Actor::User(user.id.clone()).grants());
             let mut keys: Vec<_> = grants.map(|(key, _)| key.clone()).collect();
             keys.extend(reader.range(Membership::of(&user.id)).map(|(key, _)| key.clone()));
@@ -146,19 +146,20 @@ impl Identity {
         };
         let names =
             |user: &User| vec![NameOf::User.key(user.domain.as_str(), &user.name), FailedLogins::key_of(&user.id)];
-        self.doom::<User>(id, |_, _| Ok(())).await?;
-        for remove in self.hanging_on_users {
+        self.begin_deletion::<User>(id, |_, _| Ok(())).await?;
+        for remove in self.user_cleanups {
             let user = id.parse().map_err(|_| Error::not_found("user", id))?;
-            self.remove_beside(&user, *remove).await?;
+            self.run_user_cleanup(&user, *remove).await?;
         }
-        self.finish::<User>(id, hanging, names).await
+        self.finish_deletion::<User>(id, dependents, names).await
     }
 
-    /// Removes what somebody else keeps for a user, before the user itself: until then its name can be found again.
-    async fn remove_beside(&self, user: &UserId, remove: HangingOnUser) -> Result<(), Error> {
+    /// Deletes another service's records for a user. This precedes deletion of the user, which can be found by name
+    /// until then.
+    async fn run_user_cleanup(&self, user: &UserId, remove: UserCleanup) -> Result<(), Error> {
         let step = |reader: &Reader<'_>| match remove(reader, user, CHANGE_OPERATIONS_MAX) {
-            Some(txn) => Decided::plain(txn, true),
-            None => Decided::nothing(false),
+            Some(txn) => Decision::plain(txn, true),
+            None => Decision::nothing(false),
         };
         while self.change(step).await? {}
         Ok(())

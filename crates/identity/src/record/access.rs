@@ -1,9 +1,9 @@
-//! Roles, who has them where, and who is in which group.
+//! Roles, role assignments and group memberships.
 
 use proto::identity::state::v1 as stored;
 use store::{About, Key, KeyRange, Record, WrittenBy};
 
-use super::told;
+use super::keystone_events;
 
 use super::{Extra, id, optional, text_of};
 use crate::name::{DomainId, GroupId, ProjectId, RoleId, UserId};
@@ -13,22 +13,22 @@ use crate::name::{DomainId, GroupId, ProjectId, RoleId, UserId};
 pub struct Role {
     /// Its id.
     pub id: RoleId,
-    /// Unique within its domain, or among the roles that are everybody's.
+    /// Unique within its domain, or among the global roles.
     pub name: String,
-    /// For people.
+    /// The description.
     pub description: String,
-    /// The domain that it is private to.
+    /// The owning domain of a domain-specific role.
     pub domain: Option<DomainId>,
     /// Its deletion has begun.
     pub deleting: bool,
-    /// Whatever else clients attach.
+    /// Extra attributes.
     pub extra: Extra,
-    /// Whether it refuses to be changed and removed, if somebody said so.
+    /// The `immutable` option, if set: it blocks updates and deletion.
     pub immutable: Option<bool>,
 }
 
 impl Role {
-    /// Within what the name is unique.
+    /// The scope in which the name is unique.
     pub fn name_scope(domain: Option<&DomainId>) -> &str {
         domain.map_or("", DomainId::as_str)
     }
@@ -36,8 +36,8 @@ impl Role {
 
 impl Record for Role {
     const TABLE: &'static str = "role/";
-    const ABOUT: About<Role> =
-        About::new("role", WrittenBy::Api).told(told("identity.role", &[("name", |it| Some(it.name.clone()))]));
+    const ABOUT: About<Role> = About::new("role", WrittenBy::Api)
+        .with_events(keystone_events("identity.role", &[("name", |it| Some(it.name.clone()))]));
     type Stored = stored::Role;
 
     fn id(&self) -> String {
@@ -55,17 +55,17 @@ impl Record for Role {
     }
 }
 
-/// Who has `prior` has `implied` as well.
+/// The role `prior` implies the role `implied`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Implication {
-    /// The role that is had.
+    /// The implying role.
     pub prior: RoleId,
-    /// The role that follows from it.
+    /// The implied role.
     pub implied: RoleId,
 }
 
 impl Implication {
-    /// All that follow directly from `prior`.
+    /// The direct implications of `prior`.
     pub fn of(prior: &RoleId) -> KeyRange {
         KeyRange::prefix(format!("{}{prior}/", Implication::TABLE).as_bytes())
     }
@@ -87,7 +87,7 @@ impl Record for Implication {
     }
 }
 
-/// Who can have a role.
+/// The holder of a role assignment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Actor {
     /// A user.
@@ -96,18 +96,18 @@ pub enum Actor {
     Group(GroupId),
 }
 
-/// Where one can have a role.
+/// The scope of a role assignment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
     /// In a project.
     Project(ProjectId),
     /// In a domain itself (not in its projects).
     Domain(DomainId),
-    /// In all projects of a domain, also later ones, and not in the domain itself.
+    /// In all projects of a domain, including future ones, but not in the domain itself.
     ProjectsOf(DomainId),
-    /// In all projects below a project, also later ones, and not in the project itself.
+    /// In all projects below a project, including future ones, but not in the project itself.
     ProjectsBelow(ProjectId),
-    /// Everywhere.
+    /// On the system.
     System,
 }
 
@@ -129,7 +129,7 @@ impl Actor {
         KeyRange::prefix(format!("{}{}/{}/", Grant::TABLE, self.part(), target.part()).as_bytes())
     }
 
-    /// The key of the record that this actor is.
+    /// The key of the user or group record.
     pub fn key(&self) -> Key {
         match self {
             Actor::User(id) => super::User::key_of(id),
@@ -144,15 +144,15 @@ impl Target {
         match self {
             Target::Project(id) => format!("project/{id}"),
             Target::Domain(id) => format!("domain/{id}"),
-            // Other keys than those of roles in the place itself: both can be given, and an earlier release takes none for the
-            // other.
+            // Inherited grants have distinct keys, so both kinds can coexist and an earlier release cannot confuse
+            // them.
             Target::ProjectsOf(id) => format!("projects-of/{id}"),
             Target::ProjectsBelow(id) => format!("projects-below/{id}"),
             Target::System => "system/all".to_owned(),
         }
     }
 
-    /// Whether it stands for projects that inherit a role from it.
+    /// Whether this target denotes inheritance by projects.
     pub fn is_inherited(&self) -> bool {
         match self {
             Target::ProjectsOf(_) | Target::ProjectsBelow(_) => true,
@@ -160,7 +160,7 @@ impl Target {
         }
     }
 
-    /// The same place, for roles that the projects below inherit; the system has none below.
+    /// The inheritable form of this target. The system has none.
     #[must_use]
     pub fn inherited(self) -> Target {
         match self {
@@ -171,14 +171,14 @@ impl Target {
     }
 }
 
-/// An actor has a role somewhere.
+/// A role assignment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grant {
-    /// Who.
+    /// The user or group.
     pub actor: Actor,
-    /// Where.
+    /// The scope.
     pub target: Target,
-    /// What.
+    /// The role.
     pub role: RoleId,
 }
 
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_grant_is_read_as_it_was() {
+    fn grant_round_trips() {
         let (project, domain): (ProjectId, DomainId) = ("x".parse().unwrap(), "x".parse().unwrap());
         let targets = [
             Target::Project(project.clone()),

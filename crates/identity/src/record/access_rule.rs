@@ -8,7 +8,7 @@ use store::{About, Record, WrittenBy};
 use super::id;
 use crate::name::UserId;
 
-/// Requests that an application credential may make. It is never changed.
+/// Requests that an application credential may make. Immutable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessRule {
     /// Its id.
@@ -17,7 +17,7 @@ pub struct AccessRule {
     pub service: String,
     /// The method.
     pub method: String,
-    /// The path below the service, with `*`, `**` and `{name}` for what may differ.
+    /// The path relative to the service root, with the wildcards `*`, `**` and `{name}`.
     pub path: String,
 }
 
@@ -28,7 +28,7 @@ impl AccessRule {
     }
 }
 
-/// Out of their stored form.
+/// Converts rules from their stored form.
 pub(super) fn rules(stored: Vec<stored::AccessRule>) -> Arc<[AccessRule]> {
     let rule = |stored: stored::AccessRule| {
         let stored::AccessRule { id, service, method, path } = stored;
@@ -37,13 +37,13 @@ pub(super) fn rules(stored: Vec<stored::AccessRule>) -> Arc<[AccessRule]> {
     stored.into_iter().map(rule).collect()
 }
 
-/// The access rules that a user has made. A user has one record of them, so that no rule is removed while a credential gets
-/// it: the credential is made in a commit that writes this record, too. It goes with the user.
+/// All access rules of a user. They share one record, which the commit that creates a credential also writes, so a rule
+/// cannot be deleted while a credential acquires it. Deleted with the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessRules {
     /// The user.
     pub user: UserId,
-    /// Each is there once, also if no credential has it any more.
+    /// Each rule appears once, even if no credential uses it any more.
     pub rules: Vec<AccessRule>,
 }
 

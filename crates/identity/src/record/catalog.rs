@@ -1,29 +1,29 @@
-//! Regions, services and endpoints: what clients find through the catalog.
+//! The catalog's records: regions, services and endpoints.
 
 use proto::identity::state::v1 as stored;
 use store::{About, Key, Record, WrittenBy};
 
 use super::{Extra, long};
 
-/// Bytes of a region's id that stands in its key as it is.
+/// Maximum length of a region id that appears verbatim in its key.
 const ID_KEY_BYTES_MAX: usize = 255;
 
-/// A place with endpoints.
+/// A region, which groups endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Region {
-    /// Chosen by people.
+    /// The user-chosen id.
     pub id: String,
-    /// For people.
+    /// The description.
     pub description: String,
-    /// The region that it is a part of.
+    /// The parent region.
     pub parent: Option<String>,
-    /// Whatever else clients attach.
+    /// Extra attributes.
     pub extra: Extra,
 }
 
 impl Region {
-    /// One of which nothing more is known than its id.
-    pub fn called(id: &str) -> Region {
+    /// A region with only an id.
+    pub fn with_id(id: &str) -> Region {
         Region { id: id.to_owned(), description: String::new(), parent: None, extra: Extra::default() }
     }
 }
@@ -57,13 +57,13 @@ pub struct Service {
     pub id: String,
     /// `compute`, `network`, ….
     pub kind: String,
-    /// For people.
+    /// The display name.
     pub name: String,
-    /// For people.
+    /// The description.
     pub description: String,
     /// Whether the catalog shows it.
     pub enabled: bool,
-    /// Whatever else clients attach.
+    /// Extra attributes.
     pub extra: Extra,
 }
 
@@ -85,10 +85,10 @@ impl Record for Service {
     }
 }
 
-/// For whom an endpoint is.
+/// The audience of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interface {
-    /// Everybody.
+    /// End users.
     Public,
     /// The cloud's own services.
     Internal,
@@ -97,7 +97,7 @@ pub enum Interface {
 }
 
 impl Interface {
-    /// The word for it.
+    /// The name in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Interface::Public => "public",
@@ -114,7 +114,7 @@ impl std::str::FromStr for Interface {
             "public" => Ok(Interface::Public),
             "internal" => Ok(Interface::Internal),
             "admin" => Ok(Interface::Admin),
-            _ => Err(format!("{text:?} is none of public, internal, admin")),
+            _ => Err(format!("{text:?} is not one of public, internal, admin")),
         }
     }
 }
@@ -136,7 +136,7 @@ pub(super) const fn interface_from(stored: stored::Interface) -> Option<Interfac
     }
 }
 
-/// Where a service is reached.
+/// The address of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// Its id.
@@ -145,21 +145,22 @@ pub struct Endpoint {
     pub service: String,
     /// The region.
     pub region: Option<String>,
-    /// For whom it is.
+    /// The interface.
     pub interface: Interface,
-    /// The URL. [`PUBLIC_ENDPOINT`] in it stands for wherever the API is reached.
+    /// The URL. [`PUBLIC_ENDPOINT`] in it is a placeholder for the API's address.
     pub url: String,
     /// Whether the catalog shows it.
     pub enabled: bool,
-    /// Whatever else clients attach.
+    /// Extra attributes.
     pub extra: Extra,
 }
 
-/// What stands in a URL for the place at which the API was asked, as in Keystone: a cloud may be reached at many.
+/// A URL placeholder for the address at which the client reached the API, as in Keystone. A cloud may have several
+/// addresses.
 pub const PUBLIC_ENDPOINT: &str = "$(public_endpoint)s";
 
 impl Endpoint {
-    /// The URL for somebody who reaches the API at `public`.
+    /// The URL for a client that reaches the API at `public`.
     pub fn url_at(&self, public: &str) -> String {
         self.url.replace(PUBLIC_ENDPOINT, public)
     }

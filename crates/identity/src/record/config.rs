@@ -1,4 +1,4 @@
-//! Settings that clients keep for a domain.
+//! Domain-specific configuration stored for clients.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use store::{About, Record, WrittenBy};
 use super::id;
 use crate::name::DomainId;
 
-/// Settings by group and name, as JSON. An empty text stands for a secret: nothing here would use it, so it is not kept.
+/// Options by group and name, as JSON. Secrets are unused here, so they are stored as an empty string.
 pub type Options = BTreeMap<(String, String), String>;
 
 /// Settings of a domain for Keystone's drivers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DomainConfig {
-    /// The domain, with which they go.
+    /// The domain. The record is deleted with it.
     pub domain: DomainId,
     /// The settings.
     pub options: Options,

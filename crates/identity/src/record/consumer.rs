@@ -1,20 +1,20 @@
-//! Consumers of OAuth 1.0a: programs that could be given rights.
+//! OAuth 1.0a consumers.
 
 use proto::identity::state::v1 as stored;
 use store::{About, Record, WrittenBy};
 
 use super::Extra;
 
-/// A program that could be given rights.
+/// An OAuth client application.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Consumer {
     /// Its id.
     pub id: String,
-    /// For people.
+    /// The description.
     pub description: String,
     /// A PHC string.
     pub secret_hash: String,
-    /// Whatever else clients attach.
+    /// Extra attributes.
     pub extra: Extra,
 }
 

@@ -1,4 +1,4 @@
-//! Secrets that users keep here, and how often they came with wrong passwords.
+//! Stored user credentials, and counts of failed logins.
 
 use bytes::Bytes;
 use proto::identity::state::v1 as stored;
@@ -8,10 +8,9 @@ use world::Wall;
 use super::{Extra, id, optional, text_of};
 use crate::name::{ProjectId, UserId};
 
-/// The kind of a key pair with which requests to EC2's and S3's APIs are signed. It is a JSON object with `access` and
-/// `secret`.
+/// The type of a key pair that signs EC2 and S3 requests. The blob is a JSON object with `access` and `secret`.
 pub const EC2: &str = "ec2";
-/// The kind of the secret, in base32, of a device that makes passcodes.
+/// The type of a TOTP secret, in base32.
 pub const TOTP: &str = "totp";
 
 /// The id of the EC2 credential with this access key.
@@ -19,37 +18,37 @@ pub fn ec2_id(access: &str) -> String {
     hex::encode(ring::digest::digest(&ring::digest::SHA256, access.as_bytes()))
 }
 
-/// A text of the JSON object that an EC2 credential is.
+/// A string member of an EC2 credential's JSON blob.
 pub fn ec2_text(blob: &str, name: &str) -> Option<String> {
     let blob = serde_json::from_str::<serde_json::Value>(blob).ok()?;
     blob.get(name)?.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
-/// A secret that a user keeps here: an EC2 key pair, that of a device that makes passcodes, a certificate.
+/// A stored user secret: an EC2 key pair, a TOTP secret or a certificate.
 ///
-/// It goes with its user, and with its project if it has one.
+/// It is deleted with its user, and with its project if it has one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct UserCredential {
     /// Its id. That of an EC2 credential is the SHA-256 of its first access key.
     pub id: String,
-    /// The user whose it is.
+    /// The owning user.
     pub user: UserId,
     /// The project that it is for.
     pub project: Option<ProjectId>,
-    /// What it is: `ec2`, `totp`, `cert`, or another word of whoever uses it.
+    /// The type: `ec2`, `totp`, `cert`, or any client-defined string.
     pub kind: String,
     /// The secret, encrypted by [`crate::vault`].
-    pub sealed: String,
-    /// Whatever else clients attach.
+    pub encrypted: String,
+    /// Extra attributes.
     pub extra: Extra,
-    /// The application credential that it was made with: it permits no more than that one.
-    pub made_with: Option<String>,
-    /// Tokens that were got with it before are void.
+    /// The application credential used to create it, which bounds its rights.
+    pub parent: Option<String>,
+    /// Tokens obtained with it before this time are invalid.
     pub valid_from: Wall,
-    /// The last step of time whose passcode was used; 0: none was.
+    /// The last TOTP time step whose passcode was used; 0: none.
     pub used_step: u64,
-    /// Random bytes of the login that used it. Without them two logins with one passcode would write the same, and each could
-    /// take the other's commit for its own.
+    /// A nonce of the login that used the passcode. Without it, two logins with one passcode would write identical
+    /// values, and each could mistake the other's commit for its own.
     pub last_use: Bytes,
 }
 
@@ -80,9 +79,9 @@ impl Record for UserCredential {
             user_id: self.user.to_string(),
             project_id: text_of(&self.project),
             r#type: self.kind.clone(),
-            sealed: self.sealed.clone(),
+            encrypted: self.encrypted.clone(),
             extra_json: self.extra.to_stored(),
-            application_credential_id: self.made_with.clone().unwrap_or_default(),
+            application_credential_id: self.parent.clone().unwrap_or_default(),
             valid_from_micros: self.valid_from.as_micros(),
             used_step: self.used_step,
             last_use: self.last_use.clone(),
@@ -94,9 +93,9 @@ impl Record for UserCredential {
             user: id(&stored.user_id)?,
             project: optional(&stored.project_id)?,
             kind: stored.r#type,
-            sealed: stored.sealed,
+            encrypted: stored.encrypted,
             extra: Extra::from_stored(stored.extra_json),
-            made_with: Some(stored.application_credential_id).filter(|id| !id.is_empty()),
+            parent: Some(stored.application_credential_id).filter(|id| !id.is_empty()),
             valid_from: Wall::from_micros(stored.valid_from_micros),
             used_step: stored.used_step,
             last_use: stored.last_use,
@@ -104,15 +103,15 @@ impl Record for UserCredential {
     }
 }
 
-/// Wrong passwords of a user since it last logged in. It is there only where lockout is configured, and goes with the next
-/// login, and with its user.
+/// A user's failed attempts since the last login. Exists only if lockout is configured, and is deleted by the next
+/// login or with the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedLogins {
     /// The user.
     pub user: UserId,
-    /// How many.
+    /// The number of failures.
     pub count: u64,
-    /// When the last one was.
+    /// The time of the last failure.
     pub last: Wall,
 }
 

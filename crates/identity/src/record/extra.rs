@@ -1,8 +1,8 @@
-//! Members that clients attach to a thing and the API knows nothing of: Keystone keeps them and gives them back.
+//! Extra attributes: unknown members that clients attach to a resource, which Keystone stores and returns.
 //!
-//! A record has a field of type [`Extra`], stored as text in `extra_json`. The API takes such members with `Rest`, drops those that
-//! are its own, and hands the others on: [`Extra::apply`] belongs into the decision that changes the record, so that two changes at
-//! once both take effect.
+//! A record has a field of type [`Extra`], stored as text in `extra_json`. The API collects such members with `Rest`,
+//! drops its own, and passes on the others. Call [`Extra::apply`] inside the transaction that updates the record, so
+//! that concurrent changes both take effect.
 
 use serde_json::{Map, Value};
 
@@ -12,29 +12,29 @@ use crate::error::Error;
 /// Members by name.
 pub type Members = Map<String, Value>;
 
-/// What clients have attached: the text of a JSON object, or nothing.
+/// Extra attributes as the text of a JSON object, or empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extra(String);
 
 impl Extra {
-    /// Those of a new thing.
+    /// The extra attributes of a new resource.
     pub fn new(members: Members) -> Extra {
         let mut extra = Extra::default();
         extra.apply(&members);
         extra
     }
 
-    /// As it was stored.
+    /// Converts from the stored form.
     pub(crate) fn from_stored(text: String) -> Extra {
         Extra(text)
     }
 
-    /// As it is stored.
+    /// Converts to the stored form.
     pub(crate) fn to_stored(&self) -> String {
         self.0.clone()
     }
 
-    /// All of them.
+    /// All members.
     pub fn members(&self) -> Members {
         serde_json::from_str(&self.0).unwrap_or_default()
     }
@@ -55,7 +55,7 @@ impl Extra {
         self.0 = if all.is_empty() { String::new() } else { Value::Object(all).to_string() };
     }
 
-    /// Refuses too much.
+    /// Rejects oversized attributes.
     pub(crate) fn check(&self) -> Result<(), Error> {
         check::text("extra", &self.0)
     }
@@ -72,17 +72,17 @@ mod tests {
     }
 
     #[test]
-    fn attached_members_change_one_by_one_and_null_removes() {
+    fn extra_members_merge_and_null_removes() {
         let mut extra = Extra::new(members(json!({ "team": "x", "floor": 3, "none": null })));
         extra.apply(&members(json!({ "team": null, "room": [1, { "a": "b" }] })));
         let again = Extra::from_stored(extra.to_stored());
         assert_eq!(Value::Object(again.members()), json!({ "floor": 3, "room": [1, { "a": "b" }] }));
         extra.apply(&members(json!({ "floor": null, "room": null })));
-        assert_eq!(extra, Extra::default(), "nothing is stored for nothing");
+        assert_eq!(extra, Extra::default(), "no members are stored as an empty string");
     }
 
     #[test]
-    fn too_many_attached_members_are_refused() {
+    fn oversized_extra_is_rejected() {
         let extra = Extra::new(members(json!({ "a": "x".repeat(check::TEXT_BYTES_MAX) })));
         assert!(matches!(extra.check(), Err(Error::Invalid(text)) if text.contains("extra")));
     }

@@ -1,4 +1,4 @@
-//! What the catalog of a project is made of: by default everything, else the endpoints that are associated with the project.
+//! Endpoint filters. A project's catalog has all endpoints by default, or only those associated with the project.
 
 use proto::identity::state::v1 as stored;
 use store::{About, KeyRange, Record, WrittenBy};
@@ -7,38 +7,38 @@ use super::catalog::{interface_from, interface_to};
 use super::{Endpoint, Interface, id};
 use crate::name::ProjectId;
 
-/// Endpoints that have something in common.
+/// A set of endpoints selected by a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndpointGroup {
     /// Its id.
     pub id: String,
-    /// For people.
+    /// The display name.
     pub name: String,
-    /// For people.
+    /// The description.
     pub description: String,
-    /// What they have in common.
+    /// The filter that selects the endpoints.
     pub filter: EndpointFilter,
 }
 
-/// What an endpoint must be; `None`: anything.
+/// Criteria for endpoints; `None` matches any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EndpointFilter {
     /// The service.
     pub service: Option<String>,
     /// The region; `Some(None)`: it has none.
     pub region: Option<Option<String>>,
-    /// For whom it is.
+    /// The interface.
     pub interface: Option<Interface>,
 }
 
 impl EndpointFilter {
-    /// Whether it admits everything.
+    /// Whether it matches every endpoint.
     pub fn is_empty(&self) -> bool {
         *self == EndpointFilter::default()
     }
 
-    /// Whether it admits `endpoint`.
-    pub fn admits(&self, endpoint: &Endpoint) -> bool {
+    /// Whether it matches `endpoint`.
+    pub fn matches(&self, endpoint: &Endpoint) -> bool {
         self.service.as_ref().is_none_or(|service| *service == endpoint.service)
             && self.region.as_ref().is_none_or(|region| *region == endpoint.region)
             && self.interface.is_none_or(|interface| interface == endpoint.interface)
@@ -68,39 +68,39 @@ impl Record for EndpointGroup {
     }
 }
 
-/// What can be associated with a project.
+/// An endpoint or endpoint group that can be associated with a project.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Choice {
+pub enum EndpointSelector {
     /// An endpoint.
     Endpoint(String),
     /// All endpoints of a group.
     Group(String),
 }
 
-impl Choice {
-    /// It as part of a key and as a term of an index.
+impl EndpointSelector {
+    /// The selector as part of a key and as an index term.
     pub(crate) fn part(&self) -> String {
         match self {
-            Choice::Endpoint(id) => format!("endpoint/{id}"),
-            Choice::Group(id) => format!("group/{id}"),
+            EndpointSelector::Endpoint(id) => format!("endpoint/{id}"),
+            EndpointSelector::Group(id) => format!("group/{id}"),
         }
     }
 }
 
-/// A project's catalog is to have something.
+/// An association of a project with an endpoint or endpoint group.
 ///
-/// It goes with the project, and with the endpoint or the group: after that one, if there are many. So one may be left of
-/// something that is gone, which then means nothing.
+/// It is deleted with the project, and with the endpoint or group, or after it if there are many. So a dangling
+/// association may remain, which is ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProjectEndpoint {
     /// The project.
     pub project: ProjectId,
-    /// What its catalog is to have.
-    pub choice: Choice,
+    /// The associated endpoint or group.
+    pub selector: EndpointSelector,
 }
 
 impl ProjectEndpoint {
-    /// All of `project`.
+    /// All associations of `project`.
     pub fn of(project: &ProjectId) -> KeyRange {
         KeyRange::prefix(format!("{}{project}/", ProjectEndpoint::TABLE).as_bytes())
     }
@@ -112,23 +112,23 @@ impl Record for ProjectEndpoint {
     type Stored = stored::ProjectEndpoint;
 
     fn id(&self) -> String {
-        format!("{}/{}", self.project, self.choice.part())
+        format!("{}/{}", self.project, self.selector.part())
     }
     fn to_stored(&self) -> stored::ProjectEndpoint {
         let mut record = stored::ProjectEndpoint { project_id: self.project.to_string(), ..Default::default() };
-        match &self.choice {
-            Choice::Endpoint(id) => record.endpoint_id.clone_from(id),
-            Choice::Group(id) => record.endpoint_group_id.clone_from(id),
+        match &self.selector {
+            EndpointSelector::Endpoint(id) => record.endpoint_id.clone_from(id),
+            EndpointSelector::Group(id) => record.endpoint_group_id.clone_from(id),
         }
         record
     }
     fn from_stored(stored: stored::ProjectEndpoint) -> Result<ProjectEndpoint, String> {
         let stored::ProjectEndpoint { project_id, endpoint_id, endpoint_group_id } = stored;
-        let choice = match (endpoint_id.is_empty(), endpoint_group_id.is_empty()) {
-            (false, true) => Choice::Endpoint(endpoint_id),
-            (true, false) => Choice::Group(endpoint_group_id),
+        let selector = match (endpoint_id.is_empty(), endpoint_group_id.is_empty()) {
+            (false, true) => EndpointSelector::Endpoint(endpoint_id),
+            (true, false) => EndpointSelector::Group(endpoint_group_id),
             (true, true) | (false, false) => return Err("it needs exactly one of endpoint and group".to_owned()),
         };
-        Ok(ProjectEndpoint { project: id(&project_id)?, choice })
+        Ok(ProjectEndpoint { project: id(&project_id)?, selector })
     }
 }

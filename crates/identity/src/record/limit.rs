@@ -1,4 +1,4 @@
-//! Limits that services ask identity for.
+//! Unified limits, which services read from identity.
 
 use proto::identity::state::v1 as stored;
 use store::{About, Key, Record, WrittenBy};
@@ -6,40 +6,40 @@ use store::{About, Key, Record, WrittenBy};
 use super::{NameOf, id};
 use crate::name::{DomainId, ProjectId};
 
-/// What a limit is for.
+/// The service, region and resource that a limit applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limited {
+pub struct LimitScope {
     /// The service.
     pub service: String,
     /// Only in this region.
     pub region: Option<String>,
-    /// What is limited, in the service's own word.
+    /// The resource name, as defined by the service.
     pub resource: String,
 }
 
-impl Limited {
-    /// The key that is taken by the one registered limit which a resource has in a service and a region.
+impl LimitScope {
+    /// The key that makes a resource's registered limit unique within a service and region.
     pub(crate) fn key(&self) -> Key {
         NameOf::RegisteredLimit.key(&self.service, &hex::encode(self.digest()))
     }
 
-    /// A digest of region and resource: both may have any text in their names.
+    /// A digest of region and resource, since both names may contain any text.
     fn digest(&self) -> [u8; 32] {
         let region = self.region.as_deref().unwrap_or_default();
         sha256(&format!("{}:{region}:{}", region.len(), self.resource))
     }
 }
 
-/// How much of something a project may have of a service, unless it has a limit of its own.
+/// The default limit of a resource, for projects without an override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegisteredLimit {
     /// Its id.
     pub id: String,
-    /// What is limited.
-    pub of: Limited,
-    /// How much; -1: any amount. In the record it means nothing where a [`Ledger`](crate::Ledger) counts the resource.
+    /// The limited resource.
+    pub of: LimitScope,
+    /// The amount; -1: unlimited. The stored value is ignored if a [`Ledger`](crate::Ledger) counts the resource.
     pub default_limit: i64,
-    /// For people.
+    /// The description.
     pub description: String,
 }
 
@@ -52,7 +52,7 @@ impl Record for RegisteredLimit {
         self.id.clone()
     }
     fn to_stored(&self) -> stored::RegisteredLimit {
-        let RegisteredLimit { id, of: Limited { service, region, resource }, default_limit, description } =
+        let RegisteredLimit { id, of: LimitScope { service, region, resource }, default_limit, description } =
             self.clone();
         let region_id = region.unwrap_or_default();
         stored::RegisteredLimit {
@@ -66,50 +66,50 @@ impl Record for RegisteredLimit {
     }
     fn from_stored(stored: stored::RegisteredLimit) -> Result<RegisteredLimit, String> {
         let stored::RegisteredLimit { id, service_id, region_id, resource_name, default_limit, description } = stored;
-        let of = Limited { service: service_id, region: filled(region_id), resource: resource_name };
+        let of = LimitScope { service: service_id, region: non_empty(region_id), resource: resource_name };
         Ok(RegisteredLimit { id, of, default_limit, description })
     }
 }
 
-/// For whom a limit is.
+/// The project or domain that a limit applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum LimitOwner {
     /// A project.
     Project(ProjectId),
     /// A domain itself, not its projects.
     Domain(DomainId),
 }
 
-impl Holder {
-    /// It as a term of an index.
+impl LimitOwner {
+    /// The owner as an index term.
     pub(crate) fn part(&self) -> String {
         match self {
-            Holder::Project(id) => format!("project/{id}"),
-            Holder::Domain(id) => format!("domain/{id}"),
+            LimitOwner::Project(id) => format!("project/{id}"),
+            LimitOwner::Domain(id) => format!("domain/{id}"),
         }
     }
 }
 
-/// How much of something a project or a domain may have of a service. It goes with them.
+/// A project's or domain's limit for a resource. It is deleted with its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// Its id.
     pub id: String,
-    /// For whom it is.
-    pub holder: Holder,
-    /// What is limited.
-    pub of: Limited,
-    /// How much; -1: any amount. `None` in the record: a [`Ledger`](crate::Ledger) counts the resource and has the limit, if
-    /// there is one at all. Of images ([`crate::kept`]): the project has none of its own.
+    /// The project or domain.
+    pub owner: LimitOwner,
+    /// The limited resource.
+    pub of: LimitScope,
+    /// The amount; -1: unlimited. A stored `None` means that a [`Ledger`](crate::Ledger) counts the resource and has
+    /// the limit, if any. For images ([`crate::image_limits`]) it means that the project has no override.
     pub limit: Option<i64>,
-    /// For people.
+    /// The description.
     pub description: String,
 }
 
 impl Limit {
-    /// The id of the one limit that `holder` has of something.
-    pub(crate) fn id_for(holder: &Holder, of: &Limited) -> String {
-        let text = format!("{}/{}/{}", holder.part(), of.service, hex::encode(of.digest()));
+    /// The id of the unique limit of `owner` for a resource.
+    pub(crate) fn id_for(owner: &LimitOwner, of: &LimitScope) -> String {
+        let text = format!("{}/{}/{}", owner.part(), of.service, hex::encode(of.digest()));
         hex::encode(&sha256(&text)[..16])
     }
 }
@@ -123,10 +123,10 @@ impl Record for Limit {
         self.id.clone()
     }
     fn to_stored(&self) -> stored::Limit {
-        let Limit { id, holder, of: Limited { service, region, resource }, limit, description } = self.clone();
-        let (project_id, domain_id) = match holder {
-            Holder::Project(id) => (id.to_string(), String::new()),
-            Holder::Domain(id) => (String::new(), id.to_string()),
+        let Limit { id, owner, of: LimitScope { service, region, resource }, limit, description } = self.clone();
+        let (project_id, domain_id) = match owner {
+            LimitOwner::Project(id) => (id.to_string(), String::new()),
+            LimitOwner::Domain(id) => (String::new(), id.to_string()),
         };
         stored::Limit {
             id,
@@ -140,18 +140,21 @@ impl Record for Limit {
         }
     }
     fn from_stored(stored: stored::Limit) -> Result<Limit, String> {
-        let holder = match (stored.project_id.as_str(), stored.domain_id.as_str()) {
-            (project, "") => Holder::Project(id(project)?),
-            ("", domain) => Holder::Domain(id(domain)?),
+        let owner = match (stored.project_id.as_str(), stored.domain_id.as_str()) {
+            (project, "") => LimitOwner::Project(id(project)?),
+            ("", domain) => LimitOwner::Domain(id(domain)?),
             (_, _) => return Err("it is for a project and for a domain".to_owned()),
         };
-        let of =
-            Limited { service: stored.service_id, region: filled(stored.region_id), resource: stored.resource_name };
-        Ok(Limit { id: stored.id, holder, of, limit: stored.resource_limit, description: stored.description })
+        let of = LimitScope {
+            service: stored.service_id,
+            region: non_empty(stored.region_id),
+            resource: stored.resource_name,
+        };
+        Ok(Limit { id: stored.id, owner, of, limit: stored.resource_limit, description: stored.description })
     }
 }
 
-fn filled(text: String) -> Option<String> {
+fn non_empty(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 

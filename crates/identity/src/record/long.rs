@@ -1,11 +1,11 @@
-//! Names and ids of any length and script as the last part of a key, which has few bytes.
+//! Fits names and ids of any length and script into the last part of a length-limited key.
 
 use std::borrow::Cow;
 
 use super::limit::sha256;
 
-/// `text` as it is if it has at most `bytes_max` bytes. A longer one is its beginning and a digest of all of it. That has more
-/// bytes than any text that stands as it is, so it is never another one's.
+/// Returns `text` if it has at most `bytes_max` bytes, otherwise its prefix plus a digest of the whole. That form is
+/// longer than any verbatim text, so the two cannot collide.
 pub(super) fn part(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         return Cow::Borrowed(text);
@@ -24,10 +24,10 @@ mod tests {
     use crate::record::{NameOf, Region};
 
     #[test]
-    fn names_of_any_script_fit_their_keys_and_stay_apart() {
+    fn long_names_fit_their_keys_and_stay_distinct() {
         let scope = "s".repeat(64);
         let key = |name: &str| NameOf::ApplicationCredential.key(&scope, name);
-        // An earlier release has put names of so many bytes there.
+        // An earlier release stored names of this length verbatim.
         let released = format!("application-credential-name/{scope}/{}", "é".repeat(192));
         assert_eq!(key(&"é".repeat(192)).to_text(), released);
         let region = format!("region/{}", "a".repeat(255));

@@ -1,4 +1,4 @@
-//! Options of users: exceptions from what is configured for passwords, and the methods with which a user has to log in.
+//! User options: exemptions from the password policy, and multi-factor authentication rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use proto::identity::state::v1 as stored;
 
 use crate::error::Error;
 
-/// A password that an administrator has set need not be changed before it lets in.
+/// A password set by an administrator need not be changed at first use.
 pub const IGNORE_FIRST_USE: &str = "ignore_change_password_upon_first_use";
 /// The password does not expire.
 pub const IGNORE_EXPIRY: &str = "ignore_password_expiry";
@@ -14,18 +14,18 @@ pub const IGNORE_EXPIRY: &str = "ignore_password_expiry";
 pub const IGNORE_LOCKOUT: &str = "ignore_lockout_failure_attempts";
 /// The user cannot change its password itself.
 pub const LOCK_PASSWORD: &str = "lock_password";
-/// The user stays enabled however long it does not log in. All do, so this is only kept.
+/// The user is not disabled for inactivity. No user ever is, so this option is only stored.
 pub const IGNORE_INACTIVITY: &str = "ignore_user_inactivity";
-/// Whether the rules count. They do unless this is false.
+/// Whether the MFA rules apply. They do unless this is false.
 pub const RULES_ENABLED: &str = "multi_factor_auth_enabled";
-/// The rules.
+/// The MFA rules.
 pub const RULES: &str = "multi_factor_auth_rules";
 
-/// Rules of a user.
+/// Maximum rules per user.
 const RULES_MAX: usize = 16;
-/// Methods of a rule.
+/// Maximum methods per rule.
 const METHODS_MAX: usize = 8;
-/// Bytes of the name of a method.
+/// Maximum length of a method name.
 const METHOD_BYTES_MAX: usize = 64;
 
 /// Sets of methods, of which a login needs one.
@@ -34,7 +34,7 @@ pub type Rules = Vec<Vec<String>>;
 /// The options of a user that are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserOptions {
-    /// Those that are true or false, by name.
+    /// The boolean options, by name.
     pub switches: BTreeMap<String, bool>,
     /// The rules.
     pub rules: Option<Rules>,
@@ -43,9 +43,9 @@ pub struct UserOptions {
 /// Changes to options; `None` removes one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OptionsPatch {
-    /// Those that are true or false, by name.
+    /// The boolean options, by name.
     pub switches: BTreeMap<&'static str, Option<bool>>,
-    /// The rules; `None` leaves them.
+    /// The rules; `None` leaves them unchanged.
     pub rules: Option<Option<Rules>>,
 }
 
@@ -55,7 +55,7 @@ impl UserOptions {
         self.switches.get(name).copied().unwrap_or(false)
     }
 
-    /// The rules that a login has to follow.
+    /// The rules that a login must satisfy.
     pub fn rules(&self) -> &[Vec<String>] {
         let enabled = self.switches.get(RULES_ENABLED).copied().unwrap_or(true);
         self.rules.as_deref().filter(|_| enabled).unwrap_or_default()
@@ -80,9 +80,9 @@ impl UserOptions {
         let problem = if rules.len() > RULES_MAX || rules.iter().any(|rule| rule.len() > METHODS_MAX) {
             format!("there are at most {RULES_MAX} rules of {METHODS_MAX} methods")
         } else if rules.iter().any(|rule| rule.is_empty() || twice(rule) || rule.iter().any(is_bad)) {
-            "each is a list of different names of methods".to_owned()
+            "each rule must be a list of distinct method names".to_owned()
         } else if rules.iter().collect::<BTreeSet<_>>().len() < rules.len() {
-            "a rule is there twice".to_owned()
+            "a rule is duplicated".to_owned()
         } else {
             return Ok(());
         };
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_are_set_kept_and_removed_one_by_one() {
+    fn options_are_patched_individually() {
         let mut options = UserOptions::default();
         assert_eq!(options.to_stored(), None, "a user without options is stored as before");
         let rules = vec![vec!["password".to_owned(), "totp".to_owned()]];
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_make_no_sense_are_refused() {
+    fn invalid_rules_are_rejected() {
         let checked = |rules: &[&[&str]]| {
             let rules = rules.iter().map(|rule| rule.iter().map(|&method| method.to_owned()).collect()).collect();
             UserOptions { rules: Some(rules), ..UserOptions::default() }.check()

@@ -1,22 +1,22 @@
-//! What makes a person in a browser an operator.
+//! Operator passes, which mark a browser login as an operator's.
 
 use proto::identity::state::v1 as stored;
 use store::{About, Key, Record, WrittenBy};
 use world::Wall;
 
-/// A ticket that was not used yet, or a login that was made with one.
+/// An unused ticket, or a login made with one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorPass {
     /// The digest of the ticket, or the audit id of the login's first token.
     pub name: String,
-    /// Whose certificate has asked for the ticket.
+    /// The operator whose certificate requested the ticket.
     pub operator: String,
-    /// When it ends.
+    /// When it expires.
     pub expires: Wall,
 }
 
 impl OperatorPass {
-    /// The key for one that ends in this second, so that those which end first stand first.
+    /// The key of a pass that expires in this second. Keys sort by expiry.
     pub(crate) fn key_for(name: &str, second: u64) -> Key {
         OperatorPass::key_of(&format_args!("{second:010}-{name}"))
     }

@@ -1,4 +1,4 @@
-//! Application credentials, what verifies tokens, and tokens that were given back.
+//! Application credentials, token verification keys, and revoked tokens.
 
 use std::sync::Arc;
 
@@ -17,27 +17,27 @@ use crate::signing::SigningKey;
 pub struct ApplicationCredential {
     /// Its id.
     pub id: String,
-    /// The user for whom it acts.
+    /// The user that it acts for.
     pub user: UserId,
     /// The project in which it acts.
     pub project: ProjectId,
     /// Unique for the user.
     pub name: String,
-    /// For people.
+    /// The description.
     pub description: String,
     /// A PHC string.
     pub secret_hash: String,
-    /// What it may at most.
+    /// The upper bound of its roles.
     pub roles: Vec<RoleId>,
-    /// When it ends.
+    /// When it expires.
     pub expires: Option<Wall>,
-    /// Whether it may make other credentials.
+    /// Whether it may create other credentials.
     pub unrestricted: bool,
-    /// The requests that it may make; none: all.
+    /// The requests that it may make; empty: all.
     pub access_rules: Arc<[AccessRule]>,
-    /// The application credentials that it was made with, the nearest first. It permits no more than they do, and goes with
-    /// each of them.
-    pub makers: Vec<String>,
+    /// The chain of application credentials used to create it, nearest first. It has no more rights than they do, and
+    /// is deleted with any of them.
+    pub ancestors: Vec<String>,
 }
 
 impl std::fmt::Debug for ApplicationCredential {
@@ -67,7 +67,7 @@ impl Record for ApplicationCredential {
             expires_micros: self.expires.map_or(0, Wall::as_micros),
             unrestricted: self.unrestricted,
             access_rules: self.access_rules.iter().map(AccessRule::to_stored).collect(),
-            maker_ids: self.makers.clone(),
+            ancestor_ids: self.ancestors.clone(),
         }
     }
     fn from_stored(stored: stored::ApplicationCredential) -> Result<ApplicationCredential, String> {
@@ -81,15 +81,15 @@ impl Record for ApplicationCredential {
             expires: (stored.expires_micros > 0).then(|| Wall::from_micros(stored.expires_micros)),
             unrestricted: stored.unrestricted,
             access_rules: super::access_rule::rules(stored.access_rules),
-            makers: stored.maker_ids,
+            ancestors: stored.ancestor_ids,
             id: stored.id,
         })
     }
 
-    /// The first release knows no access rules, and would permit every request. The next ones know no makers, and would let in
-    /// what was made with one that is gone.
+    /// The first release ignores access rules, and would permit every request. The following ones ignore ancestors, and
+    /// would accept a credential whose ancestor was deleted.
     fn version(&self) -> u8 {
-        match (self.makers.is_empty(), self.access_rules.is_empty()) {
+        match (self.ancestors.is_empty(), self.access_rules.is_empty()) {
             (false, _) => 3,
             (true, false) => 2,
             (true, true) => 1,
@@ -97,26 +97,26 @@ impl Record for ApplicationCredential {
     }
 }
 
-/// The public half of a key that signs tokens. All of them verify; with which one a process signs is its own affair.
+/// The public key of a token signing key. All are used for verification; each process chooses its own signing key.
 ///
-/// Its owner makes it. It goes with the first change of the keys after the last token has ended that it may have signed, or at
-/// once where tokens are made void.
+/// Its owner creates it. It is deleted by the first key change after its last possible token has expired, or
+/// immediately when tokens are voided.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenKey {
-    /// Part of each token that it signed.
+    /// The key id, included in each token that it signed.
     pub id: [u8; 4],
     /// The Ed25519 public key.
     pub public: [u8; 32],
-    /// The process that has the other half, as role/name; empty: nobody signs with it any more.
+    /// The process that has the private key, as role/name; empty: no process signs with it any more.
     pub owner: String,
-    /// When it was made.
+    /// When it was created.
     pub created: Wall,
-    /// From when on it signs nothing.
+    /// When it stopped signing.
     pub retired: Option<Wall>,
 }
 
 impl TokenKey {
-    /// Whether these stored bytes have a seed in them, as an earlier release wrote it.
+    /// Whether the stored bytes contain a private seed, as written by an earlier release.
     pub(crate) fn has_seed(bytes: &[u8]) -> bool {
         let message = bytes.get(1..).unwrap_or_default();
         stored::TokenKey::decode(message).is_ok_and(|stored| !stored.seed.is_empty())
@@ -144,7 +144,8 @@ impl Record for TokenKey {
     fn from_stored(stored: stored::TokenKey) -> Result<TokenKey, String> {
         let mut id = [0; 4];
         hex::decode_to_slice(&stored.id, &mut id).map_err(|_| "its id is not 8 hexadecimal digits".to_owned())?;
-        let bytes = |bytes: &Bytes| <[u8; 32]>::try_from(bytes.as_ref()).map_err(|_| "it has not 32 bytes".to_owned());
+        let bytes =
+            |bytes: &Bytes| <[u8; 32]>::try_from(bytes.as_ref()).map_err(|_| "it is not 32 bytes long".to_owned());
         let public = match stored.seed.is_empty() {
             true => bytes(&stored.public_key)?,
             false => SigningKey::new(bytes(&stored.seed)?).public(),
@@ -154,15 +155,15 @@ impl Record for TokenKey {
     }
 }
 
-/// What every change of the keys moves, so that no two are made on one state.
+/// A record that every key change rewrites, so that concurrent changes conflict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenKeySet {
-    /// How many there were.
+    /// The number of changes.
     pub changes: u64,
 }
 
 impl TokenKeySet {
-    /// The id of the only one.
+    /// The id of this singleton.
     pub const ID: &'static str = "all";
 }
 
@@ -182,17 +183,17 @@ impl Record for TokenKeySet {
     }
 }
 
-/// A token that was given back before its end.
+/// A token revoked before its expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevokedToken {
     /// The token's audit id.
     pub audit_id: String,
-    /// When the token ends, and this record is worth nothing.
+    /// When the token expires, after which this record is obsolete.
     pub expires: Wall,
 }
 
 impl RevokedToken {
-    /// The key for a token, so that those which end first stand first.
+    /// The key for a token. Keys sort by expiry.
     pub fn key_for(audit_id: &str, expires: Wall) -> Key {
         RevokedToken::key_of(&format_args!("{:010}-{audit_id}", expires.as_secs()))
     }
@@ -219,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_release_refuses_credentials_with_limits_it_lacks() {
+    fn restricted_credentials_use_newer_formats() {
         let names = |id: &str| stored::ApplicationCredential {
             id: id.into(),
             user_id: "u".into(),
@@ -231,7 +232,7 @@ mod tests {
         for (stored, version) in [
             (names("free"), 1),
             (stored::ApplicationCredential { access_rules: vec![rule], ..names("bound") }, 2),
-            (stored::ApplicationCredential { maker_ids: vec!["free".into()], ..names("made") }, 3),
+            (stored::ApplicationCredential { ancestor_ids: vec!["free".into()], ..names("made") }, 3),
         ] {
             let credential = ApplicationCredential::from_stored(stored).unwrap();
             let bytes = credential.encode();

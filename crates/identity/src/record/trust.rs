@@ -1,4 +1,4 @@
-//! Trusts: a user lends another one some of its roles in a project.
+//! Trusts: a user delegates some of its roles on a project to another user.
 
 use bytes::Bytes;
 use proto::identity::state::v1 as stored;
@@ -8,64 +8,63 @@ use world::Wall;
 use super::id;
 use crate::name::{ProjectId, RoleId, UserId};
 
-/// A user lends another one some of its roles in a project.
+/// A delegation of some of a user's roles on a project to another user.
 ///
-/// It goes with its trustor, its trustee and its project, with a trust from which it was made, and some time after it has
-/// ended.
+/// It is deleted with its trustor, trustee, project or any ancestor trust, and some time after it expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trust {
     /// Its id.
     pub id: String,
-    /// Who lends.
+    /// The delegating user.
     pub trustor: UserId,
-    /// Who may log in with it.
+    /// The user that may log in with the trust.
     pub trustee: UserId,
-    /// Where.
+    /// The project.
     pub project: ProjectId,
-    /// What is lent.
+    /// The delegated roles.
     pub roles: Vec<RoleId>,
-    /// Whether the trustee acts under the name of the trustor.
+    /// Whether the trustee impersonates the trustor.
     pub impersonation: bool,
-    /// When it ends.
+    /// When it expires.
     pub expires: Option<Wall>,
-    /// For how many more tokens it is good; none: for any number.
+    /// The number of tokens that it may still issue; `None`: unlimited.
     pub remaining_uses: Option<u64>,
-    /// The audit id of the last token that was counted. Without it two logins at once would write the same, and each could
-    /// take the other's commit for its own.
+    /// The audit id of the last counted token. Without it, two concurrent logins would write identical values, and each
+    /// could mistake the other's commit for its own.
     pub last_use: Bytes,
-    /// How many more trusts can be made one from the other, beginning with this one.
+    /// The remaining redelegation depth.
     pub redelegation_count: u32,
-    /// The trusts from which it was made, the nearest first.
+    /// The trusts from which it was redelegated, nearest first.
     pub chain: Vec<TrustLink>,
     /// Its deletion has begun.
     pub deleting: bool,
 }
 
-/// A trust from which another one was made.
+/// An ancestor of a redelegated trust.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustLink {
     /// The trust.
     pub trust: String,
-    /// Who lends with it.
+    /// Its trustor.
     pub trustor: UserId,
-    /// Who borrowed with it, and lent that to somebody else.
+    /// Its trustee, which redelegated the roles.
     pub trustee: UserId,
 }
 
 impl Trust {
-    /// The user whose roles are lent in the end: the trustor of the first trust of the chain.
-    pub fn lender(&self) -> &UserId {
+    /// The user whose roles are ultimately delegated: the trustor of the chain's root trust.
+    pub fn root_trustor(&self) -> &UserId {
         self.chain.last().map_or(&self.trustor, |link| &link.trustor)
     }
 
-    /// All users without whom it lends nothing.
+    /// All users that the trust depends on.
     pub fn users(&self) -> impl Iterator<Item = &UserId> {
         let links = self.chain.iter().flat_map(|link| [&link.trustor, &link.trustee]);
         [&self.trustor, &self.trustee].into_iter().chain(links)
     }
 
-    /// Whether its time has come.
-    pub fn has_ended(&self, now: Wall) -> bool {
+    /// Whether it has expired.
+    pub fn has_expired(&self, now: Wall) -> bool {
         self.expires.is_some_and(|expires| expires <= now)
     }
 }
@@ -126,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_trust_is_read_as_it_was() {
+    fn trust_round_trips() {
         let link = TrustLink { trust: "t0".into(), trustor: "a".parse().unwrap(), trustee: "b".parse().unwrap() };
         let trust = Trust {
             id: "t1".into(),

@@ -1,4 +1,4 @@
-//! Lists of who has which role where.
+//! Role assignment listings.
 
 use store::Record;
 
@@ -20,19 +20,19 @@ async fn effective_roles_are_shown_where_they_are_inherited() {
     let middle = cloud.project_below("middle", Some(&top)).await;
     let leaf = cloud.project_below("leaf", Some(&middle)).await;
     let below = Target::ProjectsBelow(top.id.clone());
-    let given = cloud.give(Actor::Group(staff.id), "member", below.clone()).await;
-    let own = cloud.give(Actor::User(anna.id.clone()), "reader", Target::Project(leaf.id.clone())).await;
+    let group_grant = cloud.assign(Actor::Group(staff.id), "member", below.clone()).await;
+    let own = cloud.assign(Actor::User(anna.id.clone()), "reader", Target::Project(leaf.id.clone())).await;
 
     let at = |project: &Project| AssignmentFilter {
         target: Some(Target::Project(project.id.clone())),
         ..AssignmentFilter::default()
     };
     assert_eq!(effective(&cloud, at(&top)).await, []);
-    // Two users with two roles; one has one of them also by itself.
+    // Two users with two roles each; one user also has one of the roles directly.
     let found = effective(&cloud, at(&leaf)).await;
     assert_eq!(found.len(), 5, "{found:?}");
     assert!(found.contains(&Assignment { grant: own.clone(), through: None }));
-    assert!(found.iter().all(|it| it.grant == own || it.through.as_ref() == Some(&given)));
+    assert!(found.iter().all(|it| it.grant == own || it.through.as_ref() == Some(&group_grant)));
     let inherited = AssignmentFilter { inherited: Some(true), ..at(&leaf) };
     assert_eq!(effective(&cloud, inherited).await.len(), 4);
     let direct = AssignmentFilter { inherited: Some(false), ..at(&leaf) };
@@ -44,13 +44,13 @@ async fn effective_roles_are_shown_where_they_are_inherited() {
     let readers = AssignmentFilter { role: Some(own.role.clone()), subtree: true, ..at(&middle) };
     assert_eq!(effective(&cloud, readers).await.len(), 5);
 
-    let as_given = async |filter: AssignmentFilter| cloud.identity.assignments(&filter).await.unwrap().len();
-    assert_eq!(as_given(tree).await, 2);
-    assert_eq!(as_given(at(&top)).await, 1);
-    assert_eq!(as_given(AssignmentFilter { inherited: Some(false), ..at(&top) }).await, 0);
+    let count_direct = async |filter: AssignmentFilter| cloud.identity.assignments(&filter).await.unwrap().len();
+    assert_eq!(count_direct(tree).await, 2);
+    assert_eq!(count_direct(at(&top)).await, 1);
+    assert_eq!(count_direct(AssignmentFilter { inherited: Some(false), ..at(&top) }).await, 0);
 }
 
-/// More than is read at once, and more than is worked out for one answer.
+/// More than one slice holds, and more than are expanded for one response.
 #[tokio::test]
 async fn many_assignments_are_read_in_parts_up_to_a_limit() {
     let cloud = cloud().await;
@@ -59,7 +59,7 @@ async fn many_assignments_are_read_in_parts_up_to_a_limit() {
     let member = |number: usize| Membership { user: format!("u{number}").parse().unwrap(), group: group.id.clone() };
     cloud.write((0..2500).map(member).map(|it| (it.key(), it.encode()))).await;
     let target = Target::Project(project.id.clone());
-    cloud.give(Actor::Group(group.id.clone()), "reader", target.clone()).await;
+    cloud.assign(Actor::Group(group.id.clone()), "reader", target.clone()).await;
     let all = AssignmentFilter { role: Some(reader), ..AssignmentFilter::default() };
     // The administrator has it in a project, a domain and the system.
     assert_eq!(effective(&cloud, all.clone()).await.len(), 2503);
@@ -71,7 +71,7 @@ async fn many_assignments_are_read_in_parts_up_to_a_limit() {
         ..project.clone()
     };
     cloud.write((0..25).map(below).map(|it| (it.key(), it.encode()))).await;
-    cloud.give(Actor::Group(group.id), "reader", target.inherited()).await;
+    cloud.assign(Actor::Group(group.id), "reader", target.inherited()).await;
     let too_many = cloud.identity.effective_assignments(&all).await;
     assert!(matches!(&too_many, Err(Error::Invalid(text)) if text.contains("50000")), "{too_many:?}");
     let one = Actor::User("u7".parse().unwrap());

@@ -1,4 +1,4 @@
-//! Credentials that users keep here, and tokens for what was signed with them.
+//! Stored user credentials, and tokens for requests signed with them.
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use ring::hmac;
 use serde_json::Map;
 
 use super::{Cloud, cloud};
-use crate::login::{LoginError, Proof, Signed};
+use crate::login::{LoginError, Proof, SignedPayload};
 use crate::ops::credentials::NewCredential;
 use crate::ops::user_credentials::{NewUserCredential, UserCredentialPatch};
 use crate::record::credential::{EC2, TOTP, ec2_text};
 use crate::record::{Project, User, UserCredential};
 use crate::signature::SignedText;
-use crate::{Error, Verified};
+use crate::{Error, VerifiedToken};
 
 impl Cloud {
-    async fn ec2(&self, user: &User, project: &Project, made_with: Option<String>) -> (UserCredential, String, String) {
+    async fn ec2(&self, user: &User, project: &Project, parent: Option<String>) -> (UserCredential, String, String) {
         let blob = self.identity.new_ec2_pair();
         let new = NewUserCredential {
             user: user.id.clone(),
@@ -25,42 +25,42 @@ impl Cloud {
             kind: EC2.to_owned(),
             blob: blob.clone(),
             extra: Map::new(),
-            made_with,
+            parent,
         };
         let text = |name: &str| ec2_text(&blob, name).unwrap();
         (self.identity.create_user_credential(new).await.unwrap(), text("access"), text("secret"))
     }
 
-    async fn signed(&self, access: &str, secret: &str) -> Result<(String, Arc<Verified>), LoginError> {
+    async fn signed(&self, access: &str, secret: &str) -> Result<(String, Arc<VerifiedToken>), LoginError> {
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         let signature = STANDARD.encode(hmac::sign(&key, b"GET /photo"));
-        let signed = Signed::Text(SignedText { signature, text: b"GET /photo".to_vec() });
+        let signed = SignedPayload::Text(SignedText { signature, text: b"GET /photo".to_vec() });
         self.identity.login_signed(access, &signed, None).await
     }
 }
 
 #[tokio::test]
-async fn ec2_credential_gets_tokens_until_it_changes_or_goes() {
+async fn ec2_tokens_end_on_credential_change_or_deletion() {
     let cloud = cloud().await;
     let (user, project, ..) = cloud.member("member").await;
     let (credential, access, secret) = cloud.ec2(&user, &project, None).await;
-    assert!(!credential.sealed.contains(&secret) && !credential.sealed.contains(&hex::encode(&secret)));
+    assert!(!credential.encrypted.contains(&secret) && !credential.encrypted.contains(&hex::encode(&secret)));
     assert!(matches!(cloud.signed(&access, "other").await, Err(LoginError::Refused(_))));
     assert!(matches!(cloud.signed("other", &secret).await, Err(LoginError::NoAccessKey)));
     let (token, verified) = cloud.signed(&access, &secret).await.unwrap();
     assert_eq!(cloud.roles(&token).await.unwrap(), "member reader");
     assert_eq!(verified.caller.methods, ["ec2credential"]);
-    let other = cloud.identity.login(&[Proof::Token(token.clone())], &crate::login::Wish::Unscoped).await;
+    let other = cloud.identity.login(&[Proof::Token(token.clone())], &crate::login::ScopeRequest::Unscoped).await;
     assert!(matches!(other, Err(LoginError::Forbidden(_))));
 
     let blob = Some(r#"{"access":"a","secret":"new"}"#.to_owned());
     let patch = UserCredentialPatch { blob, ..UserCredentialPatch::default() };
     cloud.identity.update_user_credential(&credential.id, &patch).await.unwrap();
-    cloud.refused(&token, "the secret was changed").await;
+    cloud.assert_rejected(&token, "the secret was changed").await;
     assert!(cloud.signed(&access, &secret).await.is_err());
     let (token, _) = cloud.signed(&access, "new").await.unwrap();
     cloud.identity.delete_user_credential(&credential.id).await.unwrap();
-    cloud.refused(&token, "the credential was removed").await;
+    cloud.assert_rejected(&token, "the credential was removed").await;
 }
 
 #[tokio::test]
@@ -70,7 +70,7 @@ async fn old_signed_requests_get_no_token() {
     let (_, access, secret) = cloud.ec2(&user, &project, None).await;
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
     let signature = STANDARD.encode(hmac::sign(&key, b"x"));
-    let signed = Signed::Text(SignedText { signature, text: b"x".to_vec() });
+    let signed = SignedPayload::Text(SignedText { signature, text: b"x".to_vec() });
     let now = cloud.identity.world().wall().as_secs();
     let at = |secs: u64| Some(world::Wall::from_micros(secs * 1_000_000));
     assert!(cloud.identity.login_signed(&access, &signed, at(now - 600)).await.is_ok());
@@ -78,7 +78,7 @@ async fn old_signed_requests_get_no_token() {
 }
 
 #[tokio::test]
-async fn ec2_credential_permits_no_more_than_what_made_it() {
+async fn ec2_credential_is_limited_by_its_parent() {
     let cloud = cloud().await;
     let (user, project, ..) = cloud.member("admin").await;
     let new = NewCredential {
@@ -91,8 +91,8 @@ async fn ec2_credential_permits_no_more_than_what_made_it() {
         expires: Some(cloud.identity.world().wall() + std::time::Duration::from_secs(600)),
         unrestricted: true,
         access_rules: Vec::new(),
-        within: vec!["reader".to_owned()],
-        made_with: None,
+        caller_roles: vec!["reader".to_owned()],
+        parent: None,
     };
     let (robot, _) = cloud.identity.create_credential(new).await.unwrap();
     let (credential, access, secret) = cloud.ec2(&user, &project, Some(robot.id.clone())).await;
@@ -104,14 +104,14 @@ async fn ec2_credential_permits_no_more_than_what_made_it() {
         cloud.ec2(&user, &project, Some(robot.id.clone())).await;
     }
     cloud.identity.delete_credential(user.id.as_str(), &robot.id).await.unwrap();
-    cloud.refused(&token, "the application credential was removed").await;
-    let gone = cloud.identity.get::<UserCredential>("credential", &credential.id).await;
-    assert!(matches!(gone, Err(Error::NotFound { .. })), "{gone:?}");
+    cloud.assert_rejected(&token, "the application credential was removed").await;
+    let result = cloud.identity.get::<UserCredential>("credential", &credential.id).await;
+    assert!(matches!(result, Err(Error::NotFound { .. })), "{result:?}");
     assert_eq!(cloud.identity.all::<UserCredential>().await.unwrap(), []);
 }
 
 #[tokio::test]
-async fn credentials_go_with_their_project_and_their_user() {
+async fn credentials_are_deleted_with_project_and_user() {
     let cloud = cloud().await;
     let (user, project, ..) = cloud.member("member").await;
     let (credential, ..) = cloud.ec2(&user, &project, None).await;
@@ -121,7 +121,7 @@ async fn credentials_go_with_their_project_and_their_user() {
         kind: TOTP.to_owned(),
         blob: "GEZDGNBVGY3TQOJQ".to_owned(),
         extra: Map::new(),
-        made_with: None,
+        parent: None,
     };
     let device = cloud.identity.create_user_credential(device).await.unwrap();
     let left = async || cloud.identity.user_credentials_of(user.id.as_str()).await.unwrap();
@@ -133,22 +133,22 @@ async fn credentials_go_with_their_project_and_their_user() {
 }
 
 #[tokio::test]
-async fn credentials_that_could_never_work_are_refused() {
+async fn invalid_credentials_are_rejected() {
     let cloud = cloud().await;
     let (user, project, ..) = cloud.member("member").await;
-    let make = async |kind: &str, blob: &str, with_project: bool| {
+    let create = async |kind: &str, blob: &str, with_project: bool| {
         let new = NewUserCredential {
             user: user.id.clone(),
             project: with_project.then(|| project.id.clone()),
             kind: kind.to_owned(),
             blob: blob.to_owned(),
             extra: Map::new(),
-            made_with: None,
+            parent: None,
         };
         cloud.identity.create_user_credential(new).await
     };
     let pair = r#"{"access":"a","secret":"b"}"#;
-    for (kind, blob, with_project, said) in [
+    for (kind, blob, with_project, expected) in [
         ("ec2", "{", true, "JSON object"),
         ("ec2", r#"{"secret":"b"}"#, true, "access"),
         ("ec2", r#"{"access":"a","secret":"b","trust_id":"t"}"#, true, "trust_id"),
@@ -156,8 +156,8 @@ async fn credentials_that_could_never_work_are_refused() {
         ("totp", "not base32!", false, "base32"),
         ("", "x", false, "type"),
     ] {
-        let refused = make(kind, blob, with_project).await;
-        assert!(matches!(&refused, Err(Error::Invalid(text)) if text.contains(said)), "{kind} {blob}: {refused:?}");
+        let refused = create(kind, blob, with_project).await;
+        assert!(matches!(&refused, Err(Error::Invalid(text)) if text.contains(expected)), "{kind} {blob}: {refused:?}");
     }
     let device = UserCredentialPatch { kind: Some(TOTP.to_owned()), ..UserCredentialPatch::default() };
     let robot = NewUserCredential {
@@ -166,13 +166,13 @@ async fn credentials_that_could_never_work_are_refused() {
         kind: TOTP.to_owned(),
         blob: "GEZDGNBVGY3TQOJQ".to_owned(),
         extra: Map::new(),
-        made_with: Some("robot".to_owned()),
+        parent: Some("robot".to_owned()),
     };
     let refused = cloud.identity.create_user_credential(robot).await;
     assert!(matches!(&refused, Err(Error::Invalid(text)) if text.contains("application credential")), "{refused:?}");
-    let word = make("cert", "no base32!", false).await.unwrap();
-    assert!(cloud.identity.update_user_credential(&word.id, &device).await.is_err(), "it is no secret of a device");
-    make("ec2", pair, true).await.unwrap();
-    assert!(matches!(make("EC2", pair, true).await, Err(Error::Duplicate { .. })), "the access key is taken");
-    make("cert", "anything", false).await.unwrap();
+    let word = create("cert", "no base32!", false).await.unwrap();
+    assert!(cloud.identity.update_user_credential(&word.id, &device).await.is_err(), "it is not a TOTP secret");
+    create("ec2", pair, true).await.unwrap();
+    assert!(matches!(create("EC2", pair, true).await, Err(Error::Duplicate { .. })), "the access key is taken");
+    create("cert", "anything", false).await.unwrap();
 }

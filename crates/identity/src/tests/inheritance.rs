@@ -1,14 +1,14 @@
-//! Roles that projects inherit from above: who has them where, and for how long.
+//! Inherited roles: where and for how long they apply.
 
 use super::{Cloud, cloud, named};
-use crate::login::Wish;
+use crate::login::ScopeRequest;
 use crate::record::{Actor, Target};
 
 /// The roles that a user gets in each project; "-" where it gets no token.
 async fn roles(cloud: &Cloud, user: &str, projects: &[&str]) -> Vec<String> {
     let mut all = Vec::new();
     for project in projects {
-        all.push(match cloud.login(user, "Secret-1", Wish::Project(named(project))).await {
+        all.push(match cloud.login(user, "Secret-1", ScopeRequest::Project(named(project))).await {
             Ok(token) => cloud.roles(&token).await.unwrap(),
             Err(_) => "-".to_owned(),
         });
@@ -17,7 +17,7 @@ async fn roles(cloud: &Cloud, user: &str, projects: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn inherited_role_holds_below_its_place_and_not_there() {
+async fn inherited_role_applies_only_below_its_target() {
     let cloud = cloud().await;
     let (anna, bob) = (cloud.user("anna").await, cloud.user("bob").await);
     let staff = cloud.group("staff", &[&bob]).await;
@@ -28,14 +28,14 @@ async fn inherited_role_holds_below_its_place_and_not_there() {
     let all = ["top", "middle", "leaf", "other"];
 
     let below_top = Target::Project(top.id.clone()).inherited();
-    let for_anna = cloud.give(Actor::User(anna.id.clone()), "member", below_top.clone()).await;
+    let for_anna = cloud.assign(Actor::User(anna.id.clone()), "member", below_top.clone()).await;
     assert_eq!(roles(&cloud, "anna", &all).await, ["-", "member reader", "member reader", "-"]);
     let everywhere = Target::Domain(top.domain.clone()).inherited();
-    let for_staff = cloud.give(Actor::Group(staff.id), "reader", everywhere.clone()).await;
+    let for_staff = cloud.assign(Actor::Group(staff.id), "reader", everywhere.clone()).await;
     assert_eq!(roles(&cloud, "bob", &all).await, ["reader"; 4]);
-    cloud.give(Actor::User(bob.id), "member", Target::ProjectsBelow(middle.id.clone())).await;
+    cloud.assign(Actor::User(bob.id), "member", Target::ProjectsBelow(middle.id.clone())).await;
     assert_eq!(roles(&cloud, "bob", &all).await, ["reader", "reader", "member reader", "reader"]);
-    let default = Wish::Domain(crate::login::DomainRef::Id("default".to_owned()));
+    let default = ScopeRequest::Domain(crate::login::DomainRef::Id("default".to_owned()));
     assert!(cloud.login("bob", "Secret-1", default).await.is_err(), "the domain itself inherits nothing");
 
     let mut projects = cloud.identity.projects_of(anna.id.as_str()).await.unwrap();
@@ -43,28 +43,28 @@ async fn inherited_role_holds_below_its_place_and_not_there() {
     let names: Vec<_> = projects.iter().map(|project| project.name.as_str()).collect();
     assert_eq!(names, ["leaf", "middle"]);
 
-    // A later project inherits at once, and what is taken away is taken from all.
+    // A new project inherits immediately, and a revocation affects all projects.
     cloud.project_below("late", Some(&middle)).await;
-    let token = cloud.login("anna", "Secret-1", Wish::Project(named("late"))).await.unwrap();
-    cloud.identity.withdraw(&for_anna).await.unwrap();
-    cloud.refused(&token, "the role was taken away above").await;
-    cloud.identity.withdraw(&for_staff).await.unwrap();
+    let token = cloud.login("anna", "Secret-1", ScopeRequest::Project(named("late"))).await.unwrap();
+    cloud.identity.revoke_grant(&for_anna).await.unwrap();
+    cloud.assert_rejected(&token, "the role was revoked on the ancestor").await;
+    cloud.identity.revoke_grant(&for_staff).await.unwrap();
     assert_eq!(roles(&cloud, "bob", &all).await, ["-", "-", "member reader", "-"]);
 }
 
 #[tokio::test]
-async fn role_can_be_had_in_a_place_and_below_it() {
+async fn direct_and_inherited_grants_coexist() {
     let cloud = cloud().await;
     let anna = cloud.user("anna").await;
     let top = cloud.project("top").await;
     cloud.project_below("leaf", Some(&top)).await;
     let here = Target::Project(top.id.clone());
-    let own = cloud.give(Actor::User(anna.id.clone()), "reader", here.clone()).await;
-    cloud.give(Actor::User(anna.id.clone()), "reader", here.clone().inherited()).await;
+    let own = cloud.assign(Actor::User(anna.id.clone()), "reader", here.clone()).await;
+    cloud.assign(Actor::User(anna.id.clone()), "reader", here.clone().inherited()).await;
     assert_eq!(roles(&cloud, "anna", &["top", "leaf"]).await, ["reader", "reader"]);
-    cloud.identity.withdraw(&own).await.unwrap();
+    cloud.identity.revoke_grant(&own).await.unwrap();
     assert_eq!(roles(&cloud, "anna", &["top", "leaf"]).await, ["-", "reader"]);
     let actor = Actor::User(anna.id);
-    assert_eq!(cloud.identity.roles_given(&actor, &here).await.unwrap(), []);
-    assert_eq!(cloud.identity.roles_given(&actor, &here.inherited()).await.unwrap().len(), 1);
+    assert_eq!(cloud.identity.assigned_roles(&actor, &here).await.unwrap(), []);
+    assert_eq!(cloud.identity.assigned_roles(&actor, &here.inherited()).await.unwrap().len(), 1);
 }

@@ -1,4 +1,4 @@
-//! Two changes at the same moment, of which one removes what the other needs.
+//! Two concurrent changes, where one deletes a record that the other needs.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use store::{Record, Revision, Txn, View};
 
 use super::{Cloud, cloud, os_world};
 use crate::ops::projects::ProjectPatch;
-use crate::record::{Domain, Endpoint, Epoch, Extra, Interface, Limited, Project, Region, RegisteredLimit, Service};
+use crate::record::{Domain, Endpoint, Epoch, Extra, Interface, LimitScope, Project, Region, RegisteredLimit, Service};
 use crate::{Error, Identity, Passwords};
 
 fn service() -> Service {
@@ -17,14 +17,14 @@ fn service() -> Service {
 
 fn limit() -> RegisteredLimit {
     let [id, service, region, resource] = ["l1", "s1", "RegionOne", "things"].map(str::to_owned);
-    let of = Limited { service, region: Some(region), resource };
+    let of = LimitScope { service, region: Some(region), resource };
     RegisteredLimit { id, of, default_limit: 5, description: String::new() }
 }
 
-/// Another process with the state of now. Its first commit is delayed until these records have been made.
-async fn late(cloud: &Cloud, made: Vec<(store::Key, bytes::Bytes)>) -> Arc<Identity> {
+/// Another process with the current state. Its first commit is delayed until these records have been created.
+async fn late(cloud: &Cloud, records: Vec<(store::Key, bytes::Bytes)>) -> Arc<Identity> {
     let mut meanwhile = Txn::new();
-    for (key, value) in made {
+    for (key, value) in records {
         meanwhile.create(key, value);
     }
     crate::ops::link(&mut meanwhile);
@@ -34,7 +34,7 @@ async fn late(cloud: &Cloud, made: Vec<(store::Key, bytes::Bytes)>) -> Arc<Ident
 }
 
 #[tokio::test]
-async fn removal_sees_what_was_linked_at_the_same_moment() {
+async fn deletion_sees_concurrent_reference() {
     let cloud = cloud().await;
     cloud.identity.create_service(service()).await.unwrap();
     let limited = || vec![(limit().key(), limit().encode())];
@@ -57,9 +57,9 @@ async fn project_is_disabled_only_without_enabled_ones_below() {
     let off = ProjectPatch { enabled: Some(false), ..ProjectPatch::default() };
     let on = ProjectPatch { enabled: Some(true), ..ProjectPatch::default() };
     let below = Project { id: "below".parse().unwrap(), parent: Some(above.id.clone()), ..above.clone() };
-    let (above, made) = (above.id.as_str(), vec![(below.key(), below.encode())]);
-    let outcome = late(&cloud, made).await.update_project(above, &off).await;
-    assert!(matches!(outcome, Err(Error::Refused(_))), "it was made at the same moment: {outcome:?}");
+    let (above, records) = (above.id.as_str(), vec![(below.key(), below.encode())]);
+    let outcome = late(&cloud, records).await.update_project(above, &off).await;
+    assert!(matches!(outcome, Err(Error::Refused(_))), "the child was created concurrently: {outcome:?}");
     cloud.identity.update_project("below", &off).await.unwrap();
     cloud.identity.update_project(above, &off).await.unwrap();
     let outcome = cloud.identity.update_project("below", &on).await;
@@ -69,7 +69,7 @@ async fn project_is_disabled_only_without_enabled_ones_below() {
 }
 
 #[tokio::test]
-async fn two_domains_never_get_one_name_at_the_same_moment() {
+async fn concurrent_domains_cannot_share_a_name() {
     let cloud = cloud().await;
     let domain = |id: &str, name: &str| Domain {
         id: id.parse().unwrap(),
@@ -89,20 +89,20 @@ async fn two_domains_never_get_one_name_at_the_same_moment() {
 }
 
 #[tokio::test]
-async fn whatever_keeps_another_thing_is_linked() {
+async fn blocking_references_advance_the_link_epoch() {
     let cloud = cloud().await;
     cloud.identity.create_service(service()).await.unwrap();
     let above = cloud.project("above").await;
     let links = || cloud.identity.view.peek(|reader| reader.entry(&Epoch::key_of_links()).map(|entry| entry.modified));
     let mut last: Option<Revision> = links();
-    let mut is_linked = |what: &str| {
+    let mut is_linked = |label: &str| {
         let now = links();
-        assert!(now > last, "{what}");
+        assert!(now > last, "{label}");
         last = now;
     };
     cloud.identity.create_registered_limits(&[limit()]).await.unwrap();
     is_linked("limit");
-    let below = Region { parent: Some("RegionOne".to_owned()), ..Region::called("two") };
+    let below = Region { parent: Some("RegionOne".to_owned()), ..Region::with_id("two") };
     cloud.identity.create_region(below).await.unwrap();
     is_linked("region");
     let endpoint = Endpoint {

@@ -1,4 +1,4 @@
-//! Logins with passcodes and several methods, and what is configured for passwords.
+//! TOTP and multi-factor logins, and the password policy.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +10,21 @@ use store::double::LostAnswer;
 use store::{Record, Txn, View};
 
 use super::{Cloud, cloud, configured, named, os_world};
-use crate::login::{DomainRef, LoginError, Proof, Ref, Wish};
+use crate::login::{DomainRef, LoginError, Proof, Ref, ScopeRequest};
 use crate::ops::credentials::NewCredential;
 use crate::ops::user_credentials::{NewUserCredential, UserCredentialPatch};
 use crate::ops::users::UserPatch;
 use crate::record::credential::TOTP;
 use crate::record::options::{IGNORE_LOCKOUT, LOCK_PASSWORD, OptionsPatch};
 use crate::record::{Domain, Extra, FailedLogins, NameOf, User, UserCredential};
-use crate::service::Changes;
-use crate::token::{self, Claims, Place};
+use crate::service::Committer;
+use crate::token::{self, Claims, TokenScope};
 use crate::{Error, Identity, totp};
 
 const SECRET: &str = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ";
 
 impl Cloud {
-    /// Gives a user a device that makes passcodes.
+    /// Creates a TOTP credential for a user.
     async fn device(&self, user: &User) -> UserCredential {
         let device = NewUserCredential {
             user: user.id.clone(),
@@ -32,12 +32,12 @@ impl Cloud {
             kind: TOTP.to_owned(),
             blob: SECRET.to_owned(),
             extra: Map::new(),
-            made_with: None,
+            parent: None,
         };
         self.identity.create_user_credential(device).await.unwrap()
     }
 
-    /// Writes a device past all rules.
+    /// Rewrites a TOTP credential, bypassing validation.
     fn rewrite(&self, device: &UserCredential) -> Txn {
         let read = |reader: &store::Reader<'_>| reader.entry(&device.key()).unwrap().modified;
         let mut txn = Txn::new();
@@ -51,7 +51,7 @@ impl Cloud {
         self.identity.update_user(user.id.as_str(), &UserPatch { options, ..UserPatch::default() }).await.unwrap();
     }
 
-    /// What the device shows.
+    /// The current passcode.
     fn passcode(&self) -> String {
         let step = totp::step(self.identity.world().wall());
         format!("{:06}", totp::code_at(&totp::secret(SECRET).unwrap(), step))
@@ -69,13 +69,13 @@ fn is_refused<T>(outcome: &Result<T, LoginError>) -> bool {
 }
 
 #[tokio::test]
-async fn passcode_lets_in_once_where_a_rule_allows_it() {
+async fn passcode_is_single_use() {
     let cloud = cloud().await;
     let user = cloud.user("anna").await;
     cloud.rules(&user, &[&["totp"]]).await;
     let login = async |passcode: String| {
         let proof = Proof::Passcode(named("anna"), passcode);
-        cloud.identity.login(&[proof], &Wish::Unscoped).await
+        cloud.identity.login(&[proof], &ScopeRequest::Unscoped).await
     };
     assert!(is_refused(&login(cloud.passcode()).await), "the user has no device");
     cloud.device(&user).await;
@@ -92,17 +92,17 @@ async fn passcode_without_rules_needs_the_password_too() {
     let user = cloud.user("anna").await;
     cloud.device(&user).await;
     let passcode = Proof::Passcode(named("anna"), cloud.passcode());
-    let half = cloud.identity.login(&[passcode], &Wish::Unscoped).await.map(drop);
-    let Err(LoginError::Unfinished(receipt)) = half else { panic!("{half:?}") };
+    let half = cloud.identity.login(&[passcode], &ScopeRequest::Unscoped).await.map(drop);
+    let Err(LoginError::Incomplete(receipt)) = half else { panic!("{half:?}") };
     assert_eq!(
         (&receipt.methods[..], &receipt.required),
         (&["totp"][..], &vec![vec!["password".into(), "totp".into()]])
     );
     let password = Proof::Password(named("anna"), "Secret-1".to_owned());
     let both = [password.clone(), Proof::Receipt(receipt.text)];
-    let (_, verified) = cloud.identity.login(&both, &Wish::Unscoped).await.unwrap();
+    let (_, verified) = cloud.identity.login(&both, &ScopeRequest::Unscoped).await.unwrap();
     assert_eq!(verified.caller.methods, ["password", "totp"]);
-    cloud.identity.login(&[password], &Wish::Unscoped).await.unwrap();
+    cloud.identity.login(&[password], &ScopeRequest::Unscoped).await.unwrap();
 }
 
 #[tokio::test]
@@ -112,8 +112,8 @@ async fn tokens_of_a_passcode_end_with_its_device() {
     cloud.rules(&user, &[&["totp"]]).await;
     let passcode = || Proof::Passcode(named("anna"), cloud.passcode());
     let tokens = async || {
-        let (token, _) = cloud.identity.login(&[passcode()], &Wish::Unscoped).await.unwrap();
-        let (next, _) = cloud.identity.login(&[Proof::Token(token.clone())], &Wish::Unscoped).await.unwrap();
+        let (token, _) = cloud.identity.login(&[passcode()], &ScopeRequest::Unscoped).await.unwrap();
+        let (next, _) = cloud.identity.login(&[Proof::Token(token.clone())], &ScopeRequest::Unscoped).await.unwrap();
         [token, next]
     };
     let device = cloud.device(&user).await;
@@ -123,28 +123,28 @@ async fn tokens_of_a_passcode_end_with_its_device() {
     let device = cloud.device(&user).await;
     let after = tokens().await;
     for token in &before {
-        cloud.refused(token, "the secret was changed").await;
+        cloud.assert_rejected(token, "the secret was changed").await;
     }
     for token in &after {
         cloud.identity.authenticate(token).await.unwrap();
     }
     cloud.identity.delete_user_credential(&device.id).await.unwrap();
     for token in &after {
-        cloud.refused(token, "the device was removed").await;
+        cloud.assert_rejected(token, "the device was removed").await;
     }
 
     cloud.rules(&user, &[&["password", "totp"]]).await;
     let device = cloud.device(&user).await;
-    let half = cloud.identity.login(&[passcode()], &Wish::Unscoped).await.map(drop);
-    let Err(LoginError::Unfinished(receipt)) = half else { panic!("{half:?}") };
+    let half = cloud.identity.login(&[passcode()], &ScopeRequest::Unscoped).await.map(drop);
+    let Err(LoginError::Incomplete(receipt)) = half else { panic!("{half:?}") };
     cloud.identity.delete_user_credential(&device.id).await.unwrap();
     let both = [Proof::Password(named("anna"), "Secret-1".to_owned()), Proof::Receipt(receipt.text)];
-    assert!(is_refused(&cloud.identity.login(&both, &Wish::Unscoped).await), "the device was removed");
+    assert!(is_refused(&cloud.identity.login(&both, &ScopeRequest::Unscoped).await), "the device was removed");
 }
 
-/// The answer to the first commit is lost, which has not happened, while another process takes the passcode.
+/// The first commit fails and its reply is lost, while another process consumes the passcode.
 #[tokio::test]
-async fn passcode_of_another_login_is_not_taken_for_the_own() {
+async fn concurrent_passcode_use_is_not_mistaken_for_own() {
     let cloud = cloud().await;
     let user = cloud.user("anna").await;
     cloud.rules(&user, &[&["totp"]]).await;
@@ -153,24 +153,24 @@ async fn passcode_of_another_login_is_not_taken_for_the_own() {
     let other = cloud.rewrite(&UserCredential { used_step, last_use: Bytes::new(), ..device });
     let losing = LostAnswer::new(Arc::clone(cloud.identity.view.store()), false, vec![other]);
     let view = View::open(&os_world(), Arc::new(losing), crate::indexes()).await.unwrap();
-    let changes = Changes::new(&os_world(), &view);
+    let changes = Committer::new(&os_world(), &view);
     let late = Cloud { identity: Arc::new(Identity { view, changes, ..(*cloud.identity).clone() }) };
     let code = totp::code_at(&totp::secret(SECRET).unwrap(), used_step);
     let proof = Proof::Passcode(named("anna"), format!("{code:06}"));
-    assert!(is_refused(&late.identity.login(&[proof], &Wish::Unscoped).await));
+    assert!(is_refused(&late.identity.login(&[proof], &ScopeRequest::Unscoped).await));
 }
 
 #[tokio::test]
-async fn device_of_an_application_credential_lets_nobody_in() {
+async fn totp_of_application_credential_is_rejected() {
     let cloud = cloud().await;
     let user = cloud.user("anna").await;
     cloud.rules(&user, &[&["totp"]]).await;
     let device = cloud.device(&user).await;
-    // An earlier release let it be made.
-    let txn = cloud.rewrite(&UserCredential { made_with: Some("robot".to_owned()), ..device });
+    // An earlier release allowed such a credential.
+    let txn = cloud.rewrite(&UserCredential { parent: Some("robot".to_owned()), ..device });
     cloud.identity.view.store().commit(txn).await.unwrap();
     let proof = Proof::Passcode(named("anna"), cloud.passcode());
-    assert!(is_refused(&cloud.identity.login(&[proof], &Wish::Unscoped).await));
+    assert!(is_refused(&cloud.identity.login(&[proof], &ScopeRequest::Unscoped).await));
 }
 
 #[tokio::test]
@@ -188,27 +188,27 @@ async fn application_credential_never_becomes_its_user() {
         expires: None,
         unrestricted: false,
         access_rules: Vec::new(),
-        within: vec!["reader".to_owned()],
-        made_with: None,
+        caller_roles: vec!["reader".to_owned()],
+        parent: None,
     };
     let (robot, secret) = cloud.identity.create_credential(new).await.unwrap();
     let robot = Proof::ApplicationCredential(Ref::Id(robot.id), secret);
-    let login = async || cloud.identity.login(std::slice::from_ref(&robot), &Wish::Default).await;
+    let login = async || cloud.identity.login(std::slice::from_ref(&robot), &ScopeRequest::Default).await;
     cloud.rules(&user, &[&["application_credential", "totp"]]).await;
     assert!(is_refused(&login().await), "there is no receipt");
 
     // An earlier release has issued one.
     cloud.rules(&user, &[&["application_credential"], &["totp"]]).await;
     let (_, verified) = login().await.unwrap();
-    let claims = Claims { credential: None, place: Place::Nowhere, ..verified.claims.clone() };
+    let claims = Claims { credential: None, scope: TokenScope::Unscoped, ..verified.claims.clone() };
     let receipt = token::sign_receipt(&claims, &cloud.identity.signer.current().unwrap());
     let passcode = Proof::Passcode(named("anna"), cloud.passcode());
-    let outcome = cloud.identity.login(&[passcode, Proof::Receipt(receipt)], &Wish::Unscoped).await;
+    let outcome = cloud.identity.login(&[passcode, Proof::Receipt(receipt)], &ScopeRequest::Unscoped).await;
     assert!(is_refused(&outcome), "{outcome:?}");
 }
 
 #[tokio::test]
-async fn rules_ask_for_more_methods_and_a_receipt_adds_them() {
+async fn receipt_completes_a_multi_factor_login() {
     let cloud = cloud().await;
     let user = cloud.user("anna").await;
     cloud.device(&user).await;
@@ -216,20 +216,23 @@ async fn rules_ask_for_more_methods_and_a_receipt_adds_them() {
     cloud.rules(&user, &[&["password", "totp"]]).await;
 
     let password = Proof::Password(named("anna"), "Secret-1".to_owned());
-    let half = cloud.identity.login(std::slice::from_ref(&password), &Wish::Unscoped).await.map(drop);
-    let Err(LoginError::Unfinished(receipt)) = half else { panic!("{half:?}") };
+    let half = cloud.identity.login(std::slice::from_ref(&password), &ScopeRequest::Unscoped).await.map(drop);
+    let Err(LoginError::Incomplete(receipt)) = half else { panic!("{half:?}") };
     assert_eq!((&receipt.methods[..], &receipt.required, &receipt.user.1[..]), (&["password"][..], &rules, "anna"));
-    cloud.refused(&receipt.text, "a receipt is no token").await;
+    cloud.assert_rejected(&receipt.text, "a receipt is not a token").await;
 
     let receipt = Proof::Receipt(receipt.text);
-    assert!(is_refused(&cloud.identity.login(std::slice::from_ref(&receipt), &Wish::Unscoped).await));
+    assert!(is_refused(&cloud.identity.login(std::slice::from_ref(&receipt), &ScopeRequest::Unscoped).await));
     let admin = Proof::Password(named("admin"), "Secret-0".to_owned());
-    assert!(is_refused(&cloud.identity.login(&[admin, receipt.clone()], &Wish::Unscoped).await), "it is another's");
+    assert!(
+        is_refused(&cloud.identity.login(&[admin, receipt.clone()], &ScopeRequest::Unscoped).await),
+        "the receipt is another user's"
+    );
     let passcode = Proof::Passcode(named("anna"), cloud.passcode());
-    let (token, verified) = cloud.identity.login(&[passcode, receipt], &Wish::Unscoped).await.unwrap();
+    let (token, verified) = cloud.identity.login(&[passcode, receipt], &ScopeRequest::Unscoped).await.unwrap();
     assert_eq!(verified.caller.methods, ["password", "totp"]);
-    // The token speaks for both methods.
-    cloud.identity.login(&[Proof::Token(token)], &Wish::Unscoped).await.unwrap();
+    // The token carries both methods.
+    cloud.identity.login(&[Proof::Token(token)], &ScopeRequest::Unscoped).await.unwrap();
 }
 
 #[tokio::test]
@@ -237,41 +240,41 @@ async fn wrong_passwords_lock_a_user_until_it_is_enabled() {
     let values = [("identity.lockout_failures", "3"), ("identity.lockout_seconds", "0")];
     let cloud = configured(&os_world(), &values).await;
     let user = cloud.user("anna").await;
-    let wrong = async || assert!(is_refused(&cloud.login("anna", "wrong", Wish::Unscoped).await));
+    let wrong = async || assert!(is_refused(&cloud.login("anna", "wrong", ScopeRequest::Unscoped).await));
     wrong().await;
     wrong().await;
-    cloud.login("anna", "Secret-1", Wish::Unscoped).await.unwrap();
-    assert_eq!(cloud.identity.all::<FailedLogins>().await.unwrap(), [], "a login ends the count");
+    cloud.login("anna", "Secret-1", ScopeRequest::Unscoped).await.unwrap();
+    assert_eq!(cloud.identity.all::<FailedLogins>().await.unwrap(), [], "a login resets the count");
     for _ in 0..3 {
         wrong().await;
     }
-    assert!(is_refused(&cloud.login("anna", "Secret-1", Wish::Unscoped).await));
+    assert!(is_refused(&cloud.login("anna", "Secret-1", ScopeRequest::Unscoped).await));
     assert_eq!(cloud.identity.change_password(user.id.as_str(), "Secret-1", "Secret-2").await, Ok(false));
     let patch = UserPatch { enabled: Some(true), ..UserPatch::default() };
     cloud.identity.update_user(user.id.as_str(), &patch).await.unwrap();
-    cloud.login("anna", "Secret-1", Wish::Unscoped).await.unwrap();
+    cloud.login("anna", "Secret-1", ScopeRequest::Unscoped).await.unwrap();
 
     cloud.option(&user, IGNORE_LOCKOUT).await;
     for _ in 0..4 {
         wrong().await;
     }
-    cloud.login("anna", "Secret-1", Wish::Unscoped).await.unwrap();
+    cloud.login("anna", "Secret-1", ScopeRequest::Unscoped).await.unwrap();
 }
 
 #[tokio::test]
-async fn new_password_has_to_be_changed_first_where_configured() {
+async fn first_use_change_and_history_are_enforced() {
     let values = [("identity.password_change_first", "true"), ("identity.password_history", "2")];
     let cloud = configured(&os_world(), &values).await;
     let user = cloud.user("anna").await;
-    let refused = cloud.login("anna", "Secret-1", Wish::Unscoped).await;
+    let refused = cloud.login("anna", "Secret-1", ScopeRequest::Unscoped).await;
     assert_eq!(refused, Err(LoginError::PasswordExpired(user.id.clone())));
     let change = async |old: &str, new: &str| cloud.identity.change_password(user.id.as_str(), old, new).await;
     assert!(matches!(change("Secret-1", "Secret-1").await, Err(Error::Invalid(_))), "it is the same");
     assert_eq!(change("Secret-1", "Secret-2").await, Ok(true));
-    cloud.login("anna", "Secret-2", Wish::Unscoped).await.unwrap();
-    assert!(matches!(change("Secret-2", "Secret-1").await, Err(Error::Invalid(_))), "it was there before");
+    cloud.login("anna", "Secret-2", ScopeRequest::Unscoped).await.unwrap();
+    assert!(matches!(change("Secret-2", "Secret-1").await, Err(Error::Invalid(_))), "it is in the history");
     assert_eq!(change("Secret-2", "Secret-3").await, Ok(true));
-    assert_eq!(change("Secret-3", "Secret-1").await, Ok(true), "that was long ago");
+    assert_eq!(change("Secret-3", "Secret-1").await, Ok(true), "it has left the history");
     cloud.option(&user, LOCK_PASSWORD).await;
     assert!(matches!(change("Secret-1", "Secret-4").await, Err(Error::Invalid(_))));
 }
@@ -279,7 +282,7 @@ async fn new_password_has_to_be_changed_first_where_configured() {
 #[tokio::test]
 async fn domains_are_found_in_any_letter_case() {
     let cloud = cloud().await;
-    // Earlier releases let them be made.
+    // Earlier releases allowed names that differ only in case.
     let twins = ["acme", "ACME", "default"].map(|name| Domain {
         id: format!("{name}-2").parse().unwrap(),
         name: name.to_owned(),
@@ -290,14 +293,14 @@ async fn domains_are_found_in_any_letter_case() {
         extra: Extra::default(),
         immutable: None,
     });
-    let find = async |name: &str| cloud.identity.ask(|reader| Ok(NameOf::domain(reader, name)?)).await.unwrap();
+    let find = async |name: &str| cloud.identity.query(|reader| Ok(NameOf::domain(reader, name)?)).await.unwrap();
     cloud.write([(twins[0].key(), twins[0].encode())]).await;
     assert_eq!(find("Acme").await.as_deref(), Some("acme-2"));
     cloud.write([(twins[1].key(), twins[1].encode()), (twins[2].key(), twins[2].encode())]).await;
-    assert_eq!(find("Acme").await, None, "nobody knows which is meant");
+    assert_eq!(find("Acme").await, None, "the name is ambiguous");
     for (domain, found) in [("Default", true), ("default", true), ("DEFAULT", true), ("defaults", false)] {
         let user = Ref::Name("admin".to_owned(), DomainRef::Name(domain.to_owned()));
         let proof = Proof::Password(user, "Secret-0".to_owned());
-        assert_eq!(cloud.identity.login(&[proof], &Wish::Unscoped).await.is_ok(), found, "{domain}");
+        assert_eq!(cloud.identity.login(&[proof], &ScopeRequest::Unscoped).await.is_ok(), found, "{domain}");
     }
 }

@@ -1,4 +1,4 @@
-//! Trusts: what they lend, to whom, how often and for how long.
+//! Trusts: delegated roles, trustees, use counts and expiry.
 
 use std::sync::Arc;
 
@@ -7,15 +7,15 @@ use store::double::LostAnswer;
 use store::{Record, Txn, View};
 
 use super::{Cloud, cloud, named, os_world};
-use crate::login::{LoginError, Proof, Wish};
-use crate::ops::trusts::{NewTrust, TrustsOf};
+use crate::login::{LoginError, Proof, ScopeRequest};
+use crate::ops::trusts::{NewTrust, TrustFilter};
 use crate::ops::users::UserPatch;
 use crate::record::{Grant, Project, Trust, User};
-use crate::service::Changes;
+use crate::service::Committer;
 use crate::{Error, Identity, Passwords};
 
-/// A cloud in which anna is a member of the project blue, and bob and carl have nothing.
-struct Friends {
+/// A cloud in which anna is a member of the project blue, and bob and carl have no roles.
+struct Fixture {
     cloud: Cloud,
     anna: User,
     bob: User,
@@ -24,16 +24,16 @@ struct Friends {
     grant: Grant,
 }
 
-async fn friends() -> Friends {
+async fn fixture() -> Fixture {
     let cloud = cloud().await;
     let (anna, blue, grant, _) = cloud.member("member").await;
     let (bob, carl) = (cloud.user("bob").await, cloud.user("carl").await);
-    Friends { cloud, anna, bob, carl, blue, grant }
+    Fixture { cloud, anna, bob, carl, blue, grant }
 }
 
-impl Friends {
-    /// From anna to bob.
-    fn terms(&self) -> NewTrust {
+impl Fixture {
+    /// A trust from anna to bob.
+    fn new_trust(&self) -> NewTrust {
         NewTrust {
             trustor: self.anna.id.clone(),
             trustee: self.bob.id.clone(),
@@ -48,12 +48,12 @@ impl Friends {
         }
     }
 
-    async fn lend(&self, new: &NewTrust) -> Trust {
+    async fn delegate(&self, new: &NewTrust) -> Trust {
         self.cloud.identity.create_trust(new).await.unwrap()
     }
 
     async fn login(&self, user: &str, trust: &Trust) -> Result<String, LoginError> {
-        self.cloud.login(user, "Secret-1", Wish::Trust(trust.id.clone())).await
+        self.cloud.login(user, "Secret-1", ScopeRequest::Trust(trust.id.clone())).await
     }
 
     async fn disable(&self, user: &User, enabled: bool) {
@@ -63,118 +63,119 @@ impl Friends {
 }
 
 #[tokio::test]
-async fn trustee_acts_in_place_of_the_trustor_if_it_may() {
-    let friends = friends().await;
-    let identity = &friends.cloud.identity;
+async fn trustee_impersonates_only_if_allowed() {
+    let fixture = fixture().await;
+    let identity = &fixture.cloud.identity;
     for impersonation in [true, false] {
-        let trust = friends.lend(&NewTrust { impersonation, ..friends.terms() }).await;
-        let token = friends.login("bob", &trust).await.unwrap();
+        let trust = fixture.delegate(&NewTrust { impersonation, ..fixture.new_trust() }).await;
+        let token = fixture.login("bob", &trust).await.unwrap();
         let verified = identity.inspect(&token).await.unwrap();
         let name = if impersonation { "anna" } else { "bob" };
         assert_eq!((verified.caller.user_name.as_str(), verified.caller.trust.as_ref()), (name, Some(&trust.id)));
         assert_eq!(verified.caller.roles, ["member", "reader"]);
-        let others = identity.login(&[Proof::Token(token)], &Wish::Project(named("blue"))).await;
+        let others = identity.login(&[Proof::Token(token)], &ScopeRequest::Project(named("blue"))).await;
         assert!(matches!(others, Err(LoginError::Forbidden(_))), "{others:?}");
-        let stranger = friends.login("carl", &trust).await;
-        assert!(matches!(stranger, Err(LoginError::Forbidden(_))), "{stranger:?}");
+        let non_trustee = fixture.login("carl", &trust).await;
+        assert!(matches!(non_trustee, Err(LoginError::Forbidden(_))), "{non_trustee:?}");
     }
-    let unknown = friends.cloud.login("bob", "Secret-1", Wish::Trust("none".to_owned())).await;
+    let unknown = fixture.cloud.login("bob", "Secret-1", ScopeRequest::Trust("none".to_owned())).await;
     assert!(matches!(unknown, Err(LoginError::Refused(_))), "{unknown:?}");
-    let admin = NewTrust { roles: vec!["admin".to_owned()], ..friends.terms() };
-    assert!(matches!(identity.create_trust(&admin).await, Err(Error::NotFound { .. })), "anna is no administrator");
+    let admin = NewTrust { roles: vec!["admin".to_owned()], ..fixture.new_trust() };
+    assert!(matches!(identity.create_trust(&admin).await, Err(Error::NotFound { .. })), "anna is not an administrator");
 }
 
 #[tokio::test]
-async fn trust_ends_with_what_it_lends_and_who_lends_it() {
-    let friends = friends().await;
-    let Friends { cloud, anna, bob, grant, .. } = &friends;
-    let trust = friends.lend(&friends.terms()).await;
-    let token = friends.login("bob", &trust).await.unwrap();
-    cloud.identity.withdraw(grant).await.unwrap();
-    cloud.refused(&token, "the trustor lost the role").await;
-    assert!(matches!(friends.login("bob", &trust).await, Err(LoginError::Forbidden(_))));
+async fn trust_token_depends_on_roles_and_users() {
+    let fixture = fixture().await;
+    let Fixture { cloud, anna, bob, grant, .. } = &fixture;
+    let trust = fixture.delegate(&fixture.new_trust()).await;
+    let token = fixture.login("bob", &trust).await.unwrap();
+    cloud.identity.revoke_grant(grant).await.unwrap();
+    cloud.assert_rejected(&token, "the trustor lost the role").await;
+    assert!(matches!(fixture.login("bob", &trust).await, Err(LoginError::Forbidden(_))));
     cloud.identity.grant(grant).await.unwrap();
     assert_eq!(cloud.roles(&token).await.unwrap(), "member reader");
     for user in [anna, bob] {
-        let token = friends.login("bob", &trust).await.unwrap();
-        friends.disable(user, false).await;
-        cloud.refused(&token, &format!("{} was disabled", user.name)).await;
-        friends.disable(user, true).await;
+        let token = fixture.login("bob", &trust).await.unwrap();
+        fixture.disable(user, false).await;
+        cloud.assert_rejected(&token, &format!("{} was disabled", user.name)).await;
+        fixture.disable(user, true).await;
     }
-    let token = friends.login("bob", &trust).await.unwrap();
+    let token = fixture.login("bob", &trust).await.unwrap();
     cloud.identity.delete_trust(&trust.id).await.unwrap();
-    cloud.refused(&token, "the trust was removed").await;
+    cloud.assert_rejected(&token, "the trust was removed").await;
     assert!(matches!(cloud.identity.delete_trust(&trust.id).await, Err(Error::NotFound { .. })));
 }
 
-/// It has judged the tokens before, and follows the store by itself.
+/// The other process has already verified the tokens, and follows the store through its own watch.
 #[tokio::test]
-async fn what_is_taken_back_ends_in_other_processes() {
-    let friends = friends().await;
-    let identity = &friends.cloud.identity;
+async fn revocations_reach_other_processes() {
+    let fixture = fixture().await;
+    let identity = &fixture.cloud.identity;
     let view = View::open(&os_world(), Arc::clone(identity.view.store()), crate::indexes()).await.unwrap();
     let other = Cloud { identity: Identity::new(&os_world(), view, Passwords::start(1).unwrap()) };
-    let trust = friends.lend(&friends.terms()).await;
-    let borrowed = friends.login("bob", &trust).await.unwrap();
-    let own = friends.cloud.login("anna", "Secret-1", Wish::Project(named("blue"))).await.unwrap();
-    for token in [&borrowed, &own] {
+    let trust = fixture.delegate(&fixture.new_trust()).await;
+    let delegated = fixture.login("bob", &trust).await.unwrap();
+    let own = fixture.cloud.login("anna", "Secret-1", ScopeRequest::Project(named("blue"))).await.unwrap();
+    for token in [&delegated, &own] {
         assert_eq!(other.roles(token).await.unwrap(), "member reader");
     }
     identity.delete_trust(&trust.id).await.unwrap();
     other.identity.view.reach(identity.view.revision()).await.unwrap();
-    other.refused(&borrowed, "the trust was removed").await;
+    other.assert_rejected(&delegated, "the trust was removed").await;
     assert_eq!(other.roles(&own).await.unwrap(), "member reader");
-    identity.withdraw(&friends.grant).await.unwrap();
+    identity.revoke_grant(&fixture.grant).await.unwrap();
     other.identity.view.reach(identity.view.revision()).await.unwrap();
-    other.refused(&own, "the role was taken away").await;
+    other.assert_rejected(&own, "the role was revoked").await;
 }
 
 #[tokio::test]
-async fn limited_trust_gives_exactly_as_many_tokens() {
-    let friends = friends().await;
-    let trust = friends.lend(&NewTrust { remaining_uses: Some(3), ..friends.terms() }).await;
-    let login = || friends.login("bob", &trust);
+async fn remaining_uses_limits_concurrent_logins() {
+    let fixture = fixture().await;
+    let trust = fixture.delegate(&NewTrust { remaining_uses: Some(3), ..fixture.new_trust() }).await;
+    let login = || fixture.login("bob", &trust);
     let all = tokio::join!(login(), login(), login(), login(), login(), login());
     let all = [all.0, all.1, all.2, all.3, all.4, all.5];
-    let (given, refused): (Vec<_>, Vec<_>) = all.into_iter().partition(Result::is_ok);
-    assert_eq!(given.len(), 3, "{refused:?}");
+    let (issued, refused): (Vec<_>, Vec<_>) = all.into_iter().partition(Result::is_ok);
+    assert_eq!(issued.len(), 3, "{refused:?}");
     assert!(refused.iter().all(|outcome| matches!(outcome, Err(LoginError::Refused(_)))), "{refused:?}");
-    assert_eq!(friends.cloud.identity.trust(&trust.id).await.unwrap().remaining_uses, Some(0));
-    for token in given {
-        assert_eq!(friends.cloud.roles(&token.unwrap()).await.unwrap(), "member reader");
+    assert_eq!(fixture.cloud.identity.trust(&trust.id).await.unwrap().remaining_uses, Some(0));
+    for token in issued {
+        assert_eq!(fixture.cloud.roles(&token.unwrap()).await.unwrap(), "member reader");
     }
 }
 
-/// The answer to the first commit is lost, which has not happened, while another login takes a use.
+/// The first commit fails and its reply is lost, while another login consumes a use.
 #[tokio::test]
-async fn use_of_another_login_is_not_taken_for_the_own() {
-    let friends = friends().await;
-    let trust = friends.lend(&NewTrust { remaining_uses: Some(3), ..friends.terms() }).await;
-    let view = &friends.cloud.identity.view;
+async fn concurrent_trust_use_is_not_mistaken_for_own() {
+    let fixture = fixture().await;
+    let trust = fixture.delegate(&NewTrust { remaining_uses: Some(3), ..fixture.new_trust() }).await;
+    let view = &fixture.cloud.identity.view;
     let revision = view.read(|reader| reader.get::<Trust>(&trust.id)).await.unwrap().unwrap().unwrap().1;
     let used = Trust { remaining_uses: Some(2), last_use: Bytes::from_static(b"another"), ..trust.clone() };
     let mut other = Txn::new();
     other.replace(used.key(), revision, used.encode());
     let losing = LostAnswer::new(Arc::clone(view.store()), false, vec![other]);
     let view = View::open(&os_world(), Arc::new(losing), crate::indexes()).await.unwrap();
-    // The same process with the same key, so that the use is the first that it commits.
-    let changes = Changes::new(&os_world(), &view);
-    let late = Cloud { identity: Arc::new(Identity { view, changes, ..(*friends.cloud.identity).clone() }) };
-    late.login("bob", "Secret-1", Wish::Trust(trust.id.clone())).await.unwrap();
+    // Reuse the process's signing key, so that the use is its first commit.
+    let changes = Committer::new(&os_world(), &view);
+    let late = Cloud { identity: Arc::new(Identity { view, changes, ..(*fixture.cloud.identity).clone() }) };
+    late.login("bob", "Secret-1", ScopeRequest::Trust(trust.id.clone())).await.unwrap();
     assert_eq!(late.identity.trust(&trust.id).await.unwrap().remaining_uses, Some(1));
 }
 
 #[tokio::test]
-async fn borrowed_roles_are_passed_on_within_what_was_lent() {
-    let friends = friends().await;
-    let Friends { cloud, bob, carl, .. } = &friends;
+async fn redelegation_cannot_exceed_its_parent() {
+    let fixture = fixture().await;
+    let Fixture { cloud, bob, carl, .. } = &fixture;
     let identity = &cloud.identity;
-    let first = friends.lend(&NewTrust { redelegates: true, ..friends.terms() }).await;
+    let first = fixture.delegate(&NewTrust { redelegates: true, ..fixture.new_trust() }).await;
     assert_eq!(first.redelegation_count, 3);
-    let from = |trust: &Trust| NewTrust { trustee: carl.id.clone(), from: Some(trust.id.clone()), ..friends.terms() };
-    let second = friends.lend(&NewTrust { redelegates: true, ..from(&first) }).await;
+    let from =
+        |trust: &Trust| NewTrust { trustee: carl.id.clone(), from: Some(trust.id.clone()), ..fixture.new_trust() };
+    let second = fixture.delegate(&NewTrust { redelegates: true, ..from(&first) }).await;
     assert_eq!((second.redelegation_count, second.chain.len()), (2, 1));
-    let last = friends.lend(&from(&second)).await;
+    let last = fixture.delegate(&from(&second)).await;
     for refused in [
         NewTrust { roles: vec!["reader".to_owned()], ..from(&second) },
         NewTrust { remaining_uses: Some(1), ..from(&second) },
@@ -184,40 +185,42 @@ async fn borrowed_roles_are_passed_on_within_what_was_lent() {
         let outcome = identity.create_trust(&refused).await;
         assert!(matches!(outcome, Err(Error::Refused(_))), "{refused:?}: {outcome:?}");
     }
-    let token = friends.login("carl", &last).await.unwrap();
-    friends.disable(bob, false).await;
-    cloud.refused(&token, "somebody on the way was disabled").await;
-    friends.disable(bob, true).await;
-    let token = friends.login("carl", &last).await.unwrap();
+    let token = fixture.login("carl", &last).await.unwrap();
+    fixture.disable(bob, false).await;
+    cloud.assert_rejected(&token, "an intermediate trustee was disabled").await;
+    fixture.disable(bob, true).await;
+    let token = fixture.login("carl", &last).await.unwrap();
     identity.delete_trust(&first.id).await.unwrap();
-    cloud.refused(&token, "the first trust was removed").await;
-    assert_eq!(identity.trusts(&TrustsOf::Anybody).await.unwrap(), []);
+    cloud.assert_rejected(&token, "the first trust was removed").await;
+    assert_eq!(identity.trusts(&TrustFilter::All).await.unwrap(), []);
 }
 
 #[tokio::test]
-async fn no_trust_is_made_below_one_that_is_being_removed() {
-    let friends = friends().await;
-    let identity = &friends.cloud.identity;
-    let lend = async |from: &Trust| {
-        let (trustee, from) = (friends.carl.id.clone(), Some(from.id.clone()));
-        identity.create_trust(&NewTrust { trustee, from, redelegates: true, ..friends.terms() }).await
+async fn redelegation_fails_while_ancestor_is_deleted() {
+    let fixture = fixture().await;
+    let identity = &fixture.cloud.identity;
+    let delegate = async |from: &Trust| {
+        let (trustee, from) = (fixture.carl.id.clone(), Some(from.id.clone()));
+        identity.create_trust(&NewTrust { trustee, from, redelegates: true, ..fixture.new_trust() }).await
     };
-    let first = friends.lend(&NewTrust { redelegates: true, ..friends.terms() }).await;
-    let second = lend(&first).await.unwrap();
-    identity.doom::<Trust>(&first.id, |_, _| Ok(())).await.unwrap();
-    let third = lend(&second).await;
+    let first = fixture.delegate(&NewTrust { redelegates: true, ..fixture.new_trust() }).await;
+    let second = delegate(&first).await.unwrap();
+    identity.begin_deletion::<Trust>(&first.id, |_, _| Ok(())).await.unwrap();
+    let third = delegate(&second).await;
     assert!(matches!(third, Err(Error::NotFound { .. })), "{third:?}");
 }
 
 #[tokio::test]
-async fn trusts_go_with_each_of_their_users_and_their_project() {
+async fn trusts_are_deleted_with_any_user_or_project() {
     for number in 0..3 {
-        let friends = friends().await;
-        let Friends { cloud, anna, bob, carl, blue, .. } = &friends;
-        let first = friends.lend(&NewTrust { redelegates: true, ..friends.terms() }).await;
-        friends.lend(&NewTrust { trustee: carl.id.clone(), from: Some(first.id.clone()), ..friends.terms() }).await;
-        assert_eq!(cloud.identity.trusts(&TrustsOf::Trustor(anna.id.clone())).await.unwrap().len(), 2);
-        assert_eq!(cloud.identity.trusts(&TrustsOf::Trustee(carl.id.clone())).await.unwrap().len(), 1);
+        let fixture = fixture().await;
+        let Fixture { cloud, anna, bob, carl, blue, .. } = &fixture;
+        let first = fixture.delegate(&NewTrust { redelegates: true, ..fixture.new_trust() }).await;
+        fixture
+            .delegate(&NewTrust { trustee: carl.id.clone(), from: Some(first.id.clone()), ..fixture.new_trust() })
+            .await;
+        assert_eq!(cloud.identity.trusts(&TrustFilter::Trustor(anna.id.clone())).await.unwrap().len(), 2);
+        assert_eq!(cloud.identity.trusts(&TrustFilter::Trustee(carl.id.clone())).await.unwrap().len(), 1);
         match number {
             0 => cloud.identity.delete_user(anna.id.as_str()).await.unwrap(),
             1 => cloud.identity.delete_user(bob.id.as_str()).await.unwrap(),

@@ -1,5 +1,5 @@
-//! Buckets at services that speak S3, over our own connections: the machine's authorities are trusted, as for all that images are fetched
-//! from, and no other address is asked than the operator's.
+//! S3 buckets, over our own HTTP client: it trusts the system's CAs, as all image downloads do, and contacts only the
+//! operator's address.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -29,19 +29,19 @@ use world::World;
 use super::Buckets;
 use crate::web::authorities;
 
-/// The variables that all clients of S3 read.
+/// The standard S3 environment variables.
 const KEY: &str = "AWS_ACCESS_KEY_ID";
 const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
 const REGION: &str = "AWS_REGION";
-/// Services other than Amazon's take this region if they know none.
-const USUAL_REGION: &str = "us-east-1";
-/// How long a service may take to begin its answer.
-const ANSWER_WAIT: Duration = Duration::from_secs(60);
-/// How long a request is repeated that fails for a reason that may pass.
+/// Services other than Amazon's accept this region by default.
+const DEFAULT_REGION: &str = "us-east-1";
+/// The timeout for the start of a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a request with a transient failure is retried.
 const RETRY_SPAN: Duration = Duration::from_secs(30);
 const RETRIES_MAX: usize = 4;
 
-/// Buckets that are used with the keys in the environment of this process.
+/// Buckets accessed with the credentials in this process's environment.
 pub struct S3 {
     world: World,
     open: Mutex<BTreeMap<String, Arc<dyn ObjectStore>>>,
@@ -67,8 +67,8 @@ impl Buckets for S3 {
 }
 
 fn connect(world: &World, address: &str) -> Result<Arc<dyn ObjectStore>, String> {
-    let Bucket { endpoint, name, folders } = Bucket::parse(address).ok_or("it is no address of a bucket")?;
-    // Without keys, the library would look for some at addresses that clouds have for that.
+    let Bucket { endpoint, name, folders } = Bucket::parse(address).ok_or("it is not a valid bucket address")?;
+    // Without credentials, the library would query cloud metadata addresses for them.
     let variable = |name: &str| {
         let value = env::var(name).ok().filter(|value| !value.is_empty());
         value.ok_or_else(|| format!("{name} is not in the environment of this process"))
@@ -77,9 +77,9 @@ fn connect(world: &World, address: &str) -> Result<Arc<dyn ObjectStore>, String>
         .with_bucket_name(name)
         .with_access_key_id(variable(KEY)?)
         .with_secret_access_key(variable(SECRET)?)
-        .with_region(variable(REGION).unwrap_or_else(|_| USUAL_REGION.to_owned()))
+        .with_region(variable(REGION).unwrap_or_else(|_| DEFAULT_REGION.to_owned()))
         .with_retry(RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_SPAN, ..RetryConfig::default() })
-        // Not all services can remove several objects at once, and we never do.
+        // Not all services support bulk deletes, and we never need them.
         .with_disable_bulk_delete(true)
         .with_http_connector(Connector(world.clone()));
     if let Some(endpoint) = endpoint {
@@ -92,7 +92,7 @@ fn connect(world: &World, address: &str) -> Result<Arc<dyn ObjectStore>, String>
     }
 }
 
-/// Makes connections by hyper, with the TLS of all others here.
+/// Connects with hyper, using the same TLS setup as the rest of the process.
 struct Connector(World);
 
 struct Connections {
@@ -104,7 +104,7 @@ impl object_store::client::HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         let failed =
             |source: Box<dyn std::error::Error + Send + Sync>| object_store::Error::Generic { store: "S3", source };
-        let roots = authorities::of_the_machine().map_err(|error| failed(error.into()))?;
+        let roots = authorities::system_roots().map_err(|error| failed(error.into()))?;
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| failed(error.into()))?
@@ -131,13 +131,13 @@ impl fmt::Debug for Connections {
 #[async_trait]
 impl HttpService for Connections {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let answer = self.world.timeout(ANSWER_WAIT, self.client.request(request)).await;
-        let answer = answer.map_err(|error| HttpError::new(HttpErrorKind::Timeout, error))?;
-        let answer = answer.map_err(|error| {
+        let response = self.world.timeout(RESPONSE_TIMEOUT, self.client.request(request)).await;
+        let response = response.map_err(|error| HttpError::new(HttpErrorKind::Timeout, error))?;
+        let response = response.map_err(|error| {
             let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };
             HttpError::new(kind, error)
         })?;
-        let (head, body) = answer.into_parts();
+        let (head, body) = response.into_parts();
         let body = body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error));
         Ok(HttpResponse::from_parts(head, HttpResponseBody::new(body)))
     }

@@ -1,8 +1,8 @@
 //! The walk over a qcow2: header, extensions, reference count table, L1 table, every L2 table.
 //!
-//! Each step claims the clusters that it names, so that nothing lies outside the file and nothing lies on anything else.
-//! That also bounds the walk: a table is read only after its clusters were claimed, and each can be claimed once, so a
-//! hostile image cannot make us read more bytes than it has.
+//! Each step claims the clusters that it references, so that nothing lies outside the file or overlaps. That also
+//! bounds the walk: a table is read only after its clusters were claimed, and each can be claimed once, so a hostile
+//! image cannot make us read more bytes than it has.
 
 mod claims;
 mod header;
@@ -31,21 +31,21 @@ enum State {
     Walk(Walk),
 }
 
-/// Where the walk is, once the header is known to be sane.
+/// The state of the walk, once the header is validated.
 #[derive(Debug)]
 struct Walk {
     header: Header,
     claims: Claims,
-    at: Place,
+    at: WalkPosition,
 }
 
 #[derive(Debug)]
-enum Place {
-    /// In the reference count table, this many bytes behind its start.
+enum WalkPosition {
+    /// In the reference count table, at this byte offset.
     RefcountTable(u64),
-    /// In the L1 table, this many bytes behind its start.
+    /// In the L1 table, at this byte offset.
     L1(u64),
-    /// In the L2 tables (their guest offset, their place) that one piece of the L1 table named; then on in the L1 table.
+    /// In the L2 tables (guest offset, file offset) from one chunk of the L1 table; then back to the L1 table.
     L2 { tables: VecDeque<(u64, u64)>, then: u64 },
 }
 
@@ -62,7 +62,7 @@ impl Check {
 
     pub(super) fn wants(&mut self) -> Result<Step, Refusal> {
         match &self.state {
-            State::Header if self.file_bytes < header::V2_BYTES => Err(Refusal::not("qcow2", &[])),
+            State::Header if self.file_bytes < header::V2_BYTES => Err(Refusal::wrong_format("qcow2", &[])),
             State::Header => Ok(Step::Read(0..header::FIXED_BYTES_MAX.min(self.file_bytes))),
             State::Extensions(header) => Ok(Step::Read(0..header.cluster_bytes().min(self.file_bytes))),
             State::Walk(walk) => Ok(walk.wants()),
@@ -88,7 +88,7 @@ impl Walk {
         claims.take("header", 0, header.cluster_bytes().min(file_bytes))?;
         claims.take("reference count table", header.refcount_table, header.refcount_table_bytes)?;
         claims.take("L1 table", header.l1_table, header.l1_bytes())?;
-        Ok(Walk { header, claims, at: Place::RefcountTable(0) })
+        Ok(Walk { header, claims, at: WalkPosition::RefcountTable(0) })
     }
 
     fn wants(&self) -> Step {
@@ -96,16 +96,16 @@ impl Walk {
             start + done..start + total.min(done.saturating_add(TABLE_CHUNK_BYTES))
         };
         match &self.at {
-            Place::RefcountTable(done) => {
+            WalkPosition::RefcountTable(done) => {
                 Step::Read(chunk(self.header.refcount_table, *done, self.header.refcount_table_bytes))
             }
-            Place::L1(done) if *done >= self.header.l1_bytes() => {
+            WalkPosition::L1(done) if *done >= self.header.l1_bytes() => {
                 Step::Accepted(Facts { virtual_bytes: self.header.virtual_bytes })
             }
-            Place::L1(done) => Step::Read(chunk(self.header.l1_table, *done, self.header.l1_bytes())),
-            Place::L2 { tables, then } => match tables.front() {
+            WalkPosition::L1(done) => Step::Read(chunk(self.header.l1_table, *done, self.header.l1_bytes())),
+            WalkPosition::L2 { tables, then } => match tables.front() {
                 Some((_, table)) => Step::Read(*table..*table + self.header.cluster_bytes()),
-                // Never reached: `feed` leaves this place with the last table. Going on with the L1 table is right.
+                // Unreachable: `feed` leaves this state with the last table. Continuing with the L1 table is correct.
                 None => Step::Read(chunk(self.header.l1_table, *then, self.header.l1_bytes())),
             },
         }
@@ -113,26 +113,26 @@ impl Walk {
 
     fn feed(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
         match &mut self.at {
-            Place::RefcountTable(done) => {
+            WalkPosition::RefcountTable(done) => {
                 *done += bytes.len() as u64;
                 let ended = *done >= self.header.refcount_table_bytes;
                 self.refcount_entries(bytes)?;
                 if ended {
-                    self.at = Place::L1(0);
+                    self.at = WalkPosition::L1(0);
                 }
             }
-            Place::L1(done) => {
+            WalkPosition::L1(done) => {
                 let (first, then) = (*done / 8, *done + bytes.len() as u64);
                 let tables = self.l1_entries(first, bytes)?;
-                self.at = if tables.is_empty() { Place::L1(then) } else { Place::L2 { tables, then } };
+                self.at = if tables.is_empty() { WalkPosition::L1(then) } else { WalkPosition::L2 { tables, then } };
             }
-            Place::L2 { tables, then } => {
+            WalkPosition::L2 { tables, then } => {
                 let then = *then;
                 let Some((guest, _)) = tables.pop_front() else { return Ok(()) };
                 let ended = tables.is_empty();
                 self.l2_entries(guest, bytes)?;
                 if ended {
-                    self.at = Place::L1(then);
+                    self.at = WalkPosition::L1(then);
                 }
             }
         }
@@ -191,7 +191,7 @@ impl Walk {
     fn compressed(&mut self, entry: u64, subclusters: Option<u64>) -> Result<(), Refusal> {
         let damaged = |what| Refusal::Entry { table: "L2 tables", entry, what };
         if subclusters.is_some_and(|bits| bits != 0) {
-            return Err(damaged("a compressed cluster has no parts"));
+            return Err(damaged("a compressed cluster cannot have subclusters"));
         }
         if entry & COPIED != 0 {
             return Err(damaged("a compressed cluster is never marked as copied"));
@@ -210,8 +210,8 @@ impl Walk {
         if entry & !(OFFSET_MASK | COPIED | flags) != 0 {
             return Err(damaged("reserved bits are set"));
         }
-        let place = entry & OFFSET_MASK;
-        if !place.is_multiple_of(self.header.cluster_bytes()) {
+        let offset = entry & OFFSET_MASK;
+        if !offset.is_multiple_of(self.header.cluster_bytes()) {
             return Err(damaged("it is not at the start of a cluster"));
         }
         let needed = match subclusters {
@@ -220,19 +220,19 @@ impl Walk {
             Some(bits) => {
                 let (present, zero) = (bits & u64::from(u32::MAX), bits >> 32);
                 if present & zero != 0 {
-                    return Err(damaged("a part is both present and zero"));
+                    return Err(damaged("a subcluster is both allocated and zero"));
                 }
-                if present != 0 && place == 0 {
-                    return Err(damaged("parts are present, but the cluster is not"));
+                if present != 0 && offset == 0 {
+                    return Err(damaged("subclusters are allocated, but the cluster is not"));
                 }
                 let parts = u64::from(64 - present.leading_zeros());
                 (parts * (self.header.cluster_bytes() / 32)).min(visible)
             }
         };
-        if place == 0 {
+        if offset == 0 {
             return Ok(());
         }
-        self.claims.take_data(place, needed)
+        self.claims.take_data(offset, needed)
     }
 }
 

@@ -1,17 +1,17 @@
-//! Raw bytes may be anything, except what a program that guesses would take for another format.
+//! Raw data may be anything that format probing would not detect as another format.
 //!
-//! The list holds the formats that can name other files or that QEMU would open as a container. File systems, partition
-//! tables and ISO 9660 are fine: they are what raw disks hold.
+//! The list holds the formats that can reference other files or that QEMU would open as a container. File systems,
+//! partition tables and ISO 9660 are fine: they are normal contents of raw disks.
 
 use super::{Facts, Refusal, Step, VIRTUAL_BYTES_MAX};
 
-/// Bytes at the start that are looked at: the farthest mark (VDI's) ends at 68.
+/// Bytes examined at the start: the farthest magic number (VDI's) ends at 68.
 const HEAD_BYTES: u64 = 512;
-/// Bytes at the end that are looked at: a VHD's footer.
+/// Bytes examined at the end: a VHD's footer.
 const TAIL_BYTES: u64 = 512;
 
-/// Marks at the start: where, what, whose.
-const HEAD_MARKS: [(usize, &[u8], &str); 10] = [
+/// Magic numbers at the start: offset, bytes, format.
+const HEAD_MAGICS: [(usize, &[u8], &str); 10] = [
     (0, b"QFI\xfb", "qcow2 (or an older qcow)"),
     (0, b"QED\0", "QED"),
     (0, b"KDMV", "VMDK"),
@@ -24,9 +24,9 @@ const HEAD_MARKS: [(usize, &[u8], &str); 10] = [
     (64, b"\x7f\x10\xda\xbe", "VDI"),
 ];
 
-/// The format that a program would guess for a file that begins like this.
+/// The format that probing would detect for a file with this start.
 pub(super) fn found(head: &[u8]) -> Option<&'static str> {
-    let found = HEAD_MARKS.iter().find(|(at, mark, _)| head.get(*at..).is_some_and(|bytes| bytes.starts_with(mark)));
+    let found = HEAD_MAGICS.iter().find(|(at, magic, _)| head.get(*at..).is_some_and(|bytes| bytes.starts_with(magic)));
     found.map(|(_, _, found)| *found)
 }
 

@@ -1,4 +1,4 @@
-//! Whole files go through one `check`; the real tool provides good ones where it is installed.
+//! Runs whole files through one `check`; `qemu-img` provides valid ones.
 
 use proptest::prelude::*;
 
@@ -57,7 +57,7 @@ fn put(file: &mut [u8], at: usize, bytes: &[u8]) {
     file[at..at + bytes.len()].copy_from_slice(bytes);
 }
 
-/// The small image with these bytes put at this place.
+/// The small image with these bytes written at this offset.
 fn with(at: usize, bytes: &[u8]) -> Vec<u8> {
     let mut file = small();
     put(&mut file, at, bytes);
@@ -65,7 +65,7 @@ fn with(at: usize, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_sane_qcow2_is_taken() {
+fn valid_qcow2_is_accepted() {
     check(DiskFormat::Qcow2, &small(), "disk of 1048576 bytes");
 }
 
@@ -82,7 +82,7 @@ fn a_raw_image_must_not_look_like_anything_else() {
 }
 
 #[test]
-fn a_qcow2_that_lies_or_leans_on_others_is_refused() {
+fn invalid_or_dependent_qcow2_is_rejected() {
     check(DiskFormat::Qcow2, b"", "the file is empty");
     check(DiskFormat::Qcow2, &[0; 4096], "does not begin with a qcow2 header");
     check(DiskFormat::Qcow2, &with(4, &1_u32.to_be_bytes()), "version 1");
@@ -139,11 +139,11 @@ proptest! {
     ) {
         let mut file = small();
         for (at, value, kind) in damage {
-            // Mostly hit the places that mean something; mostly with numbers that could be offsets.
+            // Mostly corrupt meaningful fields, and mostly with plausible offsets.
             let at = match kind { 0..3 => at % 112, 3 => CLUSTER + at % 64, 4 => 3 * CLUSTER + at % 8, 5 => 4 * CLUSTER + at % 512, _ => at };
             let value = if kind % 2 == 0 { value } else { (value % 8) * CLUSTER as u64 };
             for (offset, byte) in value.to_be_bytes().into_iter().enumerate() {
-                if let Some(there) = file.get_mut(at + offset) { *there = byte; }
+                if let Some(target) = file.get_mut(at + offset) { *target = byte; }
             }
         }
         file.truncate(length);
@@ -163,7 +163,7 @@ pub(super) fn qemu_img(dir: &std::path::Path, script: &[&[&str]]) {
 }
 
 #[test]
-fn what_qemu_img_writes_is_taken_and_half_of_it_is_not() {
+fn qemu_img_output_is_accepted_unless_truncated() {
     let dir = std::env::temp_dir().join(format!("mainstay-format-{}", std::process::id()));
     std::fs::create_dir_all(&dir).unwrap();
     // Data, holes, and an odd end: 3 MiB and 1,536 bytes.

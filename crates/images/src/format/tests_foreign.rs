@@ -1,4 +1,4 @@
-//! Disks of other hypervisors, as `qemu-img` writes them: whole, cut off, damaged, and leaning on other files.
+//! Disks of other hypervisors, as `qemu-img` writes them: intact, truncated, damaged, and dependent on other files.
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ fn disk() -> Vec<u8> {
     disk
 }
 
-/// The kinds that are taken: format, what `qemu-img` calls it, an option for it, and how much larger the disk may become.
+/// The accepted variants: format, its `qemu-img` name, an option for it, and how much larger the disk may become.
 const KINDS: [(DiskFormat, &str, &str, u64); 10] = [
     (DiskFormat::Vmdk, "vmdk", "subformat=monolithicSparse", 0),
     (DiskFormat::Vmdk, "vmdk", "subformat=streamOptimized", 0),
@@ -35,17 +35,17 @@ const KINDS: [(DiskFormat, &str, &str, u64); 10] = [
     (DiskFormat::Vdi, "vdi", "static=on", 0),
 ];
 
-fn made(dir: &Path, format: &str, options: &str) -> Vec<u8> {
+fn converted(dir: &Path, format: &str, options: &str) -> Vec<u8> {
     qemu_img(dir, &[&["convert", "-f", "raw", "-O", format, "-o", options, "disk", "made"]]);
     std::fs::read(dir.join("made")).unwrap()
 }
 
 #[test]
-fn disks_of_other_hypervisors_are_taken_whole_and_refused_cut() {
+fn foreign_disks_are_accepted_unless_truncated() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("disk"), disk()).unwrap();
     for (format, name, options, larger) in KINDS {
-        let file = made(dir.path(), name, options);
+        let file = converted(dir.path(), name, options);
         let found = run(format, &file).0.unwrap_or_else(|refusal| panic!("{name} {options}: {refusal}"));
         assert!((5 << 20..=(5 << 20) + larger).contains(&found), "{name} {options}: {found} bytes");
         for percent in [50, 80, 98] {
@@ -67,7 +67,11 @@ fn disks_that_need_other_files_are_refused_by_name() {
     std::fs::write(dir.path().join("disk"), disk()).unwrap();
     let read = |name: &str| std::fs::read(dir.path().join(name)).unwrap();
     for subformat in ["monolithicFlat", "twoGbMaxExtentFlat", "twoGbMaxExtentSparse"] {
-        check(DiskFormat::Vmdk, &made(dir.path(), "vmdk", &format!("subformat={subformat}")), "data is in other files");
+        check(
+            DiskFormat::Vmdk,
+            &converted(dir.path(), "vmdk", &format!("subformat={subformat}")),
+            "data is in other files",
+        );
     }
     check(DiskFormat::Vmdk, &read("made-flat"), "does not begin with a VMDK header");
     check(DiskFormat::Vmdk, &read("made-s001"), "one of several parts");
@@ -80,20 +84,20 @@ fn disks_that_need_other_files_are_refused_by_name() {
     );
     check(DiskFormat::Vmdk, &read("child.vmdk"), "differs from a parent disk");
     // A header without a size makes readers look for other files in the text behind it.
-    let mut sly = made(dir.path(), "vmdk", "subformat=monolithicSparse");
-    sly[12..20].fill(0);
-    check(DiskFormat::Vmdk, &sly, "data is in other files");
+    let mut sizeless = converted(dir.path(), "vmdk", "subformat=monolithicSparse");
+    sizeless[12..20].fill(0);
+    check(DiskFormat::Vmdk, &sizeless, "data is in other files");
 
-    let mut differencing = made(dir.path(), "vpc", "subformat=dynamic");
+    let mut differencing = converted(dir.path(), "vpc", "subformat=dynamic");
     differencing[63] = 4;
     check(DiskFormat::Vhd, &differencing, "differs from a parent disk");
-    let mut snapshot = made(dir.path(), "vdi", "static=off");
+    let mut snapshot = converted(dir.path(), "vdi", "static=off");
     snapshot[440] = 1;
     check(DiskFormat::Vdi, &snapshot, "differs from another disk");
-    let vhdx = made(dir.path(), "vhdx", "subformat=dynamic");
+    let vhdx = converted(dir.path(), "vhdx", "subformat=dynamic");
     let metadata = vhdx.windows(8).position(|bytes| bytes == b"metadata").unwrap();
     let mut checkpoint = vhdx.clone();
-    // The first item of the metadata: the block size, and behind it whether there is a parent.
+    // The first metadata item: the block size, followed by the has-parent flag.
     checkpoint[metadata + (64 << 10) + 4] |= 2;
     check(DiskFormat::Vhdx, &checkpoint, "differs from a parent disk");
     let mut in_use = vhdx;
@@ -103,12 +107,12 @@ fn disks_that_need_other_files_are_refused_by_name() {
     check(DiskFormat::Vhdx, &in_use, "was in use when it was copied");
 }
 
-/// What VMware exports: it is written in one go, so the header says that the tables are known at the end.
+/// VMware's exports are streamed, so the header defers the table locations to a footer.
 #[test]
-fn vmdk_exports_with_their_header_at_the_end_are_taken() {
+fn vmdk_with_trailing_header_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("disk"), disk()).unwrap();
-    let mut export = made(dir.path(), "vmdk", "subformat=streamOptimized");
+    let mut export = converted(dir.path(), "vmdk", "subformat=streamOptimized");
     let (header, mut mark) = (export[..512].to_vec(), [0; 512]);
     (mark[0], mark[12]) = (1, 3);
     export[56..64].fill(0xff);
@@ -129,14 +133,14 @@ fn impossible_disk_sizes_are_refused() {
         (DiskFormat::Vhd, "vpc", "force_size=on", 48, (1_u64 << 62).to_be_bytes()),
         (DiskFormat::Vdi, "vdi", "static=off", 368, (1_u64 << 62).to_le_bytes()),
     ] {
-        let mut file = made(dir.path(), name, options);
+        let mut file = converted(dir.path(), name, options);
         file[at..at + 8].copy_from_slice(&sizes);
         check(format, &file, "bytes, at most");
     }
 }
 
 #[test]
-fn cds_are_taken_and_what_is_none_is_not() {
+fn only_valid_isos_are_accepted() {
     let mut cd = vec![0; 1 << 20];
     cd[16 * 2048 + 1..][..5].copy_from_slice(b"CD001");
     cd[16 * 2048 + 80..][..4].copy_from_slice(&512_u32.to_le_bytes());
@@ -158,12 +162,12 @@ proptest! {
         let files = FILES.get_or_init(|| {
             let dir = tempfile::tempdir().unwrap();
             std::fs::write(dir.path().join("disk"), disk()).unwrap();
-            KINDS.iter().map(|(_, name, options, _)| made(dir.path(), name, options)).collect()
+            KINDS.iter().map(|(_, name, options, _)| converted(dir.path(), name, options)).collect()
         });
         let mut file = files[kind].clone();
-        for (at, value, place) in damage {
+        for (at, value, region) in damage {
             // Mostly where headers and tables are.
-            let at = match place { 0 => at % 512, 1 => at % 4096, 2 => (192 << 10) + at % 256, _ => at } % (file.len() - 4);
+            let at = match region { 0 => at % 512, 1 => at % 4096, 2 => (192 << 10) + at % 256, _ => at } % (file.len() - 4);
             file[at..at + 4].copy_from_slice(&value.to_le_bytes());
         }
         let (_, read) = run(KINDS[kind].0, &file);

@@ -4,13 +4,13 @@ use super::walk::File;
 use super::{Facts, Refusal, le32, le64};
 
 const BLOCK: u64 = 1 << 20;
-/// Entries from here on name no data: a block that was never written, or discarded.
+/// Entries from this value up reference no data: the block was never written, or was discarded.
 const UNUSED: u32 = 0xffff_fffe;
 
 pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
     let header = file.read("header", 0, file.bytes.min(512)).await?;
     if header.get(64..68) != Some(b"\x7f\x10\xda\xbe") {
-        return Err(Refusal::not(file.format, &header));
+        return Err(Refusal::wrong_format(file.format, &header));
     }
     if header.len() < 512 {
         return Err(Refusal::Truncated { what: "header", end: 512, file_bytes: file.bytes });
@@ -21,7 +21,7 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
     // Types 1 and 2 are dynamic and fixed; the others, and a link to another disk, are snapshots.
     let alone = matches!(le32(&header, 76), 1 | 2) && header[424..456].iter().all(|byte| *byte == 0);
     if !alone {
-        return Err(Refusal::Elsewhere {
+        return Err(Refusal::NotSelfContained {
             format: file.format,
             what: "it holds only what differs from another disk (it is a snapshot)",
             cure: "copy the disk with \"VBoxManage clonemedium\", and upload the copy",
@@ -31,16 +31,16 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
     let (sector, block, blocks) = (le32(&header, 360), u64::from(le32(&header, 376)), u64::from(le32(&header, 384)));
     let virtual_bytes = file.disk(le64(&header, 368))?;
     if sector != 512 || block != BLOCK || !table.is_multiple_of(512) || !data.is_multiple_of(512) {
-        return Err(Refusal::Unsupported { format: file.format, what: "its blocks have an unusual size or place" });
+        return Err(Refusal::Unsupported { format: file.format, what: "its blocks have an unusual size or offset" });
     }
     if blocks.saturating_mul(BLOCK) < virtual_bytes {
         return Err(file.damaged("its table does not cover the disk"));
     }
     let inside = |number: u64, entry: &[u8]| match le32(entry, 0) {
         UNUSED.. => Ok(()),
-        place => {
+        index => {
             let visible = BLOCK.min(virtual_bytes.saturating_sub(number * BLOCK));
-            file.contains("data", data + u64::from(place) * BLOCK, visible)
+            file.contains("data", data + u64::from(index) * BLOCK, visible)
         }
     };
     file.table("block table", table, blocks, 4, inside).await?;

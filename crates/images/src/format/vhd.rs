@@ -1,8 +1,8 @@
 //! Microsoft's VHD, fixed and dynamic.
 //!
-//! A VHD has two sizes: the requested one, and the one from cylinders, heads and sectors. Virtual PC showed its guests the
-//! second, which is a little smaller; Hyper-V and all others show the first. This code always uses the first: it is never too
-//! small, and nodes are told to use it too.
+//! A VHD has two sizes: the requested one, and the one from cylinders, heads and sectors. Virtual PC showed its guests
+//! the second, which is a little smaller; Hyper-V and all others show the first. This code always uses the first: it is
+//! never too small, and nodes are instructed to use it too.
 
 use super::walk::File;
 use super::{Facts, Refusal, be32, be64};
@@ -26,8 +26,8 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
     };
     if !footer.starts_with(b"conectix") || footer.len() < 512 {
         return Err(match super::raw::found(&start) {
-            Some(_) => Refusal::not(file.format, &start),
-            None => Refusal::NoEnd { format: file.format },
+            Some(_) => Refusal::wrong_format(file.format, &start),
+            None => Refusal::NoFooter { format: file.format },
         });
     }
     let virtual_bytes = file.disk(be64(&footer, 48))?;
@@ -41,7 +41,7 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
             Ok(Facts { virtual_bytes })
         }
         DYNAMIC => dynamic(&file, &footer, virtual_bytes).await,
-        DIFFERENCING => Err(Refusal::Elsewhere {
+        DIFFERENCING => Err(Refusal::NotSelfContained {
             format: file.format,
             what: "it holds only what differs from a parent disk",
             cure: "merge it into its parent with Hyper-V's Merge-VHD, and upload that",
@@ -62,7 +62,7 @@ async fn dynamic(file: &File, footer: &[u8], virtual_bytes: u64) -> Result<Facts
     let bitmap = (block / 512).div_ceil(8).next_multiple_of(512);
     let inside = |_, entry: &[u8]| match be32(entry, 0) {
         UNUSED => Ok(()),
-        place => file.contains("data", u64::from(place) * 512, bitmap + block),
+        sector => file.contains("data", u64::from(sector) * 512, bitmap + block),
     };
     file.table("block table", table, entries, 4, inside).await?;
     Ok(Facts { virtual_bytes })

@@ -7,7 +7,7 @@ const HEADERS: [u64; 2] = [64 << 10, 128 << 10];
 const REGIONS: u64 = 192 << 10;
 const MIB: u64 = 1 << 20;
 
-// Identifiers as they lie in the file.
+// GUIDs in their on-disk byte order.
 const BLOCK_TABLE: [u8; 16] = *b"\x66\x77\xc2\x2d\x23\xf6\x00\x42\x9d\x64\x11\x5e\x9b\xfd\x4a\x08";
 const METADATA: [u8; 16] = *b"\x06\xa2\x7c\x8b\x90\x47\x9a\x4b\xb8\xfe\x57\x5f\x05\x0f\x88\x6e";
 const PARAMETERS: [u8; 16] = *b"\x37\x67\xa1\xca\x36\xfa\x43\x4d\xb3\xb6\x33\xf0\xaa\x44\xe7\x6b";
@@ -17,9 +17,9 @@ const SECTOR_SIZE: [u8; 16] = *b"\x1d\xbf\x41\x81\x6f\xa9\x09\x47\xba\x47\xf2\x3
 pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
     let start = file.read("header", 0, file.bytes.min(512)).await?;
     if !start.starts_with(b"vhdxfile") {
-        return Err(Refusal::not(file.format, &start));
+        return Err(Refusal::wrong_format(file.format, &start));
     }
-    // The newer of two headers counts. A log that is named there was not written back.
+    // The newer of the two headers applies. If it names a log, that log has not been replayed.
     let mut newest = None;
     for at in HEADERS {
         let header = file.read("header", at, 4096).await?;
@@ -89,7 +89,7 @@ impl Disk {
         };
         let parameters = file.read("metadata", parameters, 8).await?;
         if le32(&parameters, 4) & 2 != 0 {
-            return Err(Refusal::Elsewhere {
+            return Err(Refusal::NotSelfContained {
                 format: file.format,
                 what: "it holds only what differs from a parent disk (it is a checkpoint)",
                 cure: "merge it into its parent with Hyper-V's Merge-VHD, or export the VM, and upload the result",
@@ -98,7 +98,7 @@ impl Disk {
         if le32(&file.read("metadata", sector_size, 4).await?, 0) != 512 {
             return Err(Refusal::Unsupported {
                 format: file.format,
-                what: "its disk has sectors of 4096 bytes, which guests here do not get",
+                what: "its disk has sectors of 4096 bytes, which are not supported for guests",
             });
         }
         let virtual_bytes = file.disk(le64(&file.read("metadata", disk_size, 8).await?, 0))?;
@@ -116,9 +116,9 @@ impl Disk {
         let entries = blocks + blocks.saturating_sub(1) / chunk;
         let inside = |number, entry: &[u8]| {
             let entry = le64(entry, 0);
-            let (state, place) = (entry & 7, (entry >> 20) * MIB);
+            let (state, offset) = (entry & 7, (entry >> 20) * MIB);
             let data = number % (chunk + 1) != chunk && (state == 6 || state == 7);
-            if data { file.contains("data", place, self.block) } else { Ok(()) }
+            if data { file.contains("data", offset, self.block) } else { Ok(()) }
         };
         file.table("block table", table, entries, 8, inside).await?;
         Ok(Facts { virtual_bytes: self.virtual_bytes })

@@ -1,16 +1,16 @@
 //! VMware's VMDK, where one file holds the whole disk: monolithicSparse, and streamOptimized as exports have it.
 //!
-//! Other kinds are a text that names further files, or a part of a disk that such a text names.
+//! Other variants are a text descriptor that references further files, or an extent that such a descriptor references.
 
 use super::walk::File;
 use super::{Facts, Refusal, le16, le32, le64};
 
 const SECTOR: u64 = 512;
-/// The header says so if the tables are behind the data; a copy of the header at the end knows where.
+/// The header's value if the tables follow the data; a copy of the header at the end has their location.
 const AT_END: u64 = u64::MAX;
-/// The flag of files whose compressed grains have marks before them.
+/// The flag of files whose compressed grains are preceded by markers.
 const MARKED: u32 = 1 << 17;
-/// Where programs look for the name of a parent, whatever the header says.
+/// The offset at which programs look for a parent's name, regardless of the header.
 const DESCRIPTOR: u64 = 512;
 const DESCRIPTOR_BYTES: u64 = 20 * SECTOR;
 const TO_ONE_FILE: &str = "convert it with \"qemu-img convert -O vmdk -o subformat=streamOptimized\"";
@@ -20,36 +20,36 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
     if start.starts_with(b"# Disk DescriptorFile") {
         let what = "this file only describes a disk whose data is in other files (as a file that ends in -flat.vmdk, \
                     which can be uploaded by itself as raw)";
-        return Err(Refusal::Elsewhere { format: file.format, what, cure: TO_ONE_FILE });
+        return Err(Refusal::NotSelfContained { format: file.format, what, cure: TO_ONE_FILE });
     }
     if !start.starts_with(b"KDMV") {
-        return Err(Refusal::not(file.format, &start));
+        return Err(Refusal::wrong_format(file.format, &start));
     }
     if start.len() < 512 {
         return Err(Refusal::Truncated { what: "header", end: SECTOR, file_bytes: file.bytes });
     }
     if le64(&start, 12) == 0 {
         let what = "this file only describes a disk whose data is in other files";
-        return Err(Refusal::Elsewhere { format: file.format, what, cure: TO_ONE_FILE });
+        return Err(Refusal::NotSelfContained { format: file.format, what, cure: TO_ONE_FILE });
     }
     descriptor(&file, le64(&start, 28)).await?;
     let header = if le64(&start, 56) == AT_END { at_end(&file).await? } else { start };
     tables(&file, &header).await
 }
 
-/// The text inside the file: it must be there and name no parent.
+/// The embedded descriptor: it must exist and name no parent.
 async fn descriptor(file: &File, sector: u64) -> Result<(), Refusal> {
     let stated = sector.saturating_mul(SECTOR);
     if sector == 0 || file.read("descriptor", stated, SECTOR).await?.first() == Some(&0) {
         let what = "this file is one of several parts of a disk";
-        return Err(Refusal::Elsewhere { format: file.format, what, cure: TO_ONE_FILE });
+        return Err(Refusal::NotSelfContained { format: file.format, what, cure: TO_ONE_FILE });
     }
     for at in [DESCRIPTOR, stated] {
         let text = file.read("descriptor", at, DESCRIPTOR_BYTES.min(file.bytes.saturating_sub(at))).await?;
         if text.windows(18).any(|part| part == b"parentFileNameHint") {
             let what = "it holds only what differs from a parent disk (it is a snapshot)";
             let cure = "delete the snapshots of the VM, or export it, and upload the result";
-            return Err(Refusal::Elsewhere { format: file.format, what, cure });
+            return Err(Refusal::NotSelfContained { format: file.format, what, cure });
         }
     }
     Ok(())
@@ -62,7 +62,7 @@ async fn at_end(file: &File) -> Result<Vec<u8>, Refusal> {
     if footer.starts_with(b"KDMV") && le64(&footer, 56) != AT_END {
         Ok(footer)
     } else {
-        Err(Refusal::NoEnd { format: file.format })
+        Err(Refusal::NoFooter { format: file.format })
     }
 }
 
@@ -95,18 +95,18 @@ async fn tables(file: &File, header: &[u8]) -> Result<Facts, Refusal> {
         let inside = |index, entry: &[u8]| match u64::from(le32(entry, 0)) {
             // 1 is a grain of zeros.
             0 | 1 => Ok(()),
-            place if compressed => {
-                last = last.max(place * SECTOR);
-                file.contains("data", place * SECTOR, SECTOR)
+            sector if compressed => {
+                last = last.max(sector * SECTOR);
+                file.contains("data", sector * SECTOR, SECTOR)
             }
-            place => {
+            sector => {
                 let visible = grain.min(sectors - (first + index) * grain);
-                file.contains("data", place * SECTOR, visible * SECTOR)
+                file.contains("data", sector * SECTOR, visible * SECTOR)
             }
         };
         file.table("grain table", table, used, 4, inside).await?;
     }
-    // A compressed grain has a size of its own, which stands before it.
+    // A compressed grain is preceded by its size.
     if last != 0 && le32(header, 8) & MARKED != 0 {
         let mark = file.read("data", last, 12).await?;
         file.contains("data", last + 12, le32(&mark, 8).into())?;

@@ -1,26 +1,26 @@
-//! What is measured of the bytes of an upload while they arrive.
+//! The size and hashes of an upload, computed as it arrives.
 
 use md5::Digest;
 
-use crate::blobs::Received;
+use crate::blobs::ReceivedBlob;
+use crate::chunks::Hasher;
 use crate::format::Facts;
 use crate::image::{Content, Sha256};
-use crate::pieces::Hasher;
 
-/// Hashes that grow with the bytes.
-pub(super) struct Measured {
-    /// Those of pieces, if later data may share some.
-    pub(super) pieces: Option<Hasher>,
+/// Incremental hashes.
+pub(super) struct UploadDigests {
+    /// Chunk hashes, if later data may share chunks.
+    pub(super) chunks: Option<Hasher>,
     pub(super) bytes: u64,
     sha256: ring::digest::Context,
     sha512: ring::digest::Context,
     md5: md5::Md5,
 }
 
-impl Measured {
-    pub(super) fn new(pieces: Option<Hasher>) -> Measured {
-        Measured {
-            pieces,
+impl UploadDigests {
+    pub(super) fn new(chunks: Option<Hasher>) -> UploadDigests {
+        UploadDigests {
+            chunks,
             bytes: 0,
             sha256: ring::digest::Context::new(&ring::digest::SHA256),
             sha512: ring::digest::Context::new(&ring::digest::SHA512),
@@ -29,8 +29,8 @@ impl Measured {
     }
 
     pub(super) fn add(&mut self, bytes: &[u8]) {
-        if let Some(pieces) = &mut self.pieces {
-            pieces.add(bytes);
+        if let Some(chunks) = &mut self.chunks {
+            chunks.add(bytes);
         }
         self.bytes += bytes.len() as u64;
         self.sha256.update(bytes);
@@ -38,7 +38,7 @@ impl Measured {
         self.md5.update(bytes);
     }
 
-    pub(super) fn content(self, received: &Received, facts: Facts, packed: bool) -> Content {
+    pub(super) fn content(self, received: &ReceivedBlob, facts: Facts, packed: bool) -> Content {
         Content {
             size_bytes: received.size_bytes,
             virtual_bytes: facts.virtual_bytes,
@@ -51,5 +51,5 @@ impl Measured {
 }
 
 fn fixed<const N: usize>(digest: &ring::digest::Digest) -> [u8; N] {
-    digest.as_ref().try_into().expect("each digest is asked for in its own length")
+    digest.as_ref().try_into().expect("each digest is converted to its own length")
 }

@@ -1,8 +1,9 @@
-//! Namespaces that every cell has: what the cloud itself obeys, said so that programs can offer it.
+//! Built-in namespaces: the properties that the cloud itself supports, described so that clients can offer them.
 //!
-//! They are made of the tables that nodes obey ([`Hardware`]), and of the words that are read in flavors and hints; who reads them
-//! has a test for that. They are no records, so nobody can change them, and each release says what it does itself. If an
-//! administrator of an earlier release has made a namespace with the name of one, theirs counts.
+//! They are derived from the tables that nodes use ([`Hardware`]) and from the keys that are read in flavors and hints;
+//! the code that reads those has a test for that. They have no records, so they cannot be changed, and each release
+//! describes itself. If an administrator created a namespace of the same name under an earlier release, that one takes
+//! precedence.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -14,46 +15,47 @@ use world::Wall;
 use super::{Namespace, Part, PartKind};
 use crate::image::Project;
 
-/// What images may say.
+/// The namespace of image properties.
 pub const IMAGES: &str = "Mainstay::Images";
-/// What flavors may say.
+/// The namespace of flavor extra specs.
 pub const FLAVORS: &str = "Mainstay::Flavors";
-/// What may be said of a server's host when it is created.
+/// The namespace of scheduler hints.
 pub const HINTS: &str = "Mainstay::SchedulerHints";
 
 /// When they were last changed: the beginning of 2026.
 const SINCE: Wall = Wall::from_micros(1_767_225_600_000_000);
-/// The project that owns them; none has such an id.
+/// Their owner; no project has this id.
 const OWNER: &str = "mainstay";
 
-/// Name, name for people, and meaning.
-type Said = (&'static str, &'static str, &'static str);
+/// Name, title and description.
+type PropertyDoc = (&'static str, &'static str, &'static str);
 
-/// What [`Hardware::PROPERTIES`] mean.
-const HARDWARE: [Said; Hardware::PROPERTIES.len()] = [
-    ("hw_firmware_type", "Firmware", "What starts the system: PC BIOS, as without it, or UEFI without Secure Boot."),
+/// Descriptions of [`Hardware::PROPERTIES`].
+const HARDWARE: [PropertyDoc; Hardware::PROPERTIES.len()] = [
+    ("hw_firmware_type", "Firmware", "The boot firmware: PC BIOS (default), or UEFI without Secure Boot."),
     (
         "hw_machine_type",
         "Machine type",
-        "pc, as without it, q35, or a version of one of them, such as pc-q35-7.2. Disks on IDE need pc.",
+        "pc (default), q35, or a version of one of them, such as pc-q35-7.2. IDE disks need pc.",
     ),
     (
         "hw_disk_bus",
-        "Bus of the disk",
-        "virtio is the fastest, and is there without it. Systems without virtio drivers need another one, such as ide or sata.",
+        "Disk bus",
+        "virtio is the default and the fastest. Systems without virtio drivers need another bus, such as ide \
+         or sata.",
     ),
-    ("hw_cdrom_bus", "Bus of CDs", "Without it, one that fits the disk."),
-    ("hw_scsi_model", "SCSI controller", "The controller where a disk or CD is on SCSI."),
+    ("hw_cdrom_bus", "CD-ROM bus", "Defaults to a bus that matches the disk."),
+    ("hw_scsi_model", "SCSI controller", "The controller for SCSI disks and CD-ROMs."),
     (
         "hw_vif_model",
-        "Network card",
-        "virtio is the fastest, and is there without it. Systems without virtio drivers need another one, such as e1000.",
+        "NIC model",
+        "virtio is the default and the fastest. Systems without virtio drivers need another model, such as e1000.",
     ),
-    ("hw_video_model", "Screen", "The graphics card. Without it, a standard VGA card."),
+    ("hw_video_model", "Screen", "The graphics adapter. Defaults to standard VGA."),
     (
         "hw_qemu_guest_agent",
         "Guest agent",
-        "Whether the system has QEMU's guest agent: the server gets a channel for it.",
+        "Whether the guest runs the QEMU guest agent: the server gets a channel for it.",
     ),
     (
         "os_type",
@@ -63,51 +65,54 @@ const HARDWARE: [Said; Hardware::PROPERTIES.len()] = [
     (
         "img_hide_hypervisor_id",
         "Hide the hypervisor",
-        "Whether the system is not to see that it runs on a virtual machine.",
+        "Whether to hide from the guest that it runs in a virtual machine.",
     ),
     (
         "img_config_drive",
         "Config drive",
-        "mandatory: servers have a drive with their metadata, even if nobody asked for one.",
+        "mandatory: servers get a config drive with their metadata, even if none was requested.",
     ),
-    ("hw_time_hpet", "High precision timer", "Whether there is a HPET. Without it, all systems but Windows have one."),
+    (
+        "hw_time_hpet",
+        "High precision timer",
+        "Whether the guest has an HPET. By default, all systems but Windows have one.",
+    ),
 ];
 
-/// Features of processors that systems ask for most. All that a node has are among its traits.
-const PROCESSOR: [Said; 5] = [
-    ("trait:HW_CPU_X86_AESNI", "AES instructions", "Encryption in the processor."),
+/// The most commonly requested CPU features. All of a node's features are among its traits.
+const CPU_TRAITS: [PropertyDoc; 5] = [
+    ("trait:HW_CPU_X86_AESNI", "AES instructions", "Hardware-accelerated encryption."),
     ("trait:HW_CPU_X86_AVX", "AVX", "Vector instructions."),
-    ("trait:HW_CPU_X86_AVX2", "AVX2", "Vector instructions, as x86-64-v3 has them."),
-    ("trait:HW_CPU_X86_AVX512F", "AVX-512", "Vector instructions, as x86-64-v4 has them."),
-    ("trait:HW_CPU_X86_VMX", "Virtualization", "Virtual machines within the server, on processors of Intel."),
+    ("trait:HW_CPU_X86_AVX2", "AVX2", "Vector instructions of x86-64-v3."),
+    ("trait:HW_CPU_X86_AVX512F", "AVX-512", "Vector instructions of x86-64-v4."),
+    ("trait:HW_CPU_X86_VMX", "Virtualization", "Nested virtualization on Intel CPUs."),
 ];
 
-/// What a flavor takes of its host in place of its own size.
-const RESOURCES: [Said; 3] = [
-    ("resources:VCPU", "Processors of the host", "How many are taken, in place of the flavor's processors. 0: none."),
-    ("resources:MEMORY_MB", "Memory of the host", "How many MiB are taken, in place of the flavor's memory. 0: none."),
-    ("resources:DISK_GB", "Disk of the host", "How many GiB are taken, in place of the flavor's disks. 0: none."),
+/// Overrides of the resources that a flavor claims on its host.
+const RESOURCES: [PropertyDoc; 3] = [
+    ("resources:VCPU", "Claimed vCPUs", "The number of vCPUs to claim instead of the flavor's. 0: none."),
+    ("resources:MEMORY_MB", "Claimed memory", "The MiB to claim instead of the flavor's memory. 0: none."),
+    ("resources:DISK_GB", "Claimed disk", "The GiB to claim instead of the flavor's disks. 0: none."),
 ];
 
-const SCHEDULER_HINTS: [Said; 5] = [
+const SCHEDULER_HINTS: [PropertyDoc; 5] = [
     ("group", "Server group", "The id of the server group that the server joins."),
-    ("different_host", "Apart from", "The id of a server: the new one comes to another host."),
-    ("same_host", "Beside", "The id of a server: the new one comes to its host."),
-    ("build_near_host_ip", "Near an address", "An address: the host's own has to be in a range around it."),
-    ("cidr", "Size of that range", "Such as /24, which it is without it."),
+    ("different_host", "Different host", "The id of a server: the new one is placed on another host."),
+    ("same_host", "Beside", "The id of a server: the new one is placed on the same host."),
+    ("build_near_host_ip", "Near an address", "An IP address: the host's address must be in a range around it."),
+    ("cidr", "Size of that range", "A prefix length; /24 by default."),
 ];
 
-/// What clients read in the metadata of servers. Guests can read all of it.
-const METADATA: [Said; 2] = [
-    ("group", "Ansible group", "Ansible's inventory of OpenStack has the server in this group."),
-    ("groups", "Ansible groups", "The same with several groups, with commas between."),
+/// Server metadata keys that clients read. Guests can read all metadata.
+const METADATA: [PropertyDoc; 2] = [
+    ("group", "Ansible group", "Ansible's OpenStack inventory lists the server in this group."),
+    ("groups", "Ansible groups", "The same with several comma-separated groups."),
 ];
 
-const AGGREGATE: [Said; 1] =
-    [("availability_zone", "Availability zone", "The zone in which the hosts of the aggregate are.")];
+const AGGREGATE: [PropertyDoc; 1] = [("availability_zone", "Availability zone", "The zone of the aggregate's hosts.")];
 
 static ALL: LazyLock<Vec<Namespace>> = LazyLock::new(|| {
-    let as_it_is = |name: &str| Some(name.to_owned());
+    let unchanged = |name: &str| Some(name.to_owned());
     let of_flavor = |name: &str| match name {
         "img_hide_hypervisor_id" => Some("hw:hide_hypervisor_id".to_owned()),
         _ => Some(format!("hw:{}", name.strip_prefix("hw_")?)),
@@ -119,42 +124,43 @@ static ALL: LazyLock<Vec<Namespace>> = LazyLock::new(|| {
         namespace(
             IMAGES,
             "Hardware",
-            "The hardware that the system in an image needs. Servers that are created from the image have it.",
+            "The virtual hardware that an image's operating system needs. It applies to servers created from \
+             the image.",
             ("OS::Glance::Image", None),
-            properties(&HARDWARE, as_it_is, Hardware::choices).chain(properties(&PROCESSOR, as_it_is, required)),
+            properties(&HARDWARE, unchanged, Hardware::choices).chain(properties(&CPU_TRAITS, unchanged, required)),
         ),
         namespace(
             FLAVORS,
             "Hardware and hosts",
-            "What servers with a flavor have, and what their hosts must have. Beside these there are resources:CLASS for any \
-             resource class, trait:NAME for any trait, and aggregate_instance_extra_specs:KEY for the metadata of host \
-             aggregates.",
+            "The virtual hardware of a flavor's servers, and its requirements on hosts. In addition there are \
+             resources:CLASS for any resource class, trait:NAME for any trait, and \
+             aggregate_instance_extra_specs:KEY for the metadata of host aggregates.",
             ("OS::Nova::Flavor", None),
             properties(&HARDWARE, of_flavor, Hardware::choices)
-                .chain(properties(&PROCESSOR, as_it_is, wanted))
-                .chain(properties(&RESOURCES, as_it_is, any)),
+                .chain(properties(&CPU_TRAITS, unchanged, wanted))
+                .chain(properties(&RESOURCES, unchanged, any)),
         ),
         namespace(
             HINTS,
             "Scheduler hints",
-            "What is said of the host of a server when it is created.",
+            "Constraints on the host of a new server.",
             ("OS::Nova::Server", Some("scheduler_hints")),
-            properties(&SCHEDULER_HINTS, as_it_is, any),
+            properties(&SCHEDULER_HINTS, unchanged, any),
         ),
         namespace(
             "Mainstay::Servers",
             "Labels",
-            "Metadata of servers is free text. The system in the server finds it in its metadata, under meta.",
+            "Server metadata is free text. The guest finds it in its metadata, under meta.",
             ("OS::Nova::Server", Some("metadata")),
-            properties(&METADATA, as_it_is, any),
+            properties(&METADATA, unchanged, any),
         ),
         namespace(
             "Mainstay::Aggregates",
             "Zones",
-            "What the metadata of host aggregates means. Flavors can ask for all else in it with \
+            "Host aggregate metadata with a special meaning. Flavors can match any other key with \
              aggregate_instance_extra_specs:KEY.",
             ("OS::Nova::Aggregate", None),
-            properties(&AGGREGATE, as_it_is, any),
+            properties(&AGGREGATE, unchanged, any),
         ),
     ]
 });
@@ -169,13 +175,14 @@ pub(super) fn find(name: &str) -> Option<&'static Namespace> {
     ALL.iter().find(|namespace| namespace.name == name)
 }
 
-/// Properties as a kind of resource names them, if it has them, with the words that each can have; none: any text.
+/// Property definitions under the names that a resource type uses, if it has them, with their allowed values; none: any
+/// text.
 fn properties(
-    said: &'static [Said],
+    docs: &'static [PropertyDoc],
     named: impl Fn(&str) -> Option<String>,
     choices: impl Fn(&str) -> Vec<&'static str>,
 ) -> impl Iterator<Item = (String, Value)> {
-    said.iter().filter_map(move |(name, title, about)| {
+    docs.iter().filter_map(move |(name, title, about)| {
         let mut definition = json!({ "title": title, "description": about, "type": "string" });
         let choices = choices(name);
         if !choices.is_empty() {
@@ -214,11 +221,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_hardware_that_nodes_obey_is_offered() {
-        let [mut said, mut obeyed] = [HARDWARE.map(|(name, _, _)| name), Hardware::PROPERTIES];
-        said.sort_unstable();
-        obeyed.sort_unstable();
-        assert_eq!(said, obeyed);
+    fn all_supported_hardware_properties_are_listed() {
+        let [mut docs, mut supported] = [HARDWARE.map(|(name, _, _)| name), Hardware::PROPERTIES];
+        docs.sort_unstable();
+        supported.sort_unstable();
+        assert_eq!(docs, supported);
         let bus = find(FLAVORS).unwrap().part(PartKind::Property, "hw:disk_bus").unwrap();
         assert!(bus.definition.contains(r#""enum":["virtio","scsi","ide","sata","usb"]"#), "{}", bus.definition);
         for namespace in all() {

@@ -4,16 +4,16 @@ use proto::image::state::v1 as stored;
 use world::Wall;
 
 use super::{content_from, content_to};
-use crate::image::{Project, Purpose, Staged};
+use crate::image::{Project, Purpose, StagedData};
 use crate::import::{Import, Outcome, Requester, Source};
 
-pub(super) fn staged_to(staged: &Staged) -> stored::Staged {
-    stored::Staged { content: Some(content_to(&staged.content)), since_us: staged.since.as_micros() }
+pub(super) fn staged_to(staged: &StagedData) -> stored::StagedData {
+    stored::StagedData { content: Some(content_to(&staged.content)), since_us: staged.since.as_micros() }
 }
 
-pub(super) fn staged_from(staged: stored::Staged) -> Result<Staged, String> {
+pub(super) fn staged_from(staged: stored::StagedData) -> Result<StagedData, String> {
     let content = staged.content.ok_or("staged data has no description")?;
-    Ok(Staged { content: content_from(content)?, since: Wall::from_micros(staged.since_us) })
+    Ok(StagedData { content: content_from(content)?, since: Wall::from_micros(staged.since_us) })
 }
 
 pub(super) fn purpose_to(purpose: Purpose) -> stored::Purpose {
@@ -53,7 +53,7 @@ pub(super) fn import_to(import: &Import) -> stored::Import {
         updated_us: import.updated.as_micros(),
         status: status.into(),
         reason: reason.to_owned(),
-        made_image: import.made_image,
+        created_image: import.created_image,
     }
 }
 
@@ -68,7 +68,7 @@ pub(super) fn import_from(import: stored::Import) -> Result<Import, String> {
         id: import.id.parse().map_err(|error: ids::BadId| error.to_string())?,
         source: if import.url.is_empty() { Source::Staged } else { Source::Web(import.url) },
         by: Requester { project: Project::new(import.project), user: import.user, request: import.request },
-        made_image: import.made_image,
+        created_image: import.created_image,
         attempts: import.attempts,
         created: Wall::from_micros(import.created_us),
         updated: Wall::from_micros(import.updated_us),

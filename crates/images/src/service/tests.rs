@@ -20,9 +20,9 @@ use world::World;
 use super::{ImageError, Images, Limits, indexes};
 use crate::image::{ContainerFormat, DiskFormat, Image, ImageId, Project, Status};
 use crate::rules::{Change, Viewer};
-use crate::{BlobError, Held, IngestError};
+use crate::{BlobError, IngestError, Replica};
 
-/// A directory that ends with the test.
+/// A temporary directory, removed when the test ends.
 struct Home {
     world: World,
     dir: PathBuf,
@@ -73,14 +73,16 @@ async fn upload(images: &Arc<Images>, id: ImageId, bytes: &'static [u8]) -> Resu
     images.ingest(&owner(), id, None, body).await
 }
 
-/// The blobs that any service has on record.
-async fn on_record(images: &Images) -> Vec<String> {
-    let held = images.view.read(|reader| reader.all::<Held>().map(|held| held.unwrap().0.hash.to_string()).collect());
-    held.await.unwrap()
+/// The blobs that any service has recorded.
+async fn recorded_blobs(images: &Images) -> Vec<String> {
+    let replicas = images
+        .view
+        .read(|reader| reader.all::<Replica>().map(|replicas| replicas.unwrap().0.hash.to_string()).collect());
+    replicas.await.unwrap()
 }
 
 /// Waits for a condition, not for a time.
-async fn until(what: &str, condition: impl Fn() -> bool) {
+async fn until(description: &str, condition: impl Fn() -> bool) {
     for _ in 0..2000 {
         if condition() {
             return;
@@ -88,11 +90,11 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
         #[expect(clippy::disallowed_methods, reason = "the test waits for the disk of the real world")]
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("{what} did not happen");
+    panic!("{description} did not happen");
 }
 
 #[tokio::test]
-async fn bytes_come_back_and_the_last_image_takes_its_blob_along() {
+async fn data_round_trips_and_last_delete_removes_blob() {
     let home = Home::new();
     let images = home.open(Arc::new(store::memory::open(&home.world)), Limits::default()).await;
     let (one, two) = (queued(&images).await, queued(&images).await);
@@ -112,15 +114,15 @@ async fn bytes_come_back_and_the_last_image_takes_its_blob_along() {
 
     images.delete(&owner(), one.id).await.unwrap();
     assert!(matches!(images.get(&owner(), one.id).await, Err(ImageError::NotFound)));
-    let kept = images.open_blob(content.sha256, None).await.unwrap();
+    let open_blob = images.open_blob(content.sha256, None).await.unwrap();
     images.delete(&owner(), two.id).await.unwrap();
     until("the removal of the blob", || home.files("blobs").is_empty()).await;
-    let read: Vec<Bytes> = kept.bytes.try_collect().await.unwrap();
-    assert_eq!(read.concat(), b"the bytes of a disk", "who has it open reads on");
+    let read: Vec<Bytes> = open_blob.bytes.try_collect().await.unwrap();
+    assert_eq!(read.concat(), b"the bytes of a disk", "an open reader survives the removal");
 }
 
 #[tokio::test]
-async fn packed_images_are_checked_inside_and_kept_as_sent() {
+async fn packed_images_are_checked_and_stored_as_sent() {
     /// "the bytes of a disk", as gzip writes it.
     const PACKED: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\xff\x2b\xc9\x48\x55\x48\xaa\x2c\x49\x2d\x56\xc8\x4f\x53\x48\x54\x48\xc9\x2c\xce\x06\x00\x77\x6e\x5a\x12\x13\x00\x00\x00";
     let home = Home::new();
@@ -146,7 +148,7 @@ async fn packed_images_are_checked_inside_and_kept_as_sent() {
 }
 
 #[tokio::test]
-async fn what_is_refused_leaves_a_queued_image_and_no_file() {
+async fn rejected_upload_leaves_queued_image_and_no_file() {
     let home = Home::new();
     let limits = Limits { upload_bytes_max: 100, upload_idle_max: Duration::from_millis(50), ..Limits::default() };
     let images = home.open(Arc::new(store::memory::open(&home.world)), limits).await;
@@ -197,7 +199,7 @@ async fn of_two_uploads_one_wins_and_a_deleted_image_keeps_nothing() {
 }
 
 #[test]
-fn a_full_disk_is_told_from_a_broken_one() {
+fn full_disk_is_distinguished_from_io_error() {
     let error = |kind: std::io::ErrorKind| object_store::Error::Generic {
         store: "test",
         source: Box::new(std::io::Error::from(kind)),
@@ -206,8 +208,8 @@ fn a_full_disk_is_told_from_a_broken_one() {
     assert!(matches!(BlobError::from(error(std::io::ErrorKind::PermissionDenied)), BlobError::Failed(_)));
 }
 
-/// A store that stops answering at its `last` commit: before doing it, or after.
-struct Mortal {
+/// A store that hangs at its `last` commit, before or after applying it.
+struct CrashingStore {
     inner: Arc<dyn Store>,
     commits: AtomicUsize,
     last: usize,
@@ -216,7 +218,7 @@ struct Mortal {
 }
 
 #[async_trait]
-impl store::double::Double for Mortal {
+impl store::double::Double for CrashingStore {
     fn real(&self) -> &dyn Store {
         &*self.inner
     }
@@ -235,28 +237,29 @@ impl store::double::Double for Mortal {
     }
 }
 
-/// Kills the service around each commit of: create, upload, refused upload, delete, removal of the blob. After each death a new
-/// service on the same store and directory must find every image queued or active with its blob, and no other file.
+/// Kills the service around each commit of: create, upload, rejected upload, delete, removal of the blob. After each
+/// crash a new service on the same store and directory must find every image queued, or active with its blob, and no
+/// other file.
 #[tokio::test]
-async fn a_death_around_any_commit_leaves_nothing_half_done() {
+async fn crash_around_any_commit_is_recovered() {
     let mut deaths = 0;
-    // The first is the one with which it takes its name.
+    // The first commit registers the service's name.
     for last in 2..=8 {
         for done in [false, true] {
             let home = Home::new();
             let inner: Arc<dyn Store> = Arc::new(store::memory::open(&home.world));
             let died = tokio::sync::Notify::new();
-            let mortal = Arc::new(Mortal { inner: Arc::clone(&inner), commits: 0.into(), last, done, died });
-            let images = home.open(Arc::clone(&mortal) as Arc<dyn Store>, Limits::default()).await;
-            let life = async {
+            let crashing = Arc::new(CrashingStore { inner: Arc::clone(&inner), commits: 0.into(), last, done, died });
+            let images = home.open(Arc::clone(&crashing) as Arc<dyn Store>, Limits::default()).await;
+            let scenario = async {
                 let image = queued(&images).await;
                 upload(&images, image.id, b"QFI\xfb").await.unwrap_err();
                 upload(&images, image.id, b"bytes").await.unwrap();
                 images.delete(&owner(), image.id).await.unwrap();
                 until("the removal of the blob", || home.files("blobs").is_empty()).await;
             };
-            let (life, death) = (std::pin::pin!(life), std::pin::pin!(mortal.died.notified()));
-            match futures_util::future::select(life, death).await {
+            let (scenario, death) = (std::pin::pin!(scenario), std::pin::pin!(crashing.died.notified()));
+            match futures_util::future::select(scenario, death).await {
                 futures_util::future::Either::Left(((), _)) => panic!("it lived through commit {last}"),
                 futures_util::future::Either::Right(((), _)) => deaths += 1,
             }
@@ -270,13 +273,13 @@ async fn a_death_around_any_commit_leaves_nothing_half_done() {
                         blobs.push(active.content().unwrap().sha256.to_string());
                     }
                     Status::Active(content) => blobs.push(content.sha256.to_string()),
-                    Status::Saving(_) | Status::Staged(_) | Status::Deactivated(_) => {
+                    Status::Saving(_) | Status::StagedData(_) | Status::Deactivated(_) => {
                         panic!("{last} {done}: {image:?}")
                     }
                 }
             }
             assert_eq!(home.files("blobs"), blobs, "{last} {done}");
-            assert_eq!(on_record(&images).await, blobs, "{last} {done}");
+            assert_eq!(recorded_blobs(&images).await, blobs, "{last} {done}");
             assert!(home.files("incoming").is_empty(), "{last} {done}");
         }
     }
@@ -284,22 +287,22 @@ async fn a_death_around_any_commit_leaves_nothing_half_done() {
 }
 
 #[tokio::test]
-async fn who_is_refused_is_told_so_while_the_store_is_silent() {
+async fn rejection_is_returned_while_the_store_hangs() {
     let home = Home::new();
     let inner: Arc<dyn Store> = Arc::new(store::memory::open(&home.world));
-    // It answers until the image would be queued again.
-    let mortal = Mortal { inner, commits: 0.into(), last: 4, done: false, died: tokio::sync::Notify::new() };
-    let images = home.open(Arc::new(mortal), Limits::default()).await;
+    // The store responds until the commit that would requeue the image.
+    let crashing = CrashingStore { inner, commits: 0.into(), last: 4, done: false, died: tokio::sync::Notify::new() };
+    let images = home.open(Arc::new(crashing), Limits::default()).await;
     let image = queued(&images).await;
     let answer = home.world.timeout(Duration::from_secs(30), upload(&images, image.id, b"QFI\xfb")).await;
     assert!(answer.expect("an answer").is_err());
 }
 
 #[tokio::test]
-async fn an_unknown_outcome_is_settled_by_asking_again() {
+async fn unknown_commit_outcome_is_resolved() {
     let home = Home::new();
     let inner: Arc<dyn Store> = Arc::new(store::memory::open(&home.world));
-    let images = home.open(Arc::new(store::double::Forgetful::new(inner)), Limits::default()).await;
+    let images = home.open(Arc::new(store::double::ForgetfulStore::new(inner)), Limits::default()).await;
     let image = queued(&images).await;
     let tag = vec![Change::AddTag("t".into())];
     images.update(&owner(), image.id, |_| Ok::<_, std::convert::Infallible>(tag.clone())).await.unwrap();

@@ -67,7 +67,7 @@ pub async fn verify_blob(
     blob: BlobRef,
     bytes_per_second: u64,
 ) -> Result<Replicas, rpc::Error> {
-    let cx = cx.anew(time_for(blob, bytes_per_second) * REPLICAS_MAX);
+    let cx = cx.with_timeout(time_for(blob, bytes_per_second) * REPLICAS_MAX);
     let request =
         wire::VerifyBlobRequest { sha256: blob.hash.to_string(), size_bytes: blob.size_bytes, bytes_per_second };
     let mut client = VerifyServiceClient::new(peers.channel(&Target::any(Role::Api), &cx));

@@ -1,7 +1,7 @@
 //! Which addresses the cloud fetches from on behalf of its users. Pure.
 //!
-//! A public address is one that anybody on the internet can ask. All others may mean something else to the machine that asks than to
-//! the user: a service of the operator, the metadata of a cloud below this one, another tenant.
+//! A public address is one that is reachable from the whole internet. Any other may mean something else to the fetching
+//! machine than to the user: a service of the operator, the metadata service of an underlying cloud, another tenant.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -11,13 +11,13 @@ use url::{Host, Url};
 use super::WebError;
 use crate::import::without_query;
 
-/// Characters of an address.
+/// The maximum length of a URL.
 const URL_CHARS_MAX: usize = 2048;
-/// The ports on which public addresses are asked, as elsewhere in OpenStack.
+/// The ports allowed for public addresses, as elsewhere in OpenStack.
 const PORTS: [u16; 2] = [80, 443];
 
-/// IPv4 addresses that are not public: network, length of its prefix, what they are.
-const CLOSED_V4: &[([u8; 4], u32, &str)] = &[
+/// Non-public IPv4 ranges: network, prefix length, description.
+const NON_PUBLIC_V4: &[([u8; 4], u32, &str)] = &[
     ([0, 0, 0, 0], 8, "no host's"),
     ([10, 0, 0, 0], 8, PRIVATE),
     ([100, 64, 0, 0], 10, "in the private network of a provider"),
@@ -37,8 +37,8 @@ const CLOSED_V4: &[([u8; 4], u32, &str)] = &[
     ([240, 0, 0, 0], 4, RESERVED),
 ];
 
-/// The same of IPv6. Behind these all that is not in [`GLOBAL_V6`] is reserved.
-const CLOSED_V6: &[([u16; 4], u32, &str)] = &[
+/// The same for IPv6. In addition, everything outside [`GLOBAL_V6`] is reserved.
+const NON_PUBLIC_V6: &[([u16; 4], u32, &str)] = &[
     ([0x2001, 0, 0, 0], 23, "in a tunnel or reserved"),
     ([0x2001, 0xdb8, 0, 0], 32, DOCUMENTATION),
     ([0x2002, 0, 0, 0], 16, "in a tunnel or reserved"),
@@ -57,10 +57,10 @@ const MULTICAST: &str = "multicast";
 const PRIVATE: &str = "in a private network";
 const RESERVED: &str = "reserved";
 
-/// Reads an address. What follows from it alone is checked.
+/// Parses a URL, and runs the checks that need only the URL.
 ///
 /// # Errors
-/// If it is none, or none that is ever fetched.
+/// If it is not a URL, or one that is never fetched.
 pub fn parse(text: &str) -> Result<Url, WebError> {
     let shown: String = text.chars().take(100).collect();
     let malformed = |reason: String| WebError::Malformed { url: shown.clone(), reason };
@@ -70,11 +70,11 @@ pub fn parse(text: &str) -> Result<Url, WebError> {
     check_parts(Url::parse(text).map_err(|error| malformed(error.to_string()))?)
 }
 
-/// The address to which an answer from `from` leads.
-pub(super) fn next(from: &Url, location: &str) -> Result<Url, WebError> {
+/// The target of a redirect from `from`.
+pub(super) fn redirect_target(from: &Url, location: &str) -> Result<Url, WebError> {
     let shown: String = without_query(location).chars().take(100).collect();
     let joined = from.join(location).ok().filter(|url| url.as_str().len() <= URL_CHARS_MAX);
-    check_parts(joined.ok_or(WebError::Malformed { url: shown, reason: "an answer leads there".into() })?)
+    check_parts(joined.ok_or(WebError::Malformed { url: shown, reason: "it is the target of a redirect".into() })?)
 }
 
 fn check_parts(mut url: Url) -> Result<Url, WebError> {
@@ -88,13 +88,13 @@ fn check_parts(mut url: Url) -> Result<Url, WebError> {
     Ok(url)
 }
 
-/// The host of an address for people.
+/// A URL's host, for messages.
 pub(super) fn host(url: &Url) -> String {
     url.host_str().unwrap_or_default().to_owned()
 }
 
 pub(super) fn port(url: &Url) -> u16 {
-    // Both schemes have a port of their own.
+    // Both schemes have a default port.
     url.port_or_known_default().unwrap_or_default()
 }
 
@@ -107,53 +107,54 @@ pub(super) fn literal(url: &Url) -> Option<IpAddr> {
     }
 }
 
-/// Whether images may be fetched from `address`, at which `url` is.
+/// Whether images may be fetched from `address`, to which `url` resolves.
 ///
 /// # Errors
-/// If they may not: what is wrong with it.
+/// The reason, if they may not.
 pub fn admit(url: &Url, address: IpAddr, allowed: &Networks) -> Result<(), WebError> {
-    let (port, meant) = (port(url), meant(address));
-    if allowed.has(address, port) || allowed.has(meant, port) {
+    let (port, effective) = (port(url), effective(address));
+    if allowed.has(address, port) || allowed.has(effective, port) {
         return Ok(());
     }
-    if let Some(kind) = closed(meant) {
-        return Err(WebError::Closed { address, kind });
+    if let Some(kind) = non_public_kind(effective) {
+        return Err(WebError::NotPublic { address, kind });
     }
     if PORTS.contains(&port) { Ok(()) } else { Err(WebError::Port { host: host(url), port }) }
 }
 
-/// The address that is reached in the end: some IPv6 addresses are IPv4 ones in another form.
-fn meant(address: IpAddr) -> IpAddr {
+/// The effective address: some IPv6 addresses embed an IPv4 address.
+fn effective(address: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = address else { return address };
     let (head, last) = (&v6.segments()[..6], v6.to_bits() as u32);
     let is_nat64 = *head == [0x64, 0xff9b, 0, 0, 0, 0];
-    // The older form of a mapped address, without the ones before it. `::` and `::1` are no such.
+    // An IPv4-compatible address, the older form of a mapped one. `::` and `::1` are not.
     let is_compatible = *head == [0; 6] && last > 0xffff;
     if is_nat64 || is_compatible { Ipv4Addr::from_bits(last).into() } else { v6.to_canonical() }
 }
 
-/// What an address is that is not public.
-fn closed(address: IpAddr) -> Option<&'static str> {
+/// The description of a non-public address.
+fn non_public_kind(address: IpAddr) -> Option<&'static str> {
     match address {
         IpAddr::V4(address) => {
-            let within =
-                |net: &[u8; 4], length| shares(u32::from_be_bytes(*net).into(), address.to_bits().into(), length, 32);
-            CLOSED_V4.iter().find(|(net, length, _)| within(net, *length)).map(|(_, _, kind)| *kind)
+            let within = |net: &[u8; 4], length| {
+                same_prefix(u32::from_be_bytes(*net).into(), address.to_bits().into(), length, 32)
+            };
+            NON_PUBLIC_V4.iter().find(|(net, length, _)| within(net, *length)).map(|(_, _, kind)| *kind)
         }
         IpAddr::V6(Ipv6Addr::LOCALHOST) => Some(LOOPBACK),
         IpAddr::V6(address) => {
             let within = |net: &[u16; 4], length| {
                 let net = net.iter().fold(0, |bits, part| bits << 16 | u128::from(*part)) << 64;
-                shares(net, address.to_bits(), length, 128)
+                same_prefix(net, address.to_bits(), length, 128)
             };
-            let found = CLOSED_V6.iter().find(|(net, length, _)| within(net, *length)).map(|(_, _, kind)| *kind);
+            let found = NON_PUBLIC_V6.iter().find(|(net, length, _)| within(net, *length)).map(|(_, _, kind)| *kind);
             found.or_else(|| (!within(&GLOBAL_V6.0, GLOBAL_V6.1)).then_some(RESERVED))
         }
     }
 }
 
-/// Whether two addresses of `bits` bits begin with the same `length`.
-fn shares(one: u128, other: u128, length: u32, bits: u32) -> bool {
+/// Whether two addresses of `bits` bits share a prefix of `length` bits.
+fn same_prefix(one: u128, other: u128, length: u32, bits: u32) -> bool {
     (one ^ other) >> (bits - length) == 0
 }
 
@@ -164,7 +165,7 @@ mod tests {
     fn allowed(text: &str) -> Networks {
         let settings = config::Settings::defaults();
         let slot = config::Slot { key: "image.import_from".into(), scope: config::Scope::Cell };
-        let held = config::Held { schema: 1, text: text.into() };
+        let held = config::StoredValue { schema: 1, text: text.into() };
         settings.take(config::Document { revision: 1, values: [(slot, held)].into(), ..config::Document::default() });
         settings.get(&config::keys::IMAGE_IMPORT_FROM)
     }
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_read_as_people_write_them() {
+    fn urls_are_normalized_or_rejected() {
         let read = |text: &str| parse(text).map(|url| url.to_string()).map_err(|error| error.to_string());
         assert_eq!(read(" HTTP://Example.COM/a b#part\n").unwrap(), "http://example.com/a%20b");
         assert_eq!(literal(&parse("http://0x7f.1/").unwrap()), Some("127.0.0.1".parse().unwrap()));
@@ -239,8 +240,8 @@ mod tests {
             ("http://me@example.com/a", "user name"),
             (&format!("http://example.com/{}", "a".repeat(3000)), "more than 2048 characters"),
         ] {
-            let said = read(bad).unwrap_err();
-            assert!(said.contains(text), "{bad:?}: {said}");
+            let message = read(bad).unwrap_err();
+            assert!(message.contains(text), "{bad:?}: {message}");
         }
     }
 }

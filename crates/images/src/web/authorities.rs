@@ -1,6 +1,6 @@
-//! The authorities that the machine trusts: https addresses of the web are verified with them.
+//! The system's trusted CAs, with which https servers are verified.
 //!
-//! They are read for every connection, so that an operator who adds one to the machine has to restart nothing.
+//! They are read for every connection, so that adding one needs no restart.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-/// Where distributions keep them in one file.
+/// The paths of distributions' CA bundles.
 const BUNDLES: &[&str] = &[
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -17,8 +17,8 @@ const BUNDLES: &[&str] = &[
     "/etc/ssl/cert.pem",
 ];
 
-/// Reads them from the first of the usual files that is there. Blocks on the disk.
-pub(crate) fn of_the_machine() -> io::Result<RootCertStore> {
+/// Reads the first bundle that exists. Does blocking I/O.
+pub(crate) fn system_roots() -> io::Result<RootCertStore> {
     for bundle in BUNDLES {
         match std::fs::read(bundle) {
             Ok(text) => return Ok(of(&text)),
@@ -32,7 +32,7 @@ pub(crate) fn of_the_machine() -> io::Result<RootCertStore> {
     ))
 }
 
-/// Those in a PEM text. One that cannot be used is left out, as everywhere: others do not depend on it.
+/// The CAs in a PEM text. An unusable one is skipped, as usual: the others do not depend on it.
 pub(crate) fn of(pem: &[u8]) -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).filter_map(Result::ok));

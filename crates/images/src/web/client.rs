@@ -1,10 +1,10 @@
-//! [`WebClient`]: opens addresses of the web for the image service.
+//! [`WebClient`]: opens URLs for the image service.
 //!
-//! A name is resolved once for each connection. What it leads to is checked, and the connection goes to a checked address, not to the
-//! name again: a name that changes its mind in between gains nothing. Each redirect is checked anew. The answer's head is bounded in
-//! size and time; its data is bounded by the limits of uploads.
+//! A name is resolved once per connection. Its addresses are checked, and the connection goes to a checked address, not
+//! to the name again, which defeats DNS rebinding. Each redirect is checked again. The response headers are bounded in
+//! size and time; the body is bounded by the upload limits.
 //!
-//! Deliberately absent: proxies, cookies, credentials, and connections that are kept for another request.
+//! Deliberately absent: proxies, cookies, credentials, and connection reuse.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -30,27 +30,27 @@ use world::World;
 
 use super::address::{self, host, literal, port};
 use super::{Download, Web, WebError, authorities};
-use crate::blobs::beside;
+use crate::blobs::run_blocking;
 
-/// How often one address may lead to another.
+/// The maximum number of redirects.
 const REDIRECTS_MAX: usize = 5;
-/// How long each address has to take the connection.
-const CONNECT_WAIT: Duration = Duration::from_secs(10);
-/// How long it takes at most from the resolution of a name to the first byte of data, for each redirect.
-const ANSWER_WAIT: Duration = Duration::from_secs(60);
-/// The most bytes of the head of an answer.
+/// The connect timeout per address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout from name resolution to the first byte of data, per redirect.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum size of the response headers.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// The most headers of an answer.
+/// The maximum number of response headers.
 const HEADERS_MAX: usize = 200;
 
-/// Finds the addresses of names.
+/// A DNS resolver.
 #[async_trait]
 pub trait Resolver: Send + Sync {
     /// All addresses of a name, the best first.
     async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>>;
 }
 
-/// As all programs of the machine resolve names.
+/// The system's resolver.
 pub struct SystemResolver;
 
 #[async_trait]
@@ -60,12 +60,12 @@ impl Resolver for SystemResolver {
     }
 }
 
-/// Opens addresses of the web.
+/// Opens URLs.
 pub struct WebClient {
     world: World,
     settings: Arc<Settings>,
     resolver: Arc<dyn Resolver>,
-    /// `None`: those of the machine.
+    /// `None`: the system's CAs.
     authorities: Option<RootCertStore>,
 }
 
@@ -73,45 +73,45 @@ pub struct WebClient {
 trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
-/// What an address has answered.
-enum Answer {
+/// The result of one request.
+enum FetchOutcome {
     Data(Download),
-    Elsewhere(Url),
+    Redirect(Url),
 }
 
 impl WebClient {
-    /// A client that obeys the configuration of its process.
+    /// A client that follows its process's configuration.
     pub fn new(world: &World, settings: &Arc<Settings>, resolver: Arc<dyn Resolver>) -> WebClient {
         WebClient { world: world.clone(), settings: Arc::clone(settings), resolver, authorities: None }
     }
 
-    /// The same, which trusts the authorities in a PEM text instead of those of the machine.
+    /// The same, trusting the CAs in a PEM text instead of the system's.
     #[must_use]
     pub fn trusting(self, pem: &str) -> WebClient {
         WebClient { authorities: Some(authorities::of(pem.as_bytes())), ..self }
     }
 
-    async fn ask(&self, url: &Url) -> Result<Answer, WebError> {
-        let garbled = |error: hyper::Error| WebError::Garbled { host: host(url), reason: with_cause(&error) };
+    async fn get(&self, url: &Url) -> Result<FetchOutcome, WebError> {
+        let invalid = |error: hyper::Error| WebError::InvalidResponse { host: host(url), reason: with_cause(&error) };
         let wire = TokioIo::new(self.connect(url).await?);
         let mut builder = http1::Builder::new();
         builder.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX);
-        let (mut sender, connection) = builder.handshake(wire).await.map_err(garbled)?;
+        let (mut sender, connection) = builder.handshake(wire).await.map_err(invalid)?;
         self.world.spawn("connection to the web", async move {
-            // The one who reads the answer learns of errors.
+            // The reader of the response sees any errors.
             let _ended = connection.await;
         });
-        let answer = sender.send_request(request(url)?).await.map_err(garbled)?;
-        match answer.status() {
-            StatusCode::OK => Ok(Answer::Data(download(answer, sender))),
+        let response = sender.send_request(request(url)?).await.map_err(invalid)?;
+        match response.status() {
+            StatusCode::OK => Ok(FetchOutcome::Data(download(response, sender))),
             StatusCode::MOVED_PERMANENTLY
             | StatusCode::FOUND
             | StatusCode::SEE_OTHER
             | StatusCode::TEMPORARY_REDIRECT
             | StatusCode::PERMANENT_REDIRECT => {
                 let location =
-                    answer.headers().get(header::LOCATION).map(|value| String::from_utf8_lossy(value.as_bytes()));
-                Ok(Answer::Elsewhere(address::next(url, &location.unwrap_or_default())?))
+                    response.headers().get(header::LOCATION).map(|value| String::from_utf8_lossy(value.as_bytes()));
+                Ok(FetchOutcome::Redirect(address::redirect_target(url, &location.unwrap_or_default())?))
             }
             status => Err(WebError::Status { host: host(url), status: status.as_u16() }),
         }
@@ -122,13 +122,13 @@ impl WebClient {
         let mut failed = WebError::Unresolved { host: host(url) };
         for address in self.addresses(url).await? {
             let connecting = TcpStream::connect(SocketAddr::new(address, port(url)));
-            match self.world.timeout(CONNECT_WAIT, connecting).await {
+            match self.world.timeout(CONNECT_TIMEOUT, connecting).await {
                 Ok(Ok(stream)) if url.scheme() == "https" => return self.encrypt(url, stream).await,
                 Ok(Ok(stream)) => return Ok(Box::new(stream)),
                 Ok(Err(error)) => failed = unreachable(error.to_string()),
                 Err(_) => failed = unreachable("it does not answer".into()),
             }
-            tracing::info!(host = host(url), %address, %failed, "an address from which an image is to be fetched fails");
+            tracing::info!(host = host(url), %address, %failed, "cannot connect to an address for an image download");
         }
         Err(failed)
     }
@@ -141,7 +141,7 @@ impl WebClient {
         }
         let mut refused = WebError::Unresolved { host: host(url) };
         let found = self.resolver.resolve(&host(url)).await.unwrap_or_else(|error| {
-            tracing::info!(host = host(url), %error, "a name from which an image is to be fetched cannot be resolved");
+            tracing::info!(host = host(url), %error, "cannot resolve a name for an image download");
             Vec::new()
         });
         let mut admitted = Vec::new();
@@ -164,7 +164,7 @@ impl WebClient {
             |error: &dyn std::error::Error| WebError::Unreachable { host: host(url), reason: with_cause(error) };
         let roots = match &self.authorities {
             Some(given) => given.clone(),
-            None => beside(authorities::of_the_machine).await.flatten().map_err(|error| unreachable(&error))?,
+            None => run_blocking(authorities::system_roots).await.flatten().map_err(|error| unreachable(&error))?,
         };
         let name = match literal(url) {
             Some(address) => ServerName::IpAddress(address.into()),
@@ -192,11 +192,11 @@ impl Web for WebClient {
     async fn open(&self, url: &str) -> Result<Download, WebError> {
         let mut url = address::parse(url)?;
         for _ in 0..=REDIRECTS_MAX {
-            let answer = self.world.timeout(ANSWER_WAIT, self.ask(&url)).await;
-            let silent = |_| WebError::Silent { host: host(&url), seconds: ANSWER_WAIT.as_secs() };
-            match answer.map_err(silent)?? {
-                Answer::Data(download) => return Ok(download),
-                Answer::Elsewhere(next) => url = next,
+            let response = self.world.timeout(RESPONSE_TIMEOUT, self.get(&url)).await;
+            let timed_out = |_| WebError::Timeout { host: host(&url), seconds: RESPONSE_TIMEOUT.as_secs() };
+            match response.map_err(timed_out)?? {
+                FetchOutcome::Data(download) => return Ok(download),
+                FetchOutcome::Redirect(next) => url = next,
             }
         }
         Err(WebError::Redirects { max: REDIRECTS_MAX })
@@ -207,25 +207,25 @@ fn request(url: &Url) -> Result<Request<Empty<Bytes>>, WebError> {
     let built = Request::get(&url[Position::BeforePath..Position::AfterQuery])
         .header(header::HOST, &url[Position::BeforeHost..Position::AfterPort])
         .header(header::ACCEPT, HeaderValue::from_static("*/*"))
-        // An image is kept as its file is. What is packed in it is not the server's to unpack.
+        // An image is stored exactly as its file is, so the server must not change its encoding.
         .header(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"))
         .header(header::USER_AGENT, concat!("mainstay/", env!("CARGO_PKG_VERSION")))
         .body(Empty::new());
     built.map_err(|error| WebError::Malformed { url: url.to_string(), reason: error.to_string() })
 }
 
-fn download(answer: Response<Incoming>, sender: http1::SendRequest<Empty<Bytes>>) -> Download {
-    let body = answer.into_body();
+fn download(response: Response<Incoming>, sender: http1::SendRequest<Empty<Bytes>>) -> Download {
+    let body = response.into_body();
     let size_bytes = body.size_hint().exact();
-    let bytes = body.into_data_stream().map(move |piece| {
-        // The connection lasts as long as somebody could send a request.
+    let bytes = body.into_data_stream().map(move |chunk| {
+        // The connection stays open as long as the sender exists.
         let _open = &sender;
-        piece.map_err(|error| with_cause(&error))
+        chunk.map_err(|error| with_cause(&error))
     });
     Download { size_bytes, body: bytes.boxed() }
 }
 
-/// An error with what it comes from: hyper and rustls name the reason there.
+/// An error with its source chain, where hyper and rustls give the reason.
 fn with_cause(error: &dyn std::error::Error) -> String {
     match error.source() {
         Some(cause) => format!("{error}: {}", with_cause(cause)),

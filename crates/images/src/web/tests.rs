@@ -1,4 +1,4 @@
-//! The client against servers of its own on loopback, with names that only the test knows.
+//! Tests the client against its own loopback servers, with a fake resolver.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use config::{Document, Held, Scope, Settings, Slot};
+use config::{Document, Scope, Settings, Slot, StoredValue};
 use futures_util::TryStreamExt;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -19,13 +19,13 @@ use world::World;
 use super::client::{Resolver, WebClient};
 use super::{Web, WebError};
 
-const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 fn world() -> World {
     world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("."))
 }
 
-/// Answers each connection by the path that it asks for, and counts them.
+/// Responds to each connection by its request path, and counts the connections.
 struct Server {
     port: u16,
     connections: Arc<AtomicUsize>,
@@ -33,7 +33,7 @@ struct Server {
 
 impl Server {
     async fn start(answers: &[(&str, String)], tls: Option<TlsAcceptor>) -> Server {
-        let listener = TcpListener::bind((HERE, 0)).await.unwrap();
+        let listener = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let connections = Arc::new(AtomicUsize::new(0));
         let answers: BTreeMap<_, _> =
@@ -71,69 +71,69 @@ async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, answers: &BTree
     }
     let head = String::from_utf8(head).unwrap();
     let path = head.split(' ').nth(1).unwrap();
-    let answer = answers.get(path).cloned().unwrap_or_else(|| said("404 Not Found", &[], "no"));
-    // It may have heard enough before all is said.
+    let answer = answers.get(path).cloned().unwrap_or_else(|| response("404 Not Found", &[], "no"));
+    // The client may close the connection before the response is complete.
     let _cut = stream.write_all(answer.replace("HEAD", &head.replace("\r\n", "|")).as_bytes()).await;
     let _closed = stream.shutdown().await;
 }
 
-fn said(status: &str, headers: &[&str], body: &str) -> String {
+fn response(status: &str, headers: &[&str], body: &str) -> String {
     let headers: String = headers.iter().flat_map(|header| [*header, "\r\n"]).collect();
     format!("HTTP/1.1 {status}\r\n{headers}\r\n{body}")
 }
 
-/// Names that lead to these addresses.
+/// A resolver with fixed names.
 #[derive(Default)]
-struct Names {
+struct FakeResolver {
     known: BTreeMap<String, Vec<IpAddr>>,
-    asked: AtomicUsize,
+    lookups: AtomicUsize,
 }
 
 #[async_trait]
-impl Resolver for Names {
+impl Resolver for FakeResolver {
     async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>> {
-        self.asked.fetch_add(1, Ordering::Relaxed);
+        self.lookups.fetch_add(1, Ordering::Relaxed);
         self.known.get(name).cloned().ok_or_else(|| io::Error::other("no such name"))
     }
 }
 
-fn names(known: &[(&str, &[IpAddr])]) -> Arc<Names> {
+fn names(known: &[(&str, &[IpAddr])]) -> Arc<FakeResolver> {
     let known = known.iter().map(|(name, addresses)| ((*name).to_owned(), addresses.to_vec())).collect();
-    Arc::new(Names { known, ..Names::default() })
+    Arc::new(FakeResolver { known, ..FakeResolver::default() })
 }
 
-fn client(names: &Arc<Names>, allowed: &str) -> WebClient {
+fn client(names: &Arc<FakeResolver>, allowed: &str) -> WebClient {
     let settings = Settings::defaults();
     let slot = Slot { key: "image.import_from".into(), scope: Scope::Cell };
-    let held = Held { schema: 1, text: allowed.into() };
+    let held = StoredValue { schema: 1, text: allowed.into() };
     settings.take(Document { revision: 1, values: [(slot, held)].into(), ..Document::default() });
     WebClient::new(&world(), &settings, Arc::clone(names) as Arc<dyn Resolver>)
 }
 
 async fn fetch(client: &WebClient, url: &str) -> Result<(Option<u64>, String), WebError> {
     let download = client.open(url).await?;
-    let pieces: Vec<Bytes> = download.body.try_collect().await.unwrap();
-    Ok((download.size_bytes, String::from_utf8(pieces.concat()).unwrap()))
+    let chunks: Vec<Bytes> = download.body.try_collect().await.unwrap();
+    Ok((download.size_bytes, String::from_utf8(chunks.concat()).unwrap()))
 }
 
 #[tokio::test]
 async fn data_is_fetched_as_it_is_and_over_redirects() {
     let server = Server::start(
         &[
-            ("/old?a=b", said("302 Found", &["Location: new#part", "Content-Length: 0"], "")),
-            ("/new", said("200 OK", &["Content-Length: 4"], "data")),
-            ("/parts", said("200 OK", &["Transfer-Encoding: chunked"], "2\r\nda\r\n2\r\nta\r\n0\r\n\r\n")),
-            ("/head", said("200 OK", &[], "HEAD")),
+            ("/old?a=b", response("302 Found", &["Location: new#part", "Content-Length: 0"], "")),
+            ("/new", response("200 OK", &["Content-Length: 4"], "data")),
+            ("/parts", response("200 OK", &["Transfer-Encoding: chunked"], "2\r\nda\r\n2\r\nta\r\n0\r\n\r\n")),
+            ("/head", response("200 OK", &[], "HEAD")),
         ],
         None,
     )
     .await;
     let port = server.port;
-    let names = names(&[("images.test", &[HERE])]);
+    let names = names(&[("images.test", &[LOOPBACK])]);
     let client = client(&names, &format!("127.0.0.1:{port}"));
     let get = async |path: &str| fetch(&client, &format!("http://images.test:{port}{path}")).await;
     assert_eq!(get("/old?a=b").await, Ok((Some(4), "data".into())));
-    assert_eq!(names.asked.load(Ordering::Relaxed), 2, "a name is resolved once for each connection");
+    assert_eq!(names.lookups.load(Ordering::Relaxed), 2, "a name is resolved once for each connection");
     assert_eq!(get("/parts").await, Ok((None, "data".into())));
     let (_, head) = get("/head").await.unwrap();
     assert!(
@@ -145,22 +145,27 @@ async fn data_is_fetched_as_it_is_and_over_redirects() {
 }
 
 #[tokio::test]
-async fn what_is_not_allowed_is_never_connected_to() {
-    let closed = Server::start(&[("/", said("200 OK", &[], "secret"))], None).await;
-    let leads = |to: String| said("307 Temporary Redirect", &[&format!("Location: {to}"), "Content-Length: 0"], "");
+async fn disallowed_addresses_are_never_contacted() {
+    let closed = Server::start(&[("/", response("200 OK", &[], "secret"))], None).await;
+    let redirect =
+        |to: String| response("307 Temporary Redirect", &[&format!("Location: {to}"), "Content-Length: 0"], "");
     let open = Server::start(
         &[
-            ("/by-name", leads(format!("http://closed.test:{}/", closed.port))),
-            ("/by-address", leads(format!("http://127.0.0.1:{}/", closed.port))),
-            ("/by-file", leads("file:///etc/hostname".into())),
-            ("/for-ever", leads("/for-ever".into())),
+            ("/by-name", redirect(format!("http://closed.test:{}/", closed.port))),
+            ("/by-address", redirect(format!("http://127.0.0.1:{}/", closed.port))),
+            ("/by-file", redirect("file:///etc/hostname".into())),
+            ("/for-ever", redirect("/for-ever".into())),
         ],
         None,
     )
     .await;
     let private = "10.0.0.1".parse().unwrap();
-    let names =
-        names(&[("open.test", &[HERE]), ("closed.test", &[HERE]), ("inner.test", &[private]), ("empty.test", &[])]);
+    let names = names(&[
+        ("open.test", &[LOOPBACK]),
+        ("closed.test", &[LOOPBACK]),
+        ("inner.test", &[private]),
+        ("empty.test", &[]),
+    ]);
     let client = client(&names, &format!("127.0.0.1:{}", open.port));
     let at_open = |path: &str| format!("http://open.test:{}{path}", open.port);
     let at_closed = |host: &str| format!("http://{host}:{}/", closed.port);
@@ -176,7 +181,7 @@ async fn what_is_not_allowed_is_never_connected_to() {
         let refused = fetch(&client, &url).await.unwrap_err().to_string();
         assert!(refused.contains(text), "{url}: {refused}");
     }
-    // Nobody learns which names there are inside, and where they lead.
+    // Errors do not reveal which internal names exist, or their addresses.
     for host in ["closed.test", "inner.test", "empty.test", "unknown.test"] {
         let refused = fetch(&client, &at_closed(host)).await;
         assert_eq!(refused, Err(WebError::Unresolved { host: host.into() }));
@@ -186,31 +191,32 @@ async fn what_is_not_allowed_is_never_connected_to() {
 }
 
 #[tokio::test]
-async fn an_answer_with_an_endless_head_is_refused() {
+async fn oversized_response_headers_are_rejected() {
     let long = format!("X-Long: {}", "x".repeat(1 << 20));
     let many: Vec<String> = (0..1000).map(|number| format!("X-{number}: x")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let server =
-        Server::start(&[("/long", said("200 OK", &[&long], "")), ("/many", said("200 OK", &many, ""))], None).await;
+        Server::start(&[("/long", response("200 OK", &[&long], "")), ("/many", response("200 OK", &many, ""))], None)
+            .await;
     let client = client(&names(&[]), "127.0.0.0/8");
     for path in ["long", "many"] {
         let refused = fetch(&client, &format!("http://127.0.0.1:{}/{path}", server.port)).await;
-        assert!(matches!(refused, Err(WebError::Garbled { .. })), "{path}: {refused:?}");
+        assert!(matches!(refused, Err(WebError::InvalidResponse { .. })), "{path}: {refused:?}");
     }
 }
 
 #[tokio::test]
 async fn https_needs_a_certificate_of_a_trusted_authority() {
-    let made = rcgen::generate_simple_self_signed(vec!["images.test".to_owned()]).unwrap();
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let certified = rcgen::generate_simple_self_signed(vec!["images.test".to_owned()]).unwrap();
+    let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-    let tls = tls.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key.into()).unwrap();
-    let answers = [("/", said("200 OK", &["Content-Length: 4"], "data"))];
+    let tls = tls.with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key.into()).unwrap();
+    let answers = [("/", response("200 OK", &["Content-Length: 4"], "data"))];
     let server = Server::start(&answers, Some(TlsAcceptor::from(Arc::new(tls)))).await;
-    let names = names(&[("images.test", &[HERE]), ("other.test", &[HERE])]);
+    let names = names(&[("images.test", &[LOOPBACK]), ("other.test", &[LOOPBACK])]);
     let url = |host: &str| format!("https://{host}:{}/", server.port);
-    let trusting = client(&names, "127.0.0.0/8").trusting(&made.cert.pem());
+    let trusting = client(&names, "127.0.0.0/8").trusting(&certified.cert.pem());
     assert_eq!(fetch(&trusting, &url("images.test")).await, Ok((Some(4), "data".into())));
     for (client, host) in [(&trusting, "other.test"), (&client(&names, "127.0.0.0/8").trusting(""), "images.test")] {
         let refused = fetch(client, &url(host)).await.unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! What instances tell each other: each only about the sessions that it holds, or whose end it saw.
+//! The exchange between instances: each reports only the sessions that it holds, or whose end it observed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,189 +6,192 @@ use std::time::Duration;
 
 use names::{Listing, Observer, Version};
 
-use super::record::{Phase, Record, Tries};
-use super::{Core, Lock, Now, Who};
+use super::record::{Phase, ProbeState, Record};
+use super::{Core, Lock, Now, ProcessKey};
 
-/// Orphaned sessions are looked at this far apart, so that an instance with ten thousand sessions does not cause as many
-/// attempts at once.
+/// Orphaned sessions are checked this far apart, so that losing an instance with ten thousand sessions does not cause
+/// as many probes at once.
 const ORPHANS_APART: Duration = Duration::from_micros(200);
 
-/// What an instance says about a session.
+/// An instance's statement about a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statement {
-    /// What is known.
+    /// The process's listing.
     pub listing: Arc<Listing>,
     /// Needed to resume the session.
     pub lock: Lock,
-    /// The turn in which the instance came to hold it.
-    pub turn: u64,
+    /// The attempt with which the instance came to hold it.
+    pub attempt: u64,
     /// The number of the newest change of facts.
     pub change: u64,
 }
 
-/// Which statement wins, in whatever order they arrive: a later process of a name, then the end of a process, then a later
-/// attempt of it. If instances that could not hear each other gave two processes the same number, their locks decide.
+/// The precedence of statements, independent of arrival order: a later process of a name, then the end of a process,
+/// then a later attempt. If partitioned instances gave two processes the same number, their locks decide.
 type Strength = (u64, Lock, bool, u64);
 
 impl Statement {
     fn strength(&self) -> Strength {
-        (self.listing.session, self.lock, self.listing.status.is_final(), self.turn)
+        (self.listing.session, self.lock, self.listing.status.is_final(), self.attempt)
     }
 }
 
 impl Record {
     fn strength(&self) -> Strength {
-        (self.listing.session, self.lock, self.listing.status.is_final(), self.turn)
+        (self.listing.session, self.lock, self.listing.status.is_final(), self.attempt)
     }
 }
 
 /// Statements, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct StatementBatch {
     /// These are all statements; otherwise they continue the earlier ones.
     pub whole: bool,
     /// The version after them.
     pub version: Version,
-    /// What is said.
+    /// The statements.
     pub statements: Vec<Statement>,
 }
 
 impl Core {
-    /// What this instance has to tell another one that has received everything up to `heard`.
-    pub fn say(&self, heard: Version) -> Said {
+    /// The statements for another instance that has received everything up to `heard`.
+    pub fn statements_since(&self, heard: Version) -> StatementBatch {
         let missed = self.log.missed(heard);
         let whole = missed.is_none();
         let statements = match missed {
-            Some(missed) => missed.into_iter().filter_map(|who| self.statement(self.records.get(who)?)).collect(),
+            Some(missed) => {
+                missed.into_iter().filter_map(|process| self.statement(self.records.get(process)?)).collect()
+            }
             None => self.records.values().filter_map(|record| self.statement(record)).collect(),
         };
-        Said { whole, version: self.version(), statements }
+        StatementBatch { whole, version: self.version(), statements }
     }
 
     fn statement(&self, record: &Record) -> Option<Statement> {
         let of = |record: &Record| Statement {
             listing: Arc::clone(&record.listing),
             lock: record.lock,
-            turn: record.turn,
+            attempt: record.attempt,
             change: record.change,
         };
         (record.holder == self.own || record.objects).then(|| of(record))
     }
 
-    /// Takes in the statements of another instance.
-    pub fn hear(&mut self, now: Now, from: &Observer, said: Said) {
-        let was_deaf = self.others.insert(from.clone(), true) == Some(false);
-        let mut spoken_of = BTreeSet::new();
-        for statement in said.statements {
-            let who: Who = Arc::new((statement.listing.who.role, statement.listing.who.name.clone()));
-            self.hear_of(now, from, said.whole, &who, statement);
-            spoken_of.insert(who);
+    /// Applies the statements of another instance.
+    pub fn apply_statements(&mut self, now: Now, from: &Observer, batch: StatementBatch) {
+        let was_lost = self.others.insert(from.clone(), true) == Some(false);
+        let mut mentioned = BTreeSet::new();
+        for statement in batch.statements {
+            let process: ProcessKey =
+                Arc::new((statement.listing.identity.role, statement.listing.identity.name.clone()));
+            self.apply_statement(now, from, batch.whole, &process, statement);
+            mentioned.insert(process);
         }
-        if said.whole {
-            // It has restarted, and knows nothing of what it held before.
-            self.orphan(now, from, |who| !spoken_of.contains(who));
-        } else if was_deaf {
+        if batch.whole {
+            // It has restarted, and has lost the sessions that it held.
+            self.orphan(now, from, |process| !mentioned.contains(process));
+        } else if was_lost {
             self.restore(from);
         }
     }
 
-    /// No news of `from` were missed: whatever it has not changed is as it was before the connection was lost.
+    /// Restores the sessions of `from` after a reconnect without missed news: unchanged sessions are as before the
+    /// connection was lost.
     fn restore(&mut self, from: &Observer) {
-        let lost = self.records.iter().filter(|(_, record)| record.holder == *from && record.said.is_some());
-        let lost: Vec<Who> = lost.map(|(who, _)| Arc::clone(who)).collect();
-        for who in lost {
-            self.move_to(&who, Phase::Elsewhere);
-            self.sleep(&who);
-            let said = self.records.get_mut(&who).and_then(|record| record.said.take());
-            if let Some(said) = said {
-                self.tell(&who, |listing| *listing = (*said).clone());
+        let lost = self.records.iter().filter(|(_, record)| record.holder == *from && record.holder_listing.is_some());
+        let lost: Vec<ProcessKey> = lost.map(|(process, _)| Arc::clone(process)).collect();
+        for process in lost {
+            self.move_to(&process, Phase::Elsewhere);
+            self.sleep(&process);
+            let saved = self.records.get_mut(&process).and_then(|record| record.holder_listing.take());
+            if let Some(saved) = saved {
+                self.update_listing(&process, |listing| *listing = (*saved).clone());
             }
         }
     }
 
-    fn hear_of(&mut self, now: Now, from: &Observer, whole: bool, who: &Who, said: Statement) {
-        if let Some(mine) = self.records.get(who) {
-            let (theirs, own) = (said.strength(), mine.strength());
-            let holders = theirs == own && !said.listing.status.is_final() && mine.holder == *from;
-            // An instance that has restarted gives the same numbers again; those of its earlier incarnation are not used any
-            // more.
-            let anew = whole && mine.holder == *from && !mine.listing.status.is_final();
-            if !(theirs > own || holders || anew) {
-                self.object(who, &said);
+    fn apply_statement(&mut self, now: Now, from: &Observer, whole: bool, process: &ProcessKey, statement: Statement) {
+        if let Some(mine) = self.records.get(process) {
+            let (theirs, own) = (statement.strength(), mine.strength());
+            let holders = theirs == own && !statement.listing.status.is_final() && mine.holder == *from;
+            // A restarted instance reuses session numbers; those of its earlier incarnation are obsolete.
+            let restarted = whole && mine.holder == *from && !mine.listing.status.is_final();
+            if !(theirs > own || holders || restarted) {
+                self.object(process, &statement);
                 return;
             }
-            if self.stands_here(who) {
-                self.close(who);
+            if self.holds_stream(process) {
+                self.close(process);
             }
         }
-        let is_final = said.listing.status.is_final();
-        self.leave_phase(who);
-        let due = self.records.get(who).and_then(|record| record.due);
-        let changed = self.get(who).is_none_or(|known| *known != said.listing);
+        let is_final = statement.listing.status.is_final();
+        self.leave_phase(process);
+        let due = self.records.get(process).and_then(|record| record.due);
+        let changed = self.get(process).is_none_or(|known| *known != statement.listing);
         let record = Record {
-            listing: said.listing,
-            lock: said.lock,
-            turn: said.turn,
-            change: said.change,
+            listing: statement.listing,
+            lock: statement.lock,
+            attempt: statement.attempt,
+            change: statement.change,
             holder: from.clone(),
             phase: if is_final { Phase::Over } else { Phase::Elsewhere },
-            said: None,
+            holder_listing: None,
             due,
-            told: now.mono,
+            last_report: now.mono,
             asked: None,
             objects: false,
-            seat: 0,
+            held_index: 0,
         };
         if changed {
-            self.log.note(who, &record.listing.roles);
+            self.log.note(process, &record.listing.roles);
         }
-        self.records.insert(Arc::clone(who), record);
+        self.records.insert(Arc::clone(process), record);
         if is_final {
-            self.wake(now, who, self.settings.remember);
+            self.wake(now, process, self.settings.remember);
         } else {
-            self.sleep(who);
+            self.sleep(process);
         }
     }
 
-    /// Repeats what is known here of `who`, because another instance has made a statement that it overrules, and so cannot know
-    /// it. Usually only the holder makes statements, but the holder may have forgotten this one.
-    fn object(&mut self, who: &Who, said: &Statement) {
+    /// Republishes the local record of `process`, because another instance has made a statement that this record
+    /// overrules. Usually only the holder makes statements, but the holder may have forgotten this one.
+    fn object(&mut self, process: &ProcessKey, statement: &Statement) {
         let own = self.own.clone();
-        let Some(mine) = self.records.get_mut(who) else { return };
-        let overruled = (said.listing.session, said.lock, said.listing.status.is_final())
+        let Some(mine) = self.records.get_mut(process) else { return };
+        let overruled = (statement.listing.session, statement.lock, statement.listing.status.is_final())
             < (mine.listing.session, mine.lock, mine.listing.status.is_final());
         if overruled && mine.holder != own {
             mine.objects = true;
-            self.log.note(who, &mine.listing.roles);
+            self.log.note(process, &mine.listing.roles);
         }
     }
 
-    /// Another instance is not heard any more. The sessions that it held may be resumed at any other; no process counts as gone
-    /// because of that.
-    pub fn deaf_to(&mut self, now: Now, instance: &Observer) {
+    /// Handles the loss of another instance. Its sessions may be resumed at any other; this alone marks no process as
+    /// gone.
+    pub fn lose_instance(&mut self, now: Now, instance: &Observer) {
         self.others.insert(instance.clone(), false);
         self.orphan(now, instance, |_| true);
     }
 
-    fn orphan(&mut self, now: Now, instance: &Observer, which: impl Fn(&Who) -> bool) {
-        let held = self
-            .records
-            .iter()
-            .filter(|(who, record)| record.holder == *instance && record.phase == Phase::Elsewhere && which(who));
-        let machine = self.records.values().find(|record| record.listing.who.to_string() == *instance);
+    fn orphan(&mut self, now: Now, instance: &Observer, which: impl Fn(&ProcessKey) -> bool) {
+        let held = self.records.iter().filter(|(process, record)| {
+            record.holder == *instance && record.phase == Phase::Elsewhere && which(process)
+        });
+        let machine = self.records.values().find(|record| record.listing.identity.to_string() == *instance);
         let machine = machine.map(|record| record.listing.machine.clone());
-        let beside_it = |record: &Record| machine.as_ref().is_some_and(|machine| *machine == record.listing.machine);
-        let orphans: Vec<(Who, bool)> = held.map(|(who, record)| (Arc::clone(who), beside_it(record))).collect();
-        for (index, (who, beside_it)) in orphans.iter().enumerate() {
-            // Their machine may have failed together with the instance: they are tried at once, the others only if they have
-            // not come back.
-            let wait = if *beside_it { Duration::ZERO } else { self.settings.grace };
-            self.move_to(who, Phase::Lost(Tries::new(now.mono + wait)));
-            if let Some(record) = self.records.get_mut(who) {
-                record.said = Some(Arc::clone(&record.listing));
+        let same_machine = |record: &Record| machine.as_ref().is_some_and(|machine| *machine == record.listing.machine);
+        let orphans: Vec<(ProcessKey, bool)> =
+            held.map(|(process, record)| (Arc::clone(process), same_machine(record))).collect();
+        for (index, (process, same_machine)) in orphans.iter().enumerate() {
+            // Processes on the instance's machine may have failed with it, and are probed at once; the others only if
+            // they do not reconnect.
+            let wait = if *same_machine { Duration::ZERO } else { self.settings.grace };
+            self.move_to(process, Phase::Lost(ProbeState::new(now.mono + wait)));
+            if let Some(record) = self.records.get_mut(process) {
+                record.holder_listing = Some(Arc::clone(&record.listing));
             }
             let spread = ORPHANS_APART.saturating_mul(u32::try_from(index).unwrap_or(u32::MAX));
-            self.wake(now, who, wait + spread);
+            self.wake(now, process, wait + spread);
         }
     }
 }

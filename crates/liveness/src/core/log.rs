@@ -1,4 +1,4 @@
-//! News in the order in which an instance learnt them, and what a reader has missed.
+//! The log of an instance's changes, and the news that a reader has missed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -6,45 +6,45 @@ use std::sync::Arc;
 use names::{Change, Version};
 use pki::Role;
 
-use super::Who;
+use super::ProcessKey;
 use super::record::Record;
 
 /// The number of changes that are remembered; a reader that missed more gets everything.
 const CHANGES_MAX: usize = 65_536;
 
-/// Which processes a reader wants to hear about.
+/// Which processes a reader watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum WatchFilter {
     /// All.
     All,
-    /// Those that play one of these roles.
+    /// Those with one of these roles.
     Roles(BTreeSet<Role>),
 }
 
-impl Wanted {
+impl WatchFilter {
     /// Whether it covers a process with the role `own` that plays `plays`.
     pub fn has(&self, own: Role, plays: &BTreeSet<Role>) -> bool {
         match self {
-            Wanted::All => true,
-            Wanted::Roles(roles) => roles.contains(&own) || !roles.is_disjoint(plays),
+            WatchFilter::All => true,
+            WatchFilter::Roles(roles) => roles.contains(&own) || !roles.is_disjoint(plays),
         }
     }
 }
 
-/// What a reader has missed.
+/// The changes that a reader has missed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct News {
-    /// This is the complete state, and replaces what was known; otherwise it continues from `after`.
+    /// This is the complete state, and replaces the reader's; otherwise it continues from `after`.
     pub whole: bool,
     /// The number from which it continues.
     pub after: u64,
     /// The version after it.
     pub version: Version,
-    /// What changed, each process once.
+    /// The changes, one per process.
     pub changes: Vec<Change>,
 }
 
-/// The newest changes: the process, by number. What changed is in the records.
+/// The most recently changed processes, by change number. Their state is in the records.
 pub(super) struct Log {
     version: Version,
     all: Changes,
@@ -56,12 +56,12 @@ pub(super) struct Log {
 struct Changes {
     /// The newest change that is not remembered.
     dropped: u64,
-    newest: VecDeque<(u64, Who)>,
+    newest: VecDeque<(u64, ProcessKey)>,
 }
 
 impl Changes {
-    fn note(&mut self, number: u64, who: &Who) {
-        self.newest.push_back((number, Arc::clone(who)));
+    fn note(&mut self, number: u64, process: &ProcessKey) {
+        self.newest.push_back((number, Arc::clone(process)));
         if self.newest.len() > CHANGES_MAX
             && let Some((number, _)) = self.newest.pop_front()
         {
@@ -69,9 +69,9 @@ impl Changes {
         }
     }
 
-    fn after(&self, number: u64) -> impl Iterator<Item = &Who> {
+    fn after(&self, number: u64) -> impl Iterator<Item = &ProcessKey> {
         let from = self.newest.partition_point(|(of, _)| *of <= number);
-        self.newest.range(from..).map(|(_, who)| who)
+        self.newest.range(from..).map(|(_, process)| process)
     }
 }
 
@@ -84,31 +84,31 @@ impl Log {
         self.version
     }
 
-    pub(super) fn note(&mut self, who: &Who, plays: &BTreeSet<Role>) {
+    pub(super) fn note(&mut self, process: &ProcessKey, plays: &BTreeSet<Role>) {
         self.version.number += 1;
         let number = self.version.number;
-        self.all.note(number, who);
-        for role in plays.iter().copied().chain([who.0]).collect::<BTreeSet<_>>() {
-            self.by_role.entry(role).or_default().note(number, who);
+        self.all.note(number, process);
+        for role in plays.iter().copied().chain([process.0]).collect::<BTreeSet<_>>() {
+            self.by_role.entry(role).or_default().note(number, process);
         }
     }
 
-    /// Whether what is remembered in `changes` follows on `seen`.
+    /// Whether `changes` reaches back to `seen`.
     fn follows(&self, changes: Option<&Changes>, seen: Version) -> bool {
         seen.instance == self.version.instance
             && seen.number <= self.version.number
             && changes.is_none_or(|changes| seen.number >= changes.dropped)
     }
 
-    /// All processes that changed after `seen`; `None` if that is too long ago to tell.
-    pub(super) fn missed(&self, seen: Version) -> Option<BTreeSet<&Who>> {
+    /// All processes that changed after `seen`; `None` if the log does not reach back that far.
+    pub(super) fn missed(&self, seen: Version) -> Option<BTreeSet<&ProcessKey>> {
         self.follows(Some(&self.all), seen).then(|| self.all.after(seen.number).collect())
     }
 
-    fn missed_of(&self, seen: Version, wanted: &Wanted) -> Option<BTreeSet<&Who>> {
+    fn missed_of(&self, seen: Version, wanted: &WatchFilter) -> Option<BTreeSet<&ProcessKey>> {
         match wanted {
-            Wanted::All => self.missed(seen),
-            Wanted::Roles(roles) => {
+            WatchFilter::All => self.missed(seen),
+            WatchFilter::Roles(roles) => {
                 let mut missed = BTreeSet::new();
                 for changes in roles.iter().map(|role| self.by_role.get(role)) {
                     if !self.follows(changes, seen) {
@@ -121,17 +121,17 @@ impl Log {
         }
     }
 
-    pub(super) fn news(&self, records: &BTreeMap<Who, Record>, seen: Version, wanted: &Wanted) -> News {
+    pub(super) fn news(&self, records: &BTreeMap<ProcessKey, Record>, seen: Version, wanted: &WatchFilter) -> News {
         let version = self.version;
         let Some(missed) = self.missed_of(seen, wanted) else {
-            let has = |record: &&Record| wanted.has(record.listing.who.role, &record.listing.roles);
+            let has = |record: &&Record| wanted.has(record.listing.identity.role, &record.listing.roles);
             let all = records.values().filter(has);
             let changes = all.map(|record| Change::Put(Arc::clone(&record.listing))).collect();
             return News { whole: true, after: 0, version, changes };
         };
-        let change = |who: &Who| match records.get(who) {
+        let change = |process: &ProcessKey| match records.get(process) {
             Some(record) => Change::Put(Arc::clone(&record.listing)),
-            None => Change::Forget(who.0, who.1.clone()),
+            None => Change::Forget(process.0, process.1.clone()),
         };
         News { whole: false, after: seen.number, version, changes: missed.into_iter().map(change).collect() }
     }

@@ -7,27 +7,27 @@ use std::time::Duration;
 use names::{Cause, Listing, Status};
 use pki::Role;
 
-use super::record::{Phase, Record, Tries};
-use super::{Core, Effect, Lock, Now, Who};
+use super::record::{Phase, ProbeState, Record};
+use super::{Core, Effect, Lock, Now, ProcessKey};
 
-/// A process asks for a session.
+/// A process's request for a session.
 #[derive(Clone, Debug)]
-pub struct Attend {
-    /// What it says about itself; its identity comes from its certificate.
+pub struct SessionRequest {
+    /// Its advertised facts; its identity comes from its certificate.
     pub listing: Listing,
     /// Needed to resume the session.
     pub lock: Lock,
-    /// The session number that it was given, or 0.
+    /// Its assigned session number, or 0.
     pub session: u64,
-    /// Raised with each attempt.
-    pub turn: u64,
+    /// Incremented with each attempt.
+    pub attempt: u64,
     /// The number of its newest change of facts.
     pub change: u64,
 }
 
 /// A session was begun or resumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Admitted {
+pub struct Admission {
     /// Its number.
     pub session: u64,
 }
@@ -36,22 +36,23 @@ pub struct Admitted {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// It claims a role that its certificate does not cover. Final.
-    #[error("{who} may not play {role}: its certificate is for another role")]
+    #[error("{process} may not play {role}: its certificate is for another role")]
     NotItsRole {
-        /// Who asked.
-        who: String,
-        /// For what.
+        /// The requesting process.
+        process: String,
+        /// The claimed role.
         role: Role,
     },
     /// A later attempt of the same process was served before. Final.
     #[error("superseded by a later attempt of the same process")]
-    Overtaken,
+    Superseded,
     /// The session has ended; its process begins a new one. Final.
     #[error("this session has ended ({0}); the process can begin a new one")]
     Over(&'static str),
     /// Another process has the name, and is alive. May be tried again.
     #[error(
-        "the name is that of a process that is alive, on {machine} at {endpoint}; end that one, or take another name"
+        "the name is that of a process that is alive, on {machine} at {endpoint}; stop that one, or choose \
+         another name"
     )]
     InUse {
         /// The machine of the other.
@@ -61,17 +62,17 @@ pub enum Refusal {
     },
 }
 
-/// News from a process about itself.
+/// A process's report about itself.
 #[derive(Clone, Debug)]
-pub struct Told {
+pub struct Report {
     /// Its facts, if they changed, and the number of the change.
     pub facts: Option<(Listing, u64)>,
     /// The question that it answers.
     pub answers: Option<u64>,
 }
 
-/// The highest session number that a process may claim when it comes back to an instance that knows nothing. It must not be
-/// able to use the numbers up.
+/// The highest session number that a process may claim at an instance that has no record of it, so that it cannot
+/// exhaust the numbers.
 const SESSION_MAX: u64 = 1 << 48;
 
 /// The roles that a certificate for `own` covers.
@@ -85,225 +86,229 @@ impl Core {
     ///
     /// # Errors
     /// As in [`Refusal`]. Nothing changed, except that the present owner of a name in use is checked.
-    pub fn attend(&mut self, now: Now, attend: &Attend) -> Result<Admitted, Refusal> {
-        let who: Who = Arc::new((attend.listing.who.role, attend.listing.who.name.clone()));
-        if let Some(role) = attend.listing.roles.iter().find(|role| !covers(who.0, **role)) {
-            return Err(Refusal::NotItsRole { who: attend.listing.who.to_string(), role: *role });
+    pub fn open_session(&mut self, now: Now, request: &SessionRequest) -> Result<Admission, Refusal> {
+        let process: ProcessKey = Arc::new((request.listing.identity.role, request.listing.identity.name.clone()));
+        if let Some(role) = request.listing.roles.iter().find(|role| !covers(process.0, **role)) {
+            return Err(Refusal::NotItsRole { process: request.listing.identity.to_string(), role: *role });
         }
-        let session = match self.records.get(&who) {
-            None => attend.session.clamp(1, SESSION_MAX),
-            Some(there) if there.lock == attend.lock => {
-                if there.turn >= attend.turn {
-                    return Err(Refusal::Overtaken);
+        let session = match self.records.get(&process) {
+            None => request.session.clamp(1, SESSION_MAX),
+            Some(existing) if existing.lock == request.lock => {
+                if existing.attempt >= request.attempt {
+                    return Err(Refusal::Superseded);
                 }
-                if there.phase == Phase::Over || there.listing.status.is_final() {
-                    return Err(Refusal::Over(there.listing.status.name()));
+                if existing.phase == Phase::Over || existing.listing.status.is_final() {
+                    return Err(Refusal::Over(existing.listing.status.name()));
                 }
-                let session = there.listing.session;
-                if self.stands_here(&who) {
-                    self.close(&who);
+                let session = existing.listing.session;
+                if self.holds_stream(&process) {
+                    self.close(&process);
                 }
                 session
             }
-            Some(there) if there.listing.status == Status::Alive => {
-                let endpoint = there.listing.endpoints.get(Listing::RPC).cloned().unwrap_or_default();
-                let in_use = Refusal::InUse { machine: there.listing.machine.clone(), endpoint };
-                self.question(now, &who);
+            Some(existing) if existing.listing.status == Status::Alive => {
+                let endpoint = existing.listing.endpoints.get(Listing::RPC).cloned().unwrap_or_default();
+                let in_use = Refusal::InUse { machine: existing.listing.machine.clone(), endpoint };
+                self.question(now, &process);
                 return Err(in_use);
             }
-            Some(there) => {
-                let session = there.listing.session;
-                if self.stands_here(&who) {
-                    self.close(&who);
+            Some(existing) => {
+                let session = existing.listing.session;
+                if self.holds_stream(&process) {
+                    self.close(&process);
                 }
                 session.saturating_add(1)
             }
         };
-        let listing = Listing { session, status: Status::Alive, ..attend.listing.clone() };
-        self.enter(now, &who, attend, listing);
-        Ok(Admitted { session })
+        let listing = Listing { session, status: Status::Alive, ..request.listing.clone() };
+        self.enter(now, &process, request, listing);
+        Ok(Admission { session })
     }
 
-    fn enter(&mut self, now: Now, who: &Who, attend: &Attend, listing: Listing) {
-        self.leave_phase(who);
-        let (due, change) = (self.records.get(who).and_then(|record| record.due), attend.change);
+    fn enter(&mut self, now: Now, process: &ProcessKey, request: &SessionRequest, listing: Listing) {
+        self.leave_phase(process);
+        let (due, change) = (self.records.get(process).and_then(|record| record.due), request.change);
         let record = Record {
             listing: Arc::new(listing),
-            lock: attend.lock,
-            turn: attend.turn,
+            lock: request.lock,
+            attempt: request.attempt,
             change,
             holder: self.own.clone(),
-            phase: Phase::Standing,
-            said: None,
+            phase: Phase::Established,
+            holder_listing: None,
             due,
-            told: now.mono,
+            last_report: now.mono,
             asked: None,
             objects: false,
-            seat: 0,
+            held_index: 0,
         };
-        self.log.note(who, &record.listing.roles);
-        self.records.insert(Arc::clone(who), record);
-        self.sits_down(who);
-        self.wake(now, who, self.settings.doubt_after);
+        self.log.note(process, &record.listing.roles);
+        self.records.insert(Arc::clone(process), record);
+        self.add_held(process);
+        self.wake(now, process, self.settings.doubt_after);
     }
 
-    /// Whether this instance holds the stream of `who`.
-    pub(super) fn stands_here(&self, who: &Who) -> bool {
-        self.records.get(who).is_some_and(|record| matches!(record.phase, Phase::Standing | Phase::Doubted(_)))
+    /// Whether this instance holds the stream of `process`.
+    pub(super) fn holds_stream(&self, process: &ProcessKey) -> bool {
+        self.records.get(process).is_some_and(|record| matches!(record.phase, Phase::Established | Phase::Doubted(_)))
     }
 
-    /// Updates the counters when `who` is about to leave its phase.
-    pub(super) fn leave_phase(&mut self, who: &Who) {
-        match self.records.get(who).map(|record| &record.phase) {
-            Some(Phase::Standing) => self.stands_up(who),
+    /// Updates the counters when `process` is about to leave its phase.
+    pub(super) fn leave_phase(&mut self, process: &ProcessKey) {
+        match self.records.get(process).map(|record| &record.phase) {
+            Some(Phase::Established) => self.remove_held(process),
             Some(Phase::Doubted(_)) => {
-                self.stands_up(who);
+                self.remove_held(process);
                 self.doubted -= 1;
             }
-            Some(Phase::Lost(tries)) => self.cut -= usize::from(tries.cut),
+            Some(Phase::Lost(tries)) => self.given_up -= usize::from(tries.given_up),
             Some(Phase::Elsewhere | Phase::Over) | None => {}
         }
     }
 
-    /// Adds `who` to the sessions that this instance holds.
-    fn sits_down(&mut self, who: &Who) {
-        if let Some(record) = self.records.get_mut(who) {
-            record.seat = self.seats.len();
-            self.seats.push(Arc::clone(who));
+    /// Adds `process` to the sessions that this instance holds.
+    fn add_held(&mut self, process: &ProcessKey) {
+        if let Some(record) = self.records.get_mut(process) {
+            record.held_index = self.held_sessions.len();
+            self.held_sessions.push(Arc::clone(process));
         }
     }
 
-    /// Removes `who` from the sessions that this instance holds; the last one takes its place.
-    fn stands_up(&mut self, who: &Who) {
-        let Some(seat) = self.records.get(who).map(|record| record.seat).filter(|seat| *seat < self.seats.len()) else {
+    /// Removes `process` from the sessions that this instance holds; the last one takes its index.
+    fn remove_held(&mut self, process: &ProcessKey) {
+        let Some(index) =
+            self.records.get(process).map(|record| record.held_index).filter(|index| *index < self.held_sessions.len())
+        else {
             return;
         };
-        self.seats.swap_remove(seat);
-        if let Some(moved) = self.seats.get(seat).and_then(|moved| self.records.get_mut(moved)) {
-            moved.seat = seat;
+        self.held_sessions.swap_remove(index);
+        if let Some(moved) = self.held_sessions.get(index).and_then(|moved| self.records.get_mut(moved)) {
+            moved.held_index = index;
         }
     }
 
-    pub(super) fn move_to(&mut self, who: &Who, phase: Phase) {
-        self.leave_phase(who);
+    pub(super) fn move_to(&mut self, process: &ProcessKey, phase: Phase) {
+        self.leave_phase(process);
         match &phase {
-            Phase::Standing => self.sits_down(who),
+            Phase::Established => self.add_held(process),
             Phase::Doubted(_) => {
-                self.sits_down(who);
+                self.add_held(process);
                 self.doubted += 1;
             }
-            Phase::Lost(tries) => self.cut += usize::from(tries.cut),
+            Phase::Lost(tries) => self.given_up += usize::from(tries.given_up),
             Phase::Elsewhere | Phase::Over => {}
         }
-        if let Some(record) = self.records.get_mut(who) {
+        if let Some(record) = self.records.get_mut(process) {
             record.phase = phase;
         }
     }
 
-    /// Closes the stream of `who`, if this instance holds it.
-    pub(super) fn close(&mut self, who: &Who) {
-        let Some(turn) = self.records.get(who).map(|record| record.turn) else { return };
-        *self.closing.entry((Arc::clone(who), turn)).or_default() += 1;
-        self.effects.push(Effect::Close(Arc::clone(who), turn));
+    /// Closes the stream of `process`, if this instance holds it.
+    pub(super) fn close(&mut self, process: &ProcessKey) {
+        let Some(attempt) = self.records.get(process).map(|record| record.attempt) else { return };
+        *self.closing.entry((Arc::clone(process), attempt)).or_default() += 1;
+        self.effects.push(Effect::Close(Arc::clone(process), attempt));
     }
 
-    /// Changes the listing of `who`, and records that as news if it is different.
-    pub(super) fn tell(&mut self, who: &Who, change: impl FnOnce(&mut Listing)) {
-        let Some(record) = self.records.get_mut(who) else { return };
+    /// Changes the listing of `process`, and logs the change if there is one.
+    pub(super) fn update_listing(&mut self, process: &ProcessKey, change: impl FnOnce(&mut Listing)) {
+        let Some(record) = self.records.get_mut(process) else { return };
         let mut listing = (*record.listing).clone();
         change(&mut listing);
         if listing != *record.listing {
             record.listing = Arc::new(listing);
-            self.log.note(who, &record.listing.roles);
+            self.log.note(process, &record.listing.roles);
         }
     }
 
-    /// Takes in news from a process. Returns whether it has a session here with that secret.
-    pub fn told(&mut self, now: Now, who: &Who, lock: &Lock, told: Told) -> bool {
-        let Some(record) = self.records.get_mut(who).filter(|record| record.lock == *lock) else { return false };
+    /// Applies a report from a process. Returns whether it has a session here with that secret.
+    pub fn handle_report(&mut self, now: Now, process: &ProcessKey, lock: &Lock, report: Report) -> bool {
+        let Some(record) = self.records.get_mut(process).filter(|record| record.lock == *lock) else { return false };
         if record.phase == Phase::Over {
             return false;
         }
-        record.told = now.mono;
-        if record.asked.is_some_and(|(number, _)| told.answers.is_some_and(|answer| answer >= number)) {
+        record.last_report = now.mono;
+        if record.asked.is_some_and(|(number, _)| report.answers.is_some_and(|answer| answer >= number)) {
             record.asked = None;
         }
         let silent = matches!(record.listing.status, Status::Suspected { cause: Cause::Silent, .. });
-        if silent && self.stands_here(who) {
-            self.tell(who, |listing| listing.status = Status::Alive);
+        if silent && self.holds_stream(process) {
+            self.update_listing(process, |listing| listing.status = Status::Alive);
         }
-        if let Some((facts, change)) = told.facts {
-            self.facts(who, facts, change);
+        if let Some((facts, change)) = report.facts {
+            self.facts(process, facts, change);
         }
         true
     }
 
-    fn facts(&mut self, who: &Who, facts: Listing, change: u64) {
-        let Some(record) = self.records.get_mut(who).filter(|record| record.change < change) else { return };
-        if facts.roles.iter().all(|role| covers(who.0, *role)) {
+    fn facts(&mut self, process: &ProcessKey, facts: Listing, change: u64) {
+        let Some(record) = self.records.get_mut(process).filter(|record| record.change < change) else { return };
+        if facts.roles.iter().all(|role| covers(process.0, *role)) {
             record.change = change;
             let (session, status) = (record.listing.session, record.listing.status.clone());
-            self.tell(who, |listing| *listing = Listing { session, status, who: listing.who.clone(), ..facts });
+            self.update_listing(process, |listing| {
+                *listing = Listing { session, status, identity: listing.identity.clone(), ..facts }
+            });
         }
     }
 
-    /// A process announces that it is about to end.
-    pub fn leave(&mut self, now: Now, who: &Who, lock: &Lock) {
-        let Some(record) = self.records.get(who).filter(|record| record.lock == *lock) else { return };
+    /// A process announces that it is about to exit.
+    pub fn leave(&mut self, now: Now, process: &ProcessKey, lock: &Lock) {
+        let Some(record) = self.records.get(process).filter(|record| record.lock == *lock) else { return };
         if !record.listing.status.is_final() {
-            if self.stands_here(who) {
-                self.close(who);
+            if self.holds_stream(process) {
+                self.close(process);
             }
-            self.finish(now, who, Status::Left { since: now.wall });
+            self.finish(now, process, Status::Left { since: now.wall });
         }
     }
 
-    /// The process was removed from the cell, and its stream has ended therefore: its name is free.
-    pub fn removed(&mut self, now: Now, who: &Who, turn: u64) {
-        self.broken(now, who, turn);
-        if self.records.get(who).is_some_and(|record| record.turn == turn) {
-            self.expel(now, who);
+    /// The stream ended because the process was removed from the cell: its name is free.
+    pub fn removed(&mut self, now: Now, process: &ProcessKey, attempt: u64) {
+        self.broken(now, process, attempt);
+        if self.records.get(process).is_some_and(|record| record.attempt == attempt) {
+            self.expel(now, process);
         }
     }
 
     /// The process was removed from the cell, whichever instance holds its session.
-    pub fn expel(&mut self, now: Now, who: &Who) {
-        if self.records.get(who).is_some_and(|record| !record.listing.status.is_final()) {
-            self.finish(now, who, Status::Left { since: now.wall });
+    pub fn expel(&mut self, now: Now, process: &ProcessKey) {
+        if self.records.get(process).is_some_and(|record| !record.listing.status.is_final()) {
+            self.finish(now, process, Status::Left { since: now.wall });
         }
     }
 
     /// Ends this session for good.
-    pub(super) fn finish(&mut self, now: Now, who: &Who, status: Status) {
+    pub(super) fn finish(&mut self, now: Now, process: &ProcessKey, status: Status) {
         let own = self.own.clone();
-        if let Some(record) = self.records.get_mut(who) {
+        if let Some(record) = self.records.get_mut(process) {
             record.holder = own;
-            record.said = None;
+            record.holder_listing = None;
         }
-        self.move_to(who, Phase::Over);
-        self.tell(who, |listing| listing.status = status);
-        self.wake(now, who, self.settings.remember);
+        self.move_to(process, Phase::Over);
+        self.update_listing(process, |listing| listing.status = status);
+        self.wake(now, process, self.settings.remember);
     }
 
-    /// The stream of `who` that began in `turn` has ended, by itself or because it was closed. Reported once for each stream.
-    pub fn broken(&mut self, now: Now, who: &Who, turn: u64) {
-        // Every process counts its turns from one, so the stream of the next one here may have the turn of one that was closed.
-        if let Entry::Occupied(mut closing) = self.closing.entry((Arc::clone(who), turn)) {
+    /// The stream of `process` from `attempt` has ended or was closed. Reported once for each stream.
+    pub fn broken(&mut self, now: Now, process: &ProcessKey, attempt: u64) {
+        // Every process counts its attempts from one, so a successor's stream may have the same number as a closed one.
+        if let Entry::Occupied(mut closing) = self.closing.entry((Arc::clone(process), attempt)) {
             *closing.get_mut() -= 1;
             if *closing.get() == 0 {
                 closing.remove();
             }
             return;
         }
-        if self.records.get(who).is_none_or(|record| record.turn != turn) || !self.stands_here(who) {
+        if self.records.get(process).is_none_or(|record| record.attempt != attempt) || !self.holds_stream(process) {
             return;
         }
-        self.move_to(who, Phase::Lost(Tries::new(now.mono)));
-        self.tell(who, |listing| {
+        self.move_to(process, Phase::Lost(ProbeState::new(now.mono)));
+        self.update_listing(process, |listing| {
             if !matches!(listing.status, Status::Unreachable { .. }) {
                 listing.status = Status::Suspected { since: now.wall, cause: Cause::Broken };
             }
         });
-        self.try_again(now, who, Duration::ZERO);
+        self.probe_again(now, process, Duration::ZERO);
     }
 }

@@ -12,12 +12,12 @@ use rpc::Target;
 use telemetry::Cx;
 
 use super::{ConfigDocument, Instance};
-use crate::core::Said;
+use crate::core::StatementBatch;
 use crate::wire as convert;
 
-/// How long the head of an answer may take.
+/// Timeout for the response headers.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
-/// How long to wait before another instance is called again, first and at most.
+/// The initial and the maximum backoff before another instance is called again.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How often to check whether the host of another instance is heard.
@@ -25,7 +25,7 @@ const WATCH_EVERY: Duration = Duration::from_millis(500);
 /// How often to check whether another instance has called by now.
 const LOOK_FOR_LINK_EVERY: Duration = Duration::from_secs(60);
 /// An instance that was not heard for this long counts as gone.
-const DEAF_AFTER: Duration = Duration::from_millis(1500);
+const LOST_AFTER: Duration = Duration::from_millis(1500);
 /// How often, and how many times, an instance that starts looks for its own session.
 const OWN_LOOK_EVERY: Duration = Duration::from_millis(20);
 const OWN_LOOKS: u32 = 10;
@@ -53,10 +53,10 @@ impl Instance {
     fn instances(&self) -> Vec<Target> {
         let listed: Vec<Target> = {
             let inside = self.inside.lock();
-            let others = inside.core.instances().filter(|listing| listing.who != self.options.own);
+            let others = inside.core.instances().filter(|listing| listing.identity != self.options.own);
             others.filter(|listing| !listing.status.is_final()).filter_map(|listing| listing.target()).collect()
         };
-        // An instance that has moved knows the addresses of the others, but they do not know its own: it calls first.
+        // An instance with a new address knows the others' addresses, but they do not know its own, so it calls first.
         let callers: Vec<Target> = self.inside.lock().callers.values().cloned().collect();
         // A target with a name is better than an address alone.
         let mut by_endpoint: BTreeMap<String, Target> = BTreeMap::new();
@@ -66,7 +66,7 @@ impl Instance {
         by_endpoint.into_values().filter(|target| !target.endpoint.is_empty()).collect()
     }
 
-    /// Follows one instance until it turns out to be this one, or is not named any more.
+    /// Follows one instance until it proves to be this one, or is no longer listed.
     async fn follow_one(self: &Arc<Self>, target: Target) {
         let mut pause = PAUSE_FIRST;
         let mut heard = Version::default();
@@ -87,7 +87,7 @@ impl Instance {
                 }
             }
             if let Some(name) = &name {
-                self.with(|core, now| core.deaf_to(now, name));
+                self.with(|core, now| core.lose_instance(now, name));
             }
             let half = u64::try_from(pause.as_micros() / 2).unwrap_or(u64::MAX).max(1);
             self.world.sleep(pause / 2 + Duration::from_micros(self.world.random_below(half))).await;
@@ -112,23 +112,24 @@ impl Instance {
             let watched = name.clone();
             let gone = std::pin::pin!(self.unheard(watched));
             let message = std::pin::pin!(stream.message());
-            let told = match futures_util::future::select(message, gone).await {
+            let response = match futures_util::future::select(message, gone).await {
                 futures_util::future::Either::Left((message, _)) => message?,
                 futures_util::future::Either::Right(((), _)) => return Ok(false),
             };
-            let Some(told) = told else { return Ok(false) };
-            if told.instance == self.name {
+            let Some(response) = response else { return Ok(false) };
+            if response.instance == self.name {
                 return Ok(true);
             }
-            *name = Some(told.instance.clone());
-            if let Some(config) = told.config {
+            *name = Some(response.instance.clone());
+            if let Some(config) = response.config {
                 self.publish(ConfigDocument { revision: config.revision, document: config.document });
             }
-            statements.extend(told.statements.into_iter().filter_map(|said| convert::statement_of(cell, said)));
-            if !told.more {
-                let version = convert::version_of(told.version.as_ref());
-                let said = Said { whole: told.whole, version, statements: std::mem::take(&mut statements) };
-                self.with(|core, now| core.hear(now, &told.instance, said));
+            statements.extend(response.statements.into_iter().filter_map(|batch| convert::statement_of(cell, batch)));
+            if !response.more {
+                let version = convert::version_of(response.version.as_ref());
+                let batch =
+                    StatementBatch { whole: response.whole, version, statements: std::mem::take(&mut statements) };
+                self.with(|core, now| core.apply_statements(now, &response.instance, batch));
                 *heard = version;
             }
         }
@@ -157,7 +158,7 @@ impl Instance {
                 self.world.sleep(LOOK_FOR_LINK_EVERY).await;
                 continue;
             };
-            if ago > DEAF_AFTER {
+            if ago > LOST_AFTER {
                 return;
             }
             self.world.sleep(WATCH_EVERY).await;

@@ -12,87 +12,88 @@ use rpc::{Link, Target, link_of, peer_of};
 use tokio::sync::Notify;
 use tonic::{Request, Response, Status};
 
-use super::stream::{Sending, Watching};
+use super::stream::{SessionSender, WatchSender};
 use super::{ConfigDocument, Instance};
-use crate::core::{Attend, Lock, Told, Wanted, Who};
+use crate::core::{Lock, ProcessKey, Report, SessionRequest, WatchFilter};
 use crate::wire as convert;
 
 /// The service of an instance.
 pub struct Service(pub(super) Arc<Instance>);
 
-type Streamed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The length of a secret.
 const SECRET_BYTES: usize = 16;
 
-fn no(reason: impl std::fmt::Display) -> Status {
+fn rejected(reason: impl std::fmt::Display) -> Status {
     rpc::Error::no(reason).into()
 }
 
 /// The stored form of a secret: it does not permit a reader to resume the session.
 fn lock(secret: &[u8]) -> Result<Lock, Status> {
     if secret.len() != SECRET_BYTES {
-        return Err(no(format!("the secret of a session has {SECRET_BYTES} bytes")));
+        return Err(rejected(format!("the secret of a session has {SECRET_BYTES} bytes")));
     }
     let digest = ring::digest::digest(&ring::digest::SHA256, secret);
-    digest.as_ref().try_into().map_err(|_| Status::internal("a digest is not as long as digests are"))
+    digest.as_ref().try_into().map_err(|_| Status::internal("the digest has an unexpected length"))
 }
 
-/// Which processes one with the role `own` may hear about: a node only hears about control processes that it needs, and about
-/// no other node.
-fn permitted(own: Role, watch: &[String]) -> Wanted {
+/// The processes that one with the role `own` may watch: a node sees only control processes, and no other node.
+fn permitted(own: Role, watch: &[String]) -> WatchFilter {
     match (convert::wanted_of(watch), own) {
-        (Wanted::All, Role::Agent) => Wanted::Roles(Role::PARTS.into()),
-        (Wanted::Roles(mut roles), Role::Agent) => {
+        (WatchFilter::All, Role::Agent) => WatchFilter::Roles(Role::PARTS.into()),
+        (WatchFilter::Roles(mut roles), Role::Agent) => {
             roles.retain(|role| Role::PARTS.contains(role));
-            Wanted::Roles(roles)
+            WatchFilter::Roles(roles)
         }
         (wanted, _) => wanted,
     }
 }
 
-fn who(peer: &Identity) -> Who {
+fn process(peer: &Identity) -> ProcessKey {
     Arc::new((peer.role, peer.name.clone()))
 }
 
 #[async_trait::async_trait]
 impl LivenessService for Service {
-    type AttendStream = Streamed<wire::AttendResponse>;
-    type WatchStream = Streamed<wire::WatchResponse>;
-    type ExchangeStream = Streamed<wire::ExchangeResponse>;
+    type AttendStream = ResponseStream<wire::AttendResponse>;
+    type WatchStream = ResponseStream<wire::WatchResponse>;
+    type ExchangeStream = ResponseStream<wire::ExchangeResponse>;
 
     async fn attend(&self, request: Request<wire::AttendRequest>) -> Result<Response<Self::AttendStream>, Status> {
         let (peer, link) = (peer_of(&request)?, link_of(&request));
-        let told = request.into_inner();
-        let listing = convert::listing_of(peer, told.facts.unwrap_or_default()).map_err(no)?;
-        let attend = Attend {
+        let message = request.into_inner();
+        let listing = convert::listing_of(peer, message.facts.unwrap_or_default()).map_err(rejected)?;
+        let session_request = SessionRequest {
             listing,
-            lock: lock(&told.secret)?,
-            session: told.session,
-            turn: told.turn,
-            change: told.turn << 32,
+            lock: lock(&message.secret)?,
+            session: message.session,
+            attempt: message.attempt,
+            change: message.attempt << 32,
         };
-        let wanted = (!told.watch.is_empty()).then(|| permitted(attend.listing.who.role, &told.watch));
-        let seen = convert::version_of(told.seen.as_ref());
-        let sending = Sending::begin(&self.0, attend, wanted, seen, told.config, link).map_err(no)?;
-        let said = stream::unfold(sending, |mut sending| async move {
-            let said = sending.next().await?;
-            Some((Ok(wire::AttendResponse { said: Some(said) }), sending))
+        let wanted =
+            (!message.watch.is_empty()).then(|| permitted(session_request.listing.identity.role, &message.watch));
+        let seen = convert::version_of(message.seen.as_ref());
+        let sending =
+            SessionSender::begin(&self.0, session_request, wanted, seen, message.config, link).map_err(rejected)?;
+        let outgoing = stream::unfold(sending, |mut sending| async move {
+            let outgoing = sending.next().await?;
+            Some((Ok(wire::AttendResponse { payload: Some(outgoing) }), sending))
         });
-        Ok(Response::new(Box::pin(said)))
+        Ok(Response::new(Box::pin(outgoing)))
     }
 
     async fn tell(&self, request: Request<wire::TellRequest>) -> Result<Response<wire::TellResponse>, Status> {
         let peer = peer_of(&request)?;
-        let told = request.into_inner();
-        let tried = convert::tried_of(told.tried());
-        let facts = match told.facts {
-            Some(facts) => Some((convert::listing_of(peer.clone(), facts).map_err(no)?, told.change)),
+        let message = request.into_inner();
+        let tried = convert::tried_of(message.tried());
+        let facts = match message.facts {
+            Some(facts) => Some((convert::listing_of(peer.clone(), facts).map_err(rejected)?, message.change)),
             None => None,
         };
-        let asked = told.answers.filter(|number| !self.0.answered(&peer.to_string(), *number, tried));
-        let (who, lock, told) = (who(&peer), lock(&told.secret)?, Told { facts, answers: asked });
-        if self.0.with(|core, now| core.told(now, &who, &lock, told)) {
+        let asked = message.answers.filter(|number| !self.0.answered(&peer.to_string(), *number, tried));
+        let (process, lock, message) = (process(&peer), lock(&message.secret)?, Report { facts, answers: asked });
+        if self.0.with(|core, now| core.handle_report(now, &process, &lock, message)) {
             Ok(Response::new(wire::TellResponse {}))
         } else {
             Err(rpc::Error::not_now("this liveness instance does not know that session").into())
@@ -100,16 +101,16 @@ impl LivenessService for Service {
     }
 
     async fn leave(&self, request: Request<wire::LeaveRequest>) -> Result<Response<wire::LeaveResponse>, Status> {
-        let who = who(&peer_of(&request)?);
+        let process = process(&peer_of(&request)?);
         let lock = lock(&request.into_inner().secret)?;
-        self.0.with(|core, now| core.leave(now, &who, &lock));
+        self.0.with(|core, now| core.leave(now, &process, &lock));
         Ok(Response::new(wire::LeaveResponse {}))
     }
 
     async fn watch(&self, request: Request<wire::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let told = request.into_inner();
-        let wanted = if told.roles.is_empty() { Wanted::All } else { convert::wanted_of(&told.roles) };
-        let watching = Watching::begin(&self.0, wanted, convert::version_of(told.seen.as_ref()));
+        let message = request.into_inner();
+        let wanted = if message.roles.is_empty() { WatchFilter::All } else { convert::wanted_of(&message.roles) };
+        let watching = WatchSender::begin(&self.0, wanted, convert::version_of(message.seen.as_ref()));
         let names = stream::unfold(watching, |mut watching| async move {
             let names = watching.next().await;
             Some((Ok(wire::WatchResponse { names: Some(names) }), watching))
@@ -122,24 +123,24 @@ impl LivenessService for Service {
         request: Request<wire::ExchangeRequest>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let (peer, link) = (peer_of(&request)?, link_of(&request));
-        let told = request.into_inner();
-        let heard = convert::version_of(told.heard.as_ref());
+        let message = request.into_inner();
+        let heard = convert::version_of(message.heard.as_ref());
         let wake = Arc::new(Notify::new());
-        let from = (who(&peer), link.clone());
+        let from = (process(&peer), link.clone());
         let watcher = {
             let mut inside = self.0.inside.lock();
             if let Some(link) = link {
                 inside.incoming.insert(peer.to_string(), link);
             }
-            let number = inside.watchers.add(&Wanted::All, &wake);
-            if !told.endpoint.is_empty() {
-                let caller = Target { role: peer.role, name: peer.name, endpoint: told.endpoint };
+            let number = inside.watchers.add(&WatchFilter::All, &wake);
+            if !message.endpoint.is_empty() {
+                let caller = Target { role: peer.role, name: peer.name, endpoint: message.endpoint };
                 inside.callers.insert(number, caller);
             }
             number
         };
         self.0.follow.notify_one();
-        let telling = Telling {
+        let sender = ExchangeSender {
             instance: Arc::clone(&self.0),
             from,
             watcher,
@@ -149,11 +150,11 @@ impl LivenessService for Service {
             first: true,
             queue: Vec::new(),
         };
-        let said = stream::unfold(telling, |mut telling| async move {
-            let said = telling.next().await;
-            Some((Ok(said), telling))
+        let outgoing = stream::unfold(sender, |mut sender| async move {
+            let outgoing = sender.next().await;
+            Some((Ok(outgoing), sender))
         });
-        Ok(Response::new(Box::pin(said)))
+        Ok(Response::new(Box::pin(outgoing)))
     }
 
     async fn reach(&self, request: Request<wire::ReachRequest>) -> Result<Response<wire::ReachResponse>, Status> {
@@ -170,11 +171,11 @@ impl LivenessService for Service {
     }
 }
 
-/// What is sent to another instance.
-struct Telling {
+/// The sending side of an exchange with another instance.
+struct ExchangeSender {
     instance: Arc<Instance>,
     /// The instance that receives it, and over which connection.
-    from: (Who, Option<Link>),
+    from: (ProcessKey, Option<Link>),
     watcher: u64,
     wake: Arc<Notify>,
     heard: Version,
@@ -184,24 +185,24 @@ struct Telling {
     queue: Vec<wire::ExchangeResponse>,
 }
 
-impl Telling {
+impl ExchangeSender {
     async fn next(&mut self) -> wire::ExchangeResponse {
         loop {
             if let Some(message) = self.queue.pop() {
                 return message;
             }
-            let (said, config) = {
+            let (batch, config) = {
                 let inside = self.instance.inside.lock();
                 let config = (inside.config.revision > self.config).then(|| inside.config.clone());
-                (inside.core.say(self.heard), config)
+                (inside.core.statements_since(self.heard), config)
             };
-            self.heard = said.version;
-            // The first message is sent even without statements: it tells the other which instance this is.
-            if !std::mem::take(&mut self.first) && said.statements.is_empty() && !said.whole && config.is_none() {
+            self.heard = batch.version;
+            // The first message is sent even without statements: it identifies this instance.
+            if !std::mem::take(&mut self.first) && batch.statements.is_empty() && !batch.whole && config.is_none() {
                 self.wake.notified().await;
                 continue;
             }
-            let mut messages = convert::said(&self.instance.name, &said);
+            let mut messages = convert::exchange_messages(&self.instance.name, &batch);
             if let (Some(config), Some(last)) = (config, messages.last_mut()) {
                 self.config = config.revision;
                 last.config = Some(wire::Config { revision: config.revision, document: config.document });
@@ -212,15 +213,15 @@ impl Telling {
     }
 }
 
-impl Drop for Telling {
+impl Drop for ExchangeSender {
     fn drop(&mut self) {
         let mut inside = self.instance.inside.lock();
         inside.watchers.remove(self.watcher);
         inside.callers.remove(&self.watcher);
         drop(inside);
-        let (who, link) = &self.from;
+        let (process, link) = &self.from;
         if link.as_ref().is_some_and(Link::is_refused) {
-            self.instance.with(|core, now| core.expel(now, who));
+            self.instance.with(|core, now| core.expel(now, process));
         }
     }
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use names::Version;
 use parking_lot::Mutex;
 use proto::liveness::v1 as wire;
-use proto::liveness::v1::attend_response::Said;
+use proto::liveness::v1::attend_response::Payload;
 use rpc::Link;
 use tokio::sync::Notify;
 
 use super::Instance;
-use crate::core::{Attend, Refusal, Wanted, Who};
+use crate::core::{ProcessKey, Refusal, SessionRequest, WatchFilter};
 use crate::wire as convert;
 
 /// Questions that wait to be sent: a process that does not read gets no more of them.
@@ -19,7 +19,7 @@ const QUESTIONS_MAX: usize = 16;
 
 /// The instance's end of a session's stream.
 pub(super) struct Stream {
-    pub(super) turn: u64,
+    pub(super) attempt: u64,
     /// The connection under it; `None` within a process.
     pub(super) link: Option<Link>,
     wake: Arc<Notify>,
@@ -54,43 +54,43 @@ impl Stream {
     }
 }
 
-/// What is sent over the stream of one session: first the admission, if it has to be waited for; then all news.
-pub(super) struct Sending {
+/// The sending side of one session's stream: first the admission, which may have to wait; then all news.
+pub(super) struct SessionSender {
     instance: Arc<Instance>,
-    who: Who,
-    attend: Attend,
-    wanted: Option<Wanted>,
+    process: ProcessKey,
+    request: SessionRequest,
+    wanted: Option<WatchFilter>,
     stream: Arc<Stream>,
     watcher: u64,
     admitted: bool,
     seen: Version,
     config: u64,
-    queue: VecDeque<Said>,
+    queue: VecDeque<Payload>,
     ended: bool,
 }
 
-impl Sending {
-    /// A session that begins, unless it is refused for good.
+impl SessionSender {
+    /// Begins a session, unless it is refused permanently.
     pub(super) fn begin(
         instance: &Arc<Instance>,
-        attend: Attend,
-        wanted: Option<Wanted>,
+        request: SessionRequest,
+        wanted: Option<WatchFilter>,
         seen: Version,
         config: u64,
         link: Option<Link>,
-    ) -> Result<Sending, Refusal> {
-        let who: Who = Arc::new((attend.listing.who.role, attend.listing.who.name.clone()));
+    ) -> Result<SessionSender, Refusal> {
+        let process: ProcessKey = Arc::new((request.listing.identity.role, request.listing.identity.name.clone()));
         let wake = Arc::new(Notify::new());
-        let stream = Stream { turn: attend.turn, link, wake: Arc::clone(&wake), todo: Mutex::default() };
+        let stream = Stream { attempt: request.attempt, link, wake: Arc::clone(&wake), todo: Mutex::default() };
         let watcher = {
             let mut inside = instance.inside.lock();
-            let nobody = Wanted::Roles(Default::default());
-            inside.watchers.add_for(&who, wanted.as_ref().unwrap_or(&nobody), &wake)
+            let no_roles = WatchFilter::Roles(Default::default());
+            inside.watchers.add_for(&process, wanted.as_ref().unwrap_or(&no_roles), &wake)
         };
-        let mut sending = Sending {
+        let mut sender = SessionSender {
             instance: Arc::clone(instance),
-            who,
-            attend,
+            process,
+            request,
             wanted,
             stream: Arc::new(stream),
             watcher,
@@ -100,29 +100,29 @@ impl Sending {
             queue: VecDeque::new(),
             ended: false,
         };
-        match sending.admit() {
+        match sender.admit() {
             Ok(()) => {}
             // Until then, the process gets news about others.
             Err(refusal @ Refusal::InUse { .. }) => {
                 tracing::warn!(
-                    who = %sending.attend.listing.who, reason = %refusal,
+                    who = %sender.request.listing.identity, reason = %refusal,
                     "a process has to wait, because its name is in use"
                 );
-                sending.queue.push_back(Said::Waiting(wire::Waiting { reason: refusal.to_string() }));
+                sender.queue.push_back(Payload::Waiting(wire::SessionPending { reason: refusal.to_string() }));
             }
-            Err(Refusal::Over(how)) => sending.end(true, &format!("this session has ended: {how}")),
-            Err(refusal @ (Refusal::NotItsRole { .. } | Refusal::Overtaken)) => return Err(refusal),
+            Err(Refusal::Over(how)) => sender.end(true, &format!("this session has ended: {how}")),
+            Err(refusal @ (Refusal::NotItsRole { .. } | Refusal::Superseded)) => return Err(refusal),
         }
-        Ok(sending)
+        Ok(sender)
     }
 
     fn admit(&mut self) -> Result<(), Refusal> {
-        let (instance, attend) = (Arc::clone(&self.instance), &self.attend);
-        let admitted = instance.with(|core, now| core.attend(now, attend))?;
-        instance.inside.lock().streams.insert(Arc::clone(&self.who), Arc::clone(&self.stream));
+        let (instance, request) = (Arc::clone(&self.instance), &self.request);
+        let admitted = instance.with(|core, now| core.open_session(now, request))?;
+        instance.inside.lock().streams.insert(Arc::clone(&self.process), Arc::clone(&self.stream));
         self.admitted = true;
         let micros = |span: std::time::Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
-        self.queue.push_back(Said::Welcome(wire::Welcome {
+        self.queue.push_back(Payload::Welcome(wire::Welcome {
             instance: instance.name.clone(),
             session: admitted.session,
             spread_us: micros(instance.spread()),
@@ -133,15 +133,15 @@ impl Sending {
     }
 
     fn end(&mut self, over: bool, reason: &str) {
-        self.queue.push_back(Said::Ended(wire::Ended { over, reason: reason.to_owned() }));
+        self.queue.push_back(Payload::Ended(wire::SessionEnded { over, reason: reason.to_owned() }));
         self.ended = true;
     }
 
     /// The next message; `None` when the stream has ended.
-    pub(super) async fn next(&mut self) -> Option<Said> {
+    pub(super) async fn next(&mut self) -> Option<Payload> {
         loop {
-            if let Some(said) = self.queue.pop_front() {
-                return Some(said);
+            if let Some(payload) = self.queue.pop_front() {
+                return Some(payload);
             }
             if self.ended {
                 return None;
@@ -172,18 +172,19 @@ impl Sending {
             let new = news.whole || !news.changes.is_empty();
             self.seen = if new { news.version } else { self.seen };
             if new {
-                self.queue.extend(convert::names(news).into_iter().map(Said::Names));
+                self.queue.extend(convert::names(news).into_iter().map(Payload::Names));
             }
         }
         if let Some(config) = config {
             self.config = config.revision;
-            self.queue.push_back(Said::Config(wire::Config { revision: config.revision, document: config.document }));
+            self.queue
+                .push_back(Payload::Config(wire::Config { revision: config.revision, document: config.document }));
         }
         let todo = std::mem::take(&mut *self.stream.todo.lock());
         let questions = todo.questions.into_iter().map(|(number, endpoint)| wire::Question { number, endpoint });
-        self.queue.extend(questions.map(Said::Question));
+        self.queue.extend(questions.map(Payload::Question));
         if todo.nudge {
-            self.queue.push_back(Said::Nudge(wire::Nudge {}));
+            self.queue.push_back(Payload::Nudge(wire::Nudge {}));
         }
         if todo.closed {
             self.end(false, "this liveness instance does not hold the session any more");
@@ -191,41 +192,41 @@ impl Sending {
     }
 }
 
-impl Drop for Sending {
+impl Drop for SessionSender {
     fn drop(&mut self) {
         let mut inside = self.instance.inside.lock();
-        inside.watchers.remove_for(&self.who, self.watcher);
-        let own = inside.streams.get(&self.who).is_some_and(|there| Arc::ptr_eq(there, &self.stream));
+        inside.watchers.remove_for(&self.process, self.watcher);
+        let own = inside.streams.get(&self.process).is_some_and(|current| Arc::ptr_eq(current, &self.stream));
         if own {
-            inside.streams.remove(&self.who);
+            inside.streams.remove(&self.process);
         }
         drop(inside);
         if self.admitted {
-            let (who, turn) = (Arc::clone(&self.who), self.stream.turn);
+            let (process, attempt) = (Arc::clone(&self.process), self.stream.attempt);
             let refused = self.stream.link.as_ref().is_some_and(rpc::Link::is_refused);
             self.instance.with(|core, now| match refused {
-                true => core.removed(now, &who, turn),
-                false => core.broken(now, &who, turn),
+                true => core.removed(now, &process, attempt),
+                false => core.broken(now, &process, attempt),
             });
         }
     }
 }
 
-/// What is sent to a process that has no session and only wants the list of processes.
-pub(super) struct Watching {
+/// The sending side of a watch, for a process without a session.
+pub(super) struct WatchSender {
     instance: Arc<Instance>,
-    wanted: Wanted,
+    wanted: WatchFilter,
     watcher: u64,
     wake: Arc<Notify>,
     seen: Version,
     queue: VecDeque<wire::Names>,
 }
 
-impl Watching {
-    pub(super) fn begin(instance: &Arc<Instance>, wanted: Wanted, seen: Version) -> Watching {
+impl WatchSender {
+    pub(super) fn begin(instance: &Arc<Instance>, wanted: WatchFilter, seen: Version) -> WatchSender {
         let wake = Arc::new(Notify::new());
         let watcher = instance.inside.lock().watchers.add(&wanted, &wake);
-        Watching { instance: Arc::clone(instance), wanted, watcher, wake, seen, queue: VecDeque::new() }
+        WatchSender { instance: Arc::clone(instance), wanted, watcher, wake, seen, queue: VecDeque::new() }
     }
 
     pub(super) async fn next(&mut self) -> wire::Names {
@@ -244,7 +245,7 @@ impl Watching {
     }
 }
 
-impl Drop for Watching {
+impl Drop for WatchSender {
     fn drop(&mut self) {
         self.instance.inside.lock().watchers.remove(self.watcher);
     }

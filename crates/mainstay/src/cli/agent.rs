@@ -5,17 +5,17 @@ use tokio::io::AsyncReadExt;
 use world::os::OsHost;
 
 use super::args::Agent;
-use super::service::{ready, wait_for_end};
+use super::service::{ready, wait_for_shutdown};
 use crate::home::{Home, make_dir};
 use crate::process::agents::{self, Plan};
 use crate::process::logs;
 
-/// Runs them until SIGTERM or SIGINT, and if that was asked for until standard input ends.
+/// Runs the agents until SIGTERM or SIGINT or, if requested, until standard input closes.
 pub fn run(args: &Agent) -> anyhow::Result<()> {
     let logs = logs::start();
     let home = Home::open(&args.home)?;
     home.prepare()?;
-    let dir = home.path("agents").join(args.nodes.first().context("no node is named")?);
+    let dir = home.path("agents").join(args.nodes.first().context("no node is specified")?);
     make_dir(&dir)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -47,13 +47,13 @@ pub fn run(args: &Agent) -> anyhow::Result<()> {
         };
         tokio::select! {
             () = input => {}
-            ended = wait_for_end() => ended?,
-            error = running.failed() => bail!("the agent's log failed ({error}); the process ends, start it again"),
+            ended = wait_for_shutdown() => ended?,
+            error = running.failed() => bail!("the agent's log failed ({error}); the process exits, start it again"),
         }
         running.stop().await;
         anyhow::Ok(())
     })?;
-    // Whatever is under way is in the log: there is nothing to wait for.
+    // All operations in progress are in the log, so there is nothing to wait for.
     runtime.shutdown_background();
     Ok(())
 }

@@ -18,13 +18,13 @@ use proto::operator::v1 as wire;
 
 use super::question::{ConfigQuestion, MembersQuestion, Question};
 use crate::home::{DriverKind, INSTALLED, StoredAt};
-use crate::process::options::{EventOptions, Part, Processors, TelemetryOptions};
+use crate::process::options::{CpuOptions, EventOptions, MachineShare, TelemetryOptions};
 
 pub use infrastructure::{
     Backup, BackupCommand, Bus, BusCommand, Quorum, QuorumCommand, Restore, StoreArgs, StoreCommand,
 };
 pub use joining::{Init, JoinArgs, Token};
-pub use maintenance::{Emptying, Maintenance};
+pub use maintenance::{DrainArgs, Maintenance};
 pub use placements::{Replay, Sched, SchedCommand, WhatIf, Why, WhyNot};
 pub use reach::Explain;
 pub use reservations::Reservations;
@@ -32,7 +32,7 @@ pub use upgrade::{Upgrade, UpgradeCommand};
 
 /// A private cloud in one binary.
 #[derive(Debug, Parser)]
-// The last one counts: units give options, and their operators may give them again.
+// The last occurrence of an option wins, so operators can override the options of systemd units.
 #[command(version = crate::process::RELEASE, about, max_term_width = 100, args_override_self = true)]
 pub struct Args {
     /// The file with the unlock key, which decrypts the cell's keys [default: the systemd credential mainstay-unlock, or
@@ -61,13 +61,13 @@ pub enum Command {
     Agent(Agent),
     /// Stop the cell on this machine: its processes, guests and networks. Stored data is kept.
     Down(Down),
-    /// Show processes, their health, and what to do about troubles.
-    Status(Ask),
+    /// Show processes, their health, and how to fix problems.
+    Status(ClientArgs),
     /// Log in to the console in a browser, as an operator.
     Console(Console),
     /// Show operations that are running or stuck, and retry them.
     #[command(visible_alias = "operation")]
-    Work(Work),
+    Work(Operation),
     /// List, drain and fence nodes, and remove hosts from the cell.
     Node(Nodes),
     /// Show the progress of an upgrade, and finish it.
@@ -76,7 +76,7 @@ pub enum Command {
     Reservation(Reservations),
     /// Explain where a server or a volume is, and why.
     Why(Why),
-    /// Explain whether a node could take a server now, and if not, why.
+    /// Explain whether a node could host a server now, and if not, why.
     WhyNot(WhyNot),
     /// Explain whether one server reaches another over its networks, and which rule, router or host decides.
     Explain(Explain),
@@ -104,7 +104,7 @@ pub enum Command {
     Backup(Backup),
     /// Restore a cell from a backup. Later changes are lost, but nodes keep their guests.
     Restore(Restore),
-    /// Move a stopped cell to another store.
+    /// Migrate a stopped cell to another store.
     Store(StoreArgs),
     /// Print a completion script for a shell.
     Completion {
@@ -133,17 +133,17 @@ pub struct Dev {
     /// The address of the public API.
     #[arg(long)]
     pub listen: Option<SocketAddr>,
-    /// How guests are run. Set at the first start and kept.
+    /// How guests are run. Set at the first start and stored.
     #[arg(long)]
     pub driver: Option<DriverKind>,
     /// Number of nodes. With real guests they share this machine equally.
     #[arg(long)]
     pub nodes: Option<u32>,
-    /// The cell's store: `embedded` (the default) or `etcd:URL,URL`. Set at the first start and kept.
+    /// The cell's store: `embedded` (the default) or `etcd:URL,URL`. Set at the first start and stored.
     #[arg(long)]
     pub store: Option<StoredAt>,
-    /// Restart guests after a reboot of the machine if they were running before. `=false` leaves them off (the default). The
-    /// setting is kept.
+    /// Restart guests after a reboot of the machine if they were running before. `=false` leaves them off (the
+    /// default). The setting is stored.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub resume_guests_after_boot: Option<bool>,
     /// An address for DNS queries about the cell's processes, over UDP and TCP. May be repeated.
@@ -158,7 +158,7 @@ pub struct Dev {
     pub events: EventOptions,
 }
 
-/// Where Linux says which boot this is.
+/// The file with Linux's boot id.
 const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Debug, clap::Args)]
@@ -186,7 +186,7 @@ pub struct Serve {
     #[arg(long, value_parser = public_url)]
     pub public_url: Option<String>,
     #[command(flatten)]
-    pub found: Found,
+    pub found: BootstrapArgs,
     /// The availability zone of this process. Calls prefer processes in their own zone.
     #[arg(long, default_value = "")]
     pub zone: String,
@@ -199,7 +199,7 @@ pub struct Serve {
     pub events: EventOptions,
 }
 
-/// An address under which others are told to call this process.
+/// Parses the address that this process advertises to others.
 fn own_address(text: &str) -> Result<SocketAddr, String> {
     let address: SocketAddr = text.parse().map_err(|_| format!("{text:?} is not of the form ADDRESS:PORT"))?;
     if address.ip().is_unspecified() {
@@ -208,7 +208,7 @@ fn own_address(text: &str) -> Result<SocketAddr, String> {
     Ok(address)
 }
 
-/// An URL without a path.
+/// Parses a URL without a path.
 fn public_url(text: &str) -> Result<String, String> {
     let url = text.trim_end_matches('/');
     let rest = url.strip_prefix("https://").filter(|rest| !rest.is_empty() && !rest.contains('/'));
@@ -217,7 +217,7 @@ fn public_url(text: &str) -> Result<String, String> {
 
 /// How to find the cell.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Found {
+pub struct BootstrapArgs {
     /// Addresses of liveness processes, in addition to those in the home's bootstrap.json. One that answers is enough.
     #[arg(long, env = "MAINSTAY_BOOTSTRAP", value_delimiter = ',', value_name = "ADDRESS:PORT")]
     pub bootstrap: Vec<SocketAddr>,
@@ -235,7 +235,7 @@ pub struct Agent {
     #[arg(long)]
     pub driver: DriverKind,
     #[command(flatten)]
-    pub found: Found,
+    pub found: BootstrapArgs,
     /// The machine of these nodes. Agents that share a machine give the same name [default: each node is its own machine].
     #[arg(long)]
     pub machine: Option<String>,
@@ -253,9 +253,9 @@ pub struct Agent {
     #[arg(long)]
     pub until_input_ends: bool,
     #[command(flatten)]
-    pub part: Part,
+    pub part: MachineShare,
     #[command(flatten)]
-    pub processors: Processors,
+    pub processors: CpuOptions,
     #[command(flatten)]
     pub telemetry: TelemetryOptions,
 }
@@ -275,8 +275,8 @@ pub struct Down {
     /// Also delete the home, with all stored data.
     #[arg(long)]
     pub purge: bool,
-    /// Only shut down the guests, in parallel, and end those that still run after this time. For the shutdown of a host, after
-    /// its agent has stopped.
+    /// Only shut down the guests, in parallel, and kill those still running after this time. For the shutdown of a
+    /// host, after its agent has stopped.
     #[arg(long, value_name = "SECONDS", conflicts_with = "purge")]
     pub guests_within: Option<u64>,
 }
@@ -284,14 +284,14 @@ pub struct Down {
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// A table for people.
+    /// A human-readable table.
     Table,
-    /// JSON for programs.
+    /// Machine-readable JSON.
     Json,
 }
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Ask {
+pub struct ClientArgs {
     /// The cell's home directory.
     #[arg(long, env = "MAINSTAY_HOME", global = true)]
     pub home: Option<PathBuf>,
@@ -303,27 +303,27 @@ pub struct Ask {
 #[derive(Debug, clap::Args)]
 pub struct Console {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub command: ConsoleCommand,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum ConsoleCommand {
-    /// Print an address that logs one browser in. It is good once, for a minute.
+    /// Print a login URL for one browser. It is single-use and valid for a minute.
     Login,
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Work {
+pub struct Operation {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
-    pub question: WorkQuestion,
+    pub question: OperationQuestion,
 }
 
 #[derive(Debug, Subcommand)]
-pub enum WorkQuestion {
+pub enum OperationQuestion {
     /// List operations in progress.
     List,
     /// Show an operation and its journal.
@@ -338,12 +338,12 @@ pub enum WorkQuestion {
     },
 }
 
-impl From<WorkQuestion> for Question {
-    fn from(question: WorkQuestion) -> Question {
+impl From<OperationQuestion> for Question {
+    fn from(question: OperationQuestion) -> Question {
         match question {
-            WorkQuestion::List => Question::Works,
-            WorkQuestion::Show { operation } => Question::Work(operation),
-            WorkQuestion::Retry { operation } => Question::Retry(operation),
+            OperationQuestion::List => Question::Operations,
+            OperationQuestion::Show { operation } => Question::Operation(operation),
+            OperationQuestion::Retry { operation } => Question::Retry(operation),
         }
     }
 }
@@ -351,7 +351,7 @@ impl From<WorkQuestion> for Question {
 #[derive(Debug, clap::Args)]
 pub struct Nodes {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub command: NodesCommand,
 }
@@ -400,7 +400,7 @@ impl From<NodesQuestion> for Question {
 #[derive(Debug, clap::Args)]
 pub struct Names {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub question: NamesCommand,
 }
@@ -429,7 +429,7 @@ pub enum NamesCommand {
 #[derive(Debug, clap::Args)]
 pub struct Events {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub question: EventsCommand,
 }
@@ -447,7 +447,7 @@ pub enum EventsCommand {
 #[derive(Debug, clap::Args)]
 pub struct Keys {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub question: KeysQuestion,
 }
@@ -473,7 +473,7 @@ impl From<KeysQuestion> for Question {
 #[derive(Debug, clap::Args)]
 pub struct Config {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub question: ConfigCommand,
 }
@@ -505,7 +505,7 @@ pub enum ConfigCommand {
         #[command(flatten)]
         scope: Scope,
     },
-    /// Show who changed what and when, the newest first.
+    /// Show the history of changes with author and time, newest first.
     History {
         /// The key [default: all].
         key: Option<String>,
@@ -531,7 +531,7 @@ pub enum ConfigCommand {
     },
 }
 
-/// Where a key is set: at most one of these; none: for the whole cell.
+/// The scope of a key: at most one of these; by default the whole cell.
 #[derive(Debug, clap::Args)]
 #[group(multiple = false)]
 pub struct Scope {
@@ -585,7 +585,7 @@ impl From<ConfigCommand> for Question {
 #[derive(Debug, clap::Args)]
 pub struct Audit {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     /// The same as `--output json`.
     #[arg(long)]
     pub json: bool,
@@ -600,7 +600,7 @@ pub struct Audit {
 #[derive(Debug, clap::Args)]
 pub struct Trace {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     /// The server's name or id, or the id of a request (`req-…`).
     pub subject: String,
 }
@@ -614,7 +614,7 @@ mod tests {
         let words = ["mainstay", "serve", "--listen", "10.0.0.1:8774", "--listen", "10.0.0.1:443"];
         let listed = ["--nats", "one:4222", "--nats", "two:4222"];
         let args = Args::try_parse_from(words.into_iter().chain(listed)).expect("options may be repeated");
-        let Command::Serve(serve) = args.command else { panic!("it serves") };
+        let Command::Serve(serve) = args.command else { panic!("expected the serve command") };
         assert_eq!(serve.listen, "10.0.0.1:443".parse().ok());
         assert_eq!(serve.events.nats, ["one:4222", "two:4222"]);
     }

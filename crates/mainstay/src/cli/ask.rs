@@ -1,4 +1,4 @@
-//! The operator's commands: asked over RPC with the operator's certificate, answered as tables or JSON.
+//! Operator commands: sent over RPC with the operator's certificate, printed as tables or JSON.
 
 mod config;
 mod maintenance;
@@ -17,7 +17,7 @@ use proto::operator::v1::operator_service_client::OperatorServiceClient;
 use serde_json::{Value, json};
 use world::os::OsHost;
 
-use super::args::{Ask, Audit, Output};
+use super::args::{Audit, ClientArgs, Output};
 use super::client::{Operator, call_error, coordinator};
 use super::colours::Colours;
 use super::question::Question;
@@ -25,21 +25,21 @@ use super::stdout;
 use super::table;
 use crate::home::{self, Home};
 
-/// How long an answer is waited for.
+/// Timeout for a response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Asks and prints.
-pub fn run(ask: &Ask, question: Question) -> anyhow::Result<()> {
-    asked(ask, ask.output, question).map(drop)
+/// Sends the request and prints the response.
+pub fn run(ask: &ClientArgs, question: Question) -> anyhow::Result<()> {
+    send_and_print(ask, ask.output, question).map(drop)
 }
 
-/// Holds an audit and prints what it found; `true`: nothing, and every node was compared.
+/// Runs an audit and prints its findings. Returns `true` if there are none and every node was compared.
 pub fn audit(args: &Audit) -> anyhow::Result<bool> {
     let output = if args.json { Output::Json } else { args.ask.output };
     let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
     let verified = args.verify_data.then(|| verify::run(&home, args.rate, output)).transpose()?;
     let (text, mut value) = exchange(&home, Question::Audit)?;
-    let is_intact = verified.as_ref().is_none_or(verify::Verified::is_intact);
+    let is_intact = verified.as_ref().is_none_or(verify::VerifyReport::is_intact);
     if let Some(verified) = verified {
         value["verified"] = verified.to_json();
     }
@@ -52,13 +52,13 @@ pub fn audit(args: &Audit) -> anyhow::Result<bool> {
     Ok(is_intact && empty("findings") && empty("silent"))
 }
 
-/// Asks the cell of this home and prints nothing; the answer as a value.
+/// Sends the request to this home's cell and returns the response as JSON, without printing.
 pub fn value(home: &Home, question: Question) -> anyhow::Result<Value> {
     exchange(home, question).map(|(_, value)| value)
 }
 
-/// Asks and prints; the answer as a value.
-fn asked(ask: &Ask, output: Output, question: Question) -> anyhow::Result<Value> {
+/// Sends the request, prints the response and returns it as JSON.
+fn send_and_print(ask: &ClientArgs, output: Output, question: Question) -> anyhow::Result<Value> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
     let (text, value) = exchange(&home, question)?;
     let text = match output {
@@ -69,7 +69,7 @@ fn asked(ask: &Ask, output: Output, question: Question) -> anyhow::Result<Value>
     Ok(value)
 }
 
-/// Asks; the answer for people and as a value.
+/// Sends the request and returns the response as text and as JSON.
 pub(super) fn exchange(home: &Home, question: Question) -> anyhow::Result<(String, Value)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(answer(home, question, Colours::of_stdout()))
@@ -87,21 +87,21 @@ async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Re
             let status = client.get_status(wire::GetStatusRequest {}).await.map_err(failed)?.into_inner();
             (table::status(&status, world.wall(), colours), status_json(&status))
         }
-        Question::Works => {
-            let wire::ListWorkResponse { works, as_of_us } =
+        Question::Operations => {
+            let wire::ListWorkResponse { works: operations, as_of_us } =
                 client.list_work(wire::ListWorkRequest::default()).await.map_err(failed)?.into_inner();
             (
-                table::as_of(as_of_us, world.wall()) + &table::works(&works, colours),
-                Value::Array(works.iter().map(work_json).collect()),
+                table::as_of(as_of_us, world.wall()) + &table::operations(&operations, colours),
+                Value::Array(operations.iter().map(operation_json).collect()),
             )
         }
-        Question::Work(id) => {
+        Question::Operation(id) => {
             let shown = client.show_work(wire::ShowWorkRequest { id }).await.map_err(failed)?.into_inner();
-            (table::work(&shown), shown_json(&shown))
+            (table::operation(&shown), operation_detail_json(&shown))
         }
-        Question::Retry(wanted) => {
-            // It may be named by its server.
-            let shown = client.show_work(wire::ShowWorkRequest { id: wanted }).await.map_err(failed)?.into_inner();
+        Question::Retry(name_or_id) => {
+            // The operation may be identified by its server.
+            let shown = client.show_work(wire::ShowWorkRequest { id: name_or_id }).await.map_err(failed)?.into_inner();
             let id = shown.work.unwrap_or_default().id;
             client.retry_work(wire::RetryWorkRequest { id: id.clone(), own: false }).await.map_err(failed)?;
             (format!("retrying operation {id}\n"), json!({ "id": id }))
@@ -147,8 +147,8 @@ async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Re
             let trace = client.get_trace(request).await.map_err(failed)?.into_inner();
             if trace.spans.is_empty() && trace.actions.is_empty() {
                 bail!(
-                    "nothing is known of {subject}: no record and no recent span names it; give the name or id of a server, \
-                     or the id of a request, as in its header X-Openstack-Request-Id"
+                    "no record or recent span refers to {subject}; specify the name or id of a server, or a \
+                     request id from the header X-Openstack-Request-Id"
                 );
             }
             (waterfall::draw(&trace), trace_json(&trace))
@@ -180,22 +180,22 @@ fn status_json(status: &wire::GetStatusResponse) -> Value {
     })
 }
 
-fn work_json(work: &wire::Work) -> Value {
+fn operation_json(operation: &wire::Operation) -> Value {
     json!({
-        "id": work.id, "kind": work.kind, "subject": work.subject, "owner": work.owner, "epoch": work.epoch,
-        "accepted_us": work.accepted_us, "request_id": work.request_id, "step": work.step, "undoing": work.undoing,
-        "failures": work.failures, "error": work.error, "abort": work.abort, "waiting": work.waiting,
-        "taken_from": work.taken_from,
+        "id": operation.id, "kind": operation.kind, "subject": operation.subject, "owner": operation.owner, "epoch": operation.epoch,
+        "accepted_us": operation.accepted_us, "request_id": operation.request_id, "step": operation.step, "undoing": operation.undoing,
+        "failures": operation.failures, "error": operation.error, "abort": operation.abort, "waiting": operation.waiting,
+        "taken_from": operation.taken_from,
     })
 }
 
-fn shown_json(shown: &wire::ShowWorkResponse) -> Value {
+fn operation_detail_json(shown: &wire::ShowWorkResponse) -> Value {
     let line = |line: &wire::JournalLine| {
         json!({ "number": line.number, "event": line.event, "step": line.step, "at_us": line.at_us,
                 "epoch": line.epoch, "reason": line.reason })
     };
     let journal: Vec<Value> = shown.journal.iter().map(line).collect();
-    json!({ "work": shown.work.as_ref().map(work_json), "journal": journal })
+    json!({ "work": shown.work.as_ref().map(operation_json), "journal": journal })
 }
 
 fn audit_json(found: &wire::AuditResponse) -> Value {

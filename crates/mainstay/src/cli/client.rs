@@ -1,4 +1,4 @@
-//! Whom the operator's commands ask, and what can be done if that fails.
+//! Finds the process that operator commands call, and explains failed calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +27,13 @@ impl Operator {
         Ok(Operator { peers, ring: Ring::new(world, "operator/admin") })
     }
 
-    /// For calls that must be answered `within` this time from now.
+    /// A channel for calls that must complete `within` this time from now.
     pub fn channel(&self, target: &Target, within: Duration) -> Channel {
         self.peers.channel(target, &Cx::root(&self.ring, None, self.ring.world().now() + within))
     }
 }
 
-/// What an operator can do about a call that failed.
+/// Converts a failed call into an error that suggests a fix.
 pub fn call_error(target: &Target, status: tonic::Status) -> anyhow::Error {
     let answers = [
         Code::NotFound,
@@ -52,12 +52,12 @@ pub fn call_error(target: &Target, status: tonic::Status) -> anyhow::Error {
     anyhow::anyhow!("{target} at {} did not answer: {reason}; is the cell running?", target.endpoint)
 }
 
-/// A coordinator of this machine, or else any that takes calls.
+/// A coordinator on this machine, or else any that accepts calls.
 pub async fn coordinator(world: &World, home: &Home) -> anyhow::Result<Target> {
     process(world, home, Role::Coordinator).await
 }
 
-/// The same of any role.
+/// A process with `role` on this machine, or else any that accepts calls.
 pub async fn process(world: &World, home: &Home, role: Role) -> anyhow::Result<Target> {
     let here = home.processes().unwrap_or_default();
     if let Some(found) = here.into_iter().find(|process| [Role::Control, role].contains(&process.role)) {

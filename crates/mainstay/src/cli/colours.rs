@@ -1,4 +1,4 @@
-//! The colours of states, for people at a terminal: green, yellow or red. Nothing else is coloured.
+//! Terminal colours for states: green, yellow or red. Nothing else is coloured.
 
 use std::io::IsTerminal;
 
@@ -30,13 +30,13 @@ impl Colours {
     }
 }
 
-/// The colour of a state that some table shows: of a process, a node, an operation or a join token.
+/// The colour for the state of a process, a node, an operation or a join token.
 fn colour_of(state: &str) -> Option<AnsiColor> {
     match state {
         "up" | "alive" | "valid" => Some(AnsiColor::Green),
         "starting" | "not seen yet" | "suspected" | "expired" => Some(AnsiColor::Yellow),
         "no answer" | "unreachable" | "dead" => Some(AnsiColor::Red),
-        // These say more than one word.
+        // Multi-word states.
         more if more.starts_with("up, disabled") => Some(AnsiColor::Yellow),
         more if more.contains(", failed ") => Some(AnsiColor::Red),
         more if more.starts_with("waits for ") || more.starts_with("undoing ") => Some(AnsiColor::Yellow),

@@ -1,4 +1,4 @@
-//! `mainstay console login`: an address that lets one browser in as an operator.
+//! `mainstay console login`: a single-use URL that logs a browser in as an operator.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::home::{self, Home};
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Prints the address, and nothing else where a program would read it.
+/// Prints only the URL to standard output, so that scripts can read it.
 pub fn run(Console { ask, command: ConsoleCommand::Login }: &Console) -> anyhow::Result<()> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -23,15 +23,15 @@ pub fn run(Console { ask, command: ConsoleCommand::Login }: &Console) -> anyhow:
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
         let operator = Operator::of(&world, &home)?;
         let target = process(&world, &home, Role::Api).await?;
-        let told = ConsoleServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX))
+        let response = ConsoleServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX))
             .create_login(CreateLoginRequest {})
             .await;
-        told.map(tonic::Response::into_inner).map_err(|status| call_error(&target, status))
+        response.map(tonic::Response::into_inner).map_err(|status| call_error(&target, status))
     })?;
     let text = match ask.output {
         Output::Json => json!({ "url": login.url, "seconds": login.seconds }).to_string(),
         Output::Table => {
-            eprintln!("Open this in a browser. It is good once, for {} seconds:", login.seconds);
+            eprintln!("Open this in a browser. It is valid once, for {} seconds:", login.seconds);
             login.url
         }
     };

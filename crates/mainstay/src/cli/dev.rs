@@ -1,7 +1,7 @@
-//! `mainstay dev`: a whole cell for one machine, in the foreground.
+//! `mainstay dev`: a complete single-machine cell, in the foreground.
 //!
-//! All control roles run in this process; agents run in processes of their own, which end with this one (their standard
-//! input ends), and are started again if they end before. Guests belong to nobody: they run on.
+//! All control roles run in this process. Agents run in child processes, which exit with this one (their standard input
+//! closes) and are restarted if they exit earlier. Guests are independent and keep running.
 
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -14,16 +14,17 @@ use world::World;
 use world::os::OsHost;
 
 use super::args::Dev;
-use super::service::{ready, wait_for_end};
+use super::service::{ready, wait_for_shutdown};
 use super::this_program;
-use crate::home::{DriverKind, Home, Wish};
+use crate::home::{DriverKind, Home, HomeOptions};
 use crate::process::control::{self, Plan};
 use crate::process::options::TelemetryOptions;
 use crate::process::{logs, membership, renew};
 
-/// Wait before an agent that ended is started again.
+/// Delay before restarting an agent that exited.
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
-/// How long a new cell waits for one more of its nodes before it says that it is ready: without them no server finds a host.
+/// How long a new cell waits for each further node before it reports readiness. Without nodes, no server can be
+/// scheduled.
 const NODE_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Runs the cell until SIGTERM or SIGINT.
@@ -32,7 +33,7 @@ pub fn run(args: &Dev) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
-        let wish = Wish {
+        let options = HomeOptions {
             name: None,
             listen: args.listen,
             driver: args.driver,
@@ -40,10 +41,10 @@ pub fn run(args: &Dev) -> anyhow::Result<()> {
             store: args.store.clone(),
             resume_guests_after_boot: args.resume_guests_after_boot,
         };
-        let home = Home::open_or_create(&world, &args.home, &wish)?;
-        home.seal(&world)?;
+        let home = Home::open_or_create(&world, &args.home, &options)?;
+        home.encrypt_plaintext_keys(&world)?;
         home.check_authority()?;
-        say_what_is_missing(&home);
+        warn_about_missing_features(&home);
         let plan = Plan {
             home: home.clone(),
             roles: [Role::Control].into(),
@@ -60,22 +61,23 @@ pub fn run(args: &Dev) -> anyhow::Result<()> {
         };
         let running = control::start(&world, plan).await?;
         start_agents(&world, &home, running.rpc(), args);
-        // A new cell has no place for a server before its nodes have come; later they are known from the start.
-        let all_come = async {
+        // A new cell cannot schedule servers until its nodes have registered. On later starts they are already in the
+        // store.
+        let all_registered = async {
             for count in 1..=home.cell.nodes as usize {
-                world.timeout(NODE_WAIT_MAX, running.knows_nodes(count)).await?;
+                world.timeout(NODE_WAIT_MAX, running.wait_for_nodes(count)).await?;
             }
             Ok::<_, world::Elapsed>(())
         };
-        let mut ended = std::pin::pin!(wait_for_end());
+        let mut ended = std::pin::pin!(wait_for_shutdown());
         tokio::select! {
             ended = &mut ended => {
                 running.stop().await;
                 return ended;
             }
-            came = all_come => {
-                if came.is_err() {
-                    tracing::warn!("not all nodes have come yet: `mainstay node list` shows which");
+            registered = all_registered => {
+                if registered.is_err() {
+                    tracing::warn!("not all nodes have registered yet: see `mainstay node list`");
                 }
             }
         }
@@ -86,7 +88,7 @@ pub fn run(args: &Dev) -> anyhow::Result<()> {
     })
 }
 
-fn say_what_is_missing(home: &Home) {
+fn warn_about_missing_features(home: &Home) {
     let real = match home.cell.driver {
         DriverKind::Qemu => true,
         DriverKind::Fake => false,
@@ -116,7 +118,7 @@ fn start_agents(world: &World, home: &Home, control: &Target, args: &Dev) {
             loop {
                 match agent_process(&own, &home, &control, &nodes, &boot_id_file, &telemetry).await {
                     Ok(status) => {
-                        tracing::warn!(nodes = nodes.join(","), %status, "an agent process ended; it is started again")
+                        tracing::warn!(nodes = nodes.join(","), %status, "an agent process exited; restarting it")
                     }
                     Err(error) => {
                         tracing::error!(nodes = nodes.join(","), %error, "an agent process cannot be started")
@@ -148,7 +150,7 @@ async fn agent_process(
         command.arg("--resume-guests-after-boot");
     }
     command.arg("--bootstrap").arg(&control.endpoint);
-    // A port of its own: the one that was asked for is this process's.
+    // An ephemeral port: this process uses the configured one.
     command.args(["--metrics-listen", "127.0.0.1:0"]);
     if let Some(endpoint) = &telemetry.otlp_endpoint {
         command.args(["--otlp-endpoint", endpoint]);
@@ -165,10 +167,10 @@ async fn agent_process(
         home.credentials(world, Role::Agent, node)?;
         command.args(["--node", node]);
     }
-    // A process group of its own: a terminal's interrupt ends this process, and only through it the agents.
+    // A separate process group: a terminal interrupt reaches only this process, which then stops the agents.
     command.stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
     let mut child = command.spawn()?;
-    // Waiting would close it: it stays open for exactly as long as this process lives.
+    // `wait` would close stdin, which must stay open for the lifetime of this process.
     let _until_this_process_ends = child.stdin.take();
     if let (Some(first), Some(pid)) = (nodes.first(), child.id()) {
         home.note_agent(first, pid)?;
@@ -176,7 +178,7 @@ async fn agent_process(
     Ok(child.wait().await?)
 }
 
-/// How many nodes share this machine's processors, memory and disk. Fake ones have what they pretend.
+/// The number of nodes that share this machine's CPUs, memory and disk. Fake nodes have simulated capacity.
 fn parts(home: &Home) -> NonZeroU32 {
     match home.cell.driver {
         DriverKind::Qemu => NonZeroU32::new(home.cell.nodes).unwrap_or(NonZeroU32::MIN),

@@ -1,4 +1,4 @@
-//! `mainstay down`: takes what a cell has made of this machine away again.
+//! `mainstay down`: removes everything that a cell has set up on this machine.
 
 use std::fs;
 use std::num::NonZeroU32;
@@ -17,9 +17,9 @@ use super::up::bridge::Bridge;
 use super::up::{self, cell_dir, daemons};
 use crate::home::{DriverKind, Home};
 use crate::process::agents;
-use crate::process::options::{Acceleration, Part, Processors};
+use crate::process::options::{Acceleration, CpuOptions, MachineShare};
 
-/// Stops the cell's processes here, ends their guests and removes their networks.
+/// Stops the cell's local processes and their guests, and removes their networks.
 pub fn run(args: &Down) -> anyhow::Result<()> {
     let cell = cell_dir::choose(args.home.as_deref())?;
     if !cell.dir().exists() {
@@ -31,7 +31,7 @@ pub fn run(args: &Down) -> anyhow::Result<()> {
     }
     if !geteuid().is_root() && fs::metadata(cell.dir()).is_ok_and(|dir| std::os::unix::fs::MetadataExt::uid(&dir) == 0)
     {
-        return up::again_as_root(&cell, if args.purge { &["down", "--purge"] } else { &["down"] });
+        return up::rerun_as_root(&cell, if args.purge { &["down", "--purge"] } else { &["down"] });
     }
     let mut stages = Stages::new();
     stages.run("processes", || daemons::stop(&cell))?;
@@ -47,7 +47,8 @@ pub fn run(args: &Down) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Ends the guests of all nodes of the home in `dir`. With `within` they are asked to shut down first, all at the same time.
+/// Stops the guests of all nodes of the home in `dir`. With `within`, a graceful shutdown is tried first, for all
+/// guests concurrently.
 fn guests(dir: &Path, within: Option<Duration>) -> anyhow::Result<()> {
     let home = Home::open(dir)?;
     let agents = home.path("agents");
@@ -57,12 +58,12 @@ fn guests(dir: &Path, within: Option<Duration>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let part = Part { parts: NonZeroU32::MIN, vcpus: None, memory_mib: None, disk_gib: None };
+        let part = MachineShare { parts: NonZeroU32::MIN, vcpus: None, memory_mib: None, disk_gib: None };
         let mut failed = Vec::new();
         for entry in fs::read_dir(&agents).context("cannot list the agents")? {
-            // What is ended is ended in any boot. No guest is started, so KVM need not be tested.
+            // Stopping does not depend on the boot id. No guest is started, so KVM need not be tested.
             let boot = String::new();
-            let processors = Processors { acceleration: Acceleration::Tcg, processor: None };
+            let processors = CpuOptions { acceleration: Acceleration::Tcg, processor: None };
             let driver = agents::qemu(&world, &home, &entry?.path(), boot, part, &processors).await?;
             let ended = driver.find().await?.into_iter().map(|found| {
                 let driver = &driver;
@@ -72,9 +73,9 @@ fn guests(dir: &Path, within: Option<Duration>) -> anyhow::Result<()> {
                 }
             });
             failed.extend(join_all(ended).await.into_iter().filter_map(Result::err));
-            failed.extend(driver.stop_lending().await.err());
+            failed.extend(driver.stop_exports().await.err());
         }
-        ensure!(failed.is_empty(), "not all guests have ended: {}", failed[0]);
+        ensure!(failed.is_empty(), "not all guests have stopped: {}", failed[0]);
         Ok(())
     })
 }

@@ -1,4 +1,4 @@
-//! `mainstay events watch`: what happens in the cell, as the process that coordinates publishes it.
+//! `mainstay events watch`: streams the cell's events from a coordinator.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use super::client::{Operator, call_error, coordinator};
 use super::stdout;
 use crate::home::{self, Home};
 
-/// How long the process may take to begin its answer.
+/// Timeout for the start of the response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Prints one line an event until it is interrupted.
-pub fn run(asked: &Events) -> anyhow::Result<()> {
-    let home = Home::open(&home::which(asked.ask.home.as_deref())?)?;
-    let EventsCommand::Watch { kind } = &asked.question;
+/// Prints one line per event until interrupted.
+pub fn run(args: &Events) -> anyhow::Result<()> {
+    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
+    let EventsCommand::Watch { kind } = &args.question;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
@@ -26,10 +26,10 @@ pub fn run(asked: &Events) -> anyhow::Result<()> {
         let target = coordinator(&world, &home).await?;
         let mut client = OperatorServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
         let request = WatchEventsRequest { type_prefix: kind.clone() };
-        let told = client.watch_events(request).await.map_err(|status| call_error(&target, status))?;
-        let mut told = told.into_inner();
-        while let Some(event) = told.message().await.map_err(rpc::Error::from)? {
-            let text = match asked.ask.output {
+        let stream = client.watch_events(request).await.map_err(|status| call_error(&target, status))?;
+        let mut stream = stream.into_inner();
+        while let Some(event) = stream.message().await.map_err(rpc::Error::from)? {
+            let text = match args.ask.output {
                 Output::Json => event.json,
                 Output::Table => line(&event.json),
             };
@@ -41,7 +41,7 @@ pub fn run(asked: &Events) -> anyhow::Result<()> {
     })
 }
 
-/// An event for people.
+/// Formats an event as a human-readable line.
 fn line(json: &str) -> String {
     let Some(event) = Event::read(json.as_bytes()) else { return json.to_owned() };
     let name = event.attributes().get("data").and_then(|data| data["name"].as_str()).unwrap_or_default();

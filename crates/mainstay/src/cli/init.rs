@@ -1,12 +1,12 @@
-//! `mainstay init`: makes the home of a new cell, and starts nothing.
+//! `mainstay init`: creates the home directory of a new cell, without starting it.
 
 use anyhow::bail;
 use world::os::OsHost;
 
 use super::args::Init;
-use crate::home::{Home, Wish};
+use crate::home::{Home, HomeOptions};
 
-/// Makes it, and says what to do next.
+/// Creates the home and prints its path.
 pub fn run(args: &Init) -> anyhow::Result<()> {
     if args.home.join("cell.json").exists() {
         bail!("there is a cell in {} already: mainstay serve --home {0} runs it", args.home.display());
@@ -17,20 +17,20 @@ pub fn run(args: &Init) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
-        let wish = Wish {
+        let options = HomeOptions {
             name: args.name.clone(),
             listen: args.listen,
             driver: Some(args.driver),
             store: args.store.clone(),
-            ..Wish::default()
+            ..HomeOptions::default()
         };
-        let home = Home::open_or_create(&world, &args.home, &wish)?;
+        let home = Home::open_or_create(&world, &args.home, &options)?;
         println!("created the cell {} in {}", home.cell.name, home.path("").display());
         Ok(())
     })
 }
 
-/// A cell's name is a DNS name of at least two labels, in small letters: it stands in every certificate.
+/// A cell's name is a lowercase DNS name with at least two labels, because it appears in every certificate.
 fn check_name(name: &str) -> anyhow::Result<()> {
     let good = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let label = |label: &str| {
@@ -39,7 +39,7 @@ fn check_name(name: &str) -> anyhow::Result<()> {
     if name.len() <= 128 && name.contains('.') && name.split('.').all(label) {
         return Ok(());
     }
-    bail!("{name:?} cannot be the name of a cell: it is a DNS name in small letters, such as one.cloud.example")
+    bail!("{name:?} cannot be the name of a cell: use a lowercase DNS name, such as one.cloud.example")
 }
 
 #[cfg(test)]
@@ -47,7 +47,7 @@ mod tests {
     use super::check_name;
 
     #[test]
-    fn a_cell_is_named_as_dns_names_are() {
+    fn cell_name_must_be_a_dns_name() {
         check_name("one.cloud.example").unwrap();
         for bad in ["", "one", "One.cloud", "one..cloud", "-one.cloud", "one.cloud.", "one_.cloud", "a b.c"] {
             assert!(check_name(bad).is_err(), "{bad}");

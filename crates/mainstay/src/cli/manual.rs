@@ -1,4 +1,4 @@
-//! What packages install beside the program, made from the command line's own description.
+//! Shell completions and man pages for packages, generated from the clap definitions.
 
 use std::path::Path;
 
@@ -17,6 +17,6 @@ pub fn completion(shell: clap_complete::Shell) -> anyhow::Result<()> {
 
 /// Writes `mainstay.1`, `mainstay-status.1` and so on into a directory.
 pub fn write(to: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
+    std::fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
     clap_mangen::generate_to(Args::command(), to).with_context(|| format!("cannot write to {}", to.display()))
 }

@@ -1,4 +1,4 @@
-//! `mainstay names`: who is there, asked of a liveness instance, any one that answers.
+//! `mainstay names`: lists the cell's processes, as reported by any reachable liveness instance.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,43 +22,43 @@ use super::table::{columns_in, evidence};
 use crate::home::{self, Home};
 use crate::process::membership;
 
-/// How long an instance may take to begin its answer.
+/// Timeout for the start of the response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The largest message.
+/// Maximum message size.
 const NAMES_BYTES_MAX: usize = 64 << 20;
 
-type Known = BTreeMap<(String, String), Listing>;
+type Listings = BTreeMap<(String, String), Listing>;
 
-/// Asks and prints. Fails if the role that was asked for is played by nobody who takes calls.
-pub fn run(asked: &Asked) -> anyhow::Result<()> {
-    let home = Home::open(&home::which(asked.ask.home.as_deref())?)?;
+/// Queries and prints. Fails if no process with the requested role accepts calls.
+pub fn run(args: &Asked) -> anyhow::Result<()> {
+    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let role = match &asked.question {
+        let role = match &args.question {
             NamesCommand::List { role } | NamesCommand::Watch { role } => *role,
             NamesCommand::Resolve { role } => Some(*role),
         };
         let mut stream = open(&world, &home, role).await?;
-        let mut known = Known::new();
-        gather(&mut stream, &home.cell.name, &mut known).await?;
-        match &asked.question {
-            NamesCommand::List { .. } => print(asked.ask.output, known.values().collect(), &world),
+        let mut known = Listings::new();
+        apply_next_update(&mut stream, &home.cell.name, &mut known).await?;
+        match &args.question {
+            NamesCommand::List { .. } => print(args.ask.output, known.values().collect(), &world),
             NamesCommand::Resolve { role } => {
-                let takes = known.values().filter(|listing| listing.takes_calls()).collect::<Vec<_>>();
-                if takes.is_empty() {
-                    let said = known.values().map(|listing| format!("{} is {}", listing.who, listing.status));
-                    let said = said.collect::<Vec<_>>().join(", ");
-                    anyhow::bail!("no process with the role {role} accepts calls now; known: {said}");
+                let serving = known.values().filter(|listing| listing.takes_calls()).collect::<Vec<_>>();
+                if serving.is_empty() {
+                    let statuses = known.values().map(|listing| format!("{} is {}", listing.identity, listing.status));
+                    let statuses = statuses.collect::<Vec<_>>().join(", ");
+                    anyhow::bail!("no process with the role {role} accepts calls now; known: {statuses}");
                 }
-                print(asked.ask.output, takes, &world)
+                print(args.ask.output, serving, &world)
             }
             NamesCommand::Watch { .. } => {
-                print(asked.ask.output, known.values().collect(), &world)?;
+                print(args.ask.output, known.values().collect(), &world)?;
                 loop {
                     let before = known.clone();
-                    gather(&mut stream, &home.cell.name, &mut known).await?;
-                    if !changes(asked.ask.output, &before, &known)? {
+                    apply_next_update(&mut stream, &home.cell.name, &mut known).await?;
+                    if !changes(args.ask.output, &before, &known)? {
                         return Ok(());
                     }
                 }
@@ -67,44 +67,48 @@ pub fn run(asked: &Asked) -> anyhow::Result<()> {
     })
 }
 
-/// Those who play `role` and take calls, as any liveness instance knows them.
+/// The processes with `role` that accept calls, according to any liveness instance.
 pub async fn resolve(world: &World, home: &Home, role: Role) -> anyhow::Result<Vec<Listing>> {
     let mut stream = open(world, home, Some(role)).await?;
-    let mut known = Known::new();
-    gather(&mut stream, &home.cell.name, &mut known).await?;
+    let mut known = Listings::new();
+    apply_next_update(&mut stream, &home.cell.name, &mut known).await?;
     Ok(known.into_values().filter(Listing::takes_calls).collect())
 }
 
-/// The names of those who play `role`, from the first instance that answers.
+/// Watches the processes with `role` on the first instance that responds.
 async fn open(
     world: &World,
     home: &Home,
     role: Option<Role>,
 ) -> anyhow::Result<Streaming<proto::liveness::v1::WatchResponse>> {
     let operator = Operator::of(world, home)?;
-    let mut said = BTreeMap::new();
+    let mut errors = BTreeMap::new();
     for target in membership::bootstrap(home, &[])? {
         let client = LivenessServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
         let mut client = client.max_decoding_message_size(NAMES_BYTES_MAX);
         let roles = role.iter().map(Role::to_string).collect();
         match client.watch(WatchRequest { roles, seen: None }).await {
             Ok(answer) => return Ok(answer.into_inner()),
-            Err(status) => drop(said.insert(target.endpoint, rpc::Error::from(status).reason)),
+            Err(status) => drop(errors.insert(target.endpoint, rpc::Error::from(status).reason)),
         }
     }
-    Err(NoInstance(said).into())
+    Err(NoInstance(errors).into())
 }
 
-/// Takes what comes next, to its last part.
-async fn gather(
+/// Applies the next update, reading all of its parts.
+async fn apply_next_update(
     stream: &mut Streaming<proto::liveness::v1::WatchResponse>,
     cell: &str,
-    known: &mut Known,
+    known: &mut Listings,
 ) -> anyhow::Result<()> {
     let mut first = true;
     loop {
-        let told = stream.message().await.map_err(rpc::Error::from)?.context("the instance has ended; ask again")?;
-        let Names { whole, listings, forgotten, more, .. } = told.names.unwrap_or_default();
+        let message = stream
+            .message()
+            .await
+            .map_err(rpc::Error::from)?
+            .context("the liveness instance closed the stream; run the command again")?;
+        let Names { whole, listings, forgotten, more, .. } = message.names.unwrap_or_default();
         if whole && first {
             known.clear();
         }
@@ -112,8 +116,10 @@ async fn gather(
         for gone in forgotten {
             known.remove(&(gone.role, gone.name));
         }
-        let listings = listings.into_iter().filter_map(|told| liveness::from_wire(cell, told));
-        known.extend(listings.map(|listing| ((listing.who.role.to_string(), listing.who.name.clone()), listing)));
+        let listings = listings.into_iter().filter_map(|message| liveness::from_wire(cell, message));
+        known.extend(
+            listings.map(|listing| ((listing.identity.role.to_string(), listing.identity.name.clone()), listing)),
+        );
         if !more {
             return Ok(());
         }
@@ -128,7 +134,7 @@ fn print(output: Output, listings: Vec<&Listing>, world: &World) -> anyhow::Resu
                 let roles = listing.roles.iter().map(Role::to_string).collect::<Vec<_>>();
                 let since = listing.status.since().map_or(0, |since| since.as_micros());
                 vec![
-                    listing.who.to_string(),
+                    listing.identity.to_string(),
                     listing.status.to_string(),
                     roles.join(","),
                     listing.endpoints.get(Listing::RPC).cloned().unwrap_or_default(),
@@ -149,22 +155,22 @@ fn print(output: Output, listings: Vec<&Listing>, world: &World) -> anyhow::Resu
     stdout::write(&text).map(drop)
 }
 
-/// One line for each process of which something has changed. Whether anybody still reads.
-fn changes(output: Output, before: &Known, now: &Known) -> anyhow::Result<bool> {
+/// Prints one line for each process that changed. Returns whether standard output is still open.
+fn changes(output: Output, before: &Listings, now: &Listings) -> anyhow::Result<bool> {
     let gone = before.iter().filter(|(key, _)| !now.contains_key(*key)).map(|(_, listing)| (listing, true));
     let new =
         now.iter().filter(|(key, listing)| before.get(*key) != Some(listing)).map(|(_, listing)| (listing, false));
     for (listing, gone) in gone.chain(new) {
         let line = match (output, gone) {
-            (Output::Json, true) => json!({ "who": listing.who.to_string(), "forgotten": true }).to_string(),
+            (Output::Json, true) => json!({ "who": listing.identity.to_string(), "forgotten": true }).to_string(),
             (Output::Json, false) => value(listing).to_string(),
-            (Output::Table, true) => format!("{} is no longer listed", listing.who),
+            (Output::Table, true) => format!("{} is no longer listed", listing.identity),
             (Output::Table, false) => {
                 let endpoint = listing.endpoints.get(Listing::RPC).cloned().unwrap_or_default();
                 let serves = if listing.serving { "" } else { ", accepts no calls" };
                 let why = listing.status.evidence();
                 let why = if why.is_empty() { why } else { format!(": {why}") };
-                format!("{} is {} at {endpoint}{serves}{why}", listing.who, listing.status)
+                format!("{} is {} at {endpoint}{serves}{why}", listing.identity, listing.status)
             }
         };
         if !stdout::write(&format!("{line}\n"))? {
@@ -176,7 +182,7 @@ fn changes(output: Output, before: &Known, now: &Known) -> anyhow::Result<bool> 
 
 fn value(listing: &Listing) -> Value {
     json!({
-        "who": listing.who.to_string(), "session": listing.session, "status": listing.status.name(),
+        "who": listing.identity.to_string(), "session": listing.session, "status": listing.status.name(),
         "evidence": listing.status.evidence(), "since_us": listing.status.since().map(|since| since.as_micros()),
         "roles": listing.roles.iter().map(Role::to_string).collect::<Vec<_>>(), "endpoints": listing.endpoints,
         "zone": listing.zone, "machine": listing.machine, "release": listing.release, "load": listing.load,

@@ -1,16 +1,16 @@
-//! What operators can ask a running cell.
+//! Requests that operators can send to a running cell.
 
 use proto::join::v1 as join;
 use proto::maintenance::v1 as maintenance;
 use proto::operator::v1 as wire;
 use proto::reservation::v1 as reservation;
 
-/// What is asked.
+/// An operator request.
 #[derive(Debug)]
 pub enum Question {
     Status,
-    Works,
-    Work(String),
+    Operations,
+    Operation(String),
     Retry(String),
     Nodes,
     RotateKeys { void_tokens: bool },
@@ -24,7 +24,7 @@ pub enum Question {
     Reach(wire::ExplainReachRequest),
 }
 
-/// About the configuration.
+/// Configuration requests.
 #[derive(Debug)]
 pub enum ConfigQuestion {
     Get(wire::GetConfigRequest),
@@ -35,7 +35,7 @@ pub enum ConfigQuestion {
     Explain(wire::ExplainConfigRequest),
 }
 
-/// About join tokens and members.
+/// Join token and member requests.
 #[derive(Debug)]
 pub enum MembersQuestion {
     CreateToken(join::CreateTokenRequest),
@@ -45,7 +45,7 @@ pub enum MembersQuestion {
     Remove(join::RemoveMemberRequest),
 }
 
-/// About nodes that are emptied.
+/// Node drain and fence requests.
 #[derive(Debug)]
 pub enum MaintenanceQuestion {
     Plan(maintenance::PlanRequest),
@@ -54,7 +54,7 @@ pub enum MaintenanceQuestion {
     Fence(maintenance::FenceRequest),
 }
 
-/// About where servers are, why, and where they would be.
+/// Placement explanation and simulation requests.
 #[derive(Debug)]
 pub enum PlacementsQuestion {
     Why(String),
@@ -64,7 +64,7 @@ pub enum PlacementsQuestion {
     Shadow,
 }
 
-/// About reservations.
+/// Reservation requests.
 #[derive(Debug)]
 pub enum ReservationsQuestion {
     Create(reservation::CreateRequest),

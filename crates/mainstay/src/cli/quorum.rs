@@ -1,4 +1,4 @@
-//! `mainstay quorum`: certificates and users for etcd, and `etcdctl` with the rights of its root.
+//! `mainstay quorum`: certificates and users for etcd, and `etcdctl` as etcd's root user.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -23,7 +23,7 @@ pub fn run(question: &QuorumCommand) -> anyhow::Result<()> {
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
     match question {
         QuorumCommand::Member { hosts, to, owner, .. } => {
-            service_certs::give(to, owner.as_deref())?;
+            service_certs::create_owned_dir(to, owner.as_deref())?;
             member(&world, &home, hosts, to)
         }
         QuorumCommand::Etcdctl { args, .. } => etcdctl(&world, &home, args),
@@ -31,18 +31,18 @@ pub fn run(question: &QuorumCommand) -> anyhow::Result<()> {
     }
 }
 
-/// Makes key and certificate of a member that is reached under `hosts`, in the directory `to`.
+/// Creates the key and certificate of an etcd member named `hosts`, in the directory `to`.
 fn member(world: &World, home: &Home, hosts: &[String], to: &Path) -> anyhow::Result<()> {
     service_certs::write(to, "member", world, &home.quorum_authority(world)?, hosts)
 }
 
-/// How long etcd's root may do what one command asks for.
-const ROOT_FOR: Duration = Duration::from_secs(3600);
+/// Validity of the etcd root certificate that is issued for one command.
+const ROOT_CERT_TTL: Duration = Duration::from_secs(3600);
 
 /// Runs `etcdctl` with a certificate of etcd's root, which is removed afterwards.
 fn etcdctl(world: &World, home: &Home, args: &[OsString]) -> anyhow::Result<()> {
     let StoredAt::Etcd(members) = &home.cell.store else { bail!("the store of this cell is not on etcd") };
-    let root = home.quorum_authority(world)?.issue_named_for(world, store_etcd::users::ROOT, &[], ROOT_FOR)?;
+    let root = home.quorum_authority(world)?.issue_named_for(world, store_etcd::users::ROOT, &[], ROOT_CERT_TTL)?;
     let dir = home.path(format!("run/etcdctl-{}", std::process::id()));
     make_dir(&dir)?;
     let ran = || {
@@ -59,10 +59,11 @@ fn etcdctl(world: &World, home: &Home, args: &[OsString]) -> anyhow::Result<()> 
         command.env("ETCDCTL_API", "3").env("ETCDCTL_ENDPOINTS", members.join(",")).env("ETCDCTL_CACERT", authority?);
         command.env("ETCDCTL_CERT", certificate?).env("ETCDCTL_KEY", key?);
         let ended = command.args(args).status().context("cannot run etcdctl (Debian's package etcd-client)")?;
-        ensure!(ended.success(), "etcdctl ended with {ended}");
+        ensure!(ended.success(), "etcdctl exited with {ended}");
         Ok(())
     };
     let ended = ran();
-    std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}: a key lies in it", dir.display()))?;
+    std::fs::remove_dir_all(&dir)
+        .with_context(|| format!("cannot remove {}, which contains a private key", dir.display()))?;
     ended
 }

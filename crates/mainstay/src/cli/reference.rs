@@ -1,5 +1,5 @@
-//! The reference pages of the manual, made from what they describe: the command line, the routes, the units of
-//! the package, and the tables of configuration, events and metrics.
+//! The manual's reference pages, generated from their sources: the command line, the routes, the package's systemd
+//! units, and the tables of configuration keys, events and metrics.
 
 mod api;
 mod ports;
@@ -12,13 +12,13 @@ use clap::CommandFactory;
 
 use super::args::Args;
 
-/// Options that every operator's command has: the page says so once.
+/// Options common to all operator commands, which the page documents once.
 const COMMON: [&str; 4] = ["help", "home", "output", "unlock_key"];
 const NOTE: &str = "<!-- Made by `cargo xtask docs`. -->\n\n";
 
 /// Writes the pages into a directory.
 pub fn write(to: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
+    std::fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
     for (name, text) in pages() {
         let file = to.join(name);
         std::fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
@@ -130,7 +130,7 @@ fn metrics() -> String {
          `--metrics-listen`, which `mainstay status` shows.\n\n| metric | kind | labels | |\n| --- | --- | --- | --- |\n"
     );
     for metric in telemetry::metrics::table::TABLE {
-        let (kind, labels, help) = (metric.kind.word(), metric.labels.join(", "), escaped(metric.help()));
+        let (kind, labels, help) = (metric.kind.type_name(), metric.labels.join(", "), escaped(metric.help()));
         let _infallible = writeln!(page, "| `{}` | {kind} | {labels} | {help} |", metric.name);
     }
     page
@@ -144,8 +144,8 @@ mod tests {
     fn reference_pages_are_current() {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference");
         for (name, text) in pages() {
-            let there = std::fs::read_to_string(dir.join(name)).unwrap_or_default();
-            assert!(there == text, "docs/reference/{name} is stale: run `cargo xtask docs`");
+            let on_disk = std::fs::read_to_string(dir.join(name)).unwrap_or_default();
+            assert!(on_disk == text, "docs/reference/{name} is stale: run `cargo xtask docs`");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `mainstay sched replay` and `record`: the files and clocks around the laboratory for policies.
+//! `mainstay sched replay` and `record`: file I/O and timing around the policy simulator.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,46 +10,46 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use proto::operator::v1::placements_service_client::PlacementsServiceClient;
 use proto::operator::v1::{PlacedServer, WatchPlacementsRequest};
-use replay::report::{self, Played};
+use replay::report::{self, PolicyRun};
 use replay::run::Choose;
 use replay::trace::Size;
-use replay::{Arrival, Made, Trace};
+use replay::{Arrival, Trace, TraceSpec};
 use scheduler::Adviser;
 use scheduler_core::{HostNo, Hosts, Policy, Request, decide};
 use tokio::signal::unix::{SignalKind, signal};
 use world::World;
 use world::os::OsHost;
 
-use super::args::{Ask, Replay};
+use super::args::{ClientArgs, Replay};
 use super::client::{self, Operator};
 use super::stdout;
 use crate::home::{self, Home};
 
-/// How long a program may think about one decision of a replay: nobody waits but who plays.
-const THOUGHT_MAX: Duration = Duration::from_secs(10);
-/// How long a process may take to begin its answer.
+/// Timeout for one decision of a policy program. It is generous because only the replay waits.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the start of the response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Plays a trace under each policy, two at a time on two processors, and prints what came of it.
-pub fn replay(asked: &Replay) -> anyhow::Result<()> {
+/// Replays a trace under each policy, one per CPU in parallel, and prints the results.
+pub fn replay(args: &Replay) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let world = OsHost::world(runtime.handle().clone(), Path::new("/nonexistent"));
     let mut players = Vec::new();
-    for text in &asked.policies {
-        players.push((text.clone(), Player::new(text, asked.sample.into(), &world, runtime.handle())?));
+    for text in &args.policies {
+        players.push((text.clone(), Player::new(text, args.sample.into(), &world, runtime.handle())?));
     }
-    let trace = trace(asked)?;
-    if let Some(file) = &asked.write_trace {
+    let trace = trace(args)?;
+    if let Some(file) = &args.write_trace {
         fs::write(file, trace.write()).with_context(|| format!("cannot write {}", file.display()))?;
     }
-    let hosts = asked.cell.count();
+    let hosts = args.cell.count();
     let days = trace.span_ms() as f64 / 86_400_000.0;
     stdout::write(&format!("{} servers in {days:.1} days on {hosts} hosts\n\n", trace.arrivals.len()))?;
-    let played = play(&trace, asked, &world, players)?;
+    let played = play(&trace, args, &world, players)?;
     stdout::write(&format!("{}\n{}", report::table(&played), report::times(&played)))?;
-    if let Some(dir) = &asked.out {
+    if let Some(dir) = &args.out {
         let write = |name: &str, text: &str| fs::write(dir.join(name), text);
-        fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         write("series.csv", &report::series(&played)).context("cannot write the series")?;
         for (name, svg) in report::plots(&played) {
             write(name, &svg).with_context(|| format!("cannot write {name}"))?;
@@ -59,19 +59,19 @@ pub fn replay(asked: &Replay) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn trace(asked: &Replay) -> anyhow::Result<Trace> {
-    let Some(file) = &asked.trace else {
-        let Replay { seed, arrivals, days, load, .. } = *asked;
+fn trace(args: &Replay) -> anyhow::Result<Trace> {
+    let Some(file) = &args.trace else {
+        let Replay { seed, arrivals, days, load, .. } = *args;
         if !(1..=200).contains(&load) || !(1..=3660).contains(&days) || !(1..=100_000_000).contains(&arrivals) {
             bail!("a trace has 1 to 100000000 arrivals in 1 to 3660 days, and a load of 1 to 200 per cent");
         }
-        return Ok(replay::generate(&Made { seed, arrivals, days, load }, &asked.cell));
+        return Ok(replay::generate(&TraceSpec { seed, arrivals, days, load }, &args.cell));
     };
     let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    Trace::parse(&text).with_context(|| format!("{} is no trace", file.display()))
+    Trace::parse(&text).with_context(|| format!("{} is not a valid trace", file.display()))
 }
 
-fn play(trace: &Trace, asked: &Replay, world: &World, players: Vec<(String, Player)>) -> anyhow::Result<Vec<Played>> {
+fn play(trace: &Trace, args: &Replay, world: &World, players: Vec<(String, Player)>) -> anyhow::Result<Vec<PolicyRun>> {
     let mut played = Vec::new();
     let mut rest = players.into_iter().peekable();
     while rest.peek().is_some() {
@@ -80,7 +80,7 @@ fn play(trace: &Trace, asked: &Replay, world: &World, players: Vec<(String, Play
         let outcomes = std::thread::scope(|scope| {
             let begun = together.into_iter().map(|(name, mut player)| {
                 let outcome =
-                    scope.spawn(move || replay::run(trace, &asked.cell, &mut player, &|| world.now().as_nanos()));
+                    scope.spawn(move || replay::run(trace, &args.cell, &mut player, &|| world.now().as_nanos()));
                 (name, outcome)
             });
             let begun: Vec<_> = begun.collect();
@@ -88,14 +88,14 @@ fn play(trace: &Trace, asked: &Replay, world: &World, players: Vec<(String, Play
                 Ok(outcome) => Ok((name, outcome)),
                 Err(_) => bail!("the replay of {name:?} has failed: see above"),
             };
-            begun.into_iter().map(ended).collect::<anyhow::Result<Vec<Played>>>()
+            begun.into_iter().map(ended).collect::<anyhow::Result<Vec<PolicyRun>>>()
         });
         played.extend(outcomes?);
     }
     Ok(played)
 }
 
-/// Who chooses in a replay.
+/// The policy or policy program that chooses hosts in a replay.
 enum Player {
     Policy(Policy),
     Program { adviser: Adviser, otherwise: Policy, runtime: tokio::runtime::Handle },
@@ -105,13 +105,13 @@ impl Player {
     fn new(text: &str, sample: usize, world: &World, runtime: &tokio::runtime::Handle) -> anyhow::Result<Player> {
         match scheduler::policy_of(text) {
             Ok(policy) => Ok(Player::Policy(Policy { sample, ..policy })),
-            Err(error) if text.contains('=') => bail!("{text:?} is no policy: it takes {error}"),
+            Err(error) if text.contains('=') => bail!("{text:?} is not a valid policy: it takes {error}"),
             Err(_) => {
-                let reach: scheduler::Reach = {
+                let reach: scheduler::ProgramConnector = {
                     let world = world.clone();
                     Arc::new(move |address| Arc::new(rpc::Plain::new(&world, address)))
                 };
-                let adviser = Adviser::new(world, &reach, text, THOUGHT_MAX);
+                let adviser = Adviser::new(world, &reach, text, DECISION_TIMEOUT);
                 let otherwise = Policy { sample, ..Policy::default() };
                 Ok(Player::Program { adviser, otherwise, runtime: runtime.clone() })
             }
@@ -130,76 +130,76 @@ impl Choose for Player {
         }
     }
 
-    fn knows_servers(&self) -> bool {
+    fn needs_servers(&self) -> bool {
         match self {
-            Player::Policy(policy) => policy.knows_servers(),
+            Player::Policy(policy) => policy.needs_servers(),
             Player::Program { .. } => true,
         }
     }
 }
 
-/// Writes what comes and goes to `file` until it is interrupted.
-pub fn record(ask: &Ask, file: &Path) -> anyhow::Result<()> {
+/// Records server arrivals and departures to `file` until interrupted.
+pub fn record(ask: &ClientArgs, file: &Path) -> anyhow::Result<()> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
-    // Hours from now would be late to hear that it cannot be written.
+    // Fail early if the file is not writable, rather than after hours of recording.
     let mut written = File::create(file).with_context(|| format!("cannot write {}", file.display()))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut recorded = Recorded::default();
+    let mut recorder = TraceRecorder::default();
     let ended = runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
         let operator = Operator::of(&world, &home)?;
         let target = client::coordinator(&world, &home).await?;
         let client = PlacementsServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
         let mut client = client.max_decoding_message_size(64 << 20);
-        let told = client.watch_placements(WatchPlacementsRequest {}).await;
-        let mut told = told.map_err(|status| client::call_error(&target, status))?.into_inner();
+        let stream = client.watch_placements(WatchPlacementsRequest {}).await;
+        let mut stream = stream.map_err(|status| client::call_error(&target, status))?.into_inner();
         stdout::write(&format!("recording to {} until interrupted\n", file.display()))?;
         let mut terminated = signal(SignalKind::terminate())?;
         loop {
             tokio::select! {
                 _ = tokio::signal::ctrl_c() => return Ok(()),
                 _ = terminated.recv() => return Ok(()),
-                change = told.message() => match change.map_err(rpc::Error::from)? {
-                    Some(change) => recorded.note(change.at_us, change.came, &change.went),
-                    None => bail!("{target} has stopped; the trace so far is kept"),
+                change = stream.message() => match change.map_err(rpc::Error::from)? {
+                    Some(change) => recorder.note(change.at_us, change.came, &change.went),
+                    None => bail!("{target} has stopped; the trace so far is saved"),
                 },
             }
         }
     });
-    let trace = recorded.trace();
+    let trace = recorder.trace();
     written.write_all(trace.write().as_bytes()).with_context(|| format!("cannot write {}", file.display()))?;
     stdout::write(&format!("recorded {} servers in {}\n", trace.arrivals.len(), file.display()))?;
     ended
 }
 
-/// What has been recorded.
+/// A trace that is being recorded.
 #[derive(Default)]
-struct Recorded {
+struct TraceRecorder {
     begun_us: Option<u64>,
     arrivals: Vec<Arrival>,
-    /// Which arrival a server is, while it is there.
-    there: BTreeMap<String, usize>,
+    /// The index into `arrivals` of each server that still exists.
+    live: BTreeMap<String, usize>,
     names: BTreeMap<String, u32>,
 }
 
-impl Recorded {
-    fn note(&mut self, at_us: u64, came: Vec<PlacedServer>, went: &[String]) {
+impl TraceRecorder {
+    fn note(&mut self, at_us: u64, added: Vec<PlacedServer>, removed: &[String]) {
         let begun = *self.begun_us.get_or_insert(at_us);
         let at_ms = at_us.saturating_sub(begun) / 1000;
-        for server in came {
-            // A claim that changes hands is told of again.
-            if self.there.contains_key(&server.id) {
+        for server in added {
+            // A claim is reported again when its holder changes.
+            if self.live.contains_key(&server.id) {
                 continue;
             }
             let amount = |class: &str| server.resources.get(class).copied().unwrap_or_default();
             let (vcpus, memory_mib, disk_gib) = (amount("VCPU"), amount("MEMORY_MB"), amount("DISK_GB"));
             let size = Size { vcpus, memory_mib, disk_gib };
             let (project, image) = (self.name(server.project), self.name(server.image_sha256));
-            self.there.insert(server.id, self.arrivals.len());
+            self.live.insert(server.id, self.arrivals.len());
             self.arrivals.push(Arrival { at_ms, lifetime_ms: None, size, project, image });
         }
-        for id in went {
-            if let Some(arrival) = self.there.remove(id).and_then(|at| self.arrivals.get_mut(at)) {
+        for id in removed {
+            if let Some(arrival) = self.live.remove(id).and_then(|at| self.arrivals.get_mut(at)) {
                 arrival.lifetime_ms = Some(at_ms.saturating_sub(arrival.at_ms));
             }
         }
@@ -222,20 +222,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_and_goes_is_a_trace() {
+    fn arrivals_and_departures_form_a_trace() {
         let server = |id: &str, vcpus| PlacedServer {
             id: id.into(),
             resources: [("VCPU".to_owned(), vcpus)].into(),
             project: "p".into(),
             ..PlacedServer::default()
         };
-        let mut recorded = Recorded::default();
-        recorded.note(5_000_000, vec![server("a", 1)], &[]);
-        recorded.note(6_500_000, vec![server("b", 2), server("a", 1)], &[]);
-        recorded.note(9_000_000, Vec::new(), &["a".to_owned(), "unknown".to_owned()]);
-        let trace = recorded.trace();
-        let told: Vec<_> = trace.arrivals.iter().map(|one| (one.at_ms, one.lifetime_ms, one.size.vcpus)).collect();
-        assert_eq!(told, [(0, Some(4000), 1), (1500, None, 2)]);
+        let mut recorder = TraceRecorder::default();
+        recorder.note(5_000_000, vec![server("a", 1)], &[]);
+        recorder.note(6_500_000, vec![server("b", 2), server("a", 1)], &[]);
+        recorder.note(9_000_000, Vec::new(), &["a".to_owned(), "unknown".to_owned()]);
+        let trace = recorder.trace();
+        let actual: Vec<_> = trace.arrivals.iter().map(|one| (one.at_ms, one.lifetime_ms, one.size.vcpus)).collect();
+        assert_eq!(actual, [(0, Some(4000), 1), (1500, None, 2)]);
         assert_eq!(Trace::parse(&trace.write()).unwrap().arrivals.len(), 2);
     }
 }

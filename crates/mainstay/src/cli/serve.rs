@@ -3,7 +3,7 @@
 use world::os::OsHost;
 
 use super::args::Serve;
-use super::service::{ready, wait_for_end};
+use super::service::{ready, wait_for_shutdown};
 use crate::home::Home;
 use crate::process::control::{self, Plan};
 use crate::process::{logs, membership};
@@ -16,7 +16,7 @@ pub fn run(args: &Serve) -> anyhow::Result<()> {
         let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
         let mut home = Home::open(&args.home)?;
         home.prepare()?;
-        home.seal(&world)?;
+        home.encrypt_plaintext_keys(&world)?;
         home.check_authority()?;
         home.cell.listen = args.listen.unwrap_or(home.cell.listen);
         let plan = Plan {
@@ -35,7 +35,7 @@ pub fn run(args: &Serve) -> anyhow::Result<()> {
         };
         let running = control::start(&world, plan).await?;
         ready(&format!("{}={}", running.rpc(), running.rpc().endpoint));
-        wait_for_end().await?;
+        wait_for_shutdown().await?;
         running.stop().await;
         Ok(())
     })

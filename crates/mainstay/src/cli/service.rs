@@ -1,17 +1,17 @@
-//! What commands have in common that run until they are told to end.
+//! Helpers for commands that run until they are signalled.
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Says that this process serves, to whoever reads, and to systemd where that has started it.
-pub fn ready(what: &str) {
-    println!("ready {what}");
+/// Reports readiness on standard output, and to systemd if it started this process.
+pub fn ready(detail: &str) {
+    println!("ready {detail}");
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        tracing::warn!(%error, "systemd was not told that this process serves");
+        tracing::warn!(%error, "cannot notify systemd that this process is ready");
     }
 }
 
 /// Returns at SIGTERM or SIGINT.
-pub async fn wait_for_end() -> anyhow::Result<()> {
+pub async fn wait_for_shutdown() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::select! {

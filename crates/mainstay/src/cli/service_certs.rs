@@ -1,4 +1,4 @@
-//! Keys and certificates for the servers of others that a cell uses: members of etcd, and servers of NATS.
+//! Keys and certificates for the third-party servers that a cell uses: etcd members and NATS servers.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -12,8 +12,8 @@ use world::os::OsHost;
 use super::args::BusCommand;
 use crate::home::{Home, make_dir, write_private};
 
-/// Makes `NAME.key` and `NAME.crt` of a server that is reached under `hosts`, and `authority.crt`, which it knows its clients
-/// by, in the directory `to`.
+/// Creates, in the directory `to`, `NAME.key` and `NAME.crt` for a server named `hosts`, and `authority.crt` for
+/// verifying its clients.
 pub fn write(to: &Path, name: &str, world: &World, authority: &Authority, hosts: &[String]) -> anyhow::Result<()> {
     let issued = authority.issue_named(world, name, hosts)?;
     make_dir(to)?;
@@ -22,40 +22,40 @@ pub fn write(to: &Path, name: &str, world: &World, authority: &Authority, hosts:
     write_private(&to.join(format!("{name}.crt")), issued.certificate_pem.as_bytes())
 }
 
-/// Makes the directory `to` and gives it to `owner`. What is written there later is given to whom the directory belongs.
-pub fn give(to: &Path, owner: Option<&str>) -> anyhow::Result<()> {
+/// Creates the directory `to`, owned by `owner`. Files written there later get the directory's owner.
+pub fn create_owned_dir(to: &Path, owner: Option<&str>) -> anyhow::Result<()> {
     make_dir(to)?;
     let Some(owner) = owner else { return Ok(()) };
-    // It knows every source of names that this host has.
-    let given = Command::new("chown").arg("--recursive").arg(format!("{owner}:")).arg(to).output();
-    let given = given.context("cannot run chown")?;
-    ensure!(given.status.success(), "{}", String::from_utf8_lossy(&given.stderr).trim());
+    // `chown` resolves user names through all of this host's name services.
+    let output = Command::new("chown").arg("--recursive").arg(format!("{owner}:")).arg(to).output();
+    let output = output.context("cannot run chown")?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(())
 }
 
-/// Whom servers of NATS let in: who commits, and so publishes, and who operates. An agent has a certificate of the same
-/// authority, and would hear of every tenant.
-const LET_IN: [Role; 5] = [Role::Store, Role::Api, Role::Coordinator, Role::Scheduler, Role::Operator];
+/// Roles that NATS accepts: those that commit, and so publish, and operators. Agents have certificates from the same
+/// CA, but are excluded because they would see every tenant's events.
+const NATS_ROLES: [Role; 5] = [Role::Store, Role::Api, Role::Coordinator, Role::Scheduler, Role::Operator];
 
-/// The users of NATS in `cell`, as a part of its configuration: it knows them by the names in their certificates.
+/// The NATS configuration fragment with the users of `cell`, identified by the names in their certificates.
 fn clients(cell: &str) -> String {
-    let users = LET_IN.map(|role| format!("    {{ user: \"{}\" }}\n", Identity::any(cell, role)));
+    let users = NATS_ROLES.map(|role| format!("    {{ user: \"{}\" }}\n", Identity::any(cell, role)));
     format!("authorization {{\n  users: [\n{}  ]\n}}\n", users.concat())
 }
 
-/// The port of a server of NATS for those who publish and subscribe.
+/// The NATS port for publishers and subscribers.
 pub const NATS: u16 = 4222;
-/// Its port for other servers.
+/// The NATS port for other servers of the cluster.
 pub const NATS_PEERS: u16 = 6222;
 
-/// What a server of NATS is told, but for where the others are: that stands on its command line.
+/// The configuration of a NATS server, except for its peers' addresses, which are on its command line.
 fn nats_configuration(dir: &Path, hosts: &[String]) -> String {
     let address = hosts.iter().find_map(|host| host.parse::<IpAddr>().ok());
     let at = |port: u16| {
         address.map_or_else(|| port.to_string(), |address| format!("\"{}\"", SocketAddr::new(address, port)))
     };
     let file = |name: &str| format!("{:?}", dir.join(name));
-    // Without `verify_and_map` every certificate of the cell would open it, and nodes have one.
+    // Without `verify_and_map`, any certificate of the cell would be accepted, including those of nodes.
     let tls = format!(
         "tls {{\n  cert_file: {}\n  key_file: {}\n  ca_file: {}\n  verify_and_map: true\n}}\n",
         file("server.crt"),
@@ -76,7 +76,7 @@ pub fn bus(question: &BusCommand) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let home = Home::open(home)?;
     let world = OsHost::world(runtime.handle().clone(), &home.path("run"));
-    give(to, owner.as_deref())?;
+    create_owned_dir(to, owner.as_deref())?;
     write(to, "server", &world, &home.authority()?, hosts)?;
     write_private(&to.join("clients.conf"), clients(&home.cell.name).as_bytes())?;
     write_private(&to.join("nats.conf"), nats_configuration(&std::path::absolute(to)?, hosts).as_bytes())

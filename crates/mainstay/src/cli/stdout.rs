@@ -1,11 +1,11 @@
-//! What a command says on its standard output.
+//! Writing to a command's standard output.
 
 use std::io::{ErrorKind, Write};
 
 use anyhow::Context;
 
-/// Says it at once, also into a pipe: somebody may be waiting for it. Returns whether anybody still reads: `head` leaves when
-/// it has seen enough, and that is no error.
+/// Writes and flushes, because the reader of a pipe may be waiting. Returns whether the pipe is still open: `head`
+/// closes it early, which is not an error.
 pub fn write(text: &str) -> anyhow::Result<bool> {
     write_to(&mut std::io::stdout().lock(), text)
 }
@@ -23,7 +23,7 @@ mod tests {
     use super::write_to;
 
     #[test]
-    fn a_reader_may_leave() {
+    fn closed_pipe_is_not_an_error() {
         let (reader, mut writer) = std::io::pipe().unwrap();
         assert!(write_to(&mut writer, "a line\n").unwrap());
         drop(reader);

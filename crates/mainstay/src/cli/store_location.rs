@@ -1,4 +1,4 @@
-//! Stores that commands name, such as `embedded:HOME`, and what it takes to fill one of them.
+//! Store locations on the command line, such as `embedded:HOME`, and helpers for filling a store.
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use coordinator::Carried;
+use coordinator::CarryMode;
 use pki::Role;
 use store::engine::Engine;
 use store::{Entry, Generation, Key, KeyRange, Store};
@@ -19,9 +19,9 @@ use crate::process::etcd_store;
 /// A store that can be named on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreLocation {
-    /// The one in this home.
+    /// The embedded store in this home.
     Embedded(PathBuf),
-    /// One on etcd, whose members answer clients at these URLs.
+    /// A store on etcd, with these client URLs.
     Etcd(Vec<String>),
 }
 
@@ -31,13 +31,13 @@ impl FromStr for StoreLocation {
     fn from_str(text: &str) -> Result<StoreLocation, String> {
         match text.split_once(':') {
             Some(("embedded", home)) if !home.is_empty() => {
-                // The same home has one name, however it is written: the marks of both ends know it by that.
+                // Normalize the path: the marks in the source and target stores identify the home by it.
                 let home = std::path::absolute(home).map_err(|error| format!("{home:?}: {error}"))?;
                 Ok(StoreLocation::Embedded(home.components().collect()))
             }
             Some(("etcd", _)) => match text.parse()? {
                 StoredAt::Etcd(members) => Ok(StoreLocation::Etcd(members)),
-                StoredAt::Embedded => Err(format!("{text:?} is no place on etcd")),
+                StoredAt::Embedded => Err(format!("{text:?} is not an etcd location")),
             },
             Some(_) | None => Err(format!("{text:?} is neither embedded:HOME nor etcd:URL,…")),
         }
@@ -53,18 +53,18 @@ impl std::fmt::Display for StoreLocation {
     }
 }
 
-/// A store that a copy holds open.
-pub struct Opened {
+/// A store that is open for a copy.
+pub struct OpenStore {
     pub store: Arc<dyn Store>,
     engine: Option<Engine>,
 }
 
-impl Opened {
-    fn embedded(engine: Engine) -> Opened {
-        Opened { store: Arc::new(engine.clone()), engine: Some(engine) }
+impl OpenStore {
+    fn embedded(engine: Engine) -> OpenStore {
+        OpenStore { store: Arc::new(engine.clone()), engine: Some(engine) }
     }
 
-    /// Lets go of it, with everything in its place.
+    /// Closes the store cleanly.
     pub async fn close(self) {
         if let Some(engine) = self.engine {
             engine.close().await;
@@ -73,7 +73,7 @@ impl Opened {
 }
 
 impl StoreLocation {
-    /// The home that it is in, if it is in one.
+    /// The home of an embedded store.
     pub fn home(&self) -> Option<&Path> {
         match self {
             StoreLocation::Embedded(home) => Some(home),
@@ -81,7 +81,7 @@ impl StoreLocation {
         }
     }
 
-    /// How a home whose cell is here says where its store is.
+    /// This location in the form that a home records.
     pub fn stored_at(&self) -> StoredAt {
         match self {
             StoreLocation::Embedded(_) => StoredAt::Embedded,
@@ -89,90 +89,91 @@ impl StoreLocation {
         }
     }
 
-    /// Opens a store that must be there, with the keys of `whose`.
-    pub async fn open(&self, world: &World, whose: &Home) -> anyhow::Result<Opened> {
+    /// Opens an existing store with the keys of `key_home`.
+    pub async fn open(&self, world: &World, key_home: &Home) -> anyhow::Result<OpenStore> {
         match self {
             StoreLocation::Embedded(home) => {
                 let path = file(home);
                 if !path.exists() {
                     bail!("there is no store in {}", home.display());
                 }
-                let engine =
-                    store_embedded::open(&path, broken).context("cannot open the store; is its cell stopped?")?;
-                Ok(Opened::embedded(engine))
+                let engine = store_embedded::open(&path, exit_on_store_failure)
+                    .context("cannot open the store; is its cell stopped?")?;
+                Ok(OpenStore::embedded(engine))
             }
             StoreLocation::Etcd(members) => {
-                let store = etcd_store::open(world, whose, members, Role::Control).await?;
-                Ok(Opened { store: Arc::new(store), engine: None })
+                let store = etcd_store::open(world, key_home, members, Role::Control).await?;
+                Ok(OpenStore { store: Arc::new(store), engine: None })
             }
         }
     }
 
-    /// Opens the store that a copy or restore fills, made where there is none: of `generation`, or of a later one that it
-    /// has already.
+    /// Opens or creates the target store of a copy or restore. It gets `generation`, unless it already has a later one.
     pub async fn open_to_fill(
         &self,
         world: &World,
-        whose: &Home,
+        key_home: &Home,
         generation: Generation,
-    ) -> anyhow::Result<(Opened, Generation)> {
+    ) -> anyhow::Result<(OpenStore, Generation)> {
         match self {
             StoreLocation::Embedded(home) => {
                 let path = file(home);
                 path.parent().map_or(Ok(()), make_dir)?;
-                let engine = store_embedded::open(&path, broken).context("cannot open the target")?;
+                let engine = store_embedded::open(&path, exit_on_store_failure).context("cannot open the target")?;
                 let found = engine.head().await?.generation();
-                // One that is a cell is not raised: whoever fills it refuses it, or finds that it is filled already.
-                if found >= generation || !is_to_fill(&engine).await? {
-                    return Ok((Opened::embedded(engine), found));
+                // Do not raise the generation of a live cell's store: the caller rejects it, or finds it already
+                // filled.
+                if found >= generation || !is_fillable(&engine).await? {
+                    return Ok((OpenStore::embedded(engine), found));
                 }
                 engine.close().await;
-                let engine = store_embedded::open_at(&path, generation, broken).context("cannot open the target")?;
-                Ok((Opened::embedded(engine), generation))
+                let engine = store_embedded::open_at(&path, generation, exit_on_store_failure)
+                    .context("cannot open the target")?;
+                Ok((OpenStore::embedded(engine), generation))
             }
             StoreLocation::Etcd(members) => {
-                let opened = |store| Opened { store: Arc::new(store), engine: None };
-                let (store, found) = etcd_store::open_to_fill(world, whose, members, Generation::FIRST).await?;
-                if found >= generation || !is_to_fill(&store).await? {
+                let opened = |store| OpenStore { store: Arc::new(store), engine: None };
+                let (store, found) = etcd_store::open_to_fill(world, key_home, members, Generation::FIRST).await?;
+                if found >= generation || !is_fillable(&store).await? {
                     return Ok((opened(store), found));
                 }
-                let (store, generation) = etcd_store::open_to_fill(world, whose, members, generation).await?;
+                let (store, generation) = etcd_store::open_to_fill(world, key_home, members, generation).await?;
                 Ok((opened(store), generation))
             }
         }
     }
 }
 
-/// Whether a store is empty, was begun to be filled, or was left by its cell.
-pub async fn is_to_fill(store: &dyn Store) -> anyhow::Result<bool> {
+/// Whether a store is empty, partly filled, or abandoned after a copy.
+pub async fn is_fillable(store: &dyn Store) -> anyhow::Result<bool> {
     match Mark::of(store).await? {
-        Some((mark, _)) => Ok(mark.state != State::Here),
+        Some((mark, _)) => Ok(mark.state != State::Complete),
         None => Ok(store.range(&KeyRange::all(), 1).await?.entries.is_empty()),
     }
 }
 
-/// Where the embedded store of a home is.
+/// The path of a home's embedded store.
 pub fn file(home: &Path) -> PathBuf {
     home.join("store/cell.db")
 }
 
-fn broken(reason: String) {
+fn exit_on_store_failure(reason: String) {
     eprintln!("mainstay: the store failed ({reason}); run this again");
     std::process::exit(70);
 }
 
-/// What must change in a record on its way into another store.
-pub fn carry(how: Carried) -> impl Fn(&Key, &Entry) -> Result<Option<Bytes>, String> + Sync {
+/// Returns the function that rewrites a record when it is copied into another store.
+pub fn carry(how: CarryMode) -> impl Fn(&Key, &Entry) -> Result<Option<Bytes>, String> + Sync {
     move |key, entry| match coordinator::carry(key, entry, how)? {
         Some(changed) => Ok(Some(changed)),
         None => config::carry(key, entry),
     }
 }
 
-/// The generation after all of these.
-pub fn after(known: impl IntoIterator<Item = Generation>) -> anyhow::Result<Generation> {
+/// The generation that follows all of these.
+pub fn next_generation(known: impl IntoIterator<Item = Generation>) -> anyhow::Result<Generation> {
     let newest = known.into_iter().max().unwrap_or(Generation::FIRST);
-    newest.next().with_context(|| format!("generation {newest} is the last one that there is"))
+    newest.next().with_context(|| format!("generation {newest} is the highest possible one"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Answers as tables for people.
+//! Human-readable tables for responses.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use world::Wall;
 
 use super::colours::Colours;
 
-/// Agents that `status` shows one by one.
+/// The maximum number of agents that `status` lists individually.
 const AGENTS_SHOWN_MAX: usize = 16;
 
 /// Columns as wide as their widest cell; no lines, so that a table can be cut with ordinary tools.
@@ -16,7 +16,7 @@ pub(super) fn columns(head: &[&str], rows: &[Vec<String>]) -> String {
     columns_in(Colours::Off, head, rows)
 }
 
-/// The same, with the cells under STATE or STATUS in their colours.
+/// Like `columns`, with the STATE or STATUS column coloured.
 pub(super) fn columns_in(colours: Colours, head: &[&str], rows: &[Vec<String>]) -> String {
     let states = head.iter().position(|name| ["STATE", "STATUS"].contains(name));
     let cells = |row: &[String], at: usize| row.get(at).map_or(0, |cell| cell.chars().count());
@@ -29,7 +29,7 @@ pub(super) fn columns_in(colours: Colours, head: &[&str], rows: &[Vec<String>]) 
     let mut line = |row: &[String]| {
         let cells = row.iter().zip(&widths).enumerate().map(|(at, (cell, width))| {
             let padded = format!("{cell:<width$}");
-            // What gives the colour has no width, so it comes after the padding.
+            // Colour escapes have no width, so they are added after padding.
             if states == Some(at) { colours.paint(cell) + &padded[cell.len()..] } else { padded }
         });
         let text: Vec<String> = cells.collect();
@@ -44,35 +44,35 @@ pub(super) fn columns_in(colours: Colours, head: &[&str], rows: &[Vec<String>]) 
 /// The last line of an audit without findings.
 pub(super) const NO_PROBLEMS: &str = "no problems found\n";
 
-/// What an audit found.
-pub(super) fn audit(found: &wire::AuditResponse) -> String {
+/// The findings of an audit.
+pub(super) fn audit(response: &wire::AuditResponse) -> String {
     let mut out = format!(
         "revision {}  accounts {}  entries {}  nodes compared {}\n",
-        found.revision,
-        found.accounts,
-        found.entries,
-        found.compared.len()
+        response.revision,
+        response.accounts,
+        response.entries,
+        response.compared.len()
     );
-    for silent in &found.silent {
+    for silent in &response.silent {
         let _infallible = writeln!(out, "{} was not compared: {}", silent.node, silent.reason);
     }
-    for text in &found.under_way {
+    for text in &response.under_way {
         let _infallible = writeln!(out, "in progress: {text}");
     }
-    for finding in &found.findings {
+    for finding in &response.findings {
         let _infallible = writeln!(out, "\n{}: {}: {}", finding.kind, finding.about, finding.text);
         finding.behind.iter().for_each(|behind| {
             let _infallible = writeln!(out, "    held by: {behind}");
         });
         let _infallible = writeln!(out, "    next: {}", finding.next);
     }
-    if found.findings.is_empty() {
+    if response.findings.is_empty() {
         out.push_str(NO_PROBLEMS);
     }
     out
 }
 
-/// What is said above an answer that may be out of date; nothing above others.
+/// A warning to print above a possibly stale response; empty for a current one.
 pub(super) fn as_of(as_of_us: u64, now: Wall) -> String {
     if as_of_us == 0 {
         return String::new();
@@ -98,21 +98,21 @@ pub(super) fn status(status: &wire::GetStatusResponse, now: Wall, colours: Colou
         status.works_failing
     );
     out.push_str(&as_of(status.as_of_us, now));
-    for trouble in &status.troubles {
-        let _infallible = writeln!(out, "trouble: {trouble}");
+    for problem in &status.troubles {
+        let _infallible = writeln!(out, "trouble: {problem}");
     }
     if !status.troubles.is_empty() {
         out.push('\n');
     }
-    // A thousand nodes that are well say it in one line; `node list` has them all.
-    let well = |process: &wire::Process| {
+    // In a large cell, healthy agents are summarized in one line; `node list` shows them all.
+    let is_healthy = |process: &wire::Process| {
         process.up && process.serving && process.release == status.release && process.config == status.config
     };
     let (agents, control): (Vec<_>, Vec<_>) =
         status.processes.iter().partition(|process| process.identity.starts_with("agent/"));
     let shown_agents: Vec<_> = match agents.len() {
         0..=AGENTS_SHOWN_MAX => agents.clone(),
-        _ => agents.iter().copied().filter(|process| !well(process)).collect(),
+        _ => agents.iter().copied().filter(|process| !is_healthy(process)).collect(),
     };
     let hidden = agents.len() - shown_agents.len();
     let rows: Vec<_> = control.into_iter().chain(shown_agents).map(|one| process_row(one, status.config)).collect();
@@ -162,7 +162,7 @@ fn process_row(process: &wire::Process, config: u64) -> Vec<String> {
     ]
 }
 
-/// Seconds as people say them.
+/// Formats seconds as a human-readable duration.
 pub(super) fn span(secs: u64) -> String {
     match secs {
         0..60 => format!("{secs} s"),
@@ -172,7 +172,7 @@ pub(super) fn span(secs: u64) -> String {
     }
 }
 
-/// The keys that sign tokens were rotated.
+/// The result of rotating the token signing keys.
 pub(super) fn rotated(rotated: &wire::RotateTokenKeysResponse) -> String {
     let kept = match rotated.kept {
         0 => "all earlier tokens are revoked".to_owned(),
@@ -182,66 +182,66 @@ pub(super) fn rotated(rotated: &wire::RotateTokenKeysResponse) -> String {
 }
 
 /// Operations in progress.
-pub(super) fn works(works: &[wire::Work], colours: Colours) -> String {
-    if works.is_empty() {
+pub(super) fn operations(operations: &[wire::Operation], colours: Colours) -> String {
+    if operations.is_empty() {
         return "no operations in progress\n".to_owned();
     }
-    let row = |work: &wire::Work| {
+    let row = |operation: &wire::Operation| {
         vec![
-            work.id.clone(),
-            work.kind.clone(),
-            work.subject.clone(),
-            owner(work),
-            epoch(work.epoch),
-            state(work),
-            work.error.clone(),
+            operation.id.clone(),
+            operation.kind.clone(),
+            operation.subject.clone(),
+            owner(operation),
+            epoch(operation.epoch),
+            state(operation),
+            operation.error.clone(),
         ]
     };
-    let rows: Vec<_> = works.iter().map(row).collect();
+    let rows: Vec<_> = operations.iter().map(row).collect();
     columns_in(colours, &["OPERATION", "KIND", "SUBJECT", "OWNER", "EPOCH", "STATE", "LAST ERROR"], &rows)
 }
 
-/// Whose it is, and whose it was before.
-fn owner(work: &wire::Work) -> String {
-    match work.taken_from.as_str() {
-        "" => work.owner.clone(),
-        from => format!("{}, taken over from {from}", work.owner),
+/// The current owner, and the previous one after a takeover.
+fn owner(operation: &wire::Operation) -> String {
+    match operation.taken_from.as_str() {
+        "" => operation.owner.clone(),
+        from => format!("{}, taken over from {from}", operation.owner),
     }
 }
 
-/// An epoch: its number, behind the generation of the cell if that is not the first.
+/// Formats an epoch: its number, prefixed with the cell's generation unless that is the first.
 fn epoch(epoch: u64) -> String {
     let generation = Revision::from_u64(epoch).generation();
     let number = epoch - Revision::first_of(generation).as_u64();
     if generation == Generation::FIRST { number.to_string() } else { format!("{generation}.{number}") }
 }
 
-fn state(work: &wire::Work) -> String {
-    if work.waiting {
+fn state(operation: &wire::Operation) -> String {
+    if operation.waiting {
         return "waits for another operation".to_owned();
     }
-    let step = if work.step.is_empty() { "in progress" } else { &work.step };
-    let undoing = if work.undoing { "undoing " } else { "" };
-    let failed = if work.failures > 0 { format!(", failed {} times", work.failures) } else { String::new() };
+    let step = if operation.step.is_empty() { "in progress" } else { &operation.step };
+    let undoing = if operation.undoing { "undoing " } else { "" };
+    let failed = if operation.failures > 0 { format!(", failed {} times", operation.failures) } else { String::new() };
     format!("{undoing}{step}{failed}")
 }
 
 /// One operation.
-pub(super) fn work(shown: &wire::ShowWorkResponse) -> String {
+pub(super) fn operation(response: &wire::ShowWorkResponse) -> String {
     let mut out = String::new();
-    if let Some(work) = &shown.work {
+    if let Some(operation) = &response.work {
         let _infallible = writeln!(
             out,
             "id       {}\nkind     {}\nsubject  {}\nowner    {} (epoch {})\nrequest  {}\nstate    {}",
-            work.id,
-            work.kind,
-            work.subject,
-            owner(work),
-            epoch(work.epoch),
-            work.request_id,
-            state(work)
+            operation.id,
+            operation.kind,
+            operation.subject,
+            owner(operation),
+            epoch(operation.epoch),
+            operation.request_id,
+            state(operation)
         );
-        for (name, text) in [("error", &work.error), ("abort", &work.abort)] {
+        for (name, text) in [("error", &operation.error), ("abort", &operation.abort)] {
             if !text.is_empty() {
                 let _infallible = writeln!(out, "{name:<9}{text}");
             }
@@ -252,7 +252,7 @@ pub(super) fn work(shown: &wire::ShowWorkResponse) -> String {
         let values = [line.number.to_string(), line.event.clone(), line.step.to_string(), epoch(line.epoch)];
         values.into_iter().chain([line.reason.clone()]).collect::<Vec<_>>()
     };
-    let rows: Vec<_> = shown.journal.iter().map(row).collect();
+    let rows: Vec<_> = response.journal.iter().map(row).collect();
     out.push_str(&columns(&["ENTRY", "EVENT", "STEP", "EPOCH", "REASON"], &rows));
     out
 }
@@ -295,7 +295,7 @@ pub(super) fn nodes(nodes: &[wire::Node], now: Wall, colours: Colours) -> String
     out
 }
 
-/// What speaks for a status, and since when.
+/// The evidence for a status, and its duration.
 pub(super) fn evidence(text: &str, since_us: u64, now: Wall) -> String {
     match since_us {
         0 => text.to_owned(),
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn failing_operation_says_where_and_why() {
-        let work = wire::Work {
+        let operation = wire::Operation {
             id: "w".into(),
             kind: "server.delete".into(),
             subject: "s".into(),
@@ -319,11 +319,11 @@ mod tests {
             step: "destroy on node".into(),
             failures: 3,
             error: "the node n1 is away".into(),
-            ..wire::Work::default()
+            ..wire::Operation::default()
         };
         let want = "OPERATION  KIND           SUBJECT  OWNER                   EPOCH  STATE                            LAST ERROR\n\
                     w          server.delete  s        c1, taken over from c2  2      destroy on node, failed 3 times  the node n1 is away\n";
-        assert_eq!(works(&[work], Colours::Off), want);
+        assert_eq!(operations(&[operation], Colours::Off), want);
     }
 
     #[test]

@@ -1,18 +1,19 @@
-//! The file of this program, for whoever starts it again.
+//! The path of this executable, for starting it again.
 
 use std::path::PathBuf;
 
 use anyhow::Context;
 
-/// What Linux adds to the name of a file that is there no more.
+/// The suffix that Linux appends to the path of a deleted file.
 const REPLACED: &str = " (deleted)";
 
-/// Where this program lies. After an upgrade that is the new one: it works beside this one, as on any other host.
+/// The path of this executable. After an upgrade it refers to the new release, which can run beside this one, as on any
+/// other host.
 pub fn path() -> anyhow::Result<PathBuf> {
-    std::env::current_exe().map(at_its_name).context("this program cannot be found again")
+    std::env::current_exe().map(strip_deleted_suffix).context("cannot find the path of this program")
 }
 
-fn at_its_name(file: PathBuf) -> PathBuf {
+fn strip_deleted_suffix(file: PathBuf) -> PathBuf {
     match file.to_str().and_then(|file| file.strip_suffix(REPLACED)) {
         Some(name) => name.into(),
         None => file,
@@ -25,7 +26,7 @@ mod tests {
 
     #[test]
     fn replaced_program_is_found_under_its_name() {
-        assert_eq!(at_its_name("/usr/bin/mainstay (deleted)".into()), PathBuf::from("/usr/bin/mainstay"));
-        assert_eq!(at_its_name("/opt/mainstay".into()), PathBuf::from("/opt/mainstay"));
+        assert_eq!(strip_deleted_suffix("/usr/bin/mainstay (deleted)".into()), PathBuf::from("/usr/bin/mainstay"));
+        assert_eq!(strip_deleted_suffix("/opt/mainstay".into()), PathBuf::from("/opt/mainstay"));
     }
 }

@@ -1,7 +1,7 @@
-//! `mainstay up`: from a machine with nothing on it to a guest's own words on the screen.
+//! `mainstay up`: from an empty machine to the output of a command in a running guest.
 //!
-//! Each stage makes sure of one thing and is quick where it is so already; a second `up` finds a cell that runs and a
-//! server that answers. The cell is driven only through its public API, as any client would.
+//! Each stage is idempotent and quick if already done; a second `up` finds a running cell and a responding server. The
+//! cell is driven only through its public API, like any client.
 
 mod api;
 pub mod bridge;
@@ -25,19 +25,19 @@ use super::this_program;
 use crate::process::tiny_image;
 use cell_dir::CellDir;
 
-/// Ends well only if a guest answered.
+/// Succeeds only if a guest responded.
 pub fn run(args: &Up) -> anyhow::Result<()> {
     let cell = cell_dir::choose(args.home.as_deref())?;
     if !geteuid().is_root() {
         println!("A cell creates network devices and confines its guests, so it runs as root: continuing with sudo.\n");
-        return again_as_root(&cell, &["up"]);
+        return rerun_as_root(&cell, &["up"]);
     }
     let mut stages = Stages::new();
     let image = tiny_image::find();
     stages.run("programs", || programs::check(image.is_none()))?;
     let image = match image {
         Some(image) => image,
-        None => stages.run("guest image", || make_image(&cell))?,
+        None => stages.run("guest image", || build_image(&cell))?,
     };
     stages.run("cell", || daemons::start(&cell, &image))?;
     let api = stages.run("token", || api::Api::login(&cell.openrc()))?;
@@ -55,9 +55,9 @@ pub fn run(args: &Up) -> anyhow::Result<()> {
     };
     stages.run("login prompt", || first::wait_for_login_prompt(&api, &server))?;
     let login = Login { key: &key, address: &address, known_hosts: &cell.up().join("known_hosts") };
-    let words = stages.run("ssh", || login.wait_for("uname -a && uptime"))?;
+    let output = stages.run("ssh", || login.wait_for("uname -a && uptime"))?;
     println!("\nThe guest says:\n");
-    for line in words.lines() {
+    for line in output.lines() {
         println!("    {line}");
     }
     if let Some(request) = first::request_id(&cell) {
@@ -66,21 +66,21 @@ pub fn run(args: &Up) -> anyhow::Result<()> {
         ensure!(shown.is_ok_and(|status| status.success()), "the server runs, but its trace cannot be shown");
     }
     stages.print();
-    print_what_next(&cell, &login, external.is_some())
+    print_next_steps(&cell, &login, external.is_some())
 }
 
-/// Where no guest image was installed, one is made of Debian's packages, once.
-fn make_image(cell: &CellDir) -> anyhow::Result<PathBuf> {
-    cell.make()?;
+/// Builds a guest image from Debian packages, once, if none is installed.
+fn build_image(cell: &CellDir) -> anyhow::Result<PathBuf> {
+    cell.create()?;
     let image = cell.up().join("guest/tiny.qcow2");
     guest_image::build(&image, &mut |line| println!("{line}"))?;
     Ok(image)
 }
 
-/// The same command as root, with what it takes from the environment. What belongs to root then needs sudo to be read.
-pub fn again_as_root(cell: &CellDir, command: &[&str]) -> anyhow::Result<()> {
+/// Reruns the command as root, passing the environment variables that it uses. Reading the resulting files needs sudo.
+pub fn rerun_as_root(cell: &CellDir, command: &[&str]) -> anyhow::Result<()> {
     let mut again = Command::new("sudo");
-    // Without a terminal nobody can be asked for a password.
+    // Without a terminal, sudo cannot prompt for a password.
     if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
         again.arg("-n").stdin(Stdio::null());
     }
@@ -94,11 +94,11 @@ pub fn again_as_root(cell: &CellDir, command: &[&str]) -> anyhow::Result<()> {
     }
     let ended = again.arg(this_program::path()?).args(command).arg("--home").arg(cell.dir()).status();
     let ended = ended.context("this needs root, and sudo cannot be run: run it as root")?;
-    ensure!(ended.success(), "as root it ended with {ended}");
+    ensure!(ended.success(), "the command under sudo exited with {ended}");
     Ok(())
 }
 
-fn print_what_next(cell: &CellDir, login: &Login<'_>, is_floating: bool) -> anyhow::Result<()> {
+fn print_next_steps(cell: &CellDir, login: &Login<'_>, is_floating: bool) -> anyhow::Result<()> {
     let sudo = if std::env::var_os("SUDO_UID").is_some() { "sudo -E " } else { "" };
     let (own, home) = (this_program::path()?, cell.dir().display());
     let own = own.display();

@@ -52,7 +52,7 @@ struct Coordinator {
 }
 
 impl Coordinator {
-    /// Prefers the one on this machine. That may still run the previous release.
+    /// Prefers the coordinator on this machine, which may still run the previous release.
     async fn find(world: &World, home: &Home) -> anyhow::Result<(Coordinator, wire::GetStatusResponse)> {
         let target = client::coordinator(world, home).await?;
         let mut coordinator = Coordinator { operator: Operator::of(world, home)?, target };

@@ -1,18 +1,18 @@
-//! What is decided when a cell is made, as `cell.json` holds it.
+//! The settings chosen when a cell is created, as stored in `cell.json`.
 
 use std::net::SocketAddr;
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use super::{Joined, StoredAt};
+use super::{JoinedIdentity, StoredAt};
 
-/// What is decided when a cell is made.
+/// The settings chosen when a cell is created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cell {
     /// Its name, as a DNS name.
     pub name: String,
-    /// Tells its devices from those of other cells on the machine.
+    /// Distinguishes its devices from those of other cells on the machine.
     pub tag: String,
     /// Where its public API listens.
     pub listen: SocketAddr,
@@ -26,9 +26,9 @@ pub struct Cell {
     /// Whether guests that ran are started again after a boot of the machine.
     #[serde(default)]
     pub resume_guests_after_boot: bool,
-    /// As whom this home has joined the cell; nothing: the cell was made here.
+    /// The identity with which this home joined the cell; `None` if the cell was created here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub joined: Option<Joined>,
+    pub joined: Option<JoinedIdentity>,
 }
 
 impl Cell {
@@ -62,6 +62,6 @@ impl std::str::FromStr for DriverKind {
     type Err = String;
     fn from_str(text: &str) -> Result<DriverKind, String> {
         let found = [DriverKind::Qemu, DriverKind::Fake].into_iter().find(|kind| kind.as_str() == text);
-        found.ok_or_else(|| format!("{text:?} is no driver"))
+        found.ok_or_else(|| format!("{text:?} is not a known driver"))
     }
 }

@@ -1,4 +1,4 @@
-//! The names under which processes are known to etcd.
+//! The etcd user names of processes.
 
 use std::fmt;
 

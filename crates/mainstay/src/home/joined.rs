@@ -1,77 +1,77 @@
-//! A home that has joined: its own key and certificate, the authority's certificate, and where to find the cell.
+//! A joined home: its own key and certificate, the CA certificate, and the cell's bootstrap addresses.
 //!
-//! Its key stays for the life of the home: what the cell knows of a member is its key, so certificates are renewed on it, and
-//! another key is another member. `cell.json` is written last here as well: without it a join was not completed, and the same
-//! command goes on with the same key.
+//! The key never changes: the cell identifies a member by its key, so certificates are renewed for the same key, and a
+//! new key is a new member. `cell.json` is written last here too: without it the join is incomplete, and the same
+//! command resumes with the same key.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail};
-use pki::{CertificateRequest, Issued, LEAF_VALID, Role};
+use pki::{CertificateRequest, IssuedCertificate, LEAF_VALID, Role};
 use release::Format;
 use serde::{Deserialize, Serialize};
 use world::World;
 
 use super::{Bootstrap, Cell, EtcdUser, Home, make_dir, write_private};
 
-/// As whom a home has joined.
+/// The identity with which a home joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joined {
+pub struct JoinedIdentity {
     /// Its role.
     pub role: String,
     /// Its name.
     pub name: String,
 }
 
-impl Joined {
+impl JoinedIdentity {
     fn is(&self, role: Role, name: &str) -> bool {
         self.role == role.as_str() && self.name == name
     }
 }
 
-impl std::fmt::Display for Joined {
+impl std::fmt::Display for JoinedIdentity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.role, self.name)
     }
 }
 
-/// What a member was given.
-pub struct Given {
+/// The data that a member receives when it joins.
+pub struct JoinGrant {
     pub cell: Cell,
     pub certificate: String,
     pub authority: String,
     pub liveness: Vec<String>,
     /// For a role that uses a store on etcd.
-    pub quorum: Quorum,
+    pub quorum: QuorumCertificates,
     /// For a control host.
     pub keys: Option<Keys>,
 }
 
-/// What is shown to etcd, and by whom its members are known; empty where that is not needed.
-pub struct Quorum {
+/// The etcd CA certificate and this member's etcd client certificate; empty if not needed.
+pub struct QuorumCertificates {
     pub authority: String,
     pub certificate: String,
 }
 
-/// What control hosts share.
+/// The secrets that control hosts share.
 pub struct Keys {
     pub authority: String,
-    /// Empty where the store is not on etcd.
+    /// Empty if the store is not on etcd.
     pub quorum: String,
     pub admin_password: String,
 }
 
-/// The key of the process `role`/`name` in the home `dir`, which may not be a home yet: made, and on disk, before anybody is
-/// asked for anything with it.
+/// The key of the process `role`/`name` in `dir`, which may not be a home yet. A new key is written to disk before it
+/// is used in any request.
 pub fn key_for(dir: &Path, role: Role, name: &str) -> anyhow::Result<String> {
     make_dir(&dir.join("pki"))?;
     let file = dir.join("pki").join(format!("{role}-{name}.key"));
     match fs::read_to_string(&file) {
         Ok(key) => Ok(key),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let key = CertificateRequest::make_key()?;
+            let key = CertificateRequest::generate_key()?;
             write_private(&file, key.as_bytes())?;
             Ok(key)
         }
@@ -80,20 +80,20 @@ pub fn key_for(dir: &Path, role: Role, name: &str) -> anyhow::Result<String> {
 }
 
 impl Home {
-    /// Makes the home `dir` of what a member was `given`.
-    pub fn join(world: &World, dir: &Path, given: Given) -> anyhow::Result<Home> {
-        let Given { cell, certificate, authority, liveness, quorum, keys } = given;
-        let joined = cell.joined.clone().context("a home that joins says as whom")?;
-        let dir = fs::canonicalize(dir).context("the home cannot be found after it was made")?;
+    /// Creates the home `dir` from the result of a join.
+    pub fn join(world: &World, dir: &Path, grant: JoinGrant) -> anyhow::Result<Home> {
+        let JoinGrant { cell, certificate, authority, liveness, quorum, keys } = grant;
+        let joined = cell.joined.clone().context("a joining home must have a role and a name")?;
+        let dir = fs::canonicalize(dir).context("the home cannot be found after it was created")?;
         let home = Home { dir, cell };
         write_private(&home.path("pki/authority.crt"), authority.as_bytes())?;
         write_private(&home.path(format!("pki/{}-{}.crt", joined.role, joined.name)), certificate.as_bytes())?;
         let bootstrap = Bootstrap { liveness, minimum_format: None };
         write_private(&home.path("bootstrap.json"), serde_json::to_string_pretty(&bootstrap)?.as_bytes())?;
         if let Some(keys) = keys {
-            home.write_sealed(world, super::unlock::AUTHORITY, &keys.authority)?;
+            home.write_encrypted(world, super::unlock::AUTHORITY, &keys.authority)?;
             if !keys.quorum.is_empty() {
-                home.write_sealed(world, super::unlock::QUORUM, &keys.quorum)?;
+                home.write_encrypted(world, super::unlock::QUORUM, &keys.quorum)?;
             }
             write_private(&home.path("admin-password"), keys.admin_password.as_bytes())?;
         }
@@ -101,21 +101,21 @@ impl Home {
             write_private(&home.path("pki/quorum.crt"), quorum.authority.as_bytes())?;
         }
         let role = joined.role.parse().map_err(|error: String| anyhow!(error))?;
-        home.keep_quorum_certificate(EtcdUser { role, format: Format::PREVIOUS }, &quorum.certificate)?;
+        home.store_quorum_certificate(EtcdUser { role, format: Format::PREVIOUS }, &quorum.certificate)?;
         // One from an earlier join may have expired. The process requests it when it starts.
         let _absent_or_removed = fs::remove_file(home.quorum_client_file(EtcdUser { role, format: Format::CURRENT }));
         home.save()?;
         Ok(home)
     }
 
-    /// The name of a process of the role that this home has joined with, unless another is `given`.
+    /// The process name: `given`, else the name with which this home joined, else `otherwise`.
     pub fn name_or(&self, given: Option<&str>, otherwise: &str) -> String {
         let own = self.cell.joined.as_ref().map_or(otherwise, |joined| joined.name.as_str());
         given.unwrap_or(own).to_owned()
     }
 
-    /// What a process of this home runs that was told `given`; the role control stands for all. A store belongs to the home that
-    /// made the cell: another one, made here, would be another truth.
+    /// Resolves the roles in `given` for a process of this home; the role control stands for all. Only the home that
+    /// created the cell may run the store: a second store would be a second source of truth.
     pub fn roles(&self, given: &[Role]) -> anyhow::Result<BTreeSet<Role>> {
         let roles: BTreeSet<Role> = given.iter().copied().collect();
         let Some(joined) = &self.cell.joined else { return Ok(roles) };
@@ -139,26 +139,26 @@ impl Home {
         })
     }
 
-    /// Whether `role`/`name` is the member that this home has joined as: its key stays.
+    /// Whether `role`/`name` is the member that this home joined as, whose key never changes.
     pub fn is_member(&self, role: Role, name: &str) -> bool {
         self.cell.joined.as_ref().is_some_and(|joined| joined.is(role, name))
     }
 
-    /// A new certificate for the member of this home, if it holds the authority itself.
-    pub(super) fn certify_member(&self, world: &World, role: Role, name: &str) -> anyhow::Result<Issued> {
+    /// Issues a new certificate for this home's member, if the home holds the CA key.
+    pub(super) fn certify_member(&self, world: &World, role: Role, name: &str) -> anyhow::Result<IssuedCertificate> {
         let authority = self.issuer(role, name)?;
         let key_pem = key_for(&self.dir, role, name)?;
         let request = CertificateRequest::read(&CertificateRequest::write(&key_pem)?)?;
         let certificate_pem = authority.certify(world, &self.identity(role, name), &request, LEAF_VALID)?;
-        Ok(Issued { certificate_pem, key_pem })
+        Ok(IssuedCertificate { certificate_pem, key_pem })
     }
 
-    /// The authority, or why this home cannot issue anything to `role`/`name`.
+    /// The CA, or an error that explains why this home cannot issue a certificate to `role`/`name`.
     pub(super) fn issuer(&self, role: Role, name: &str) -> anyhow::Result<pki::Authority> {
         if let Some(joined) = self.cell.joined.as_ref().filter(|_| !self.holds_authority()) {
             if joined.is(role, name) {
                 bail!(
-                    "the certificate of {joined} has ended, and was not renewed before: make a token on a control host \
+                    "the certificate of {joined} has expired without renewal: create a token on a control host \
                      (mainstay token create) and run mainstay join with it here again"
                 );
             }
@@ -175,39 +175,40 @@ impl Home {
         self.authority()
     }
 
-    /// The request for a new certificate of the member `role`/`name`, if its certificate is due, or begins later: then it was
-    /// issued by a clock that was ahead. It is also due if the member lacks the certificate for this release's etcd user.
-    pub fn due(&self, world: &World, role: Role, name: &str) -> anyhow::Result<Option<String>> {
+    /// A certificate request for the member `role`/`name`, if its certificate is due for renewal or not valid yet (it
+    /// was issued with a clock that was ahead). Renewal is also due if the member lacks the certificate for this
+    /// release's etcd user.
+    pub fn renewal_request(&self, world: &World, role: Role, name: &str) -> anyhow::Result<Option<String>> {
         let issued = self.member(role, name)?;
-        // One whose files do not fit together is as good as none.
+        // A certificate that does not match its key counts as missing.
         let now = world.wall();
         let due = issued.validity().map_or(true, |validity| now < validity.start || validity.renew <= now);
         let due = due || self.lacks_quorum_client(EtcdUser { role, format: Format::CURRENT });
         Ok(if due { Some(CertificateRequest::write(&issued.key_pem)?) } else { None })
     }
 
-    /// Key and certificate of the member `role`/`name` as they are.
-    pub fn member(&self, role: Role, name: &str) -> anyhow::Result<Issued> {
+    /// The current key and certificate of the member `role`/`name`.
+    pub fn member(&self, role: Role, name: &str) -> anyhow::Result<IssuedCertificate> {
         let read = |extension: &str| self.read_pki(&format!("{role}-{name}.{extension}"));
-        Ok(Issued { certificate_pem: read("crt")?, key_pem: read("key")? })
+        Ok(IssuedCertificate { certificate_pem: read("crt")?, key_pem: read("key")? })
     }
 
-    /// Keeps new certificates of the member `role`/`name`: its own, and what it shows to etcd, if it was given something.
-    pub fn renewed(
+    /// Stores the renewed certificates of the member `role`/`name`: its own, and any etcd client certificates.
+    pub fn store_renewed(
         &self,
         world: &World,
         (role, name): (Role, &str),
         certificate_pem: String,
         for_quorum: [(Format, &str); 2],
-    ) -> anyhow::Result<Issued> {
-        let fresh = Issued { certificate_pem, ..self.member(role, name)? };
-        let validity = fresh.validity().context("the new certificate is on another key")?;
+    ) -> anyhow::Result<IssuedCertificate> {
+        let fresh = IssuedCertificate { certificate_pem, ..self.member(role, name)? };
+        let validity = fresh.validity().context("the new certificate is for another key")?;
         let now = world.wall();
         if now < validity.start || validity.end <= now {
-            bail!("the new certificate is not valid now: this machine's clock is wrong, or that of who has issued it");
+            bail!("the new certificate is not valid now: this machine's clock is wrong, or the issuer's is");
         }
         for (format, certificate) in for_quorum {
-            self.keep_quorum_certificate(EtcdUser { role, format }, certificate)?;
+            self.store_quorum_certificate(EtcdUser { role, format }, certificate)?;
         }
         write_private(&self.path(format!("pki/{role}-{name}.crt")), fresh.certificate_pem.as_bytes())?;
         Ok(fresh)
@@ -224,24 +225,24 @@ impl Home {
     }
 
     /// Stores the certificate of an etcd user, unless it is empty.
-    fn keep_quorum_certificate(&self, user: EtcdUser, certificate: &str) -> anyhow::Result<()> {
+    fn store_quorum_certificate(&self, user: EtcdUser, certificate: &str) -> anyhow::Result<()> {
         if certificate.is_empty() {
             return Ok(());
         }
         write_private(&self.quorum_client_file(user), certificate.as_bytes())
     }
 
-    /// What the member of this home was given to show to etcd as `user`; `None`: it makes its own.
-    pub(super) fn given_quorum_client(&self, user: EtcdUser) -> anyhow::Result<Option<Issued>> {
+    /// The client certificate that this home's member received for the etcd `user`; `None` if the home issues its own.
+    pub(super) fn received_quorum_client(&self, user: EtcdUser) -> anyhow::Result<Option<IssuedCertificate>> {
         let Some(joined) = self.cell.joined.as_ref().filter(|_| !self.holds_authority()) else { return Ok(None) };
         let own = self.member(joined.role.parse().map_err(|error: String| anyhow!(error))?, &joined.name)?;
         let certificate_pem = self.read_pki(&format!("quorum-{user}.crt")).with_context(|| {
-            format!("{joined} has nothing to show to etcd as {user}: only what it has joined as may use the store")
+            format!("{joined} has no etcd certificate for {user}: only the role that it joined as may use the store")
         })?;
-        Ok(Some(Issued { certificate_pem, ..own }))
+        Ok(Some(IssuedCertificate { certificate_pem, ..own }))
     }
 
-    /// Makes the directories that running processes need, where they are not there yet.
+    /// Creates any missing directories that running processes need.
     pub fn prepare(&self) -> anyhow::Result<()> {
         for sub in ["store", "images", "agents", "run", "logs"] {
             make_dir(&self.path(sub))?;
@@ -254,17 +255,21 @@ impl Home {
 mod tests {
     use world::os::OsHost;
 
-    use super::super::Wish;
+    use super::super::HomeOptions;
     use super::*;
 
     #[tokio::test]
-    async fn joined_home_runs_its_role_and_makes_no_store() {
+    async fn joined_home_runs_its_role_but_no_store() {
         let dir = tempfile::tempdir().unwrap();
         let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
-        let mut home = Home::open_or_create(&world, &dir.path().join("home"), &Wish::default()).unwrap();
-        assert_eq!(home.roles(&[Role::Control]).unwrap(), [Role::Control].into(), "all, where the cell was made");
+        let mut home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
+        assert_eq!(
+            home.roles(&[Role::Control]).unwrap(),
+            [Role::Control].into(),
+            "all roles, in the home that created the cell"
+        );
         let mut join = |role: &str| {
-            home.cell.joined = Some(Joined { role: role.into(), name: "x".into() });
+            home.cell.joined = Some(JoinedIdentity { role: role.into(), name: "x".into() });
             (home.roles(&[Role::Control]), home.roles(&[Role::Store, Role::Api]), home.name_or(None, "main"))
         };
         let (all, store, name) = join("control");

@@ -1,19 +1,18 @@
-//! Where the cell's store is: on the machine of the one process that holds it, or on etcd, which every control process uses
-//! by itself.
+//! The location of the cell's store: embedded in one process, or on etcd, which every control process uses directly.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Where the cell's store is, as it is written: `embedded`, or `etcd:URL,URL`.
+/// The location of the cell's store, written as `embedded` or `etcd:URL,URL`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum StoredAt {
     /// In the home of the process with the role store.
     #[default]
     Embedded,
-    /// On etcd, whose members answer clients at these URLs, in order: the same members are the same place.
+    /// On etcd, with these client URLs. They are sorted, so the same members compare equal.
     Etcd(Vec<String>),
 }
 
@@ -37,7 +36,7 @@ impl FromStr for StoredAt {
     type Err = String;
 
     fn from_str(text: &str) -> Result<StoredAt, String> {
-        let expected = || format!("{text:?} is not a store: give embedded, or etcd:https://HOST:2379,https://…");
+        let expected = || format!("{text:?} is not a store: use embedded, or etcd:https://HOST:2379,https://…");
         if text == "embedded" {
             return Ok(StoredAt::Embedded);
         }
@@ -63,8 +62,8 @@ impl TryFrom<String> for StoredAt {
 }
 
 impl From<StoredAt> for String {
-    fn from(place: StoredAt) -> String {
-        place.to_string()
+    fn from(location: StoredAt) -> String {
+        location.to_string()
     }
 }
 
@@ -73,12 +72,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_read_as_it_is_written() {
+    fn location_round_trips_through_text() {
         for text in ["embedded", "etcd:https://10.0.0.1:2379", "etcd:http://[::1]:2379,https://a:1"] {
-            assert_eq!(text.parse::<StoredAt>().map(|place| place.to_string()), Ok(text.to_owned()));
+            assert_eq!(text.parse::<StoredAt>().map(|location| location.to_string()), Ok(text.to_owned()));
         }
         for text in ["", "etcd", "etcd:", "etcd:10.0.0.1:2379", "etcd:https://a", "etcd:https://:1", "sqlite:x"] {
-            assert!(text.parse::<StoredAt>().is_err_and(|said| said.contains("etcd:https://HOST:2379")), "{text}");
+            assert!(
+                text.parse::<StoredAt>().is_err_and(|message| message.contains("etcd:https://HOST:2379")),
+                "{text}"
+            );
         }
     }
 }

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use agent::{Journal, Node};
 use anyhow::{Context, bail};
-use config::{Place, Settings};
+use config::{ConfigLocation, Settings};
 use driver::Driver;
 use driver_fake::FakeMachine;
 use driver_qemu::{Networking, QemuDriver, Share, Tools};
-use liveness::core::Wanted;
+use liveness::core::WatchFilter;
 use pki::Role;
 use rpc::tls::{Listener, TlsPeers};
 use rpc::{Health, Server, Target};
@@ -25,40 +25,40 @@ use tonic::service::Routes;
 use world::{DiskError, World};
 
 use super::logs::Logs;
-use super::membership::{self, Joining, Membership};
-use super::options::{Acceleration, Part, Processors, TelemetryOptions};
+use super::membership::{self, JoinOptions, Membership};
+use super::options::{Acceleration, CpuOptions, MachineShare, TelemetryOptions};
 use super::{RELEASE, format, join, metrics, offers_file, otlp, renew, shared_machine};
 use crate::home::{DriverKind, Home};
 
-/// How long to wait for an agent process of the same nodes to end.
+/// How long to wait for a previous agent process of the same nodes to exit.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(10);
 const PREDECESSOR_PAUSE: Duration = Duration::from_millis(20);
 
-/// What is to run in this process.
+/// The configuration of this agent process.
 pub struct Plan {
     pub home: Home,
-    /// The directory of the process, which is there.
+    /// The directory of the process, which must exist.
     pub dir: PathBuf,
     /// The names of the nodes.
     pub nodes: Vec<String>,
     pub driver: DriverKind,
-    /// Liveness instances, beside those that the home knows.
+    /// Liveness instances, in addition to those recorded in the home.
     pub bootstrap: Vec<SocketAddr>,
-    /// The machine of these nodes; nothing: each is its own.
+    /// The machine name of these nodes; if `None`, each node counts as its own machine.
     pub machine: Option<String>,
-    /// Where the first node answers.
+    /// The RPC address of the first node.
     pub rpc_listen: SocketAddr,
-    /// Whether what ran in an earlier boot of the machine is started again.
+    /// Whether guests that ran before a host reboot are restarted.
     pub resume_guests_after_boot: bool,
-    /// Says which boot of the machine this is.
+    /// The file that contains the machine's boot id.
     pub boot_id_file: PathBuf,
-    pub part: Part,
-    pub processors: Processors,
+    pub part: MachineShare,
+    pub processors: CpuOptions,
     pub telemetry: TelemetryOptions,
     pub logs: Logs,
 }
 
-/// Holds the directory for this process: two agents of one node would undo each other's work.
+/// Locks the directory for this process: two agents of one node would undo each other's changes.
 async fn lock(world: &World, dir: &Path) -> anyhow::Result<std::fs::File> {
     let file = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(dir.join("lock"))?;
     let give_up = world.now() + PREDECESSOR_WAIT_MAX;
@@ -67,19 +67,19 @@ async fn lock(world: &World, dir: &Path) -> anyhow::Result<std::fs::File> {
             Ok(()) => return Ok(file),
             Err(_) if world.now() < give_up => world.sleep(PREDECESSOR_PAUSE).await,
             Err(error) => {
-                bail!("another agent process holds {} ({error}); end it first", dir.display());
+                bail!("another agent process holds {} ({error}); stop it first", dir.display());
             }
         }
     }
 }
 
-/// Which boot of the machine this is, and whether what ran in an earlier one is started again.
+/// The machine's boot id, and whether guests from an earlier boot are restarted.
 struct Boot {
     id: String,
     resumes: bool,
 }
 
-/// What the nodes of one process share.
+/// State shared by the nodes of one process.
 struct Process<'a> {
     world: &'a World,
     plan: &'a Plan,
@@ -92,22 +92,22 @@ struct Process<'a> {
     bootstrap: Vec<Target>,
 }
 
-/// What runs.
-pub struct Running {
+/// A handle to the running agents.
+pub struct RunningAgents {
     journal: Arc<Journal>,
     outbox: Option<Outbox>,
     members: Vec<Membership>,
-    /// Holds the directory.
+    /// The lock on the directory.
     _lock: std::fs::File,
 }
 
-impl Running {
-    /// Completes when the log has failed. What lies behind the failure is unknown: only opening it again can tell.
+impl RunningAgents {
+    /// Completes when the log has failed. Its state on disk is then unknown until it is reopened.
     pub async fn failed(&self) -> DiskError {
         self.journal.failed().await
     }
 
-    /// Tells the others, then hands out the last spans.
+    /// Leaves the cell, then flushes the remaining spans.
     pub async fn stop(self) {
         futures_util::future::join_all(self.members.iter().map(Membership::leave)).await;
         if let Some(outbox) = self.outbox {
@@ -117,12 +117,12 @@ impl Running {
 }
 
 /// Starts the agents that `plan` names.
-pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<Running> {
+pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> {
     let Plan { home, dir, nodes: names, .. } = plan;
     let lock = lock(world, dir).await?;
-    shared_machine::settle(home, dir)?;
+    shared_machine::choose_naming(home, dir)?;
     let boot_id = std::fs::read_to_string(&plan.boot_id_file)
-        .with_context(|| format!("cannot read which boot this is from {}", plan.boot_id_file.display()))?;
+        .with_context(|| format!("cannot read the boot id from {}", plan.boot_id_file.display()))?;
     let boot = Boot { id: boot_id.trim().to_owned(), resumes: plan.resume_guests_after_boot };
     let journal = Journal::open(world).await.context("cannot open the agent's log")?;
     let machine = match plan.driver {
@@ -135,14 +135,14 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<Running> {
     let health = Health::new(world, RELEASE, vec![Role::Agent.to_string()]);
     let metrics_at = metrics::serve(world, &metrics, plan.telemetry.metrics_listen).await?;
     health.metrics_at(metrics_at.to_string());
-    // One memory for the process: a thousand fake nodes remember no more than one real one.
+    // One ring buffer per process, so a thousand fake nodes retain no more spans than one real node.
     let ring = Ring::new(world, format!("agent/{} nodes", names.len()));
     ring.measure(&metrics);
     let outbox = otlp::start(world, &metrics, &plan.telemetry)?;
     outbox.iter().for_each(|outbox| ring.export(outbox.clone()));
-    // Of several nodes in one process none is the one that it serves.
+    // Node-scoped settings apply only if the process runs a single node.
     let node = if names.len() == 1 { names.first().cloned() } else { None };
-    let settings = Settings::new(Place { zone: None, roles: [Role::Agent].into(), node });
+    let settings = Settings::new(ConfigLocation { zone: None, roles: [Role::Agent].into(), node });
     plan.logs.follow(world, &settings);
     format::record_in_log(world, &settings, &journal);
     metrics::describe_release(&metrics, &settings);
@@ -161,7 +161,7 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<Running> {
     }
     offers_file::follow(world, home, nodes)?;
     process.health.serving();
-    Ok(Running { journal: process.journal, outbox, members, _lock: lock })
+    Ok(RunningAgents { journal: process.journal, outbox, members, _lock: lock })
 }
 
 /// The driver for the guests under `dir`.
@@ -170,8 +170,8 @@ pub async fn qemu(
     home: &Home,
     dir: &Path,
     boot_id: String,
-    part: Part,
-    processors: &Processors,
+    part: MachineShare,
+    processors: &CpuOptions,
 ) -> anyhow::Result<QemuDriver> {
     let own = shared_machine::own_name(dir);
     let networking = if rustix::process::geteuid().is_root() {
@@ -180,7 +180,7 @@ pub async fn qemu(
         tracing::warn!("without root: guests get user-mode networking, without security groups, and are not confined");
         Networking::User
     };
-    let Part { parts, vcpus, memory_mib, disk_gib } = part;
+    let MachineShare { parts, vcpus, memory_mib, disk_gib } = part;
     let share = Share { name: own, among: Some(home.path("agents")), parts, vcpus, memory_mib, disk_gib };
     let config = driver_qemu::Config {
         state_dir: dir.to_path_buf(),
@@ -209,12 +209,12 @@ async fn start_node(
     let credentials = home.credentials(world, Role::Agent, name)?;
     join::refuse_removed(world, settings, &credentials);
     let identity = home.identity(Role::Agent, name);
-    // Its spans carry its own name, whoever else is in this process.
+    // Its spans carry its own name, even if the process runs other nodes.
     let ring = process.ring.beside(identity.to_string());
     let tls = TlsPeers::new(world, identity.clone(), &credentials)?;
-    // The address comes first: it is what the node tells others.
+    // Bind first: the node advertises this address.
     let listener = Listener::bind(listen).await?;
-    let membership = membership::join(Joining {
+    let membership = membership::join(JoinOptions {
         world,
         ring: &ring,
         own: identity,
@@ -224,7 +224,7 @@ async fn start_node(
         machine: plan.machine.clone().unwrap_or_else(|| name.to_owned()),
         tls: &tls,
         bootstrap: process.bootstrap.clone(),
-        watch: Wanted::Roles([Role::Coordinator, Role::Api, Role::Liveness].into()),
+        watch: WatchFilter::Roles([Role::Coordinator, Role::Api, Role::Liveness].into()),
         settings,
     });
     membership::remember_instances(world, home, &membership, listener.address());
@@ -247,7 +247,7 @@ async fn start_node(
             directory: Arc::clone(&membership.directory),
             named: Arc::new(move || {
                 let session = Arc::clone(&session);
-                Box::pin(async move { session.standing().await })
+                Box::pin(async move { session.wait_established().await })
             }),
             images: vec![Target::any(Role::Api)],
             scratch: dir.join("scratch").join(name),
@@ -261,7 +261,7 @@ async fn start_node(
     let server = Server::new(&ring, metrics, rpc::Limits::default(), routes.prepare());
     membership::bound_calls(world, settings, &server);
     membership::stamp(&server, settings);
-    membership::tell_load(world, &membership, &server);
+    membership::report_load(world, &membership, &server);
     format::follow_log(world, journal, &server, &membership);
     listener.serve(world, server, &credentials)?;
     membership.serving([]);

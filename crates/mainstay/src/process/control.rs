@@ -14,16 +14,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use config::{Place, Settings, Source, keys};
+use config::{ConfigLocation, Settings, Source, keys};
 use coordinator::{Coordinator, Options};
 use identity::Vault;
-use images::exchange::Peered;
+use images::exchange::RpcPeers;
 use images::web::client::{SystemResolver, WebClient};
-use images::{Among, Blobs, Images};
+use images::{Blobs, Images, ServiceContext};
 use liveness::{ConfigDocument, Instance};
 use networks::Networks;
-use nodes::seats::Others;
-use nodes::{Attendance, NodesContext};
+use nodes::router_nodes::CellMembers;
+use nodes::{NodeSessions, NodesContext};
 use pki::Role;
 use rpc::{Target, Views};
 use scheduler::Scheduler;
@@ -35,7 +35,7 @@ use tonic::service::Routes;
 use world::World;
 
 use super::fencing::FencePrograms;
-use super::join::Reception;
+use super::join::JoinServer;
 use super::logs::Logs;
 use super::membership::{self, Membership};
 use super::operator::{self, Operator};
@@ -46,23 +46,23 @@ use crate::home::Home;
 use base::Base;
 use public::Public;
 
-/// How long a process that leaves waits for the calls that it has in progress.
+/// How long a stopping process waits for calls in progress.
 const DRAIN_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// What is to run in this process.
+/// The configuration of this control process.
 pub struct Plan {
     pub home: Home,
     pub roles: BTreeSet<Role>,
     pub name: String,
     pub rpc_listen: SocketAddr,
-    /// Liveness instances, beside the one that this process may be.
+    /// Liveness instances, in addition to this process's own, if any.
     pub bootstrap: Vec<Target>,
     pub zone: String,
-    /// Under which URL clients reach the public API, if not where it listens.
+    /// The URL at which clients reach the public API, if it differs from the listen address.
     pub public_url: Option<String>,
-    /// Where names are answered over DNS.
+    /// The addresses of the DNS server for the cell's names.
     pub dns_listen: Vec<SocketAddr>,
-    /// Where those are received who want to join.
+    /// The address at which hosts join.
     pub join_listen: Option<SocketAddr>,
     pub telemetry: TelemetryOptions,
     pub events: EventOptions,
@@ -71,40 +71,40 @@ pub struct Plan {
 
 impl Plan {
     fn has(&self, role: Role) -> bool {
-        // On etcd, every process uses the store by itself, and nobody holds it for others.
+        // On etcd, every process uses the store directly, and none serves it to others.
         let played = role != Role::Store || self.home.cell.store.is_embedded();
         played && (self.roles.contains(&role) || self.roles.contains(&Role::Control))
     }
 
     fn uses_store(&self) -> bool {
-        ON_THE_STORE.iter().any(|role| self.has(*role))
+        STORE_ROLES.iter().any(|role| self.has(*role))
     }
 
     /// The role in its certificate.
-    fn certified(&self) -> Role {
+    fn certificate_role(&self) -> Role {
         match self.roles.iter().collect::<Vec<_>>().as_slice() {
             [one] => **one,
             _ => Role::Control,
         }
     }
 
-    /// Where this process is, for what is configured.
-    fn place(&self) -> Place {
-        Place {
+    /// The scopes of the configuration that apply to this process.
+    fn config_scopes(&self) -> ConfigLocation {
+        ConfigLocation {
             zone: (!self.zone.is_empty()).then(|| self.zone.clone()),
             roles: self.roles.iter().copied().chain(self.parts()).collect(),
             node: None,
         }
     }
 
-    /// The roles that this process plays: one that has them all names them one by one.
+    /// The roles of this process, with the role control expanded into its parts.
     fn parts(&self) -> impl Iterator<Item = Role> {
         Role::PARTS.into_iter().filter(|role| self.has(*role))
     }
 }
 
-/// What runs.
-pub struct Running {
+/// A handle to the running control roles.
+pub struct RunningControl {
     base: Base,
     /// The public API, if it is served here.
     pub api: Option<String>,
@@ -114,14 +114,14 @@ pub struct Running {
     api_ended: Option<tokio::sync::oneshot::Receiver<()>>,
 }
 
-impl Running {
-    /// Where this process answers the others.
+impl RunningControl {
+    /// The RPC address of this process.
     pub fn rpc(&self) -> &Target {
         &self.base.target
     }
 
-    /// Completes when the cell knows as many nodes: from then on servers can be placed on them.
-    pub async fn knows_nodes(&self, count: usize) {
+    /// Completes when at least `count` nodes are registered, so that servers can be placed on them.
+    pub async fn wait_for_nodes(&self, count: usize) {
         let Some(view) = &self.view else { return };
         loop {
             let seen = view.revision();
@@ -134,11 +134,11 @@ impl Running {
         }
     }
 
-    /// Tells the others, lets running requests finish, then closes the store, then hands out the last spans.
+    /// Stops advertising this process, drains running requests, closes the store, and flushes the remaining spans.
     pub async fn stop(self) {
         let Base { world, server, membership, outbox, .. } = self.base;
         membership.stop_serving(&world).await;
-        server.leave();
+        server.begin_shutdown();
         self.stop.notify_one();
         if let Some(ended) = self.api_ended {
             let _gone_is_ended_too = ended.await;
@@ -154,7 +154,7 @@ impl Running {
     }
 }
 
-/// What the roles share that work on what is in the store.
+/// State shared by the roles that use the store.
 struct Process {
     base: Base,
     view: Arc<View>,
@@ -162,32 +162,32 @@ struct Process {
 }
 
 impl Process {
-    /// What accepts requests about servers.
+    /// The service that accepts server requests.
     fn servers(&self) -> Servers {
         let peers = Arc::clone(&self.base.membership.peers);
         let scheduler = servers::accept::Scheduler { peers, target: Target::any(Role::Scheduler) };
         Servers::new(&self.view, &self.owners()).scheduled_by(scheduler)
     }
 
-    /// The coordinators that are there.
+    /// The live coordinators.
     fn owners(&self) -> servers::Owners {
         let Base { membership, plan, .. } = &self.base;
         let directory = Arc::clone(&membership.directory);
         let own = plan.has(Role::Coordinator).then(|| plan.name.clone());
         Arc::new(move || {
             let known = directory.owners(Role::Coordinator);
-            // Its own listing may not have come back to it yet.
+            // Its own listing may not be in the directory yet.
             let own = own.iter().filter(|own| !known.contains(own)).cloned().collect::<Vec<_>>();
             known.into_iter().chain(own).collect()
         })
     }
 }
 
-/// Starts everything that `plan` says. The roles of one process call each other without a socket.
-pub async fn start(world: &World, plan: Plan) -> anyhow::Result<Running> {
+/// Starts all roles in `plan`. Roles in one process call each other without a socket.
+pub async fn start(world: &World, plan: Plan) -> anyhow::Result<RunningControl> {
     let base = Base::start(world, plan).await?;
     if base.plan.uses_store() {
-        return start_on_the_store(base).await;
+        return start_with_store(base).await;
     }
     if base.plan.join_listen.is_some() {
         anyhow::bail!(
@@ -196,17 +196,17 @@ pub async fn start(world: &World, plan: Plan) -> anyhow::Result<Running> {
     }
     base.server.started(base.routes.clone().prepare());
     base.announce(None)?;
-    Ok(Running { base, api: None, view: None, engine: None, stop: Arc::default(), api_ended: None })
+    Ok(RunningControl { base, api: None, view: None, engine: None, stop: Arc::default(), api_ended: None })
 }
 
-/// Roles that work on what is in the store.
-const ON_THE_STORE: [Role; 4] = [Role::Store, Role::Api, Role::Coordinator, Role::Scheduler];
+/// The roles that use the store.
+const STORE_ROLES: [Role; 4] = [Role::Store, Role::Api, Role::Coordinator, Role::Scheduler];
 
-async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
+async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     let world = &base.world;
-    let storage::Opened { store, engine, etcd, publishes } = storage::open(&base).await?;
+    let storage::OpenStore { store, engine, etcd, publishes } = storage::open(&base).await?;
     store_check::admit(&base.plan.home, &*store).await?;
-    // Of several processes on an empty store, each that writes anything writes the mark first.
+    // If several processes start on an empty store, each writer writes the mark first.
     if engine.is_some() || (etcd.is_some() && (base.plan.has(Role::Api) || base.plan.has(Role::Coordinator))) {
         store_check::mark_if_new(world, &*store).await?;
     }
@@ -218,23 +218,26 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
     base.health.views(move || Views {
         loaded: shown.is_complete(),
         revision: shown.revision().as_u64(),
-        entries: shown.brought() as u64,
+        entries: shown.loaded_entries() as u64,
     });
     let settings = Arc::clone(&base.settings);
     let networks = Networks::new(world, Arc::clone(&view)).with_mtu(move || nodes::underlay::mtu(&settings));
     let process = Process { base, view, networks };
     let Process { base: Base { world, ring, membership, plan, health, server, .. }, view, .. } = &process;
-    // What is configured is a handful of records, which come at once.
+    // The configuration is only a few records, which load immediately.
     process.base.settings.take(view.read(config::source::document).await.context("cannot read the configuration")?);
     let stop = Arc::new(tokio::sync::Notify::new());
-    // Tenants are answered from here on. All else waits for the view: it draws conclusions from what is not there.
+    // The public API is served from here on. Everything else waits for the view, because it acts on the absence of
+    // records.
     let public = if plan.has(Role::Api) { Some(Public::start(&process, Arc::clone(&stop)).await?) } else { None };
     view.complete().await;
     let followed = Arc::clone(view);
-    world.spawn("mark of the store", async move { storeless(&store_format::mark::left(&followed).await) });
+    world.spawn("mark of the store", async move {
+        exit_store_abandoned(&store_format::mark::wait_until_unusable(&followed).await)
+    });
     unreadable::report(view, health, &process.base.metrics);
     if publishes {
-        hand_out(world, view, process.base.instance.as_ref(), membership);
+        publish_config(world, view, process.base.instance.as_ref(), membership);
     }
 
     let mut routes = process.base.routes.clone();
@@ -245,9 +248,9 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
         let scheduler = start_scheduler(&process);
         routes = routes.add_service(scheduler::service(&scheduler)).add_service(scheduler::reasons(&scheduler));
     }
-    let attendance = Attendance::new();
+    let sessions = NodeSessions::new();
     if plan.has(Role::Coordinator) {
-        routes = add_node_services(&process, &attendance, routes);
+        routes = add_node_services(&process, &sessions, routes);
     }
     if let Some(public) = &public {
         routes = routes.add_service(servers::blobs::service(&public.images, view));
@@ -255,17 +258,10 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
         routes = routes.add_service(images::verify::rpc::service(&public.images));
         routes = routes.add_service(operator::console::service(&public.identity, &public.url));
     }
-    let reception = Reception::new(world, &plan.home, view, &membership.directory, &process.base.target);
+    let reception = JoinServer::new(world, &plan.home, view, &membership.directory, &process.base.target);
     routes = routes.add_service(reception.service());
-    let operator = Operator::new(
-        view,
-        ring,
-        membership,
-        (&attendance, &process.base.settings),
-        &plan.home.cell.name,
-        health,
-        &bus,
-    );
+    let operator =
+        Operator::new(view, ring, membership, (&sessions, &process.base.settings), &plan.home.cell.name, health, &bus);
     etcd.into_iter().for_each(|etcd| operator.set_etcd(etcd));
     if plan.has(Role::Coordinator) {
         routes =
@@ -279,44 +275,45 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
     server.started(routes.prepare());
     process.base.serve_here();
     if plan.has(Role::Coordinator) {
-        // Works are taken over only now that this process can reach the roles that it runs itself.
-        let coordinator = start_coordinator(&process, &attendance)?;
-        metrics::count_works(&process.base.metrics, view, &coordinator);
+        // Take over operations only once this process can reach its own roles.
+        let coordinator = start_coordinator(&process, &sessions)?;
+        metrics::count_operations(&process.base.metrics, view, &coordinator);
         let named = Arc::clone(&coordinator);
         world.spawn("name of the coordinator", async move {
             named.lost_its_name().await;
-            nameless();
+            exit_superseded();
         });
         operator.set_coordinator(coordinator);
         upgrade::follow(world, view, &membership.directory);
     }
     let (api, api_ended) = match public {
         Some(public) => {
-            public.settle(&process).await?;
+            public.seed_defaults(&process).await?;
             (Some(public.url), Some(public.ended))
         }
         None => (None, None),
     };
     if let Some(listen) = process.base.plan.join_listen {
-        process.base.receive(listen, &reception).await?;
+        process.base.accept_joins(listen, &reception).await?;
     }
-    // A new cell is in its store only now.
+    // A new cell exists in its store only from this point.
     store_check::note(&process.base.plan.home, &*store).await?;
     process.base.announce(api.as_deref())?;
     let Process { base, view, .. } = process;
-    Ok(Running { base, api, view: Some(view), engine, stop, api_ended })
+    Ok(RunningControl { base, api, view: Some(view), engine, stop, api_ended })
 }
 
-/// The image service of this process, among the others of the cell.
+/// Opens this process's image service, connected to its peers in the cell.
 async fn open_images(process: &Process) -> anyhow::Result<Arc<Images>> {
     let Process { base: Base { world, plan, ring, membership, settings, .. }, view, .. } = process;
     let own = membership.own.clone();
-    let place = images::Place::take(world, &plan.home.path("images")).context("cannot open the directory of images")?;
+    let place = images::ImageDirectory::acquire(world, &plan.home.path("images"))
+        .context("cannot open the directory of images")?;
     let blobs = Blobs::open(place).context("cannot open the directory of images")?;
-    let among = Among {
+    let among = ServiceContext {
         name: own.to_string(),
         machine: membership::machine(),
-        others: Peered::new(own, ring, &membership.peers, &membership.directory),
+        peers: RpcPeers::new(own, ring, &membership.peers, &membership.directory),
         settings: Arc::clone(settings),
         web: Some(Arc::new(WebClient::new(world, settings, Arc::new(SystemResolver)))),
         buckets: Some(Arc::new(images::S3::new(world))),
@@ -325,28 +322,28 @@ async fn open_images(process: &Process) -> anyhow::Result<Arc<Images>> {
     opened.context("cannot open the image service")
 }
 
-/// Hands everybody what is configured, from a process that reads the store itself.
-fn hand_out(world: &World, view: &Arc<View>, instance: Option<&Arc<Instance>>, membership: &Membership) {
+/// Publishes the configuration to all processes, from a process that reads the store directly.
+fn publish_config(world: &World, view: &Arc<View>, instance: Option<&Arc<Instance>>, membership: &Membership) {
     let (instance, session, mut source) = (instance.cloned(), Arc::clone(&membership.session), Source::new(view));
     world.spawn("configuration source", async move {
         loop {
             let document = source.next().await;
-            let told = ConfigDocument { revision: document.revision, document: config::wire::encode(&document) };
+            let update = ConfigDocument { revision: document.revision, document: config::wire::encode(&document) };
             match &instance {
-                Some(instance) => instance.publish(told),
-                None => session.publish(told),
+                Some(instance) => instance.publish(update),
+                None => session.publish(update),
             }
         }
     });
 }
 
-/// As many as can be counted here.
+/// Converts to `usize`, saturating.
 fn count(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
-/// Another process of this name has started, so that this one was taken for dead.
-fn nameless() {
+/// Exits because another process with this name has started and this one was declared dead.
+fn exit_superseded() {
     eprintln!(
         "mainstay: another coordinator with the same --name is running and has taken over, so this process stops. Give \
          each coordinator a --name of its own"
@@ -354,25 +351,25 @@ fn nameless() {
     std::process::exit(70);
 }
 
-/// The cell goes on elsewhere, or in a newer format: nothing that is done on this store counts any more.
-fn storeless(why: &store_format::NotACell) {
+/// Exits because the cell has moved to another store or a newer format, so writes to this store no longer count.
+fn exit_store_abandoned(why: &store_format::NotACell) {
     eprintln!("mainstay: {why}. This process should have been stopped before, and stops now");
     std::process::exit(70);
 }
 
-fn add_node_services(process: &Process, attendance: &Arc<Attendance>, routes: Routes) -> Routes {
+fn add_node_services(process: &Process, sessions: &Arc<NodeSessions>, routes: Routes) -> Routes {
     let context = NodesContext {
         world: process.base.world.clone(),
         view: Arc::clone(&process.view),
-        attendance: Arc::clone(attendance),
+        sessions: Arc::clone(sessions),
         coordinator: process.base.plan.name.clone(),
         settings: Arc::clone(&process.base.settings),
         guests: GuestRecords::new(&process.base.world, &process.view),
     };
-    nodes::share::follow(&context.world, &context.view, &context.attendance, &context.settings);
+    nodes::share::follow(&context.world, &context.view, &context.sessions, &context.settings);
     let consoles = ConsoleContext {
         view: Arc::clone(&process.view),
-        attendance: Arc::clone(attendance),
+        sessions: Arc::clone(sessions),
         peers: Arc::clone(&process.base.membership.peers),
     };
     routes.add_service(nodes::service(&context)).add_service(console::service(&consoles))
@@ -381,16 +378,16 @@ fn add_node_services(process: &Process, attendance: &Arc<Attendance>, routes: Ro
 fn start_scheduler(process: &Process) -> Arc<Scheduler> {
     let Process { base: Base { world, membership, settings, health, .. }, view, .. } = process;
     let outside = world.clone();
-    let reach: scheduler::Reach = Arc::new(move |address| Arc::new(rpc::Plain::new(&outside, address)));
+    let reach: scheduler::ProgramConnector = Arc::new(move |address| Arc::new(rpc::Plain::new(&outside, address)));
     let scheduler = Scheduler::start(scheduler::Context {
         world: world.clone(),
         view: Arc::clone(view),
         directory: Arc::clone(&membership.directory),
         settings: Arc::clone(settings),
-        reach: Some(reach),
+        connector: Some(reach),
     });
-    let (troubled, world) = (Arc::clone(&scheduler), world.clone());
-    health.troubles(move || troubled.troubles(&world));
+    let (reporter, world) = (Arc::clone(&scheduler), world.clone());
+    health.add_problem_source(move || reporter.problems(&world));
     scheduler
 }
 
@@ -398,31 +395,31 @@ fn fence_programs(process: &Process) -> FencePrograms {
     FencePrograms::new(&process.base.world, process.base.plan.home.path("fence"))
 }
 
-fn start_coordinator(process: &Process, attendance: &Arc<Attendance>) -> anyhow::Result<Arc<Coordinator>> {
+fn start_coordinator(process: &Process, sessions: &Arc<NodeSessions>) -> anyhow::Result<Arc<Coordinator>> {
     let home = process.base.plan.home.clone();
     let context = workflow::Context {
-        attendance: Arc::clone(attendance),
+        sessions: Arc::clone(sessions),
         scheduler: Target::any(Role::Scheduler),
         picks: process.networks.picks().clone(),
         vault: Vault::new(move || home.credentials_key()),
         fencer: Arc::new(fence_programs(process)),
     };
-    let works_max = |settings: &Settings| count(settings.get(&keys::WORKS_MAX));
-    let options = Options { owner: process.base.plan.name.clone(), concurrent: works_max(&process.base.settings) };
+    let operations_max = |settings: &Settings| count(settings.get(&keys::OPERATIONS_MAX));
+    let options = Options { owner: process.base.plan.name.clone(), concurrent: operations_max(&process.base.settings) };
     let workflows = workflow::all(&context);
     let Process { base: Base { world, ring, membership, settings, .. }, view, .. } = process;
     let Membership { peers, directory, .. } = membership;
     let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
-    let works = coordinator.works().clone();
-    settings.follow(world, move |settings| works.resize(works_max(settings)));
-    let others = Others {
+    let operations = coordinator.concurrency_limit().clone();
+    settings.follow(world, move |settings| operations.resize(operations_max(settings)));
+    let others = CellMembers {
         own: process.base.plan.name.clone(),
         coordinators: process.owners(),
         directory: Arc::clone(directory),
     };
-    nodes::push::start(view, ring, peers, attendance, settings, servers::guest::documents_of, others);
-    servers::reconcile::start(view, ring, peers, attendance);
-    servers::accept::reservations::keep(world, view, &process.base.plan.name, &process.owners());
+    nodes::push::start(view, ring, peers, sessions, settings, servers::guest::documents_of, others);
+    servers::reconcile::start(view, ring, peers, sessions);
+    servers::accept::reservations::spawn_expiry(world, view, &process.base.plan.name, &process.owners());
     fence_programs(process).watch(process.servers(), ring, directory, settings);
     Ok(coordinator)
 }

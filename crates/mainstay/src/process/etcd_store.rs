@@ -1,13 +1,13 @@
 //! The store of a cell on etcd: opening it with the right certificates.
 //!
-//! etcd trusts an authority of its own, so that a certificate of the cell opens nothing there: an agent can connect and is
-//! refused. Whoever holds that authority's key makes the certificates of members, for `etcd`'s own flags, and of the
+//! etcd trusts a separate CA, so a certificate of the cell grants no access there: an agent can connect, but is
+//! rejected. The holder of that CA's key issues the certificates of etcd members, for `etcd`'s own flags, and of the
 //! processes that use the store, each under the name of its [`EtcdUser`].
 
 use std::time::Duration;
 
 use anyhow::Context;
-use pki::{Issued, Role};
+use pki::{IssuedCertificate, Role};
 use release::Format;
 use store::Generation;
 use store_etcd::EtcdStore;
@@ -19,7 +19,7 @@ use crate::home::{EtcdUser, Home};
 /// How often a member without the authority's key checks whether it has received the certificate for this release's user.
 const CERTIFICATE_POLL: Duration = Duration::from_millis(200);
 
-/// The store, used by a process of `role`; what it shows to etcd is renewed while it runs.
+/// Opens the store for a process of `role`. Its etcd client certificate is renewed while it runs.
 pub async fn open(world: &World, home: &Home, members: &[String], role: Role) -> anyhow::Result<EtcdStore> {
     let [current, previous] = [Format::CURRENT, Format::PREVIOUS].map(|format| EtcdUser { role, format });
     let mut settings = settings(home, members, || home.quorum_client(world, previous), Generation::FIRST)?;
@@ -44,15 +44,15 @@ fn keep_fresh(world: &World, home: &Home, user: EtcdUser, tls: &store_etcd::Tls)
         }
         let world = own.clone();
         let issued = move || home.quorum_client(&world, user);
-        let load = move |issued: &Issued| Ok(tls.replace(&issued.certificate_pem, &issued.key_pem)?);
+        let load = move |issued: &IssuedCertificate| Ok(tls.replace(&issued.certificate_pem, &issued.key_pem)?);
         if let Err(error) = issued().and_then(|issued| load(&issued)) {
             tracing::error!(%user, error = format!("{error:#}"), "cannot load the certificate for etcd");
         }
-        renew::keep_shown(&own, format!("{user}, for the quorum"), issued, load);
+        renew::keep_installed(&own, format!("{user}, for the quorum"), issued, load);
     });
 }
 
-/// The store, for who is about to fill it: of `generation`, or of a later one that it has already.
+/// Opens the store as the target of a copy. It gets `generation`, unless it already has a later one.
 pub async fn open_to_fill(
     world: &World,
     home: &Home,
@@ -60,7 +60,9 @@ pub async fn open_to_fill(
     generation: Generation,
 ) -> anyhow::Result<(EtcdStore, Generation)> {
     let settings = settings(home, members, || root(world, home), generation)?;
-    let generation = store_etcd::raise(world, settings.clone()).await.context("the store on etcd cannot be raised")?;
+    let generation = store_etcd::raise(world, settings.clone())
+        .await
+        .context("the generation of the store on etcd cannot be raised")?;
     let store = opened(world, store_etcd::Settings { generation: number(generation), ..settings })?;
     Ok((store, generation))
 }
@@ -73,15 +75,15 @@ fn number(generation: Generation) -> u32 {
     u32::try_from(generation.as_u64()).unwrap_or(u32::MAX)
 }
 
-/// What etcd knows as the one who may do everything.
-pub(super) fn root(world: &World, home: &Home) -> anyhow::Result<Issued> {
+/// Issues a certificate for etcd's root user.
+pub(super) fn root(world: &World, home: &Home) -> anyhow::Result<IssuedCertificate> {
     Ok(home.quorum_authority(world)?.issue_named(world, store_etcd::users::ROOT, &[])?)
 }
 
 pub(super) fn settings(
     home: &Home,
     members: &[String],
-    own: impl FnOnce() -> anyhow::Result<Issued>,
+    own: impl FnOnce() -> anyhow::Result<IssuedCertificate>,
     generation: Generation,
 ) -> anyhow::Result<store_etcd::Settings> {
     let secure = members.iter().any(|member| member.starts_with("https://"));
@@ -90,7 +92,7 @@ pub(super) fn settings(
     Ok(store_etcd::Settings { endpoints: members.to_vec(), tls, prefix, generation: number(generation), user: None })
 }
 
-/// What is shown to etcd.
-fn tls(home: &Home, own: &Issued) -> anyhow::Result<store_etcd::Tls> {
+/// The TLS client configuration for etcd.
+fn tls(home: &Home, own: &IssuedCertificate) -> anyhow::Result<store_etcd::Tls> {
     Ok(store_etcd::Tls::new(&home.quorum_certificate()?, &own.certificate_pem, &own.key_pem)?)
 }

@@ -39,7 +39,7 @@ fn rights(format: Format) -> Vec<Rights> {
     ROLES.map(|role| Rights { user: EtcdUser { role, format }.to_string(), writes: writes(role) }).into()
 }
 
-/// All keys that begin with none of these, which are in order and none a part of another.
+/// The ranges of all keys that have none of these prefixes. The prefixes must be sorted and must not overlap.
 fn all_but(prefixes: &[&str]) -> Vec<KeyRange> {
     let mut rest = Vec::new();
     let mut start = KeyRange::all().start;
@@ -58,10 +58,10 @@ fn all_but(prefixes: &[&str]) -> Vec<KeyRange> {
 /// Creates the users, and makes etcd check their rights. The previous release may write unless the cell has a newer format.
 pub async fn establish(world: &World, home: &Home, store: Option<&StoredAt>) -> anyhow::Result<()> {
     let StoredAt::Etcd(members) = store.unwrap_or(&home.cell.store) else {
-        bail!("the store of this cell is not on etcd: say where etcd is with --store etcd:URL,…")
+        bail!("the store of this cell is not on etcd: specify etcd with --store etcd:URL,…")
     };
     let as_root = settings(home, members, || root(world, home), Generation::FIRST)?;
-    let failed = "the quorum does not know its users yet";
+    let failed = "the etcd users are not set up yet";
     let store = etcd_store::opened(world, as_root.clone())?;
     let format = Mark::of(&store).await.context(failed)?.map_or(Format::PREVIOUS, |(mark, _)| mark.format);
     let mut previous = rights(Format::PREVIOUS);

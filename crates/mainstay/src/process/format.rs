@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use agent::Journal;
 use config::Settings;
-use names::Speaks;
+use names::FormatRange;
 use release::Format;
 use rpc::Server;
 use world::World;
@@ -47,5 +47,5 @@ pub fn follow_log(world: &World, journal: &Journal, server: &Server, membership:
 
 fn enforce(server: &Server, membership: &Membership, format: Format) {
     server.require_format(format);
-    membership.session.tell(|listing| listing.speaks = Speaks::in_cell(format));
+    membership.session.report(|listing| listing.speaks = FormatRange::in_cell(format));
 }

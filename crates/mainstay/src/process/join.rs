@@ -1,18 +1,19 @@
-//! How hosts come and go: those who answer members and strangers, and renewal over the wire.
+//! Joining and removing hosts: the services for members and for unauthenticated peers, and certificate renewal over
+//! RPC.
 //!
-//! Processes that hold the authority's key answer: those of the home that made the cell, and of homes that have joined as
-//! control hosts. They say so in their listing, and members ask whichever of them they know.
+//! The services run in processes that hold the CA key: those of the home that created the cell, and of homes that
+//! joined as control hosts. They advertise this in their listing, and members call any of them.
 //!
-//! The rules and the records are those of crate `members`; here are certificates, keys and sockets.
+//! The rules and records are in the crate `members`; this module handles certificates, keys and sockets.
 
 mod holdings;
 mod reception;
 mod renewal;
 mod revocation;
 
-pub use reception::{Reception, start};
+pub use reception::{JoinServer, start};
 pub use renewal::keep_fresh;
 pub use revocation::refuse_removed;
 
-/// The kind of endpoint of who holds the authority's key and answers members.
+/// The endpoint kind of a process that holds the CA key and serves members.
 pub const AUTHORITY: &str = "authority";

@@ -7,14 +7,14 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::reload::Handle;
 use world::World;
 
-/// How the level of a process's log is moved while it runs.
-pub struct Logs(Option<Set>);
+/// A handle for changing a running process's log level.
+pub struct Logs(Option<SetLevel>);
 
-/// Moves the level.
-type Set = Arc<dyn Fn(&str) + Send + Sync>;
+/// Sets the log level.
+type SetLevel = Arc<dyn Fn(&str) + Send + Sync>;
 
 impl Logs {
-    /// Logs what the configuration says from now on, unless the environment has decided.
+    /// Follows the configured log level, unless the environment overrides it.
     pub fn follow(&self, world: &World, settings: &Arc<Settings>) {
         if let Some(set) = self.0.clone() {
             settings.follow(world, move |settings| set(settings.get(&keys::LOG_LEVEL)));
@@ -22,12 +22,12 @@ impl Logs {
     }
 }
 
-/// Starts logging for this process. `MAINSTAY_LOG` filters (as `RUST_LOG` does elsewhere) and then nothing else does;
-/// `MAINSTAY_LOG_FORMAT=json` writes for programs.
+/// Starts logging for this process. `MAINSTAY_LOG` is a filter like `RUST_LOG` and overrides the configuration;
+/// `MAINSTAY_LOG_FORMAT=json` selects JSON output.
 pub fn start() -> Logs {
-    let given = EnvFilter::try_from_env("MAINSTAY_LOG").ok();
-    let configured = given.is_none();
-    let filter = given.unwrap_or_else(|| EnvFilter::new("info"));
+    let from_env = EnvFilter::try_from_env("MAINSTAY_LOG").ok();
+    let configured = from_env.is_none();
+    let filter = from_env.unwrap_or_else(|| EnvFilter::new("info"));
     let json = std::env::var("MAINSTAY_LOG_FORMAT").is_ok_and(|format| format == "json");
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false);
     // A second start in one process (tests) finds logging on already.
@@ -41,7 +41,7 @@ pub fn start() -> Logs {
     Logs(configured.then_some(set))
 }
 
-fn setter<S: 'static>(handle: Handle<EnvFilter, S>) -> Set {
+fn setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetLevel {
     Arc::new(move |level| {
         // It fails only if logging is off for good.
         let _nobody_logs = handle.reload(EnvFilter::new(level));

@@ -1,4 +1,4 @@
-//! Prometheus metrics on loopback, and those numbers that are read where they are kept.
+//! Serves Prometheus metrics on loopback, and registers the metrics that are read on demand.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use coordinator::record::{busy_key, id_in};
-use coordinator::{Coordinator, Work};
+use coordinator::{Coordinator, Operation};
 use store::View;
 use telemetry::metrics::{Counter, Histogram, Metric, Metrics, Sample, table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,14 +14,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use world::{Mono, World};
 
-/// A request that takes longer is dropped. Whoever asks is on this machine.
+/// A request that takes longer is dropped. Clients are on this machine.
 const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(2);
-/// Requests at a time: one that says nothing must not keep out the others.
+/// The limit on concurrent requests: a stalled client must not block the others.
 const REQUESTS_MAX: usize = 64;
 /// Wait before the next accept when the last one failed.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
 
-/// Serves `metrics` on `listen`, which must be loopback: they are not protected. Returns the address really bound.
+/// Serves `metrics` on `listen`, which must be loopback because there is no authentication. Returns the bound address.
 pub async fn serve(world: &World, metrics: &Metrics, listen: SocketAddr) -> anyhow::Result<SocketAddr> {
     if !listen.ip().is_loopback() {
         bail!("metrics are served on loopback only, not on {listen}: --metrics-listen 127.0.0.1:PORT");
@@ -43,7 +43,7 @@ pub async fn serve(world: &World, metrics: &Metrics, listen: SocketAddr) -> anyh
             own.spawn("metrics request", async move {
                 let answered = task.timeout(WAIT_MAX, answer(socket, &metrics)).await;
                 if !matches!(answered, Ok(Ok(()))) {
-                    tracing::debug!("a reader of metrics went away");
+                    tracing::debug!("a metrics client disconnected");
                 }
                 drop(permit);
             });
@@ -60,7 +60,7 @@ pub fn describe_release(metrics: &Metrics, settings: &Arc<config::Settings>) {
     metrics.read(&table::FORMAT_LEVEL, move || vec![(Vec::new(), f64::from(settings.format().number()))]);
 }
 
-/// One request a connection: whatever is asked, the answer is all metrics.
+/// One request per connection; every request gets all metrics.
 async fn answer(mut socket: TcpStream, metrics: &Metrics) -> std::io::Result<()> {
     let mut head = [0; 4096];
     let _length = socket.read(&mut head).await?;
@@ -74,7 +74,7 @@ async fn answer(mut socket: TcpStream, metrics: &Metrics) -> std::io::Result<()>
     socket.shutdown().await
 }
 
-/// Counts what the store writes.
+/// Counts the store's writes.
 pub struct StoreWrites {
     world: World,
     begun: Mono,
@@ -111,25 +111,25 @@ impl store_embedded::Observer for StoreWrites {
     }
 }
 
-/// The revision that the process's view shows: two processes that differ for long do not follow the store.
+/// The revision of the process's view. If two processes differ for long, one is not following the store.
 pub fn count_view(metrics: &Metrics, view: &Arc<View>) {
     let view = Arc::clone(view);
     metrics.read(&table::VIEW_REVISION, move || vec![(Vec::new(), view.revision().as_u64() as f64)]);
 }
 
-/// Operations in progress, by workflow and by how they fare.
-pub fn count_works(metrics: &Metrics, view: &Arc<View>, coordinator: &Arc<Coordinator>) {
+/// Operations in progress, by workflow and state.
+pub fn count_operations(metrics: &Metrics, view: &Arc<View>, coordinator: &Arc<Coordinator>) {
     let (view, coordinator) = (Arc::clone(view), Arc::clone(coordinator));
-    metrics.read(&table::WORKS, move || {
-        let works = view.peek(|reader| {
-            let works = reader.all::<Work>().filter_map(Result::ok).map(|(work, _)| {
-                let runs = reader.entry(&busy_key(&work.subject)).and_then(id_in) == Some(work.id);
-                (work.id, work.kind, runs)
+    metrics.read(&table::OPERATIONS, move || {
+        let operations = view.peek(|reader| {
+            let operations = reader.all::<Operation>().filter_map(Result::ok).map(|(operation, _)| {
+                let runs = reader.entry(&busy_key(&operation.subject)).and_then(id_in) == Some(operation.id);
+                (operation.id, operation.kind, runs)
             });
-            works.collect::<Vec<_>>()
+            operations.collect::<Vec<_>>()
         });
         let mut counts: BTreeMap<(String, &str), u32> = BTreeMap::new();
-        for (id, kind, runs) in works {
+        for (id, kind, runs) in operations {
             let attempt = coordinator.attempt(id).unwrap_or_default();
             let state = match (runs, attempt.failures > 0, attempt.undoing) {
                 (false, _, _) => "waiting",
@@ -145,7 +145,7 @@ pub fn count_works(metrics: &Metrics, view: &Arc<View>, coordinator: &Arc<Coordi
 
 type Amount = fn(world::Tally) -> f64;
 
-/// What the logs of an agent process have written.
+/// Write statistics of an agent process's logs.
 pub fn count_logs(metrics: &Metrics, world: &World) {
     let numbers: [(&'static Metric, Amount); 4] = [
         (&table::LOG_APPENDS, |tally| tally.appends as f64),

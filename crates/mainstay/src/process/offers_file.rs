@@ -1,4 +1,5 @@
-//! What the operator of a node says of it beside its driver: a file, read at the start and when the agent is told to (SIGHUP).
+//! Traits and resources that the operator declares for a node, in addition to its driver's. The file is read at startup
+//! and on SIGHUP.
 //!
 //! ```json
 //! {
@@ -8,13 +9,13 @@
 //! }
 //! ```
 //!
-//! A file that makes no sense changes nothing and is complained of; none at all says nothing.
+//! An invalid file is logged and changes nothing; a missing file declares nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use agent::{Node, Own};
+use agent::{Node, OfferOverrides};
 use anyhow::{Context, ensure};
 use serde::Deserialize;
 use tokio::signal::unix::{SignalKind, signal};
@@ -40,14 +41,14 @@ struct Part {
     traits: BTreeSet<String>,
 }
 
-/// Where the file of `node` is.
+/// The path of the file for `node`.
 fn path(home: &Home, node: &str) -> PathBuf {
     home.path("offers").join(format!("{node}.json"))
 }
 
-/// Lets each of `nodes` offer what its file says, from now on.
+/// Applies each node's file, at once and on every SIGHUP.
 pub fn follow(world: &World, home: &Home, nodes: Vec<Arc<Node>>) -> anyhow::Result<()> {
-    let mut told = signal(SignalKind::hangup())?;
+    let mut hangups = signal(SignalKind::hangup())?;
     let files: Vec<_> = nodes.into_iter().map(|node| (path(home, node.name()), node)).collect();
     let read_all = move || {
         for (file, node) in &files {
@@ -57,7 +58,7 @@ pub fn follow(world: &World, home: &Home, nodes: Vec<Arc<Node>>) -> anyhow::Resu
                     tracing::warn!(
                         node = node.name(),
                         error = format!("{error:#}"),
-                        "the node goes on offering what it did"
+                        "the node keeps its previous traits and resources"
                     );
                 }
             }
@@ -65,22 +66,22 @@ pub fn follow(world: &World, home: &Home, nodes: Vec<Arc<Node>>) -> anyhow::Resu
     };
     read_all();
     world.spawn("offers of operators", async move {
-        while told.recv().await.is_some() {
+        while hangups.recv().await.is_some() {
             read_all();
         }
     });
     Ok(())
 }
 
-fn read(path: &Path) -> anyhow::Result<Own> {
+fn read(path: &Path) -> anyhow::Result<OfferOverrides> {
     let bytes = match std::fs::read(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Own::default()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(OfferOverrides::default()),
         bytes => bytes.with_context(|| format!("cannot read {}", path.display()))?,
     };
-    parse(&bytes).with_context(|| format!("{} makes no sense", path.display()))
+    parse(&bytes).with_context(|| format!("{} is invalid", path.display()))
 }
 
-fn parse(bytes: &[u8]) -> anyhow::Result<Own> {
+fn parse(bytes: &[u8]) -> anyhow::Result<OfferOverrides> {
     let File { adds, withholds, parts } = serde_json::from_slice(bytes)?;
     let named = adds.iter().chain(&withholds);
     let of_parts = parts.iter().flat_map(|part| part.traits.iter().chain(part.resources.keys()));
@@ -88,13 +89,13 @@ fn parse(bytes: &[u8]) -> anyhow::Result<Own> {
         let letters = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_');
         ensure!(
             letters && !name.is_empty(),
-            "{name:?} is no name of a trait or a resource class: A to Z, 0 to 9 and _"
+            "{name:?} is not a valid name of a trait or a resource class: use A to Z, 0 to 9 and _"
         );
     }
     let names: BTreeSet<&String> = parts.iter().map(|part| &part.name).collect();
     ensure!(names.len() == parts.len() && !names.contains(&String::new()), "each part needs a name of its own");
     let part = |part: Part| driver::Part { name: part.name, resources: part.resources, traits: part.traits };
-    Ok(Own { adds, withholds, parts: parts.into_iter().map(part).collect() })
+    Ok(OfferOverrides { adds, withholds, parts: parts.into_iter().map(part).collect() })
 }
 
 #[cfg(test)]
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_read_whole_or_not_at_all() {
+    fn invalid_file_is_rejected_entirely() {
         let read =
             parse(br#"{"adds": ["CUSTOM_RACK_7"], "parts": [{"name": "card0", "resources": {"CUSTOM_CARD": 2}}]}"#);
         let own = read.unwrap();
@@ -110,6 +111,6 @@ mod tests {
         for bad in [r#"{"add": []}"#, r#"{"adds": ["custom"]}"#, r#"{"parts": [{"name": ""}]}"#, "7", ""] {
             assert!(parse(bad.as_bytes()).is_err(), "{bad}");
         }
-        assert_eq!(super::read(Path::new("/nowhere/n1.json")).unwrap(), Own::default());
+        assert_eq!(super::read(Path::new("/nowhere/n1.json")).unwrap(), OfferOverrides::default());
     }
 }

@@ -1,4 +1,4 @@
-//! What operators ask a cell: status, works, nodes, traces, audits, configuration. Served by coordinators.
+//! The operator service: status, operations, nodes, traces, audits and configuration. Served by coordinators.
 
 mod audit;
 mod backup;
@@ -21,7 +21,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use ::config::Settings;
-use ::nodes::Attendance;
+use ::nodes::NodeSessions;
 use bus::Bus;
 use coordinator::Coordinator;
 use futures_util::Stream;
@@ -38,7 +38,7 @@ use tonic::{Request, Response, Status};
 
 use super::membership::Membership;
 
-/// Answers operators. Cloning shares it.
+/// The operator service. Clones share state.
 #[derive(Clone)]
 pub struct Operator(Arc<Inner>);
 
@@ -46,7 +46,7 @@ struct Inner {
     view: Arc<View>,
     ring: Arc<Ring>,
     peers: Arc<dyn Peers>,
-    attendance: Arc<Attendance>,
+    sessions: Arc<NodeSessions>,
     settings: Arc<Settings>,
     coordinator: OnceLock<Arc<Coordinator>>,
     etcd: OnceLock<EtcdStore>,
@@ -59,12 +59,12 @@ struct Inner {
 }
 
 impl Operator {
-    /// Answers for a process of `cell`.
+    /// Creates the service for a process of `cell`.
     pub fn new(
         view: &Arc<View>,
         ring: &Arc<Ring>,
         membership: &Membership,
-        (attendance, settings): (&Arc<Attendance>, &Arc<Settings>),
+        (sessions, settings): (&Arc<NodeSessions>, &Arc<Settings>),
         cell: &str,
         health: &Health,
         bus: &Arc<dyn Bus>,
@@ -73,7 +73,7 @@ impl Operator {
             view: Arc::clone(view),
             ring: Arc::clone(ring),
             peers: Arc::clone(&membership.peers),
-            attendance: Arc::clone(attendance),
+            sessions: Arc::clone(sessions),
             settings: Arc::clone(settings),
             coordinator: OnceLock::new(),
             etcd: OnceLock::new(),
@@ -86,13 +86,13 @@ impl Operator {
         }))
     }
 
-    /// From now on what is known of works in flight is told as well.
+    /// Adds the coordinator's state of running operations to responses.
     pub fn set_coordinator(&self, coordinator: Arc<Coordinator>) {
-        // Set once, by the one place that starts a process.
+        // Set once, during process startup.
         let _first_wins = self.0.coordinator.set(coordinator);
     }
 
-    /// The cell's store is on etcd, whose room is a part of the status.
+    /// Adds etcd's free space to the status, for a store on etcd.
     pub fn set_etcd(&self, etcd: EtcdStore) {
         let _first_wins = self.0.etcd.set(etcd);
     }
@@ -104,16 +104,16 @@ impl Operator {
 }
 
 impl Inner {
-    /// Every process of the cell that may answer, beside this one.
+    /// All other processes of the cell that may respond.
     fn others(&self) -> Vec<Target> {
         let listed = self.directory.all();
-        let others = listed.iter().filter(|listing| listing.who != self.own && !listing.status.is_final());
+        let others = listed.iter().filter(|listing| listing.identity != self.own && !listing.status.is_final());
         others.filter_map(|listing| listing.target()).collect()
     }
 
-    /// A client of the agent of `node`, for one question; the reason if there is nobody to ask.
+    /// A client for one call to the agent of `node`, or the reason why there is none.
     fn agent(&self, node: &str) -> Result<AgentServiceClient<Channel>, String> {
-        let target = self.attendance.target(node).ok_or_else(|| "it does not attend".to_owned())?;
+        let target = self.sessions.target(node).ok_or_else(|| "it is not connected".to_owned())?;
         let cx = Cx::root(&self.ring, None, self.ring.world().now() + trace::ANSWER_WAIT_MAX);
         Ok(AgentServiceClient::new(self.peers.channel(&target, &cx)))
     }
@@ -145,21 +145,22 @@ impl OperatorService for Operator {
         &self,
         request: Request<wire::ListWorkRequest>,
     ) -> Result<Response<wire::ListWorkResponse>, Status> {
-        let (mut works, stale) = self.0.view.read_or_peek(|reader| operations::all(&self.0, reader)).await;
+        let (mut operations, stale) = self.0.view.read_or_peek(|reader| operations::all(&self.0, reader)).await;
         if request.into_inner().own {
-            works.retain(|work| work.owner == self.0.own.name);
+            operations.retain(|operation| operation.owner == self.0.own.name);
         } else {
-            operations::ask_owners(&self.0, &mut works).await;
+            operations::ask_owners(&self.0, &mut operations).await;
         }
-        Ok(Response::new(wire::ListWorkResponse { works, as_of_us: status::as_of_us(stale.as_ref()) }))
+        Ok(Response::new(wire::ListWorkResponse { works: operations, as_of_us: status::as_of_us(stale.as_ref()) }))
     }
 
     async fn show_work(
         &self,
         request: Request<wire::ShowWorkRequest>,
     ) -> Result<Response<wire::ShowWorkResponse>, Status> {
-        let wanted = request.into_inner().id;
-        let shown = self.0.view.read(|reader| operations::show(&self.0, reader, &wanted)).await.map_err(unavailable)?;
+        let name_or_id = request.into_inner().id;
+        let shown =
+            self.0.view.read(|reader| operations::show(&self.0, reader, &name_or_id)).await.map_err(unavailable)?;
         let mut shown = shown?;
         operations::ask_owners(&self.0, shown.work.as_mut_slice()).await;
         Ok(Response::new(shown))
@@ -169,14 +170,15 @@ impl OperatorService for Operator {
         &self,
         request: Request<wire::RetryWorkRequest>,
     ) -> Result<Response<wire::RetryWorkResponse>, Status> {
-        let wire::RetryWorkRequest { id: wanted, own } = request.into_inner();
-        let work = self.0.view.read(|reader| operations::find(reader, &wanted)).await.map_err(unavailable)??;
-        if let Some(mut owner) = operations::other_owner(&self.0, &work.owner).filter(|_| !own) {
-            let told = owner.retry_work(wire::RetryWorkRequest { id: work.id.to_string(), own: true }).await?;
-            return Ok(Response::new(told.into_inner()));
+        let wire::RetryWorkRequest { id: name_or_id, own } = request.into_inner();
+        let operation =
+            self.0.view.read(|reader| operations::find(reader, &name_or_id)).await.map_err(unavailable)??;
+        if let Some(mut owner) = operations::other_owner(&self.0, &operation.owner).filter(|_| !own) {
+            let response = owner.retry_work(wire::RetryWorkRequest { id: operation.id.to_string(), own: true }).await?;
+            return Ok(Response::new(response.into_inner()));
         }
         if let Some(coordinator) = self.0.coordinator.get() {
-            coordinator.retry(work.id);
+            coordinator.retry(operation.id);
         }
         Ok(Response::new(wire::RetryWorkResponse {}))
     }
@@ -193,9 +195,12 @@ impl OperatorService for Operator {
             }
             unavailable(error)
         })?;
-        tracing::info!(kept = rotated.kept, removed = rotated.removed, "token keys were rotated");
+        tracing::info!(kept = rotated.retained, removed = rotated.removed, "token keys were rotated");
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        Ok(Response::new(wire::RotateTokenKeysResponse { kept: count(rotated.kept), removed: count(rotated.removed) }))
+        Ok(Response::new(wire::RotateTokenKeysResponse {
+            kept: count(rotated.retained),
+            removed: count(rotated.removed),
+        }))
     }
 
     async fn list_nodes(
@@ -207,7 +212,7 @@ impl OperatorService for Operator {
     }
 
     async fn audit(&self, _: Request<wire::AuditRequest>) -> Result<Response<wire::AuditResponse>, Status> {
-        audit::hold(&self.0).await.map(Response::new)
+        audit::run(&self.0).await.map(Response::new)
     }
 
     async fn verify_data(
@@ -262,7 +267,7 @@ impl OperatorService for Operator {
         config::explain(&self.0, &request.into_inner()).await.map(Response::new)
     }
 
-    type BackupStream = backup::Pieces;
+    type BackupStream = backup::Chunks;
 
     async fn backup(&self, _: Request<wire::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
         backup::stream(&self.0).await.map(Response::new)
@@ -276,8 +281,8 @@ impl OperatorService for Operator {
     }
 }
 
-/// Roles whose processes hold spans; kept here so that a new role makes the compiler ask.
-pub(super) fn remembers(role: Role) -> bool {
+/// Whether processes of `role` hold spans. The match is exhaustive, so a new role forces a decision here.
+pub(super) fn holds_spans(role: Role) -> bool {
     match role {
         Role::Control
         | Role::Store

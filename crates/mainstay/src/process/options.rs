@@ -1,4 +1,4 @@
-//! Options that processes are started with, as the command line takes them.
+//! Command line options for processes.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -40,15 +40,15 @@ pub struct EventOptions {
     pub nats: Vec<String>,
 }
 
-/// The virtual processors of guests.
+/// Options for the vCPUs of guests.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Processors {
-    /// How processors are virtualized. `auto` uses KVM if a test guest runs with it.
+pub struct CpuOptions {
+    /// How CPUs are virtualized. `auto` uses KVM if a test guest runs with it.
     #[arg(long, env = "MAINSTAY_ACCELERATION", default_value = "auto")]
     pub acceleration: Acceleration,
-    /// The processor model of new guests, as QEMU names it [default: Westmere, which every node has]. Newer models make some
+    /// The CPU model of new guests, as QEMU names it [default: Westmere, which every node has]. Newer models make some
     /// programs faster: choose one that all nodes have. `host` is the fastest, but ties guests to nodes with the same
-    /// processor. Guests keep the model of their first start.
+    /// CPU. Guests keep the model of their first start.
     #[arg(long, env = "MAINSTAY_PROCESSOR", value_parser = processor)]
     pub processor: Option<String>,
 }
@@ -59,7 +59,7 @@ fn processor(text: &str) -> Result<String, String> {
     named.then(|| text.to_owned()).ok_or_else(|| "a name that `qemu-system-x86_64 -cpu help` lists, or host".to_owned())
 }
 
-/// How processors are virtualized.
+/// How CPUs are virtualized.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Acceleration {
     /// KVM if a test guest runs with it, else emulation.
@@ -73,11 +73,11 @@ pub enum Acceleration {
 
 /// A node's share of its machine.
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct Part {
+pub struct MachineShare {
     /// The number of nodes that share the machine equally.
     #[arg(long, default_value = "1")]
     pub parts: NonZeroU32,
-    /// Virtual processors for guests, instead of an equal share.
+    /// vCPUs for guests, instead of an equal share.
     #[arg(long)]
     pub vcpus: Option<u32>,
     /// Memory for guests in MiB, instead of an equal share.

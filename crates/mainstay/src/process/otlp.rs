@@ -1,7 +1,7 @@
-//! The way to a collector of traces: OTLP over HTTP/1.1, with or without TLS.
+//! Exports traces to a collector: OTLP over HTTP/1.1, with or without TLS.
 //!
-//! One connection a batch: there is at most one batch a second while nothing is wrong. Who takes which span, and what
-//! happens to those that nobody takes, is decided in [`telemetry::export`].
+//! One connection per batch: in normal operation there is at most one batch a second. Batching, and the handling of
+//! undelivered spans, are in [`telemetry::export`].
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,32 +23,32 @@ use world::{BoxFuture, World};
 use super::RELEASE;
 use super::options::TelemetryOptions;
 
-/// A batch that is not taken in this time is sent again later.
+/// A batch that is not accepted within this time is retried later.
 const SEND_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long an orderly end waits for the last spans to be taken.
+/// How long a graceful shutdown waits for the last spans to be exported.
 pub const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Starts to export to the collector that was asked for, if one was.
+/// Starts exporting to the configured collector, if any.
 pub fn start(world: &World, metrics: &Metrics, options: &TelemetryOptions) -> anyhow::Result<Option<Outbox>> {
     let Some(endpoint) = options.otlp_endpoint.as_deref().filter(|endpoint| !endpoint.is_empty()) else {
         return Ok(None);
     };
-    let collector = OverHttp::new(world, endpoint, options.otlp_ca.as_deref())
+    let collector = HttpCollector::new(world, endpoint, options.otlp_ca.as_deref())
         .with_context(|| format!("cannot send traces to {endpoint:?} (--otlp-endpoint)"))?;
     Ok(Some(Outbox::start(world, metrics, RELEASE, Arc::new(collector))))
 }
 
-struct OverHttp {
+struct HttpCollector {
     world: World,
     tls: Option<(TlsConnector, ServerName<'static>)>,
-    /// `host:port`, where to connect and what to call it.
+    /// `host:port`, for the connection and the `Host` header.
     authority: String,
     path: String,
 }
 
-impl OverHttp {
-    fn new(world: &World, endpoint: &str, ca: Option<&Path>) -> anyhow::Result<OverHttp> {
-        let uri: Uri = endpoint.parse().context("it is no URL")?;
+impl HttpCollector {
+    fn new(world: &World, endpoint: &str, ca: Option<&Path>) -> anyhow::Result<HttpCollector> {
+        let uri: Uri = endpoint.parse().context("it is not a URL")?;
         let host = uri.host().context("it names no host: http://HOST:PORT")?;
         let secure = match uri.scheme_str() {
             Some("http") => false,
@@ -57,13 +57,13 @@ impl OverHttp {
         };
         let port = uri.port_u16().unwrap_or(if secure { 443 } else { 4318 });
         let bare = host.trim_start_matches('[').trim_end_matches(']');
-        let here = bare == "localhost" || bare.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
-        if !secure && !here {
+        let is_local = bare == "localhost" || bare.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
+        if !secure && !is_local {
             tracing::warn!(endpoint, "spans leave this machine unencrypted; use https:// to protect them");
         }
         let tls = match (secure, ca) {
             (false, _) => None,
-            (true, None) => bail!("give the authority that its certificate is verified against: --otlp-ca FILE"),
+            (true, None) => bail!("specify the CA that verifies its certificate: --otlp-ca FILE"),
             (true, Some(file)) => {
                 let pem = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
                 let config = rpc::tls::anonymous_client_config(&pem)?;
@@ -71,7 +71,7 @@ impl OverHttp {
             }
         };
         let path = format!("{}/v1/traces", uri.path().trim_end_matches('/'));
-        Ok(OverHttp { world: world.clone(), tls, authority: format!("{host}:{port}"), path })
+        Ok(HttpCollector { world: world.clone(), tls, authority: format!("{host}:{port}"), path })
     }
 
     async fn post(&self, batch: Vec<u8>) -> Result<(StatusCode, Option<Duration>), String> {
@@ -94,7 +94,7 @@ impl OverHttp {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(text)?;
         self.world.spawn("spans out connection", async move {
-            // How it ends, the request is told.
+            // Connection errors surface through the request.
             let _ended = connection.await;
         });
         let request = Request::post(&*self.path)
@@ -108,7 +108,7 @@ impl OverHttp {
     }
 }
 
-impl Collector for OverHttp {
+impl Collector for HttpCollector {
     fn send(&self, batch: Vec<u8>) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(async move {
             let answer = self.world.timeout(SEND_WAIT_MAX, self.post(batch)).await;
@@ -116,7 +116,7 @@ impl Collector for OverHttp {
             let (status, pause) = answer.map_err(silent)?.map_err(Refusal::Later)?;
             match status {
                 status if status.is_success() => Ok(()),
-                // Those that the protocol says to send again.
+                // The statuses that OTLP defines as retryable.
                 StatusCode::TOO_MANY_REQUESTS
                 | StatusCode::BAD_GATEWAY
                 | StatusCode::SERVICE_UNAVAILABLE
@@ -145,14 +145,14 @@ mod tests {
 
     use super::*;
 
-    /// Takes one request and answers it; returns its head and its body.
-    async fn take(listener: &TcpListener, answer: &str) -> (String, Vec<u8>) {
+    /// Accepts one request, responds, and returns the request's head and body.
+    async fn serve_one(listener: &TcpListener, answer: &str) -> (String, Vec<u8>) {
         let (mut socket, _) = listener.accept().await.unwrap();
         let mut bytes = Vec::new();
         loop {
-            let mut piece = [0; 4096];
-            let length = socket.read(&mut piece).await.unwrap();
-            bytes.extend_from_slice(&piece[..length]);
+            let mut chunk = [0; 4096];
+            let length = socket.read(&mut chunk).await.unwrap();
+            bytes.extend_from_slice(&chunk[..length]);
             let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else { continue };
             let head = String::from_utf8_lossy(&bytes[..end]).into_owned();
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn spans_reach_a_collector_that_was_away_at_first() {
+    async fn export_retries_until_the_collector_accepts() {
         let world = OsHost::world(tokio::runtime::Handle::current(), Path::new("/nonexistent"));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -183,32 +183,32 @@ mod tests {
         drop(cx.span("POST /servers"));
         let flushed = outbox.flush(Duration::from_secs(60));
         let taken = async {
-            let _away = take(&listener, "503 Service Unavailable").await;
-            let asked = world.now();
-            let _busy = take(&listener, "429 Too Many Requests\r\nretry-after: 1").await;
-            let taken = take(&listener, "200 OK").await;
-            assert!(world.now().since(asked) >= Duration::from_secs(1), "the pause that it asked for");
+            let _away = serve_one(&listener, "503 Service Unavailable").await;
+            let started = world.now();
+            let _busy = serve_one(&listener, "429 Too Many Requests\r\nretry-after: 1").await;
+            let taken = serve_one(&listener, "200 OK").await;
+            assert!(world.now().since(started) >= Duration::from_secs(1), "Retry-After is honoured");
             taken
         };
         let ((), (head, body)) = tokio::join!(flushed, taken);
         assert!(head.starts_with("POST /base/v1/traces HTTP/1.1\r\n"), "{head}");
         assert!(head.contains("content-type: application/x-protobuf"), "{head}");
-        let said = |text: &[u8]| body.windows(text.len()).any(|window| window == text);
+        let contains = |text: &[u8]| body.windows(text.len()).any(|window| window == text);
         for text in ["service.name", "api", "req-7", "work-9", "POST /servers"] {
-            assert!(said(text.as_bytes()), "{text}");
+            assert!(contains(text.as_bytes()), "{text}");
         }
-        assert!(said(&cx.trace().0.to_be_bytes()), "the trace's id");
+        assert!(contains(&cx.trace().0.to_be_bytes()), "the trace's id");
         assert!(metrics.render().contains("mainstay_otlp_spans_total{outcome=\"sent\"} 1\n"), "{}", metrics.render());
     }
 
     #[tokio::test]
-    async fn an_endpoint_that_cannot_be_used_is_refused_at_the_start() {
+    async fn invalid_endpoint_is_rejected_at_startup() {
         let world = OsHost::world(tokio::runtime::Handle::current(), Path::new("/nonexistent"));
         let try_it = |endpoint: &str| start(&world, &Metrics::default(), &options(endpoint.to_owned(), None));
         for (endpoint, why) in [("collector:4318", "http"), ("https://c:4318", "--otlp-ca"), ("grpc://c", "http://")] {
             let error = format!("{:#}", try_it(endpoint).map(drop).unwrap_err());
             assert!(error.contains(why), "{endpoint}: {error}");
         }
-        assert!(try_it("").unwrap().is_none(), "an empty variable of the environment asks for nothing");
+        assert!(try_it("").unwrap().is_none(), "an empty environment variable disables the export");
     }
 }

@@ -1,44 +1,44 @@
-//! Certificates of running processes, replaced before they end.
+//! Renews the certificates of running processes before they expire.
 //!
-//! A certificate is due when a third of its life is left: a month, in which somebody may bring back an authority's key
-//! that is missing. Connections that stand are not touched; the next handshake shows the new certificate.
+//! Renewal is due when a third of the validity is left, which leaves a month to restore a missing CA key. Established
+//! connections are unaffected; the next handshake uses the new certificate.
 
 use std::time::Duration;
 
-use pki::{Issued, Role};
+use pki::{IssuedCertificate, Role};
 use rpc::tls::Credentials;
 use world::World;
 
 use crate::home::Home;
 
-/// The wall clock may be set at any time, so it is looked at now and then, whatever it said before.
-const LOOK_EVERY: Duration = Duration::from_secs(12 * 3600);
-/// Who watches over an agent renews its certificate; an agent that nobody watches over does so itself, this much later.
+/// The wall clock may jump at any time, so it is checked periodically.
+const CHECK_INTERVAL: Duration = Duration::from_secs(12 * 3600);
+/// An agent's supervisor renews its certificate. An unsupervised agent renews it itself, this much later.
 const AGENT_GRACE: Duration = Duration::from_secs(2 * 86_400);
 
-/// Looks for a new certificate for `credentials` now and then: `issued` reads what there is, and renews what is due.
+/// Periodically updates the certificate of `credentials`. `issued` reads the current one, and renews it if due.
 pub fn keep_fresh(
     world: &World,
     what: String,
     credentials: &Credentials,
-    issued: impl Fn() -> anyhow::Result<Issued> + Send + 'static,
+    issued: impl Fn() -> anyhow::Result<IssuedCertificate> + Send + 'static,
 ) {
     let credentials = credentials.clone();
-    keep_shown(world, what, issued, move |issued| Ok(credentials.replace(issued)?));
+    keep_installed(world, what, issued, move |issued| Ok(credentials.replace(issued)?));
 }
 
-/// The same where something else shows it: `show` says whether it was another before.
-pub fn keep_shown(
+/// Like `keep_fresh`, for any user of a certificate. `install` returns whether the certificate changed.
+pub fn keep_installed(
     world: &World,
     what: String,
-    issued: impl Fn() -> anyhow::Result<Issued> + Send + 'static,
-    show: impl Fn(&Issued) -> anyhow::Result<bool> + Send + 'static,
+    issued: impl Fn() -> anyhow::Result<IssuedCertificate> + Send + 'static,
+    install: impl Fn(&IssuedCertificate) -> anyhow::Result<bool> + Send + 'static,
 ) {
     let own = world.clone();
     world.spawn("certificate", async move {
         loop {
-            own.sleep(LOOK_EVERY).await;
-            match issued().and_then(|issued| show(&issued)) {
+            own.sleep(CHECK_INTERVAL).await;
+            match issued().and_then(|issued| install(&issued)) {
                 Ok(true) => tracing::info!(what, "a certificate was renewed"),
                 Ok(false) => {}
                 Err(error) => tracing::error!(what, error = format!("{error:#}"), "a certificate cannot be renewed"),
@@ -47,19 +47,19 @@ pub fn keep_shown(
     });
 }
 
-/// The same for the agent of `node`, which leaves renewing to whoever watches over it.
+/// Like `keep_fresh`, for the agent of `node`, which first leaves renewal to its supervisor.
 pub fn keep_agent_fresh(world: &World, home: &Home, node: &str, credentials: &Credentials) {
     let (own, home, node) = (world.clone(), home.clone(), node.to_owned());
     let what = format!("{}/{node}", Role::Agent);
     keep_fresh(world, what, credentials, move || home.issued(&own, Role::Agent, &node, AGENT_GRACE));
 }
 
-/// Renews the certificates of agents that run in processes of their own; they read them again by themselves.
+/// Renews the certificates of agents in separate processes, which reload them on their own.
 pub fn renew_agents(world: &World, home: &Home, nodes: Vec<String>) {
     let (own, home) = (world.clone(), home.clone());
     world.spawn("certificates of agents", async move {
         loop {
-            own.sleep(LOOK_EVERY).await;
+            own.sleep(CHECK_INTERVAL).await;
             for node in &nodes {
                 if let Err(error) = home.issued(&own, Role::Agent, node, Duration::ZERO) {
                     tracing::error!(node, error = format!("{error:#}"), "an agent's certificate cannot be renewed");

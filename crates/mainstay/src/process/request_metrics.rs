@@ -7,7 +7,7 @@ use api::{RequestCx, RequestObserver};
 use http::{Method, StatusCode};
 use telemetry::metrics::{Histogram, Metrics, table};
 
-/// Counts and times requests, and logs those that were our fault.
+/// Counts and times requests, and logs internal server errors.
 pub struct Observer {
     requests: Histogram,
 }
@@ -21,11 +21,11 @@ impl Observer {
 
 impl RequestObserver for Observer {
     fn on_end(&self, request: &RequestCx, method: &Method, route: &str, status: StatusCode, took: Duration) {
-        // What no route knows, a client chooses: it must not become a label.
+        // Without a matching route the method is arbitrary client input, and must not become a label.
         let method = if route.is_empty() { "" } else { method.as_str() };
         self.requests.record(&[method, route, status.as_str()], took);
         if status == StatusCode::INTERNAL_SERVER_ERROR {
-            tracing::error!(request = request.request_id, method, route, "a request failed through our fault");
+            tracing::error!(request = request.request_id, method, route, "a request failed with an internal error");
         }
     }
 }

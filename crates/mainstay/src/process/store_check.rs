@@ -1,4 +1,4 @@
-//! What must be true of a store before a cell runs on it.
+//! Checks a store before a cell runs on it.
 
 use anyhow::{Context, bail};
 use store::{CommitError, Record, Revision, Store, Txn};
@@ -7,12 +7,13 @@ use world::World;
 
 use crate::home::Home;
 
-/// Whether a cell may run on `store`. An empty one begins a new cell, but not where this home has seen one: that was lost.
+/// Checks that a cell may run on `store`. An empty store starts a new cell, unless this home has seen one before: then
+/// the data was lost.
 pub async fn admit(home: &Home, store: &dyn Store) -> anyhow::Result<()> {
     let may_have_moved = home.cell.joined.is_some() && home.cell.store.is_embedded();
     store_format::mark::check(store).await.context(if may_have_moved {
-        "this host cannot use the store of the cell; if that has moved to etcd since this host joined, make a token and run \
-         mainstay join here again"
+        "this host cannot use the store of the cell; if that has moved to etcd since this host joined, create \
+         a token and run mainstay join here again"
     } else {
         "no cell can run on this store"
     })?;
@@ -28,7 +29,7 @@ pub async fn admit(home: &Home, store: &dyn Store) -> anyhow::Result<()> {
 
 /// Starts a new cell at the newest format level. Changes nothing unless `store` is empty.
 pub async fn mark_if_new(world: &World, store: &dyn Store) -> anyhow::Result<()> {
-    let deadline = world.now() + store::PATIENCE;
+    let deadline = world.now() + store::DECIDE_TIMEOUT;
     loop {
         let head = store.head().await?;
         if head > Revision::first_of(head.generation()) {
@@ -44,8 +45,8 @@ pub async fn mark_if_new(world: &World, store: &dyn Store) -> anyhow::Result<()>
     }
 }
 
-/// Notes in `home` the generation of what `store` holds, so that a later restore there is of a later one, and that it has
-/// seen the cell. `false`: the store is empty.
+/// Records the generation of `store` in `home`. This marks that the home has seen the cell, and ensures that a later
+/// restore gets a higher generation. Returns `false` if the store is empty.
 pub async fn note(home: &Home, store: &dyn Store) -> anyhow::Result<bool> {
     let head = store.head().await?;
     let holds_something = head > Revision::first_of(head.generation());
@@ -61,13 +62,13 @@ mod tests {
     use world::os::OsHost;
 
     use super::*;
-    use crate::home::Wish;
+    use crate::home::HomeOptions;
 
     #[tokio::test]
     async fn empty_store_starts_a_cell_but_does_not_replace_one() {
         let dir = tempfile::tempdir().unwrap();
         let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
-        let home = Home::open_or_create(&world, &dir.path().join("home"), &Wish::default()).unwrap();
+        let home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
         let store = store::memory::open(&world);
         admit(&home, &store).await.unwrap();
         admit(&home, &store).await.expect("the first start was killed before anything was written");

@@ -1,13 +1,13 @@
-//! Where the guest image `tiny` lies, which every new cell is given.
+//! Locates the guest image `tiny`, which every new cell gets.
 
 use std::path::PathBuf;
 
-/// Names the file, rather than the places below.
+/// The environment variable that overrides the default paths.
 pub const VARIABLE: &str = "MAINSTAY_TINY";
 /// Where a package installs it.
 const INSTALLED: &str = "/usr/share/mainstay/tiny.qcow2";
 
-/// The guest image: where the environment says, where `cargo xtask guest-image` puts it, or where it is installed.
+/// The path of the guest image: from the environment, from `cargo xtask guest-image`, or from the package.
 pub fn find() -> Option<PathBuf> {
     if let Some(named) = std::env::var_os(VARIABLE) {
         return Some(named.into());

@@ -1,4 +1,4 @@
-//! Bodies of requests: kept for another attempt if that costs nothing.
+//! Request bodies, buffered for a retry if that is free.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -11,20 +11,20 @@ use http_body_util::Full;
 use tonic::Status;
 use tonic::body::Body;
 
-/// The largest body that is kept.
-const KEPT_BYTES_MAX: usize = 1024 * 1024;
+/// The largest body that is buffered.
+const BUFFERED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The body of a request.
-pub(super) enum Kept {
+pub(super) enum RetryableBody {
     /// The complete body, as for every call that sends one message.
     Whole(Bytes),
     /// A stream, until it was sent.
     Stream(Option<Body>),
 }
 
-impl Kept {
+impl RetryableBody {
     /// Checks whether all of `body` has already arrived, without waiting.
-    pub(super) async fn of(mut body: Body) -> Kept {
+    pub(super) async fn of(mut body: Body) -> RetryableBody {
         let mut ahead: VecDeque<Result<Frame<Bytes>, Status>> = VecDeque::new();
         let ended = poll_fn(|cx| {
             while ahead.len() < 2 {
@@ -38,41 +38,41 @@ impl Kept {
         })
         .await;
         if ended && ahead.is_empty() {
-            return Kept::Whole(Bytes::new());
+            return RetryableBody::Whole(Bytes::new());
         }
         if let (true, Some(Ok(frame))) = (ended, ahead.front())
-            && let Some(bytes) = frame.data_ref().filter(|bytes| bytes.len() <= KEPT_BYTES_MAX)
+            && let Some(bytes) = frame.data_ref().filter(|bytes| bytes.len() <= BUFFERED_BYTES_MAX)
             && ahead.len() == 1
         {
-            return Kept::Whole(bytes.clone());
+            return RetryableBody::Whole(bytes.clone());
         }
-        Kept::Stream(Some(Body::new(Resumed { ahead, rest: body })))
+        RetryableBody::Stream(Some(Body::new(PrefetchedBody { ahead, rest: body })))
     }
 
     /// The body, to be sent.
     pub(super) fn take(&mut self) -> Body {
         match self {
-            Kept::Whole(bytes) => Body::new(Full::new(bytes.clone())),
-            Kept::Stream(body) => body.take().unwrap_or_default(),
+            RetryableBody::Whole(bytes) => Body::new(Full::new(bytes.clone())),
+            RetryableBody::Stream(body) => body.take().unwrap_or_default(),
         }
     }
 
     /// Whether it can be sent, once more or at all.
-    pub(super) fn is_there(&self) -> bool {
+    pub(super) fn can_send(&self) -> bool {
         match self {
-            Kept::Whole(_) => true,
-            Kept::Stream(body) => body.is_some(),
+            RetryableBody::Whole(_) => true,
+            RetryableBody::Stream(body) => body.is_some(),
         }
     }
 }
 
 /// A stream of which some frames were already read.
-struct Resumed {
+struct PrefetchedBody {
     ahead: VecDeque<Result<Frame<Bytes>, Status>>,
     rest: Body,
 }
 
-impl http_body::Body for Resumed {
+impl http_body::Body for PrefetchedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -101,20 +101,21 @@ mod tests {
 
     #[tokio::test]
     async fn one_message_can_be_sent_again_and_a_stream_only_once() {
-        let mut kept = Kept::of(Body::new(Full::new(Bytes::from("one")))).await;
+        let mut retryable = RetryableBody::of(Body::new(Full::new(Bytes::from("one")))).await;
         for _ in 0..2 {
-            assert!(kept.is_there());
-            assert_eq!(all(kept.take()).await, "one");
+            assert!(retryable.can_send());
+            assert_eq!(all(retryable.take()).await, "one");
         }
         // The second frame arrives only later.
-        let (tell, told) = tokio::sync::oneshot::channel();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         let frame = |text: &'static str| Ok::<_, Status>(Frame::data(Bytes::from(text)));
-        let later = stream::once(async move { told.await.map_err(|_| Status::internal("gone")) }).map_ok(Frame::data);
-        let pieces = stream::iter([frame("one")]).chain(later);
-        let mut kept = Kept::of(Body::new(StreamBody::new(pieces))).await;
-        tell.send(Bytes::from("two")).unwrap();
-        assert!(kept.is_there());
-        assert_eq!(all(kept.take()).await, "onetwo");
-        assert!(!kept.is_there());
+        let later =
+            stream::once(async move { receiver.await.map_err(|_| Status::internal("gone")) }).map_ok(Frame::data);
+        let chunks = stream::iter([frame("one")]).chain(later);
+        let mut retryable = RetryableBody::of(Body::new(StreamBody::new(chunks))).await;
+        sender.send(Bytes::from("two")).unwrap();
+        assert!(retryable.can_send());
+        assert_eq!(all(retryable.take()).await, "onetwo");
+        assert!(!retryable.can_send());
     }
 }

@@ -1,6 +1,6 @@
 //! Which process gets a call.
 
-use crate::listing::{Listing, Speaks, Status};
+use crate::listing::{FormatRange, Listing, Status};
 
 /// How well suited a process is for a call: the least is best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +23,7 @@ enum Doubt {
 /// How well suited `listing` is for a call from `zone`, given that it has `in_flight` calls of this process. `None`: it gets
 /// none.
 pub(super) fn rank(listing: &Listing, zone: &str, in_flight: usize, refuses: bool) -> Option<Rank> {
-    if !listing.serving || !listing.speaks.meets(Speaks::NOW) {
+    if !listing.serving || !listing.speaks.meets(FormatRange::NOW) {
         return None;
     }
     let doubt = match listing.status {
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_zone_comes_first_then_who_has_least_to_do() {
+    fn same_zone_ranks_first_then_least_loaded() {
         let since = Wall::from_micros(1);
         let here = |load| listing("a", load);
         let worst_to_best = [
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(choose(&worst_to_best, |_| 0), Some(5));
         for none in [
             Listing { serving: false, ..here(0) },
-            Listing { speaks: Speaks { least: 99, most: 99 }, ..here(0) },
+            Listing { speaks: FormatRange { least: 99, most: 99 }, ..here(0) },
             Listing { status: Status::Left { since }, ..here(0) },
         ] {
             assert_eq!(rank(&none, "a", 0, false), None);

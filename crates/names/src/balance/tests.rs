@@ -1,4 +1,4 @@
-//! Calls by role over real connections, while processes come, go and refuse.
+//! Calls by role over real connections, while processes start, stop and refuse.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
@@ -21,7 +21,7 @@ use crate::directory::{Change, Version};
 
 const CELL: &str = "c.mainstay";
 
-fn who(role: Role, name: &str) -> Identity {
+fn identity(role: Role, name: &str) -> Identity {
     Identity { cell: CELL.into(), role, name: name.into() }
 }
 
@@ -33,20 +33,20 @@ fn world_on(runtime: &tokio::runtime::Handle) -> World {
 struct Process {
     runtime: tokio::runtime::Runtime,
     server: Server,
-    served: Served,
+    served: TestService,
     listing: Listing,
 }
 
 /// Answers with its own address, when it has a permit.
 #[derive(Clone)]
-struct Served {
+struct TestService {
     endpoint: Arc<str>,
     calls: Arc<AtomicUsize>,
     may_answer: Arc<Semaphore>,
 }
 
 #[tonic::async_trait]
-impl SchedulerService for Served {
+impl SchedulerService for TestService {
     async fn select(&self, _: tonic::Request<SelectRequest>) -> Result<tonic::Response<SelectResponse>, Status> {
         self.calls.fetch_add(1, Ordering::Relaxed);
         let _permit = self.may_answer.acquire().await.unwrap();
@@ -58,19 +58,19 @@ impl SchedulerService for Served {
 impl Process {
     fn start(authority: &Authority, name: &str, session: u64) -> Process {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let (world, me) = (world_on(runtime.handle()), who(Role::Scheduler, name));
+        let (world, me) = (world_on(runtime.handle()), identity(Role::Scheduler, name));
         let credentials = Credentials::new(&authority.issue(&world, &me).unwrap(), &authority.certificate_pem).unwrap();
-        let (tell, told) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         runtime.spawn(async move {
             let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
             let endpoint: Arc<str> = listener.address().to_string().into();
-            let served = Served { endpoint, calls: Arc::default(), may_answer: Arc::new(Semaphore::new(1000)) };
+            let served = TestService { endpoint, calls: Arc::default(), may_answer: Arc::new(Semaphore::new(1000)) };
             let routes = Routes::new(SchedulerServiceServer::new(served.clone()));
             let server = Server::new(&Ring::new(&world, "s"), &Metrics::default(), Limits::default(), routes);
             listener.serve(&world, server.clone(), &credentials).unwrap();
-            tell.send((server, served)).unwrap();
+            sender.send((server, served)).unwrap();
         });
-        let (server, served) = told.recv().unwrap();
+        let (server, served) = receiver.recv().unwrap();
         let listing = Listing {
             session,
             release: "1".into(),
@@ -91,31 +91,31 @@ struct Caller {
     authority: Authority,
     directory: Arc<Directory>,
     number: AtomicU64,
-    peers: Arc<Balanced>,
+    peers: Arc<BalancedPeers>,
 }
 
 impl Caller {
     fn new() -> Arc<Caller> {
         let world = world_on(&tokio::runtime::Handle::current());
         let authority = Authority::create(&world, CELL).unwrap();
-        let me = who(Role::Coordinator, "main");
+        let me = identity(Role::Coordinator, "main");
         let issued = authority.issue(&world, &me).unwrap();
         let credentials = Credentials::new(&issued, &authority.certificate_pem).unwrap();
         let (directory, inner) = (Directory::new(), TlsPeers::new(&world, me.clone(), &credentials).unwrap());
         directory.replace(Version { instance: 1, number: 0 }, []);
-        let here = Here { who: me, roles: BTreeSet::from([Role::Coordinator]), zone: String::new() };
-        let peers = Balanced::new(inner, &directory, here);
+        let here = LocalProcess { identity: me, roles: BTreeSet::from([Role::Coordinator]), zone: String::new() };
+        let peers = BalancedPeers::new(inner, &directory, here);
         let ring = Ring::new(&world, "main");
         Arc::new(Caller { world, ring, authority, directory, number: AtomicU64::new(0), peers })
     }
 
-    fn tell(&self, change: Change) {
+    fn apply(&self, change: Change) {
         let after = self.number.fetch_add(1, Ordering::Relaxed);
         self.directory.apply(after, Version { instance: 1, number: after + 1 }, [change]).unwrap();
     }
 
     fn put(&self, listing: &Listing) {
-        self.tell(Change::Put(Arc::new(listing.clone())));
+        self.apply(Change::Put(Arc::new(listing.clone())));
     }
 
     /// Returns which process answered.
@@ -171,7 +171,7 @@ async fn an_endpoint_moves_under_load_and_no_call_fails() {
         let fresh = if session % 3 == 0 { Some(make()) } else { None };
         fresh.iter().for_each(|fresh| caller.put(&fresh.listing));
         let begun = caller.world.now();
-        old.server.leave();
+        old.server.begin_shutdown();
         caller.world.timeout(Duration::from_secs(10), old.server.drained()).await.unwrap();
         old.end();
         let fresh = fresh.unwrap_or_else(|| {
@@ -200,7 +200,7 @@ async fn an_endpoint_moves_under_load_and_no_call_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_less_to_do_is_asked_and_who_refuses_is_passed_over() {
+async fn least_busy_is_chosen_and_refusing_is_skipped() {
     let caller = Caller::new();
     let (one, two) = (Process::start(&caller.authority, "a", 1), Process::start(&caller.authority, "b", 1));
     caller.put(&one.listing);
@@ -214,7 +214,7 @@ async fn who_has_less_to_do_is_asked_and_who_refuses_is_passed_over() {
         caller.pause(1).await;
     }
     caller.put(&two.listing);
-    // With nobody else to choose, a first connection may take its time.
+    // With no alternative, a slow first connection is not abandoned.
     let other = Target { name: "b".into(), ..Target::any(Role::Scheduler) };
     assert_eq!(caller.call(&other, Duration::from_secs(30)).await.unwrap(), *two.served.endpoint);
     for _ in 0..20 {
@@ -241,12 +241,12 @@ async fn who_has_less_to_do_is_asked_and_who_refuses_is_passed_over() {
             }
         }
     }
-    assert!(doubtful <= 1, "{doubtful} calls to who is gone");
+    assert!(doubtful <= 1, "{doubtful} calls to the stopped process");
     two.end();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_waits_for_somebody_and_says_who_there_was() {
+async fn call_waits_and_its_error_lists_candidates() {
     let caller = Caller::new();
     let short = Duration::from_millis(100);
     let any = Target::any(Role::Scheduler);
@@ -259,7 +259,7 @@ async fn a_call_waits_for_somebody_and_says_who_there_was() {
     let process = Process::start(&caller.authority, "s", 1);
     let left = Listing { status: Known::Left { since: Wall::from_micros(1) }, ..process.listing.clone() };
     caller.put(&left);
-    caller.put(&Listing { who: who(Role::Scheduler, "t"), serving: false, ..process.listing.clone() });
+    caller.put(&Listing { identity: identity(Role::Scheduler, "t"), serving: false, ..process.listing.clone() });
     let refused = caller.call(&any, short).await.unwrap_err();
     let endpoint = &process.served.endpoint;
     let says = format!(

@@ -1,4 +1,4 @@
-//! What is kept of a floating IP.
+//! The stored record of a floating IP.
 
 use std::net::Ipv4Addr;
 
@@ -8,9 +8,9 @@ use store::{About, Record, WrittenBy};
 use crate::keys;
 use crate::name::{FloatingIpId, NetworkId, PortId, ProjectId, RouterId};
 use crate::quota::Resource;
-use crate::standard::{Standard, bits, parsed, standard_in, standard_out, told, uuid};
+use crate::standard::{Standard, bits, events, parsed, standard_in, standard_out, uuid};
 
-/// Where a floating IP leads.
+/// The association of a floating IP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The port.
@@ -19,11 +19,11 @@ pub struct Target {
     pub project: ProjectId,
     /// The port's address.
     pub fixed: Ipv4Addr,
-    /// The router by which it leads there.
+    /// The router that translates it.
     pub router: RouterId,
 }
 
-/// An address of an external network that leads to a port.
+/// An external address that can be associated with a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FloatingIp {
     /// Its id.
@@ -32,13 +32,13 @@ pub struct FloatingIp {
     pub standard: Standard,
     /// The external network.
     pub network: NetworkId,
-    /// The port that has the address there, for as long as the floating IP exists.
+    /// The port that holds the address on that network, for the floating IP's lifetime.
     pub port: PortId,
     /// The address.
     pub address: Ipv4Addr,
-    /// Where it leads.
+    /// Its association.
     pub target: Option<Target>,
-    /// The name that its owner gives the address.
+    /// The DNS name of the address.
     pub dns_name: String,
     /// The domain of that name.
     pub dns_domain: String,
@@ -56,9 +56,9 @@ fn target_in(stored: pb::FloatingTarget) -> Result<Target, String> {
 impl Record for FloatingIp {
     const TABLE: &'static str = "floatingip/";
     const ABOUT: About<FloatingIp> =
-        About::new("floating IP", WrittenBy::Both).told(told("floatingip")).counted(|it| {
-            let led = it.target.iter().map(|target| (keys::floating_use(target.router), 1));
-            [(Resource::FloatingIp.use_key(&it.standard.project), 1)].into_iter().chain(led).collect()
+        About::new("floating IP", WrittenBy::Both).with_events(events("floatingip")).counted(|it| {
+            let router_uses = it.target.iter().map(|target| (keys::floating_use(target.router), 1));
+            [(Resource::FloatingIp.use_key(&it.standard.project), 1)].into_iter().chain(router_uses).collect()
         });
     type Stored = pb::FloatingIp;
 

@@ -1,4 +1,4 @@
-//! Under what floating IPs are found.
+//! Index terms of floating IPs.
 
 use std::net::Ipv4Addr;
 
@@ -8,18 +8,18 @@ use store::{Key, Record};
 use super::FloatingIp;
 use crate::name::{PortId, ProjectId, RouterId};
 
-/// Under what a floating IP is found in the index [`FLOATING`](crate::keys::FLOATING).
+/// A term of the index [`FLOATING`](crate::keys::FLOATING).
 #[derive(Clone, Copy, Debug)]
 pub enum FloatingTerm<'a> {
     /// Its project.
     Project(&'a ProjectId),
     /// Its address.
     Address(Ipv4Addr),
-    /// The port that it leads to.
+    /// Its associated port.
     Port(PortId),
     /// The project of that port.
     Served(&'a ProjectId),
-    /// The router by which it leads there.
+    /// The router that translates it.
     Router(RouterId),
 }
 
@@ -36,13 +36,13 @@ impl FloatingTerm<'_> {
     }
 }
 
-/// The terms of a stored one.
+/// The terms of a stored floating IP.
 pub(crate) fn terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
     let Ok(ip) = FloatingIp::decode(bytes) else { return Vec::new() };
     let own = [FloatingTerm::Project(&ip.standard.project), FloatingTerm::Address(ip.address)];
-    let led = ip.target.iter().flat_map(|target| {
+    let association = ip.target.iter().flat_map(|target| {
         let by = FloatingTerm::Router(target.router);
         [FloatingTerm::Port(target.port), FloatingTerm::Served(&target.project), by]
     });
-    own.into_iter().chain(led).map(|term| term.text()).collect()
+    own.into_iter().chain(association).map(|term| term.text()).collect()
 }

@@ -1,4 +1,4 @@
-//! What is kept of a security group, with its rules.
+//! The stored record of a security group, with its rules.
 
 use std::collections::BTreeSet;
 
@@ -9,25 +9,25 @@ use world::Wall;
 
 use crate::name::{GroupId, RuleId};
 use crate::quota::Resource;
-use crate::standard::{Standard, bits, parsed, standard_in, standard_out, told, uuid};
+use crate::standard::{Standard, bits, events, parsed, standard_in, standard_out, uuid};
 
-/// Which way a rule looks, seen from the guest.
+/// A rule's direction, from the guest's point of view.
 pub type RuleDirection = node_spec::Direction;
 
-/// The far end of a rule.
+/// The remote end of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remote {
     /// Anything.
     Any,
-    /// A range of addresses, as it was given: it may have bits behind its length, which mean nothing.
+    /// A prefix as given. It may have host bits set, which are ignored.
     Prefix(IpNet),
     /// The members of a group.
     Group(GroupId),
 }
 
 impl Remote {
-    /// The same without bits that mean nothing.
-    pub fn meant(self) -> Remote {
+    /// The same with host bits cleared.
+    pub fn normalized(self) -> Remote {
         match self {
             Remote::Prefix(prefix) => Remote::Prefix(prefix.trunc()),
             Remote::Any | Remote::Group(_) => self,
@@ -35,14 +35,14 @@ impl Remote {
     }
 }
 
-/// What a group lets through.
+/// A rule that allows traffic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecurityRule {
     /// Its id.
     pub id: RuleId,
-    /// Which way.
+    /// Direction.
     pub direction: RuleDirection,
-    /// Whether it is about IPv6.
+    /// Whether the ethertype is IPv6.
     pub ipv6: bool,
     /// The protocol's name or number as it was given.
     pub protocol: Option<String>,
@@ -50,17 +50,17 @@ pub struct SecurityRule {
     pub port_min: Option<u16>,
     /// Last port, or ICMP code.
     pub port_max: Option<u16>,
-    /// The far end.
+    /// The remote end.
     pub remote: Remote,
-    /// Description for people.
+    /// Description.
     pub description: String,
-    /// When it was made. What it lets through never changes.
+    /// Creation time. A rule's match criteria are immutable.
     pub created: Wall,
-    /// Labels.
+    /// Tags.
     pub tags: BTreeSet<String>,
-    /// Rises with each change of its labels.
+    /// Incremented with each change of its tags.
     pub revision: u64,
-    /// When they were last changed.
+    /// When its tags last changed.
     pub updated: Wall,
 }
 
@@ -131,7 +131,7 @@ fn rule_in(stored: pb::SecurityRule) -> Result<SecurityRule, String> {
 impl Record for SecurityGroup {
     const TABLE: &'static str = "sg/";
     const ABOUT: About<SecurityGroup> =
-        About::new("security group", WrittenBy::Both).told(told("security_group")).counted(|it| {
+        About::new("security group", WrittenBy::Both).with_events(events("security_group")).counted(|it| {
             let project = &it.standard.project;
             let rules = (Resource::SecurityRule.use_key(project), it.rules.len() as u64);
             vec![(Resource::SecurityGroup.use_key(project), 1), rules]

@@ -1,4 +1,4 @@
-//! Networks of the operator: which one a network is, and that no other network is the same.
+//! Provider networks: the physical segment of a network, and its uniqueness.
 
 use config::keys::PHYSNETS;
 use config::physnets;
@@ -11,15 +11,15 @@ use crate::plan::Plan;
 use crate::router::RoutingError;
 use crate::standard::bits;
 
-/// The highest number of a VLAN.
+/// The highest VLAN id.
 const VLAN_MAX: u16 = 4094;
 
-/// A network of the operator, outside of the cell.
+/// A provider segment: a physical network outside the cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Provider {
     /// The name of the physical network.
     pub physical: String,
-    /// The VLAN on it; `None`: what has no VLAN tag.
+    /// The VLAN id. `None` for a flat (untagged) network.
     pub vlan: Option<u16>,
 }
 
@@ -29,17 +29,16 @@ impl Provider {
     }
 
     pub(super) fn from_stored(stored: pb::Provider) -> Result<Provider, String> {
-        let vlan = u16::try_from(stored.vlan).map_err(|_| "the number of its VLAN is too large")?;
+        let vlan = u16::try_from(stored.vlan).map_err(|_| "its VLAN id is too large")?;
         Ok(Provider { physical: stored.physical, vlan: Some(vlan).filter(|vlan| *vlan > 0) })
     }
 }
 
-/// Claims the operator's network for a new network. Nothing holds the configuration: what nodes do not reach any more is a
-/// network without them.
+/// Claims the provider segment for a new network. The configuration is not locked: if nodes later lose the physical
+/// network, the network simply has no nodes.
 pub(super) fn claim(plan: &mut Plan<'_>, network: &Network, provider: &Provider) -> Result<(), NetError> {
     if provider.vlan.is_some_and(|vlan| !(1..=VLAN_MAX).contains(&vlan)) {
-        let text =
-            format!("Invalid input for provider:segmentation_id. Reason: a VLAN has a number in 1..={VLAN_MAX}.");
+        let text = format!("Invalid input for provider:segmentation_id. Reason: a VLAN id must be in 1..={VLAN_MAX}.");
         return Err(NetError::Invalid(text));
     }
     if !physnets::known(plan.reader).contains(&provider.physical) {
@@ -50,25 +49,25 @@ pub(super) fn claim(plan: &mut Plan<'_>, network: &Network, provider: &Provider)
         return Err(NetError::Invalid(text));
     }
     let key = keys::physical(provider);
-    if plan.reader.entry(&key).is_some() || !plan.picked.take(&key) {
+    if plan.reader.entry(&key).is_some() || !plan.picked.reserve(&key) {
         return Err(RoutingError::SegmentInUse(provider.clone()).into());
     }
     plan.txn.create(key, bits(network.id.as_uuid()));
     Ok(())
 }
 
-/// Makes an external network the default one, of which there is one at most.
+/// Makes an external network the default. There is at most one.
 pub(super) fn make_default(plan: &mut Plan<'_>, network: &Network) -> Result<(), NetError> {
     let key = keys::default_external();
-    if plan.reader.entry(&key).is_some() || !plan.picked.take(&key) {
+    if plan.reader.entry(&key).is_some() || !plan.picked.reserve(&key) {
         return Err(RoutingError::DefaultExists.into());
     }
     plan.txn.create(key, bits(network.id.as_uuid()));
     Ok(())
 }
 
-/// Whether the attributes that lead outside go together. An external network without a network of the operator leads nowhere yet; it is
-/// allowed because clients make some.
+/// Checks that the external attributes are consistent. An external network without a provider segment has no
+/// connectivity, but is allowed because clients create such networks.
 pub(super) fn check(network: &Network) -> Result<(), NetError> {
     if network.is_default && !network.external {
         return Err(NetError::Invalid("Only an external network can have is_default.".into()));

@@ -1,4 +1,4 @@
-//! What is kept of a network.
+//! The stored record of a network.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -8,7 +8,7 @@ use store::{About, Record, WrittenBy};
 use crate::name::NetworkId;
 use crate::network::Provider;
 use crate::quota::Resource;
-use crate::standard::{Standard, bits, optional, standard_in, standard_out, text, told, uuid};
+use crate::standard::{Standard, bits, events, optional, standard_in, standard_out, text, uuid};
 use crate::subnet::Subnet;
 
 /// A layer 2 network.
@@ -18,30 +18,30 @@ pub struct Network {
     pub id: NetworkId,
     /// Name, owner, times.
     pub standard: Standard,
-    /// Whether it is meant to carry traffic.
+    /// Administrative state.
     pub admin_state_up: bool,
     /// Whether every project may use it.
     pub shared: bool,
     /// MTU in bytes.
     pub mtu: u16,
-    /// What new ports get as their port security.
+    /// Default port security of new ports.
     pub port_security: bool,
-    /// The address by which the host systems of nodes reach it, if they do.
+    /// The address by which node hosts reach it, if it has host access.
     pub host_address: Option<Ipv4Addr>,
-    /// Availability zones that its owner named. A network is there wherever its servers are, so nothing follows from them.
+    /// Availability zone hints. They have no effect, since a network exists wherever its servers are.
     pub zone_hints: Vec<String>,
-    /// The domain of its ports' names, as it was given; empty: the one that all have.
+    /// The DNS domain of its ports, as given. If empty, the default domain applies.
     pub dns_domain: String,
-    /// Whether it leads out of the cloud: routers may have their gateway on it, and every project sees it.
+    /// Whether it is external: routers may have their gateway on it, and every project sees it.
     pub external: bool,
-    /// Whether it is the external network that is taken where none is named.
+    /// Whether it is the default external network.
     pub is_default: bool,
-    /// The operator's network that it is; `None`: one of the cell's own.
+    /// Its provider segment. `None` for an overlay network.
     pub provider: Option<Provider>,
 }
 
 impl Network {
-    /// Whether nodes themselves have `address`: where their host systems reach the network, they are its gateway too.
+    /// Whether the nodes themselves own `address`. With host access they are also the network's gateway.
     pub(crate) fn is_of_node(&self, subnet: &Subnet, address: IpAddr) -> bool {
         let own = self.host_address.map(IpAddr::V4);
         own.is_some() && [own, subnet.gateway].contains(&Some(address))
@@ -51,7 +51,7 @@ impl Network {
 impl Record for Network {
     const TABLE: &'static str = "net/";
     const ABOUT: About<Network> = About::new("network", WrittenBy::Both)
-        .told(told("network"))
+        .with_events(events("network"))
         .counted(|it| vec![(Resource::Network.use_key(&it.standard.project), 1)]);
     const VERSION: u8 = 2;
     type Stored = pb::Network;
@@ -94,7 +94,7 @@ impl Record for Network {
         })
     }
 
-    /// Earlier releases would make an ordinary network of it as soon as a subnet comes or goes.
+    /// Earlier releases would drop the provider segment as soon as a subnet is created or deleted.
     fn version(&self) -> u8 {
         if self.provider.is_some() { 2 } else { 1 }
     }

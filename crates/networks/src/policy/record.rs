@@ -1,4 +1,4 @@
-//! What is kept of a policy.
+//! The stored record of an RBAC policy.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ use crate::network::Network;
 use crate::quota::Resource;
 use crate::standard::{bits, parsed, uuid};
 
-/// What is shared.
+/// The shared object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Object {
     /// A network, with its subnets.
@@ -31,12 +31,12 @@ impl fmt::Display for Object {
     }
 }
 
-/// With whom.
+/// The project that it is shared with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// Every project: `*`.
     All,
-    /// This one.
+    /// A single project.
     Project(ProjectId),
 }
 
@@ -60,29 +60,29 @@ impl FromStr for Target {
     }
 }
 
-/// That a project shares something.
+/// An RBAC policy: a project shares an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Its id.
     pub id: PolicyId,
-    /// Whose it is: of whoever made it, which may be an administrator's project.
+    /// The project that created it, which may be an administrator's.
     pub project: ProjectId,
-    /// What is shared.
+    /// The shared object.
     pub object: Object,
-    /// With whom.
+    /// The target project.
     pub target: Target,
-    /// When it was made.
+    /// Creation time.
     pub created: Wall,
 }
 
-/// The id of a network's policy for every project, and the other way round. It keeps the order of ids, but for those that differ only
-/// in their last four bytes: lists lean on that.
+/// Maps a network's id to the id of its share-with-all policy, and back. It preserves id order, except for ids that
+/// differ only in their last four bytes; listings rely on that.
 pub(super) fn counterpart(id: &Uuid) -> Uuid {
     Uuid::from_u128(id.as_u128() ^ u128::from(u32::MAX))
 }
 
 impl Policy {
-    /// What it means that a network is for every project.
+    /// The implicit policy of a network shared with all projects.
     pub fn of_all(network: &Network) -> Policy {
         Policy {
             id: PolicyId::from_uuid(counterpart(network.id.as_uuid())),
@@ -94,10 +94,10 @@ impl Policy {
     }
 }
 
-/// How Neutron tells of changes.
+/// Neutron's notification events.
 const EVENTS: Events<Policy> = Events {
     kind: "rbac_policy",
-    words: ["create.end", "update.end", "delete.end"],
+    suffixes: ["create.end", "update.end", "delete.end"],
     data: &[
         ("project_id", |it| Some(it.project.to_string())),
         ("object_id", |it| Some(it.object.to_string())),
@@ -108,7 +108,7 @@ const EVENTS: Events<Policy> = Events {
 impl Record for Policy {
     const TABLE: &'static str = "net-rbac/";
     const ABOUT: About<Policy> = About::new("RBAC policy", WrittenBy::Both)
-        .told(EVENTS)
+        .with_events(EVENTS)
         .counted(|it| vec![(Resource::RbacPolicy.use_key(&it.project), 1)]);
     type Stored = pb::Policy;
 
@@ -139,7 +139,7 @@ impl Record for Policy {
             object: match stored.object {
                 Some(pb::policy::Object::Network(id)) => Object::Network(NetworkId::from_uuid(uuid(&id)?)),
                 Some(pb::policy::Object::SecurityGroup(id)) => Object::SecurityGroup(GroupId::from_uuid(uuid(&id)?)),
-                None => return Err("it shares nothing that this release knows".to_owned()),
+                None => return Err("its object type is unknown to this release".to_owned()),
             },
             target: if stored.target.is_empty() { Target::All } else { Target::Project(parsed(&stored.target)?) },
             created: Wall::from_micros(stored.created_us),

@@ -1,7 +1,7 @@
-//! The range that a new subnet gets from a pool.
+//! Allocating a new subnet's range from a pool.
 //!
-//! Whoever takes one moves the counter of the pool's subnets, and requires that nobody else has moved it since: so of two that
-//! see the same free range, one decides again.
+//! An allocation increments the pool's subnet counter and requires it to be otherwise unchanged. Of two allocations
+//! that see the same free range, one is retried.
 
 use ids::uuid::Uuid;
 use ipnet::IpNet;
@@ -14,10 +14,10 @@ use crate::name::{AddressScopeId, ProjectId, SubnetPoolId};
 use crate::plan::{self, Plan};
 use crate::subnet::Subnet;
 
-/// Which pool.
+/// The pool to allocate from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
-    /// This one.
+pub enum PoolChoice {
+    /// A specific pool.
     This(SubnetPoolId),
     /// The default of an IP version.
     Default {
@@ -26,44 +26,44 @@ pub enum Which {
     },
 }
 
-/// Which range.
+/// The range to allocate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Size {
     /// One of the pool's default length.
-    Usual,
+    Default,
     /// One of this prefix length.
     Length(u8),
-    /// This one; bits behind its length are dropped.
+    /// This exact range. Host bits are cleared.
     Exactly(IpNet),
 }
 
-/// What a subnet wants from a pool.
+/// A subnet's allocation request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
-    /// Which pool.
-    pub pool: Which,
-    /// Which range.
+pub struct AllocationRequest {
+    /// The pool to allocate from.
+    pub pool: PoolChoice,
+    /// The range to allocate.
     pub size: Size,
-    /// Whether the pool must be of IPv6, or must not; `None`: as it is.
+    /// Whether the pool must be IPv6 or IPv4. `None` accepts either.
     pub ipv6: Option<bool>,
 }
 
-/// The subnets with ranges of a pool.
+/// The subnets allocated from a pool.
 pub(super) fn subnets(reader: &Reader<'_>, pool: SubnetPoolId) -> Result<Vec<Subnet>, NetError> {
     let term = keys::from_pool(pool);
     reader.by::<Subnet>(keys::SUBNETS, &term).map(|found| Ok(found?.0)).collect()
 }
 
-fn find(plan: &Plan<'_>, which: Which) -> Result<(SubnetPool, Revision), NetError> {
+fn find(plan: &Plan<'_>, which: PoolChoice) -> Result<(SubnetPool, Revision), NetError> {
     let ipv6 = match which {
-        Which::This(id) => return plan::seen::<SubnetPool>(plan.reader, plan.who, &id),
-        Which::Default { ipv6 } => ipv6,
+        PoolChoice::This(id) => return plan::visible::<SubnetPool>(plan.reader, plan.requester, &id),
+        PoolChoice::Default { ipv6 } => ipv6,
     };
     let key = keys::default_pool(ipv6);
     let id = plan.reader.entry(&key).and_then(store::Entry::record).and_then(|id| Uuid::from_slice(id).ok());
-    let found = id.map(|id| plan::seen::<SubnetPool>(plan.reader, plan.who, &id));
+    let found = id.map(|id| plan::visible::<SubnetPool>(plan.reader, plan.requester, &id));
     match found {
-        // One that the caller does not see is none for it.
+        // A pool that the caller cannot see counts as missing.
         None | Some(Err(NetError::NotFound { .. })) => {
             let version = if ipv6 { 6 } else { 4 };
             Err(NetError::Invalid(format!("There is no default subnet pool for IPv{version}.")))
@@ -72,25 +72,25 @@ fn find(plan: &Plan<'_>, which: Which) -> Result<(SubnetPool, Revision), NetErro
     }
 }
 
-/// Takes a range for a subnet of `project`; `beside` are subnets that the same transaction makes.
+/// Allocates a range for a subnet of `project`. `pending` are subnets created by the same transaction.
 pub(crate) fn allocate(
     plan: &mut Plan<'_>,
-    wanted: &Wanted,
+    wanted: &AllocationRequest,
     project: &ProjectId,
-    beside: &[Subnet],
+    pending: &[Subnet],
 ) -> Result<(IpNet, SubnetPoolId), NetError> {
     let (pool, revision) = find(plan, wanted.pool)?;
     let exact = match wanted.size {
-        Size::Usual | Size::Length(_) => None,
+        Size::Default | Size::Length(_) => None,
         Size::Exactly(range) => Some(range.trunc()),
     };
-    let asked = exact.map(|range| range.addr().is_ipv6()).or(wanted.ipv6);
-    if [asked, wanted.ipv6].into_iter().flatten().any(|ipv6| ipv6 != pool.ipv6) {
+    let requested = exact.map(|range| range.addr().is_ipv6()).or(wanted.ipv6);
+    if [requested, wanted.ipv6].into_iter().flatten().any(|ipv6| ipv6 != pool.ipv6) {
         let version = pool.ip_version();
-        return Err(NetError::Invalid(format!("The subnet pool {} has ranges of IPv{version} only.", pool.id)));
+        return Err(NetError::Invalid(format!("The subnet pool {} has only IPv{version} ranges.", pool.id)));
     }
     let length = match wanted.size {
-        Size::Usual => pool.default_length,
+        Size::Default => pool.default_length,
         Size::Length(length) => length,
         Size::Exactly(range) => range.prefix_len(),
     };
@@ -101,7 +101,7 @@ pub(crate) fn allocate(
         return Err(PoolError::TooSmall { length, max: pool.max_length }.into());
     }
     let mut others = subnets(plan.reader, pool.id)?;
-    others.extend(beside.iter().filter(|other| other.subnet_pool == Some(pool.id)).cloned());
+    others.extend(pending.iter().filter(|other| other.subnet_pool == Some(pool.id)).cloned());
     let taken: Vec<IpNet> = others.iter().map(|other| other.cidr).collect();
     let free = space::without(&pool.prefixes, &taken);
     let range = match exact {
@@ -110,10 +110,10 @@ pub(crate) fn allocate(
     }?;
     let own = others.iter().filter(|other| other.standard.project == *project).map(|other| &other.cidr);
     check_quota(&pool, own.chain([&range]))?;
-    // What the pool permits is as it was, and nobody has taken a range since.
+    // Requires that the pool is unchanged and that no range was allocated since.
     plan.txn.unchanged(pool.key(), revision);
     let uses = keys::pool_use(pool.id);
-    plan.hold(uses.clone());
+    plan.require_unchanged(uses.clone());
     plan.txn.add(uses, 1, None);
     Ok((range, pool.id))
 }
@@ -125,14 +125,14 @@ fn check_quota<'r>(pool: &SubnetPool, ranges: impl Iterator<Item = &'r IpNet>) -
     if sum > u128::from(quota).saturating_mul(unit) { Err(PoolError::Quota(quota)) } else { Ok(()) }
 }
 
-/// Gives back the range of a subnet that is deleted.
-pub(crate) fn give_back(txn: &mut Txn, subnet: &Subnet) {
+/// Releases the range of a deleted subnet.
+pub(crate) fn release(txn: &mut Txn, subnet: &Subnet) {
     if let Some(pool) = subnet.subnet_pool {
         txn.add(keys::pool_use(pool), -1, None);
     }
 }
 
-/// Subnets of one IP version on one network are from one pool, or from pools of one address scope.
+/// Subnets of one IP version on a network must come from one pool, or from pools of one address scope.
 pub(crate) fn check_affinity<'s>(
     plan: &mut Plan<'_>,
     subnet: &Subnet,
@@ -152,7 +152,7 @@ pub(crate) fn check_affinity<'s>(
     Ok(())
 }
 
-/// The address scope of a pool, which stays the same until the plan is committed.
+/// The address scope of a pool, required to stay unchanged until the commit.
 fn scope(plan: &mut Plan<'_>, pool: Option<SubnetPoolId>) -> Result<Option<AddressScopeId>, NetError> {
     let Some(id) = pool else { return Ok(None) };
     let Some((pool, revision)) = plan.reader.get::<SubnetPool>(&id)? else { return Ok(None) };

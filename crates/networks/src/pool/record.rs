@@ -1,4 +1,4 @@
-//! What is kept of a subnet pool.
+//! The stored record of a subnet pool.
 
 use ipnet::IpNet;
 use proto::network::state::v1 as pb;
@@ -7,7 +7,7 @@ use store::{About, Record, WrittenBy};
 use crate::keys;
 use crate::name::{AddressScopeId, SubnetPoolId};
 use crate::quota::Resource;
-use crate::standard::{Standard, bits, optional_id, parsed, standard_in, standard_out, told, uuid};
+use crate::standard::{Standard, bits, events, optional_id, parsed, standard_in, standard_out, uuid};
 
 /// Prefixes from which subnets get their ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,23 +16,23 @@ pub struct SubnetPool {
     pub id: SubnetPoolId,
     /// Name, owner, times.
     pub standard: Standard,
-    /// Whether its prefixes are of IPv6.
+    /// Whether its prefixes are IPv6.
     pub ipv6: bool,
-    /// Its prefixes: in order, as few as possible.
+    /// Its prefixes, sorted and aggregated.
     pub prefixes: Vec<IpNet>,
     /// The prefix length of the largest range that a subnet may get.
     pub min_length: u8,
-    /// That of the range of a subnet that does not ask for another.
+    /// The prefix length of a subnet that requests none.
     pub default_length: u8,
-    /// That of the smallest range that a subnet may get.
+    /// The prefix length of the smallest range that a subnet may get.
     pub max_length: u8,
-    /// How much each project may have of it: addresses, or with IPv6 ranges of 64 bits. As in Neutron, 0 is no limit.
+    /// Per-project quota, in addresses for IPv4 and in /64 ranges for IPv6. As in Neutron, 0 means unlimited.
     pub quota: Option<u64>,
     /// Whether every project may use it.
     pub shared: bool,
     /// Whether subnets that ask for the default pool get their ranges from it.
     pub is_default: bool,
-    /// The address scope that it is in.
+    /// Its address scope.
     pub scope: Option<AddressScopeId>,
 }
 
@@ -46,8 +46,8 @@ impl SubnetPool {
 impl Record for SubnetPool {
     const TABLE: &'static str = "subnetpool/";
     const ABOUT: About<SubnetPool> =
-        About::new("subnet pool", WrittenBy::Both).told(told("subnetpool")).counted(|it| {
-            // It is in its own counter with nothing, so that one that stands at 0 has somebody that it belongs to.
+        About::new("subnet pool", WrittenBy::Both).with_events(events("subnetpool")).counted(|it| {
+            // It adds 0 to its own counter, so that a counter at 0 still has an owner.
             let own = [(Resource::SubnetPool.use_key(&it.standard.project), 1), (keys::pool_use(it.id), 0)];
             own.into_iter().chain(it.scope.map(|scope| (keys::scope_use(scope), 1))).collect()
         });

@@ -1,42 +1,42 @@
-//! What subnet pools and address scopes do not permit. Each has a name of its own in the API.
+//! Errors of subnet pools and address scopes. Each has its own name in the API.
 
 use ipnet::IpNet;
 
-/// Why not. The texts are for tenants.
+/// A subnet pool error. The messages are for tenants.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PoolError {
-    /// There is nothing that subnets could get.
+    /// The pool has no prefixes.
     #[error("A subnet pool needs at least one prefix.")]
     NoPrefixes,
     /// Prefixes of both IP versions.
-    #[error("The prefixes of a subnet pool are all of IPv4 or all of IPv6.")]
+    #[error("The prefixes of a subnet pool must be all IPv4 or all IPv6.")]
     MixedVersions,
     /// Lengths that contradict each other.
     #[error("The prefix lengths of a subnet pool contradict each other: {0}.")]
     Lengths(String),
-    /// Prefixes that cannot be taken away so.
-    #[error("The prefixes cannot be changed so: {0}.")]
+    /// The prefixes cannot be removed.
+    #[error("The prefixes cannot be changed: {0}.")]
     Prefixes(String),
-    /// Subnets have ranges of it.
-    #[error("The subnet pool cannot be deleted: {0} subnets have ranges of it.")]
+    /// Subnets are allocated from it.
+    #[error("The subnet pool cannot be deleted: {0} subnets are allocated from it.")]
     HasSubnets(u64),
-    /// A project would have too much of it.
-    #[error("The project would have more of the subnet pool than its default_quota of {0} permits.")]
+    /// The project would exceed the pool's quota.
+    #[error("The project would exceed the subnet pool's default_quota of {0}.")]
     Quota(u64),
     /// The range would be too large.
     #[error("A subnet with a prefix length of {length} is too large: the subnet pool permits {min} and longer ones.")]
     TooLarge {
-        /// What was asked for.
+        /// The requested length.
         length: u8,
-        /// The pool's least.
+        /// The pool's minimum.
         min: u8,
     },
     /// The range would be too small.
     #[error("A subnet with a prefix length of {length} is too small: the subnet pool permits {max} and shorter ones.")]
     TooSmall {
-        /// What was asked for.
+        /// The requested length.
         length: u8,
-        /// The pool's most.
+        /// The pool's maximum.
         max: u8,
     },
     /// No range of that length is left.
@@ -45,7 +45,7 @@ pub enum PoolError {
     /// This range is not free, or not in the pool.
     #[error("The range {0} is not free in the subnet pool.")]
     NotFree(IpNet),
-    /// The network has subnets from elsewhere.
+    /// The network has subnets from another pool, or from none.
     #[error("All subnets of a network with the same IP version must be from the same subnet pool.")]
     Affinity,
     /// The network has subnets of another address scope.
@@ -57,15 +57,15 @@ pub enum PoolError {
     )]
     ScopeOverlap(String),
     /// The scope is another project's.
-    #[error("Only the owner of the address scope {0} puts subnet pools into it.")]
+    #[error("Only the owner of the address scope {0} may add subnet pools to it.")]
     ForeignScope(String),
     /// The scope is for the other IP version.
     #[error("The address scope {0} is for subnet pools of the other IP version.")]
     ScopeVersion(String),
     /// The pool is in a scope of another project.
-    #[error("The subnet pool is in the address scope {0} of another project: only that one changes it.")]
+    #[error("The subnet pool is in the address scope {0} of another project: only that project may change it.")]
     InForeignScope(String),
     /// A shared scope stays shared.
-    #[error("The address scope {0} is shared, and that cannot be ended.")]
+    #[error("The address scope {0} is shared and cannot be unshared.")]
     ScopeStaysShared(String),
 }

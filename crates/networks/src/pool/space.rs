@@ -1,4 +1,4 @@
-//! Arithmetic of ranges: what is left of some without others. Pure.
+//! Set arithmetic on address ranges. Pure.
 
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ pub(super) fn compact(ranges: &[IpNet]) -> Vec<IpNet> {
     IpNet::aggregate(&ranges.iter().map(IpNet::trunc).collect())
 }
 
-/// What is left of `whole` without `taken`: as few ranges as possible, in order, if `whole` is so.
+/// `whole` minus `taken`. The result is sorted and aggregated if `whole` is.
 pub(super) fn without(whole: &[IpNet], taken: &[IpNet]) -> Vec<IpNet> {
     let mut left = Vec::new();
     let taken: Vec<&IpNet> = taken.iter().collect();
@@ -26,21 +26,22 @@ fn cut(range: IpNet, taken: &[&IpNet], left: &mut Vec<IpNet>) {
     if within.is_empty() {
         left.push(range);
     } else if !within.iter().any(|other| other.contains(&range)) {
-        // All of them are smaller, so it has halves.
+        // All of them are smaller, so the range can be split.
         for half in range.subnets(range.prefix_len() + 1).into_iter().flatten() {
             cut(half, &within, left);
         }
     }
 }
 
-/// The first range of `length` bits in the smallest of `free` that has one: large ranges stay whole for who needs them.
+/// The first range of `length` bits in the smallest range of `free` that fits (best fit), which keeps large ranges
+/// intact.
 pub(super) fn first(free: &[IpNet], length: u8) -> Option<IpNet> {
     let fits = free.iter().filter(|range| range.prefix_len() <= length);
     let smallest = fits.min_by_key(|range| Reverse(range.prefix_len()))?;
     IpNet::new(smallest.network(), length).ok()
 }
 
-/// How many addresses a range has. Only the range of all addresses of IPv6 has one more.
+/// The number of addresses in a range. Saturates for `::/0`, which has one more.
 pub(super) fn size(range: &IpNet) -> u128 {
     1_u128.checked_shl(u32::from(range.max_prefix_len() - range.prefix_len())).unwrap_or(u128::MAX)
 }
@@ -54,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_and_what_lies_in_others_become_one_range() {
+    fn adjacent_and_nested_ranges_are_merged() {
         for (given, expected) in [
             ("10.0.1.0/24 10.0.0.0/24", "10.0.0.0/23"),
             ("10.0.0.0/8 10.1.0.0/16 192.168.0.9/24", "10.0.0.0/8 192.168.0.0/24"),
@@ -65,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_are_the_largest_ranges_around_what_is_taken() {
+    fn subtraction_leaves_the_largest_ranges() {
         for (whole, taken, expected) in [
             ("10.0.0.0/24", "", "10.0.0.0/24"),
             ("10.0.0.0/24", "10.0.0.64/26", "10.0.0.0/26 10.0.0.128/25"),

@@ -1,4 +1,4 @@
-//! What DHCP and DNS tell of a port: its name, and options that its owner sets.
+//! A port's DHCP and DNS settings: its name and extra options.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +7,21 @@ use node_spec::port::DhcpOption;
 use crate::domain;
 use crate::error::NetError;
 
-/// Octets of the options of one port, those that no guest is told among them. Simple guests read answers of 576 octets, in
-/// which the node's own options need room too.
+/// Maximum octets of a port's options, including those that are never sent. Simple guests accept only 576-octet
+/// replies, which must also hold the node's own options.
 const DHCP_OCTETS_MAX: usize = 200;
 
-/// What the owner of a port has DHCP and DNS tell its guest and others.
+/// The DHCP and DNS settings of a port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dhcp {
-    /// The host name; empty: one made of its first address.
+    /// The host name. If empty, it is generated from the first address.
     pub host_name: String,
-    /// Whether that is the name of the server behind the port, and goes with it.
+    /// Whether the host name comes from the attached server and is cleared with it.
     pub is_of_server: bool,
-    /// The domain of the name, as it was given; empty: its network's.
+    /// The DNS domain, as given. If empty, the network's applies.
     pub domain: String,
-    /// Further options: names, or numbers as text, and values as they were given. Names that no DHCP server knows are kept and
-    /// told to nobody, as in Neutron.
+    /// Extra options as given: names (or numbers as text) and values. Unknown names are stored but never sent, as in
+    /// Neutron.
     pub options: BTreeMap<String, String>,
 }
 
@@ -30,25 +30,25 @@ pub struct Dhcp {
 pub struct DhcpChange {
     /// The host name.
     pub host_name: Option<String>,
-    /// The host name of the server behind the port, which it has as long as its owner gives it no other one.
+    /// The attached server's host name, used unless the port's owner sets another.
     pub server_name: Option<String>,
     /// Its domain.
     pub domain: Option<String>,
-    /// Options that are set, or taken away; others stay.
+    /// Options to set or remove. Others are unchanged.
     pub options: BTreeMap<String, Option<String>>,
 }
 
 impl Dhcp {
-    /// What is told from now on.
+    /// The settings after applying `change`.
     pub(crate) fn changed(mut self, change: DhcpChange) -> Result<Dhcp, NetError> {
         let invalid = |reason: String| NetError::Invalid(format!("Invalid input for extra_dhcp_opts: {reason}."));
         for (name, value) in change.options {
             match value {
                 Some(value) => {
                     if let Some(set) = DhcpOption::parse(&name, &value).map_err(invalid)? {
-                        // An option has a name and a number, and is told once.
+                        // An option may be given by name or number, and is sent only once.
                         self.options
-                            .retain(|name, value| option_told(name, value).is_none_or(|it| it.code != set.code));
+                            .retain(|name, value| wire_option(name, value).is_none_or(|it| it.code != set.code));
                     }
                     self.options.insert(name, value);
                 }
@@ -56,11 +56,13 @@ impl Dhcp {
             }
         }
         let octets = |(name, value): (&String, &String)| {
-            2 + option_told(name, value).map_or(name.len() + value.len(), |option| option.value.len())
+            2 + wire_option(name, value).map_or(name.len() + value.len(), |option| option.value.len())
         };
         let octets: usize = self.options.iter().map(octets).sum();
         if octets > DHCP_OCTETS_MAX {
-            return Err(invalid(format!("they take {octets} octets, of {DHCP_OCTETS_MAX} that all guests can read")));
+            return Err(invalid(format!(
+                "they take {octets} octets, but guests are only sure to accept {DHCP_OCTETS_MAX}"
+            )));
         }
         if let Some(host_name) = change.host_name {
             domain::check_host_name(&host_name)?;
@@ -76,27 +78,27 @@ impl Dhcp {
         Ok(self)
     }
 
-    /// Takes the name of the server behind the port, unless the port's owner has given it another one.
+    /// Adopts the attached server's name, unless the port's owner has set another.
     pub(crate) fn follow_server(&mut self, host_name: &str) {
         if self.host_name.is_empty() || self.is_of_server {
             (self.host_name, self.is_of_server) = (host_name.to_owned(), true);
         }
     }
 
-    /// Loses the name of a server that is gone.
+    /// Clears the name of a detached server.
     pub(crate) fn leave_server(&mut self) {
         if std::mem::take(&mut self.is_of_server) {
             self.host_name.clear();
         }
     }
 
-    /// The options that the guest is told.
+    /// The options sent to the guest.
     pub(super) fn options(&self) -> impl Iterator<Item = DhcpOption> {
-        self.options.iter().filter_map(|(name, value)| option_told(name, value))
+        self.options.iter().filter_map(|(name, value)| wire_option(name, value))
     }
 }
 
-/// The option that a guest is told for this one, which was checked when it was set.
-fn option_told(name: &str, value: &str) -> Option<DhcpOption> {
+/// The option sent to a guest for this entry, which was validated when it was set.
+fn wire_option(name: &str, value: &str) -> Option<DhcpOption> {
     DhcpOption::parse(name, value).ok().flatten()
 }

@@ -1,4 +1,4 @@
-//! What is kept of a port, and what of it its node is told.
+//! The stored record of a port, and its description for its node.
 
 use std::net::IpAddr;
 
@@ -11,87 +11,87 @@ use store::{About, Record, WrittenBy};
 use crate::domain;
 use crate::name::{FloatingIpId, GroupId, Mac, NetworkId, PortId, RouterId, SubnetId};
 use crate::port::Dhcp;
-use crate::standard::{Standard, bits, optional, parsed, standard_in, standard_out, text, told, uuid};
+use crate::standard::{Standard, bits, events, optional, parsed, standard_in, standard_out, text, uuid};
 
-/// How the API calls a server behind a port; its availability zone follows.
+/// The `device_owner` prefix of a server's port. The availability zone follows.
 pub(crate) const COMPUTE: &str = "compute:";
-/// What the API calls a router behind a port.
+/// The `device_owner` of a router interface.
 pub(crate) const ROUTER_INTERFACE: &str = "network:router_interface";
 
-/// What it calls a router that leads outside by a port.
+/// The `device_owner` of a router's gateway port.
 const ROUTER_GATEWAY: &str = "network:router_gateway";
-/// What it calls a floating IP whose address a port has.
+/// The `device_owner` of a floating IP's port.
 const FLOATING_IP: &str = "network:floatingip";
 
 /// An address of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FixedIp {
-    /// The subnet that it is of.
+    /// Its subnet.
     pub subnet: SubnetId,
     /// The address.
     pub address: IpAddr,
 }
 
-/// A further address that may pass a port.
+/// An allowed address pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AllowedPair {
     /// The address or range.
     pub address: IpNet,
-    /// With this hardware address; `None`: the port's.
+    /// Its MAC address. `None` means the port's.
     pub mac: Option<Mac>,
-    /// Whether a single address was given as a range, with its length: that is how it is shown.
+    /// Whether a single address was given in CIDR notation, so that it is shown the same way.
     pub with_length: bool,
 }
 
 impl AllowedPair {
-    /// Whether both let the same pass on a port with the hardware address `own`.
+    /// Whether both allow the same traffic on a port with the MAC address `own`.
     pub(crate) fn is_like(&self, other: &AllowedPair, own: Mac) -> bool {
-        let meant = |pair: &AllowedPair| (pair.address.trunc(), pair.mac.unwrap_or(own));
-        meant(self) == meant(other)
+        let normalized = |pair: &AllowedPair| (pair.address.trunc(), pair.mac.unwrap_or(own));
+        normalized(self) == normalized(other)
     }
 }
 
-/// What stands behind a port.
+/// The device that a port is attached to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// Nothing of the cloud. The texts are its owner's own; nothing is derived from them.
+    /// Not attached to a cloud resource. The fields are free text set by the port's owner.
     Free {
-        /// What its owner says is behind it.
+        /// The device id, as set by its owner.
         device_id: String,
-        /// What kind of thing that is.
+        /// The device owner.
         device_owner: String,
     },
     /// A server.
     Server {
-        /// Which.
+        /// The server's id.
         server: GuestId,
-        /// Whether the port was made for it and goes with it.
-        made_for_it: bool,
-        /// Where it runs.
+        /// Whether the port was created for the server and is deleted with it.
+        created_for_server: bool,
+        /// The server's node.
         node: Option<String>,
         /// The availability zone of that node.
         zone: String,
-        /// Which of the server's cards it is, from 0.
-        card: u32,
+        /// The index of the server's NIC, from 0.
+        nic: u32,
     },
-    /// A router.
+    /// A router interface.
     Router(RouterId),
-    /// A router that leads out of the cloud by it.
+    /// A router's external gateway.
     Gateway(RouterId),
-    /// A floating IP, whose address it has.
+    /// A floating IP, whose address the port holds.
     Floating(FloatingIpId),
 }
 
 impl Holder {
-    /// Whether it is a part of the way out of the cloud. Its port belongs to no project, and nobody changes it by itself.
-    pub fn leads_outside(&self) -> bool {
+    /// Whether it is a gateway or floating IP. Such a port belongs to no project and cannot be changed directly.
+    pub fn is_external(&self) -> bool {
         match self {
             Holder::Gateway(_) | Holder::Floating(_) => true,
             Holder::Free { .. } | Holder::Server { .. } | Holder::Router(_) => false,
         }
     }
 
-    /// What the API calls the kind of the device behind a port.
+    /// The port's `device_owner` in the API.
     pub fn device_owner(&self) -> String {
         match self {
             Holder::Free { device_owner, .. } => device_owner.clone(),
@@ -112,37 +112,37 @@ pub struct Port {
     pub standard: Standard,
     /// Its network.
     pub network: NetworkId,
-    /// Whether it is meant to carry traffic.
+    /// Administrative state.
     pub admin_state_up: bool,
-    /// Its hardware address.
+    /// Its MAC address.
     pub mac: Mac,
     /// Its addresses.
     pub fixed_ips: Vec<FixedIp>,
     /// Its security groups.
     pub groups: Vec<GroupId>,
-    /// Further addresses that may pass it.
+    /// Its allowed address pairs.
     pub allowed_pairs: Vec<AllowedPair>,
     /// Whether rules and anti-spoofing apply.
     pub port_security: bool,
-    /// What DHCP tells its guest.
+    /// Its DHCP and DNS settings.
     pub dhcp: Dhcp,
-    /// The node that an administrator named for it. A wish on paper: nodes act only on ports of servers.
+    /// The node set by an administrator. Informational only: nodes act only on ports of servers.
     pub requested_node: String,
-    /// What an administrator noted of its binding, as an object of JSON; empty: nothing. Nothing follows from it.
+    /// The binding profile set by an administrator: a JSON object, or empty. Informational only.
     pub binding_profile: String,
-    /// What stands behind it.
+    /// The device that it is attached to.
     pub holder: Holder,
 }
 
 impl Port {
-    /// Its addresses in the order of their texts, as clients know it from Neutron.
+    /// Its addresses sorted as text, the order that clients know from Neutron.
     pub fn shown_ips(&self) -> Vec<FixedIp> {
         let mut fixed = self.fixed_ips.clone();
         fixed.sort_by_cached_key(|fixed| (fixed.address.to_string(), fixed.subnet));
         fixed
     }
 
-    /// The node where it is realised.
+    /// The node that it is bound to.
     pub fn node(&self) -> Option<&str> {
         match &self.holder {
             Holder::Server { node, .. } => node.as_deref(),
@@ -150,7 +150,7 @@ impl Port {
         }
     }
 
-    /// The server behind it.
+    /// The server that it is attached to.
     pub fn server(&self) -> Option<GuestId> {
         match &self.holder {
             Holder::Server { server, .. } => Some(*server),
@@ -158,15 +158,15 @@ impl Port {
         }
     }
 
-    /// Which of its server's cards it is.
-    pub fn card(&self) -> u32 {
+    /// Its NIC index on its server.
+    pub fn nic(&self) -> u32 {
         match &self.holder {
-            Holder::Server { card, .. } => *card,
+            Holder::Server { nic, .. } => *nic,
             Holder::Free { .. } | Holder::Router(_) | Holder::Gateway(_) | Holder::Floating(_) => 0,
         }
     }
 
-    /// What the API calls the device behind it.
+    /// Its `device_id` in the API.
     pub fn device_id(&self) -> String {
         match &self.holder {
             Holder::Free { device_id, .. } => device_id.clone(),
@@ -176,14 +176,14 @@ impl Port {
         }
     }
 
-    /// What the API calls the kind of that device.
+    /// Its `device_owner` in the API.
     pub fn device_owner(&self) -> String {
         self.holder.device_owner()
     }
 }
 
 impl Port {
-    /// What its node is told: with these addresses, whether rules apply and which, and with what the metadata service serves.
+    /// Its description for its node, with the given addresses, filtering state, rules and metadata.
     pub(crate) fn described(
         &self,
         guest: GuestId,
@@ -203,7 +203,7 @@ impl Port {
             mac: self.mac.to_string(),
             addresses,
             allowed_pairs: own.into_iter().chain(foreign).collect(),
-            host_name: self.told_host_name(),
+            host_name: self.effective_host_name(),
             domain: domain::plain(&self.dhcp.domain).unwrap_or_default(),
             project: self.standard.project.to_string(),
             secured,
@@ -214,8 +214,8 @@ impl Port {
         }
     }
 
-    /// The name that DHCP tells: its own, else one made of its first address.
-    pub fn told_host_name(&self) -> String {
+    /// The host name sent by DHCP: its own, or one generated from its first address.
+    pub fn effective_host_name(&self) -> String {
         if !self.dhcp.host_name.is_empty() {
             return self.dhcp.host_name.clone();
         }
@@ -231,12 +231,12 @@ fn holder_out(holder: &Holder) -> pb::port::Holder {
         Holder::Free { device_id, device_owner } => {
             pb::port::Holder::Free(pb::FreeHolder { device_id: device_id.clone(), device_owner: device_owner.clone() })
         }
-        Holder::Server { server, made_for_it, node, zone, card } => pb::port::Holder::Server(pb::ServerHolder {
+        Holder::Server { server, created_for_server, node, zone, nic } => pb::port::Holder::Server(pb::ServerHolder {
             server: bits(server.as_uuid()),
-            made_for_it: *made_for_it,
+            created_for_server: *created_for_server,
             node: node.clone().unwrap_or_default(),
             zone: zone.clone(),
-            card: *card,
+            nic: *nic,
         }),
         Holder::Router(router) => pb::port::Holder::Router(pb::RouterHolder { router: bits(router.as_uuid()) }),
         Holder::Gateway(router) => pb::port::Holder::Gateway(pb::GatewayHolder { router: bits(router.as_uuid()) }),
@@ -247,22 +247,28 @@ fn holder_out(holder: &Holder) -> pb::port::Holder {
 fn holder_in(stored: Option<pb::port::Holder>) -> Result<Holder, String> {
     match stored.ok_or("it has no holder")? {
         pb::port::Holder::Free(free) => Ok(Holder::Free { device_id: free.device_id, device_owner: free.device_owner }),
-        pb::port::Holder::Server(held) => Ok(Holder::Server {
-            server: GuestId::from_uuid(uuid(&held.server)?),
-            made_for_it: held.made_for_it,
-            node: (!held.node.is_empty()).then_some(held.node),
-            zone: held.zone,
-            card: held.card,
+        pb::port::Holder::Server(stored_holder) => Ok(Holder::Server {
+            server: GuestId::from_uuid(uuid(&stored_holder.server)?),
+            created_for_server: stored_holder.created_for_server,
+            node: (!stored_holder.node.is_empty()).then_some(stored_holder.node),
+            zone: stored_holder.zone,
+            nic: stored_holder.nic,
         }),
-        pb::port::Holder::Router(held) => Ok(Holder::Router(RouterId::from_uuid(uuid(&held.router)?))),
-        pb::port::Holder::Gateway(held) => Ok(Holder::Gateway(RouterId::from_uuid(uuid(&held.router)?))),
-        pb::port::Holder::Floating(held) => Ok(Holder::Floating(FloatingIpId::from_uuid(uuid(&held.floating_ip)?))),
+        pb::port::Holder::Router(stored_holder) => {
+            Ok(Holder::Router(RouterId::from_uuid(uuid(&stored_holder.router)?)))
+        }
+        pb::port::Holder::Gateway(stored_holder) => {
+            Ok(Holder::Gateway(RouterId::from_uuid(uuid(&stored_holder.router)?)))
+        }
+        pb::port::Holder::Floating(stored_holder) => {
+            Ok(Holder::Floating(FloatingIpId::from_uuid(uuid(&stored_holder.floating_ip)?)))
+        }
     }
 }
 
 impl Record for Port {
     const TABLE: &'static str = "port/";
-    const ABOUT: About<Port> = About::new("port", WrittenBy::Both).told(told("port"));
+    const ABOUT: About<Port> = About::new("port", WrittenBy::Both).with_events(events("port"));
     const VERSION: u8 = 2;
     type Stored = pb::Port;
 
@@ -313,7 +319,7 @@ impl Record for Port {
             let (address, mac) = (parsed(&pair.address)?, optional(&pair.mac)?);
             Ok::<_, String>(AllowedPair { address, mac, with_length: pair.with_length })
         };
-        let mac: [u8; 6] = stored.mac.as_ref().try_into().map_err(|_| "its hardware address is damaged")?;
+        let mac: [u8; 6] = stored.mac.as_ref().try_into().map_err(|_| "its MAC address is malformed")?;
         Ok(Port {
             id: PortId::from_uuid(uuid(&stored.id)?),
             standard: standard_in(stored.standard)?,
@@ -335,8 +341,8 @@ impl Record for Port {
             holder: holder_in(stored.holder)?,
         })
     }
-    /// Earlier releases do not know who holds it.
+    /// Earlier releases do not know gateway and floating IP holders.
     fn version(&self) -> u8 {
-        if self.holder.leads_outside() { 2 } else { 1 }
+        if self.holder.is_external() { 2 } else { 1 }
     }
 }

@@ -1,4 +1,4 @@
-//! The limits of projects that have none of their own, where an administrator changed them.
+//! Default limits changed by an administrator, for projects without their own.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use store::{About, DecodeError, Reader, Record, Revision, Txn, WrittenBy};
 
 use super::{Quota, Resource};
 
-/// Default limits. There is one record of them, or none.
+/// Default limits. There is at most one such record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DefaultQuota {
-    /// What differs from [`Resource::default_limit`]; `None`: no limit.
+    /// Overrides of [`Resource::default_limit`]. `None` means unlimited.
     pub limits: BTreeMap<Resource, Option<u64>>,
 }
 
@@ -24,21 +24,21 @@ impl DefaultQuota {
         Ok(found.map_or_else(Default::default, |(defaults, revision)| (defaults, Some(revision))))
     }
 
-    /// How many are allowed.
+    /// The limit of a resource.
     pub fn limit(&self, resource: Resource) -> Option<u64> {
         self.limits.get(&resource).copied().unwrap_or(resource.default_limit())
     }
 
     /// `quota` with these limits where it has none.
     #[must_use]
-    pub fn beneath(&self, quota: Quota) -> Quota {
+    pub fn apply_to(&self, quota: Quota) -> Quota {
         let mut limits = self.limits.clone();
         limits.extend(quota.limits);
         Quota { limits, ..quota }
     }
 
-    /// Requires in `txn` that they are still as they were at `revision`.
-    pub(super) fn hold(revision: Option<Revision>, txn: &mut Txn) {
+    /// Requires in `txn` that the defaults are unchanged since `revision`.
+    pub(super) fn require_unchanged(revision: Option<Revision>, txn: &mut Txn) {
         let key = DefaultQuota::key_of(&DefaultQuota::ID);
         match revision {
             Some(revision) => txn.unchanged(key, revision),
@@ -65,7 +65,7 @@ impl Record for DefaultQuota {
     }
 
     fn from_stored(stored: pb::DefaultQuota) -> Result<DefaultQuota, String> {
-        // Names that only a newer release knows limit nothing here.
+        // Resource names from a newer release are ignored.
         let limit = |limit: pb::Limit| Resource::named(&limit.resource).map(|resource| (resource, limit.most));
         Ok(DefaultQuota { limits: stored.limits.into_iter().filter_map(limit).collect() })
     }

@@ -1,36 +1,37 @@
-//! The gateway of a router: its way out of the cloud, by a port on an external network.
+//! A router's external gateway: a port on an external network.
 //!
-//! The port belongs to no project and is in no quota. Whoever changes the gateway writes the router's record too, as for
-//! interfaces.
+//! The port belongs to no project and counts against no quota. As with interfaces, changing the gateway also writes the
+//! router's record.
 
 use store::{Reader, Record, Revision};
 
 use super::refusal::RoutingError;
 use super::{Gateway, Router, check_overlap};
-use crate::error::{Kind, NetError};
+use crate::error::{NetError, NetResourceKind};
 use crate::keys::{self, PortTerm};
 use crate::name::{NetworkId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan};
-use crate::port::{self, FixedIp, Holder, NewPort, Port, WantedIp};
-use crate::standard::nobody;
+use crate::port::{self, FixedIp, Holder, IpRequest, NewPort, Port};
+use crate::standard::no_project;
 use crate::subnet::Subnet;
 
-/// What [`extend_gateways`] adds to a transaction for one router: its record, its port, the address, and what all of them share.
+/// Operations that [`extend_gateways`] adds to a transaction per router: its record, its port, the address, and shared
+/// keys.
 const EXTENSION_OPERATIONS: usize = 8;
 
-/// A gateway that a router is to have.
+/// The requested gateway of a router.
 #[derive(Clone, Debug)]
-pub struct WantedGateway {
+pub struct GatewayRequest {
     /// The external network.
     pub network: NetworkId,
-    /// Whether servers without a floating IP go out by the router's own address; `None`: as usual, they do.
+    /// Whether SNAT is enabled for servers without a floating IP. `None` means enabled.
     pub snat: Option<bool>,
-    /// The router's addresses there; `None`: one of each IP version that the network has.
-    pub addresses: Option<Vec<WantedIp>>,
+    /// The router's external addresses. `None` allocates one of each IP version that the network has.
+    pub addresses: Option<Vec<IpRequest>>,
 }
 
-/// The port by which a router leads out of the cloud.
+/// A router's gateway port.
 pub fn gateway_port(reader: &Reader<'_>, id: RouterId) -> Result<Option<Port>, NetError> {
     Ok(found(reader, id)?.map(|(port, _)| port))
 }
@@ -39,11 +40,11 @@ fn found(reader: &Reader<'_>, id: RouterId) -> Result<Option<(Port, Revision)>, 
     Ok(plan::ports(reader, PortTerm::Gateway(id))?.into_iter().next())
 }
 
-/// Gives `router` this gateway, or none. Its record is written by the caller.
-pub(super) fn set(plan: &mut Plan<'_>, router: &mut Router, wanted: Option<&WantedGateway>) -> Result<(), NetError> {
-    let Some(wanted) = wanted else { return leave(plan, router) };
+/// Sets or clears the gateway of `router`. The caller writes its record.
+pub(super) fn set(plan: &mut Plan<'_>, router: &mut Router, wanted: Option<&GatewayRequest>) -> Result<(), NetError> {
+    let Some(wanted) = wanted else { return clear(plan, router) };
     permit(plan, wanted)?;
-    let (network, revision) = plan::seen::<Network>(plan.reader, plan.who, &wanted.network)?;
+    let (network, revision) = plan::visible::<Network>(plan.reader, plan.requester, &wanted.network)?;
     if !network.external {
         return Err(RoutingError::Bad(format!("The network {} is not an external network.", network.id)).into());
     }
@@ -59,26 +60,26 @@ pub(super) fn set(plan: &mut Plan<'_>, router: &mut Router, wanted: Option<&Want
             plan.txn.replace(port.key(), revision, port.encode());
         }
         (Some(_) | None, _) => {
-            leave(plan, router)?;
+            clear(plan, router)?;
             for (subnet, _) in &subnets {
                 check_overlap(plan, router, subnet)?;
             }
             let new = NewPort {
-                fixed_ips: addresses.map(<[WantedIp]>::to_vec),
+                fixed_ips: addresses.map(<[IpRequest]>::to_vec),
                 groups: Some(Vec::new()),
                 port_security: Some(false),
                 ..NewPort::on(network.id)
             };
-            port::make(plan, &network, nobody(), new, Holder::Gateway(router.id))?;
+            port::build(plan, &network, no_project(), new, Holder::Gateway(router.id))?;
         }
     }
     router.gateway = Some(Gateway { network: network.id, snat: wanted.snat.unwrap_or(true) });
     Ok(())
 }
 
-/// Gives routers an address of a subnet that came to the external network by which they lead out, if they have none of its IP
-/// version there. Returns whether those were all; until then, ask again. Killed in between, the other routers stay as they are,
-/// until an administrator gives them an address.
+/// Gives routers an address in a subnet newly added to their external network, if they have none of its IP version.
+/// Returns true when all are done; call again until then. After a crash in between, the remaining routers stay
+/// unchanged until an administrator assigns them an address.
 pub fn extend_gateways(plan: &mut Plan<'_>, id: SubnetId) -> Result<bool, NetError> {
     let Some((subnet, _)) = plan.reader.get::<Subnet>(&id)? else { return Ok(true) };
     let network = plan.reader.get::<Network>(&subnet.network)?;
@@ -93,14 +94,14 @@ pub fn extend_gateways(plan: &mut Plan<'_>, id: SubnetId) -> Result<bool, NetErr
         if check_overlap(plan, &router, &subnet).is_err() {
             continue;
         }
-        if !plan.has_room(EXTENSION_OPERATIONS) {
+        if !plan.has_capacity(EXTENSION_OPERATIONS) {
             return Ok(false);
         }
-        let there = port.fixed_ips.iter().map(|it| WantedIp { subnet: Some(it.subnet), address: Some(it.address) });
-        let wanted: Vec<_> = there.chain([WantedIp { subnet: Some(id), address: None }]).collect();
+        let existing = port.fixed_ips.iter().map(|it| IpRequest { subnet: Some(it.subnet), address: Some(it.address) });
+        let wanted: Vec<_> = existing.chain([IpRequest { subnet: Some(id), address: None }]).collect();
         match port::change_addresses(plan, &network, &mut port, &wanted) {
             Ok(()) => {}
-            // There is none for the others either.
+            // No address is left for the other routers either.
             Err(NetError::NoAddress(_)) => return Ok(true),
             Err(error) => return Err(error),
         }
@@ -111,25 +112,25 @@ pub fn extend_gateways(plan: &mut Plan<'_>, id: SubnetId) -> Result<bool, NetErr
     Ok(true)
 }
 
-fn permit(plan: &Plan<'_>, wanted: &WantedGateway) -> Result<(), NetError> {
+fn permit(plan: &Plan<'_>, wanted: &GatewayRequest) -> Result<(), NetError> {
     let special = [(wanted.snat.is_some(), "enable_snat"), (wanted.addresses.is_some(), "external_fixed_ips")];
-    match special.iter().find(|(asked, _)| *asked && !plan.who.admin) {
-        Some((_, name)) => Err(NetError::Forbidden(format!("only an administrator sets {name} of a gateway"))),
+    match special.iter().find(|(requested, _)| *requested && !plan.requester.admin) {
+        Some((_, name)) => Err(NetError::Forbidden(format!("only an administrator may set {name} of a gateway"))),
         None => Ok(()),
     }
 }
 
-/// Whether the subnets that are named exist, and none of the addresses is where the router sends everything on.
+/// Checks that the named subnets exist, and that no address is a subnet's own gateway.
 pub(crate) fn check_addresses(
     plan: &Plan<'_>,
-    addresses: &[WantedIp],
+    addresses: &[IpRequest],
     subnets: &[(Subnet, Revision)],
 ) -> Result<(), NetError> {
     for wanted in addresses {
         if let Some(id) = &wanted.subnet
             && plan.reader.get::<Subnet>(id)?.is_none()
         {
-            return Err(NetError::missing(Kind::Subnet, id));
+            return Err(NetError::missing(NetResourceKind::Subnet, id));
         }
         if let Some(address) = wanted.address
             && subnets.iter().any(|(subnet, _)| subnet.gateway == Some(address))
@@ -140,8 +141,8 @@ pub(crate) fn check_addresses(
     Ok(())
 }
 
-/// Takes the gateway away, if there is one. The router's record is written by the caller.
-pub(super) fn leave(plan: &mut Plan<'_>, router: &mut Router) -> Result<(), NetError> {
+/// Removes the gateway, if any. The caller writes the router's record.
+pub(super) fn clear(plan: &mut Plan<'_>, router: &mut Router) -> Result<(), NetError> {
     if let Some((port, revision)) = found(plan.reader, router.id)? {
         let uses = keys::floating_use(router.id);
         if plan.reader.counter(&uses) > 0 {
@@ -154,11 +155,11 @@ pub(super) fn leave(plan: &mut Plan<'_>, router: &mut Router) -> Result<(), NetE
     Ok(())
 }
 
-/// Whether `subnet` can be beside the gateway's network.
-pub(super) fn check_beside(plan: &Plan<'_>, router: &Router, subnet: &Subnet) -> Result<(), NetError> {
+/// Checks that `subnet` does not overlap the gateway's network.
+pub(super) fn check_external_overlap(plan: &Plan<'_>, router: &Router, subnet: &Subnet) -> Result<(), NetError> {
     let Some(gateway) = &router.gateway else { return Ok(()) };
     for (other, _) in plan.subnets(gateway.network)? {
-        super::check_apart(&other, subnet)?;
+        super::check_disjoint(&other, subnet)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What is kept of a router.
+//! The stored record of a router.
 
 use std::net::IpAddr;
 
@@ -9,39 +9,39 @@ use store::{About, Record, WrittenBy};
 use crate::keys;
 use crate::name::{NetworkId, RouterId};
 use crate::quota::Resource;
-use crate::standard::{Standard, bits, parsed, standard_in, standard_out, told, uuid};
+use crate::standard::{Standard, bits, events, parsed, standard_in, standard_out, uuid};
 
-/// How a router leads out of the cloud. Its addresses there are those of its port: see [`gateway_port`](super::gateway_port).
+/// A router's external gateway. Its addresses are those of its port: see [`gateway_port`](super::gateway_port).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gateway {
     /// The external network.
     pub network: NetworkId,
-    /// Whether servers without a floating IP go out by the router's own address.
+    /// Whether SNAT is enabled for servers without a floating IP.
     pub snat: bool,
 }
 
-/// A router. Its interfaces are the ports that it holds.
+/// A router. Its interfaces are the ports attached to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Router {
     /// Its id.
     pub id: RouterId,
     /// Name, owner, times.
     pub standard: Standard,
-    /// Whether it is meant to carry traffic.
+    /// Administrative state.
     pub admin_state_up: bool,
-    /// Availability zones that its owner named. A router is there wherever its networks are, so nothing follows from them.
+    /// Availability zone hints. They have no effect, since a router exists wherever its networks are.
     pub zone_hints: Vec<String>,
-    /// Its way out of the cloud.
+    /// Its external gateway.
     pub gateway: Option<Gateway>,
-    /// Where it sends what is for ranges behind other routers: (destination, next hop).
+    /// Static routes: (destination, next hop).
     pub routes: Vec<(IpNet, IpAddr)>,
 }
 
 impl Record for Router {
     const TABLE: &'static str = "router/";
     const ABOUT: About<Router> = About::new("router", WrittenBy::Both)
-        .told(told("router"))
-        // It is in its own counter with nothing, so that one that stands at 0 has somebody that it belongs to.
+        .with_events(events("router"))
+        // It adds 0 to its own counter, so that a counter at 0 still has an owner.
         .counted(|it| vec![(Resource::Router.use_key(&it.standard.project), 1), (keys::floating_use(it.id), 0)]);
     const VERSION: u8 = 2;
     type Stored = pb::Router;
@@ -80,7 +80,7 @@ impl Record for Router {
         })
     }
 
-    /// Earlier releases would forget the routes and the way out, and leave its port behind.
+    /// Earlier releases would drop the routes and the gateway, and orphan the gateway port.
     fn version(&self) -> u8 {
         if self.gateway.is_some() || !self.routes.is_empty() { 2 } else { 1 }
     }

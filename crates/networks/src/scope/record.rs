@@ -1,11 +1,11 @@
-//! What is kept of an address scope.
+//! The stored record of an address scope.
 
 use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
 use crate::keys;
 use crate::name::AddressScopeId;
-use crate::standard::{Standard, bits, standard_in, standard_out, told, uuid};
+use crate::standard::{Standard, bits, events, standard_in, standard_out, uuid};
 
 /// Subnet pools whose prefixes do not overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub struct AddressScope {
     pub id: AddressScopeId,
     /// Name, owner, times.
     pub standard: Standard,
-    /// Whether its pools are of IPv6.
+    /// Whether its pools are IPv6.
     pub ipv6: bool,
     /// Whether every project may see it.
     pub shared: bool,
@@ -30,8 +30,8 @@ impl AddressScope {
 impl Record for AddressScope {
     const TABLE: &'static str = "addressscope/";
     const ABOUT: About<AddressScope> = About::new("address scope", WrittenBy::Both)
-        .told(told("address_scope"))
-        // With nothing, so that a counter that stands at 0 has somebody that it belongs to.
+        .with_events(events("address_scope"))
+        // It adds 0, so that a counter at 0 still has an owner.
         .counted(|it| vec![(keys::scope_use(it.id), 0)]);
     type Stored = pb::AddressScope;
 

@@ -1,4 +1,4 @@
-//! What is kept of a subnet.
+//! The stored record of a subnet.
 
 use std::net::IpAddr;
 
@@ -11,16 +11,16 @@ use crate::keys;
 use crate::name::{Mac, NetworkId, SubnetId, SubnetPoolId};
 use crate::port::COMPUTE;
 use crate::quota::Resource;
-use crate::standard::{Standard, bits, optional, optional_id, parsed, standard_in, standard_out, text, told, uuid};
+use crate::standard::{Standard, bits, events, optional, optional_id, parsed, standard_in, standard_out, text, uuid};
 
 /// How guests get IPv6 addresses from the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ipv6Mode {
-    /// By router advertisements: addresses are derived from hardware addresses.
+    /// SLAAC: addresses are derived from MAC addresses.
     Slaac,
-    /// The same, with further options by DHCPv6.
+    /// SLAAC, with further options by DHCPv6.
     DhcpStateless,
-    /// Addresses from the pools, which DHCPv6 tells.
+    /// Addresses from the pools, assigned by DHCPv6.
     DhcpStateful,
 }
 
@@ -47,9 +47,9 @@ pub struct Subnet {
     pub cidr: IpNet,
     /// The router's address.
     pub gateway: Option<IpAddr>,
-    /// Whether the node hands out addresses.
+    /// Whether DHCP is enabled.
     pub dhcp: bool,
-    /// Where addresses are chosen from.
+    /// Allocation pools.
     pub pools: Vec<Pool>,
     /// Name servers announced to guests.
     pub name_servers: Vec<IpAddr>,
@@ -57,29 +57,30 @@ pub struct Subnet {
     pub routes: Vec<(IpNet, IpAddr)>,
     /// Router advertisements by the node.
     pub ra_mode: Option<Ipv6Mode>,
-    /// How guests get addresses; `None` with IPv6: by other means, from the pools.
+    /// How guests get IPv6 addresses. `None`: allocated from the pools and configured by other means.
     pub address_mode: Option<Ipv6Mode>,
-    /// The pool that the range is from.
+    /// The subnet pool that the CIDR was allocated from.
     pub subnet_pool: Option<SubnetPoolId>,
-    /// The kinds of devices whose ports get its addresses, as their `device_owner` says; none: all.
+    /// The `device_owner` values whose ports get its addresses. If empty, all.
     pub service_types: Vec<String>,
 }
 
 impl Subnet {
-    /// Whether addresses are derived from hardware addresses instead of chosen.
+    /// Whether addresses are derived from MAC addresses instead of allocated.
     pub fn derives_addresses(&self) -> bool {
         self.address_mode.is_some_and(Ipv6Mode::derives_addresses)
     }
 
-    /// Whether the port with hardware address `mac` has `address` by derivation.
+    /// Whether `address` is the SLAAC address of a port with MAC address `mac`.
     pub fn is_derived(&self, mac: Mac, address: IpAddr) -> bool {
         self.derives_addresses() && address::derived(&self.cidr, mac) == Some(address)
     }
 
-    /// Whether ports with this `device_owner` may have addresses of it. A type that ends with a colon means all that begin so.
+    /// Whether ports with this `device_owner` may have its addresses. A type that ends with a colon matches as a
+    /// prefix.
     pub fn is_for(&self, device_owner: &str) -> bool {
-        let is_meant = |kind: &String| kind == device_owner || (kind.ends_with(':') && device_owner.starts_with(kind));
-        self.service_types.is_empty() || self.service_types.iter().any(is_meant)
+        let is_match = |kind: &String| kind == device_owner || (kind.ends_with(':') && device_owner.starts_with(kind));
+        self.service_types.is_empty() || self.service_types.iter().any(is_match)
     }
 
     /// Whether servers of any availability zone may have addresses of it.
@@ -87,8 +88,8 @@ impl Subnet {
         self.service_types.is_empty() || self.service_types.iter().any(|kind| kind.starts_with(COMPUTE))
     }
 
-    /// The gateway, if guests reach it on their link: that of a range of one address lies outside.
-    pub fn near_gateway(&self) -> Option<IpAddr> {
+    /// The gateway, if it is on-link. That of a single-address CIDR is not.
+    pub fn on_link_gateway(&self) -> Option<IpAddr> {
         self.gateway.filter(|gateway| self.cidr.contains(gateway))
     }
 
@@ -123,7 +124,7 @@ fn mode_in(stored: i32) -> Result<Option<Ipv6Mode>, String> {
 
 impl Record for Subnet {
     const TABLE: &'static str = "subnet/";
-    const ABOUT: About<Subnet> = About::new("subnet", WrittenBy::Both).told(told("subnet")).counted(|it| {
+    const ABOUT: About<Subnet> = About::new("subnet", WrittenBy::Both).with_events(events("subnet")).counted(|it| {
         let pool = it.subnet_pool.map(|pool| (keys::pool_use(pool), 1));
         [(Resource::Subnet.use_key(&it.standard.project), 1)].into_iter().chain(pool).collect()
     });
@@ -159,7 +160,8 @@ impl Record for Subnet {
 
     fn from_stored(stored: pb::Subnet) -> Result<Subnet, String> {
         let pool = |pool: &pb::Pool| {
-            Pool::new(parsed(&pool.first)?, parsed(&pool.last)?).ok_or_else(|| "a pool is upside down".to_owned())
+            Pool::new(parsed(&pool.first)?, parsed(&pool.last)?)
+                .ok_or_else(|| "a pool's first address is after its last".to_owned())
         };
         let route = |route: &pb::Route| Ok::<_, String>((parsed(&route.destination)?, parsed(&route.next_hop)?));
         Ok(Subnet {
@@ -179,8 +181,8 @@ impl Record for Subnet {
         })
     }
 
-    /// The first release would forget the pool, and not give the range back when it deletes the subnet. Releases before the
-    /// third version know no addresses by DHCPv6.
+    /// The first release would drop the pool, and not release the range when deleting the subnet. Releases before
+    /// version 3 do not support stateful DHCPv6.
     fn version(&self) -> u8 {
         if [self.ra_mode, self.address_mode].contains(&Some(Ipv6Mode::DhcpStateful)) {
             3

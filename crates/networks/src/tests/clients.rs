@@ -1,4 +1,4 @@
-//! What clients of other clouds expect: addresses at the gateway, changes that depend on a revision, and what is used.
+//! Behaviour that clients of other clouds expect: ports on the gateway address, conditional updates, and usage data.
 
 use super::*;
 use crate::usage::Addresses;
@@ -6,28 +6,28 @@ use crate::usage::Addresses;
 #[tokio::test]
 async fn gateway_address_is_free_where_no_node_has_it() {
     let cell = cell().await;
-    let boss = admin();
-    cell.cloud.bootstrap(&boss.project, &[]).await.unwrap();
-    let shared = cell.cloud.read(|reader| default_network(reader, &boss)).await.unwrap().unwrap();
-    let own = cell.network(&boss, "own").await.id;
-    cell.subnet(&boss, own, "10.1.0.0/24").await;
+    let admin_caller = admin();
+    cell.cloud.bootstrap(&admin_caller.project, &[]).await.unwrap();
+    let shared = cell.cloud.read(|reader| default_network(reader, &admin_caller)).await.unwrap().unwrap();
+    let own = cell.network(&admin_caller, "own").await.id;
+    cell.subnet(&admin_caller, own, "10.1.0.0/24").await;
     for (network, is_free) in [(shared, false), (own, true)] {
         let subnets = cell.cloud.read(|reader| plan::subnets(reader, network)).await.unwrap();
         let gateway = subnets.iter().find_map(|(subnet, _)| subnet.gateway.filter(IpAddr::is_ipv4)).unwrap();
         let request = [PortRequest::Network { network, fixed_ip: Some(gateway) }];
-        let checked = cell.cloud.read(|reader| check_requests(reader, &boss, &request, &[])).await;
-        let wanted = WantedIp { subnet: None, address: Some(gateway) };
+        let checked = cell.cloud.read(|reader| check_requests(reader, &admin_caller, &request, &[])).await;
+        let wanted = IpRequest { subnet: None, address: Some(gateway) };
         let new = NewPort { fixed_ips: Some(vec![wanted]), ..NewPort::on(network) };
-        let made = cell.cloud.decide(&boss, |plan| port::create(plan, new.clone())).await;
+        let created = cell.cloud.decide(&admin_caller, |plan| port::create(plan, new.clone())).await;
         let taken = Err(NetError::AddressInUse(gateway));
-        assert_eq!((checked, made.map(drop)), if is_free { (Ok(()), Ok(())) } else { (taken.clone(), taken) });
+        assert_eq!((checked, created.map(drop)), if is_free { (Ok(()), Ok(())) } else { (taken.clone(), taken) });
     }
 }
 
 #[tokio::test]
-async fn a_seen_revision_is_a_condition_of_the_commit() {
+async fn expected_revision_is_a_commit_precondition() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await;
     let rename = |plan: &mut Plan<'_>, seen: u64| {
         plan::expect::<Network>(plan, &network.id, Some(seen))?;
@@ -48,7 +48,7 @@ async fn a_seen_revision_is_a_condition_of_the_commit() {
 #[tokio::test]
 async fn use_of_a_network_is_read_off_the_indexes() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await.id;
     let (v4, v6) = (cell.subnet(&me, network, "10.1.0.0/29").await, cell.subnet(&me, network, "fd00:1::/64").await);
     for node in ["node-2", "node-1", "node-2"] {
@@ -65,11 +65,11 @@ async fn use_of_a_network_is_read_off_the_indexes() {
     assert_eq!(addresses, [Addresses { total: 5, used: 4 }, Addresses { total: (1 << 64) - 2, used: 4 }]);
 }
 
-/// Earlier releases took pairs and routes that mean the same.
+/// Earlier releases accepted equivalent duplicates of pairs and routes.
 #[tokio::test]
-async fn what_is_refused_now_stays_where_it_was_taken() {
+async fn legacy_duplicates_survive_unrelated_updates() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await.id;
     let subnet = cell.subnet(&me, network, "10.1.0.0/24").await;
     let port = cell.port(&me, network).await.unwrap();

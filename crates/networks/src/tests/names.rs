@@ -1,11 +1,11 @@
-//! What the ports of servers are called.
+//! Host names of server ports.
 
 use super::*;
 
 #[tokio::test]
 async fn port_has_its_servers_name_while_it_has_the_server() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let network = cell.network(&me, "n").await.id;
     cell.subnet(&me, network, "10.1.0.0/24").await;
     let (own, free) = (cell.port(&me, network).await.unwrap(), cell.port(&me, network).await.unwrap());

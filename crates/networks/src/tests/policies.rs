@@ -1,4 +1,4 @@
-//! Sharing that ends at the moment at which somebody comes to what was shared.
+//! Races between unsharing an object and starting to use it.
 
 use store::CommitError;
 
@@ -6,15 +6,19 @@ use super::*;
 use crate::policy::{NewPolicy, Object, Target};
 
 impl Cell {
-    async fn share(&self, who: &Who, object: Object, with: &Who) -> Policy {
+    async fn share(&self, requester: &Requester, object: Object, with: &Requester) -> Policy {
         let new = NewPolicy { project: None, object, target: Target::Project(with.project.clone()) };
-        self.cloud.decide(who, |plan| policy::create(plan, new.clone())).await.unwrap()
+        self.cloud.decide(requester, |plan| policy::create(plan, new.clone())).await.unwrap()
     }
 
-    /// What is decided now, to be committed later.
-    pub(super) async fn planned<T>(&self, who: &Who, decide: impl Fn(&mut Plan<'_>) -> Result<T, NetError>) -> Txn {
+    /// A transaction planned on the current state, to be committed later.
+    pub(super) async fn planned<T>(
+        &self,
+        requester: &Requester,
+        decide: impl Fn(&mut Plan<'_>) -> Result<T, NetError>,
+    ) -> Txn {
         let planned = self.cloud.view().read(|reader| {
-            let mut plan = Plan::new(reader, &self.world, self.cloud.picks(), who);
+            let mut plan = Plan::new(reader, &self.world, self.cloud.picks(), requester);
             decide(&mut plan).unwrap();
             plan.finish().0
         });
@@ -23,16 +27,16 @@ impl Cell {
 }
 
 #[tokio::test]
-async fn no_port_comes_while_its_network_is_taken_away() {
+async fn port_creation_conflicts_with_unsharing() {
     let cell = cell().await;
-    let (me, other) = (who("p1"), who("p2"));
+    let (me, other) = (requester("p1"), requester("p2"));
     let network = cell.network(&me, "n").await.id;
     cell.subnet(&me, network, "10.1.0.0/24").await;
-    let made = cell.cloud.decide(&me, |plan| group::create(plan, "g".into(), String::new(), None));
-    let group = made.await.unwrap().id;
+    let created = cell.cloud.decide(&me, |plan| group::create(plan, "g".into(), String::new(), None));
+    let group = created.await.unwrap().id;
     let own = cell.network(&other, "own").await.id;
     cell.subnet(&other, own, "10.2.0.0/24").await;
-    // Default groups are made with the first port.
+    // Default groups are created with the first port.
     cell.port(&other, own).await.unwrap();
     for (object, on, groups) in
         [(Object::Network(network), network, None), (Object::SecurityGroup(group), own, Some(vec![group]))]
@@ -52,9 +56,9 @@ async fn no_port_comes_while_its_network_is_taken_away() {
 }
 
 #[tokio::test]
-async fn server_of_another_project_comes_to_a_shared_network() {
+async fn other_projects_server_can_use_shared_network() {
     let cell = cell().await;
-    let (me, other) = (who("p1"), who("p2"));
+    let (me, other) = (requester("p1"), requester("p2"));
     let network = cell.network(&me, "n").await.id;
     cell.subnet(&me, network, "10.1.0.0/24").await;
     let usual = async || cell.cloud.read(|reader| default_network(reader, &other)).await.unwrap();
@@ -64,7 +68,7 @@ async fn server_of_another_project_comes_to_a_shared_network() {
     let (_, port) = cell.server(&other, network, NODE).await;
     assert_eq!((port.network, &port.standard.project), (network, &other.project));
     let refused = cell.cloud.decide(&me, |plan| policy::delete(plan, policy.id)).await;
-    assert!(matches!(refused, Err(NetError::InUse { kind: Kind::Policy, .. })), "{refused:?}");
+    assert!(matches!(refused, Err(NetError::InUse { kind: NetResourceKind::Policy, .. })), "{refused:?}");
     let fixed = [PortRequest::Network { network, fixed_ip: Some("10.1.0.9".parse().unwrap()) }];
     let refused = cell.cloud.read(|reader| check_requests(reader, &other, &fixed, &[])).await;
     assert!(matches!(refused, Err(NetError::Forbidden(_))), "{refused:?}");

@@ -1,7 +1,7 @@
-//! Subnets that get their ranges from a pool, several at once.
+//! Concurrent allocation of subnets from a pool.
 
 use super::*;
-use crate::pool::{Lengths, NewPool, Size, Wanted, Which};
+use crate::pool::{AllocationRequest, Lengths, NewPool, PoolChoice, Size};
 use crate::scope::NewScope;
 use crate::subnet::Range;
 
@@ -11,7 +11,7 @@ fn from(pool: SubnetPoolId, network: NetworkId) -> NewSubnet {
         name: String::new(),
         description: String::new(),
         project: None,
-        range: Range::Pool(Wanted { pool: Which::This(pool), size: Size::Usual, ipv6: None }),
+        range: Range::Pool(AllocationRequest { pool: PoolChoice::This(pool), size: Size::Default, ipv6: None }),
         gateway: Gateway::First,
         dhcp: true,
         pools: None,
@@ -31,30 +31,30 @@ fn new_pool(prefixes: &[&str]) -> NewPool {
     }
 }
 
-/// One that is first made by another process, in which nothing else is picked.
-fn elsewhere(cell: &Cell) -> Networks {
+/// A second service instance with its own picks, as in another process.
+fn other_process(cell: &Cell) -> Networks {
     Networks::new(&cell.world, Arc::clone(cell.cloud.view()))
 }
 
 #[tokio::test]
 async fn racing_subnets_never_share_a_range_of_their_pool() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let before = cell.left().await;
     let pool = cell.cloud.decide(&me, |plan| pool::create(plan, new_pool(&["10.0.0.0/22"]))).await.unwrap();
     let mut tasks = tokio::task::JoinSet::new();
     let mut networks = Vec::new();
-    // There is room for four.
+    // The pool has capacity for four.
     for number in 0..6 {
         let network = cell.network(&me, "n").await.id;
-        let cloud = if number % 2 == 0 { cell.cloud.clone() } else { elsewhere(&cell) };
+        let cloud = if number % 2 == 0 { cell.cloud.clone() } else { other_process(&cell) };
         let me = me.clone();
         networks.push(network);
         tasks.spawn(async move { cloud.decide(&me, |plan| subnet::create(plan, from(pool.id, network))).await });
     }
     let mut ranges = Vec::new();
-    for made in tasks.join_all().await {
-        match made {
+    for created in tasks.join_all().await {
+        match created {
             Ok(subnet) => ranges.push(subnet.cidr.to_string()),
             Err(error) => assert_eq!(error, PoolError::Exhausted(24).into()),
         }
@@ -73,7 +73,7 @@ async fn racing_subnets_never_share_a_range_of_their_pool() {
 #[tokio::test]
 async fn racing_pools_of_one_scope_never_overlap() {
     let cell = cell().await;
-    let me = who("p1");
+    let me = requester("p1");
     let scope = cell.cloud.decide(&me, |plan| scope::create(plan, NewScope::default())).await.unwrap().id;
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..6 {
@@ -84,11 +84,11 @@ async fn racing_pools_of_one_scope_never_overlap() {
             cloud.decide(&me, |plan| pool::create(plan, new.clone())).await
         });
     }
-    let made: Vec<_> = tasks.join_all().await.into_iter().filter_map(Result::ok).collect();
-    let [made] = made.as_slice() else { panic!("{made:?}") };
+    let created: Vec<_> = tasks.join_all().await.into_iter().filter_map(Result::ok).collect();
+    let [created] = created.as_slice() else { panic!("{created:?}") };
     let delete = async || cell.cloud.decide(&me, |plan| scope::delete(plan, scope)).await;
     assert!(matches!(delete().await, Err(NetError::InUse { .. })));
-    cell.cloud.decide(&me, |plan| pool::delete(plan, made.id)).await.unwrap();
+    cell.cloud.decide(&me, |plan| pool::delete(plan, created.id)).await.unwrap();
     delete().await.unwrap();
     assert_eq!(cell.left().await, Vec::<String>::new());
 }

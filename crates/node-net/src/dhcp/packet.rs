@@ -1,4 +1,4 @@
-//! The form of DHCP messages: reading those of clients, writing those of a server (RFC 2131, 2132, 3396).
+//! The DHCP wire format: parsing client messages and writing server messages (RFC 2131, 2132, 3396).
 
 use std::net::Ipv4Addr;
 
@@ -8,11 +8,11 @@ use crate::names::Mac;
 const OPTIONS: usize = 240;
 const COOKIE: [u8; 4] = [99, 130, 83, 99];
 /// Older clients drop anything shorter.
-const SHORTEST: usize = 300;
+const MESSAGE_BYTES_MIN: usize = 300;
 
-/// What a message is.
+/// The DHCP message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum MessageType {
     Discover,
     Offer,
     Request,
@@ -23,24 +23,32 @@ pub(crate) enum Kind {
     Inform,
 }
 
-impl Kind {
-    const ALL: [Kind; 8] =
-        [Kind::Discover, Kind::Offer, Kind::Request, Kind::Decline, Kind::Ack, Kind::Nak, Kind::Release, Kind::Inform];
+impl MessageType {
+    const ALL: [MessageType; 8] = [
+        MessageType::Discover,
+        MessageType::Offer,
+        MessageType::Request,
+        MessageType::Decline,
+        MessageType::Ack,
+        MessageType::Nak,
+        MessageType::Release,
+        MessageType::Inform,
+    ];
 
-    fn from_number(number: u8) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| kind.number() == number)
+    fn from_number(number: u8) -> Option<MessageType> {
+        MessageType::ALL.into_iter().find(|kind| kind.number() == number)
     }
 
     fn number(self) -> u8 {
         match self {
-            Kind::Discover => 1,
-            Kind::Offer => 2,
-            Kind::Request => 3,
-            Kind::Decline => 4,
-            Kind::Ack => 5,
-            Kind::Nak => 6,
-            Kind::Release => 7,
-            Kind::Inform => 8,
+            MessageType::Discover => 1,
+            MessageType::Offer => 2,
+            MessageType::Request => 3,
+            MessageType::Decline => 4,
+            MessageType::Ack => 5,
+            MessageType::Nak => 6,
+            MessageType::Release => 7,
+            MessageType::Inform => 8,
         }
     }
 }
@@ -48,9 +56,9 @@ impl Kind {
 /// A client's message, as far as a server needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Message {
-    pub(crate) kind: Kind,
+    pub(crate) kind: MessageType,
     pub(crate) mac: Mac,
-    /// The address that the client has and uses already.
+    /// The client's current address (`ciaddr`).
     pub(crate) client: Ipv4Addr,
     /// Option 50.
     pub(crate) requested: Option<Ipv4Addr>,
@@ -61,7 +69,7 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    /// Reads a client's message; `None` if it is none, was relayed, or is damaged.
+    /// Parses a client's message; `None` if it is not one, was relayed, or is malformed.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Message> {
         let relayed = bytes.get(24..28)? != [0; 4];
         if bytes.get(..3)? != [1, 1, 6] || relayed || bytes.get(236..OPTIONS)? != COOKIE {
@@ -78,7 +86,7 @@ impl Message {
                     let value = after.get(..usize::from(*length))?;
                     rest = &after[usize::from(*length)..];
                     match code {
-                        53 => kind = Kind::from_number(*value.first()?),
+                        53 => kind = MessageType::from_number(*value.first()?),
                         50 => requested = Some(address(value)?),
                         54 => server = Some(address(value)?),
                         _ => {}
@@ -97,13 +105,13 @@ impl Message {
         })
     }
 
-    /// Begins the answer to this message, which gives the client `address` (unspecified: none).
-    pub(crate) fn reply(&self, kind: Kind, address: Ipv4Addr) -> Reply {
+    /// Starts the reply to this message, which assigns `address` to the client (unspecified: none).
+    pub(crate) fn reply(&self, kind: MessageType, address: Ipv4Addr) -> Reply {
         let mut bytes = vec![0u8; OPTIONS];
         bytes[..4].copy_from_slice(&[2, 1, 6, 0]);
         bytes[4..8].copy_from_slice(&self.transaction);
         bytes[10..12].copy_from_slice(&self.flags);
-        if kind != Kind::Nak {
+        if kind != MessageType::Nak {
             bytes[12..16].copy_from_slice(&self.client.octets());
         }
         bytes[16..20].copy_from_slice(&address.octets());
@@ -123,8 +131,8 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    /// Adds an option; nothing if it is empty. One that is too long for its length byte is continued in further ones
-    /// with the same code.
+    /// Adds an option, unless it is empty. A value too long for one length byte is split over several options with the
+    /// same code.
     pub(crate) fn option(mut self, code: u8, value: &[u8]) -> Reply {
         for part in value.chunks(255) {
             let length = u8::try_from(part.len()).expect("chunks(255) yields at most 255 bytes");
@@ -137,7 +145,7 @@ impl Reply {
     /// The finished message.
     pub(crate) fn finish(mut self) -> Vec<u8> {
         self.bytes.push(255);
-        self.bytes.resize(self.bytes.len().max(SHORTEST), 0);
+        self.bytes.resize(self.bytes.len().max(MESSAGE_BYTES_MIN), 0);
         self.bytes
     }
 }

@@ -1,4 +1,4 @@
-//! Questions and the answers to them, byte by byte where it matters.
+//! DHCP requests and responses, byte by byte where it matters.
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn lease() -> Lease {
     }
 }
 
-fn question(kind: u8, client: [u8; 4], options: &[u8]) -> Vec<u8> {
+fn request(kind: u8, client: [u8; 4], options: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0u8; 240];
     bytes[..3].copy_from_slice(&[1, 1, 6]);
     bytes[4..8].copy_from_slice(&[1, 2, 3, 4]);
@@ -30,8 +30,8 @@ fn question(kind: u8, client: [u8; 4], options: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn an_offer_in_full() {
-    let answer = answer(&lease(), &question(1, [0; 4], &[])).unwrap();
+fn offer_matches_expected_bytes() {
+    let answer = answer(&lease(), &request(1, [0; 4], &[])).unwrap();
     assert_eq!(answer.to, None);
     let options: &[&[u8]] = &[
         &[53, 1, 2],
@@ -50,31 +50,31 @@ fn an_offer_in_full() {
 }
 
 #[test]
-fn which_question_gets_which_answer() {
+fn each_request_gets_its_response() {
     let (own, other) = ([50, 4, 10, 1, 0, 5], [50, 4, 10, 1, 0, 6]);
     let us = [54, 4, 169, 254, 169, 254];
     let them = [54, 4, 10, 1, 0, 99];
-    let cases: &[(&str, Vec<u8>, Option<Kind>)] = &[
-        ("selecting", question(3, [0; 4], &[own, us].concat()), Some(Kind::Ack)),
-        ("after a restart of the guest", question(3, [0; 4], &own), Some(Kind::Ack)),
-        ("renewing", question(3, [10, 1, 0, 5], &[]), Some(Kind::Ack)),
-        ("another address", question(3, [0; 4], &other), Some(Kind::Nak)),
-        ("renewing another address", question(3, [10, 1, 0, 6], &[]), Some(Kind::Nak)),
-        ("another server was chosen", question(3, [0; 4], &[own, them].concat()), None),
-        ("no address wanted at all", question(3, [0; 4], &[]), None),
-        ("only settings", question(8, [10, 1, 0, 5], &[]), Some(Kind::Ack)),
-        ("release", question(7, [10, 1, 0, 5], &us), None),
-        ("decline", question(4, [0; 4], &own), None),
-        ("an answer", question(5, [0; 4], &own), None),
-        ("an option that is cut off", question(1, [0; 4], &[12, 200]), None),
+    let cases: &[(&str, Vec<u8>, Option<MessageType>)] = &[
+        ("selecting", request(3, [0; 4], &[own, us].concat()), Some(MessageType::Ack)),
+        ("after a restart of the guest", request(3, [0; 4], &own), Some(MessageType::Ack)),
+        ("renewing", request(3, [10, 1, 0, 5], &[]), Some(MessageType::Ack)),
+        ("another address", request(3, [0; 4], &other), Some(MessageType::Nak)),
+        ("renewing another address", request(3, [10, 1, 0, 6], &[]), Some(MessageType::Nak)),
+        ("another server was chosen", request(3, [0; 4], &[own, them].concat()), None),
+        ("no address wanted at all", request(3, [0; 4], &[]), None),
+        ("only settings", request(8, [10, 1, 0, 5], &[]), Some(MessageType::Ack)),
+        ("release", request(7, [10, 1, 0, 5], &us), None),
+        ("decline", request(4, [0; 4], &own), None),
+        ("an answer", request(5, [0; 4], &own), None),
+        ("a truncated option", request(1, [0; 4], &[12, 200]), None),
     ];
-    for (what, bytes, expected) in cases {
+    for (case, bytes, expected) in cases {
         let kind = answer(&lease(), bytes).map(|answer| answer.bytes[242]);
-        let numbers = [(Kind::Offer, 2), (Kind::Ack, 5), (Kind::Nak, 6)];
+        let numbers = [(MessageType::Offer, 2), (MessageType::Ack, 5), (MessageType::Nak, 6)];
         let expected = expected.map(|kind| numbers.iter().find(|(known, _)| *known == kind).unwrap().1);
-        assert_eq!(kind, expected, "{what}");
+        assert_eq!(kind, expected, "{case}");
     }
-    let inform = answer(&lease(), &question(8, [10, 1, 0, 7], &[])).unwrap();
+    let inform = answer(&lease(), &request(8, [10, 1, 0, 7], &[])).unwrap();
     assert_eq!((inform.to, &inform.bytes[16..20]), (Some([10, 1, 0, 7].into()), &[0; 4][..]));
 }
 
@@ -85,8 +85,8 @@ fn without_a_gateway_metadata_is_on_the_link() {
 }
 
 #[test]
-fn damaged_questions_are_ignored() {
-    let whole = question(1, [0; 4], &[50, 4, 10, 1, 0, 5]);
+fn malformed_requests_are_ignored() {
+    let whole = request(1, [0; 4], &[50, 4, 10, 1, 0, 5]);
     for length in 0..243 {
         assert_eq!(answer(&lease(), &whole[..length]), None, "{length}");
     }
@@ -96,8 +96,8 @@ fn damaged_questions_are_ignored() {
 
 #[test]
 fn long_options_are_continued() {
-    let message = Message::parse(&question(1, [0; 4], &[])).unwrap();
-    let bytes = message.reply(Kind::Ack, Ipv4Addr::UNSPECIFIED).option(121, &[7; 300]).finish();
+    let message = Message::parse(&request(1, [0; 4], &[])).unwrap();
+    let bytes = message.reply(MessageType::Ack, Ipv4Addr::UNSPECIFIED).option(121, &[7; 300]).finish();
     assert_eq!((bytes[243], bytes[244], bytes[500], bytes[501]), (121, 255, 121, 45));
 }
 
@@ -110,7 +110,7 @@ fn options_of_the_owner_replace_those_of_the_node() {
         ("server-ip-address", "10.1.0.7"),
     ];
     let options = set.map(|(name, value)| DhcpOption::parse(name, value).unwrap().unwrap()).to_vec();
-    let answer = answer(&Lease { options, ..lease() }, &question(1, [0; 4], &[])).unwrap().bytes;
+    let answer = answer(&Lease { options, ..lease() }, &request(1, [0; 4], &[])).unwrap().bytes;
     let has = |option: &[u8]| answer.windows(option.len()).any(|part| part == option);
     assert_eq!(answer[20..24], [10, 1, 0, 7]);
     assert!(has(&[6, 4, 10, 1, 0, 9]) && has(&[67, 4, b'i', b'p', b'x', b'e']));

@@ -1,4 +1,4 @@
-//! Questions and the answers to them, byte by byte where it matters.
+//! DHCPv6 requests and responses, byte by byte where it matters.
 
 use super::*;
 
@@ -24,13 +24,13 @@ fn association(addresses: &[Ipv6Addr]) -> Vec<u8> {
     out
 }
 
-fn question(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
+fn request(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     [&[kind, 1, 2, 3][..], &CLIENT, &parts.concat()].concat()
 }
 
 #[test]
 fn information_request_is_answered_in_full() {
-    let question = question(INFORMATION_REQUEST, &[&[0, 6, 0, 2, 0, 23]]);
+    let request = request(INFORMATION_REQUEST, &[&[0, 6, 0, 2, 0, 23]]);
     let expected: &[&[u8]] = &[
         &[7, 1, 2, 3],
         &SERVER,
@@ -38,9 +38,9 @@ fn information_request_is_answered_in_full() {
         &[0, 23, 0, 16, 0xfd, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x53],
         &[0, 32, 0, 4, 0, 1, 0x51, 0x80],
     ];
-    assert_eq!(settings().answer(&[], &question), Some(expected.concat()));
-    let to_another = [&question[..], &[0, 2, 0, 1, 7]].concat();
-    let (solicit, cut) = ([&[SOLICIT][..], &question[1..]].concat(), &question[..question.len() - 1]);
+    assert_eq!(settings().answer(&[], &request), Some(expected.concat()));
+    let to_another = [&request[..], &[0, 2, 0, 1, 7]].concat();
+    let (solicit, cut) = ([&[SOLICIT][..], &request[1..]].concat(), &request[..request.len() - 1]);
     for ignored in [&to_another[..], &solicit, cut, &[]] {
         assert_eq!(settings().answer(&[], ignored), None);
     }
@@ -48,7 +48,7 @@ fn information_request_is_answered_in_full() {
 
 #[test]
 fn address_of_the_port_is_offered_in_full() {
-    let answer = settings().answer(&own(), &question(SOLICIT, &[&association(&[])])).unwrap();
+    let answer = settings().answer(&own(), &request(SOLICIT, &[&association(&[])])).unwrap();
     let expected: &[&[u8]] = &[
         &[2, 1, 2, 3],
         &SERVER,
@@ -61,38 +61,38 @@ fn address_of_the_port_is_offered_in_full() {
     assert_eq!(answer, expected.concat());
 }
 
-/// The kind of the answer, and its status if it has one outside of associations.
+/// Checks the response's type, and its status if it has one outside the associations.
 #[track_caller]
-fn check(what: &str, question: &[u8], expected: Option<(u8, Option<u16>)>) {
-    let answer = settings().answer(&own(), question);
+fn check(case: &str, request: &[u8], expected: Option<(u8, Option<u16>)>) {
+    let answer = settings().answer(&own(), request);
     let found = answer.map(|answer| {
         let status = options(&answer[4..]).unwrap().into_iter().find(|(code, _)| *code == STATUS);
         (answer[0], status.map(|(_, value)| u16::from_be_bytes([value[0], value[1]])))
     });
-    assert_eq!(found, expected, "{what}");
+    assert_eq!(found, expected, "{case}");
 }
 
 #[test]
-fn questions_about_addresses_get_their_answers() {
+fn address_requests_get_their_responses() {
     let (mine, other) = (association(&own()), association(&["fd00:5::8".parse().unwrap()]));
     let them = [0, 2, 0, 1, 7];
-    check("request", &question(REQUEST, &[&SERVER, &mine]), Some((REPLY, None)));
-    check("request without a server", &question(REQUEST, &[&mine]), None);
-    check("request to another server", &question(REQUEST, &[&them, &mine]), None);
-    check("renew", &question(RENEW, &[&SERVER, &mine]), Some((REPLY, None)));
-    check("rebind", &question(REBIND, &[&mine]), Some((REPLY, None)));
-    check("confirm", &question(CONFIRM, &[&mine]), Some((REPLY, Some(SUCCESS))));
-    check("confirm of another address", &question(CONFIRM, &[&other]), Some((REPLY, Some(NOT_ON_LINK))));
-    check("confirm of nothing", &question(CONFIRM, &[]), None);
-    check("release", &question(RELEASE, &[&SERVER, &mine]), Some((REPLY, Some(SUCCESS))));
-    check("an answer", &question(REPLY, &[&SERVER, &mine]), None);
-    check("nobody asks", &[&[SOLICIT, 1, 2, 3][..], &mine].concat(), None);
+    check("request", &request(REQUEST, &[&SERVER, &mine]), Some((REPLY, None)));
+    check("request without a server", &request(REQUEST, &[&mine]), None);
+    check("request to another server", &request(REQUEST, &[&them, &mine]), None);
+    check("renew", &request(RENEW, &[&SERVER, &mine]), Some((REPLY, None)));
+    check("rebind", &request(REBIND, &[&mine]), Some((REPLY, None)));
+    check("confirm", &request(CONFIRM, &[&mine]), Some((REPLY, Some(SUCCESS))));
+    check("confirm of another address", &request(CONFIRM, &[&other]), Some((REPLY, Some(NOT_ON_LINK))));
+    check("confirm of nothing", &request(CONFIRM, &[]), None);
+    check("release", &request(RELEASE, &[&SERVER, &mine]), Some((REPLY, Some(SUCCESS))));
+    check("an answer", &request(REPLY, &[&SERVER, &mine]), None);
+    check("no client id", &[&[SOLICIT, 1, 2, 3][..], &mine].concat(), None);
 }
 
 #[test]
-fn address_of_another_port_ends_at_once() {
+fn address_of_another_port_expires_at_once() {
     let stale: Ipv6Addr = "fd00:5::8".parse().unwrap();
-    let answer = settings().answer(&own(), &question(RENEW, &[&SERVER, &association(&[stale])])).unwrap();
+    let answer = settings().answer(&own(), &request(RENEW, &[&SERVER, &association(&[stale])])).unwrap();
     let (_, given) = options(&answer[4..]).unwrap().into_iter().find(|(code, _)| *code == ASSOCIATION).unwrap();
     let lasts = options(&given[12..]).unwrap().into_iter().map(|(_, value)| (value[15], value[16..20] != [0; 4]));
     assert_eq!(lasts.collect::<Vec<_>>(), [(7, true), (8, false)]);

@@ -1,4 +1,4 @@
-//! A guest, or anybody else in a namespace: what it is, and what it does.
+//! A simulated guest or other endpoint in a namespace.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::{PATIENCE, SILENCE};
+use super::{SILENCE, TIMEOUT};
 use crate::sys::in_namespace;
-use crate::{space, tools};
+use crate::{netns, tools};
 
-/// Somebody in a network namespace.
+/// An endpoint in a network namespace.
 pub struct Guest {
     pub(crate) namespace: String,
-    /// Its hardware address.
+    /// Its MAC address.
     pub mac: String,
-    /// Its addresses: of IPv4, then of IPv6.
+    /// Its addresses: IPv4, then IPv6.
     pub addresses: Vec<IpNet>,
 }
 
 impl Guest {
-    /// Somebody in a namespace that is there, under these addresses.
+    /// An endpoint with these addresses in an existing namespace.
     pub fn within(namespace: String, addresses: &[&str]) -> Guest {
         let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
         Guest { namespace, mac: String::new(), addresses }
@@ -31,32 +31,32 @@ impl Guest {
         tools::ip(&[&["-n", &self.namespace], arguments].concat()).unwrap()
     }
 
-    /// Runs `f` in the guest; sockets that it opens stay the guest's.
+    /// Runs `f` in the guest's namespace. Sockets that it opens stay in that namespace.
     pub fn run<T: Send>(&self, f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-        in_namespace(&space::path(&self.namespace), f)
+        in_namespace(&netns::path(&self.namespace), f)
     }
 
     /// Removes its namespace.
     pub fn remove(&self) {
-        space::remove(&self.namespace).unwrap();
+        netns::remove(&self.namespace).unwrap();
     }
 
-    /// Its address of IPv4.
+    /// Its IPv4 address.
     pub fn v4(&self) -> IpAddr {
         self.addresses[0].addr()
     }
 
-    /// Its address of IPv6.
+    /// Its IPv6 address.
     pub fn v6(&self) -> IpAddr {
         self.addresses[1].addr()
     }
 
-    /// A connection to somebody who listens.
+    /// Opens a TCP connection to a listener.
     pub fn connect(&self, to: impl Into<IpAddr>, port: u16) -> io::Result<TcpStream> {
-        self.connect_within(to.into(), port, PATIENCE)
+        self.connect_within(to.into(), port, TIMEOUT)
     }
 
-    /// Whether a connection cannot be made.
+    /// Whether a TCP connection attempt fails.
     pub fn cannot_connect(&self, to: impl Into<IpAddr>, port: u16) -> bool {
         self.connect_within(to.into(), port, SILENCE).is_err()
     }
@@ -65,7 +65,7 @@ impl Guest {
         self.run(|| connect(SocketAddr::new(to, port), time))
     }
 
-    /// Sends back, on a thread of its own, whatever arrives on connections to `port`.
+    /// Runs a TCP echo server on `port` in a background thread.
     pub fn echo(&self, port: u16) {
         let listener = self.run(|| TcpListener::bind(("::", port))).unwrap();
         std::thread::spawn(move || {
@@ -86,7 +86,7 @@ pub(crate) fn connect(to: SocketAddr, time: Duration) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Whether what is sent on `stream` comes back.
+/// Whether data sent on `stream` is echoed.
 pub(crate) fn echoes(stream: &mut TcpStream) -> bool {
     let mut back = [0u8; 5];
     stream.write_all(b"hello").is_ok() && stream.read_exact(&mut back).is_ok() && back == *b"hello"

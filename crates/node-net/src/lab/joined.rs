@@ -3,26 +3,26 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use driver::{Beyond, NetworkState, Place, Revised, RouterBeyond, RouterState};
+use driver::{NetworkState, PortLocation, RemoteRouter, RemoteState, RouterState, Versioned};
 use ipnet::IpNet;
 
 use super::Guest;
-use super::hosts::{Hosts, name, parts, place};
+use super::hosts::{Hosts, name, parts, port_location};
 use super::samples::{self, join};
 
-/// Networks that a router joins. Port `n` of a network is on the host that stands there.
+/// Networks joined by a router. Port `n` of a network is on the host at index `n` of its list.
 pub struct Joined {
     /// The networks, each with the hosts of its ports.
     pub networks: Vec<(NetworkState, Vec<usize>)>,
-    /// The router, but for what differs between hosts.
+    /// The router, without its per-host fields.
     pub router: RouterState,
-    /// Rises with each change that hosts are told of.
+    /// Incremented with each change sent to hosts.
     pub revision: u64,
     hosts: usize,
 }
 
 impl Joined {
-    /// Networks with ports on these hosts, the first of them with this number.
+    /// Networks with ports on these hosts, numbered from `number`.
     pub fn new(number: u16, networks: &[&[usize]], hosts: usize) -> Joined {
         let router = format!("r{number}");
         let network = |(index, at): (usize, &&[usize])| {
@@ -38,8 +38,8 @@ impl Joined {
             id: router,
             segment: Some(9000 + u32::from(number)),
             networks: networks.iter().map(|(network, _)| network.spec.id).collect(),
-            seat: None,
-            others: BTreeMap::new(),
+            node_index: None,
+            peers: BTreeMap::new(),
             gateway: None,
             routes: Vec::new(),
             finders: networks.iter().flat_map(finders).collect(),
@@ -47,28 +47,29 @@ impl Joined {
         Joined { networks, router, revision: 1, hosts }
     }
 
-    /// The networks that a host has, as it is told of them.
+    /// The network descriptions for a host.
     pub fn on(&self, host: usize) -> Vec<NetworkState> {
         let has = |host: usize| self.networks.iter().any(|(_, at)| at.contains(&host));
         let others = (0..self.hosts).filter(|other| *other != host && has(*other));
         let state = RouterState {
-            seat: Some(seat(host)),
-            others: others.map(|other| (seat(other), name(other))).collect(),
+            node_index: Some(node_index(host)),
+            peers: others.map(|other| (node_index(other), name(other))).collect(),
             ..self.router.clone()
         };
         let ports = self.networks.iter().flat_map(|(network, at)| network.ports.iter().zip(at));
-        let places: Vec<Arc<Place>> = ports.filter(|(_, at)| **at != host).map(|(port, at)| place(port, *at)).collect();
-        let told = RouterBeyond { state: Revised::new(self.revision, state), places: Some(places) };
-        let told = BTreeMap::from([(self.router.id.clone(), told)]);
+        let locations: Vec<Arc<PortLocation>> =
+            ports.filter(|(_, at)| **at != host).map(|(port, at)| port_location(port, *at)).collect();
+        let remote_router = RemoteRouter { state: Versioned::new(self.revision, state), locations: Some(locations) };
+        let remote_router = BTreeMap::from([(self.router.id.clone(), remote_router)]);
         let here = self.networks.iter().filter(|(_, at)| at.contains(&host));
         let part = |(network, at): &(NetworkState, Vec<usize>)| {
             let part = parts(network, at, self.hosts).swap_remove(host);
-            NetworkState { beyond: Beyond { routers: told.clone(), ..part.beyond.clone() }, ..part }
+            NetworkState { remote: RemoteState { routers: remote_router.clone(), ..part.remote.clone() }, ..part }
         };
         here.map(part).collect()
     }
 
-    /// Tells all hosts.
+    /// Applies the networks on all hosts.
     pub fn ensure(&self, hosts: &Hosts) {
         for host in 0..self.hosts {
             for state in self.on(host) {
@@ -84,13 +85,13 @@ impl Joined {
     }
 }
 
-/// The first host of a network looks for what nobody was told of there.
+/// A network's first host resolves the addresses that belong to no known port.
 fn finders((network, at): &(NetworkState, Vec<usize>)) -> impl Iterator<Item = (IpNet, u16)> {
-    let finder = seat(at[0]);
+    let finder = node_index(at[0]);
     network.spec.subnets.iter().map(move |subnet| (subnet.cidr, finder))
 }
 
-/// The seat of a host in all routers.
-pub fn seat(host: usize) -> u16 {
+/// A host's node index in all routers.
+pub fn node_index(host: usize) -> u16 {
     u16::try_from(host + 1).unwrap()
 }

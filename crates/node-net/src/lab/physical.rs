@@ -1,31 +1,31 @@
-//! A physical network that hosts have, and the world behind it.
+//! A physical network attached to hosts, and the internet behind it.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use driver::{FloatingAddress, Gateway};
 
 use super::hosts::Hosts;
-use super::joined::{Joined, seat};
+use super::joined::{Joined, node_index};
 use super::{Guest, samples};
-use crate::{space, tools};
+use crate::{netns, tools};
 
 /// The hosts' bridge for it.
 pub const BRIDGE: &str = "br-ex";
-/// Somewhere far away.
+/// An address on the simulated internet.
 pub const WORLD: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 80);
 
-/// The router to the world; it is the world, too.
+/// The upstream router, which also simulates the internet.
 pub struct Physical(
-    /// Somebody in the world.
+    /// The internet endpoint.
     pub Guest,
 );
 
 impl Physical {
     /// Connects these hosts.
     pub fn new(hosts: &Hosts, on: &[usize]) -> Physical {
-        let world = hosts.stranger("world", &["192.0.2.80/32", "2001:db8:80::80/128"]);
-        let no_waiting = [("ipv6/conf/default/accept_dad".to_owned(), "0")];
-        space::settings(&world.namespace, &no_waiting).unwrap();
+        let world = hosts.unknown_endpoint("world", &["192.0.2.80/32", "2001:db8:80::80/128"]);
+        let no_dad = [("ipv6/conf/default/accept_dad".to_owned(), "0")];
+        netns::settings(&world.namespace, &no_dad).unwrap();
         let own = [
             "link add br0 type bridge forward_delay 0 mcast_snooping 0".to_owned(),
             "link set br0 up".into(),
@@ -52,7 +52,7 @@ impl Physical {
         Physical(world)
     }
 
-    /// Has the router to the world speak in this VLAN only.
+    /// Moves the upstream router's addresses to this VLAN.
     pub fn tag(&self, vlan: u16) {
         for (family, own) in [("-4", "203.0.113.1"), ("-6", "2001:db8:113::1")] {
             self.0.ip(&[family, "address", "flush", "to", own]);
@@ -67,14 +67,14 @@ impl Physical {
         tools::ip_batch(Some(&self.0.namespace), &moved).unwrap();
     }
 
-    /// Cuts a host off.
-    pub fn cut(&self, host: usize) {
+    /// Disconnects a host from the physical network.
+    pub fn disconnect(&self, host: usize) {
         self.0.ip(&["link", "set", "dev", &format!("o{host}"), "down"]);
     }
 }
 
-/// A way outside under `address`, which the host `anchor` answers for. `on`: the hosts that have the physical network.
-pub fn gateway(joined: &mut Joined, address: &str, anchor: usize) {
+/// Gives the router an external gateway with `address`, on the host `gateway_node`.
+pub fn gateway(joined: &mut Joined, address: &str, gateway_node: usize) {
     joined.router.gateway = Some(Gateway {
         bridge: Some(BRIDGE.into()),
         vlan: None,
@@ -84,21 +84,21 @@ pub fn gateway(joined: &mut Joined, address: &str, anchor: usize) {
             format!("2001:db8:113::{address}/64").parse().unwrap(),
         ],
         next_hops: vec!["203.0.113.1".parse().unwrap(), "2001:db8:113::1".parse().unwrap()],
-        translates: true,
-        anchor: Some(seat(anchor)),
+        snat: true,
+        gateway_node: Some(node_index(gateway_node)),
         mtu: 1500,
         floating: Vec::new(),
     });
 }
 
-/// An address in the range of the network outside.
-pub fn outside(last: u8) -> IpAddr {
+/// An address in the external subnet.
+pub fn external_address(last: u8) -> IpAddr {
     [203, 0, 113, last].into()
 }
 
-/// Gives the port an address outside.
-pub fn float(joined: &mut Joined, (network, port): (usize, usize), last: u8) {
-    let (address, router) = (outside(last), joined.router.id.clone());
+/// Assigns a floating IP to the port.
+pub fn assign_floating_ip(joined: &mut Joined, (network, port): (usize, usize), last: u8) {
+    let (address, router) = (external_address(last), joined.router.id.clone());
     let port = samples::edit(&mut joined.networks[network].0, port);
     let fixed = port.addresses[0].addr();
     port.floating = vec![FloatingAddress { address, fixed, router }];

@@ -1,13 +1,13 @@
-//! Descriptions to start from.
+//! Sample network descriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use driver::network::RouterLeg;
+use driver::network::RouterInterface;
 use driver::port::AllowedPair;
 use driver::{
-    Beyond, Direction, GroupId, GroupState, GuestId, NetworkId, NetworkSpec, NetworkState, PortId, PortState, Protocol,
-    Remote, Rule, Subnet,
+    Direction, GroupId, GroupState, GuestId, NetworkId, NetworkSpec, NetworkState, PortId, PortState, Protocol, Remote,
+    RemoteState, Rule, Subnet,
 };
 use ids::uuid::Uuid;
 
@@ -38,20 +38,20 @@ pub fn network(number: u16) -> NetworkState {
         domain: "example.org".into(),
     };
     let ports = [5, 6].map(|last| Arc::new(port(number, last))).into();
-    NetworkState { version: 1, spec: Arc::new(spec), ports, groups: BTreeMap::new(), beyond: Beyond::default() }
+    NetworkState { version: 1, spec: Arc::new(spec), ports, groups: BTreeMap::new(), remote: RemoteState::default() }
 }
 
-/// The network itself, to be changed.
+/// Mutable access to the network's spec.
 pub fn spec(network: &mut NetworkState) -> &mut NetworkSpec {
     Arc::make_mut(&mut network.spec)
 }
 
-/// One of its ports, to be changed.
+/// Mutable access to one of its ports.
 pub fn edit(network: &mut NetworkState, port: usize) -> &mut PortState {
     Arc::make_mut(&mut network.ports[port])
 }
 
-/// Says who is in group `number`.
+/// Sets the members of group `number`.
 pub fn group(network: &mut NetworkState, number: u128, members: &[&str]) -> Remote {
     let id = GroupId::from_uuid(Uuid::from_u128(number));
     let members = members.iter().map(|member| member.parse().unwrap()).collect();
@@ -87,23 +87,26 @@ pub fn port(number: u16, last: u8) -> PortState {
     }
 }
 
-/// Addresses that a port may use, perhaps with another hardware address.
+/// An allowed address pair, optionally with a different MAC address.
 pub fn pair(address: &str, other: Option<u8>) -> AllowedPair {
     AllowedPair { address: address.parse().unwrap(), mac: other.map(other_mac) }
 }
 
-/// A hardware address that no port has.
+/// A MAC address that no port has.
 pub fn other_mac(number: u8) -> String {
     format!("00:00:5e:00:01:{number:02x}")
 }
 
-/// Rules that let everything pass.
+/// Rules that allow all traffic.
 pub fn all() -> Vec<Rule> {
-    let ways = [Direction::Ingress, Direction::Egress];
-    ways.into_iter().flat_map(|way| [false, true].map(|ipv6| rule(way, ipv6, Protocol::Any))).collect()
+    let directions = [Direction::Ingress, Direction::Egress];
+    directions
+        .into_iter()
+        .flat_map(|direction| [false, true].map(|ipv6| rule(direction, ipv6, Protocol::Any)))
+        .collect()
 }
 
-/// A rule for any far end.
+/// A rule for any remote address.
 pub fn rule(direction: Direction, ipv6: bool, protocol: Protocol) -> Rule {
     Rule { direction, ipv6, protocol, remote: Remote::Any }
 }
@@ -115,7 +118,7 @@ pub fn join(network: &mut NetworkState, number: u16, router: &str) {
         .subnets
         .iter()
         .enumerate()
-        .map(|(index, subnet)| RouterLeg {
+        .map(|(index, subnet)| RouterInterface {
             router: router.to_string(),
             address: ipnet::IpNet::new(subnet.gateway.unwrap(), subnet.cidr.prefix_len()).unwrap(),
             mac: format!("fa:16:3e:ff:{number:02x}:{index:02x}"),

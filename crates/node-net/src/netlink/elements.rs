@@ -1,22 +1,22 @@
-//! Changing what sets of rules have: by element, and all at once.
+//! Atomic, per-element updates of nftables sets.
 
 use std::io;
 
 use ipnet::IpNet;
 
-use super::{CREATE, Kernel, Message, attribute, octets, parts};
+use super::{CREATE, Message, NetlinkSocket, attribute, octets, parts};
 
-/// Elements in one message: as many as surely fit into a list of 64 KiB.
-const AT_ONCE: usize = 512;
-/// Of the messages below, in the kernel's part for tables of rules.
+/// Elements per message: few enough to always fit in a 64 KiB list.
+const ELEMENTS_PER_MESSAGE: usize = 512;
+/// The nftables subsystem id, for the messages below.
 const TABLES: u8 = 10;
 const BEGIN: u16 = 16;
 const END: u16 = 17;
 const ADD: u16 = (TABLES as u16) << 8 | 12;
 const DELETE: u16 = (TABLES as u16) << 8 | 14;
-/// Tables for both versions of IP.
+/// The `inet` table family (IPv4 and IPv6).
 const INET: u8 = 1;
-/// Attributes of lists of elements, of elements, and of their keys.
+/// Attributes of element lists, elements and keys.
 const TABLE: u16 = 1;
 const SET: u16 = 2;
 const ELEMENTS: u16 = 3 | NESTED;
@@ -27,15 +27,15 @@ const FLAGS: u16 = 3;
 const NESTED: u16 = 1 << 15;
 const ENDS_RANGE: u32 = 1;
 
-/// An element as the kernel keeps it.
+/// A set element in the kernel's representation.
 pub(crate) struct Element {
     key: Vec<u8>,
-    /// Whether it is the first one behind a range.
+    /// Whether it is the exclusive end of an interval.
     ends_range: bool,
 }
 
 impl Element {
-    /// The parts one behind the other, each filled up to a multiple of 4 bytes.
+    /// Concatenates the parts, each padded to a multiple of 4 bytes.
     pub(crate) fn of(parts: &[&[u8]]) -> Element {
         let mut key = Vec::with_capacity(32);
         for part in parts {
@@ -45,7 +45,7 @@ impl Element {
         Element { key, ends_range: false }
     }
 
-    /// A range of addresses, in a set that has ranges: its beginning and, if there is anything behind it, its end.
+    /// An address range in an interval set: its start and, unless it ends at the highest address, its exclusive end.
     pub(crate) fn range(range: IpNet) -> impl Iterator<Item = Element> {
         let mut end = octets(range.broadcast());
         let last = end.iter().rposition(|byte| *byte != u8::MAX);
@@ -68,7 +68,7 @@ impl Element {
     }
 }
 
-/// Changes of sets of one table.
+/// Changes to the sets of one table.
 pub(crate) struct Change<'a> {
     table: &'a str,
     messages: Vec<Message>,
@@ -79,12 +79,12 @@ impl<'a> Change<'a> {
         Change { table, messages: Vec::new() }
     }
 
-    /// Takes all elements away.
+    /// Removes all elements.
     pub(crate) fn clear(&mut self, set: &str) {
         self.messages.push(self.message(DELETE, 0, set));
     }
 
-    /// Takes elements away that are there.
+    /// Removes existing elements.
     pub(crate) fn delete(&mut self, set: &str, elements: impl IntoIterator<Item = Element>) {
         self.list(DELETE, 0, set, elements);
     }
@@ -103,14 +103,14 @@ impl<'a> Change<'a> {
         let mut elements = elements.into_iter().peekable();
         while elements.peek().is_some() {
             let mut list = Vec::new();
-            elements.by_ref().take(AT_ONCE).for_each(|element| element.append_to(&mut list));
+            elements.by_ref().take(ELEMENTS_PER_MESSAGE).for_each(|element| element.append_to(&mut list));
             self.messages.push(self.message(kind, flags, set).with(ELEMENTS, &list));
         }
     }
 
-    /// Has the kernel do it, in the namespace of this thread: all or nothing, unless it is too much for one transfer.
+    /// Applies the changes in this thread's namespace: atomically, unless they exceed one write.
     pub(crate) fn apply(self) -> io::Result<()> {
-        let mut kernel = Kernel::filter()?;
+        let mut kernel = NetlinkSocket::filter()?;
         let edge = |kind| Message::new(kind, 0, &[0, 0, 0, TABLES]);
         for mut part in parts(self.messages) {
             part.insert(0, edge(BEGIN));

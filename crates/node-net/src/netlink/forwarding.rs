@@ -1,4 +1,4 @@
-//! Entries of forwarding tables: where frames for a hardware address go.
+//! FDB entries: where frames for a MAC address are sent.
 
 use std::net::SocketAddr;
 
@@ -8,32 +8,32 @@ use crate::names::Mac;
 const ADD: u16 = 28;
 const DELETE: u16 = 29;
 const ADDRESS: u16 = 1;
-const HARDWARE_ADDRESS: u16 = 2;
+const MAC_ADDRESS: u16 = 2;
 const PORT: u16 = 6;
-/// Whose table it is: the device's own, or that of the bridge which it is on.
+/// Which FDB: the device's own, or its bridge's.
 const OWN: u8 = 2;
 const BRIDGE: u8 = 4;
-/// States: an entry that never ends, and one that only does not end by itself.
+/// Entry states: permanent, and static (does not age out).
 const PERMANENT: u16 = 0x40 | 0x80;
 const STATIC: u16 = 0x40 | 0x02;
 
-/// What is to be done about an entry.
+/// The operation on an entry.
 #[derive(Clone, Copy)]
 pub(crate) enum Verb {
-    /// To be there beside others for the same hardware address.
+    /// Add it next to other entries for the same MAC address.
     Append,
-    /// To be there in place of others.
+    /// Replace the other entries.
     Replace,
     Delete,
 }
 
-/// A device that leads to other nodes sends frames for `mac` to `at`.
-pub(crate) fn leads(verb: Verb, device: u32, mac: Mac, at: SocketAddr) -> Message {
+/// A VXLAN device's entry: sends frames for `mac` to the endpoint `at`.
+pub(crate) fn vxlan_entry(verb: Verb, device: u32, mac: Mac, at: SocketAddr) -> Message {
     entry(verb, device, (PERMANENT, OWN), mac).with(ADDRESS, &octets(at.ip())).with(PORT, &at.port().to_be_bytes())
 }
 
-/// A bridge sends frames for `mac` by this one of its devices.
-pub(crate) fn is_behind(verb: Verb, device: u32, mac: Mac) -> Message {
+/// A bridge's entry: sends frames for `mac` through this device.
+pub(crate) fn bridge_entry(verb: Verb, device: u32, mac: Mac) -> Message {
     entry(verb, device, (STATIC, BRIDGE), mac)
 }
 
@@ -48,5 +48,5 @@ fn entry(verb: Verb, device: u32, (state, table): (u16, u8), mac: Mac) -> Messag
     fixed[4..8].copy_from_slice(&device.to_ne_bytes());
     fixed[8..10].copy_from_slice(&state.to_ne_bytes());
     fixed[10] = table;
-    Message::new(kind, flags, &fixed).with(HARDWARE_ADDRESS, &mac.0)
+    Message::new(kind, flags, &fixed).with(MAC_ADDRESS, &mac.0)
 }

@@ -1,4 +1,4 @@
-//! Routes that this agent wrote, as `ip` marks them with `proto static`.
+//! Routes written by this agent, marked `proto static` as `ip` does.
 
 use std::net::IpAddr;
 
@@ -12,24 +12,24 @@ const DESTINATION: u16 = 1;
 const DEVICE: u16 = 4;
 const GATEWAY: u16 = 5;
 const TABLE: u16 = 15;
-/// Who wrote it.
+/// The route's protocol (origin).
 const STATIC: u8 = 4;
-/// How far away it leads. To delete one, that need not be known.
-const ANYWHERE: u8 = 0;
-const ON_LINK: u8 = 253;
-const NOT_SAID: u8 = 255;
-const LEADS: u8 = 1;
+/// Route scopes. A deletion need not specify one.
+const SCOPE_UNIVERSE: u8 = 0;
+const SCOPE_LINK: u8 = 253;
+const SCOPE_NOWHERE: u8 = 255;
+const UNICAST: u8 = 1;
 const UNREACHABLE: u8 = 7;
-/// The next hop is a neighbour, whatever addresses the device has.
+/// The `onlink` flag: the next hop is a neighbour regardless of the device's addresses.
 const NEIGHBOUR: u32 = 4;
 
-/// A route to `to` by a device and perhaps a neighbour there; without, whoever sends there is told that nobody is.
+/// A route to `to` through a device and an optional next hop. Without a device, an `unreachable` route.
 pub(crate) fn replace(table: u32, to: IpNet, by: Option<(u32, Option<IpAddr>)>) -> Message {
     let neighbour = by.and_then(|(_, neighbour)| neighbour);
     let on_link = by.is_some() && neighbour.is_none() && matches!(to, IpNet::V4(_));
-    let fixed = Fixed {
-        distance: if on_link { ON_LINK } else { ANYWHERE },
-        kind: if by.is_some() { LEADS } else { UNREACHABLE },
+    let fixed = RouteHeader {
+        scope: if on_link { SCOPE_LINK } else { SCOPE_UNIVERSE },
+        kind: if by.is_some() { UNICAST } else { UNREACHABLE },
         flags: if neighbour.is_some() { NEIGHBOUR } else { 0 },
     };
     let mut message = route(ADD, CREATE | REPLACE, table, to, fixed);
@@ -42,22 +42,22 @@ pub(crate) fn replace(table: u32, to: IpNet, by: Option<(u32, Option<IpAddr>)>) 
     }
 }
 
-/// The end of the route to `to`, whatever it is.
+/// Deletes the route to `to`, of any type.
 pub(crate) fn delete(table: u32, to: IpNet) -> Message {
-    route(DELETE, 0, table, to, Fixed { distance: NOT_SAID, kind: 0, flags: 0 })
+    route(DELETE, 0, table, to, RouteHeader { scope: SCOPE_NOWHERE, kind: 0, flags: 0 })
 }
 
-struct Fixed {
-    distance: u8,
+struct RouteHeader {
+    scope: u8,
     kind: u8,
     flags: u32,
 }
 
-fn route(verb: u16, flags: u16, table: u32, to: IpNet, fixed: Fixed) -> Message {
+fn route(verb: u16, flags: u16, table: u32, to: IpNet, fixed: RouteHeader) -> Message {
     let family = if matches!(to, IpNet::V4(_)) { libc::AF_INET } else { libc::AF_INET6 };
     let family = u8::try_from(family).expect("a family is a small number");
-    let Fixed { distance, kind, flags: more } = fixed;
+    let RouteHeader { scope, kind, flags: more } = fixed;
     let [a, b, c, d] = more.to_ne_bytes();
-    let fixed = [family, to.prefix_len(), 0, 0, 0, STATIC, distance, kind, a, b, c, d];
+    let fixed = [family, to.prefix_len(), 0, 0, 0, STATIC, scope, kind, a, b, c, d];
     Message::new(verb, flags, &fixed).with(DESTINATION, &octets(to.network())).with(TABLE, &table.to_ne_bytes())
 }

@@ -1,4 +1,4 @@
-//! The taps of ports: made when a guest starts, and kept while it runs.
+//! Port taps: created when a guest starts, and retained while it runs.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -10,15 +10,15 @@ use super::NodeNet;
 use crate::error::NetError;
 use crate::plan::{Plan, PlannedPort};
 use crate::tools::{self, Link};
-use crate::{devices, names, space, sys};
+use crate::{devices, names, netns, sys};
 
-/// How often a tap is tried that another process still has open: one that is just ending lets go within this.
+/// Retries for a tap that another process still has open. An exiting process releases it within this time.
 const TAP_TRIES: u32 = 20;
 const TAP_PAUSE: Duration = Duration::from_millis(25);
 
 impl NodeNet {
-    /// Opens the tap of a port for the one process that runs its guest, and makes it if it is not there. The network
-    /// has been ensured with the port. The tap has a virtio header in front of each frame (`vnet_hdr`).
+    /// Opens a port's tap for the single process that runs its guest, creating it if needed. The network must have been
+    /// ensured with the port. Each frame on the tap has a virtio header (`vnet_hdr`).
     pub fn plug(&self, id: NetworkId, port: PortId) -> Result<OwnedFd, NetError> {
         self.on_port(id, port, |namespace, planned, mtu| {
             let tap = open_tap(namespace, &planned.tap, port)?;
@@ -27,7 +27,8 @@ impl NodeNet {
         })
     }
 
-    /// The same for a guest that is still on another node: the tap leads nowhere until the network is ensured with the port.
+    /// Like `plug`, for a guest that is still on another node: the tap stays disconnected until the network is ensured
+    /// with the port.
     pub fn stand_by(&self, id: NetworkId, port: PortId) -> Result<OwnedFd, NetError> {
         let network = self.networks.of(&id);
         let _one_at_a_time = network.lock();
@@ -37,8 +38,8 @@ impl NodeNet {
         Ok(tap)
     }
 
-    /// Stands a pair of devices where the port's tap would be: its other end is `eth0` in the namespace `guest`, with
-    /// the port's hardware address.
+    /// Creates a veth pair in place of the port's tap. Its peer is `eth0` in the namespace `guest`, with the port's MAC
+    /// address.
     #[cfg(any(test, feature = "lab"))]
     pub(crate) fn plug_veth(&self, id: NetworkId, port: PortId, guest: &str) -> Result<(), NetError> {
         self.on_port(id, port, |namespace, planned, mtu| {
@@ -54,7 +55,7 @@ impl NodeNet {
         &self,
         id: NetworkId,
         port: PortId,
-        act: impl FnOnce(&str, &PlannedPort<'_>, u16) -> Result<T, NetError>,
+        action: impl FnOnce(&str, &PlannedPort<'_>, u16) -> Result<T, NetError>,
     ) -> Result<T, NetError> {
         let unknown = || NetError::UnknownPort { network: id, port };
         let network = self.networks.of(&id);
@@ -62,7 +63,7 @@ impl NodeNet {
         let state = network.state.as_ref().ok_or_else(unknown)?;
         let plan = Plan::of(state, &network.numbers)?;
         let planned = plan.ports.iter().find(|planned| planned.state.id == port).ok_or_else(unknown)?;
-        act(&self.tag.network(id), planned, plan.device_mtu())
+        action(&self.tag.network(id), planned, plan.device_mtu())
     }
 
     fn enslave(&self, namespace: &str, port: &PlannedPort<'_>, mtu: u16) -> Result<(), NetError> {
@@ -70,13 +71,13 @@ impl NodeNet {
         tools::ip_batch(Some(namespace), line.as_slice())
     }
 
-    /// Removes the tap of a port; nothing to do if there is none. A process that has it open reads nothing any more.
+    /// Removes a port's tap, if any. A process that has it open receives no more frames.
     pub fn unplug(&self, id: NetworkId, port: PortId) -> Result<(), NetError> {
         let network = self.networks.of(&id);
         let _one_at_a_time = network.lock();
         let namespace = self.tag.network(id);
         let tap = names::tap(port);
-        if !space::path(&namespace).exists() || tools::link(Some(&namespace), &tap)?.is_none() {
+        if !netns::path(&namespace).exists() || tools::link(Some(&namespace), &tap)?.is_none() {
             return Ok(());
         }
         tools::ip_batch(Some(&namespace), &[format!("link delete dev {tap}")])
@@ -95,7 +96,7 @@ fn open_tap(namespace: &str, tap: &str, port: PortId) -> Result<OwnedFd, NetErro
             std::thread::sleep(TAP_PAUSE);
         }
     };
-    sys::in_namespace(&space::path(namespace), open).map_err(|source| {
+    sys::in_namespace(&netns::path(namespace), open).map_err(|source| {
         if source.kind() == io::ErrorKind::ResourceBusy {
             NetError::Busy { port, tap: tap.to_owned() }
         } else {

@@ -1,8 +1,8 @@
-//! The way of a router's packets to its other nodes: a VXLAN device in its namespace, with a number of the router's own.
+//! A router's overlay to its other nodes: a VXLAN device in its namespace, with the router's own VNI.
 //!
-//! Both ends route, so a node needs nothing of the networks that only others have. The nodes of a router have seats, and
-//! the hardware and IP addresses of this device follow from them: nobody has to ask or tell who is where. As in networks, the
-//! host lets in only the router's own nodes, each with its own hardware address.
+//! Both ends route, so a node needs no state for networks that only other nodes have. Each node of a router has an
+//! index, from which this device's MAC and IP addresses derive, so no address resolution is needed. As with networks,
+//! the host accepts only the router's own nodes, each with its own MAC address.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,56 +10,61 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use super::{Agent, Router};
 use crate::error::NetError;
 use crate::guard;
-use crate::names::{Mac, ROUTER_OVERLAY as DEVICE, seat_mac};
+use crate::names::{Mac, ROUTER_OVERLAY as DEVICE, router_node_mac};
 use crate::overlay;
-use crate::sys::speaks_ipv6;
+use crate::sys::has_ipv6;
 use crate::tools::{self, Vxlan};
 
-/// The addresses under which nodes of a router reach each other over IPv4: the first of them, and the length of its prefix.
+/// The IPv4 range on which a router's nodes reach each other: first address and prefix length.
 pub(super) const LINKS: (Ipv4Addr, u8) = (Ipv4Addr::new(169, 254, 128, 0), 17);
-/// The highest seat that has such an address.
-const LAST_SEAT: u16 = 0x7fff;
+/// The highest node index that has such an address.
+const MAX_NODE_INDEX: u16 = 0x7fff;
 
 /// Another node of a router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
-    pub(super) seat: u16,
+    pub(super) node_index: u16,
     at: SocketAddr,
     pub(super) mac: Mac,
 }
 
-/// The address of a seat that others send to.
-pub(super) fn link_address(seat: u16, ipv6: bool) -> IpAddr {
+/// The next-hop address of a node index.
+pub(super) fn link_address(node_index: u16, ipv6: bool) -> IpAddr {
     if ipv6 {
-        return Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa, seat).into();
+        return Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa, node_index).into();
     }
-    Ipv4Addr::from_bits(LINKS.0.to_bits() | u32::from(seat)).into()
+    Ipv4Addr::from_bits(LINKS.0.to_bits() | u32::from(node_index)).into()
 }
 
-/// The other nodes that can be reached.
+/// The other nodes that are reachable.
 pub(super) fn peers(router: &Router<'_>) -> Vec<Peer> {
     let Some(own) = router.underlay.own else { return Vec::new() };
-    let others = router.state.others.iter().filter(|(seat, _)| **seat <= LAST_SEAT);
-    let peer = |(seat, node): (&u16, &String)| {
-        let at = router.underlay.peers.get(node).map(|peer| peer.frames).filter(|at| at.is_ipv4() == own.is_ipv4())?;
-        Some(Peer { seat: *seat, at, mac: seat_mac(&router.state.id, DEVICE, *seat) })
+    let others = router.state.peers.iter().filter(|(node_index, _)| **node_index <= MAX_NODE_INDEX);
+    let peer = |(node_index, node): (&u16, &String)| {
+        let at = router
+            .underlay
+            .peers
+            .get(node)
+            .map(|peer| peer.vxlan_endpoint)
+            .filter(|at| at.is_ipv4() == own.is_ipv4())?;
+        Some(Peer { node_index: *node_index, at, mac: router_node_mac(&router.state.id, DEVICE, *node_index) })
     };
     others.filter_map(peer).collect()
 }
 
-/// The device and its hardware address, if this node can have it.
+/// The device and its MAC address, if this node can have one.
 fn wanted(router: &Router<'_>) -> Option<(Vxlan, Mac)> {
-    let seat = router.state.seat.filter(|seat| *seat <= LAST_SEAT)?;
+    let node_index = router.state.node_index.filter(|node_index| *node_index <= MAX_NODE_INDEX)?;
     let (id, own) = router.state.segment.zip(router.underlay.own)?;
-    Some((Vxlan::at(own, id), seat_mac(&router.state.id, DEVICE, seat)))
+    Some((Vxlan::at(own, id), router_node_mac(&router.state.id, DEVICE, node_index)))
 }
 
-/// Whether there is a way to other nodes.
-pub(super) fn leads(router: &Router<'_>) -> bool {
+/// Whether the router has an overlay to other nodes.
+pub(super) fn has_overlay(router: &Router<'_>) -> bool {
     wanted(router).is_some()
 }
 
-/// Makes the device and tells it of the other nodes, or removes it.
+/// Creates the device and programs its peers, or removes it.
 pub(super) fn ensure(agent: &Agent<'_>, router: &Router<'_>, peers: &[Peer]) -> Result<(), NetError> {
     let (namespace, wanted) = (router.namespace, wanted(router));
     let existing = router.links.get(DEVICE);
@@ -72,30 +77,30 @@ pub(super) fn ensure(agent: &Agent<'_>, router: &Router<'_>, peers: &[Peer]) -> 
         tools::ip_batch(Some(namespace), &[format!("link delete dev {DEVICE}")])?;
         close(agent, link.vxlan.as_ref())?;
     }
-    let at = guard::taken_at(agent.tag, router.underlay);
+    let at = guard::vxlan_endpoint(agent.tag, router.underlay);
     let Some(((vxlan, mac), at)) = wanted.zip(at) else { return Ok(()) };
     let mtu = router.mtu();
     if !fits {
         overlay::create(namespace, DEVICE, mtu, &vxlan)?;
     }
     if !existing.is_some_and(|link| fits && link.up && link.mtu == u32::from(mtu)) {
-        // A kernel that has no address of its own takes no next hop of IPv4 for a neighbour.
+        // Without any local address, the kernel rejects an IPv4 on-link next hop.
         let lines = ["link set dev lo up".to_owned(), format!("link set dev {DEVICE} address {mac} mtu {mtu} up")];
         tools::ip_batch(Some(namespace), &lines)?;
     }
-    // The host lets others in before they are sent anything, so that their answers pass.
+    // The host accepts a peer's traffic before sending to it, so that replies pass.
     agent.guard.allow(agent.tag, at, vxlan.id, peers.iter().map(|peer| (peer.at.ip(), Some(peer.mac))))?;
-    tell(namespace, vxlan.port, peers)
+    program_peers(namespace, vxlan.port, peers)
 }
 
-/// Lets nobody in any more who sends to a device that is gone.
+/// Stops accepting traffic for a deleted device.
 pub(super) fn close(agent: &Agent<'_>, vxlan: Option<&Vxlan>) -> Result<(), NetError> {
     let Some(vxlan) = vxlan else { return Ok(()) };
     agent.guard.close(agent.tag, vxlan.local.is_ipv6(), vxlan.id)
 }
 
-/// Where each hardware address is, and which one goes with each address.
-fn tell(namespace: &str, port: u16, peers: &[Peer]) -> Result<(), NetError> {
+/// Programs the FDB and neighbour entries of the peers.
+fn program_peers(namespace: &str, port: u16, peers: &[Peer]) -> Result<(), NetError> {
     let wanted: BTreeSet<(Mac, SocketAddr)> = peers.iter().map(|peer| (peer.mac, peer.at)).collect();
     let found: BTreeSet<(Mac, SocketAddr)> = tools::forwarding(namespace, DEVICE, port)?.into_iter().collect();
     let entry = |(mac, at): &(Mac, SocketAddr)| format!("{mac} dev {DEVICE} dst {} port {} self", at.ip(), at.port());
@@ -103,14 +108,14 @@ fn tell(namespace: &str, port: u16, peers: &[Peer]) -> Result<(), NetError> {
     let new = wanted.difference(&found).map(|it| format!("fdb replace {} permanent", entry(it)));
     tools::bridge_batch(namespace, &gone.chain(new).collect::<Vec<_>>())?;
 
-    let ipv6 = speaks_ipv6();
-    let both = peers.iter().flat_map(|peer| [false, true].map(|v6| (link_address(peer.seat, v6), peer.mac)));
+    let ipv6 = has_ipv6();
+    let both = peers.iter().flat_map(|peer| [false, true].map(|v6| (link_address(peer.node_index, v6), peer.mac)));
     let wanted: BTreeSet<(IpAddr, Mac)> = both.filter(|(address, _)| ipv6 || address.is_ipv4()).collect();
     let found = tools::neighbours(namespace, DEVICE)?;
     let found: BTreeSet<(IpAddr, Mac)> =
         found.iter().filter_map(|it| Some((it.dst, Mac::any(it.mac.as_deref()?)?))).collect();
-    let kept = |address: &IpAddr| wanted.iter().any(|(other, _)| other == address);
-    let gone = found.iter().filter(|(address, _)| !kept(address));
+    let is_wanted = |address: &IpAddr| wanted.iter().any(|(other, _)| other == address);
+    let gone = found.iter().filter(|(address, _)| !is_wanted(address));
     let gone = gone.map(|(address, _)| format!("neighbour delete {address} dev {DEVICE}"));
     let new = wanted.difference(&found);
     let new = new.map(|(address, mac)| format!("neighbour replace {address} lladdr {mac} dev {DEVICE} nud permanent"));

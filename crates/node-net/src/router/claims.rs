@@ -1,7 +1,7 @@
-//! No node of a router speaks for the ports of another one.
+//! Anti-spoofing between a router's nodes: no node may send from the address of another node's port.
 //!
-//! A node may send whatever its own guests say, and the anchor what comes from outside. Only the address of a port that this
-//! node was told of has to come from where the port is. The rules are always the same; what they compare with is in sets.
+//! A node may forward any traffic of its own guests, and the gateway node any external traffic. Only the address of a
+//! known port must come from that port's node. The rules are fixed; the data that they match is in sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use crate::error::NetError;
 use crate::names::{Mac, ROUTER_OVERLAY};
 use crate::netlink::elements::{Change, Element};
 use crate::netlink::octets;
-use crate::space;
+use crate::netns;
 use crate::sys::in_namespace;
 
 const TABLE: &str = "claims";
@@ -22,10 +22,10 @@ const SETS: [&str; 4] = ["placed_ip", "held_ip", "placed_ip6", "held_ip6"];
 /// An element of the sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Claim {
-    /// The address is that of a port on another node.
-    Placed(IpAddr),
-    /// It may come from this hardware address, which that node has in the router.
-    Held(IpAddr, Mac),
+    /// The address belongs to a port on another node.
+    Remote(IpAddr),
+    /// The address may come from this MAC address, which that node has in the router.
+    AllowedFrom(IpAddr, Mac),
 }
 
 /// All elements of the sets.
@@ -34,22 +34,22 @@ pub(super) type Claims = BTreeSet<Claim>;
 impl Claim {
     fn set(&self) -> &'static str {
         match self {
-            Claim::Placed(IpAddr::V4(_)) => "placed_ip",
-            Claim::Placed(IpAddr::V6(_)) => "placed_ip6",
-            Claim::Held(IpAddr::V4(_), _) => "held_ip",
-            Claim::Held(IpAddr::V6(_), _) => "held_ip6",
+            Claim::Remote(IpAddr::V4(_)) => "placed_ip",
+            Claim::Remote(IpAddr::V6(_)) => "placed_ip6",
+            Claim::AllowedFrom(IpAddr::V4(_), _) => "held_ip",
+            Claim::AllowedFrom(IpAddr::V6(_), _) => "held_ip6",
         }
     }
 
     fn element(&self) -> Element {
         match self {
-            Claim::Placed(address) => Element::of(&[&octets(*address)]),
-            Claim::Held(address, mac) => Element::of(&[&octets(*address), &mac.0]),
+            Claim::Remote(address) => Element::of(&[&octets(*address)]),
+            Claim::AllowedFrom(address, mac) => Element::of(&[&octets(*address), &mac.0]),
         }
     }
 }
 
-/// The rules that compare sender and address of what other nodes send, if there are any.
+/// The rules that match the sending node against the source address. Empty without peers.
 pub(super) fn table(peers: &[Peer]) -> Table {
     let mut text = String::new();
     if !peers.is_empty() {
@@ -71,28 +71,28 @@ pub(super) fn table(peers: &[Peer]) -> Table {
     Table { name: format!("inet {TABLE}"), text, answers, translates }
 }
 
-/// What the sets have to have.
+/// The desired contents of the sets.
 pub(super) fn all(router: &Router<'_>, peers: &[Peer]) -> Claims {
-    let macs: BTreeMap<u16, Mac> = peers.iter().map(|peer| (peer.seat, peer.mac)).collect();
-    let nodes = router.state.others.iter().filter_map(|(seat, node)| Some((&**node, *macs.get(seat)?)));
+    let macs: BTreeMap<u16, Mac> = peers.iter().map(|peer| (peer.node_index, peer.mac)).collect();
+    let nodes = router.state.peers.iter().filter_map(|(node_index, node)| Some((&**node, *macs.get(node_index)?)));
     let nodes: BTreeMap<&str, Mac> = nodes.collect();
     let mut claims = Vec::new();
-    for place in router.places {
-        let Some(mac) = nodes.get(&*place.node) else { continue };
-        claims.extend(place.addresses.iter().flat_map(|at| [Claim::Placed(*at), Claim::Held(*at, *mac)]));
+    for location in router.locations {
+        let Some(mac) = nodes.get(&*location.node) else { continue };
+        claims.extend(location.addresses.iter().flat_map(|at| [Claim::Remote(*at), Claim::AllowedFrom(*at, *mac)]));
     }
     claims.into_iter().collect()
 }
 
-/// Fills the sets anew.
+/// Clears and refills the sets.
 pub(super) fn fill(namespace: &str, wanted: &Claims) -> Result<(), NetError> {
     let mut change = Change::of(TABLE);
     SETS.iter().for_each(|set| change.clear(set));
     apply(namespace, change, &Claims::new(), wanted)
 }
 
-/// Turns what the sets had into what is wanted.
-pub(super) fn follow(namespace: &str, had: &Claims, wanted: &Claims) -> Result<(), NetError> {
+/// Updates the sets from `had` to `wanted`.
+pub(super) fn update(namespace: &str, had: &Claims, wanted: &Claims) -> Result<(), NetError> {
     if had == wanted { Ok(()) } else { apply(namespace, Change::of(TABLE), had, wanted) }
 }
 
@@ -102,6 +102,6 @@ fn apply(namespace: &str, mut change: Change<'_>, had: &Claims, wanted: &Claims)
         change.delete(set, had.difference(wanted).filter_map(element));
         change.add(set, wanted.difference(had).filter_map(element));
     }
-    in_namespace(&space::path(namespace), || change.apply())
-        .map_err(NetError::io(format!("change whose addresses pass {namespace}")))
+    in_namespace(&netns::path(namespace), || change.apply())
+        .map_err(NetError::io(format!("update the anti-spoofing sets of {namespace}")))
 }

@@ -1,7 +1,8 @@
-//! A router's way outside: a device of its own on the host's bridge for the physical network.
+//! A router's uplink: its own device on the host's bridge for the physical network.
 //!
-//! Nothing of that bridge changes by it. Every node that has the physical network sends by its own device; one of them, the
-//! anchor, answers there for the router. A node without it sends by the anchor.
+//! The bridge itself is not changed. Every node with the physical network sends through its own device. One of them,
+//! the gateway node, answers there for the router's address. A node without the physical network sends through the
+//! gateway node.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -12,29 +13,29 @@ use ipnet::IpNet;
 
 use super::across::Peer;
 use super::tables::Table;
-use super::{Agent, Known, Router};
+use super::{Agent, Router, RouterRecord};
 use crate::error::NetError;
-use crate::names::{Mac, ROUTER_WAY_OUT as DEVICE, seat_mac};
-use crate::sys::{frame_socket, in_namespace, speaks_ipv6};
-use crate::{advert, devices, host, space, tools};
+use crate::names::{Mac, ROUTER_UPLINK as DEVICE, router_node_mac};
+use crate::sys::{frame_socket, has_ipv6, in_namespace};
+use crate::{advert, devices, host, netns, tools};
 
-/// The end of the pair that carries a VLAN's device, where there is one.
+/// The veth end that carries the VLAN device, if there is one.
 const TRUNK: &str = "trunk";
 
-/// A router's way outside, as this node has it.
-pub(super) struct Outside<'a> {
+/// A router's uplink on this node.
+pub(super) struct Uplink<'a> {
     pub(super) gateway: &'a Gateway,
-    pub(super) seat: Option<u16>,
-    /// The seats that are reached from here.
+    pub(super) node_index: Option<u16>,
+    /// The node indices reachable from this node.
     pub(super) others: Vec<u16>,
     /// Whether this node has the physical network.
     pub(super) is_direct: bool,
 }
 
-impl Outside<'_> {
-    /// Whether this node answers for the router.
-    pub(super) fn is_anchor(&self) -> bool {
-        self.is_direct && self.seat.is_some() && self.gateway.anchor == self.seat
+impl Uplink<'_> {
+    /// Whether this node is the router's gateway node.
+    pub(super) fn is_gateway_node(&self) -> bool {
+        self.is_direct && self.node_index.is_some() && self.gateway.gateway_node == self.node_index
     }
 
     /// Whether an address is on the physical network.
@@ -43,23 +44,28 @@ impl Outside<'_> {
     }
 }
 
-/// Makes the device, or removes it. True: this node has the physical network, and the device is there.
+/// Creates or removes the device. Returns true if this node has the physical network and the device exists.
 pub(super) fn ensure(agent: &Agent<'_>, router: &Router<'_>) -> Result<bool, NetError> {
     let gateway = router.state.gateway.as_ref();
     let is_direct = gateway.map(|gateway| ensure_device(agent, router, gateway)).transpose()?.unwrap_or(false);
     if !is_direct && [DEVICE, TRUNK].iter().any(|device| router.links.contains_key(*device)) {
-        host::remove(&agent.tag.way_out(&router.state.id))?;
+        host::remove(&agent.tag.uplink(&router.state.id))?;
     }
     Ok(is_direct)
 }
 
-/// The way outside, if there is one. `is_direct`: whether this node has the physical network.
-pub(super) fn as_here<'a>(router: &Router<'a>, peers: &[Peer], is_direct: bool) -> Option<Outside<'a>> {
-    let others = peers.iter().map(|peer| peer.seat).collect();
-    router.state.gateway.as_ref().map(|gateway| Outside { gateway, seat: router.state.seat, others, is_direct })
+/// The uplink, if the router has one. `is_direct`: whether this node has the physical network.
+pub(super) fn local_uplink<'a>(router: &Router<'a>, peers: &[Peer], is_direct: bool) -> Option<Uplink<'a>> {
+    let others = peers.iter().map(|peer| peer.node_index).collect();
+    router.state.gateway.as_ref().map(|gateway| Uplink {
+        gateway,
+        node_index: router.state.node_index,
+        others,
+        is_direct,
+    })
 }
 
-/// True: this node has the physical network, and the device is there.
+/// Returns true if this node has the physical network and the device exists.
 fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> Result<bool, NetError> {
     let (namespace, id) = (router.namespace, &router.state.id);
     let Some(name) = &gateway.bridge else { return Ok(false) };
@@ -67,18 +73,18 @@ fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> R
         tracing::warn!(
             router = id,
             bridge = name,
-            "this host has no such bridge: the router goes outside by other nodes"
+            "bridge not found on this host: the router sends external traffic through other nodes"
         );
         return Ok(false);
     };
-    let end = agent.tag.way_out(id);
+    let end = agent.tag.uplink(id);
     let inner = router.links.get(DEVICE).filter(|link| link.vlan == gateway.vlan);
     let mut outer = tools::link(None, &end)?;
     let mtu = u32::from(gateway.mtu).min(bridge.mtu);
     if outer.is_none() || inner.is_none() {
-        // The other end, and a VLAN's device on it, go with the first one.
+        // Deleting one end also deletes its peer and any VLAN device on it.
         let mut lines: Vec<String> = outer.take().map(|_| format!("link delete dev {end}")).into_iter().collect();
-        // With the bridge's own hardware address and MTU it changes neither: a bridge takes the lowest of its ports'.
+        // Use the bridge's own MAC address and MTU so that neither changes: a bridge adopts the lowest of its ports.
         lines.push(format!(
             "link add name {end} address {} mtu {} type veth peer name {} address {} mtu {mtu} netns {namespace}",
             bridge.mac,
@@ -88,13 +94,13 @@ fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> R
         ));
         tools::ip_batch(None, &lines)?;
         if let Some(vlan) = gateway.vlan {
-            let made = format!("link add link {TRUNK} name {DEVICE} type vlan id {vlan}");
-            tools::ip_batch(Some(namespace), &[made, format!("link set dev {TRUNK} up")])?;
+            let create = format!("link add link {TRUNK} name {DEVICE} type vlan id {vlan}");
+            tools::ip_batch(Some(namespace), &[create, format!("link set dev {TRUNK} up")])?;
         }
     }
     let is_on = |link: &tools::Link| link.up && link.mtu == bridge.mtu && link.master.as_ref() == Some(name);
     if !outer.as_ref().is_some_and(is_on) {
-        let silent = speaks_ipv6().then(|| format!("link set dev {end} addrgenmode none"));
+        let silent = has_ipv6().then(|| format!("link set dev {end} addrgenmode none"));
         let (mac, mtu) = (&bridge.mac, bridge.mtu);
         let joined = format!("link set dev {end} alias {id} address {mac} mtu {mtu} master {name} up");
         tools::ip_batch(None, &silent.into_iter().chain([joined]).collect::<Vec<_>>())?;
@@ -105,17 +111,17 @@ fn ensure_device(agent: &Agent<'_>, router: &Router<'_>, gateway: &Gateway) -> R
     Ok(true)
 }
 
-/// The device's hardware address: one of each node's own, the anchor's too. Were it to go with the anchor's part, the switches
-/// would take floating addresses along, which a node answers for even while its agent is away.
+/// The device's MAC address, unique per node, including the gateway node. If it followed the gateway role, switches
+/// would also redirect floating IPs, which a node serves even while its agent is down.
 fn own_mac(router: &Router<'_>) -> Mac {
-    match (router.state.seat, router.underlay.own) {
-        // More nodes have the router than there are seats. Where it takes frames tells such a node from others.
-        (None, Some(own)) => seat_mac(&format!("{} {own}", router.state.id), DEVICE, 0),
-        (seat, _) => seat_mac(&router.state.id, DEVICE, seat.unwrap_or_default()),
+    match (router.state.node_index, router.underlay.own) {
+        // The router has more nodes than node indices. The VXLAN endpoint distinguishes such a node.
+        (None, Some(own)) => router_node_mac(&format!("{} {own}", router.state.id), DEVICE, 0),
+        (node_index, _) => router_node_mac(&router.state.id, DEVICE, node_index.unwrap_or_default()),
     }
 }
 
-/// Gives the device the hardware address that it has to have; an earlier release gave the anchor another.
+/// Sets the device's MAC address. An earlier release gave the gateway node a different one.
 pub(super) fn ensure_mac(router: &Router<'_>) -> Result<(), NetError> {
     let mac = own_mac(router);
     let found = tools::link(Some(router.namespace), DEVICE)?;
@@ -124,8 +130,8 @@ pub(super) fn ensure_mac(router: &Router<'_>) -> Result<(), NetError> {
     tools::ip_batch(Some(router.namespace), line.as_slice())
 }
 
-/// Questions for neighbours outside name no address of inside as who asks. Without an address there, they name none.
-pub(super) fn questions(outside: Option<&Outside<'_>>) -> Table {
+/// Keeps internal addresses out of external ARP requests: without an external address, the sender IP is 0.0.0.0.
+pub(super) fn arp_table(outside: Option<&Uplink<'_>>) -> Table {
     let addresses = outside.iter().flat_map(|outside| &outside.gateway.addresses);
     let ranges = addresses.filter(|address| matches!(address, IpNet::V4(_))).map(|address| address.trunc().to_string());
     let ranges: BTreeSet<String> = ranges.collect();
@@ -144,30 +150,30 @@ pub(super) fn questions(outside: Option<&Outside<'_>>) -> Table {
     Table { name: "arp outside".into(), text, answers, translates }
 }
 
-/// An address that the device always has and nobody can ask for: with its last one the kernel would take its routes away.
-const LAST: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+/// An unreachable address that the device always has: the kernel would delete its routes along with its last address.
+const PLACEHOLDER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
-/// Has the device answer for exactly these addresses. If `fresh`, neighbours are told of those that this process has not
-/// announced: a new process cannot know whether the last one still did, and repeating it does no harm.
-pub(super) fn answer(
+/// Sets the device's addresses to exactly these. If `fresh`, announces to neighbours those that this process has not
+/// yet announced: a new process cannot know whether its predecessor did, and repeating is harmless.
+pub(super) fn set_addresses(
     agent: &Agent<'_>,
     namespace: &str,
-    known: &mut Known,
+    known: &mut RouterRecord,
     addresses: &BTreeSet<IpAddr>,
     fresh: bool,
 ) -> Result<(), NetError> {
     let Some(device) = tools::link(Some(namespace), DEVICE)? else { return Ok(()) };
     let whole = |address: &IpAddr| (*address, IpNet::from(*address).max_prefix_len());
-    let lines = devices::addresses(DEVICE, &device.addresses, addresses.iter().chain([&LAST]).map(whole));
+    let lines = devices::addresses(DEVICE, &device.addresses, addresses.iter().chain([&PLACEHOLDER]).map(whole));
     tools::ip_batch(Some(namespace), &lines)?;
     let Some(mac) = Mac::any(&device.mac).filter(|_| fresh) else { return Ok(()) };
-    // Those that the device did not have are new, whatever was announced of an earlier one.
+    // Addresses that the device did not have are new, even if they were announced for an earlier device.
     known.announced.retain(|(address, _)| device.addresses.contains(&whole(address)));
     let all: BTreeSet<(IpAddr, Mac)> = addresses.iter().map(|address| (*address, mac)).collect();
     let new: Vec<Vec<u8>> =
-        all.difference(&known.announced).map(|(address, mac)| advert::moved(*mac, *address)).collect();
+        all.difference(&known.announced).map(|(address, mac)| advert::announcement(*mac, *address)).collect();
     if !new.is_empty() {
-        let socket = in_namespace(&space::path(namespace), || frame_socket(DEVICE, false));
+        let socket = in_namespace(&netns::path(namespace), || frame_socket(DEVICE, false));
         let socket = socket.map_err(NetError::io(format!("announce the addresses of {namespace}")))?;
         agent.services.announce(File::from(socket), new);
     }

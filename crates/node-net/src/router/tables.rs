@@ -1,9 +1,9 @@
-//! The rules of a router's namespace beyond the fixed ones: a table for each purpose, replaced as a whole or not at all.
+//! The variable nftables rules of a router's namespace: one table per purpose, replaced atomically.
 //!
-//! nft shows rules in other words than they were written in. So that a new process can tell what is in force, a table says it
-//! by empty chains, whose names are the record: a digest of the text, the addresses that the router answers for because of it,
-//! and what it translates. Connections of a translation that is taken away are ended; that this is still to be done stands
-//! in the table too, so no crash forgets it.
+//! nft lists rules in a different form than they were written. So that a new process can identify the active rules,
+//! each table records its state in the names of empty chains: a digest of the text, the addresses that the router
+//! answers for because of it, and its translations. Removing a translation deletes its conntrack entries. That pending
+//! deletion is recorded in the table too, so it survives a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -18,15 +18,15 @@ const ANSWERS: &str = "answers_";
 const TRANSLATES: &str = "translates_";
 const ENDING: &str = "ending_";
 
-/// A table as it is wanted.
+/// A table's desired state.
 pub(super) struct Table {
     /// Family and name.
     pub(super) name: String,
-    /// Its chains. Empty: it is not wanted.
+    /// Its chains. If empty, the table is removed.
     pub(super) text: String,
-    /// The addresses outside that are answered here because of it.
+    /// The external addresses that this node answers for because of it.
     pub(super) answers: BTreeSet<IpAddr>,
-    /// The addresses outside that it translates to, each with a word that is another one once connections must end.
+    /// The external addresses that it translates to, each with a token that changes when connections must be reset.
     pub(super) translates: BTreeMap<Ipv4Addr, String>,
 }
 
@@ -42,7 +42,7 @@ impl Table {
     }
 }
 
-/// The tables that are in force, by family and name, with their chains.
+/// The active tables, by family and name, with their chains.
 pub(super) struct Tables<'a> {
     namespace: &'a str,
     chains: BTreeMap<String, BTreeSet<String>>,
@@ -57,13 +57,13 @@ impl<'a> Tables<'a> {
         Ok(Tables { namespace, chains })
     }
 
-    /// All addresses outside that are answered here.
+    /// All external addresses that this node answers for.
     pub(super) fn answered(&self) -> BTreeSet<IpAddr> {
         let records = self.chains.values().flatten();
         records.filter_map(|chain| address(chain.strip_prefix(ANSWERS)?)).collect()
     }
 
-    /// Puts a table in force, or takes it away, and ends the connections that it no longer translates.
+    /// Installs or removes a table, and deletes the conntrack entries that it no longer translates.
     pub(super) fn ensure(&mut self, table: &Table) -> Result<(), NetError> {
         let Table { name, text, .. } = table;
         let found = self.chains.remove(name).unwrap_or_default();
@@ -95,7 +95,7 @@ impl<'a> Tables<'a> {
     }
 }
 
-/// The address whose connections are to end, if a chain that was found says so.
+/// The address whose conntrack entries must be deleted, if an existing chain indicates one.
 fn ended<'c>(chain: &'c str, wanted: &BTreeSet<String>) -> Option<&'c str> {
     let translated = || chain.strip_prefix(TRANSLATES).filter(|_| !wanted.contains(chain))?.split('_').next();
     chain.strip_prefix(ENDING).or_else(translated)

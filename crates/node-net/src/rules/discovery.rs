@@ -1,83 +1,86 @@
-//! How a router finds addresses that move between guests, as with VRRP: its leg asks for them on the wire, on all nodes.
+//! How a router finds virtual IPs that migrate between guests, as with VRRP: its interface resolves them by ARP or NDP
+//! across all nodes.
 //!
-//! Nobody is told where such an address is. A leg has the same hardware address on every node, so an answer would end at the
-//! node that it comes from. To other nodes a leg therefore speaks under a second one, and what is sent to that is given to the
-//! legs. It names no IP address of its own when it asks: no guest may take it for its gateway.
+//! The control plane does not know where such an address is. An interface has the same MAC address on every node, so a
+//! reply would stop at the node where it originates. Towards other nodes an interface therefore uses a second MAC
+//! address, and frames to that address are delivered to the interfaces. Its requests do not carry the interface's own
+//! IP address, so that no guest mistakes it for its gateway.
 //!
-//! What other nodes say about addresses of ports that are here does not count.
+//! Claims by other nodes about addresses of local ports are ignored.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::{braces, line, mark_of};
-use crate::names::{Mac, seat_mac};
-use crate::plan::{AFAR, LEGS, Leg, Plan};
+use crate::names::{Mac, router_node_mac};
+use crate::plan::{INTERFACES, Interface, Plan, REMOTE};
 
-/// Questions of all legs of a network in a second. Whoever tries all addresses of a range does not keep other nodes busy.
-const QUESTIONS: u32 = 200;
-/// Frames for several stations.
+/// Address resolution requests per second, for all router interfaces of a network. A subnet scan must not overload
+/// other nodes.
+const REQUESTS_PER_SECOND: u32 = 200;
+/// Multicast and broadcast frames.
 const TO_GROUP: &str = "ether daddr & 01:00:00:00:00:00 != 00:00:00:00:00:00";
 
-/// The hardware address under which a leg speaks to other nodes. It adds up to the same as the leg's own: the checksum of a
-/// message in which one replaces the other stays right.
-fn mac_afar(leg: &Leg) -> Mac {
+/// The MAC address that an interface uses towards other nodes. Its 16-bit sum equals that of the interface's own
+/// address, so swapping them keeps checksums valid.
+fn overlay_mac(interface: &Interface) -> Mac {
     let words = |Mac([a, b, c, d, e, f]): Mac| [[a, b], [c, d], [e, f]].map(|word| u32::from(u16::from_be_bytes(word)));
-    let [first, second, _] = words(seat_mac(&leg.router, &leg.inside, 0));
-    let sum: u32 = words(leg.mac).iter().sum();
+    let [first, second, _] = words(router_node_mac(&interface.router, &interface.inside, 0));
+    let sum: u32 = words(interface.mac).iter().sum();
     let third = (sum + 2 * 0xffff - first - second) % 0xffff;
     let ([_, _, a, b], [_, _, c, d], [_, _, e, f]) = (first.to_be_bytes(), second.to_be_bytes(), third.to_be_bytes());
     Mac([a, b, c, d, e, f])
 }
 
-/// The lines that give a leg what comes from other nodes and is for it.
+/// Rules that redirect frames from other nodes to the interface that they are for.
 pub(super) fn readdress(text: &mut String, plan: &Plan<'_>) {
-    for leg in &plan.legs {
-        let afar = mac_afar(leg);
-        let (from, to) = (afar.link_local(), leg.mac.link_local());
-        line(text, format_args!("    ether daddr {afar} ip6 daddr {from} ip6 daddr set {to}"));
-        line(text, format_args!("    ether daddr {afar} ether daddr set {}", leg.mac));
+    for interface in &plan.interfaces {
+        let overlay = overlay_mac(interface);
+        let (from, to) = (overlay.link_local(), interface.mac.link_local());
+        line(text, format_args!("    ether daddr {overlay} ip6 daddr {from} ip6 daddr set {to}"));
+        line(text, format_args!("    ether daddr {overlay} ether daddr set {}", interface.mac));
     }
 }
 
-/// The chain for what legs send to other nodes: questions, and what is for an address that was found there. What is for
-/// addresses whose place is known goes by the router's own way.
-pub(super) fn leg_to_afar(text: &mut String, plan: &Plan<'_>) {
+/// The chain for traffic from router interfaces to other nodes: address resolution, and packets for addresses resolved
+/// there. Traffic for known locations uses the router's own overlay.
+pub(super) fn interface_to_remote(text: &mut String, plan: &Plan<'_>) {
     line(text, format_args!("  chain leg_to_afar {{"));
     if !plan.ports.is_empty() {
         line(text, format_args!("    ether daddr {} drop", braces(plan.ports.iter().map(|port| port.mac))));
     }
     drop_known(text, plan, ("arp daddr ip", "nd-neighbor-solicit"));
-    let burst = format!("{QUESTIONS}/second burst {QUESTIONS} packets");
+    let burst = format!("{REQUESTS_PER_SECOND}/second burst {REQUESTS_PER_SECOND} packets");
     line(text, format_args!("    {TO_GROUP} limit rate over {burst} drop"));
-    for leg in &plan.legs {
-        let (mac, afar) = (leg.mac, mac_afar(leg));
-        let (from, digits) = (afar.link_local(), afar.to_string().replace(':', ""));
-        for question in [
-            format!("arp operation request arp saddr ip set 0.0.0.0 arp saddr ether set {afar}"),
-            // Behind the address and the head of an option stands the hardware address of who asks.
+    for interface in &plan.interfaces {
+        let (mac, overlay) = (interface.mac, overlay_mac(interface));
+        let (from, digits) = (overlay.link_local(), overlay.to_string().replace(':', ""));
+        for request in [
+            format!("arp operation request arp saddr ip set 0.0.0.0 arp saddr ether set {overlay}"),
+            // The sender's MAC address follows the target address and an option header.
             format!("icmpv6 type nd-neighbor-solicit ip6 saddr set {from} @th,208,48 set 0x{digits}"),
         ] {
-            line(text, format_args!("    ether saddr {mac} {question} ether saddr set {afar} goto leg_leaves"));
+            line(text, format_args!("    ether saddr {mac} {request} ether saddr set {overlay} goto leg_leaves"));
         }
     }
     line(text, format_args!("    {TO_GROUP} drop"));
-    for leg in &plan.legs {
-        let (mac, afar) = (leg.mac, mac_afar(leg));
+    for interface in &plan.interfaces {
+        let (mac, overlay) = (interface.mac, overlay_mac(interface));
         line(
             text,
-            format_args!("    ether saddr {mac} ether type {{ ip, ip6 }} ether saddr set {afar} goto leg_leaves"),
+            format_args!("    ether saddr {mac} ether type {{ ip, ip6 }} ether saddr set {overlay} goto leg_leaves"),
         );
     }
     line(text, format_args!("    drop"));
     line(text, format_args!("  }}"));
     line(text, format_args!("  chain leg_leaves {{"));
-    line(text, format_args!("    meta mark set {:#010x}", mark_of(LEGS) | u32::from(AFAR)));
+    line(text, format_args!("    meta mark set {:#010x}", mark_of(INTERFACES) | u32::from(REMOTE)));
     line(text, format_args!("    accept"));
     line(text, format_args!("  }}"));
 }
 
-/// The chain for what other nodes send to legs: who has an address, and nothing else.
-pub(super) fn afar_to_leg(text: &mut String, plan: &Plan<'_>) {
+/// The chain for traffic from other nodes to router interfaces: only ARP and neighbour advertisements.
+pub(super) fn remote_to_interface(text: &mut String, plan: &Plan<'_>) {
     line(text, format_args!("  chain afar_to_leg {{"));
     drop_known(text, plan, ("arp saddr ip", "nd-neighbor-advert"));
     line(text, format_args!("    ether type arp return"));
@@ -86,11 +89,11 @@ pub(super) fn afar_to_leg(text: &mut String, plan: &Plan<'_>) {
     line(text, format_args!("  }}"));
 }
 
-/// The lines that drop what is about an address that this node has.
+/// Rules that drop address resolution messages about local addresses.
 fn drop_known(text: &mut String, plan: &Plan<'_>, (arp, message): (&str, &str)) {
     let ports = plan.ports.iter().flat_map(|port| port.state.addresses.iter().map(ipnet::IpNet::addr));
     let link_local = plan.ports.iter().map(|port| IpAddr::V6(port.mac.link_local()));
-    let known: BTreeSet<IpAddr> = ports.chain(link_local).chain(plan.answered_here()).collect();
+    let known: BTreeSet<IpAddr> = ports.chain(link_local).chain(plan.local_addresses()).collect();
     let (mut v4, mut v6) = (Vec::new(), Vec::new());
     for address in known {
         match address {
@@ -99,6 +102,6 @@ fn drop_known(text: &mut String, plan: &Plan<'_>, (arp, message): (&str, &str)) 
         }
     }
     line(text, format_args!("    {arp} {} drop", braces(v4)));
-    // The address in question stands 8 bytes into the message.
+    // The target address is at offset 8 in the message.
     line(text, format_args!("    icmpv6 type {message} @th,64,128 {} drop", braces(v6)));
 }

@@ -1,4 +1,4 @@
-//! The inet table: security groups, what the node answers, and the host's way in.
+//! The inet table: security groups, the node's services, and host access.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use driver::{Direction, Protocol, Remote, Rule};
 use ipnet::IpNet;
 
-use super::{braces, line, mark_of, members, stand_in, stand_in_v6};
+use super::{braces, line, mark_of, marker_address, marker_address_v6, members};
 use crate::names::{BRIDGE, HOST_LINK, HOST_V4, HOST_V6, METADATA, METADATA_V6};
-use crate::plan::{AFAR, Index, LEGS, PORTS, Plan, PlannedPort};
+use crate::plan::{INTERFACES, Index, PORTS, Plan, PlannedPort, REMOTE};
 
 pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
     line(text, format_args!("table inet mainstay {{"));
@@ -25,7 +25,8 @@ pub(super) fn table(text: &mut String, plan: &Plan<'_>) {
     line(text, format_args!("}}"));
 }
 
-/// A port's rules, one chain each way. Egress returns so that the receiver is asked too; ingress is the last word.
+/// A port's rules, one chain per direction. Egress returns so that the receiver's rules apply too; ingress gives the
+/// final verdict.
 fn group_rules(text: &mut String, port: &PlannedPort<'_>) {
     for (name, direction, verdict) in
         [("egress", Direction::Egress, "return"), ("ingress", Direction::Ingress, "accept")]
@@ -83,8 +84,8 @@ fn protocol(rule: &Rule) -> Vec<String> {
     }
 }
 
-/// The bridge hands frames for the link layer's own discovery (LLDP) to the tap's device without asking any rule, and
-/// they may hold anything. What comes from guests otherwise comes by way of the bridge.
+/// The bridge delivers LLDP frames to the tap device without applying any rule, and they may contain anything. All
+/// other guest traffic arrives through the bridge.
 fn arriving(text: &mut String) {
     line(text, format_args!("  chain arriving {{"));
     line(text, format_args!("    type filter hook prerouting priority raw; policy drop;"));
@@ -110,8 +111,8 @@ fn forward(text: &mut String, plan: &Plan<'_>) {
     let verdict = |port: &PlannedPort<'_>, secured: String, open: &str| {
         if port.state.secured { secured } else { open.to_string() }
     };
-    // What passed another node was asked there for its sender's rules, and what goes there will be for its receiver's.
-    let others = [(LEGS, !plan.legs.is_empty()), (AFAR, plan.spec.segment.is_some())];
+    // Egress rules were applied on the sending node, and ingress rules will be applied on the receiving node.
+    let others = [(INTERFACES, !plan.interfaces.is_empty()), (REMOTE, plan.spec.segment.is_some())];
     let others: Vec<Index> = others.into_iter().filter(|(_, are_there)| *are_there).map(|(index, _)| index).collect();
     let senders = plan.ports.iter().map(|port| {
         format!("{:#010x} : {}", mark_of(port.index), verdict(port, format!("jump egress_{}", port.tap), "continue"))
@@ -133,7 +134,7 @@ fn forward(text: &mut String, plan: &Plan<'_>) {
     }
 }
 
-/// What the host sends is routed, not bridged, so the receiving port is known by its address here.
+/// Host traffic is routed, not bridged, so the receiving port is identified by its address.
 fn from_host(text: &mut String, plan: &Plan<'_>) {
     let mut receivers: BTreeMap<IpAddr, String> = BTreeMap::new();
     for port in &plan.ports {
@@ -154,7 +155,7 @@ fn from_host(text: &mut String, plan: &Plan<'_>) {
     line(text, format_args!("  }}"));
 }
 
-/// What the node itself answers: DHCP, names and metadata to ports, neighbour discovery and pings to everyone here.
+/// The node's own services: DHCP, DNS and metadata for ports; neighbour discovery and ping for all local senders.
 fn input(text: &mut String, plan: &Plan<'_>) {
     let lowest = mark_of(PORTS);
     line(text, format_args!("  chain input {{"));
@@ -171,12 +172,12 @@ fn input(text: &mut String, plan: &Plan<'_>) {
     line(text, format_args!("    iifname {BRIDGE} icmpv6 type echo-request accept"));
     line(text, format_args!("    ct state related accept"));
     line(text, format_args!("  }}"));
-    // The services know a port by the address that its datagrams seem to have been sent to.
-    let v4 = |port: &PlannedPort<'_>| IpAddr::V4(stand_in(port.index));
-    let v6 = |port: &PlannedPort<'_>| IpAddr::V6(stand_in_v6(port.index));
+    // The services identify a port by the rewritten destination address of its datagrams.
+    let v4 = |port: &PlannedPort<'_>| IpAddr::V4(marker_address(port.index));
+    let v6 = |port: &PlannedPort<'_>| IpAddr::V6(marker_address_v6(port.index));
     datagrams(text, plan, ("datagrams", "ip"), v4);
     datagrams(text, plan, ("datagrams_v6", "ip6"), v6);
-    // A connection stays with the tap that opened it: another guest cannot put its own packets into it.
+    // A connection is bound to the tap that opened it, so another guest cannot inject packets.
     line(text, format_args!("  chain metadata {{"));
     if !plan.ports.is_empty() {
         line(text, format_args!("    ct mark 0 ct mark set meta mark"));
@@ -202,7 +203,7 @@ fn datagrams(
     line(text, format_args!("  }}"));
 }
 
-/// The host appears to guests under an address that they can answer.
+/// SNATs host traffic to an address that guests can reply to.
 fn translate_host(text: &mut String, plan: &Plan<'_>) {
     line(text, format_args!("  chain leaving {{"));
     line(text, format_args!("    type nat hook postrouting priority srcnat;"));
@@ -211,7 +212,7 @@ fn translate_host(text: &mut String, plan: &Plan<'_>) {
             IpNet::V4(_) => ("ip", IpAddr::V4(HOST_V4)),
             IpNet::V6(_) => ("ip6", IpAddr::V6(HOST_V6)),
         };
-        let (range, seen_as) = (subnet.cidr.trunc(), plan.host_seen_as(subnet));
+        let (range, seen_as) = (subnet.cidr.trunc(), plan.host_source_address(subnet));
         line(
             text,
             format_args!(

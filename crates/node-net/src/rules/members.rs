@@ -1,7 +1,7 @@
-//! The members of security groups that rules name: a set for each group and version of IP, which all ports share.
+//! Members of the security groups that rules reference: one set per group and IP version, shared by all ports.
 //!
-//! A group has a port as soon as it is anywhere, so sets change far more often than rules. They are changed by element, and
-//! written anew only with all the rules.
+//! Membership changes whenever a port appears on any node, so sets change far more often than rules. They are updated
+//! per element, and rewritten only together with all rules.
 
 use std::collections::BTreeSet;
 
@@ -11,20 +11,20 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use super::{braces, line};
 use crate::error::NetError;
 use crate::netlink::elements::{Change, Element};
+use crate::netns;
 use crate::plan::Plan;
-use crate::space;
 use crate::sys::in_namespace;
 
 /// The ranges of all sets.
 pub(crate) type Members = BTreeSet<(GroupId, IpNet)>;
 
-/// What the sets have.
+/// The desired contents of the sets.
 pub(crate) fn all(plan: &Plan<'_>) -> Members {
     let of = |(group, ipv6)| ranges(plan, group, ipv6).into_iter().map(move |range| (group, range));
     named(plan).into_iter().flat_map(of).collect()
 }
 
-/// Turns what the sets of a network's namespace have into what is wanted, all at once.
+/// Atomically updates the sets of a network's namespace from `had` to `wanted`.
 pub(crate) fn change(namespace: &str, had: &Members, wanted: &Members) -> Result<(), NetError> {
     let mut change = Change::of("mainstay");
     for (group, range) in had.difference(wanted) {
@@ -33,8 +33,8 @@ pub(crate) fn change(namespace: &str, had: &Members, wanted: &Members) -> Result
     for (group, range) in wanted.difference(had) {
         change.add(&set_name(*group, is_v6(range)), Element::range(*range));
     }
-    in_namespace(&space::path(namespace), || change.apply())
-        .map_err(NetError::io(format!("change the members of groups in {namespace}")))
+    in_namespace(&netns::path(namespace), || change.apply())
+        .map_err(NetError::io(format!("update the security group members in {namespace}")))
 }
 
 /// The sets as text.
@@ -55,7 +55,7 @@ pub(super) fn set_name(group: GroupId, ipv6: bool) -> String {
     format!("group_v{}_{}", if ipv6 { 6 } else { 4 }, group.simple())
 }
 
-/// The groups that rules name, each with whether it is for IPv6.
+/// The groups that rules reference, each with whether it is for IPv6.
 fn named(plan: &Plan<'_>) -> BTreeSet<(GroupId, bool)> {
     let rules = plan.ports.iter().filter(|port| port.state.secured).flat_map(|port| &port.state.rules);
     let group = |rule: &driver::Rule| match rule.remote {
@@ -65,8 +65,7 @@ fn named(plan: &Plan<'_>) -> BTreeSet<(GroupId, bool)> {
     rules.filter_map(group).collect()
 }
 
-/// A group's members of one IP version, without ranges inside others: nft refuses overlaps. A group of which nothing is known
-/// has none.
+/// A group's members of one IP version, without nested ranges, because nft rejects overlaps. An unknown group is empty.
 fn ranges(plan: &Plan<'_>, group: GroupId, ipv6: bool) -> Vec<IpNet> {
     let (mut v4, mut v6) = (Vec::new(), Vec::new());
     for member in plan.groups.get(&group).into_iter().flat_map(|group| &group.members) {

@@ -1,4 +1,4 @@
-//! The whole text for one network that uses everything.
+//! Golden test of the ruleset for a network that uses every feature.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ fn the_whole_ruleset() {
     let numbers = state.ports.iter().map(|port| port.id).zip([3, 4]).collect::<BTreeMap<_, _>>();
     let plan = Plan::of(&state, &numbers).unwrap();
     let text = network_ruleset(&plan).replace(&plan.ports[0].tap, "TAP_A").replace(&plan.ports[1].tap, "TAP_B");
-    let text = text.replace(&plan.legs[0].outside, "LEG");
+    let text = text.replace(&plan.interfaces[0].outside, "LEG");
     let golden = include_str!("golden.nft");
     assert!(text == golden, "the rules differ from golden.nft; they are now:\n{text}");
 }
@@ -45,12 +45,12 @@ fn the_whole_ruleset() {
 #[test]
 fn marks() {
     assert_eq!(index_of(mark_of(7)), Some(7));
-    assert_eq!(index_of(mark_of(crate::plan::LEGS)), None);
+    assert_eq!(index_of(mark_of(crate::plan::INTERFACES)), None);
     assert_eq!(index_of(0x0000_0007), None);
-    for address in [IpAddr::V4(stand_in(0x1234)), IpAddr::V6(stand_in_v6(0x1234))] {
-        assert_eq!(mark_behind(address), Some(mark_of(0x1234)));
+    for address in [IpAddr::V4(marker_address(0x1234)), IpAddr::V6(marker_address_v6(0x1234))] {
+        assert_eq!(mark_from_address(address), Some(mark_of(0x1234)));
     }
     for address in [IpAddr::V4(crate::names::METADATA), IpAddr::V6(crate::names::METADATA_V6)] {
-        assert_eq!(mark_behind(address), None);
+        assert_eq!(mark_from_address(address), None);
     }
 }

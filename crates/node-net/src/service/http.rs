@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use driver::Posted;
+use driver::PostOutcome;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
@@ -16,20 +16,20 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::{CONNECTIONS_PER_TAP, Current, pause_after};
+use super::{CONNECTIONS_PER_TAP, CurrentAnswers, pause_after};
 use crate::metadata;
 
-/// A request's head must be complete after this time.
-const HEAD_TIME: Duration = Duration::from_secs(10);
-/// A connection ends after this time, whatever it does.
-const CONNECTION_TIME: Duration = Duration::from_secs(60);
-/// Bytes of a password, as Nova has it.
+/// Timeout for receiving a request's headers.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum lifetime of a connection.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum password length in bytes, as in Nova.
 const PASSWORD_BYTES_MAX: usize = 1020;
-/// The memory for reading from one connection, in bytes.
+/// Read buffer size per connection, in bytes.
 const BUFFER: usize = 16 * 1024;
 
-/// Accepts connections for ever. Dropping it ends them all.
-pub(super) async fn listen(listener: TcpListener, current: Arc<Current>) {
+/// Accepts connections forever. Dropping the future closes them all.
+pub(super) async fn listen(listener: TcpListener, current: Arc<CurrentAnswers>) {
     let mut open = JoinSet::new();
     let mut per_tap: BTreeMap<u32, usize> = BTreeMap::new();
     loop {
@@ -47,8 +47,13 @@ pub(super) async fn listen(listener: TcpListener, current: Arc<Current>) {
     }
 }
 
-/// Serves the connection if its tap is known and has not too many already; else it is closed at once.
-fn admit(open: &mut JoinSet<u32>, per_tap: &mut BTreeMap<u32, usize>, stream: TcpStream, current: &Arc<Current>) {
+/// Serves the connection if its tap is known and below its limit; otherwise closes it.
+fn admit(
+    open: &mut JoinSet<u32>,
+    per_tap: &mut BTreeMap<u32, usize>,
+    stream: TcpStream,
+    current: &Arc<CurrentAnswers>,
+) {
     let Ok(mark) = socket2::SockRef::from(&stream.as_fd()).mark() else { return };
     let count = per_tap.entry(mark).or_default();
     if current.port(mark).is_none() || *count >= CONNECTIONS_PER_TAP {
@@ -70,25 +75,25 @@ fn release(per_tap: &mut BTreeMap<u32, usize>, mark: u32) {
     }
 }
 
-async fn serve(stream: TcpStream, mark: u32, current: Arc<Current>) -> u32 {
+async fn serve(stream: TcpStream, mark: u32, current: Arc<CurrentAnswers>) -> u32 {
     let answer = hyper::service::service_fn(move |request: Request<Incoming>| {
         let current = Arc::clone(&current);
         async move { Ok::<_, Infallible>(respond(&current, mark, request).await) }
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIME)
+        .header_read_timeout(HEADER_TIMEOUT)
         .max_buf_size(BUFFER)
         .serve_connection(TokioIo::new(stream), answer);
-    // Whether it ended well concerns only the guest.
-    let _outcome = tokio::time::timeout(CONNECTION_TIME, connection).await;
+    // The outcome concerns only the guest.
+    let _outcome = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
     mark
 }
 
-async fn respond(current: &Current, mark: u32, request: Request<Incoming>) -> Response<Full<Bytes>> {
+async fn respond(current: &CurrentAnswers, mark: u32, request: Request<Incoming>) -> Response<Full<Bytes>> {
     let path = request.uri().path();
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    if request.method() == Method::POST && metadata::takes_password(path) {
+    if request.method() == Method::POST && metadata::is_password_path(path) {
         return post(current, mark, request.into_body()).await;
     }
     if !reads {
@@ -97,28 +102,30 @@ async fn respond(current: &Current, mark: u32, request: Request<Incoming>) -> Re
         return response;
     }
     match current.port(mark).and_then(|port| port.metadata.get(path)) {
-        Some(document) => filled(StatusCode::OK, HeaderValue::from_static(document.kind), document.content),
+        Some(document) => filled(StatusCode::OK, HeaderValue::from_static(document.content_type), document.content),
         None => text(StatusCode::NOT_FOUND, "not found\n"),
     }
 }
 
-/// A guest posts the password of its administrator. It is told that it is kept when it is.
-async fn post(current: &Current, mark: u32, body: Incoming) -> Response<Full<Bytes>> {
+/// Handles a guest posting its admin password. Success is reported only once the password is stored.
+async fn post(current: &CurrentAnswers, mark: u32, body: Incoming) -> Response<Full<Bytes>> {
     let whole = Limited::new(body, PASSWORD_BYTES_MAX).collect().await;
     let password = whole.ok().and_then(|whole| String::from_utf8(whole.to_bytes().into()).ok());
     let Some(password) = password.filter(|password| !password.is_empty()) else {
-        return text(StatusCode::BAD_REQUEST, "a password is a text of 1 to 1020 bytes\n");
+        return text(StatusCode::BAD_REQUEST, "the password must be text of 1 to 1020 bytes\n");
     };
     let watcher = current.listener.read().clone();
     let posted = match (current.port(mark), watcher) {
         (Some(port), Some(watcher)) => watcher.posted(port.guest, password).await,
-        _ => Posted::NotNow,
+        _ => PostOutcome::Retry,
     };
     match posted {
-        Posted::Kept => text(StatusCode::OK, ""),
-        Posted::Taken => text(StatusCode::CONFLICT, "there is a password already\n"),
-        Posted::Refused => text(StatusCode::BAD_REQUEST, "this cannot be kept\n"),
-        Posted::NotNow => text(StatusCode::SERVICE_UNAVAILABLE, "this cannot be kept now; try again\n"),
+        PostOutcome::Stored => text(StatusCode::OK, ""),
+        PostOutcome::Conflict => text(StatusCode::CONFLICT, "a password is already set\n"),
+        PostOutcome::Refused => text(StatusCode::BAD_REQUEST, "the password cannot be stored\n"),
+        PostOutcome::Retry => {
+            text(StatusCode::SERVICE_UNAVAILABLE, "the password cannot be stored at the moment; try again\n")
+        }
     }
 }
 

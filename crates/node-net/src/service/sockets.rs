@@ -14,18 +14,18 @@ use crate::sys;
 const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 2);
 const ALL_DHCP_SERVERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2);
 
-/// Opened inside a network's namespace; none of them blocks.
+/// Opened inside a network's namespace. All are non-blocking.
 pub(crate) struct Sockets {
     pub(super) dhcp: Socket,
     pub(super) frames: File,
     pub(super) http: TcpListener,
-    pub(super) names: Socket,
-    pub(super) long_names: TcpListener,
-    /// `None`: the kernel does not speak IPv6.
+    pub(super) dns_udp: Socket,
+    pub(super) dns_tcp: TcpListener,
+    /// `None` if the kernel has no IPv6.
     pub(super) v6: Option<SocketsV6>,
 }
 
-/// Those that are for IPv6 alone.
+/// The IPv6-only sockets.
 pub(super) struct SocketsV6 {
     pub(super) solicitations: Socket,
     pub(super) dhcp: Socket,
@@ -35,14 +35,14 @@ pub(super) struct SocketsV6 {
 impl Sockets {
     /// Opens them in the namespace at `path`, where the bridge is up and has the metadata addresses.
     pub(crate) fn open(path: &Path) -> io::Result<Sockets> {
-        let ipv6 = sys::speaks_ipv6();
+        let ipv6 = sys::has_ipv6();
         sys::in_namespace(path, || {
             Ok(Sockets {
                 dhcp: datagrams(67)?,
                 frames: File::from(sys::frame_socket(BRIDGE, false)?),
                 http: listener((METADATA, 80).into())?,
-                names: datagrams(53)?,
-                long_names: listener((METADATA, 53).into())?,
+                dns_udp: datagrams(53)?,
+                dns_tcp: listener((METADATA, 53).into())?,
                 v6: ipv6.then(SocketsV6::open).transpose()?,
             })
         })
@@ -72,7 +72,7 @@ fn listener(at: SocketAddr) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// For datagrams to any address: the rules put one in place that tells which port they came from.
+/// A UDP socket for any destination address: the rules rewrite it to one that identifies the source port.
 fn datagrams(port: u16) -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::DGRAM.nonblocking(), Some(Protocol::UDP))?;
     socket.set_broadcast(true)?;

@@ -1,11 +1,11 @@
-//! Ways between networks, and from the host.
+//! Routing between networks, and host access.
 
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
 use driver::{Direction, NetworkState, Protocol};
 
 use super::frames::{ethernet, mac, udp4};
-use super::lab::{Lab, PATIENCE, SILENCE, await_that, connect, echoes};
+use super::lab::{Lab, SILENCE, TIMEOUT, await_that, connect, echoes};
 use super::samples::{self, join, rule};
 
 #[test]
@@ -35,7 +35,7 @@ fn networks_with_the_same_range_live_side_by_side() {
 }
 
 #[test]
-fn a_router_joins_networks_and_goes_with_its_last_leg() {
+fn router_joins_networks_and_is_removed_with_last_interface() {
     let lab = Lab::new("rt");
     let bridge = |network: &NetworkState| crate::names::bridge_mac(network.spec.id).to_string();
     let router = "0b5c3a52-0000-4000-8000-000000000001";
@@ -43,20 +43,20 @@ fn a_router_joins_networks_and_goes_with_its_last_leg() {
     lab.net.ensure(&one).unwrap();
     let a = lab.guest(&one, &one.ports[0]);
     assert_eq!(a.metadata("/").unwrap().0, 200, "the gateway is on the bridge");
-    a.await_way_out(&bridge(&one));
+    a.await_default_router(&bridge(&one));
     join(&mut one, 32, router);
     join(&mut two, 33, router);
     lab.net.ensure(&two).unwrap();
     let b = lab.guest(&two, &two.ports[0]);
     b.echo(7);
     lab.net.ensure(&one).unwrap();
-    // a knows the gateway under the bridge's hardware address until the router has told it otherwise.
+    // a has the bridge's MAC address cached for the gateway until the router announces its own.
     await_that("a reaches b through the router", || {
         a.run(|| connect(SocketAddr::new(b.v4(), 7), SILENCE)).is_ok_and(|mut stream| echoes(&mut stream))
     });
     assert_eq!(a.metadata("/").unwrap().0, 200, "the gateway is on the router");
-    a.await_way_out(&one.spec.routers[1].mac);
-    b.await_way_out(&two.spec.routers[1].mac);
+    a.await_default_router(&one.spec.routers[1].mac);
+    b.await_default_router(&two.spec.routers[1].mac);
     assert!(echoes(&mut a.connect(b.v6(), 7).unwrap()), "over IPv6 too");
     assert!(a.cannot_connect("198.19.33.1".parse::<IpAddr>().unwrap(), 80), "the router itself answers nothing");
 
@@ -64,14 +64,14 @@ fn a_router_joins_networks_and_goes_with_its_last_leg() {
     one.version += 1;
     lab.net.ensure(&one).unwrap();
     assert!(a.cannot_connect(b.v4(), 7));
-    a.await_way_out(&bridge(&one));
-    assert!(lab.traces().iter().any(|name| name.starts_with("msr-")), "the router still has a leg");
+    a.await_default_router(&bridge(&one));
+    assert!(lab.traces().iter().any(|name| name.starts_with("msr-")), "the router still has an interface");
     lab.net.remove(two.spec.id).unwrap();
     assert!(!lab.traces().iter().any(|name| name.starts_with("msr-")), "{:?}", lab.traces());
 }
 
 #[test]
-fn the_host_reaches_guests_and_not_the_other_way() {
+fn host_access_is_one_way() {
     let lab = Lab::new("ho");
     let mut network = samples::network(34);
     samples::spec(&mut network).host_access = true;
@@ -86,7 +86,7 @@ fn the_host_reaches_guests_and_not_the_other_way() {
     a.echo(22);
     a.echo(23);
     for address in [a.v4(), a.v6()] {
-        assert!(echoes(&mut connect(SocketAddr::new(address, 22), PATIENCE).unwrap()), "{address}");
+        assert!(echoes(&mut connect(SocketAddr::new(address, 22), TIMEOUT).unwrap()), "{address}");
         assert!(connect(SocketAddr::new(address, 23), SILENCE).is_err(), "{address}: no rule");
     }
     assert_eq!(a.metadata("/").unwrap().0, 200);
@@ -94,33 +94,33 @@ fn the_host_reaches_guests_and_not_the_other_way() {
     let port = listener.local_addr().unwrap().port();
     assert!(a.cannot_connect(crate::names::HOST_V4, port), "a guest reached the host");
 
-    // Seen under an address of its own choice, and with the gateway on a router.
+    // With a configured host address, and the gateway on a router.
     samples::spec(&mut network).host_address = Some("198.19.34.2".parse().unwrap());
     samples::edit(&mut network, 0).rules.push(rule(Direction::Ingress, false, Protocol::Udp(9, 9)));
     network.version += 1;
     join(&mut network, 34, "r34");
     lab.net.ensure(&network).unwrap();
     lab.net.ensure(&network).unwrap();
-    // The bridge still forwards, so nothing but its own word takes the guest off it.
-    a.await_way_out(&network.spec.routers[1].mac);
+    // The bridge still forwards, so only its withdrawal advertisement makes the guest stop using it.
+    a.await_default_router(&network.spec.routers[1].mac);
     for address in [a.v4(), a.v6()] {
         await_that("the host reaches the guest", || {
             connect(SocketAddr::new(address, 22), SILENCE).is_ok_and(|mut stream| echoes(&mut stream))
         });
     }
     let (at_guest, mut buffer) = (a.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap(), [0u8; 8]);
-    at_guest.set_read_timeout(Some(PATIENCE)).unwrap();
+    at_guest.set_read_timeout(Some(TIMEOUT)).unwrap();
     for (given, seen) in [("198.19.34.2", "198.19.34.2"), ("198.19.34.1", "169.254.169.254")] {
         samples::spec(&mut network).host_address = Some(given.parse().unwrap());
         network.version += 1;
         lab.net.ensure(&network).unwrap();
-        // From a new port each time: a connection keeps the address under which it began.
+        // Use a new port each time: a connection keeps its initial source address.
         let at_host = UdpSocket::bind((crate::names::HOST_V4, 0)).unwrap();
         at_host.send_to(b"?", (a.v4(), 9)).unwrap();
         let (_, host) = at_guest.recv_from(&mut buffer).unwrap();
         assert_eq!(host.ip().to_string(), seen, "given {given}, while the router has .1");
         at_guest.send_to(b"!", host).unwrap();
-        at_host.set_read_timeout(Some(PATIENCE)).unwrap();
+        at_host.set_read_timeout(Some(TIMEOUT)).unwrap();
         at_host.recv(&mut buffer).unwrap();
     }
     samples::spec(&mut network).host_access = false;
@@ -130,7 +130,7 @@ fn the_host_reaches_guests_and_not_the_other_way() {
 }
 
 #[test]
-fn nothing_is_smuggled_into_the_hosts_connections() {
+fn spoofed_replies_to_host_are_dropped() {
     let lab = Lab::new("sm");
     let mut network = samples::network(37);
     samples::spec(&mut network).host_access = true;
@@ -139,17 +139,17 @@ fn nothing_is_smuggled_into_the_hosts_connections() {
     let at_b = b.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
     let at_host = UdpSocket::bind((crate::names::HOST_V4, 0)).unwrap();
     for socket in [&at_b, &at_host] {
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     }
     at_host.send_to(b"question", (b.v4(), 9)).unwrap();
     let mut buffer = [0u8; 64];
     let (_, host) = at_b.recv_from(&mut buffer).unwrap();
-    assert_eq!(host.ip(), network.spec.subnets[0].gateway.unwrap(), "what guests see the host as");
-    // As if b answered; in a frame that bridges hand on unseen, and in an ordinary one.
+    assert_eq!(host.ip(), network.spec.subnets[0].gateway.unwrap(), "the host's source address as guests see it");
+    // Forged replies from b: one in a frame that bridges deliver unfiltered, one in an ordinary frame.
     let forged = udp4((b.v4(), 9), (host.ip(), host.port()), b"evil");
     let bridge = crate::names::bridge_mac(network.spec.id).0;
     for to in [[1, 0x80, 0xc2, 0, 0, 0x0e], bridge] {
-        a.card().send(&ethernet(to, mac(&a.mac), 0x0800, &forged));
+        a.nic().send(&ethernet(to, mac(&a.mac), 0x0800, &forged));
     }
     at_b.send_to(b"good", host).unwrap();
     let (length, _) = at_host.recv_from(&mut buffer).unwrap();
@@ -157,7 +157,7 @@ fn nothing_is_smuggled_into_the_hosts_connections() {
 }
 
 #[test]
-fn a_range_of_the_hosts_own_is_refused() {
+fn subnet_overlapping_host_route_is_rejected() {
     let lab = Lab::new("hr");
     let mut network = samples::network(35);
     samples::spec(&mut network).host_access = true;
@@ -167,5 +167,5 @@ fn a_range_of_the_hosts_own_is_refused() {
     samples::spec(&mut other).subnets[0].cidr = "198.19.35.128/25".parse().unwrap();
     let error = lab.net.ensure(&other).unwrap_err().to_string();
     assert!(error.contains("overlaps the host's own route to 198.19.35.0/24 on mshhr"), "{error}");
-    assert_eq!(lab.net.found().unwrap().len(), 1, "nothing was made of it");
+    assert_eq!(lab.net.found().unwrap().len(), 1, "the rejected network was not created");
 }

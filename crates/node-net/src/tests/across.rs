@@ -1,30 +1,30 @@
-//! Hosts that share nothing but a cable: their parts of a network are one network.
+//! Overlay tests: hosts that share only an L2 segment form one network.
 
 use std::io::Read;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-use driver::{Beyond, NetworkState, PortState};
+use driver::{NetworkState, PortState, RemoteState};
 
-use super::hosts::{Hosts, name, parts, place, reaches};
+use super::hosts::{Hosts, name, parts, port_location, reaches};
 use super::lab::{Guest, Lab, SILENCE, await_that, echoes};
 use super::samples;
 use crate::names::OVERLAY;
 use crate::sys::{frame_socket, in_namespace};
-use crate::{space, tools};
+use crate::{netns, tools};
 
-/// A guest that asks by broadcast hears an answer from whoever is there.
-fn hears(listener: &Guest, speaker: &Guest) -> bool {
-    let ear = listener.run(|| UdpSocket::bind("0.0.0.0:4000")).unwrap();
-    ear.set_read_timeout(Some(SILENCE)).unwrap();
+/// Whether a broadcast from `speaker` reaches `listener`.
+fn receives_broadcast(listener: &Guest, speaker: &Guest) -> bool {
+    let listener_socket = listener.run(|| UdpSocket::bind("0.0.0.0:4000")).unwrap();
+    listener_socket.set_read_timeout(Some(SILENCE)).unwrap();
     speaker
         .run(|| {
-            let mouth = UdpSocket::bind("0.0.0.0:0")?;
-            mouth.set_broadcast(true)?;
-            mouth.send_to(b"who?", "255.255.255.255:4000")
+            let sender = UdpSocket::bind("0.0.0.0:0")?;
+            sender.set_broadcast(true)?;
+            sender.send_to(b"who?", "255.255.255.255:4000")
         })
         .unwrap();
-    ear.recv(&mut [0; 8]).is_ok()
+    listener_socket.recv(&mut [0; 8]).is_ok()
 }
 
 #[test]
@@ -32,44 +32,48 @@ fn guests_of_one_network_reach_each_other_across_hosts() {
     let hosts = Hosts::new("ax", &["node-2"]);
     let mut whole = samples::network(70);
     samples::spec(&mut whole).segment = Some(7070);
-    let told = parts(&whole, &[0, 1], 2);
-    for (host, state) in told.iter().enumerate() {
+    let states = parts(&whole, &[0, 1], 2);
+    for (host, state) in states.iter().enumerate() {
         hosts.ensure(host, state).unwrap();
     }
-    let a = hosts.first.guest(&told[0], &told[0].ports[0]);
-    let b = hosts.others[0].guest(&told[1], &told[1].ports[0]);
+    let a = hosts.first.guest(&states[0], &states[0].ports[0]);
+    let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
     b.echo(7);
     assert!(reaches(&a, b.v4()));
     a.await_v6();
     b.await_v6();
     assert!(reaches(&a, b.v6()));
-    assert!(hears(&b, &a), "what is for everybody is for those on other hosts too");
-    // Large packets pass whole, although they do not fit the cable with what is put around them.
+    assert!(receives_broadcast(&b, &a), "broadcasts reach guests on other hosts");
+    // Large packets arrive intact, although they exceed the underlay MTU once encapsulated.
     assert!(gets_large(&b, &a));
-    assert_eq!((a.metadata("/").unwrap().0, b.metadata("/").unwrap().0), (200, 200), "each host serves its own");
+    assert_eq!(
+        (a.metadata("/").unwrap().0, b.metadata("/").unwrap().0),
+        (200, 200),
+        "each host serves metadata to its own guests"
+    );
 
-    // What is ensured again, and by a new process, stays as it is.
+    // Ensuring again from a new process changes nothing.
     let mut connection = a.connect(b.v4(), 7).unwrap();
     let mut hosts = hosts;
     hosts.first.restart();
-    let untold = NetworkState { beyond: Beyond::default(), ..told[0].clone() };
-    hosts.ensure(0, &untold).unwrap();
-    assert!(echoes(&mut connection), "nobody has told the new process yet, and nothing is lost");
-    hosts.ensure(0, &told[0]).unwrap();
+    let without_remote_state = NetworkState { remote: RemoteState::default(), ..states[0].clone() };
+    hosts.ensure(0, &without_remote_state).unwrap();
+    assert!(echoes(&mut connection), "connections survive until the new process receives remote state");
+    hosts.ensure(0, &states[0]).unwrap();
     assert!(echoes(&mut connection));
 
-    // The port is gone there: its host may not speak in the network any more, and a new process forgets it too.
+    // The remote port is gone: its host may no longer send into the network, and a new process removes its entries too.
     hosts.first.restart();
     let alone = parts(&whole, &[0, 0], 2);
-    let left = NetworkState { version: 2, ports: told[0].ports.clone(), ..alone[0].clone() };
+    let left = NetworkState { version: 2, ports: states[0].ports.clone(), ..alone[0].clone() };
     hosts.ensure(0, &left).unwrap();
-    await_that("the other host is not heard any more", || b.cannot_connect(a.v4(), 7));
+    await_that("traffic from the other host is dropped", || b.cannot_connect(a.v4(), 7));
 
     let namespace = format!("ms-ax-{}", whole.spec.id);
     assert_eq!(tools::forwarding(&namespace, OVERLAY, 1).unwrap(), []);
 
-    // A process that never made the network takes all of it away.
-    hosts.ensure(0, &NetworkState { version: 3, ..told[0].clone() }).unwrap();
+    // A process that never created the network removes all of it.
+    hosts.ensure(0, &NetworkState { version: 3, ..states[0].clone() }).unwrap();
     let allowed = |_: &Lab| crate::tools::elements("mainstay_ax_4", "senders").unwrap().len();
     assert_eq!(hosts.on(0, allowed), 1);
     hosts.first.restart();
@@ -78,100 +82,104 @@ fn guests_of_one_network_reach_each_other_across_hosts() {
 }
 
 #[test]
-fn no_host_speaks_for_anothers_guest() {
+fn host_cannot_spoof_another_hosts_guest() {
     let hosts = Hosts::new("ay", &["node-2", "node-3"]);
     let mut whole = samples::network(71);
     samples::spec(&mut whole).segment = Some(7171);
     whole.ports.push(Arc::new(samples::port(71, 7)));
-    let told = parts(&whole, &[0, 1, 2], 3);
-    for (host, state) in told.iter().enumerate() {
+    let states = parts(&whole, &[0, 1, 2], 3);
+    for (host, state) in states.iter().enumerate() {
         hosts.ensure(host, state).unwrap();
     }
-    let a = hosts.first.guest(&told[0], &told[0].ports[0]);
-    let b = hosts.others[0].guest(&told[1], &told[1].ports[0]);
+    let a = hosts.first.guest(&states[0], &states[0].ports[0]);
+    let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
     a.echo(7);
     assert!(reaches(&b, a.v4()));
 
-    // The third host is stolen: it gives its guest the hardware address and the address of the second one's.
-    let mut stolen = told[2].clone();
-    let thief = PortState { id: told[2].ports[0].id, ..(*told[1].ports[0]).clone() };
-    stolen.ports = vec![Arc::new(thief)];
-    stolen.beyond.places = Some(Arc::new([(told[0].ports[0].id, place(&told[0].ports[0], 0))].into()));
-    stolen.version = 2;
-    hosts.ensure(2, &stolen).unwrap();
-    let c = hosts.others[1].guest(&stolen, &stolen.ports[0]);
+    // The third host is compromised: it gives its guest the MAC and IP address of the second host's guest.
+    let mut compromised = states[2].clone();
+    let spoofer = PortState { id: states[2].ports[0].id, ..(*states[1].ports[0]).clone() };
+    compromised.ports = vec![Arc::new(spoofer)];
+    compromised.remote.locations =
+        Some(Arc::new([(states[0].ports[0].id, port_location(&states[0].ports[0], 0))].into()));
+    compromised.version = 2;
+    hosts.ensure(2, &compromised).unwrap();
+    let c = hosts.others[1].guest(&compromised, &compromised.ports[0]);
     assert!(c.cannot_connect(a.v4(), 7));
-    assert!(reaches(&b, a.v4()), "whose address it is goes on");
+    assert!(reaches(&b, a.v4()), "the address's owner is unaffected");
 
-    // It has no port in this network, and sends there all the same.
+    // It has no port in this network, but sends into it anyway.
     let mut foreign = samples::network(72);
     samples::spec(&mut foreign).segment = Some(7272);
-    let told = parts(&foreign, &[0, 0], 3);
-    hosts.ensure(0, &told[0]).unwrap();
-    let d = hosts.first.guest(&told[0], &told[0].ports[0]);
+    let states = parts(&foreign, &[0, 0], 3);
+    hosts.ensure(0, &states[0]).unwrap();
+    let d = hosts.first.guest(&states[0], &states[0].ports[0]);
     d.echo(7);
-    let mut intruder = told[2].clone();
+    let mut intruder = states[2].clone();
     intruder.ports = vec![Arc::new(samples::port(72, 9))];
     hosts.ensure(2, &intruder).unwrap();
     let e = hosts.others[1].guest(&intruder, &intruder.ports[0]);
     assert!(e.cannot_connect(d.v4(), 7));
 }
 
-/// Whether this text passes the cable while `act` runs; nothing else may be read off the answer than that frames pass at all.
-fn is_read_on_the_cable(hosts: &Hosts, text: &[u8], act: impl FnOnce()) -> bool {
-    let ear = in_namespace(&space::path(&hosts.cable()), || frame_socket("p0", true)).unwrap();
-    let ear = socket2::Socket::from(ear);
-    ear.set_nonblocking(false).unwrap();
-    ear.set_read_timeout(Some(SILENCE)).unwrap();
-    act();
+/// Whether this text appears in clear on the underlay while `action` runs. Asserts that some frames pass.
+fn is_visible_on_underlay(hosts: &Hosts, text: &[u8], action: impl FnOnce()) -> bool {
+    let listener_socket = in_namespace(&netns::path(&hosts.cable()), || frame_socket("p0", true)).unwrap();
+    let listener_socket = socket2::Socket::from(listener_socket);
+    listener_socket.set_nonblocking(false).unwrap();
+    listener_socket.set_read_timeout(Some(SILENCE)).unwrap();
+    action();
     let (mut frames, mut read, mut buffer) = (0, false, [0; 4096]);
-    while let Ok(length) = (&ear).read(&mut buffer) {
+    while let Ok(length) = (&listener_socket).read(&mut buffer) {
         frames += 1;
         read |= buffer[..length].windows(text.len()).any(|part| part == text);
     }
-    assert!(frames > 0, "nothing passes the cable");
+    assert!(frames > 0, "no frames on the underlay");
     read
 }
 
-/// Whether a packet as large as the network allows arrives, at the latest when its sender has heard what fits.
+/// Whether a packet of the network's MTU arrives, at the latest after path MTU discovery.
 fn gets_large(to: &Guest, from: &Guest) -> bool {
-    let ear = to.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
-    ear.set_read_timeout(Some(SILENCE)).unwrap();
+    let listener_socket = to.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
+    listener_socket.set_read_timeout(Some(SILENCE)).unwrap();
     (0..10).any(|_| {
-        // That it does not fit is an error of the sender's own system.
-        let _told = from.run(|| UdpSocket::bind("0.0.0.0:0")?.send_to(&[1; 1422], SocketAddr::new(to.v4(), 9)));
-        ear.recv(&mut [0; 2000]).is_ok_and(|length| length == 1422)
+        // The sender's own kernel may reject it as too large.
+        let _states = from.run(|| UdpSocket::bind("0.0.0.0:0")?.send_to(&[1; 1422], SocketAddr::new(to.v4(), 9)));
+        listener_socket.recv(&mut [0; 2000]).is_ok_and(|length| length == 1422)
     })
 }
 
-fn say(from: &Guest, to: IpAddr, text: &[u8]) {
+fn send_text(from: &Guest, to: IpAddr, text: &[u8]) {
     from.run(|| UdpSocket::bind("0.0.0.0:0")?.send_to(text, SocketAddr::new(to, 9))).unwrap();
 }
 
 #[test]
-fn what_passes_between_hosts_is_encrypted() {
+fn traffic_between_hosts_is_encrypted() {
     let hosts = Hosts::new("az", &["node-2"]);
     let mut whole = samples::network(73);
     samples::spec(&mut whole).segment = Some(7373);
-    let mut told = parts(&whole, &[0, 1], 2);
-    for (host, state) in told.iter().enumerate() {
+    let mut states = parts(&whole, &[0, 1], 2);
+    for (host, state) in states.iter().enumerate() {
         hosts.ensure(host, state).unwrap();
     }
-    let a = hosts.first.guest(&told[0], &told[0].ports[0]);
-    let b = hosts.others[0].guest(&told[1], &told[1].ports[0]);
+    let a = hosts.first.guest(&states[0], &states[0].ports[0]);
+    let b = hosts.others[0].guest(&states[1], &states[1].ports[0]);
     b.echo(7);
     assert!(reaches(&a, b.v4()));
-    assert!(is_read_on_the_cable(&hosts, b"a secret", || say(&a, b.v4(), b"a secret")), "not without encryption");
+    assert!(
+        is_visible_on_underlay(&hosts, b"a secret", || send_text(&a, b.v4(), b"a secret")),
+        "readable without encryption"
+    );
 
-    for ((host, state), underlay) in told.iter_mut().enumerate().zip(hosts.encrypt()) {
-        state.beyond.underlay = underlay;
+    for ((host, state), underlay) in states.iter_mut().enumerate().zip(hosts.encrypt()) {
+        state.remote.underlay = underlay;
         state.version = 2;
         hosts.ensure(host, state).unwrap();
     }
     assert!(reaches(&a, b.v4()));
-    assert!(!is_read_on_the_cable(&hosts, b"a secret", || say(&a, b.v4(), b"a secret")));
-    assert!(gets_large(&b, &a), "with all that encryption puts around them");
-    // A new process finds the key that the node has told.
-    let told = told[1].beyond.underlay.peers[&name(0)].tunnel.clone().unwrap();
-    assert_eq!(hosts.on(0, |lab| lab.net.public_key().unwrap()), told.key);
+    assert!(!is_visible_on_underlay(&hosts, b"a secret", || send_text(&a, b.v4(), b"a secret")));
+    assert!(gets_large(&b, &a), "large packets pass despite the encryption overhead");
+    // A new process finds the key that the node has reported.
+    let states = states[1].remote.underlay.peers[&name(0)].tunnel.clone().unwrap();
+    assert_eq!(hosts.on(0, |lab| lab.net.public_key().unwrap()), states.key);
 }

@@ -1,4 +1,4 @@
-//! What may pass between guests.
+//! Filtering of traffic between guests.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -10,7 +10,7 @@ use super::samples::{self, rule};
 use crate::names::Mac;
 
 #[test]
-fn a_guest_cannot_pretend_to_be_another_or_the_node() {
+fn guest_cannot_spoof_another_guest_or_the_node() {
     let lab = Lab::new("sp");
     let mut network = samples::network(20);
     samples::edit(&mut network, 0).allowed_pairs =
@@ -29,7 +29,7 @@ fn a_guest_cannot_pretend_to_be_another_or_the_node() {
     let tagged = [&[0, 5, 8, 0][..], &udp4((a.v4(), 9), (b.v4(), 9), b"evil")].concat();
     let router = b"\x86\0\0\0\x40\0\x07\x08\0\0\0\0\0\0\0\0evilevil";
     let wrong = [
-        ("another hardware address", ethernet(to, other, 0x0800, &udp4((a.v4(), 9), (b.v4(), 9), b"evil"))),
+        ("another MAC address", ethernet(to, other, 0x0800, &udp4((a.v4(), 9), (b.v4(), 9), b"evil"))),
         ("another IPv4 source", ethernet(to, own, 0x0800, &udp4((foreign, 9), (b.v4(), 9), b"evil"))),
         ("DHCP server", ethernet([0xff; 6], own, 0x0800, &udp4((a.v4(), 67), (broadcast, 68), b"evil"))),
         (
@@ -37,7 +37,7 @@ fn a_guest_cannot_pretend_to_be_another_or_the_node() {
             ethernet([0xff; 6], own, 0x0806, &[arp(2, own, gateway, gateway), b"evil".to_vec()].concat()),
         ),
         (
-            "ARP with another hardware address",
+            "ARP with another MAC address",
             ethernet(
                 [0xff; 6],
                 own,
@@ -75,47 +75,47 @@ fn a_guest_cannot_pretend_to_be_another_or_the_node() {
             ),
         ),
     ];
-    let (from, at) = (a.card(), b.card());
+    let (from, at) = (a.nic(), b.nic());
     for (number, (what, frame)) in wrong.iter().enumerate() {
         from.send(frame);
-        // Another text each time, because b itself sends back what it did not expect.
+        // Use a different text each time, because b quotes unexpected packets in ICMP errors.
         let text = format!("honest {number}.");
         from.send(&ethernet(to, own, 0x0800, &udp4((a.v4(), 9), (b.v4(), 9), text.as_bytes())));
-        let seen = at.until(|frame| frames::holds(frame, text.as_bytes()));
-        assert!(!seen.iter().any(|frame| frames::holds(frame, b"evil")), "passed: {what}");
+        let seen = at.until(|frame| frames::contains(frame, text.as_bytes()));
+        assert!(!seen.iter().any(|frame| frames::contains(frame, b"evil")), "passed: {what}");
     }
     let pair: IpAddr = "198.19.20.70".parse().unwrap();
     from.send(&ethernet(to, own, 0x0800, &udp4((pair, 9), (b.v4(), 9), b"good-pair")));
-    at.until(|frame| frames::holds(frame, b"good-pair"));
-    // With another hardware address, only what goes with that one.
+    at.until(|frame| frames::contains(frame, b"good-pair"));
+    // With another MAC address, only the IP addresses paired with it pass.
     let other = mac(&samples::other_mac(7));
     for (source, text) in
         [(pair, &b"evil-pair"[..]), (a.v4(), b"evil-own"), ("198.19.20.99".parse().unwrap(), b"good-other")]
     {
         from.send(&ethernet(to, other, 0x0800, &udp4((source, 9), (b.v4(), 9), text)));
     }
-    let seen = at.until(|frame| frames::holds(frame, b"good-other"));
-    assert!(!seen.iter().any(|frame| frames::holds(frame, b"evil")));
+    let seen = at.until(|frame| frames::contains(frame, b"good-other"));
+    assert!(!seen.iter().any(|frame| frames::contains(frame, b"evil")));
     for frame in &right {
         from.send(frame);
     }
-    at.until(|frame| frames::holds(frame, b"good-arp"));
-    at.until(|frame| frames::holds(frame, b"good-advert"));
+    at.until(|frame| frames::contains(frame, b"good-arp"));
+    at.until(|frame| frames::contains(frame, b"good-advert"));
 }
 
 #[test]
-fn the_bridge_learns_nothing_false() {
+fn bridge_does_not_learn_spoofed_macs() {
     let lab = Lab::new("lf");
     let network = samples::network(23);
     lab.net.ensure(&network).unwrap();
     let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
-    let (from, at) = (a.card(), b.card());
+    let (from, at) = (a.nic(), b.nic());
     for last in [0, 2, 0x0e] {
         from.send(&ethernet([1, 0x80, 0xc2, 0, 0, last], mac(&b.mac), 0x88cc, b"I am b"));
     }
     from.send(&ethernet(mac(&b.mac), mac(&a.mac), 0x0800, &udp4((a.v4(), 9), (b.v4(), 9), b"good")));
     let namespace = format!("ms-lf-{}", network.spec.id);
-    at.until(|frame| frames::holds(frame, b"good"));
+    at.until(|frame| frames::contains(frame, b"good"));
     let shown =
         std::process::Command::new("/usr/sbin/bridge").args(["-n", &namespace, "fdb", "show"]).output().unwrap();
     let (shown, tap) = (String::from_utf8(shown.stdout).unwrap(), crate::names::tap(network.ports[0].id));
@@ -124,7 +124,7 @@ fn the_bridge_learns_nothing_false() {
 }
 
 #[test]
-fn groups_let_through_what_they_say_and_answers() {
+fn security_groups_pass_allowed_traffic_and_replies() {
     let lab = Lab::new("sg");
     let mut network = samples::network(21);
     let ssh = |remote: &str| driver::Rule {
@@ -141,36 +141,36 @@ fn groups_let_through_what_they_say_and_answers() {
         b.echo(port);
     }
     let mut open = a.connect(b.v4(), 22).unwrap();
-    assert!(echoes(&mut open), "answers pass though b has no egress rule");
+    assert!(echoes(&mut open), "replies pass although b has no egress rule");
     assert!(a.cannot_connect(b.v4(), 23), "no rule for it");
     assert!(b.cannot_connect(a.v4(), 22), "b has no egress rule");
 
-    // Who leaves the group is shut out, who joins it is let in.
+    // Removing a member blocks it; adding one admits it.
     network.version += 1;
     samples::group(&mut network, 1, &[]);
     lab.net.ensure(&network).unwrap();
-    assert!(a.cannot_connect(b.v4(), 22), "nobody is in the group");
+    assert!(a.cannot_connect(b.v4(), 22), "the group is empty");
     network.version += 1;
     samples::group(&mut network, 1, &["198.19.21.4/31"]);
     lab.net.ensure(&network).unwrap();
     let mut open = a.connect(b.v4(), 22).unwrap();
 
-    // The rule changes its form; what it allows stays, and so does the connection.
+    // The rule changes form but allows the same traffic, so the connection survives.
     network.version += 1;
     samples::edit(&mut network, 1).rules =
         vec![ssh("198.19.21.0/24"), rule(Direction::Egress, false, Protocol::Tcp(20, 22))];
     lab.net.ensure(&network).unwrap();
-    assert!(echoes(&mut open), "what is still allowed goes on");
-    assert!(echoes(&mut b.connect(a.v4(), 22).unwrap()), "the new rule holds");
+    assert!(echoes(&mut open), "a connection that is still allowed survives");
+    assert!(echoes(&mut b.connect(a.v4(), 22).unwrap()), "the new rule applies");
 
     network.version += 1;
     samples::edit(&mut network, 1).rules = vec![ssh("198.19.21.99/32"), ssh("198.19.21.98/31")];
     lab.net.ensure(&network).unwrap();
     open.set_read_timeout(Some(super::lab::SILENCE)).unwrap();
-    assert!(!echoes(&mut open), "what is not allowed any more stops");
+    assert!(!echoes(&mut open), "a connection that is no longer allowed stops");
     assert!(a.cannot_connect(b.v4(), 22));
 
-    // An older description comes late: it changes nothing.
+    // A stale description changes nothing.
     network.version -= 1;
     samples::edit(&mut network, 1).rules = samples::all();
     lab.net.ensure(&network).unwrap();
@@ -191,7 +191,7 @@ fn pings_and_other_protocols_by_rule() {
     let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
     a.await_v6();
     b.await_v6();
-    let (from, at) = (a.card(), b.card());
+    let (from, at) = (a.nic(), b.nic());
     let send = |text: &[u8], port: u16| {
         from.send(&ethernet(mac(&b.mac), mac(&a.mac), 0x0800, &udp4((a.v4(), port), (b.v4(), port), text)))
     };
@@ -199,6 +199,6 @@ fn pings_and_other_protocols_by_rule() {
     let IpAddr::V6(source) = a.v6() else { panic!() };
     let IpAddr::V6(target) = b.v6() else { panic!() };
     from.send(&ethernet(mac(&b.mac), mac(&a.mac), 0x86dd, &icmp6(source, target, b"\x80\0\0\0\0\x01\0\x01good")));
-    let seen = at.until(|frame| frames::holds(frame, b"good"));
-    assert!(!seen.iter().any(|frame| frames::holds(frame, b"evil")), "UDP over IPv4 has no rule");
+    let seen = at.until(|frame| frames::contains(frame, b"good"));
+    assert!(!seen.iter().any(|frame| frames::contains(frame, b"evil")), "UDP over IPv4 has no rule");
 }

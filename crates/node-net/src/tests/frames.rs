@@ -1,4 +1,4 @@
-//! Frames as a guest may build them, honest or not.
+//! Builders for guest frames, valid or spoofed.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -33,7 +33,7 @@ pub(super) fn udp4(from: (IpAddr, u16), to: (IpAddr, u16), text: &[u8]) -> Vec<u
     [&head[..], &from.1.to_be_bytes(), &to.1.to_be_bytes(), &length.to_be_bytes(), &[0, 0], text].concat()
 }
 
-/// An ICMPv6 message in an IPv6 packet, from the link itself.
+/// An ICMPv6 message in an on-link IPv6 packet.
 pub(super) fn icmp6(source: Ipv6Addr, target: Ipv6Addr, message: &[u8]) -> Vec<u8> {
     let length = message.len() as u16;
     let mut message = message.to_vec();
@@ -49,7 +49,7 @@ pub(super) fn arp(operation: u8, mac: [u8; 6], claimed: Ipv4Addr, target: Ipv4Ad
     [&head[..], &mac, &claimed.octets(), &[0; 6], &target.octets()].concat()
 }
 
-/// A DHCP message of a client: kind and further options.
+/// A DHCP client message with this type and extra options.
 pub(super) fn dhcp(kind: u8, mac: [u8; 6], client: Ipv4Addr, options: &[(u8, &[u8])]) -> Vec<u8> {
     let mut bytes = vec![0u8; 240];
     bytes[..3].copy_from_slice(&[1, 1, 6]);
@@ -81,6 +81,6 @@ pub(super) fn dhcp_option(message: &[u8], code: u8) -> Option<Vec<u8>> {
     None
 }
 
-pub(super) fn holds(frame: &[u8], text: &[u8]) -> bool {
+pub(super) fn contains(frame: &[u8], text: &[u8]) -> bool {
     frame.windows(text.len()).any(|window| window == text)
 }

@@ -1,4 +1,4 @@
-//! A router's way outside, after the agent that made or changed it was killed.
+//! Recovery of a router's uplink after the agent was killed while creating or changing it.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -12,14 +12,14 @@ use super::lab::Lab;
 use super::physical::{BRIDGE, Physical, WORLD, gateway, seen_as};
 use super::samples;
 use crate::sys::in_namespace;
-use crate::{Config, NodeNet, space, tools};
+use crate::{Config, NodeNet, netns, tools};
 
 const TAG: &str = "kx";
 const VICTIM: &str = "NODE_NET_ROUTER_VICTIM";
-/// What the victim does over and over, and where it is killed.
+/// The steps that the victim repeats, and in which it is killed.
 const STEPS: [&str; 3] = ["make", "change", "remove"];
 
-/// The network of the first host, with an address outside that leads to its port or without.
+/// The first host's network, with or without a floating IP on its port.
 fn network(revision: u64, floats: bool) -> NetworkState {
     let mut joined = Joined::new(110, &[&[0, 1]], 2);
     joined.revision = revision;
@@ -34,14 +34,14 @@ fn network(revision: u64, floats: bool) -> NetworkState {
     state
 }
 
-/// Goes round until it is killed, and says where it is.
-fn be_the_victim() {
-    let host = space::path(&format!("msg-{TAG}-host0"));
-    let go_round = || {
+/// Loops until it is killed, printing each step.
+fn run_victim() {
+    let host = netns::path(&format!("msg-{TAG}-host0"));
+    let run_loop = || {
         let net = NodeNet::open(&Config { tag: TAG.into(), node: None }).unwrap();
         for revision in 1.. {
             let step = STEPS[revision % STEPS.len()];
-            // Whoever reads this stops reading before it kills.
+            // The reader stops reading before it kills.
             let _unread = writeln!(std::io::stdout(), "\nstep {step}");
             let revision = u64::try_from(revision).unwrap();
             match step {
@@ -52,18 +52,18 @@ fn be_the_victim() {
         }
         Ok(())
     };
-    in_namespace(&host, go_round).unwrap();
+    in_namespace(&host, run_loop).unwrap();
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "kills a process at moments that only real time can give")]
+#[expect(clippy::disallowed_methods, reason = "kills a process at real-time offsets")]
 fn killed_anywhere_a_way_outside_is_made_whole_again() {
     if std::env::var_os(VICTIM).is_some() {
-        be_the_victim();
+        run_victim();
     }
     let mut hosts = Hosts::new(TAG, &["node-2"]);
     let world = Physical::new(&hosts, &[0]);
-    world.tell_callers(7);
+    world.report_client_addresses(7);
     let ports = |hosts: &Hosts| {
         let links = tools::links(Some(&hosts.host(0))).unwrap();
         links.values().filter(|link| link.master.as_deref() == Some(BRIDGE)).count()
@@ -77,13 +77,16 @@ fn killed_anywhere_a_way_outside_is_made_whole_again() {
                 .spawn()
                 .unwrap();
             let lines = BufReader::new(victim.stdout.take().unwrap()).lines();
-            lines.map(Result::unwrap).find(|line| *line == format!("step {step}")).expect("the victim gets there");
+            lines
+                .map(Result::unwrap)
+                .find(|line| *line == format!("step {step}"))
+                .expect("the victim reaches the step");
             std::thread::sleep(Duration::from_millis(delay));
             victim.kill().unwrap();
             victim.wait().unwrap();
 
             hosts.first.restart();
-            // A command that the victim had begun may still run beside the first try, as it may for an agent.
+            // A command started by the victim may still be running during the first attempt, as for a real agent.
             let whole = network(1, true);
             if hosts.ensure(0, &whole).is_err() {
                 hosts.ensure(0, &whole).unwrap();

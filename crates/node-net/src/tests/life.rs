@@ -1,4 +1,4 @@
-//! Being run again, restarted, killed half-way, removed.
+//! Lifecycle: repeated ensures, restarts, kills in mid-operation, and removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -13,16 +13,16 @@ use driver::NetworkState;
 use super::frames;
 use super::lab::{Lab, echoes};
 use super::samples::{self, join};
-use crate::{Config, NetError, NodeNet, names, space, tools};
+use crate::{Config, NetError, NodeNet, names, netns, tools};
 
 fn rules_and_addresses(namespace: &str) -> (String, String) {
     let rules = || Ok(std::process::Command::new("/usr/sbin/nft").args(["list", "ruleset"]).output()?.stdout);
-    let rules = crate::sys::in_namespace(&space::path(namespace), rules).unwrap();
+    let rules = crate::sys::in_namespace(&netns::path(namespace), rules).unwrap();
     (String::from_utf8(rules).unwrap(), tools::ip(&["-n", namespace, "-o", "address", "show"]).unwrap())
 }
 
 #[test]
-fn guests_go_on_while_the_agent_is_away_and_are_adopted() {
+fn guests_survive_agent_restart_and_are_adopted() {
     let mut lab = Lab::new("ad");
     let mut network = samples::network(40);
     samples::spec(&mut network).host_access = true;
@@ -35,7 +35,7 @@ fn guests_go_on_while_the_agent_is_away_and_are_adopted() {
     let before = rules_and_addresses(&namespace);
 
     lab.restart();
-    assert!(echoes(&mut open), "while nobody has ensured the network");
+    assert!(echoes(&mut open), "before the network is ensured again");
     let found = lab.net.found().unwrap();
     assert_eq!(found.len(), 1);
     assert_eq!(found[0].id, network.spec.id);
@@ -46,11 +46,11 @@ fn guests_go_on_while_the_agent_is_away_and_are_adopted() {
     lab.net.ensure(&network).unwrap();
     assert!(echoes(&mut open), "across adoption");
     assert_eq!(a.metadata("/").unwrap().0, 200, "metadata is served again");
-    assert_eq!(rules_and_addresses(&namespace), before, "nothing was to be changed");
+    assert_eq!(rules_and_addresses(&namespace), before, "nothing changed");
 }
 
 #[test]
-fn a_tap_is_one_process_s_at_a_time() {
+fn tap_is_exclusive_to_one_process() {
     let lab = Lab::new("ta");
     let network = samples::network(41);
     let port = network.ports[0].id;
@@ -64,7 +64,7 @@ fn a_tap_is_one_process_s_at_a_time() {
     lab.net.unplug(network.spec.id, port).unwrap();
     lab.net.unplug(network.spec.id, port).unwrap();
     assert_eq!(lab.net.found().unwrap()[0].taps, []);
-    assert!(rustix::io::dup(tap.as_fd()).is_ok(), "whoever holds it is not disturbed otherwise");
+    assert!(rustix::io::dup(tap.as_fd()).is_ok(), "the holder's descriptor stays valid");
     drop(lab.net.plug(network.spec.id, port).unwrap());
 }
 
@@ -77,23 +77,23 @@ fn a_tap_carries_frames_behind_a_virtio_header() {
     let mut tap = File::from(lab.net.plug(network.spec.id, network.ports[0].id).unwrap());
     let own = frames::mac(&network.ports[0].mac);
     let none = (Ipv4Addr::UNSPECIFIED.into(), 68);
-    let question = frames::dhcp(1, own, Ipv4Addr::UNSPECIFIED, &[]);
-    let question = frames::udp4(none, (Ipv4Addr::BROADCAST.into(), 67), &question);
-    let frame = frames::ethernet([0xff; 6], own, 0x0800, &question);
-    let mut asks = tap.try_clone().unwrap();
-    let (tell, answer) = std::sync::mpsc::channel();
+    let request = frames::dhcp(1, own, Ipv4Addr::UNSPECIFIED, &[]);
+    let request = frames::udp4(none, (Ipv4Addr::BROADCAST.into(), 67), &request);
+    let frame = frames::ethernet([0xff; 6], own, 0x0800, &request);
+    let mut writer = tap.try_clone().unwrap();
+    let (sender, answer) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let mut buffer = [0u8; 4096];
         while let Ok(length) = tap.read(&mut buffer) {
-            if frames::holds(&buffer[..length], b"guest5") {
-                return tell.send(buffer[10..length].to_vec());
+            if frames::contains(&buffer[..length], b"guest5") {
+                return sender.send(buffer[10..length].to_vec());
             }
         }
         Ok(())
     });
-    // As clients do: what is sent while the kernel still brings up the bridge may be lost.
+    // Retry as clients do: frames sent while the kernel is bringing up the bridge may be lost.
     let ask = |_| {
-        asks.write_all(&[&[0; 10], &frame[..]].concat()).unwrap();
+        writer.write_all(&[&[0; 10], &frame[..]].concat()).unwrap();
         answer.recv_timeout(super::lab::SILENCE).ok()
     };
     let offer = (0..50).find_map(ask).expect("an offer")[42..].to_vec();
@@ -102,21 +102,21 @@ fn a_tap_carries_frames_behind_a_virtio_header() {
 }
 
 #[test]
-fn what_a_crash_left_is_completed_or_taken_away() {
+fn crash_leftovers_are_completed_or_removed() {
     let lab = Lab::new("cr");
     let mut network = samples::network(42);
     samples::spec(&mut network).host_access = true;
     join(&mut network, 42, "r42");
     let namespace = format!("ms-cr-{}", network.spec.id);
-    // Killed between making the file and the namespace.
+    // Killed between creating the file and the namespace.
     std::fs::create_dir_all("/run/netns").unwrap();
-    std::fs::write(space::path(&namespace), "").unwrap();
+    std::fs::write(netns::path(&namespace), "").unwrap();
     assert_eq!(lab.net.found().unwrap()[0].id, network.spec.id);
     lab.net.ensure(&network).unwrap();
-    // Killed within plugging; a leg whose router was lost; the host's link gone; an address and a route too many.
+    // Killed while plugging; an interface whose router was lost; a missing host link; an extra address and route.
     let stray = names::tap(samples::port(42, 99).id);
     tools::ip(&["-n", &namespace, "tuntap", "add", "dev", &stray, "mode", "tap"]).unwrap();
-    space::remove("msr-cr-r42").unwrap();
+    netns::remove("msr-cr-r42").unwrap();
     let host_link = lab.traces().into_iter().find(|name| name.starts_with("msh")).unwrap();
     tools::ip(&["link", "delete", &host_link]).unwrap();
     tools::ip(&["-n", &namespace, "address", "add", "10.9.9.9/32", "dev", "br0"]).unwrap();
@@ -130,7 +130,7 @@ fn what_a_crash_left_is_completed_or_taken_away() {
     let a = lab.guest(&network, &network.ports[0]);
     assert_eq!(a.metadata("/").unwrap().0, 200);
     // The namespace is lost under a running agent.
-    space::remove(&namespace).unwrap();
+    netns::remove(&namespace).unwrap();
     lab.net.ensure(&network).unwrap();
     let b = lab.guest(&network, &network.ports[1]);
     assert_eq!(b.metadata("/").unwrap().0, 200);
@@ -151,12 +151,12 @@ fn removal_leaves_nothing_and_may_be_repeated() {
     join(&mut network, 43, "r43");
     lab.net.ensure(&network).unwrap();
     let _guest = lab.guest(&network, &network.ports[0]);
-    let held = lab.net.plug(network.spec.id, network.ports[1].id).unwrap();
+    let open_tap = lab.net.plug(network.spec.id, network.ports[1].id).unwrap();
     assert_eq!((lab.traces().len(), host()), (3, (1, 1)));
     lab.net.remove(network.spec.id).unwrap();
     assert_eq!((lab.traces(), host()), (vec![], (0, 0)));
     lab.net.remove(network.spec.id).unwrap();
-    drop(held);
+    drop(open_tap);
     lab.net.ensure(&network).unwrap();
     crate::destroy_all("rm").unwrap();
     assert_eq!((lab.traces(), host()), (vec![], (0, 0)));
@@ -164,7 +164,7 @@ fn removal_leaves_nothing_and_may_be_repeated() {
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "measures real time")]
-fn making_a_network_and_plugging_a_port_are_quick() {
+fn network_creation_and_port_plug_are_fast() {
     let lab = Lab::new("qu");
     let mut best = [Duration::MAX; 2];
     for number in 44..49 {
@@ -176,11 +176,11 @@ fn making_a_network_and_plugging_a_port_are_quick() {
         best = [best[0].min(made - start), best[1].min(made.elapsed())];
     }
     println!("network {:?}, port {:?}", best[0], best[1]);
-    // The best of five, and ten times what it takes on an idle machine: this is for what has begun to wait for something.
+    // Best of five, with limits ten times the idle-machine time: this catches only code that has started to block.
     assert!(best[0] < Duration::from_secs(3) && best[1] < Duration::from_millis(500), "{best:?}");
 }
 
-/// What the victim does over and over, and where it is killed.
+/// The steps that the victim repeats, and in which it is killed.
 const STEPS: [&str; 5] = ["make", "plug", "change", "unplug", "remove"];
 
 fn full(revision: u64) -> NetworkState {
@@ -191,13 +191,13 @@ fn full(revision: u64) -> NetworkState {
     network
 }
 
-/// Goes round until it is killed, and says where it is.
-fn be_the_victim() {
+/// Loops until it is killed, printing each step.
+fn run_victim() {
     let net = NodeNet::open(&Config { tag: "kl".into(), node: None }).unwrap();
     let mut revision = 1;
     loop {
         for step in STEPS {
-            // Whoever reads this stops reading before it kills.
+            // The reader stops reading before it kills.
             let _unread = writeln!(std::io::stdout(), "\nstep {step}");
             let network = full(revision);
             let port = network.ports[0].id;
@@ -220,11 +220,11 @@ fn be_the_victim() {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "kills a process at moments that only real time can give")]
+#[expect(clippy::disallowed_methods, reason = "kills a process at real-time offsets")]
 fn killed_anywhere_it_is_made_whole_again() {
     const VICTIM: &str = "NODE_NET_VICTIM";
     if std::env::var_os(VICTIM).is_some() {
-        be_the_victim();
+        run_victim();
     }
     let mut lab = Lab::new("kl");
     let mut again = 0;
@@ -238,14 +238,17 @@ fn killed_anywhere_it_is_made_whole_again() {
                 .spawn()
                 .unwrap();
             let lines = BufReader::new(victim.stdout.take().unwrap()).lines();
-            lines.map(Result::unwrap).find(|line| *line == format!("step {step}")).expect("the victim gets there");
+            lines
+                .map(Result::unwrap)
+                .find(|line| *line == format!("step {step}"))
+                .expect("the victim reaches the step");
             std::thread::sleep(Duration::from_millis(delay));
             victim.kill().unwrap();
             victim.wait().unwrap();
             *found.entry((step, lab.traces().len())).or_default() += 1;
 
             lab.restart();
-            // A command that the victim had begun may still run beside the first try, as it may for an agent.
+            // A command started by the victim may still be running during the first attempt, as for a real agent.
             let network = full(1);
             if lab.net.ensure(&network).is_err() {
                 again += 1;

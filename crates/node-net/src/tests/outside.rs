@@ -1,4 +1,4 @@
-//! Routers' ways outside.
+//! Router uplinks and SNAT.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -6,35 +6,35 @@ use std::sync::Arc;
 
 use super::hosts::Hosts;
 use super::joined::Joined;
-use super::lab::{Guest, Lab, PATIENCE, SILENCE, await_that, echoes};
+use super::lab::{Guest, Lab, SILENCE, TIMEOUT, await_that, echoes};
 use super::physical::{BRIDGE, Physical, WORLD, gateway, raw, receive, seen_as, send};
 use super::samples::{self, join};
 use crate::{names, tools};
 
 const ECHO: i32 = 1;
-/// Protocols without ports. Of those only one guest at a time can speak with a far end.
+/// Protocols without ports. With each, only one guest at a time can talk to a given remote address.
 const PORTLESS: [i32; 3] = [252, 253, 254];
 
-/// Whether a question of ICMP comes back.
+/// Asserts that an ICMP echo request gets a reply.
 fn pings(guest: &Guest, to: IpAddr) {
     let socket = raw(guest, ECHO);
-    // The checksum of a message that has 8 and the number 0x1234 is their complement.
-    let question = [8, 0, 0xe5, 0xcb, 0x12, 0x34, 0, 0];
-    send(&socket, to, &question);
+    // The checksum of a message with type 8 and id 0x1234 is the complement of their sum.
+    let request = [8, 0, 0xe5, 0xcb, 0x12, 0x34, 0, 0];
+    send(&socket, to, &request);
     let (from, answer) = receive(&socket);
-    assert_eq!((from, &answer[..2], &answer[4..]), (to, &[0, 0][..], &question[4..]));
+    assert_eq!((from, &answer[..2], &answer[4..]), (to, &[0, 0][..], &request[4..]));
 }
 
-/// The error that a datagram to a port that nobody listens on brings.
+/// The error caused by a datagram to a closed port.
 fn refusal(guest: &Guest, to: SocketAddr) -> ErrorKind {
     let socket = guest.run(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.connect(to).unwrap();
     socket.send(b"?").unwrap();
     socket.recv(&mut [0; 8]).unwrap_err().kind()
 }
 
-/// Whether a datagram that fills a packet of the physical network comes back from the world. Guests have smaller ones.
+/// Whether an external reply of the physical network's full MTU arrives. Guests have a smaller MTU.
 fn answers_large(guest: &Guest, world: &Guest) -> bool {
     let far = world.run(|| UdpSocket::bind((WORLD, 0))).unwrap();
     let near = guest.run(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
@@ -44,29 +44,27 @@ fn answers_large(guest: &Guest, world: &Guest) -> bool {
     let mut buffer = [0; 1472];
     near.send_to(b"?", far.local_addr().unwrap()).unwrap();
     let asked = far.recv_from(&mut buffer);
-    // The kernel may refuse what it has just learnt to be too large.
+    // The kernel may reject a size that it has just learned is too large.
     asked.is_ok_and(|(_, from)| far.send_to(&[1; 1472], from).is_ok())
         && near.recv(&mut buffer).is_ok_and(|length| length == 1472)
 }
 
 #[test]
-fn guests_of_all_hosts_share_one_address_outside() {
+fn guests_of_all_hosts_share_one_snat_address() {
     let hosts = Hosts::new("ox", &["node-2", "node-3"]);
-    // The second host lacks the physical network, the third one answers for the router.
+    // The second host lacks the physical network; the third is the gateway node.
     let world = Physical::new(&hosts, &[0, 2]);
     let mut joined = Joined::new(90, &[&[0, 1, 2]], 3);
     gateway(&mut joined, "10", 2);
     joined.ensure(&hosts);
-    world.tell_callers(7);
+    world.report_client_addresses(7);
     for (port, portless) in PORTLESS.into_iter().enumerate() {
         let guest = joined.guest(&hosts, 0, port);
         assert_eq!(seen_as(&guest, WORLD, 7), "203.0.113.10", "guest {port}");
         pings(&guest, WORLD.into());
         pings(&guest, "203.0.113.10".parse().unwrap());
-        assert_eq!(refusal(&guest, (WORLD, 9).into()), ErrorKind::ConnectionRefused, "errors find the guest {port}");
-        await_that("large datagrams from outside arrive, once their sender knows how large they may be", || {
-            answers_large(&guest, &world.0)
-        });
+        assert_eq!(refusal(&guest, (WORLD, 9).into()), ErrorKind::ConnectionRefused, "ICMP errors reach guest {port}");
+        await_that("large external datagrams arrive after path MTU discovery", || answers_large(&guest, &world.0));
         let (near, far) = (raw(&guest, portless), raw(&world.0, portless));
         far.bind(&SocketAddr::from((WORLD, 0)).into()).unwrap();
         send(&near, WORLD.into(), b"what has no ports");
@@ -78,11 +76,11 @@ fn guests_of_all_hosts_share_one_address_outside() {
     pings(&world.0, "203.0.113.10".parse().unwrap());
     let guest = joined.networks[0].0.ports[0].addresses[0].addr();
     world.0.ip(&["route", "add", &guest.to_string(), "via", "203.0.113.10"]);
-    assert!(world.0.cannot_connect(guest, 7), "nobody outside reaches a guest that has no address there");
+    assert!(world.0.cannot_connect(guest, 7), "a guest without a floating IP is unreachable from outside");
 }
 
 #[test]
-fn connections_outlive_the_anchor_and_the_agent() {
+fn connections_survive_gateway_failover_and_agent_restart() {
     let hosts = Hosts::new("oy", &["node-2", "node-3"]);
     let world = Physical::new(&hosts, &[0, 1, 2]);
     let mut joined = Joined::new(92, &[&[0, 1, 2]], 3);
@@ -96,8 +94,8 @@ fn connections_outlive_the_anchor_and_the_agent() {
     let mut open = [world.0.v4(), world.0.v6()].map(|address| guest.connect(address, 7).unwrap());
     assert!(open.iter_mut().all(echoes));
 
-    // The anchor's host is gone, and another one is told to answer.
-    world.cut(2);
+    // The gateway node fails, and another host takes its role.
+    world.disconnect(2);
     gateway(&mut joined, "10", 1);
     joined.revision = 2;
     for host in [1, 0] {
@@ -105,19 +103,19 @@ fn connections_outlive_the_anchor_and_the_agent() {
             hosts.ensure(host, &state).unwrap();
         }
     }
-    assert!(open.iter_mut().all(echoes), "the same connections go on");
+    assert!(open.iter_mut().all(echoes), "existing connections survive");
 
     let mut hosts = hosts;
     hosts.first.restart();
-    let mut untold = joined.on(0);
-    untold[0].beyond.routers.values_mut().for_each(|router| router.places = None);
-    for state in [&untold[0], &joined.on(0)[0]] {
+    let mut without_remote_state = joined.on(0);
+    without_remote_state[0].remote.routers.values_mut().for_each(|router| router.locations = None);
+    for state in [&without_remote_state[0], &joined.on(0)[0]] {
         hosts.ensure(0, state).unwrap();
-        assert!(open.iter_mut().all(echoes), "a new agent disturbs none");
+        assert!(open.iter_mut().all(echoes), "a restarted agent breaks no connection");
     }
 }
 
-/// The ports of a host's bridge, its hardware address and its MTU.
+/// The port count, MAC address and MTU of a host's bridge.
 fn bridge(hosts: &Hosts, host: usize) -> (usize, String, u32) {
     let links = tools::links(Some(&hosts.host(host))).unwrap();
     let ports = links.values().filter(|link| link.master.as_deref() == Some(BRIDGE)).count();
@@ -128,7 +126,7 @@ fn bridge(hosts: &Hosts, host: usize) -> (usize, String, u32) {
 fn routers_with_one_range_share_a_bridge_and_leave_it() {
     let hosts = Hosts::new("oz", &["node-2"]);
     let world = Physical::new(&hosts, &[0, 1]);
-    world.tell_callers(7);
+    world.report_client_addresses(7);
     let before = bridge(&hosts, 0);
     let mut one = Joined::new(94, &[&[0, 1]], 2);
     let mut other = Joined::new(95, &[&[0, 1]], 2);
@@ -160,13 +158,13 @@ fn routers_with_one_range_share_a_bridge_and_leave_it() {
     hosts.on(0, |_| crate::destroy_all("oz")).unwrap();
     assert_eq!(bridge(&hosts, 0), before);
 
-    // A bridge that is not there is no reason to have no network.
+    // A missing bridge does not prevent the network from being set up.
     let mut missing = one.on(1);
-    let router = missing[0].beyond.routers.get_mut("r94").unwrap();
-    let mut state = (*router.state.what).clone();
+    let router = missing[0].remote.routers.get_mut("r94").unwrap();
+    let mut state = (*router.state.value).clone();
     state.gateway.as_mut().unwrap().bridge = Some("br-none".into());
-    router.state = driver::Revised::new(3, state);
+    router.state = driver::Versioned::new(3, state);
     hosts.ensure(1, &missing[0]).unwrap();
     let namespace = names::Tag::parse("oz", Some("node-2")).unwrap().router("r94");
-    assert_eq!(tools::link(Some(&namespace), names::ROUTER_WAY_OUT).unwrap(), None);
+    assert_eq!(tools::link(Some(&namespace), names::ROUTER_UPLINK).unwrap(), None);
 }

@@ -1,12 +1,12 @@
-//! What the oracle of networks says is what packets do, wherever ports are: random cells on one to four hosts, made by real
-//! namespaces.
+//! Checks the reachability oracle against real packets, for any port placement: random cells on one to four hosts,
+//! built from real namespaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 
-use driver::{Beyond, GroupState, NetworkState, Revised, RouterBeyond};
+use driver::{GroupState, NetworkState, RemoteRouter, RemoteState, Versioned};
 use ipnet::IpNet;
 use networks::affected::Tracker;
 use networks::group::NewRule;
@@ -16,23 +16,23 @@ use networks::reach::{self, Reach, Traffic};
 use networks::router::{Interface, NewRouter};
 use networks::subnet::{Gateway, NewSubnet, Range};
 use networks::{
-    AllowedPair, GroupId, Network, Networks, PortRequest, Remote, RuleDirection, Seats, ServerNeeds, Who, group,
-    network, port, router, subnet,
+    AllowedPair, GroupId, Network, Networks, PortRequest, Remote, Requester, RouterNodes, RuleDirection, ServerNeeds,
+    group, network, port, router, subnet,
 };
 use store::Record;
 use world::World;
 use world_sim::rng::Rng;
 
 use super::hosts::{Hosts, name, underlay};
-use super::lab::{Guest, Lab, PATIENCE, SILENCE, connect, echoes};
+use super::lab::{Guest, Lab, SILENCE, TIMEOUT, connect, echoes};
 
 const SEEDS: std::ops::Range<u64> = 1..7;
-/// The agents beside the first one.
+/// The agents other than the first.
 const FURTHER: [&str; 3] = ["node-2", "node-3", "node-4"];
 const PROBES: [Traffic; 3] = [Traffic::Tcp(80), Traffic::Udp(80), Traffic::Udp(81)];
 
 #[test]
-fn packets_do_what_the_oracle_says() {
+fn packets_match_the_reachability_oracle() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let world = world::os::OsHost::world(runtime.handle().clone(), Path::new("/nonexistent"));
     let (mut passed, mut stopped) = (0, 0);
@@ -48,31 +48,31 @@ fn packets_do_what_the_oracle_says() {
                 }
             }
         }
-        let questions = runtime.block_on(cell.questions());
-        let count = questions.iter().filter(|question| question.expected).count();
-        (passed, stopped) = (passed + count, stopped + questions.len() - count);
+        let probes = runtime.block_on(cell.probes());
+        let count = probes.iter().filter(|probe| probe.expected).count();
+        (passed, stopped) = (passed + count, stopped + probes.len() - count);
         std::thread::scope(|all| {
-            for question in &questions {
-                let guest = &guests[&question.from];
-                all.spawn(move || question.check(guest, seed));
+            for probe in &probes {
+                let guest = &guests[&probe.from];
+                all.spawn(move || probe.check(guest, seed));
             }
         });
     }
-    assert!(passed > 50 && stopped > 50, "too much alike: {passed} passed, {stopped} did not");
+    assert!(passed > 50 && stopped > 50, "too little variety: {passed} passed, {stopped} did not");
 }
 
-/// A guest that answers on all ports that are tried, over both versions of IP.
+/// A guest that answers on all probed ports, over both IP versions.
 fn started(lab: &Lab, state: &NetworkState, port: &driver::PortState) -> Guest {
     let guest = lab.guest(state, port);
     let gateway = state.spec.subnets[1].gateway.unwrap();
     guest.ip(&["address", "add", &port.addresses[1].to_string(), "dev", "eth0", "nodad"]);
     guest.ip(&["-6", "route", "add", "default", "via", &gateway.to_string()]);
     for pair in &port.allowed_pairs {
-        // The guest speaks under its own address as long as nobody asks for another.
+        // The guest uses its own address as source unless another is requested.
         let further = if pair.address.addr().is_ipv6() { &["nodad", "preferred_lft", "0"][..] } else { &[] };
         guest.ip(&[&["address", "add", &pair.address.to_string(), "dev", "eth0"], further].concat());
     }
-    // Answers come from the address that was asked.
+    // Replies come from the address that the request was sent to.
     let own: Vec<IpAddr> =
         port.addresses.iter().chain(port.allowed_pairs.iter().map(|pair| &pair.address)).map(IpNet::addr).collect();
     for traffic in PROBES {
@@ -91,35 +91,35 @@ fn echo_datagrams(socket: UdpSocket) {
     std::thread::spawn(move || {
         let mut buffer = [0u8; 16];
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
-            // Its asker may have gone.
+            // The client may be gone.
             let _unsent = socket.send_to(&buffer[..length], from);
         }
     });
 }
 
-/// Whether a datagram comes back within the time; it is sent again and again, since some may be lost.
+/// Whether a datagram is echoed in time. It is sent repeatedly, since some may be lost.
 fn answers(to: SocketAddr, long: bool) -> std::io::Result<bool> {
     let any: IpAddr = if to.is_ipv6() { "::".parse() } else { "0.0.0.0".parse() }.map_err(std::io::Error::other)?;
     let socket = UdpSocket::bind((any, 0))?;
     socket.set_read_timeout(Some(SILENCE))?;
-    let tries = if long { PATIENCE.as_millis() / SILENCE.as_millis() } else { 1 };
+    let tries = if long { TIMEOUT.as_millis() / SILENCE.as_millis() } else { 1 };
     let mut buffer = [0u8; 16];
     Ok((0..tries).any(|_| socket.send_to(b"hello", to).is_ok() && socket.recv(&mut buffer).is_ok()))
 }
 
-/// One connection that is tried, and what the oracle says of it.
-struct Question {
+/// One probed connection and the oracle's prediction.
+struct Probe {
     from: driver::PortId,
     to: IpAddr,
     traffic: Traffic,
     expected: bool,
-    said: String,
+    explanation: String,
 }
 
-impl Question {
+impl Probe {
     fn check(&self, guest: &Guest, seed: u64) {
-        let Question { to, traffic, expected, said, .. } = self;
-        let time = if *expected { PATIENCE } else { SILENCE };
+        let Probe { to, traffic, expected, explanation, .. } = self;
+        let time = if *expected { TIMEOUT } else { SILENCE };
         let found = guest.run(|| match traffic {
             Traffic::Tcp(port) => {
                 Ok(connect(SocketAddr::new(*to, *port), time).is_ok_and(|mut stream| echoes(&mut stream)))
@@ -127,11 +127,11 @@ impl Question {
             Traffic::Udp(port) => answers(SocketAddr::new(*to, *port), *expected),
             Traffic::Icmp(..) | Traffic::Other(_) => panic!("nothing here sends {traffic}"),
         });
-        assert_eq!(found.unwrap(), *expected, "seed {seed}, {traffic}: {said}");
+        assert_eq!(found.unwrap(), *expected, "seed {seed}, {traffic}: {explanation}");
     }
 }
 
-/// A cell's records, made as tenants make them.
+/// A cell's records, created as tenants create them.
 struct Cell {
     cloud: Networks,
     ports: Vec<Port>,
@@ -144,24 +144,24 @@ impl Cell {
         let engine = Arc::new(store::memory::open(world));
         let view = store::View::open(world, engine, networks::indexes()).await.unwrap();
         let cloud = Networks::new(world, view);
-        let who = Who { project: "acme".parse().unwrap(), admin: false };
+        let requester = Requester { project: "acme".parse().unwrap(), admin: false };
         let mut nets = Vec::new();
         for number in 0..2 {
             let new = network::NewNetwork { name: format!("r{number}"), ..Default::default() };
-            let made = cloud.decide(&who, |plan| network::create(plan, new.clone())).await.unwrap();
+            let created = cloud.decide(&requester, |plan| network::create(plan, new.clone())).await.unwrap();
             let mut subnets = Vec::new();
             for cidr in [format!("198.19.{}.0/24", 60 + number), format!("fd00:213:{}::/64", 60 + number)] {
-                let new = ranged(&made, &cidr);
-                subnets.push(cloud.decide(&who, |plan| subnet::create(plan, new.clone())).await.unwrap());
+                let new = ranged(&created, &cidr);
+                subnets.push(cloud.decide(&requester, |plan| subnet::create(plan, new.clone())).await.unwrap());
             }
-            nets.push((made, subnets));
+            nets.push((created, subnets));
         }
-        let groups = draw_groups(&cloud, &who, &mut rng).await;
+        let groups = draw_groups(&cloud, &requester, &mut rng).await;
         let new = NewRouter { name: "r".into(), admin_state_up: !rng.chance(1, 6), ..NewRouter::default() };
-        let joining = cloud.decide(&who, |plan| router::create(plan, new.clone())).await.unwrap();
+        let joining = cloud.decide(&requester, |plan| router::create(plan, new.clone())).await.unwrap();
         for subnet in nets.iter().flat_map(|(_, subnets)| subnets).filter(|_| !rng.chance(1, 6)) {
             let by = Interface::Subnet(subnet.id);
-            cloud.decide(&who, |plan| router::add_interface(plan, joining.id, by)).await.unwrap();
+            cloud.decide(&requester, |plan| router::add_interface(plan, joining.id, by)).await.unwrap();
         }
         let hosts = 1 + usize::try_from(rng.below(4)).unwrap();
         let mut ports = Vec::new();
@@ -169,8 +169,8 @@ impl Cell {
             let secured = !rng.chance(1, 5);
             let own: Vec<GroupId> = groups.iter().copied().filter(|_| secured && rng.chance(1, 2)).collect();
             let network = nets[number % 2].0.id;
-            // It has what it may share with others, of which nobody is told the place.
-            let reserved = cloud.decide(&who, |plan| port::create(plan, NewPort::on(network))).await.unwrap();
+            // Reserves addresses that the port may share with others and that have no known location.
+            let reserved = cloud.decide(&requester, |plan| port::create(plan, NewPort::on(network))).await.unwrap();
             let shared = reserved.fixed_ips.iter().filter(|_| secured).map(|fixed| AllowedPair {
                 address: fixed.address.into(),
                 mac: None,
@@ -183,8 +183,8 @@ impl Cell {
                 port_security: Some(secured),
                 ..NewPort::on(network)
             };
-            let made = cloud.decide(&who, |plan| port::create(plan, new.clone())).await.unwrap();
-            let (server, request) = (driver::GuestId::random(world), [PortRequest::Port(made.id)]);
+            let created = cloud.decide(&requester, |plan| port::create(plan, new.clone())).await.unwrap();
+            let (server, request) = (driver::GuestId::random(world), [PortRequest::Port(created.id)]);
             let needs = ServerNeeds {
                 server,
                 requests: &request,
@@ -193,35 +193,40 @@ impl Cell {
                 node: Some(&name(usize::try_from(rng.below(4)).unwrap() % hosts)),
                 zone: "nova",
             };
-            let bound = cloud.decide(&who, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
+            let bound =
+                cloud.decide(&requester, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
             ports.extend(bound);
         }
-        // As a coordinator writes it down.
+        // As a coordinator stores it.
         let nodes: BTreeSet<&str> = ports.iter().filter_map(Port::node).collect();
         let finders = nets.iter().filter_map(|(network, _)| {
             let ports = ports.iter().filter(|port| port.network == network.id);
             Some((network.id, ports.filter_map(Port::node).max()?))
         });
-        let seats = Seats::none(joining.id).seating(&nodes, None, &finders.collect());
+        let router_nodes = RouterNodes::none(joining.id).with_nodes(&nodes, None, &finders.collect());
         let mut txn = store::Txn::new();
-        txn.create(seats.key(), seats.encode());
+        txn.create(router_nodes.key(), router_nodes.encode());
         cloud.view().store().commit(txn).await.unwrap();
         Cell { cloud, ports, hosts }
     }
 
-    /// The networks as a host is told of them.
+    /// The network descriptions for a host.
     async fn on(&self, host: usize) -> Vec<NetworkState> {
         let (node, hosts) = (&*name(host), self.hosts);
         let described = self.cloud.read(move |reader| {
             let (tracker, mut describer) = (Tracker::open(reader)?, Describer::new(reader));
             let elsewhere = |network| {
-                tracker.places(network).filter(|place| &*place.node != node).map(Arc::clone).collect::<Vec<_>>()
+                tracker
+                    .locations(network)
+                    .filter(|location| &*location.node != node)
+                    .map(Arc::clone)
+                    .collect::<Vec<_>>()
             };
             let mut routers = BTreeMap::new();
             for router in tracker.routers() {
                 let Some(state) = describer.router(router, node, |_, _| None)? else { continue };
-                let places = Some(tracker.joined_by(router).flat_map(elsewhere).collect());
-                routers.insert(state.id.clone(), RouterBeyond { state: Revised::new(1, state), places });
+                let locations = Some(tracker.joined_by(router).flat_map(elsewhere).collect());
+                routers.insert(state.id.clone(), RemoteRouter { state: Versioned::new(1, state), locations });
             }
             let all = reader.all::<networks::SecurityGroup>().map(|found| Ok(found?.0.id));
             let all = all.collect::<Result<Vec<GroupId>, networks::NetError>>()?;
@@ -230,17 +235,17 @@ impl Cell {
             let mut states: BTreeMap<_, NetworkState> = BTreeMap::new();
             for port in self.ports.iter().filter(|port| port.node() == Some(node)) {
                 let spec = Arc::new(describer.network(port.network)?.unwrap());
-                let joins = |id: &String| spec.routers.iter().any(|leg| leg.router == *id);
-                let beyond = Beyond {
+                let joins = |id: &String| spec.routers.iter().any(|interface| interface.router == *id);
+                let remote = RemoteState {
                     underlay: underlay(host, hosts),
-                    places: Some(Arc::new(elsewhere(port.network).into_iter().map(|it| (it.port, it)).collect())),
+                    locations: Some(Arc::new(elsewhere(port.network).into_iter().map(|it| (it.port, it)).collect())),
                     routers: routers
                         .iter()
                         .filter(|(id, _)| joins(id))
                         .map(|(id, it)| (id.clone(), it.clone()))
                         .collect(),
                 };
-                let new = NetworkState { version: 1, spec, ports: Vec::new(), groups: groups.clone(), beyond };
+                let new = NetworkState { version: 1, spec, ports: Vec::new(), groups: groups.clone(), remote };
                 let state = states.entry(port.network).or_insert(new);
                 state.ports.extend(describer.port(port, driver::Documents::default())?.map(Arc::new));
             }
@@ -249,10 +254,10 @@ impl Cell {
         described.await.unwrap()
     }
 
-    /// Every connection between two ports that is tried.
-    async fn questions(&self) -> Vec<Question> {
-        let asked = self.cloud.read(|reader| {
-            let mut questions = Vec::new();
+    /// All probed connections between two ports.
+    async fn probes(&self) -> Vec<Probe> {
+        let result = self.cloud.read(|reader| {
+            let mut probes = Vec::new();
             let pairs = self.ports.iter().flat_map(|from| self.ports.iter().map(move |to| (from, to)));
             for (from, to) in pairs.filter(|(from, to)| from.id != to.id) {
                 let shared = to.allowed_pairs.iter().map(|pair| pair.address.addr());
@@ -260,15 +265,16 @@ impl Cell {
                     let source = reach::source(reader, from, target)?.unwrap();
                     for traffic in PROBES {
                         let answer = reach::ask(reader, (from, source), (to, target), traffic, |_, _| None)?;
-                        let said = format!("{source} on {:?} to {target} on {:?}: {answer:?}", from.node(), to.node());
+                        let explanation =
+                            format!("{source} on {:?} to {target} on {:?}: {answer:?}", from.node(), to.node());
                         let expected = matches!(answer, Reach::Yes { .. });
-                        questions.push(Question { from: from.id, to: target, traffic, expected, said });
+                        probes.push(Probe { from: from.id, to: target, traffic, expected, explanation });
                     }
                 }
             }
-            Ok(questions)
+            Ok(probes)
         });
-        asked.await.unwrap()
+        result.await.unwrap()
     }
 }
 
@@ -290,22 +296,22 @@ fn ranged(network: &Network, cidr: &str) -> NewSubnet {
     }
 }
 
-/// Three groups, some of which let nothing out, with a few rules each.
-async fn draw_groups(cloud: &Networks, who: &Who, rng: &mut Rng) -> Vec<GroupId> {
+/// Three groups with a few rules each. Some allow no egress.
+async fn draw_groups(cloud: &Networks, requester: &Requester, rng: &mut Rng) -> Vec<GroupId> {
     let mut groups = Vec::new();
     for number in 0..3 {
         let create = |plan: &mut networks::Plan<'_>| group::create(plan, format!("g{number}"), String::new(), None);
-        let made = cloud.decide(who, create).await.unwrap();
-        for rule in made.rules.iter().filter(|_| rng.chance(1, 3)) {
-            cloud.decide(who, |plan| group::delete_rule(plan, rule.id, None)).await.unwrap();
+        let created = cloud.decide(requester, create).await.unwrap();
+        for rule in created.rules.iter().filter(|_| rng.chance(1, 3)) {
+            cloud.decide(requester, |plan| group::delete_rule(plan, rule.id, None)).await.unwrap();
         }
-        groups.push(made.id);
+        groups.push(created.id);
     }
     for group in &groups {
         for _ in 0..4 {
             let new = draw_rule(*group, &groups, rng);
-            // The same rule may be drawn twice, which is refused.
-            let _twice = cloud.decide(who, |plan| group::add_rules(plan, std::slice::from_ref(&new))).await;
+            // The same rule may be drawn twice, and is then rejected.
+            let _twice = cloud.decide(requester, |plan| group::add_rules(plan, std::slice::from_ref(&new))).await;
         }
     }
     groups

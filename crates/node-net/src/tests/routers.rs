@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::hosts::{Hosts, reaches};
 use super::joined::Joined;
-use super::lab::{Guest, Lab, PATIENCE, SILENCE, await_that, echoes};
+use super::lab::{Guest, Lab, SILENCE, TIMEOUT, await_that, echoes};
 use super::samples;
 
 #[test]
@@ -23,13 +23,13 @@ fn routed_guests_reach_each_other_across_hosts() {
     for (from, to) in [(&a, &b), (&b, &a), (&a, &d), (&d, &a), (&c, &b), (&b, &c)] {
         assert!(reaches(from, to.v4()) && reaches(from, to.v6()), "{} to {}", from.v4(), to.v4());
     }
-    // Large packets pass whole, although they do not fit the cable with what is put around them.
-    let ear = b.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
-    ear.set_read_timeout(Some(PATIENCE)).unwrap();
+    // Large packets arrive intact, although they exceed the underlay MTU once encapsulated.
+    let listener_socket = b.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
+    listener_socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     a.run(|| UdpSocket::bind("0.0.0.0:0")?.send_to(&[1; 1422], SocketAddr::new(b.v4(), 9))).unwrap();
-    assert_eq!(ear.recv(&mut [0; 2000]).unwrap(), 1422);
+    assert_eq!(listener_socket.recv(&mut [0; 2000]).unwrap(), 1422);
 
-    // News that arrive late undo nothing, nor does a new process that has not been told yet.
+    // Neither a stale update nor a new process without remote state undoes anything.
     let late = joined.on(0);
     joined.revision = 2;
     joined.networks[1].0.ports.push(Arc::new(samples::port(81, 9)));
@@ -42,10 +42,10 @@ fn routed_guests_reach_each_other_across_hosts() {
     assert!(echoes(&mut connection));
     let mut hosts = hosts;
     hosts.first.restart();
-    let mut untold = joined.on(0);
-    for state in &mut untold {
-        for router in state.beyond.routers.values_mut() {
-            router.places = None;
+    let mut without_remote_state = joined.on(0);
+    for state in &mut without_remote_state {
+        for router in state.remote.routers.values_mut() {
+            router.locations = None;
         }
         hosts.ensure(0, state).unwrap();
     }
@@ -53,7 +53,7 @@ fn routed_guests_reach_each_other_across_hosts() {
     joined.ensure(&hosts);
     assert!(echoes(&mut connection));
 
-    // The router goes with its last network, and nobody may speak to it there any more.
+    // The router is removed with its last network, and the host stops accepting its traffic.
     for state in joined.on(0) {
         hosts.on(0, |lab| lab.net.remove(state.spec.id)).unwrap();
     }
@@ -63,7 +63,7 @@ fn routed_guests_reach_each_other_across_hosts() {
 }
 
 #[test]
-fn static_routes_lead_to_near_and_far_neighbours() {
+fn static_routes_reach_local_and_remote_next_hops() {
     let hosts = Hosts::new("ry", &["node-2"]);
     let mut joined = Joined::new(84, &[&[0, 0], &[1]], 2);
     let behind = ["198.18.84.0/24", "198.18.85.0/24", "198.18.86.0/24"].map(|range| range.parse().unwrap());
@@ -81,7 +81,7 @@ fn static_routes_lead_to_near_and_far_neighbours() {
         await_that("the route is taken", || reaches(&a, address.parse().unwrap()));
     }
     let error = a.connect("198.18.86.1".parse::<std::net::IpAddr>().unwrap(), 7).unwrap_err();
-    assert_eq!(error.kind(), std::io::ErrorKind::HostUnreachable, "nobody knows the next hop");
+    assert_eq!(error.kind(), std::io::ErrorKind::HostUnreachable, "the next hop is unknown");
 
     joined.revision = 2;
     joined.router.routes.truncate(1);
@@ -91,34 +91,35 @@ fn static_routes_lead_to_near_and_far_neighbours() {
 }
 
 #[test]
-fn no_host_speaks_through_a_router_for_anothers_guest() {
+fn host_cannot_spoof_another_hosts_guest_via_router() {
     let hosts = Hosts::new("rz", &["node-2", "node-3"]);
     let joined = Joined::new(87, &[&[0], &[1], &[2]], 3);
     joined.ensure(&hosts);
     let (a, b) = (joined.guest(&hosts, 0, 0), joined.guest(&hosts, 1, 0));
-    let ear = a.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
-    let says = |guest: &Guest, text: &[u8]| {
+    let listener_socket = a.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap();
+    let sends = |guest: &Guest, text: &[u8]| {
         guest.run(|| UdpSocket::bind((b.v4(), 0))?.send_to(text, SocketAddr::new(a.v4(), 9))).unwrap();
     };
-    ear.set_read_timeout(Some(SILENCE)).unwrap();
-    let hears = |text: &[u8]| {
+    listener_socket.set_read_timeout(Some(SILENCE)).unwrap();
+    let receives = |text: &[u8]| {
         let mut buffer = [0; 8];
-        std::iter::from_fn(|| ear.recv(&mut buffer).ok().map(|length| buffer[..length] == *text)).any(|same| same)
+        std::iter::from_fn(|| listener_socket.recv(&mut buffer).ok().map(|length| buffer[..length] == *text))
+            .any(|same| same)
     };
-    await_that("the true one is heard", || {
-        says(&b, b"true");
-        hears(b"true")
+    await_that("the real owner's packets arrive", || {
+        sends(&b, b"true");
+        receives(b"true")
     });
 
-    // The third host is stolen: it lets its guest have the address of the second one's.
-    let mut stolen = joined.on(2);
-    stolen[0].version = 2;
-    samples::edit(&mut stolen[0], 0).addresses.push(b.addresses[0]);
-    hosts.ensure(2, &stolen[0]).unwrap();
-    let thief = joined.guest(&hosts, 2, 0);
-    thief.echo(7);
-    assert!(reaches(&a, thief.v4()), "what is its own it may say");
-    thief.ip(&["address", "add", &format!("{}/32", b.v4()), "dev", "eth0"]);
-    says(&thief, b"false");
-    assert!(!hears(b"false"));
+    // The third host is compromised: it gives its guest the address of the second host's guest.
+    let mut compromised = joined.on(2);
+    compromised[0].version = 2;
+    samples::edit(&mut compromised[0], 0).addresses.push(b.addresses[0]);
+    hosts.ensure(2, &compromised[0]).unwrap();
+    let spoofer = joined.guest(&hosts, 2, 0);
+    spoofer.echo(7);
+    assert!(reaches(&a, spoofer.v4()), "its own address still works");
+    spoofer.ip(&["address", "add", &format!("{}/32", b.v4()), "dev", "eth0"]);
+    sends(&spoofer, b"false");
+    assert!(!receives(b"false"));
 }

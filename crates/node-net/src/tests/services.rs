@@ -1,15 +1,15 @@
-//! DHCP, router advertisements and metadata, and that they know guests by their taps.
+//! DHCP, router advertisements and metadata, and their identification of guests by tap.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, SocketAddrV6, TcpListener, UdpSocket};
 use std::sync::Arc;
 
-use driver::{GuestId, NetworkState, Posted, Posting, Run, StopCause, Watcher};
+use driver::{GuestId, NetworkState, PostFuture, PostOutcome, Run, StopCause, Watcher};
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 
 use super::frames::{self, dhcp_option};
-use super::lab::{Guest, Lab, PATIENCE, SILENCE, http, resolvers};
+use super::lab::{Guest, Lab, SILENCE, TIMEOUT, http, resolvers};
 use super::samples;
 use crate::names::METADATA;
 
@@ -20,7 +20,7 @@ fn client(guest: &Guest) -> UdpSocket {
         socket.set_broadcast(true)?;
         socket.bind_device(Some(b"eth0"))?;
         socket.bind(&SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 68).into())?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         Ok(UdpSocket::from(socket))
     };
     guest.run(open).unwrap()
@@ -45,7 +45,7 @@ fn dhcp_gives_each_port_its_own_address_and_nothing_else() {
     let (a, b) = (lab.bare_guest(&network, &network.ports[0]), lab.bare_guest(&network, &network.ports[1]));
     let (on_a, on_b) = (client(&a), client(&b));
     let none = Ipv4Addr::UNSPECIFIED;
-    let watcher = b.card();
+    let watcher = b.nic();
 
     let offer = ask(&on_a, &frames::dhcp(1, frames::mac(&a.mac), none, &[])).unwrap();
     assert_eq!((kind(&offer), &offer[16..20]), (2, &[198, 19, 10, 5][..]));
@@ -59,14 +59,14 @@ fn dhcp_gives_each_port_its_own_address_and_nothing_else() {
 
     let of_b = [(50, &[198, 19, 10, 6][..])];
     let refusal = ask(&on_a, &frames::dhcp(3, frames::mac(&a.mac), none, &of_b)).unwrap();
-    assert_eq!(kind(&refusal), 6, "another's address is refused");
+    assert_eq!(kind(&refusal), 6, "a request for another port's address is rejected");
     on_a.set_read_timeout(Some(SILENCE)).unwrap();
-    assert!(ask(&on_a, &frames::dhcp(1, frames::mac(&b.mac), none, &[])).is_err(), "b's hardware address on a's tap");
+    assert!(ask(&on_a, &frames::dhcp(1, frames::mac(&b.mac), none, &[])).is_err(), "b's MAC address on a's tap");
 
     let own = ask(&on_b, &frames::dhcp(1, frames::mac(&b.mac), none, &[])).unwrap();
     assert_eq!(&own[16..20], [198, 19, 10, 6]);
-    let seen = watcher.until(|frame| frames::holds(frame, b"guest6"));
-    assert!(!seen.iter().any(|frame| frames::holds(frame, b"guest5")), "b saw an answer to a");
+    let seen = watcher.until(|frame| frames::contains(frame, b"guest6"));
+    assert!(!seen.iter().any(|frame| frames::contains(frame, b"guest5")), "b saw a reply to a");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn guest_gets_a_working_address_from_advertisements() {
     let (a, b) = (lab.bare_guest(&network, &network.ports[0]), lab.bare_guest(&network, &network.ports[1]));
     a.await_v6();
     b.await_v6();
-    assert!(a.ip(&["-6", "route", "show", "default"]).contains("via fe80::"), "a knows a way out");
+    assert!(a.ip(&["-6", "route", "show", "default"]).contains("via fe80::"), "a has a default route");
     b.echo(7);
     assert!(super::lab::echoes(&mut a.connect(b.v6(), 7).unwrap()));
 }
@@ -90,7 +90,7 @@ fn renewing_and_flooding() {
     let (a, b) = (lab.guest(&network, &network.ports[0]), lab.bare_guest(&network, &network.ports[1]));
     let IpAddr::V4(own) = a.v4() else { panic!() };
     let on_a = client(&a);
-    // A guest that has its address asks the server directly.
+    // A guest that has its address renews by unicast.
     on_a.send_to(&frames::dhcp(3, frames::mac(&a.mac), own, &[]), (METADATA, 67)).unwrap();
     let mut buffer = [0u8; 1500];
     let (length, server) = on_a.recv_from(&mut buffer).unwrap();
@@ -105,23 +105,23 @@ fn renewing_and_flooding() {
     assert!((1..100).contains(&answers), "{answers} answers");
 }
 
-/// Keeps one password, of a's guest.
+/// Stores one password, for a's guest.
 #[derive(Default)]
-struct Keeper(std::sync::OnceLock<String>);
+struct PasswordStore(std::sync::OnceLock<String>);
 
-impl Watcher for Keeper {
+impl Watcher for PasswordStore {
     fn ended(&self, _: GuestId, _: Run, _: StopCause) {}
     fn stalled(&self, _: GuestId, _: Run, _: Option<String>) {}
     fn changed(&self) {}
 
-    fn posted(&self, guest: GuestId, password: String) -> Posting {
+    fn posted(&self, guest: GuestId, password: String) -> PostFuture {
         assert_eq!(guest, samples::port(12, 5).guest);
         let same = *self.0.get_or_init(|| password.clone()) == password;
-        Box::pin(std::future::ready(if same { Posted::Kept } else { Posted::Taken }))
+        Box::pin(std::future::ready(if same { PostOutcome::Stored } else { PostOutcome::Conflict }))
     }
 }
 
-/// Two guests, of which b is not held to its own addresses.
+/// Two guests; b has port security disabled.
 fn with_open_b(number: u16) -> NetworkState {
     let mut network = samples::network(number);
     samples::edit(&mut network, 1).secured = false;
@@ -129,7 +129,7 @@ fn with_open_b(number: u16) -> NetworkState {
 }
 
 #[test]
-fn metadata_is_told_by_tap_and_not_by_address() {
+fn metadata_identifies_guest_by_tap_not_address() {
     let lab = Lab::new("md");
     let network = with_open_b(12);
     lab.net.ensure(&network).unwrap();
@@ -147,35 +147,35 @@ fn metadata_is_told_by_tap_and_not_by_address() {
     };
     assert_eq!(post("/", ""), 405);
     let password = "/openstack/2013-04-04/password";
-    assert_eq!(post(password, "secret"), 503, "nobody keeps it");
-    let keeper: Arc<dyn Watcher> = Arc::new(Keeper::default());
-    lab.net.watch(&keeper);
+    assert_eq!(post(password, "secret"), 503, "no watcher is registered");
+    let password_store: Arc<dyn Watcher> = Arc::new(PasswordStore::default());
+    lab.net.watch(&password_store);
     let answers = ["secret", "secret", "another", "", &"x".repeat(2000)].map(|body| post(password, body));
     assert_eq!(answers, [200, 200, 409, 400, 400]);
 
-    // b takes a's address, and tells everyone so. It may get its own documents or nothing.
+    // b spoofs a's address and announces it. It may get its own documents or nothing.
     b.ip(&["address", "flush", "dev", "eth0"]);
     b.ip(&["address", "add", &a.addresses[0].to_string(), "dev", "eth0"]);
     b.ip(&["route", "add", "default", "via", "198.19.12.1"]);
     let claim = frames::arp(2, frames::mac(&b.mac), "198.19.12.5".parse().unwrap(), METADATA);
-    let card = b.card();
+    let nic = b.nic();
     for _ in 0..3 {
-        card.send(&frames::ethernet([0xff; 6], frames::mac(&b.mac), 0x0806, &claim));
+        nic.send(&frames::ethernet([0xff; 6], frames::mac(&b.mac), 0x0806, &claim));
         if let Ok((_, body)) = b.metadata_within(path, SILENCE) {
             assert!(!body.contains("\"port\":5"), "b read a's documents");
         }
     }
-    // Nor are answers to a sent to b: a's question ends with a's own answer, or with none while the bridge is lied to.
-    let card = b.card();
-    card.send(&frames::ethernet([0xff; 6], frames::mac(&b.mac), 0x0806, &claim));
+    // Replies to a do not reach b either: a gets its own reply, or none while b is spoofing.
+    let nic = b.nic();
+    nic.send(&frames::ethernet([0xff; 6], frames::mac(&b.mac), 0x0806, &claim));
     if let Ok((_, body)) = a.metadata_within(path, SILENCE) {
         assert!(body.contains("\"port\":5"), "{body}");
     }
     let end = frames::udp4((a.v4(), 9), (b.v4(), 9), b"good");
-    a.card().send(&frames::ethernet(frames::mac(&b.mac), frames::mac(&a.mac), 0x0800, &end));
-    let seen = card.until(|frame| frames::holds(frame, b"good"));
-    let leaked = |frame: &&Vec<u8>| frames::holds(frame, b"\"port\":5") || frames::holds(frame, b"HTTP/1.1 200");
-    assert_eq!(seen.iter().find(leaked), None, "b saw what a was told");
+    a.nic().send(&frames::ethernet(frames::mac(&b.mac), frames::mac(&a.mac), 0x0800, &end));
+    let seen = nic.until(|frame| frames::contains(frame, b"good"));
+    let leaked = |frame: &&Vec<u8>| frames::contains(frame, b"\"port\":5") || frames::contains(frame, b"HTTP/1.1 200");
+    assert_eq!(seen.iter().find(leaked), None, "b saw a reply to a");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn guests_ask_the_resolvers_of_the_host() {
     lab.net.ensure(&network).unwrap();
     let a = lab.guest(&network, &network.ports[0]);
     let offer = ask(&client(&a), &frames::dhcp(1, frames::mac(&a.mac), Ipv4Addr::UNSPECIFIED, &[])).unwrap();
-    assert_eq!(dhcp_option(&offer, 6).unwrap(), METADATA.octets(), "a subnet that names none has the node");
+    assert_eq!(dhcp_option(&offer, 6).unwrap(), METADATA.octets(), "a subnet without DNS servers uses the node");
 
     let resolver = Ipv4Addr::new(127, 0, 16, 53);
     let (short, long) = (UdpSocket::bind((resolver, 53)).unwrap(), TcpListener::bind((resolver, 53)).unwrap());
@@ -199,14 +199,14 @@ fn guests_ask_the_resolvers_of_the_host() {
         io::copy(&mut stream.try_clone().unwrap(), &mut stream)
     });
     let socket = a.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    // Its answer counts only if it comes from where it asked.
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    // The client accepts a reply only from the address that it queried.
     socket.connect((METADATA, 53)).unwrap();
     socket.send(b"a whole question").unwrap();
     let mut buffer = [0u8; 100];
     let length = socket.recv(&mut buffer).unwrap();
     assert_eq!(&buffer[..length], b"a whole questionan answer");
-    assert!(super::lab::echoes(&mut a.connect(METADATA, 53).unwrap()), "long answers");
+    assert!(super::lab::echoes(&mut a.connect(METADATA, 53).unwrap()), "DNS over TCP");
 }
 
 #[test]
@@ -215,14 +215,14 @@ fn guests_find_servers_of_their_project_by_name() {
     let mut network = samples::network(19);
     lab.net.ensure(&network).unwrap();
     let a = lab.guest(&network, &network.ports[0]);
-    let mut question = Message::query();
-    question.add_query(Query::query(Name::from_ascii("Guest6.example.org.").unwrap(), RecordType::A));
-    let question = question.to_vec().unwrap();
+    let mut query = Message::query();
+    query.add_query(Query::query(Name::from_ascii("Guest6.example.org.").unwrap(), RecordType::A));
+    let query = query.to_vec().unwrap();
     let socket = a.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.connect((METADATA, 53)).unwrap();
     let short = || {
-        socket.send(&question).unwrap();
+        socket.send(&query).unwrap();
         let mut buffer = [0u8; 512];
         let length = socket.recv(&mut buffer).unwrap();
         Message::from_vec(&buffer[..length]).unwrap()
@@ -230,9 +230,9 @@ fn guests_find_servers_of_their_project_by_name() {
     let found = |answer: Message| answer.answers.iter().map(|record| record.data.to_string()).collect::<Vec<_>>();
     assert_eq!(found(short()), ["198.19.19.6"]);
     let mut stream = a.connect(METADATA, 53).unwrap();
-    let length = u16::try_from(question.len()).unwrap().to_be_bytes();
+    let length = u16::try_from(query.len()).unwrap().to_be_bytes();
     for _ in 0..2 {
-        io::Write::write_all(&mut stream, &[&length, &question[..]].concat()).unwrap();
+        io::Write::write_all(&mut stream, &[&length, &query[..]].concat()).unwrap();
         let mut head = [0u8; 2];
         io::Read::read_exact(&mut stream, &mut head).unwrap();
         let mut answer = vec![0; u16::from_be_bytes(head).into()];
@@ -246,15 +246,15 @@ fn guests_find_servers_of_their_project_by_name() {
     assert_eq!(short().metadata.response_code, ResponseCode::NXDomain);
 }
 
-/// What a guest is answered to a message of DHCPv6.
+/// The reply that a guest gets to a DHCPv6 message.
 fn ask_v6(guest: &Guest, message: &[u8]) -> Vec<u8> {
     let open = || {
         let socket = UdpSocket::bind("[::]:546")?;
-        let card = rustix::net::netdevice::name_to_index(&socket, "eth0")?;
-        Ok((socket, SocketAddrV6::new("ff02::1:2".parse().unwrap(), 547, 0, card)))
+        let nic = rustix::net::netdevice::name_to_index(&socket, "eth0")?;
+        Ok((socket, SocketAddrV6::new("ff02::1:2".parse().unwrap(), 547, 0, nic)))
     };
     let (socket, servers) = guest.run(open).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.send_to(message, servers).unwrap();
     let mut buffer = [0u8; 200];
     let (length, _) = socket.recv_from(&mut buffer).unwrap();
@@ -271,11 +271,11 @@ fn settings_come_by_dhcpv6() {
     let answer = ask_v6(&a, &[11, 1, 2, 3]);
     assert_eq!(answer[..4], [7, 1, 2, 3]);
     let server: std::net::Ipv6Addr = "2001:db8::53".parse().unwrap();
-    assert!(frames::holds(&answer, &server.octets()));
+    assert!(frames::contains(&answer, &server.octets()));
 }
 
 #[test]
-fn dhcpv6_tells_each_port_its_own_address() {
+fn dhcpv6_assigns_each_port_its_own_address() {
     let lab = Lab::new("a6");
     let mut network = samples::network(24);
     let subnet = &mut samples::spec(&mut network).subnets[1];
@@ -285,11 +285,13 @@ fn dhcpv6_tells_each_port_its_own_address() {
     for port in &network.ports {
         let guest = lab.bare_guest(&network, port);
         // Its link-local address may take a moment.
-        super::lab::await_that("the guest can ask", || guest.ip(&["-6", "address", "show"]).contains("fe80::"));
+        super::lab::await_that("the guest has a link-local address", || {
+            guest.ip(&["-6", "address", "show"]).contains("fe80::")
+        });
         let answer = ask_v6(&guest, &solicit);
         let IpAddr::V6(own) = guest.v6() else { panic!() };
         assert_eq!(answer[..4], [2, 1, 2, 3]);
-        assert!(frames::holds(&answer, &own.octets()), "{own} is not in {answer:?}");
+        assert!(frames::contains(&answer, &own.octets()), "{own} is not in {answer:?}");
         assert!(!guest.ip(&["-6", "address", "show"]).contains("fd00:"), "no address is formed");
     }
 }
@@ -321,17 +323,17 @@ fn the_node_answers_nothing_else() {
     for (address, port) in [(gateway, 22), (gateway, 80), (METADATA, 22), (METADATA, 8080)] {
         assert!(a.cannot_connect(address, port), "{address}:{port} answered");
     }
-    assert_eq!(a.metadata("/").unwrap().0, 200, "while metadata is answered");
+    assert_eq!(a.metadata("/").unwrap().0, 200, "metadata is still served");
 }
 
 #[test]
-fn a_slow_guest_harms_only_itself() {
+fn slow_guest_affects_only_itself() {
     let lab = Lab::new("sl");
     let network = samples::network(14);
     lab.net.ensure(&network).unwrap();
     let (a, b) = (lab.guest(&network, &network.ports[0]), lab.guest(&network, &network.ports[1]));
     let idle: Vec<_> = (0..8).map(|_| a.connect(METADATA, 80).unwrap()).collect();
-    // One beyond the limit is closed without an answer.
+    // A connection over the limit is closed without a response.
     assert!(!matches!(a.metadata("/"), Ok((200, _))));
     assert_eq!(b.metadata("/").unwrap().0, 200);
     drop(idle);

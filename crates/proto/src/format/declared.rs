@@ -94,7 +94,7 @@ impl Additions {
         }
     }
 
-    /// Notes the fields whose message type has additions. Returns whether it found more of them.
+    /// Records the fields whose message type has additions. Returns whether any new ones were found.
     fn add_nested(&mut self, current: &DescriptorPool) -> bool {
         let mut more = false;
         for message in current.all_messages() {

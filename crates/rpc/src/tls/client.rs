@@ -15,22 +15,22 @@ use tonic::Status;
 use tonic::body::Body;
 use world::{BoxFuture, World};
 
-use super::connection::{Connection, Way};
+use super::connection::{Connection, Endpoint};
 use super::{Credentials, TlsError, clock};
 use crate::channel::{Channel, Peers, Target, Wire};
 use crate::error::elsewhere;
-use crate::revoked::Revoked;
+use crate::revoked::RevokedKeys;
 use crate::server::Server;
 
-/// Provides channels over TCP with mutual TLS. There is one connection per target, made when first needed and again after it
-/// broke. Roles that this very process runs are called without a socket.
+/// Provides channels over TCP with mutual TLS. There is one connection per target, opened on first use and again after
+/// a failure. Roles that this process runs are called without a socket.
 pub struct TlsPeers {
     world: World,
     own: Identity,
     config: Arc<ClientConfig>,
-    revoked: Arc<Revoked>,
+    revoked: Arc<RevokedKeys>,
     connections: Mutex<BTreeMap<Target, Arc<Connection>>>,
-    here: Mutex<BTreeMap<Role, Arc<dyn Wire>>>,
+    local: Mutex<BTreeMap<Role, Arc<dyn Wire>>>,
 }
 
 impl TlsPeers {
@@ -44,18 +44,18 @@ impl TlsPeers {
             config: Arc::new(config),
             revoked: Arc::clone(credentials.revoked()),
             connections: Mutex::default(),
-            here: Mutex::default(),
+            local: Mutex::default(),
         }))
     }
 
-    /// From now on, calls to `role` stay in this process.
+    /// Routes calls to `role` to `server`, within this process.
     pub fn serve_here(&self, role: Role, server: &Server) {
-        self.here.lock().insert(role, server.local(self.own.clone()));
+        self.local.lock().insert(role, server.local(self.own.clone()));
     }
 
     fn wire(&self, target: &Target) -> Arc<dyn Wire> {
         if target.endpoint.is_empty()
-            && let Some(wire) = self.here.lock().get(&target.role)
+            && let Some(wire) = self.local.lock().get(&target.role)
         {
             return Arc::clone(wire);
         }
@@ -63,18 +63,18 @@ impl TlsPeers {
         if let Some(connection) = connections.get(target) {
             return Arc::clone(connection) as Arc<dyn Wire>;
         }
-        let way = match self.way(target) {
-            Ok(way) => way,
-            Err(why) => return Arc::new(Nowhere(why)),
+        let endpoint = match self.endpoint(target) {
+            Ok(endpoint) => endpoint,
+            Err(why) => return Arc::new(UnreachableWire(why)),
         };
-        // Processes move, and nothing reports which endpoints are outdated.
-        connections.retain(|_, other| other.is_made() || Arc::strong_count(other) > 1);
-        let connection = Arc::new(Connection::new(&self.world, way));
+        // Processes change address, and nothing reports which endpoints are stale.
+        connections.retain(|_, other| other.is_active() || Arc::strong_count(other) > 1);
+        let connection = Arc::new(Connection::new(&self.world, endpoint));
         connections.insert(target.clone(), Arc::clone(&connection));
         connection
     }
 
-    fn way(&self, target: &Target) -> Result<Way, String> {
+    fn endpoint(&self, target: &Target) -> Result<Endpoint, String> {
         let server_name = ServerName::try_from(self.server_name(target))
             .map_err(|_| format!("{target} cannot be a TLS server name"))?;
         let authority: Authority = target
@@ -82,10 +82,10 @@ impl TlsPeers {
             .parse()
             .map_err(|_| format!("{target} cannot be reached: {:?} is not an address", target.endpoint))?;
         let tls = TlsConnector::from(Arc::clone(&self.config));
-        Ok(Way { tls, server_name, authority, revoked: Arc::clone(&self.revoked) })
+        Ok(Endpoint { tls, server_name, authority, revoked: Arc::clone(&self.revoked) })
     }
 
-    /// The name that the certificate at the other end must contain: that process, or any of that role.
+    /// The name that the peer's certificate must contain: that of the process, or of its role.
     fn server_name(&self, target: &Target) -> String {
         let cell = self.own.cell.clone();
         match target.name.is_empty() {
@@ -101,9 +101,9 @@ impl Peers for TlsPeers {
     }
 }
 
-struct Nowhere(String);
+struct UnreachableWire(String);
 
-impl Wire for Nowhere {
+impl Wire for UnreachableWire {
     fn ready(&self) -> BoxFuture<'static, Result<(), Status>> {
         Box::pin(std::future::ready(Err(elsewhere("unsent", &self.0))))
     }

@@ -1,4 +1,4 @@
-//! One connection to one endpoint: made when it is first needed, and again after it broke.
+//! One connection to one endpoint: opened on first use, and again after a failure.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -20,12 +20,12 @@ use tonic::Status;
 use tonic::body::Body;
 use world::{BoxFuture, Wall, World};
 
-use super::socket::tune_made;
-use super::{PAST_END_MAX, STREAMS_MAX, clock};
+use super::socket::tune_outgoing;
+use super::{EXPIRY_GRACE, STREAMS_MAX, clock};
+use crate::body::hold_until_end;
 use crate::channel::Wire;
 use crate::error::elsewhere;
-use crate::held::hold_until_end;
-use crate::revoked::Revoked;
+use crate::revoked::RevokedKeys;
 
 /// The time limit for connecting, including the handshake.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -34,18 +34,19 @@ const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// much sooner.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(5);
 const KEEPALIVE_WAIT: Duration = Duration::from_secs(10);
-/// Calls in progress on one connection; somewhat fewer than it accepts, because calls that were given up count for a while.
+/// Calls in progress on one connection; somewhat fewer than the server accepts, because cancelled calls count for a
+/// while.
 const CALLS_MAX: usize = STREAMS_MAX - 24;
-/// A request that a closing connection returned is sent on a new one. This many in a row are a bug at the other end.
+/// A request returned by a closing connection is retried on a new one. This many in a row indicate a bug in the peer.
 const CONNECTIONS_MAX: usize = 3;
 
 /// The address of an endpoint, and the identity that is expected there.
-pub(super) struct Way {
+pub(super) struct Endpoint {
     pub(super) tls: TlsConnector,
     pub(super) server_name: ServerName<'static>,
     pub(super) authority: Authority,
     /// Revoked keys.
-    pub(super) revoked: Arc<Revoked>,
+    pub(super) revoked: Arc<RevokedKeys>,
 }
 
 /// A wire to one endpoint.
@@ -53,41 +54,41 @@ pub(super) struct Connection(Arc<Inner>);
 
 struct Inner {
     world: World,
-    way: Way,
+    endpoint: Endpoint,
     state: Mutex<State>,
 }
 
 enum State {
     Idle,
-    /// All callers that need it wait for the same attempt, and learn how it ended.
-    Making(watch::Receiver<Option<Attempt>>),
-    Made(Made),
+    /// All callers wait for the same connection attempt and share its result.
+    Connecting(watch::Receiver<Option<Attempt>>),
+    Connected(OpenConnection),
 }
 
-/// A connection.
+/// An established connection.
 #[derive(Clone)]
-struct Made {
+struct OpenConnection {
     sender: SendRequest<Body>,
-    /// Each call takes one until it has ended. HTTP/2 would queue an additional call as well, but if the connection closes
-    /// meanwhile, it cannot be known whether that was sent.
-    places: Arc<Semaphore>,
+    /// Each call holds one slot until it ends. HTTP/2 would also queue excess calls, but if the connection closed
+    /// meanwhile, it would be unknown whether they were sent.
+    slots: Arc<Semaphore>,
 }
 
 /// A connection, or the reason why there is none.
-type Attempt = Result<Made, Arc<str>>;
+type Attempt = Result<OpenConnection, Arc<str>>;
 
 impl Connection {
-    /// A wire to `way`, not connected yet.
-    pub(super) fn new(world: &World, way: Way) -> Connection {
-        Connection(Arc::new(Inner { world: world.clone(), way, state: Mutex::new(State::Idle) }))
+    /// A wire to `endpoint`, not connected yet.
+    pub(super) fn new(world: &World, endpoint: Endpoint) -> Connection {
+        Connection(Arc::new(Inner { world: world.clone(), endpoint, state: Mutex::new(State::Idle) }))
     }
 
     /// Whether it is connected, or connecting.
-    pub(super) fn is_made(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         match &*self.0.state.lock() {
             State::Idle => false,
-            State::Making(_) => true,
-            State::Made(made) => !made.sender.is_closed(),
+            State::Connecting(_) => true,
+            State::Connected(open) => !open.sender.is_closed(),
         }
     }
 }
@@ -95,7 +96,7 @@ impl Connection {
 impl Wire for Connection {
     fn ready(&self) -> BoxFuture<'static, Result<(), Status>> {
         let inner = Arc::clone(&self.0);
-        Box::pin(async move { inner.made().await.map(drop) })
+        Box::pin(async move { inner.connection().await.map(drop) })
     }
 
     fn send(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
@@ -103,15 +104,15 @@ impl Wire for Connection {
         Box::pin(async move {
             inner.address(&mut request)?;
             for _ in 0..CONNECTIONS_MAX {
-                let Made { mut sender, places } = inner.made().await?;
+                let OpenConnection { mut sender, slots } = inner.connection().await?;
                 // The semaphore is closed as soon as the connection is found to be closed.
-                let Ok(place) = Arc::clone(&places).acquire_owned().await else { continue };
+                let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { continue };
                 let mut failed = match sender.try_send_request(request).await {
-                    Ok(response) => return Ok(response.map(|body| hold_until_end(Body::new(body), place))),
+                    Ok(response) => return Ok(response.map(|body| hold_until_end(Body::new(body), slot))),
                     Err(failed) => failed,
                 };
                 if sender.is_closed() {
-                    places.close();
+                    slots.close();
                 }
                 match failed.take_message() {
                     // The connection was closing, and nothing of the request was sent.
@@ -119,7 +120,7 @@ impl Wire for Connection {
                     None => return Err(status_of(&failed.into_error())),
                 }
             }
-            Err(elsewhere("unsent", format!("{} closes each connection at once", inner.way.authority)))
+            Err(elsewhere("unsent", format!("{} closes each connection at once", inner.endpoint.authority)))
         })
     }
 }
@@ -129,46 +130,46 @@ impl Inner {
     fn address(&self, request: &mut Request<Body>) -> Result<(), Status> {
         let mut parts = std::mem::take(request.uri_mut()).into_parts();
         parts.scheme = Some(Scheme::HTTPS);
-        parts.authority = Some(self.way.authority.clone());
+        parts.authority = Some(self.endpoint.authority.clone());
         let uri = Uri::from_parts(parts).map_err(|error| Status::internal(error.to_string()))?;
         *request.uri_mut() = uri;
         Ok(())
     }
 
-    async fn made(self: &Arc<Self>) -> Result<Made, Status> {
+    async fn connection(self: &Arc<Self>) -> Result<OpenConnection, Status> {
         let mut attempt = match &mut *self.state.lock() {
-            State::Made(made) if !made.sender.is_closed() => return Ok(made.clone()),
-            State::Making(attempt) => attempt.clone(),
-            state @ (State::Idle | State::Made(_)) => {
-                let (tell, attempt) = watch::channel(None);
-                *state = State::Making(attempt.clone());
-                // In a task of its own, because the caller that needed it first may give up before it is ready.
-                self.world.spawn("rpc connect", Arc::clone(self).make(tell));
+            State::Connected(open) if !open.sender.is_closed() => return Ok(open.clone()),
+            State::Connecting(attempt) => attempt.clone(),
+            state @ (State::Idle | State::Connected(_)) => {
+                let (result_tx, attempt) = watch::channel(None);
+                *state = State::Connecting(attempt.clone());
+                // In its own task, because the first caller may be cancelled before the connection is ready.
+                self.world.spawn("rpc connect", Arc::clone(self).run_attempt(result_tx));
                 attempt
             }
         };
         let ended = attempt.wait_for(Option::is_some).await.map(|ended| ended.clone());
         match ended.ok().flatten() {
-            Some(Ok(made)) => Ok(made),
+            Some(Ok(open)) => Ok(open),
             Some(Err(why)) => Err(elsewhere("unsent", why)),
-            None => Err(elsewhere("unsent", "this process ends")),
+            None => Err(elsewhere("unsent", "this process is exiting")),
         }
     }
 
-    async fn make(self: Arc<Self>, tell: watch::Sender<Option<Attempt>>) {
-        let made = self.world.timeout(CONNECT_WAIT_MAX, Box::pin(self.connect())).await;
-        let made = made.unwrap_or_else(|_| Err("no connection in time".into()));
-        let made = made.map_err(|why| format!("cannot connect to {}: {why}", self.way.authority).into());
-        *self.state.lock() = made.clone().map_or(State::Idle, State::Made);
-        let _nobody_waits = tell.send(Some(made));
+    async fn run_attempt(self: Arc<Self>, result_tx: watch::Sender<Option<Attempt>>) {
+        let open = self.world.timeout(CONNECT_WAIT_MAX, Box::pin(self.connect())).await;
+        let open = open.unwrap_or_else(|_| Err("no connection in time".into()));
+        let open = open.map_err(|why| format!("cannot connect to {}: {why}", self.endpoint.authority).into());
+        *self.state.lock() = open.clone().map_or(State::Idle, State::Connected);
+        let _nobody_waits = result_tx.send(Some(open));
     }
 
-    async fn connect(self: &Arc<Self>) -> Result<Made, String> {
+    async fn connect(self: &Arc<Self>) -> Result<OpenConnection, String> {
         let text = |error: std::io::Error| error.to_string();
-        let socket = TcpStream::connect(self.way.authority.as_str()).await.map_err(text)?;
-        tune_made(&socket).map_err(text)?;
-        let stream = self.way.tls.connect(self.way.server_name.clone(), socket).await.map_err(text)?;
-        let (end, key) = end_and_key(&stream)?;
+        let socket = TcpStream::connect(self.endpoint.authority.as_str()).await.map_err(text)?;
+        tune_outgoing(&socket).map_err(text)?;
+        let stream = self.endpoint.tls.connect(self.endpoint.server_name.clone(), socket).await.map_err(text)?;
+        let (end, key) = expiry_and_key(&stream)?;
         let mut http = Builder::new(TokioExecutor::new());
         http.timer(TokioTimer::new())
             .keep_alive_interval(KEEPALIVE_EVERY)
@@ -176,44 +177,44 @@ impl Inner {
             .keep_alive_while_idle(true)
             .initial_max_send_streams(STREAMS_MAX);
         let (sender, connection) = http.handshake(TokioIo::new(stream)).await.map_err(|error| chain(&error))?;
-        let (world, owner, revoked) = (self.world.clone(), Arc::downgrade(self), Arc::clone(&self.way.revoked));
+        let (world, owner, revoked) = (self.world.clone(), Arc::downgrade(self), Arc::clone(&self.endpoint.revoked));
         self.world.spawn("rpc client", async move {
             let mut connection = pin!(connection);
-            let (ended, refused) = (pin!(clock::reached(&world, end)), pin!(revoked.reached(key)));
+            let (ended, refused) = (pin!(clock::reached(&world, end)), pin!(revoked.wait_until_revoked(key)));
             let over = select(ended, refused);
-            // The callers on the connection learn how it ended.
+            // The calls on the connection receive its error.
             match select(connection.as_mut(), over).await {
                 Either::Left(_) => {}
                 Either::Right((Either::Left(_), _)) => {
-                    leave(&owner);
-                    let _ended_or_cut = world.timeout(PAST_END_MAX, connection).await;
+                    retire(&owner);
+                    let _ended_or_cut = world.timeout(EXPIRY_GRACE, connection).await;
                 }
-                // The peer was removed from the cell: its answers do not count any more.
-                Either::Right((Either::Right(_), _)) => leave(&owner),
+                // The peer was removed from the cell: its responses are no longer trusted.
+                Either::Right((Either::Right(_), _)) => retire(&owner),
             }
         });
-        Ok(Made { sender, places: Arc::new(Semaphore::new(CALLS_MAX)) })
+        Ok(OpenConnection { sender, slots: Arc::new(Semaphore::new(CALLS_MAX)) })
     }
 }
 
 /// The peer's certificate has expired: new calls use another connection, on which it presents a newer one.
-fn leave(owner: &Weak<Inner>) {
+fn retire(owner: &Weak<Inner>) {
     if let Some(owner) = owner.upgrade() {
         let mut state = owner.state.lock();
-        if matches!(*state, State::Made(_)) {
+        if matches!(*state, State::Connected(_)) {
             *state = State::Idle;
         }
     }
 }
 
-fn end_and_key(stream: &TlsStream<TcpStream>) -> Result<(Wall, KeyHash), String> {
+fn expiry_and_key(stream: &TlsStream<TcpStream>) -> Result<(Wall, KeyHash), String> {
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let certificate = certificate.ok_or("the peer showed no certificate")?;
+    let certificate = certificate.ok_or("the peer presented no certificate")?;
     let read = pki::end_of(certificate).and_then(|end| Ok((end, KeyHash::of_certificate(certificate)?)));
     read.map_err(|error| error.to_string())
 }
 
-/// The status of a call on a connection that broke. In two cases HTTP/2 reports that the server has not begun with it.
+/// The status of a call on a broken connection. In two cases HTTP/2 guarantees that the server has not processed it.
 fn status_of(error: &hyper::Error) -> Status {
     let mut source = std::error::Error::source(error);
     while let Some(inner) = source {

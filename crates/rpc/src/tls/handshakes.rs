@@ -1,7 +1,7 @@
-//! Limits the handshakes in progress, so that slow peers cannot keep others out.
+//! Limits the handshakes in progress, so that slow peers cannot lock others out.
 //!
-//! Anybody who reaches the port may begin one, with or without a certificate. When all places are taken, a new one takes the
-//! place of the oldest, which has had enough time by then: an honest handshake takes milliseconds.
+//! Any peer that reaches the port may begin one, with or without a certificate. When all slots are taken, a new
+//! handshake evicts the oldest, once that has had enough time: a legitimate handshake takes milliseconds.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -14,77 +14,77 @@ use tokio::sync::Notify;
 use world::{Mono, World};
 
 /// Handshakes in progress; further connections wait in the kernel's queue.
-pub(super) const PLACES: usize = 512;
-/// A place is never taken away sooner than this, not even when all processes connect at once after an outage.
-const TIME_LEAST: Duration = Duration::from_secs(1);
+pub(super) const SLOTS: usize = 512;
+/// The minimum time before a handshake is evicted, even when all processes connect at once after an outage.
+const EVICTION_AGE_MIN: Duration = Duration::from_secs(1);
 
-/// The places of one listener.
+/// The handshake slots of one listener.
 pub(super) struct Handshakes {
     world: World,
-    places: usize,
-    open: Mutex<Open>,
-    /// Notified when a place has become free.
+    slots: usize,
+    open: Mutex<OpenHandshakes>,
+    /// Notified when a slot is freed.
     freed: Notify,
 }
 
 #[derive(Default)]
-struct Open {
+struct OpenHandshakes {
     next: u64,
     all: BTreeMap<u64, (Mono, Arc<Notify>)>,
 }
 
 impl Handshakes {
-    pub(super) fn new(world: &World, places: usize) -> Arc<Handshakes> {
-        Arc::new(Handshakes { world: world.clone(), places, open: Mutex::default(), freed: Notify::new() })
+    pub(super) fn new(world: &World, slots: usize) -> Arc<Handshakes> {
+        Arc::new(Handshakes { world: world.clone(), slots, open: Mutex::default(), freed: Notify::new() })
     }
 
-    /// Waits for a place.
-    pub(super) async fn place(self: &Arc<Self>) -> Place {
+    /// Waits for a slot.
+    pub(super) async fn acquire(self: &Arc<Self>) -> HandshakeSlot {
         loop {
             let mut freed = pin!(self.freed.notified());
             freed.as_mut().enable();
-            match self.try_place() {
-                Ok(place) => return place,
+            match self.try_acquire() {
+                Ok(slot) => return slot,
                 Err(wait) => drop(select(freed, self.world.sleep(wait)).await),
             }
         }
     }
 
-    /// A place, or how long to wait until the oldest may be replaced.
-    fn try_place(self: &Arc<Self>) -> Result<Place, Duration> {
+    /// A slot, or the time until the oldest handshake may be evicted.
+    fn try_acquire(self: &Arc<Self>) -> Result<HandshakeSlot, Duration> {
         let now = self.world.now();
         let mut open = self.open.lock();
-        if open.all.len() >= self.places {
-            let age = open.all.first_key_value().map_or(TIME_LEAST, |(_, (since, _))| now.since(*since));
-            if age < TIME_LEAST {
-                return Err(TIME_LEAST - age);
+        if open.all.len() >= self.slots {
+            let age = open.all.first_key_value().map_or(EVICTION_AGE_MIN, |(_, (since, _))| now.since(*since));
+            if age < EVICTION_AGE_MIN {
+                return Err(EVICTION_AGE_MIN - age);
             }
-            if let Some((_, (_, taken))) = open.all.pop_first() {
-                taken.notify_one();
+            if let Some((_, (_, evicted))) = open.all.pop_first() {
+                evicted.notify_one();
             }
         }
         open.next += 1;
-        let (number, taken) = (open.next, Arc::new(Notify::new()));
-        open.all.insert(number, (now, Arc::clone(&taken)));
-        Ok(Place { handshakes: Arc::clone(self), number, taken })
+        let (number, evicted) = (open.next, Arc::new(Notify::new()));
+        open.all.insert(number, (now, Arc::clone(&evicted)));
+        Ok(HandshakeSlot { handshakes: Arc::clone(self), number, evicted })
     }
 }
 
-/// One of the places; free when it is dropped.
-pub(super) struct Place {
+/// A handshake slot, freed on drop.
+pub(super) struct HandshakeSlot {
     handshakes: Arc<Handshakes>,
     number: u64,
-    taken: Arc<Notify>,
+    evicted: Arc<Notify>,
 }
 
-impl Place {
-    /// Completes when another handshake has taken it.
-    pub(super) async fn taken(&self) {
-        self.taken.notified().await;
+impl HandshakeSlot {
+    /// Completes when another handshake has evicted this one.
+    pub(super) async fn evicted(&self) {
+        self.evicted.notified().await;
     }
 }
 
-impl Drop for Place {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         self.handshakes.open.lock().all.remove(&self.number);
         self.handshakes.freed.notify_waiters();
@@ -101,17 +101,17 @@ mod tests {
     async fn full_queue_replaces_its_oldest_expired_entry() {
         let dir = std::env::temp_dir();
         let world = OsHost::world(tokio::runtime::Handle::current(), &dir);
-        let handshakes = Handshakes::new(&world, PLACES);
-        let (begun, mut places) = (world.now(), Vec::new());
-        for _ in 0..PLACES {
-            places.push(handshakes.place().await);
+        let handshakes = Handshakes::new(&world, SLOTS);
+        let (begun, mut slots) = (world.now(), Vec::new());
+        for _ in 0..SLOTS {
+            slots.push(handshakes.acquire().await);
         }
-        let more = handshakes.place().await;
-        assert!(world.now().since(begun) >= TIME_LEAST, "the oldest has not had its time");
-        places[0].taken().await;
-        assert_eq!(handshakes.open.lock().all.len(), PLACES);
-        // A free place is available at once.
+        let more = handshakes.acquire().await;
+        assert!(world.now().since(begun) >= EVICTION_AGE_MIN, "the oldest handshake was evicted too early");
+        slots[0].evicted().await;
+        assert_eq!(handshakes.open.lock().all.len(), SLOTS);
+        // A free slot is available at once.
         drop(more);
-        drop(handshakes.try_place().expect("a place is free"));
+        drop(handshakes.try_acquire().expect("a slot is free"));
     }
 }

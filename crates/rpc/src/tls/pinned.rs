@@ -1,8 +1,8 @@
-//! Calls by a process that has no certificate yet, and knows the authority only by its hash.
+//! Calls by a process that has no certificate yet, and knows the CA only by its hash.
 //!
-//! The server presents the authority's certificate along with its own. If that has the hash, it is the authority, and
-//! everything else is verified against it as usual. So the server must have a certificate of that authority for the expected
-//! name, which an ordinary member of the cell does not have. Nothing is sent before that is verified.
+//! The server presents the CA certificate along with its own. If it matches the hash, the chain is verified against it
+//! as usual. So the server needs a certificate from that CA for the expected name, which an ordinary member of the cell
+//! does not have. Nothing is sent before this verification.
 
 use std::sync::Arc;
 
@@ -14,32 +14,37 @@ use telemetry::Cx;
 use tokio_rustls::TlsConnector;
 use world::World;
 
-use super::connection::{Connection, Way};
-use super::verify::Vouched;
+use super::connection::{Connection, Endpoint};
+use super::verify::PinnedCaVerifier;
 use super::{TlsError, provider};
 use crate::channel::{Channel, Wire};
 
-/// A wire to the server `server_name` at `endpoint`, if its certificate is from the authority whose own certificate has the
-/// SHA-256 `authority`. Presents no certificate.
-pub fn pinned(world: &World, endpoint: &str, server_name: &str, authority: [u8; 32]) -> Result<Pinned, TlsError> {
+/// A wire to the server `server_name` at `endpoint`, if its certificate is issued by the CA whose certificate has the
+/// SHA-256 `authority`. Presents no client certificate.
+pub fn pinned(world: &World, endpoint: &str, server_name: &str, authority: [u8; 32]) -> Result<PinnedWire, TlsError> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Vouched { authority }))
+        .with_custom_certificate_verifier(Arc::new(PinnedCaVerifier { authority }))
         .with_no_client_auth();
     config.resumption = Resumption::disabled();
     config.alpn_protocols = vec![b"h2".to_vec()];
-    let place: Place = endpoint.parse().map_err(|_| TlsError::Address(endpoint.to_owned()))?;
+    let address: Place = endpoint.parse().map_err(|_| TlsError::Address(endpoint.to_owned()))?;
     let server_name = ServerName::try_from(server_name.to_owned());
     let server_name = server_name.map_err(|_| TlsError::Address(endpoint.to_owned()))?;
-    let way = Way { tls: TlsConnector::from(Arc::new(config)), server_name, authority: place, revoked: Arc::default() };
-    Ok(Pinned(Arc::new(Connection::new(world, way))))
+    let target = Endpoint {
+        tls: TlsConnector::from(Arc::new(config)),
+        server_name,
+        authority: address,
+        revoked: Arc::default(),
+    };
+    Ok(PinnedWire(Arc::new(Connection::new(world, target))))
 }
 
 /// A wire of a caller without a certificate.
-pub struct Pinned(Arc<dyn Wire>);
+pub struct PinnedWire(Arc<dyn Wire>);
 
-impl Pinned {
+impl PinnedWire {
     /// A channel for calls within `cx`. Never waits: connecting is part of the first call.
     pub fn channel(&self, cx: &Cx) -> Channel {
         Channel::new(Arc::clone(&self.0), cx)

@@ -1,4 +1,4 @@
-//! A bare TCP connection, made and closed.
+//! Probes a host by opening and closing a plain TCP connection.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -26,16 +26,16 @@ impl Prober for TcpProber {
         Box::pin(async move {
             match world.timeout(within, TcpStream::connect(&endpoint)).await {
                 Ok(Ok(_closed_at_once)) => Probe::Connected,
-                Ok(Err(error)) => judge(error.kind()),
+                Ok(Err(error)) => classify(error.kind()),
                 Err(_) => Probe::Silent,
             }
         })
     }
 }
 
-/// What a failure says about the host. Only known reasons count, because the kernel has many: if this process is out of
-/// descriptors, that says nothing about the other.
-fn judge(kind: ErrorKind) -> Probe {
+/// Classifies a connect error. Only known errors count, because many are local: running out of descriptors says nothing
+/// about the peer.
+fn classify(kind: ErrorKind) -> Probe {
     if kind == ErrorKind::ConnectionRefused {
         Probe::Refused
     } else if matches!(kind, ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) {
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_host_that_refuses_is_told_apart_from_one_that_is_silent() {
+    async fn refusing_and_silent_hosts_are_distinguished() {
         let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
         let prober = TcpProber::new(&world);
         let within = Duration::from_millis(500);
@@ -64,7 +64,7 @@ mod tests {
         assert_eq!(prober.probe(&endpoint, within).await, Probe::Refused);
         assert_eq!(prober.probe("nowhere", within).await, Probe::Untried);
 
-        // A full queue of connections that are not accepted: the kernel drops further ones.
+        // With a full accept queue, the kernel drops further connections.
         let full = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         full.bind(&"127.0.0.1:0".parse::<std::net::SocketAddr>().unwrap().into()).unwrap();
         full.listen(0).unwrap();

@@ -15,15 +15,15 @@ use tokio_rustls::server::TlsStream;
 use tonic::body::Body;
 use world::{Wall, World};
 
-use super::handshakes::{Handshakes, PLACES};
-use super::socket::Accepted;
-use super::{Credentials, PAST_END_MAX, STREAMS_MAX, TlsError, clock};
-use crate::leaving::Stage;
+use super::handshakes::{Handshakes, SLOTS};
+use super::socket::AcceptedSocket;
+use super::{Credentials, EXPIRY_GRACE, STREAMS_MAX, TlsError, clock};
 use crate::link::Link;
-use crate::revoked::Revoked;
+use crate::revoked::RevokedKeys;
 use crate::server::{Peer, Server};
+use crate::shutdown::Stage;
 
-/// A handshake that takes longer is dropped, so that a slow peer cannot hold a place for longer.
+/// The handshake timeout, so that a slow peer cannot hold a slot for longer.
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How often a quiet connection is probed, and how long the answer may take.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
@@ -39,7 +39,7 @@ pub enum ListenError {
     Address {
         /// The address.
         address: SocketAddr,
-        /// What the operating system said.
+        /// The operating system's error.
         reason: std::io::Error,
     },
     /// Keys or certificates cannot be used.
@@ -71,7 +71,7 @@ impl Listener {
         &self.socket
     }
 
-    /// Serves `server` until the process ends, or has left and is drained.
+    /// Serves `server` until the process exits, or has shut down and is drained.
     pub fn serve(self, world: &World, server: Server, credentials: &Credentials) -> Result<(), ListenError> {
         let mut config = credentials.server_config()?;
         config.time_provider = clock::of(world);
@@ -88,17 +88,17 @@ async fn accept(
     listener: &TcpListener,
     acceptor: &TlsAcceptor,
     server: &Server,
-    revoked: &Arc<Revoked>,
+    revoked: &Arc<RevokedKeys>,
 ) {
-    let handshakes = Handshakes::new(world, PLACES);
+    let handshakes = Handshakes::new(world, SLOTS);
     loop {
-        let place = handshakes.place().await;
-        let closed = pin!(server.leaving().clone().reached(Stage::Closed));
+        let slot = handshakes.acquire().await;
+        let closed = pin!(server.shutdown().clone().reached(Stage::Closed));
         let accepted = match select(pin!(listener.accept()), closed).await {
             Either::Left((accepted, _)) => accepted,
             Either::Right(((), _)) => return,
         };
-        let connected = server.leaving().connections().begin();
+        let connected = server.shutdown().connections().begin();
         let (socket, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -112,16 +112,16 @@ async fn accept(
         let revoked = Arc::clone(revoked);
         world.spawn("rpc connection", async move {
             let opening = task.timeout(HANDSHAKE_WAIT_MAX, open(&task, &acceptor, socket));
-            let opened = match select(pin!(opening), pin!(place.taken())).await {
+            let opened = match select(pin!(opening), pin!(slot.evicted())).await {
                 Either::Left((opened, _)) => opened.ok(),
                 Either::Right(_) => None,
             };
-            drop(place);
+            drop(slot);
             match opened {
                 Some(Ok(Some(opened))) => {
                     let (key, link) = (opened.key, opened.link.clone());
                     let serving = pin!(serve(&task, server, opened));
-                    if let Either::Right(((), _)) = select(serving, pin!(revoked.reached(key))).await {
+                    if let Either::Right(((), _)) = select(serving, pin!(revoked.wait_until_revoked(key))).await {
                         tracing::warn!(%from, %key, "a connection was ended: its peer was removed from the cell");
                         link.refuse();
                     }
@@ -139,8 +139,8 @@ async fn accept(
 }
 
 /// A connection whose peer was verified.
-struct Opened {
-    stream: TlsStream<Accepted>,
+struct VerifiedConnection {
+    stream: TlsStream<AcceptedSocket>,
     peer: Peer,
     key: KeyHash,
     /// When the peer's certificate expires.
@@ -149,8 +149,8 @@ struct Opened {
 }
 
 /// `None`: the peer closed the connection before the handshake, as probes do that only check whether a host is up.
-async fn open(world: &World, acceptor: &TlsAcceptor, socket: TcpStream) -> Result<Option<Opened>, String> {
-    let socket = Accepted::new(world, socket).map_err(|error| error.to_string())?;
+async fn open(world: &World, acceptor: &TlsAcceptor, socket: TcpStream) -> Result<Option<VerifiedConnection>, String> {
+    let socket = AcceptedSocket::new(world, socket).map_err(|error| error.to_string())?;
     let link = socket.link();
     let stream = match acceptor.accept(socket).into_fallible().await {
         Ok(stream) => stream,
@@ -162,7 +162,7 @@ async fn open(world: &World, acceptor: &TlsAcceptor, socket: TcpStream) -> Resul
         }
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let certificate = certificate.ok_or("the peer showed no certificate")?;
+    let certificate = certificate.ok_or("the peer presented no certificate")?;
     let identity = Identity::from_certificate(certificate).map_err(|error| error.to_string())?;
     let key = KeyHash::of_certificate(certificate).map_err(|error| error.to_string())?;
     let end = pki::end_of(certificate).map_err(|error| error.to_string())?;
@@ -170,15 +170,15 @@ async fn open(world: &World, acceptor: &TlsAcceptor, socket: TcpStream) -> Resul
         // TLS counts in whole seconds.
         return Err(format!("the certificate of {identity} has just expired"));
     }
-    Ok(Some(Opened { stream, peer: Peer(identity), key, end, link }))
+    Ok(Some(VerifiedConnection { stream, peer: Peer(identity), key, end, link }))
 }
 
 /// Serves until the connection ends, at the latest when the peer's certificate expires: a peer with a newer one connects again.
-async fn serve(world: &World, server: Server, opened: Opened) {
-    let Opened { stream, peer, end, link, .. } = opened;
-    // A process that has left refuses each call with that reason: if it only closed the connection, it would seem to be dead.
-    let stage = if server.leaving().has_left() { Stage::Closed } else { Stage::Left };
-    let leaving = pin!(server.leaving().clone().reached(stage));
+async fn serve(world: &World, server: Server, opened: VerifiedConnection) {
+    let VerifiedConnection { stream, peer, end, link, .. } = opened;
+    // A draining process refuses each call with that reason: if it only closed the connection, it would appear dead.
+    let stage = if server.shutdown().is_draining() { Stage::Closed } else { Stage::Draining };
+    let shutdown = pin!(server.shutdown().clone().reached(stage));
     let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(peer.clone());
         request.extensions_mut().insert(link.clone());
@@ -193,7 +193,7 @@ async fn serve(world: &World, server: Server, opened: Opened) {
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
     let mut ended = pin!(clock::reached(world, end));
     // How a connection ends does not matter here: every call on it has had its own outcome.
-    match select(connection.as_mut(), select(ended.as_mut(), leaving)).await {
+    match select(connection.as_mut(), select(ended.as_mut(), shutdown)).await {
         Either::Left(_) => return,
         Either::Right((Either::Left(_), _)) => connection.as_mut().graceful_shutdown(),
         Either::Right((Either::Right(_), _)) => {
@@ -203,7 +203,7 @@ async fn serve(world: &World, server: Server, opened: Opened) {
             }
         }
     }
-    let _ended_or_cut = world.timeout(PAST_END_MAX, connection).await;
+    let _ended_or_cut = world.timeout(EXPIRY_GRACE, connection).await;
 }
 
 #[cfg(test)]

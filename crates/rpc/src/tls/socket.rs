@@ -1,5 +1,4 @@
-//! The settings of TCP sockets: no delay, kernel probes when they are quiet, and a way to ask when the other end was last
-//! heard.
+//! TCP socket settings: no delay, keepalives, and access to the time at which the peer was last heard.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,19 +10,19 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use world::{BoxFuture, World};
 
-use super::heard::Ear;
+use super::tcp_info::SocketHandle;
 use crate::link::Link;
 
-/// A quiet connection is probed by the kernel this often, which is the resolution of [`Link::heard`].
+/// A quiet connection is probed by the kernel this often, which is the resolution of [`Link::tcp_info`].
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// This many probes without an answer end an accepted connection. Code that uses [`Link::heard`] has noticed the silence long
-/// before.
+/// This many probes without an answer end an accepted connection. Code that uses [`Link::tcp_info`] has noticed the
+/// silence long before.
 const PROBES_MAX: u32 = 60;
 /// A caller's connection ends when its host was silent for this long, with or without calls in progress.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Sets up an outgoing connection.
-pub(crate) fn tune_made(socket: &TcpStream) -> io::Result<()> {
+pub(crate) fn tune_outgoing(socket: &TcpStream) -> io::Result<()> {
     tune(socket)?;
     SockRef::from(socket).set_tcp_user_timeout(Some(SILENCE_MAX))
 }
@@ -36,46 +35,46 @@ fn tune(socket: &TcpStream) -> io::Result<()> {
 
 /// How long a closed connection waits for the other end to close as well.
 const LINGER_MAX: Duration = Duration::from_secs(2);
-/// Data that still arrives then is read in pieces of this size, and dropped.
+/// Data that arrives meanwhile is read in chunks of this size, and dropped.
 const LINGER_BYTES: usize = 4096;
 
 /// An incoming connection.
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedSocket {
     socket: TcpStream,
-    ear: Ear,
+    handle: SocketHandle,
     world: World,
-    /// The end of that time, once it was closed.
+    /// The linger timer, set once the connection is closed.
     linger: Option<BoxFuture<'static, ()>>,
 }
 
-impl Accepted {
+impl AcceptedSocket {
     /// Sets `socket` up.
-    pub(crate) fn new(world: &World, socket: TcpStream) -> io::Result<Accepted> {
+    pub(crate) fn new(world: &World, socket: TcpStream) -> io::Result<AcceptedSocket> {
         tune(&socket)?;
-        let ear = Ear::new(&socket);
-        Ok(Accepted { socket, ear, world: world.clone(), linger: None })
+        let handle = SocketHandle::new(&socket);
+        Ok(AcceptedSocket { socket, handle, world: world.clone(), linger: None })
     }
 
-    /// The link that calls on this connection get.
+    /// The link for calls on this connection.
     pub(crate) fn link(&self) -> Link {
-        self.ear.link()
+        self.handle.link()
     }
 }
 
-impl Drop for Accepted {
+impl Drop for AcceptedSocket {
     fn drop(&mut self) {
         // The fields are dropped after this, which closes the socket.
-        self.ear.close();
+        self.handle.close();
     }
 }
 
-impl AsyncRead for Accepted {
+impl AsyncRead for AcceptedSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Accepted {
+impl AsyncWrite for AcceptedSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(cx, buf)
     }

@@ -16,11 +16,11 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 use super::{TlsError, provider};
-use crate::revoked::Revoked;
+use crate::revoked::RevokedKeys;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| provider().signature_verification_algorithms);
 
-/// What all verifiers have in common: signatures of handshakes are verified as rustls does it.
+/// Shared by all verifiers: handshake signatures are verified as rustls does.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -47,28 +47,28 @@ macro_rules! signatures {
     };
 }
 
-fn refuse(revoked: &Revoked, certificate: &CertificateDer<'_>) -> Result<(), Error> {
+fn check_not_revoked(revoked: &RevokedKeys, certificate: &CertificateDer<'_>) -> Result<(), Error> {
     let key = KeyHash::of_certificate(certificate);
     let key = key.map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
-    if revoked.holds(&key) { Err(Error::InvalidCertificate(CertificateError::Revoked)) } else { Ok(()) }
+    if revoked.contains(&key) { Err(Error::InvalidCertificate(CertificateError::Revoked)) } else { Ok(()) }
 }
 
-/// Verifies callers.
+/// Verifies clients.
 #[derive(Debug)]
-pub(super) struct Callers {
+pub(super) struct ClientVerifier {
     inner: Arc<dyn ClientCertVerifier>,
-    revoked: Arc<Revoked>,
+    revoked: Arc<RevokedKeys>,
 }
 
-impl Callers {
-    pub(super) fn new(roots: Arc<RootCertStore>, revoked: &Arc<Revoked>) -> Result<Arc<Callers>, TlsError> {
+impl ClientVerifier {
+    pub(super) fn new(roots: Arc<RootCertStore>, revoked: &Arc<RevokedKeys>) -> Result<Arc<ClientVerifier>, TlsError> {
         let inner = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
         let inner = inner.map_err(|error| TlsError::Verifier(error.to_string()))?;
-        Ok(Arc::new(Callers { inner, revoked: Arc::clone(revoked) }))
+        Ok(Arc::new(ClientVerifier { inner, revoked: Arc::clone(revoked) }))
     }
 }
 
-impl ClientCertVerifier for Callers {
+impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.inner.root_hint_subjects()
     }
@@ -80,7 +80,7 @@ impl ClientCertVerifier for Callers {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.inner.verify_client_cert(end_entity, intermediates, now)?;
-        refuse(&self.revoked, end_entity)?;
+        check_not_revoked(&self.revoked, end_entity)?;
         Ok(verified)
     }
 
@@ -89,20 +89,20 @@ impl ClientCertVerifier for Callers {
 
 /// Verifies servers.
 #[derive(Debug)]
-pub(super) struct Answerers {
+pub(super) struct ServerVerifier {
     inner: Arc<WebPkiServerVerifier>,
-    revoked: Arc<Revoked>,
+    revoked: Arc<RevokedKeys>,
 }
 
-impl Answerers {
-    pub(super) fn new(roots: Arc<RootCertStore>, revoked: &Arc<Revoked>) -> Result<Arc<Answerers>, TlsError> {
+impl ServerVerifier {
+    pub(super) fn new(roots: Arc<RootCertStore>, revoked: &Arc<RevokedKeys>) -> Result<Arc<ServerVerifier>, TlsError> {
         let inner = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
         let inner = inner.map_err(|error| TlsError::Verifier(error.to_string()))?;
-        Ok(Arc::new(Answerers { inner, revoked: Arc::clone(revoked) }))
+        Ok(Arc::new(ServerVerifier { inner, revoked: Arc::clone(revoked) }))
     }
 }
 
-impl ServerCertVerifier for Answerers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -112,7 +112,7 @@ impl ServerCertVerifier for Answerers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.inner.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
-        refuse(&self.revoked, end_entity)?;
+        check_not_revoked(&self.revoked, end_entity)?;
         Ok(verified)
     }
 
@@ -121,11 +121,11 @@ impl ServerCertVerifier for Answerers {
 
 /// Verifies a server by the SHA-256 of its authority's certificate, which the server presents along with its own.
 #[derive(Debug)]
-pub(super) struct Vouched {
+pub(super) struct PinnedCaVerifier {
     pub(super) authority: [u8; 32],
 }
 
-impl ServerCertVerifier for Vouched {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -136,7 +136,11 @@ impl ServerCertVerifier for Vouched {
     ) -> Result<ServerCertVerified, Error> {
         let is_it = |shown: &&CertificateDer<'_>| digest(&SHA256, shown).as_ref() == self.authority;
         let authority = intermediates.iter().find(is_it).ok_or_else(|| {
-            Error::General("somebody else answers: not the authority whose hash is in the token vouches for it".into())
+            Error::General(
+                "the server is not part of the cell: its certificate is not from the authority whose hash is in \
+             the token"
+                    .into(),
+            )
         })?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone().into_owned())?;

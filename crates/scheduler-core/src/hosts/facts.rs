@@ -5,35 +5,35 @@ use std::sync::Arc;
 
 use columns::{Columns, Mark};
 
-use crate::told::Id;
+use crate::input::Id;
 
-/// The marks. One that was made is never given another meaning, but for those of images.
+/// The marks. Except for those of images, a mark is never reused.
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
-    /// There is such a host.
-    pub(crate) there: Mark,
-    /// New servers may be placed on it, and its agent is there.
+    /// The host exists.
+    pub(crate) exists: Mark,
+    /// It is enabled, and its agent is alive.
     pub(crate) open: Mark,
-    /// Something of it is claimed.
+    /// It has allocations.
     pub(crate) in_use: Mark,
     /// It is not reserved for any project.
     pub(crate) shared: Mark,
-    /// Not every amount up to what is left can be claimed of it.
-    pub(crate) choosy: Mark,
-    pub(crate) zones: Marked<Arc<str>>,
-    pub(crate) traits: Marked<Arc<str>>,
-    pub(crate) aggregates: Marked<Id>,
-    /// It has something of a class.
-    pub(crate) classes: Marked<u32>,
-    /// Hosts that are alike share one list of their marks.
+    /// It has a minimum unit or step size, so not every amount can be claimed.
+    pub(crate) constrained: Mark,
+    pub(crate) zones: MarkMap<Arc<str>>,
+    pub(crate) traits: MarkMap<Arc<str>>,
+    pub(crate) aggregates: MarkMap<Id>,
+    /// It has an inventory of a class.
+    pub(crate) classes: MarkMap<u32>,
+    /// Interned mark lists, shared by equal hosts.
     lists: BTreeSet<Arc<[Mark]>>,
 }
 
-/// Marks by what they say.
+/// Marks by property.
 #[derive(Clone, Debug)]
-pub(crate) struct Marked<K>(BTreeMap<K, Mark>);
+pub(crate) struct MarkMap<K>(BTreeMap<K, Mark>);
 
-impl<K: Ord> Marked<K> {
+impl<K: Ord> MarkMap<K> {
     pub(crate) fn find<Q: Ord + ?Sized>(&self, fact: &Q) -> Option<Mark>
     where
         K: std::borrow::Borrow<Q>,
@@ -41,7 +41,7 @@ impl<K: Ord> Marked<K> {
         self.0.get(fact).copied()
     }
 
-    /// The mark of `fact`, which has one from now on.
+    /// The mark of `fact`, allocated on first use.
     pub(crate) fn mark(&mut self, columns: &mut Columns, fact: impl Into<K>) -> Mark {
         *self.0.entry(fact.into()).or_insert_with(|| columns.mark())
     }
@@ -50,20 +50,20 @@ impl<K: Ord> Marked<K> {
 impl Facts {
     pub(crate) fn new(columns: &mut Columns) -> Facts {
         Facts {
-            there: columns.mark(),
+            exists: columns.mark(),
             open: columns.mark(),
             in_use: columns.mark(),
             shared: columns.mark(),
-            choosy: columns.mark(),
-            zones: Marked(BTreeMap::new()),
-            traits: Marked(BTreeMap::new()),
-            aggregates: Marked(BTreeMap::new()),
-            classes: Marked(BTreeMap::new()),
+            constrained: columns.mark(),
+            zones: MarkMap(BTreeMap::new()),
+            traits: MarkMap(BTreeMap::new()),
+            aggregates: MarkMap(BTreeMap::new()),
+            classes: MarkMap(BTreeMap::new()),
             lists: BTreeSet::new(),
         }
     }
 
-    /// `marks`, each once and in order, as one list for all who have the same.
+    /// Interns `marks` as a sorted, deduplicated list.
     pub(crate) fn list(&mut self, mut marks: Vec<Mark>) -> Arc<[Mark]> {
         marks.sort_unstable();
         marks.dedup();
@@ -75,8 +75,8 @@ impl Facts {
         list
     }
 
-    /// Forgets `list` if only the caller still has it.
-    pub(crate) fn give_back(&mut self, list: Arc<[Mark]>) {
+    /// Drops `list` from the set if the caller holds the last other reference.
+    pub(crate) fn release(&mut self, list: Arc<[Mark]>) {
         if Arc::strong_count(&list) == 2 {
             self.lists.remove(&list);
         }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use columns::{Columns, Mark};
 
-use crate::told::Id;
+use crate::input::Id;
 
-/// A server, in numbers.
+/// A server, in interned form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Guest {
     pub(crate) host: u32,
@@ -26,14 +26,14 @@ pub(crate) struct Guests {
     servers: BTreeMap<Id, Guest>,
     /// How many of a host's servers started from an image.
     started: BTreeMap<(u32, Id), u32>,
-    /// How many of them are a project's.
+    /// How many of a host's servers belong to a project.
     owned: BTreeMap<(u32, u32), u32>,
     images: BTreeMap<Id, Image>,
-    /// Marks of images that no host has any more: there are always new ones.
+    /// Reusable marks of images that no host has any more; new images keep appearing.
     spare: Vec<Mark>,
 }
 
-/// What stands for the content with this hash: half of it is enough to tell two apart.
+/// An image id derived from its hash: half of the hash is enough to be unique.
 pub(crate) fn image_id(sha256: &str) -> Id {
     let mut id = [0; 16];
     for (byte, pair) in id.iter_mut().zip(sha256.as_bytes().chunks(2)) {
@@ -44,7 +44,7 @@ pub(crate) fn image_id(sha256: &str) -> Id {
 }
 
 impl Guests {
-    /// Notes where a server is, or that it is nowhere. Returns marks that a host bears from now on, or does not.
+    /// Sets or removes a server's placement. Returns the marks to set or clear on hosts.
     pub(crate) fn put(&mut self, columns: &mut Columns, id: Id, guest: Option<Guest>) -> Vec<(u32, Mark, bool)> {
         let before = match guest {
             Some(guest) => self.servers.insert(id, guest),
@@ -55,8 +55,8 @@ impl Guests {
             return changed;
         }
         if let Some(Guest { host, project, image }) = before {
-            lower(&mut self.owned, (host, project));
-            if lower(&mut self.started, (host, image)) {
+            decrement(&mut self.owned, (host, project));
+            if decrement(&mut self.started, (host, image)) {
                 changed.extend(self.leave(host, image));
             }
         }
@@ -66,22 +66,22 @@ impl Guests {
             *started += 1;
             if *started == 1 {
                 let spare = &mut self.spare;
-                let held = self
+                let entry = self
                     .images
                     .entry(image)
                     .or_insert_with(|| Image { mark: spare.pop().unwrap_or_else(|| columns.mark()), hosts: 0 });
-                held.hosts += 1;
-                changed.push((host, held.mark, true));
+                entry.hosts += 1;
+                changed.push((host, entry.mark, true));
             }
         }
         changed
     }
 
     fn leave(&mut self, host: u32, image: Id) -> Option<(u32, Mark, bool)> {
-        let held = self.images.get_mut(&image)?;
-        held.hosts -= 1;
-        let mark = held.mark;
-        if held.hosts == 0 {
+        let entry = self.images.get_mut(&image)?;
+        entry.hosts -= 1;
+        let mark = entry.mark;
+        if entry.hosts == 0 {
             self.images.remove(&image);
             self.spare.push(mark);
         }
@@ -99,7 +99,7 @@ impl Guests {
         images.filter_map(|((_, image), _)| self.image(image))
     }
 
-    /// How much of a host's servers are a project's: 1 if it has none.
+    /// The share of a host's servers that belong to a project: 1 if the host is empty.
     pub(crate) fn share(&self, host: u32, project: Option<u32>) -> f64 {
         let all: u32 = self.owned.range((host, 0)..=(host, u32::MAX)).map(|(_, count)| *count).sum();
         let own = project.and_then(|project| self.owned.get(&(host, project))).copied().unwrap_or_default();
@@ -107,8 +107,8 @@ impl Guests {
     }
 }
 
-/// Counts one less; whether that was the last.
-fn lower<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) -> bool {
+/// Decrements a count; returns whether it reached zero.
+fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) -> bool {
     let Some(count) = counts.get_mut(&key) else { return false };
     *count -= 1;
     let is_last = *count == 0;

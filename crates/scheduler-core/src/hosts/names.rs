@@ -1,9 +1,9 @@
-//! Numbers for names, so that tables hold four bytes instead of a text.
+//! Interns names, so that tables hold four bytes instead of a string.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Numbers are given out in the order in which names are first heard, and each stays its name's.
+/// Numbers are assigned in order of first use, and never reused.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names {
     numbers: BTreeMap<Arc<str>, u32>,
@@ -11,7 +11,7 @@ pub(crate) struct Names {
 }
 
 impl Names {
-    /// The number of `name`, which has one from now on.
+    /// The number of `name`, assigned on first use.
     pub(crate) fn number(&mut self, name: &str) -> u32 {
         if let Some(number) = self.numbers.get(name) {
             return *number;
@@ -23,7 +23,7 @@ impl Names {
         number
     }
 
-    /// The number of `name`, if it was heard before.
+    /// The number of `name`, if it has one.
     pub(crate) fn find(&self, name: &str) -> Option<u32> {
         self.numbers.get(name).copied()
     }

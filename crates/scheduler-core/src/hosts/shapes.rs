@@ -1,8 +1,7 @@
-//! Sizes that are requested repeatedly: for each, a mark on every host that has room for it now.
+//! Sizes that are requested repeatedly: for each, a mark on every host that currently has capacity for it.
 //!
-//! In a cell that is nearly full, most hosts have something left and few have enough. Finding these by amounts means looking at
-//! most hosts; by a mark it means looking only at those that are found. A mark says exactly the same as the amounts, so it
-//! changes no decision.
+//! In a nearly full cell, most hosts have some free capacity and few have enough. Finding these by amounts scans most
+//! hosts; a mark visits only the matches. A mark is exactly equivalent to the amounts, so it changes no decision.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use columns::{Columns, Mark};
 
 use super::Amounts;
 
-/// Sizes that have marks. Each is looked at when a claim changes what a host has left.
+/// The maximum number of marked sizes. Each is rechecked when a host's free capacity changes.
 const SHAPES_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default)]
@@ -28,8 +27,8 @@ impl Shapes {
         self.marks.iter().map(|(amounts, (mark, _))| (amounts, *mark))
     }
 
-    /// A mark for `amounts`, in place of the oldest if there are too many. The caller sets it on every host.
-    pub(crate) fn learn(&mut self, columns: &mut Columns, amounts: &Amounts) -> Mark {
+    /// A mark for `amounts`, evicting the oldest if there are too many. The caller sets it on every host.
+    pub(crate) fn add(&mut self, columns: &mut Columns, amounts: &Amounts) -> Mark {
         let oldest = || self.marks.iter().min_by_key(|(_, (_, age))| *age).map(|(amounts, _)| amounts.clone());
         let mark = match (self.marks.len() >= SHAPES_MAX).then(oldest).flatten() {
             Some(oldest) => self.marks.remove(&oldest).map(|(mark, _)| mark),

@@ -1,10 +1,10 @@
 //! The requirements of a flavor on the metadata of aggregates, in the syntax of Nova's extra specs.
 //!
-//! Mostly a plain value, which must be the same. `<or> a <or> b`: one of these. `<in> a`: it contains that; `<all-in> a b`: all
-//! of them. `=`, `==`, `!=`, `>=`, `<=` compare numbers (a single `=` asks for at least so much), and the same with an `s`
-//! before them compares texts.
+//! Usually a plain value, which must be equal. `<or> a <or> b`: one of these. `<in> a`: contains `a`; `<all-in> a b`:
+//! contains all. `=`, `==`, `!=`, `>=`, `<=` compare numbers (a single `=` means at least), and operators prefixed with
+//! `s` compare strings.
 
-/// Whether `value` is what `wanted` asks for.
+/// Whether `value` satisfies the spec `wanted`.
 pub fn matches(value: &str, wanted: &str) -> bool {
     let mut words = wanted.split_whitespace();
     let Some(operator) = words.next() else { return value.trim() == wanted.trim() };

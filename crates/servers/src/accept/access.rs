@@ -1,4 +1,4 @@
-//! Who may see and change what. To others a server does not exist.
+//! Authorisation for servers. A server that the caller may not see is reported as not found.
 
 use identity::{Caller, ProjectId};
 use store::{Reader, Revision};
@@ -13,7 +13,7 @@ impl Servers {
     }
 }
 
-/// A server that the caller may see; to others it does not exist.
+/// A server that the caller may see. Any other is reported as not found.
 pub fn visible(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<(Server, Revision), AcceptError> {
     let missing = || AcceptError::NotFound { kind: "Instance", id: id.to_owned() };
     let id: ServerId = id.parse().map_err(|_| missing())?;
@@ -29,7 +29,7 @@ pub(crate) fn changeable(reader: &Reader<'_>, caller: &Caller, id: &str) -> Resu
     Ok((server, revision))
 }
 
-/// Refuses `action` while something is being done to the server, or it is in none of these states.
+/// Rejects `action` while the server has a task in progress, or is in none of these states.
 pub(super) fn in_state(action: &'static str, server: &Server, allowed: &[VmState]) -> Result<(), AcceptError> {
     let (attribute, state) = match server.task {
         Some(task) => ("task_state", task.as_str()),
@@ -39,7 +39,7 @@ pub(super) fn in_state(action: &'static str, server: &Server, allowed: &[VmState
     Err(AcceptError::WrongState { action, server: server.id, attribute, state })
 }
 
-/// Refuses to change a locked server, but for an administrator.
+/// Rejects changes to a locked server, except by an administrator.
 pub(super) fn check_lock(caller: &Caller, server: &Server) -> Result<(), AcceptError> {
     if server.locked.is_some() && !caller.is_admin() { Err(AcceptError::Locked(server.id)) } else { Ok(()) }
 }
@@ -48,7 +48,7 @@ pub(super) fn permit(caller: &Caller, server: &Server) -> Result<(), AcceptError
     permit_in(caller, &server.project)
 }
 
-/// Refuses a caller who may only look at what belongs to `project`.
+/// Rejects a caller without write access to `project`.
 pub(super) fn permit_in(caller: &Caller, project: &ProjectId) -> Result<(), AcceptError> {
     if caller.may_change(project) {
         Ok(())
@@ -57,7 +57,7 @@ pub(super) fn permit_in(caller: &Caller, project: &ProjectId) -> Result<(), Acce
     }
 }
 
-/// The project that a request is for.
+/// The project that a request is scoped to.
 pub(super) fn project_of(caller: &Caller) -> Result<ProjectId, AcceptError> {
     caller.project().cloned().map_err(|error| AcceptError::Forbidden(error.to_string()))
 }

@@ -1,60 +1,60 @@
-//! Servers that become others where they are: rebuilt, rescued, suspended, shelved; and resizes that are confirmed.
+//! In-place changes of servers: rebuild, rescue, suspend, shelve, and confirming a resize.
 
 use std::collections::BTreeMap;
 
 use identity::Caller;
 use images::{DiskFormat, Image, ImageId, needed};
-use node_spec::orders::Level;
+use node_spec::commands::Level;
 use placement::quota;
-use proto::compute::state::v1::ServerWork;
+use proto::compute::state::v1::ServerOperation;
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::Volume;
 
 use super::access::in_state;
-use super::moves::undisturbed;
+use super::migrations::require_attachments_idle;
 use super::resolve::{self, USER_DATA_BYTES_MAX};
 use super::update::check_size;
 use super::{AcceptError, Servers, attached_to, changeable, files, limits, note_action};
 use crate::fields::bytes;
 use crate::flavor::Flavor;
-use crate::operation::{CHANGE, FOR_EVER, SHELVE};
+use crate::operation::{CHANGE, FOREVER, SHELVE};
 use crate::reach;
 use crate::server::{Access, Content, Server, Task, VmState};
 use crate::user_data::{File, UserData};
 
-/// What may be done to a server on its host, beyond starting and stopping it.
+/// An action on a server on its host, other than starting or stopping it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ServerChange {
-    /// Its disk begins anew.
+    /// Recreates its disk from an image.
     Rebuild(Box<Rebuild>),
-    /// It starts from another disk, with its own beside that.
+    /// Boots it from a rescue disk, with its own disk also attached.
     Rescue {
-        /// The id of the image for that; nothing: its own.
+        /// The id of the rescue image. `None` uses the server's own image.
         image: Option<String>,
-        /// For its config drive.
+        /// The admin password for its config drive.
         admin_password: String,
     },
-    /// It starts from its own disk again.
+    /// Boots it from its own disk again.
     Unrescue,
-    /// Its memory is kept on its host's disk.
+    /// Saves its memory to its host's disk.
     Suspend,
-    /// It goes on from there.
+    /// Resumes it from the saved memory.
     Resume,
-    /// Its disk is kept as an image, and it leaves its host.
+    /// Stores its disk as an image and removes it from its host.
     Shelve,
-    /// It keeps the size and the host that it has.
+    /// Keeps its current size and host.
     ConfirmResize,
 }
 
-/// A server begins anew. What is not said stays.
+/// A rebuild request. Unspecified attributes are unchanged.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rebuild {
     /// The id of the image.
     pub image: String,
-    /// Whether what is on the volume that it boots from may be lost.
+    /// Whether the data on its boot volume may be discarded.
     pub replaces_volume: bool,
-    /// For its config drive.
+    /// The admin password for its config drive.
     pub admin_password: String,
     /// Its name.
     pub name: Option<String>,
@@ -68,11 +68,11 @@ pub struct Rebuild {
     pub metadata: Option<BTreeMap<String, String>>,
     /// Its user data.
     pub user_data: Option<Vec<u8>>,
-    /// Its files. Those that it had go.
+    /// Its injected files, replacing the previous ones.
     pub files: Vec<File>,
-    /// Addresses that its owner says it is reached by.
+    /// Its access addresses, as set by its owner.
     pub access: Access,
-    /// Whether its owner wants its partition grown.
+    /// Whether its partition is grown automatically.
     pub auto_disk_config: Option<bool>,
 }
 
@@ -90,8 +90,8 @@ impl ServerChange {
         }
     }
 
-    /// What is shown while it is done, and in which states it may begin.
-    fn terms(&self) -> (Task, &'static [VmState]) {
+    /// The task state while it runs, and the states in which it may start.
+    fn task_and_states(&self) -> (Task, &'static [VmState]) {
         use VmState::{Active, Error, Paused, Rescued, Resized, Stopped, Suspended};
         match self {
             ServerChange::Rebuild(_) => (Task::Rebuilding, &[Active, Stopped, Error]),
@@ -106,7 +106,7 @@ impl ServerChange {
 }
 
 impl Servers {
-    /// Accepts that a server shall be changed. Returns it as it is to be.
+    /// Accepts a change of a server. Returns the server as it will be.
     pub async fn change(
         &self,
         cx: &Cx,
@@ -116,30 +116,30 @@ impl Servers {
     ) -> Result<Server, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = changeable(reader, caller, id)?;
-            let ((task, allowed), name) = (change.terms(), change.name());
+            let ((task, allowed), name) = (change.task_and_states(), change.name());
             in_state(name, &server, allowed)?;
             let nowhere =
-                || AcceptError::Conflict(format!("Cannot '{name}' instance {id}: it is on no host. Delete it."));
+                || AcceptError::Conflict(format!("Cannot '{name}' instance {id}: it is not on any host. Delete it."));
             let node = server.node.as_deref().ok_or_else(nowhere)?;
-            reach::understands(reader, node, Level::Moves).map_err(AcceptError::Conflict)?;
-            undisturbed(reader, &server, txn)?;
+            reach::require_level(reader, node, Level::Migrations).map_err(AcceptError::Conflict)?;
+            require_attachments_idle(reader, &server, txn)?;
             let runs = matches!(server.state, VmState::Active | VmState::Paused | VmState::Error);
-            let mut input = ServerWork { action: name.to_owned(), runs, ..ServerWork::default() };
+            let mut input = ServerOperation { action: name.to_owned(), runs, ..ServerOperation::default() };
             let mut content = None;
             match change {
                 ServerChange::Rebuild(rebuild) => {
                     content = new_disk(reader, caller, &server, rebuild, &mut input)?;
-                    describe_anew(cx, reader, caller, &mut server, rebuild, txn)?;
+                    apply_rebuild_attributes(cx, reader, caller, &mut server, rebuild, txn)?;
                     input.admin_password.clone_from(&rebuild.admin_password);
                 }
                 ServerChange::Rescue { image, admin_password } => {
-                    input.content = Some(rescuer(reader, caller, &server, image.as_deref())?.to_stored());
+                    input.content = Some(rescue_content(reader, caller, &server, image.as_deref())?.to_stored());
                     input.admin_password.clone_from(admin_password);
                 }
                 ServerChange::Shelve if !server.boots_from_volume() => {
-                    let image = needed::kept(ImageId::random(cx.world()), DiskFormat::Qcow2, cx.world().wall());
+                    let image = needed::new_retained(ImageId::random(cx.world()), DiskFormat::Qcow2, cx.world().wall());
                     txn.create(image.key(), image.encode());
-                    (server.shelf, input.image) = (Some(image.id), bytes(image.id.as_uuid()));
+                    (server.shelved_image, input.image) = (Some(image.id), bytes(image.id.as_uuid()));
                 }
                 ServerChange::Shelve
                 | ServerChange::Unrescue
@@ -150,7 +150,7 @@ impl Servers {
             (server.task, server.updated) = (Some(task), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
             let kind = if *change == ServerChange::Shelve { SHELVE } else { CHANGE };
-            self.work(cx, reader, &server, kind, FOR_EVER, &input)?.begin(cx, txn);
+            self.new_operation(cx, reader, &server, kind, FOREVER, &input)?.begin(cx, txn);
             note_action(cx, caller, &server, name, txn);
             Ok(Server { content: content.unwrap_or(server.content), ..server })
         })
@@ -164,13 +164,13 @@ pub(crate) fn root_volume(reader: &Reader<'_>, server: &Server) -> Result<Option
     Ok(root.map(|root| reader.get::<Volume>(&root.volume)).transpose()?.flatten().map(|(volume, _)| volume))
 }
 
-/// Puts into `input` what the server's disk begins with. Returns that if it is the server's own.
+/// Puts the new disk's initial content into `input`. Returns it too if the disk is the server's own, not a volume.
 fn new_disk(
     reader: &Reader<'_>,
     caller: &Caller,
     server: &Server,
     rebuild: &Rebuild,
-    input: &mut ServerWork,
+    input: &mut ServerOperation,
 ) -> Result<Option<Content>, AcceptError> {
     let of = |flavor: &Flavor| resolve::image(reader, caller, &server.project, (&rebuild.image, None), flavor);
     let Some(root) = root_volume(reader, server)? else {
@@ -180,14 +180,13 @@ fn new_disk(
         return Ok(Some(content));
     };
     if !rebuild.replaces_volume {
-        let is_same = root.system().get("image_id") == Some(&rebuild.image);
-        let text = "A server that boots from a volume gets another image from compute API 2.93 on: what is on the volume is lost.";
+        let is_same = root.image_metadata().get("image_id") == Some(&rebuild.image);
+        let text = "Rebuilding a volume-backed server with another image requires compute API 2.93 or later: the data on \
+         the volume is lost.";
         return if is_same { Ok(None) } else { Err(AcceptError::Invalid(text.into())) };
     }
     if root.host().is_some_and(|host| Some(host) != server.node.as_deref()) {
-        return Err(AcceptError::Conflict(
-            "The volume that the server boots from is on another host: migrate it there.".into(),
-        ));
+        return Err(AcceptError::Conflict("The server's boot volume is on another host: migrate it there.".into()));
     }
     let content = of(&Flavor { disk_gib: root.gib, ..server.flavor.clone() })?;
     check_host(reader, server, &content)?;
@@ -197,7 +196,7 @@ fn new_disk(
     Ok(None)
 }
 
-/// Refuses an image that asks for what the server's host does not have.
+/// Rejects an image that requires traits that the server's host lacks.
 fn check_host(reader: &Reader<'_>, server: &Server, content: &Content) -> Result<(), AcceptError> {
     let node = server.node.as_deref().unwrap_or_default();
     let has = crate::needs::traits_of(reader, node)?;
@@ -209,8 +208,8 @@ fn check_host(reader: &Reader<'_>, server: &Server, content: &Content) -> Result
     }
 }
 
-/// Gives a server what its owner says of it with a rebuild.
-fn describe_anew(
+/// Applies the attribute changes of a rebuild request to the server.
+fn apply_rebuild_attributes(
     cx: &Cx,
     reader: &Reader<'_>,
     caller: &Caller,
@@ -218,7 +217,7 @@ fn describe_anew(
     rebuild: &Rebuild,
     txn: &mut Txn,
 ) -> Result<(), AcceptError> {
-    let (before, quota) = (server.encode().len(), quota::in_force(reader, server.project.as_str())?);
+    let (before, quota) = (server.encode().len(), quota::effective_limits(reader, server.project.as_str())?);
     let new = rebuild.clone();
     files::check(&new.files, &quota)?;
     if let Some(metadata) = new.metadata {
@@ -238,28 +237,34 @@ fn describe_anew(
     server.access = Access { v4: new.access.v4.or(server.access.v4), v6: new.access.v6.or(server.access.v6) };
     server.auto_disk_config = new.auto_disk_config.unwrap_or(server.auto_disk_config);
     server.password.clear();
-    let had = reader.get::<UserData>(&server.id)?.map(|(had, _)| had.content).unwrap_or_default();
-    let kept = UserData { server: server.id, content: new.user_data.map_or(had, Into::into), files: new.files };
-    if kept.content.len() > USER_DATA_BYTES_MAX {
+    let previous = reader.get::<UserData>(&server.id)?.map(|(previous, _)| previous.content).unwrap_or_default();
+    let user_data =
+        UserData { server: server.id, content: new.user_data.map_or(previous, Into::into), files: new.files };
+    if user_data.content.len() > USER_DATA_BYTES_MAX {
         return Err(AcceptError::Invalid(format!("User data is too large: at most {USER_DATA_BYTES_MAX} bytes")));
     }
-    (server.has_user_data, server.has_files) = (!kept.content.is_empty(), !kept.files.is_empty());
+    (server.has_user_data, server.has_files) = (!user_data.content.is_empty(), !user_data.files.is_empty());
     match server.has_user_data || server.has_files {
-        true => txn.put(kept.key(), kept.encode()),
-        false => txn.delete(kept.key()),
+        true => txn.put(user_data.key(), user_data.encode()),
+        false => txn.delete(user_data.key()),
     };
     check_size(server, before)
 }
 
-/// What a server is rescued from.
-fn rescuer(reader: &Reader<'_>, caller: &Caller, server: &Server, image: Option<&str>) -> Result<Content, AcceptError> {
+/// The content of the server's rescue disk.
+fn rescue_content(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    server: &Server,
+    image: Option<&str>,
+) -> Result<Content, AcceptError> {
     let own = match root_volume(reader, server)? {
-        Some(root) => root.system().remove("image_id"),
+        Some(root) => root.image_metadata().remove("image_id"),
         None => Some(server.content.image.clone()),
     };
-    let unnamed = || AcceptError::Invalid("The server has no image of its own: name one to rescue it with.".into());
+    let unnamed = || AcceptError::Invalid("The server has no image of its own: specify one to rescue it with.".into());
     let image = image.map(str::to_owned).or(own).ok_or_else(unnamed)?;
-    // Its disk is as large as it is.
+    // The rescue disk has the size of the image.
     let flavor = Flavor { disk_gib: 0, ..server.flavor.clone() };
     resolve::image(reader, caller, &server.project, (&image, None), &flavor)
 }

@@ -1,4 +1,4 @@
-//! What a server costs its project: quota that is charged with the commit that accepts it, and returned with it.
+//! A server's quota usage: charged in the commit that accepts it, and refunded when it is deleted.
 
 use placement::quota;
 use store::{Reader, Txn};
@@ -6,26 +6,26 @@ use store::{Reader, Txn};
 use super::AcceptError;
 use crate::server::Server;
 
-/// The quota that counts, for each server group, its members.
+/// The quota on the number of members of each server group.
 pub const GROUP_MEMBERS: &str = "server_group_members";
 
-/// Adds to `txn` that the quota of `server` and of its ports is charged.
+/// Charges the quota of `server` and its ports in `txn`.
 pub(super) fn charge(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
-    let quota = quota::in_force(reader, server.project.as_str())?;
+    let quota = quota::effective_limits(reader, server.project.as_str())?;
     for (resource, amount) in server.charges() {
         quota.charge(resource, amount, txn);
     }
     if let Some(group) = server.counting_group() {
         quota.charge_to(group, GROUP_MEMBERS, 1, txn);
     }
-    let made = server.made_ports();
-    if made > 0 {
-        txn.merge(networks::claim_ports(reader, &server.project, made)?);
+    let new_ports = server.created_ports();
+    if new_ports > 0 {
+        txn.merge(networks::claim_ports(reader, &server.project, new_ports)?);
     }
     Ok(())
 }
 
-/// Adds to `txn` that the quota of `server` is returned.
+/// Refunds the quota of `server` in `txn`.
 pub(crate) fn refund(server: &Server, txn: &mut Txn) {
     for (resource, amount) in server.charges() {
         quota::refund(server.project.as_str(), resource, amount, txn);
@@ -35,10 +35,10 @@ pub(crate) fn refund(server: &Server, txn: &mut Txn) {
     }
 }
 
-/// Adds to `txn` that the quota of ports that were to be made for `server`, and were not, is returned.
+/// Refunds in `txn` the quota of ports that were to be created for `server` but never were.
 pub(crate) fn refund_ports(server: &Server, txn: &mut Txn) {
-    let made = server.made_ports();
-    if made > 0 {
-        txn.merge(networks::return_ports(&server.project, made));
+    let new_ports = server.created_ports();
+    if new_ports > 0 {
+        txn.merge(networks::return_ports(&server.project, new_ports));
     }
 }

@@ -1,4 +1,4 @@
-//! Tickets for consoles are given to who may change a server, and used up by whoever comes with one.
+//! Console tickets: issued to callers that may change a server, and redeemed once by their bearer.
 
 use std::time::Duration;
 
@@ -8,44 +8,55 @@ use telemetry::Cx;
 use world::Wall;
 
 use super::{AcceptError, Servers, access, visible};
-use crate::ticket::{ConsoleTicket, Seat, digest};
+use crate::ticket::{ConsoleTicket, ConsoleType, digest};
 
-/// How long a ticket is good.
-const GOOD: Duration = Duration::from_secs(600);
-/// Old tickets that go with a new one.
-const SWEPT: usize = 16;
+/// How long a ticket is valid.
+const TICKET_LIFETIME: Duration = Duration::from_secs(600);
+/// Maximum expired tickets deleted when a new one is issued.
+const SWEEP_MAX: usize = 16;
 
 impl Servers {
-    /// A ticket for the console of a server: its secret, which is told to nobody else.
-    pub async fn console_ticket(&self, cx: &Cx, caller: &Caller, id: &str, seat: Seat) -> Result<String, AcceptError> {
+    /// Issues a ticket for a server's console. Returns its secret, which only the caller receives.
+    pub async fn console_ticket(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        id: &str,
+        console_type: ConsoleType,
+    ) -> Result<String, AcceptError> {
         let secret = hex::encode(cx.world().random::<32>());
         let now = cx.world().wall();
-        let made = self.decide(cx, |reader, txn| {
+        let issued = self.decide(cx, |reader, txn| {
             let (server, _) = visible(reader, caller, id)?;
             access::permit(caller, &server)?;
             if server.node.is_none() {
                 return Err(AcceptError::Conflict(format!("Instance {id} is not ready")));
             }
             let old = reader.all::<ConsoleTicket>().filter_map(Result::ok);
-            for (old, revision) in old.filter(|(old, _)| old.expires <= now).take(SWEPT) {
+            for (old, revision) in old.filter(|(old, _)| old.expires <= now).take(SWEEP_MAX) {
                 txn.remove(old.key(), revision);
             }
-            let ticket = ConsoleTicket { digest: digest(&secret), server: server.id, seat, expires: now + GOOD };
+            let ticket = ConsoleTicket {
+                digest: digest(&secret),
+                server: server.id,
+                console_type,
+                expires: now + TICKET_LIFETIME,
+            };
             txn.create(ticket.key(), ticket.encode());
             Ok(())
         });
-        made.await?;
+        issued.await?;
         Ok(secret)
     }
 
-    /// What a ticket is for; nothing if it is not good (any more). It stays good.
-    pub async fn console_seat(&self, secret: &str, now: Wall) -> Result<Option<Seat>, AcceptError> {
+    /// The console type of a ticket, without consuming it. `None` if it is invalid or expired.
+    pub async fn ticket_console_type(&self, secret: &str, now: Wall) -> Result<Option<ConsoleType>, AcceptError> {
         let digest = digest(secret);
         let found = self.view().read(|reader| reader.get::<ConsoleTicket>(&digest)).await??;
-        Ok(found.filter(|(ticket, _)| ticket.expires > now).map(|(ticket, _)| ticket.seat))
+        Ok(found.filter(|(ticket, _)| ticket.expires > now).map(|(ticket, _)| ticket.console_type))
     }
 
-    /// Uses a ticket up; nothing if it is not good (any more).
+    /// Consumes a ticket. `None` if it is invalid or expired.
     pub async fn use_console_ticket(&self, secret: &str, now: Wall) -> Result<Option<ConsoleTicket>, AcceptError> {
         let digest = digest(secret);
         let used = self.view.decide(|reader, txn| {

@@ -3,107 +3,111 @@
 use std::time::Duration;
 
 use identity::{Caller, ProjectId};
-use placement::{TakerId, quota};
-use proto::compute::state::v1::ServerWork;
-use store::{Reader, Record, Rides};
+use placement::{HolderId, quota};
+use proto::compute::state::v1::ServerOperation;
+use store::{Hookable, Reader, Record};
 use telemetry::Cx;
 
 use super::access::project_of;
 use super::charge::{GROUP_MEMBERS, charge};
 use super::resolve::{ServerParts, resolve};
 use super::update::check_size;
-use super::{AcceptError, CardRequest, Hold, NewServer, Servers, cards, disks, limits, note_action, reservations};
+use super::{
+    AcceptError, NewReservation, NewServer, NicRequest, Servers, disks, limits, nics, note_action, reservations,
+};
 use crate::bounds::Bounds;
 use crate::flavor::Flavor;
-use crate::location::Neighbours;
+use crate::location::GroupPlacement;
 use crate::operation::{BOOT, BOOT_WITH_VOLUMES, boot_budget};
 use crate::reservation::Reservation;
 use crate::server::{Server, ServerId, Task, VmState};
 use crate::user_data::UserData;
 
-/// Servers that one request may make.
-const SERVERS_A_REQUEST_MAX: u32 = 1000;
-/// Kinds of resources that a server takes of its host: one transaction returns them all.
+/// Maximum number of servers in one request.
+const SERVERS_PER_REQUEST_MAX: u32 = 1000;
+/// Maximum number of resource classes that a server claims on its host: one transaction releases them all.
 const RESOURCES_MAX: usize = 32;
-/// How long capacity is held for servers of one request: until all are accepted. Should this process end before, it goes back
-/// then.
-const TOGETHER_SPAN: Duration = Duration::from_secs(120);
-/// Characters of a label in DNS.
+/// How long capacity is reserved while the servers of one request are accepted. If this process exits first, the
+/// capacity is released on expiry.
+const BATCH_RESERVATION_TTL: Duration = Duration::from_secs(120);
+/// Maximum length of a DNS label.
 const HOST_NAME_CHARS_MAX: usize = 63;
 
 impl Servers {
-    /// Accepts new servers: at least `min_count` of them, or none. Each is accepted by a commit of its own. Where all are
-    /// wanted or none, one manifest takes the capacity for all of them first.
+    /// Accepts new servers: at least `min_count`, or none. Each is accepted in its own commit. For an all-or-nothing
+    /// request, one manifest first reserves the capacity for all of them.
     pub async fn create(&self, cx: &Cx, caller: &Caller, new: &NewServer) -> Result<Vec<Server>, AcceptError> {
-        if new.min_count == 0 || new.min_count > new.max_count || new.max_count > SERVERS_A_REQUEST_MAX {
+        if new.min_count == 0 || new.min_count > new.max_count || new.max_count > SERVERS_PER_REQUEST_MAX {
             return Err(AcceptError::Invalid(format!(
-                "min_count must be at least 1 and not above max_count, which must be at most {SERVERS_A_REQUEST_MAX}"
+                "min_count must be at least 1 and not above max_count, which must be at most {SERVERS_PER_REQUEST_MAX}"
             )));
         }
         disks::check(new)?;
-        if let CardRequest::Cards(cards) = &new.cards {
-            cards::check(cards, new.max_count)?;
+        if let NicRequest::Nics(nics) = &new.nics {
+            nics::check(nics, new.max_count)?;
         }
         if new.min_count > 1 {
-            // What cannot fit as a whole is refused before any of it is made; a race that is lost later is undone below.
-            self.view().read(|reader| suffices(reader, &project_of(caller)?, new)).await??;
+            // Reject a request that cannot fit as a whole before creating any server; a race lost later is rolled back
+            // below.
+            self.view().read(|reader| check_quota(reader, &project_of(caller)?, new)).await??;
         }
         let mut count = new.max_count;
         if let Some(id) = &new.reservation {
-            let places = self.places_left(cx, id).await?;
-            if places < new.min_count {
+            let slots = self.slots_left(cx, id).await?;
+            if slots < new.min_count {
                 return Err(AcceptError::Conflict(format!(
-                    "The reservation {id} has room for {places} more servers, not for {}. Nothing was made.",
+                    "The reservation {id} has capacity for {slots} more servers, not for {}. No server was created.",
                     new.min_count
                 )));
             }
-            count = count.min(places);
+            count = count.min(slots);
         }
         let reservation = format!("r-{}", hex::encode(cx.world().random::<4>()));
-        let together = match new.min_count == new.max_count && new.max_count > 1 && new.reservation.is_none() {
+        let batch = match new.min_count == new.max_count && new.max_count > 1 && new.reservation.is_none() {
             true => Some(self.reserve_for(cx, caller, new, count, &reservation).await?),
             false => None,
         };
-        let placed = together.as_ref().map(|held| NewServer { reservation: Some(held.id.to_string()), ..new.clone() });
-        let made = self.create_each(cx, caller, placed.as_ref().unwrap_or(new), count, &reservation).await;
-        if let (Err(_), Some(held)) = (&made, together) {
-            // Nobody else knows of it. If this process ends before, it ends by itself.
-            if let Err(error) = self.riding(None).release_reservation(cx, &held.id.to_string()).await {
-                tracing::debug!(%error, "what was held for servers that are not made ends later");
+        let placed =
+            batch.as_ref().map(|reserved| NewServer { reservation: Some(reserved.id.to_string()), ..new.clone() });
+        let created = self.create_each(cx, caller, placed.as_ref().unwrap_or(new), count, &reservation).await;
+        if let (Err(_), Some(reserved)) = (&created, batch) {
+            // Only this request knows the reservation. If the process exits first, it expires.
+            if let Err(error) = self.with_commit_hook(None).release_reservation(cx, &reserved.id.to_string()).await {
+                tracing::debug!(%error, "could not release the reservation of a failed request; it will expire");
             }
         }
-        made
+        created
     }
 
-    /// Goes on with a request that was interrupted after it had made `made` servers, of which `first` is there, until they are
-    /// `min_count`. Repeatable, also after an error: what was made stays.
+    /// Resumes a request that was interrupted after creating `created` servers, including `first`, until there are
+    /// `min_count`. Idempotent, also after an error: created servers are not rolled back.
     pub async fn finish(
         &self,
         cx: &Cx,
         caller: &Caller,
         new: &NewServer,
-        (first, made): (&Server, u32),
+        (first, created): (&Server, u32),
     ) -> Result<(), AcceptError> {
-        let lacking = new.min_count.saturating_sub(made);
-        if lacking == 0 {
+        let missing = new.min_count.saturating_sub(created);
+        if missing == 0 {
             return Ok(());
         }
         let mut rest = new.clone();
-        if let (None, Some(held)) = (&new.reservation, &first.held_before) {
-            // All were to be placed together. What was held for them may have ended meanwhile.
-            let enough = self.places_left(cx, held).await.is_ok_and(|places| places >= lacking);
+        if let (None, Some(reserved)) = (&new.reservation, &first.capacity_reservation) {
+            // All servers were to be placed together. Their reservation may have expired since.
+            let enough = self.slots_left(cx, reserved).await.is_ok_and(|slots| slots >= missing);
             rest.reservation = Some(match enough {
-                true => held.clone(),
-                false => self.reserve_for(cx, caller, new, lacking, &first.reservation).await?.id.to_string(),
+                true => reserved.clone(),
+                false => self.reserve_for(cx, caller, new, missing, &first.reservation).await?.id.to_string(),
             });
         }
-        for index in made..new.min_count {
+        for index in created..new.min_count {
             self.create_one(cx, caller, &rest, index, &first.reservation).await?;
         }
         Ok(())
     }
 
-    /// Holds the capacity for all servers of a request at once.
+    /// Reserves the capacity for all servers of a request at once.
     async fn reserve_for(
         &self,
         cx: &Cx,
@@ -113,17 +117,17 @@ impl Servers {
         name: &str,
     ) -> Result<Reservation, AcceptError> {
         let project = project_of(caller)?;
-        // What would be refused anyway is refused for its own reason.
+        // An invalid request fails with its own error, not with a capacity error.
         let found = self.view().read(|reader| {
             let ServerParts { content, hints, .. } = resolve(reader, caller, &project, new)?;
-            let group = new.group.as_ref().map(|group| Neighbours::of(reader, group, None));
-            // Where that is not settled yet, each server finds its own place, once it is.
-            let is_settled = hints.awaited(reader)?.is_none();
+            let group = new.group.as_ref().map(|group| GroupPlacement::of(reader, group, None));
+            // If the hints cannot be resolved yet, each server is placed individually once they can.
+            let is_settled = hints.pending_server(reader)?.is_none();
             let bounds = if is_settled { hints.bounds(reader)? } else { Bounds::default() };
             Ok::<_, AcceptError>((group, bounds, content.traits))
         });
         let (group, bounds, traits) = found.await??;
-        let hold = Hold {
+        let hold = NewReservation {
             project: project.clone(),
             name: name.to_owned(),
             flavor: new.flavor.clone(),
@@ -133,10 +137,10 @@ impl Servers {
             host: new.host.clone(),
             group,
             bounds,
-            span: TOGETHER_SPAN,
+            duration: BATCH_RESERVATION_TTL,
         };
-        // It prepares the request, which happens with its first server.
-        self.riding(None).reserve(cx, &hold).await
+        // The reservation only prepares the request; the commit hook runs with the first server.
+        self.with_commit_hook(None).reserve(cx, &hold).await
     }
 
     async fn create_each(
@@ -147,21 +151,21 @@ impl Servers {
         count: u32,
         reservation: &str,
     ) -> Result<Vec<Server>, AcceptError> {
-        let mut made: Vec<Server> = Vec::new();
+        let mut created: Vec<Server> = Vec::new();
         for index in 0..count {
             match self.create_one(cx, caller, new, index, reservation).await {
-                Ok(server) => made.push(server),
-                // A quota that suffices for the least number is enough.
-                Err(AcceptError::OverQuota { .. }) if made.len() >= new.min_count as usize => break,
+                Ok(server) => created.push(server),
+                // A quota that covers `min_count` is enough.
+                Err(AcceptError::OverQuota { .. }) if created.len() >= new.min_count as usize => break,
                 Err(error) => {
-                    for server in made {
+                    for server in created {
                         self.delete(cx, caller, &server.id.to_string()).await?;
                     }
                     return Err(error);
                 }
             }
         }
-        Ok(made)
+        Ok(created)
     }
 
     async fn create_one(
@@ -182,17 +186,19 @@ impl Servers {
             }
             let resolved = resolve(reader, caller, &project, new)?;
             let mut server = record(cx, caller, project, new, resolved, (id, index, reservation));
-            if let Some(host) = disks::give(cx, reader, caller, &server, &new.volumes, txn)? {
-                if server.wanted_host.as_ref().is_some_and(|wanted| *wanted != host) {
-                    return Err(AcceptError::Conflict(format!("its volumes start from snapshots on the host {host}")));
+            if let Some(host) = disks::assign_volumes(cx, reader, caller, &server, &new.volumes, txn)? {
+                if server.requested_host.as_ref().is_some_and(|wanted| *wanted != host) {
+                    return Err(AcceptError::Conflict(format!(
+                        "the server's volumes are created from snapshots on the host {host}"
+                    )));
                 }
-                server.wanted_host = Some(host);
+                server.requested_host = Some(host);
             }
             check_size(&server, 0)?;
             let kinds = server.resources().len();
             if kinds > RESOURCES_MAX {
                 let text =
-                    format!("The flavor takes {kinds} kinds of resources; a server has at most {RESOURCES_MAX}.");
+                    format!("The flavor requests {kinds} kinds of resources; a server has at most {RESOURCES_MAX}.");
                 return Err(AcceptError::Invalid(text));
             }
             charge(reader, &server, txn)?;
@@ -201,21 +207,23 @@ impl Servers {
                 let data = UserData { server: server.id, content: new.user_data.clone(), files: new.files.clone() };
                 txn.put(data.key(), data.encode());
             }
-            let input = ServerWork {
+            let input = ServerOperation {
                 action: "create".into(),
                 admin_password: new.admin_password.clone(),
-                ..ServerWork::default()
+                ..ServerOperation::default()
             };
             let budget = boot_budget(reader, &server, cx.world().wall())?;
-            let work = match new.volumes.is_empty() {
-                true => self.work(cx, reader, &server, BOOT, budget, &input)?,
-                false => self.work_of(cx, reader, &server, (BOOT, BOOT_WITH_VOLUMES), budget, &input)?,
+            let operation = match new.volumes.is_empty() {
+                true => self.new_operation(cx, reader, &server, BOOT, budget, &input)?,
+                false => {
+                    self.new_versioned_operation(cx, reader, &server, (BOOT, BOOT_WITH_VOLUMES), budget, &input)?
+                }
             };
             if let Some(id) = &new.reservation {
-                let taker = TakerId::from_uuid(*work.id.as_uuid());
-                reservations::fill(reader, id, &server, taker, cx.world().wall(), txn)?;
+                let taker = HolderId::from_uuid(*operation.id.as_uuid());
+                reservations::consume_slot(reader, id, &server, taker, cx.world().wall(), txn)?;
             }
-            work.begin(cx, txn);
+            operation.begin(cx, txn);
             note_action(cx, caller, &server, "create", txn);
             Ok(server)
         })
@@ -223,11 +231,11 @@ impl Servers {
     }
 }
 
-/// Refuses what the project's quota cannot hold even now.
-fn suffices(reader: &Reader<'_>, project: &ProjectId, new: &NewServer) -> Result<(), AcceptError> {
-    // A flavor that is not there is told of where the request is resolved.
+/// Rejects a request that already exceeds the project's quota.
+fn check_quota(reader: &Reader<'_>, project: &ProjectId, new: &NewServer) -> Result<(), AcceptError> {
+    // A missing flavor is reported when the request is resolved.
     let Some((flavor, _)) = reader.get::<Flavor>(&new.flavor)? else { return Ok(()) };
-    let quota = quota::in_force(reader, project.as_str())?;
+    let quota = quota::effective_limits(reader, project.as_str())?;
     let own = project.as_str();
     let mut wanted = vec![(own, "instances", 1), (own, "cores", u64::from(flavor.vcpus)), (own, "ram", flavor.ram_mib)];
     wanted.extend(new.group.as_deref().map(|group| (group, GROUP_MEMBERS, 1)));
@@ -268,20 +276,20 @@ fn record(
         key: resolved.key,
         metadata: new.metadata.clone(),
         security_groups: resolved.groups,
-        cards: resolved.cards,
+        nics: resolved.nics,
         ports: Vec::new(),
         node: None,
         run: 0,
         stalled: None,
         is_off: false,
         rescue: None,
-        shelf: None,
+        shelved_image: None,
         has_user_data: !new.user_data.is_empty(),
         has_files: !new.files.is_empty(),
         config_drive: new.config_drive,
         host_name,
         zone: new.zone.clone(),
-        wanted_host: new.host.clone(),
+        requested_host: new.host.clone(),
         hints: resolved.hints,
         disk_tag: new.disk.tag.clone(),
         group: new.group.clone(),
@@ -292,7 +300,7 @@ fn record(
         terminated: None,
         launch_index: index,
         reservation: reservation.to_owned(),
-        held_before: new.reservation.clone(),
+        capacity_reservation: new.reservation.clone(),
         password: String::new(),
         tags: new.tags.clone(),
         locked: None,
@@ -303,8 +311,8 @@ fn record(
     }
 }
 
-/// A DNS label made of a server's name, as Nova makes it, but of ASCII alone. `number` tells servers of one request apart, also
-/// where the name is too long. One that has no letter left is called by its id.
+/// Derives a DNS label from a server's name as Nova does, but ASCII only. `number` distinguishes the servers of one
+/// request, even if the name is truncated. If no character remains, the server's id is used.
 fn host_name_of(name: &str, number: &str, id: ServerId) -> String {
     let lower = name.to_lowercase();
     let dashed = lower.chars().map(|char| if matches!(char, ' ' | '_' | '.') { '-' } else { char });
@@ -321,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_name_is_a_dns_label_whatever_the_name() {
+    fn host_name_is_a_dns_label_for_any_name() {
         let id: ServerId = "6d1f3c58-5a1c-4c9b-8f0e-0a5d1c2b3e4f".parse().unwrap();
         let long = "a".repeat(200);
         let cases = [

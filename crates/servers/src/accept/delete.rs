@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use identity::Caller;
-use proto::compute::state::v1::ServerWork;
+use proto::compute::state::v1::ServerOperation;
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::{Attachment, attachment};
@@ -11,25 +11,25 @@ use volumes::{Attachment, attachment};
 use super::charge::{refund, refund_ports};
 use super::copies::snapshots_of;
 use super::{AcceptError, Servers, changeable, note_action};
-use crate::deleted::remember;
-use crate::operation::{BOOT, DELETE, FOR_EVER};
+use crate::deleted::record_deletion;
+use crate::operation::{BOOT, DELETE, FOREVER};
 use crate::server::{Server, Task, VmState};
 
 impl Servers {
-    /// Accepts that a server shall be deleted. Whatever else is under way for it is told to stop.
+    /// Accepts a request to delete a server, and aborts any other operation on it.
     pub async fn delete(&self, cx: &Cx, caller: &Caller, id: &str) -> Result<(), AcceptError> {
-        let seen = AtomicBool::new(false);
+        let existed = AtomicBool::new(false);
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = match changeable(reader, caller, id) {
-                // It was there when this began, and an earlier sending may have ended with its work: it is gone, as asked.
-                Err(AcceptError::NotFound { .. }) if seen.load(Ordering::Relaxed) => return Ok(()),
+                // The server existed on an earlier attempt, which may have committed and completed the deletion.
+                Err(AcceptError::NotFound { .. }) if existed.load(Ordering::Relaxed) => return Ok(()),
                 found => found?,
             };
-            seen.store(true, Ordering::Relaxed);
+            existed.store(true, Ordering::Relaxed);
             let subject = server.id.to_string();
             let running = coordinator::record::running(reader, &subject);
-            let input = ServerWork { action: "delete".into(), hard: true, ..ServerWork::default() };
-            let work = self.work(cx, reader, &server, DELETE, FOR_EVER, &input)?;
+            let input = ServerOperation { action: "delete".into(), hard: true, ..ServerOperation::default() };
+            let operation = self.new_operation(cx, reader, &server, DELETE, FOREVER, &input)?;
             if running.as_ref().is_none_or(|(running, _)| running.kind != DELETE) {
                 retain_volumes_with_snapshots(reader, &server, txn)?;
             }
@@ -38,17 +38,17 @@ impl Servers {
                 Some(_) if coordinator::record::waits(reader, &subject) => return Ok(()),
                 Some(running) => {
                     let failed_boot = running.0.kind == BOOT && server.state == VmState::Error;
-                    work.supersede(cx, &running, "the server is being deleted", txn);
+                    operation.supersede(cx, &running, "the server is being deleted", txn);
                     if failed_boot {
-                        // Its boot waits for a node to confirm; the tenant need not.
+                        // The boot operation waits for a node's confirmation; the tenant need not.
                         txn.remove(server.key(), revision);
-                        remember(reader, &server, cx.world().wall(), txn);
+                        record_deletion(reader, &server, cx.world().wall(), txn);
                         refund(&server, txn);
                         refund_ports(&server, txn);
                         return Ok(());
                     }
                 }
-                None => work.begin(cx, txn),
+                None => operation.begin(cx, txn),
             }
             (server.task, server.updated) = (Some(Task::Deleting), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
@@ -63,8 +63,8 @@ impl Servers {
 fn retain_volumes_with_snapshots(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
     for found in reader.by::<Attachment>(attachment::BY_SERVER, &server.id.to_string()) {
         let (attachment, revision) = found?;
-        if attachment.goes_with_server && !snapshots_of(reader, attachment.volume)?.is_empty() {
-            txn.replace(attachment.key(), revision, Attachment { goes_with_server: false, ..attachment }.encode());
+        if attachment.delete_on_termination && !snapshots_of(reader, attachment.volume)?.is_empty() {
+            txn.replace(attachment.key(), revision, Attachment { delete_on_termination: false, ..attachment }.encode());
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
-//! Why a request is refused, in words for the tenant.
+//! Errors for rejected requests, worded for the tenant.
 
 use placement::quota;
-use store::{CommitError, DecodeError, ReadError, Undecided};
+use store::{CommitError, DecideError, DecodeError, ReadError};
 use volumes::VolumeError;
 
 use crate::server::ServerId;
@@ -9,57 +9,57 @@ use crate::server::ServerId;
 /// Why a request is not accepted.
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
-    /// There is no such thing, or the caller may not see it.
+    /// The resource does not exist, or is not visible to the caller.
     #[error("{kind} {id} could not be found.")]
     NotFound {
-        /// What it is.
+        /// The kind of resource.
         kind: &'static str,
         /// Its id.
         id: String,
     },
-    /// It makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// Not in this state.
+    /// The action is not allowed in the server's state.
     #[error("Cannot '{action}' instance {server} while it is in {attribute} {state}")]
     WrongState {
-        /// What was asked.
+        /// The requested action.
         action: &'static str,
-        /// Of which server.
+        /// The server.
         server: ServerId,
-        /// Which attribute stands against it.
+        /// The attribute that prevents the action.
         attribute: &'static str,
         /// Its value.
         state: &'static str,
     },
-    /// It is locked.
+    /// The server is locked.
     #[error("Instance {0} is locked")]
     Locked(ServerId),
-    /// The project has as much as it may have.
+    /// The project's quota would be exceeded.
     #[error("Quota exceeded for {resources}: Requested {wanted}, but already used {used} of {limit} {resources}")]
     OverQuota {
-        /// Of what.
+        /// The resource.
         resources: String,
-        /// How much was asked for.
+        /// The requested amount.
         wanted: u64,
-        /// How much it holds.
+        /// The amount in use.
         used: u64,
-        /// How much it may hold.
+        /// The limit.
         limit: u64,
     },
-    /// The caller may not.
+    /// The caller lacks permission.
     #[error("{0}")]
     Forbidden(String),
-    /// It is there already, or something else stands against it now.
+    /// The resource exists already, or the request conflicts with the current state.
     #[error("{0}")]
     Conflict(String),
-    /// A part of the request about networks.
+    /// An error in the networking part of the request.
     #[error(transparent)]
     Network(#[from] networks::NetError),
     /// A record cannot be read.
     #[error(transparent)]
     Damaged(#[from] DecodeError),
-    /// Not now; the same may be asked again.
+    /// A transient failure; the request can be retried.
     #[error("{0}")]
     Busy(String),
 }
@@ -68,7 +68,7 @@ impl From<VolumeError> for AcceptError {
     fn from(error: VolumeError) -> AcceptError {
         match error {
             VolumeError::NotFound(id) => AcceptError::NotFound { kind: "Volume", id },
-            VolumeError::Missing { what, id } => AcceptError::NotFound { kind: what, id },
+            VolumeError::Missing { resource: what, id } => AcceptError::NotFound { kind: what, id },
             VolumeError::Taken(text) => AcceptError::Conflict(text),
             VolumeError::Invalid(text) => AcceptError::Invalid(text),
             VolumeError::Forbidden(text) => AcceptError::Forbidden(text),
@@ -82,12 +82,12 @@ impl From<VolumeError> for AcceptError {
     }
 }
 
-impl From<Undecided> for AcceptError {
-    fn from(undecided: Undecided) -> AcceptError {
+impl From<DecideError> for AcceptError {
+    fn from(undecided: DecideError) -> AcceptError {
         match undecided {
-            Undecided::Unreadable(error) => error.into(),
-            Undecided::Contended(_) => AcceptError::Busy(store::CONTENDED.into()),
-            Undecided::Refused(CommitError::OverLimit { key, current, delta, limit }) => {
+            DecideError::Unreadable(error) => error.into(),
+            DecideError::Contended(_) => AcceptError::Busy(store::CONTENDED.into()),
+            DecideError::Refused(CommitError::OverLimit { key, current, delta, limit }) => {
                 match quota::parse_used_key(&key) {
                     Some((_, resources)) => {
                         AcceptError::OverQuota { resources, wanted: delta.unsigned_abs(), used: current, limit }
@@ -95,12 +95,12 @@ impl From<Undecided> for AcceptError {
                     None => networks::NetError::of_commit(CommitError::OverLimit { key, current, delta, limit }).into(),
                 }
             }
-            Undecided::Refused(CommitError::Invalid(error)) => AcceptError::Invalid(error.refusal()),
-            Undecided::Refused(error) => {
+            DecideError::Refused(CommitError::Invalid(error)) => AcceptError::Invalid(error.refusal()),
+            DecideError::Refused(error) => {
                 tracing::warn!(%error, "a request could not be committed");
                 AcceptError::Busy(store::UNWRITABLE.into())
             }
-            Undecided::Unknown(reason) => {
+            DecideError::Unknown(reason) => {
                 tracing::warn!(reason, "a request could not be decided");
                 AcceptError::Busy(store::UNDECIDED.into())
             }

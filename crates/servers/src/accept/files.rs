@@ -1,15 +1,15 @@
-//! Files that are given for a new server: held to what its project may give, and to what one guest can be told.
+//! Injected files of a new server, limited by the project's quota and by the size of a guest's specification.
 
-use placement::quota::InForce;
+use placement::quota::EffectiveLimits;
 
 use super::AcceptError;
 use crate::user_data::File;
 
-/// Bytes of all files of one server: as much as its user data may have.
+/// Maximum total size of one server's files: the same as for user data.
 const BYTES_MAX: usize = 65_535;
 
-/// Refuses files that are too many or too large.
-pub(super) fn check(files: &[File], quota: &InForce) -> Result<(), AcceptError> {
+/// Rejects too many or too large files.
+pub(super) fn check(files: &[File], quota: &EffectiveLimits) -> Result<(), AcceptError> {
     let longest = |size: fn(&File) -> usize| files.iter().map(size).max().unwrap_or_default();
     for (resource, wanted) in [
         ("injected_files", files.len()),
@@ -24,8 +24,8 @@ pub(super) fn check(files: &[File], quota: &InForce) -> Result<(), AcceptError> 
     let bytes: usize = files.iter().map(|file| file.path.len() + file.content.len()).sum();
     if files.len() > node_spec::CONTENTS_MAX || bytes > BYTES_MAX {
         return Err(AcceptError::Invalid(format!(
-            "{} files with {bytes} bytes are given for the server; at most {} files with {BYTES_MAX} bytes in all are \
-             possible, whatever the quota is.",
+            "The request injects {} files with {bytes} bytes; at most {} files with {BYTES_MAX} bytes in all \
+             are possible, regardless of the quota.",
             files.len(),
             node_spec::CONTENTS_MAX
         )));

@@ -1,6 +1,6 @@
-//! Making, changing and removing flavors, and those that a new cell has.
+//! Creating, updating and deleting flavors, and the default flavors of a new cell.
 //!
-//! Names are had once: a key below `srv/flavor-name/` must be absent.
+//! Names are unique: the key under `srv/flavor-name/` must be absent.
 
 use bytes::Bytes;
 use store::{Key, Reader, Record, Revision, Txn, View};
@@ -9,16 +9,16 @@ use telemetry::Cx;
 use super::{AcceptError, Servers};
 use crate::flavor::Flavor;
 
-/// The flavors that a new cell has: id, name, VCPUs, MiB, GiB.
-const FIRST: [(&str, &str, u32, u64, u64); 4] = [
+/// The default flavors of a new cell: id, name, vCPUs, MiB, GiB.
+const DEFAULT_FLAVORS: [(&str, &str, u32, u64, u64); 4] = [
     ("1", "m1.tiny", 1, 128, 1),
     ("2", "m1.small", 1, 512, 5),
     ("3", "m1.medium", 2, 1024, 10),
     ("4", "m1.large", 4, 2048, 20),
 ];
-/// That the first flavors were made: one that was deleted since does not come back.
-const FIRST_MADE: &str = "srv/first-flavors";
-/// Which flavor has `name`: it is unique.
+/// Marks that the default flavors were created, so that a deleted one is not recreated.
+const DEFAULTS_CREATED_KEY: &str = "srv/first-flavors";
+/// The key of the unique index from `name` to flavor.
 fn name_key(name: &str) -> Key {
     nodes::aggregate::key_of_name("srv/flavor-name/", name)
 }
@@ -33,7 +33,7 @@ pub fn required(reader: &Reader<'_>, id: &str) -> Result<(Flavor, Revision), Acc
 }
 
 impl Servers {
-    /// Makes a flavor; its id and its name are had once.
+    /// Creates a flavor; its id and name must be unique.
     pub async fn create_flavor(&self, cx: &Cx, flavor: &Flavor) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let name = name_key(&flavor.name);
@@ -50,7 +50,7 @@ impl Servers {
         .await
     }
 
-    /// Changes a flavor: anything but its id and its name. Servers that were made with it keep what they have.
+    /// Updates a flavor, except for its id and name. Existing servers are not affected.
     pub async fn change_flavor(
         &self,
         cx: &Cx,
@@ -68,7 +68,7 @@ impl Servers {
         .await
     }
 
-    /// Removes a flavor. Servers that were made with it keep what they have.
+    /// Deletes a flavor. Existing servers are not affected.
     pub async fn delete_flavor(&self, cx: &Cx, id: &str) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (flavor, revision) = required(reader, id)?;
@@ -80,18 +80,18 @@ impl Servers {
     }
 }
 
-/// Makes the flavors that a new cell has, unless that has been done before: in one commit.
+/// Creates the default flavors in one commit, unless that was done before.
 pub async fn bootstrap(view: &View) -> Result<(), AcceptError> {
-    view.decide(first_flavors).await.map(drop)
+    view.decide(create_default_flavors).await.map(drop)
 }
 
-fn first_flavors(reader: &Reader<'_>, txn: &mut Txn) -> Result<(), AcceptError> {
-    let made = Key::from(FIRST_MADE.to_owned());
-    if reader.entry(&made).is_some() {
+fn create_default_flavors(reader: &Reader<'_>, txn: &mut Txn) -> Result<(), AcceptError> {
+    let marker = Key::from(DEFAULTS_CREATED_KEY.to_owned());
+    if reader.entry(&marker).is_some() {
         return Ok(());
     }
-    txn.create(made, Bytes::from_static(b"1"));
-    for (id, name, vcpus, ram_mib, disk_gib) in FIRST {
+    txn.create(marker, Bytes::from_static(b"1"));
+    for (id, name, vcpus, ram_mib, disk_gib) in DEFAULT_FLAVORS {
         let flavor = Flavor::plain(id, name, vcpus, ram_mib, disk_gib);
         if reader.entry(&flavor.key()).is_none() && reader.entry(&name_key(name)).is_none() {
             txn.create(flavor.key(), flavor.encode());

@@ -1,4 +1,4 @@
-//! Making and removing server groups.
+//! Creating and deleting server groups.
 
 use identity::Caller;
 use placement::quota;
@@ -18,7 +18,7 @@ pub fn visible(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<(Server
 }
 
 impl Servers {
-    /// Makes a server group in the caller's project. Only anti-affinity knows a greatest number of members on a host.
+    /// Creates a server group in the caller's project. Only anti-affinity supports `max_per_host`.
     pub async fn create_group(
         &self,
         cx: &Cx,
@@ -45,7 +45,7 @@ impl Servers {
             home: String::new(),
         };
         self.decide(cx, |reader, txn| {
-            quota::in_force(reader, group.project.as_str())?.charge(SERVER_GROUPS, 1, txn);
+            quota::effective_limits(reader, group.project.as_str())?.charge(SERVER_GROUPS, 1, txn);
             txn.create(group.key(), group.encode());
             Ok(())
         })
@@ -53,7 +53,7 @@ impl Servers {
         Ok(group)
     }
 
-    /// Removes a server group. Its members stay what they are.
+    /// Deletes a server group. Its members are not affected.
     pub async fn delete_group(&self, cx: &Cx, caller: &Caller, id: &str) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (group, revision) = visible(reader, caller, id)?;

@@ -1,4 +1,4 @@
-//! Keeping and removing key pairs.
+//! Storing and deleting key pairs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use identity::{ProjectId, UserId};
 use parking_lot::Mutex;
 use permits::{Permit, Permits};
-use placement::quota::{self, InForce};
+use placement::quota::{self, EffectiveLimits};
 use store::{DecodeError, KeyRange, Reader, Record, Revision};
 use telemetry::Cx;
 
@@ -14,77 +14,83 @@ use super::limits::used;
 use super::{AcceptError, Servers};
 use crate::keypair::{KEY_PAIRS, KeyKind, KeyPair, NewKeyPair};
 
-/// Key pairs that are made at the same time: each takes a processor for some tenths of a second.
-const AT_ONCE_MAX: usize = 2;
-/// Requests that may wait for that.
+/// Maximum concurrent key generations: each uses a CPU for some tenths of a second.
+const CONCURRENT_MAX: usize = 2;
+/// Maximum number of requests queued for key generation.
 const WAITING_MAX: usize = 32;
-/// Those of one user among them. Its others wait for these, so that no user keeps the rest from having key pairs.
-const OF_USER_MAX: usize = 2;
+/// Maximum queued requests per user. The user's other requests wait behind these, so that one user cannot starve the
+/// rest.
+const PER_USER_MAX: usize = 2;
 
-/// Makes key pairs beside the requests, a few at a time.
+/// Generates key pairs off the request threads, a few at a time.
 #[derive(Clone)]
-pub(super) struct Maker {
+pub(super) struct KeyGenerator {
     running: Permits,
     waiting: Permits,
-    /// What bounds each user who has a request here.
-    users: Arc<Mutex<BTreeMap<UserId, Weak<User>>>>,
+    /// The limits of each user with a pending request.
+    users: Arc<Mutex<BTreeMap<UserId, Weak<UserLimits>>>>,
 }
 
-/// What bounds one user.
-struct User {
-    /// Its requests, wherever they wait.
+/// The concurrency limits of one user.
+struct UserLimits {
+    /// All of the user's pending requests.
     requests: Permits,
-    /// Those that wait among the others' requests.
-    turns: Permits,
+    /// The user's requests in the shared queue.
+    queue_slots: Permits,
 }
 
-/// What a request holds until its key pair is made.
-type Places = (Arc<User>, [Permit; 4]);
+/// The permits that a request holds until its key pair is generated.
+type GenerationPermits = (Arc<UserLimits>, [Permit; 4]);
 
-impl Default for Maker {
-    fn default() -> Maker {
-        Maker { running: Permits::new(AT_ONCE_MAX), waiting: Permits::new(WAITING_MAX), users: Arc::default() }
+impl Default for KeyGenerator {
+    fn default() -> KeyGenerator {
+        KeyGenerator {
+            running: Permits::new(CONCURRENT_MAX),
+            waiting: Permits::new(WAITING_MAX),
+            users: Arc::default(),
+        }
     }
 }
 
-impl Maker {
-    fn user(&self, id: &UserId) -> Arc<User> {
+impl KeyGenerator {
+    fn user(&self, id: &UserId) -> Arc<UserLimits> {
         let mut users = self.users.lock();
         if let Some(user) = users.get(id).and_then(Weak::upgrade) {
             return user;
         }
         users.retain(|_, user| user.strong_count() > 0);
-        let user = Arc::new(User { requests: Permits::new(WAITING_MAX), turns: Permits::new(OF_USER_MAX) });
+        let user =
+            Arc::new(UserLimits { requests: Permits::new(WAITING_MAX), queue_slots: Permits::new(PER_USER_MAX) });
         users.insert(id.clone(), Arc::downgrade(&user));
         user
     }
 
-    /// Waits until a key pair can be made for the user.
-    async fn places(&self, cx: &Cx, user: &UserId) -> Result<Places, AcceptError> {
-        let busy = || AcceptError::Busy("Too many key pairs are being made now. Try again in a moment.".into());
+    /// Waits until a key pair can be generated for the user.
+    async fn acquire_permits(&self, cx: &Cx, user: &UserId) -> Result<GenerationPermits, AcceptError> {
+        let busy = || AcceptError::Busy("Too many key pairs are being generated. Try again in a moment.".into());
         let user = self.user(user);
         let request = user.requests.try_acquire().ok_or_else(busy)?;
-        let turn = cx.world().timeout_at(cx.deadline(), user.turns.acquire()).await.map_err(|_| busy())?;
+        let queue_slot = cx.world().timeout_at(cx.deadline(), user.queue_slots.acquire()).await.map_err(|_| busy())?;
         let waiting = self.waiting.try_acquire().ok_or_else(busy)?;
         let running = cx.world().timeout_at(cx.deadline(), self.running.acquire()).await.map_err(|_| busy())?;
-        Ok((user, [request, turn, waiting, running]))
+        Ok((user, [request, queue_slot, waiting, running]))
     }
 
-    async fn make(&self, cx: &Cx, user: &UserId, name: &str, kind: KeyKind) -> Result<NewKeyPair, AcceptError> {
-        let places = self.places(cx, user).await?;
+    async fn generate(&self, cx: &Cx, user: &UserId, name: &str, kind: KeyKind) -> Result<NewKeyPair, AcceptError> {
+        let permits = self.acquire_permits(cx, user).await?;
         let world = cx.world().clone();
         let (user, name) = (user.clone(), name.to_owned());
-        let make = move || {
-            // It goes on when its client has gone, and has its places until it ends.
-            let _places = places;
+        let generate = move || {
+            // Generation continues if the client disconnects, and holds its permits until it ends.
+            let _permits = permits;
             KeyPair::generate(&world, &user, &name, kind)
         };
         let made = match tokio::runtime::Handle::try_current() {
-            Ok(runtime) => runtime.spawn_blocking(make).await.ok().flatten(),
+            Ok(runtime) => runtime.spawn_blocking(generate).await.ok().flatten(),
             // A simulation has no runtime.
-            Err(_) => make(),
+            Err(_) => generate(),
         };
-        made.ok_or_else(|| AcceptError::Busy("The key pair could not be made. Try again.".into()))
+        made.ok_or_else(|| AcceptError::Busy("The key pair could not be generated. Try again.".into()))
     }
 }
 
@@ -97,13 +103,13 @@ pub fn required(reader: &Reader<'_>, user: &UserId, name: &str) -> Result<(KeyPa
     reader.get::<KeyPair>(&KeyPair::record_id(user, name))?.ok_or_else(|| missing(name))
 }
 
-/// The key pairs of `user` by name; with `after`, only those behind that one. Each is decoded when it is reached.
+/// The key pairs of `user` sorted by name, starting after `after` if given. They are decoded lazily.
 pub fn of_user<'r>(
     reader: &'r Reader<'_>,
     user: &UserId,
     after: Option<&str>,
 ) -> impl Iterator<Item = Result<KeyPair, DecodeError>> + 'r {
-    // Keys have the order of the names.
+    // Keys sort like the names.
     let all = KeyRange::prefix(format!("{}{user}/", KeyPair::TABLE).as_bytes());
     let range = match after {
         Some(name) => all.after(&KeyPair::key_of(&KeyPair::record_id(user, name))),
@@ -113,7 +119,7 @@ pub fn of_user<'r>(
 }
 
 impl Servers {
-    /// Keeps a public key or certificate that a user brings, in a request for `project`.
+    /// Stores a user's public key or certificate, in a request scoped to `project`.
     pub async fn import_key(
         &self,
         cx: &Cx,
@@ -128,11 +134,11 @@ impl Servers {
         };
         let pair = KeyPair::import(user, name, kind, text, cx.world().wall())
             .ok_or_else(|| AcceptError::Invalid(format!("Keypair data is invalid: failed to generate {what}")))?;
-        self.keep(cx, &pair, project).await?;
+        self.store_key_pair(cx, &pair, project).await?;
         Ok(pair)
     }
 
-    /// Makes an RSA key pair and keeps its public half, or a certificate of it.
+    /// Generates an RSA key pair and stores its public key, or a certificate for it.
     pub async fn generate_key(
         &self,
         cx: &Cx,
@@ -140,25 +146,25 @@ impl Servers {
         name: &str,
         kind: KeyKind,
     ) -> Result<NewKeyPair, AcceptError> {
-        // What would be refused anyway takes no processor's time.
-        self.view.read(|reader| has_room(reader, user, project, name)).await??;
-        let generated = self.maker.make(cx, user, name, kind).await?;
-        self.keep(cx, &generated.pair, project).await?;
+        // Spend no CPU time on a request that would be rejected anyway.
+        self.view.read(|reader| check_quota(reader, user, project, name)).await??;
+        let generated = self.maker.generate(cx, user, name, kind).await?;
+        self.store_key_pair(cx, &generated.pair, project).await?;
         Ok(generated)
     }
 
-    /// All key pairs of the user are counted, and held to what the project lets each of its users have.
-    async fn keep(&self, cx: &Cx, pair: &KeyPair, project: Option<&ProjectId>) -> Result<(), AcceptError> {
+    /// All of the user's key pairs count against the project's per-user quota.
+    async fn store_key_pair(&self, cx: &Cx, pair: &KeyPair, project: Option<&ProjectId>) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
-            is_free(reader, &pair.user, &pair.name)?;
-            allowed(reader, project)?.charge_to(pair.user.as_str(), KEY_PAIRS, 1, txn);
+            check_name_free(reader, &pair.user, &pair.name)?;
+            quota_in_force(reader, project)?.charge_to(pair.user.as_str(), KEY_PAIRS, 1, txn);
             txn.create(pair.key(), pair.encode());
             Ok(())
         })
         .await
     }
 
-    /// Removes a key pair. Servers that were made with it keep the key.
+    /// Deletes a key pair. Servers created with it retain the key.
     pub async fn delete_key(&self, cx: &Cx, user: &UserId, name: &str) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (pair, revision) = required(reader, user, name)?;
@@ -170,23 +176,23 @@ impl Servers {
     }
 }
 
-fn is_free(reader: &Reader<'_>, user: &UserId, name: &str) -> Result<(), AcceptError> {
+fn check_name_free(reader: &Reader<'_>, user: &UserId, name: &str) -> Result<(), AcceptError> {
     match reader.entry(&KeyPair::key_of(&KeyPair::record_id(user, name))) {
         Some(_) => Err(AcceptError::Conflict(format!("Key pair '{name}' already exists."))),
         None => Ok(()),
     }
 }
 
-/// What each user may have in a request for `project`; without one, what every project may have.
-fn allowed(reader: &Reader<'_>, project: Option<&ProjectId>) -> Result<InForce, DecodeError> {
-    quota::in_force(reader, project.map_or("", ProjectId::as_str))
+/// The per-user quota in `project`; without a project, the default quota.
+fn quota_in_force(reader: &Reader<'_>, project: Option<&ProjectId>) -> Result<EffectiveLimits, DecodeError> {
+    quota::effective_limits(reader, project.map_or("", ProjectId::as_str))
 }
 
-/// Refuses a key pair that could not be kept even now.
-fn has_room(reader: &Reader<'_>, user: &UserId, project: Option<&ProjectId>, name: &str) -> Result<(), AcceptError> {
-    is_free(reader, user, name)?;
+/// Rejects a key pair with a duplicate name or over quota.
+fn check_quota(reader: &Reader<'_>, user: &UserId, project: Option<&ProjectId>, name: &str) -> Result<(), AcceptError> {
+    check_name_free(reader, user, name)?;
     let used = used(reader, user.as_str(), KEY_PAIRS);
-    match allowed(reader, project)?.limit(KEY_PAIRS).filter(|limit| used >= *limit) {
+    match quota_in_force(reader, project)?.limit(KEY_PAIRS).filter(|limit| used >= *limit) {
         Some(limit) => Err(AcceptError::OverQuota { resources: KEY_PAIRS.to_owned(), wanted: 1, used, limit }),
         None => Ok(()),
     }
@@ -203,19 +209,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn user_with_many_key_pairs_leaves_room_for_others() {
+    fn busy_user_does_not_starve_other_users() {
         world_sim::run(async {
             let world = world_sim::world();
             let cx = Cx::root(&Ring::new(&world, "test"), None, world.now() + Duration::from_secs(10));
-            let (maker, [one, other]) = (Maker::default(), ["one", "other"].map(|id| id.parse::<UserId>().unwrap()));
+            let (maker, [one, other]) =
+                (KeyGenerator::default(), ["one", "other"].map(|id| id.parse::<UserId>().unwrap()));
             let running = [maker.running.acquire().await, maker.running.acquire().await];
-            let made = async |user| maker.places(&cx, user).await.map(drop);
+            let made = async |user| maker.acquire_permits(&cx, user).await.map(drop);
             let mut many = Box::pin(join_all((0..WAITING_MAX).map(|_| made(&one))));
             assert!(many.as_mut().now_or_never().is_none());
-            assert_eq!(maker.waiting.held(), OF_USER_MAX);
-            assert!(matches!(made(&one).await, Err(AcceptError::Busy(_))), "a user has so many requests at most");
+            assert_eq!(maker.waiting.held(), PER_USER_MAX);
+            assert!(matches!(made(&one).await, Err(AcceptError::Busy(_))), "requests per user are limited");
             let mut others = Box::pin(made(&other));
-            assert!(others.as_mut().now_or_never().is_none(), "it waits for its turn, and is not refused");
+            assert!(others.as_mut().now_or_never().is_none(), "the other user's request is queued, not rejected");
             drop(running);
             let (many, others) = join(many, others).await;
             assert!(others.is_ok() && many.iter().all(Result::is_ok));

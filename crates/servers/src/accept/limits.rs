@@ -1,20 +1,20 @@
-//! What an administrator lets a project have.
+//! Project quotas, as set by an administrator.
 
 use std::collections::BTreeMap;
 
-use placement::quota::{self, InForce};
+use placement::quota::{self, EffectiveLimits};
 use store::Reader;
 use telemetry::Cx;
 
 use super::{AcceptError, Servers};
 
-/// What `project` holds of `resource`.
+/// The amount of `resource` that `project` uses.
 pub fn used(reader: &Reader<'_>, project: &str, resource: &str) -> u64 {
     reader.counter(&quota::used_key(project, resource))
 }
 
-/// Refuses more items of metadata for one thing than a project may have.
-pub fn check_metadata(quota: &InForce, items: usize) -> Result<(), AcceptError> {
+/// Rejects more metadata items on one resource than the quota allows.
+pub fn check_metadata(quota: &EffectiveLimits, items: usize) -> Result<(), AcceptError> {
     let (resource, wanted) = ("metadata_items", items as u64);
     match quota.limit(resource).filter(|limit| wanted > *limit) {
         Some(limit) => Err(AcceptError::OverQuota { resources: resource.to_owned(), wanted, used: 0, limit }),
@@ -23,7 +23,7 @@ pub fn check_metadata(quota: &InForce, items: usize) -> Result<(), AcceptError> 
 }
 
 impl Servers {
-    /// Sets limits of a project; negative: none. Without `force` a limit below what is held is refused.
+    /// Sets a project's limits; negative means unlimited. Without `force`, a limit below the current usage is rejected.
     pub async fn set_limits(
         &self,
         cx: &Cx,
@@ -41,13 +41,13 @@ impl Servers {
                 }
             }
             let changes = limits.iter().map(|(resource, limit)| (resource.clone(), Some(*limit))).collect();
-            quota::change_own(reader, project, &changes, txn)?;
+            quota::change_project_limits(reader, project, &changes, txn)?;
             Ok(())
         })
         .await
     }
 
-    /// Sets limits of all projects that have none of their own; negative: none.
+    /// Sets the default limits for projects without their own; negative means unlimited.
     pub async fn set_default_limits(&self, cx: &Cx, limits: &BTreeMap<String, i64>) -> Result<(), AcceptError> {
         let changes = limits.iter().map(|(resource, limit)| (resource.clone(), Some(*limit))).collect();
         self.decide(cx, |reader, txn| {
@@ -57,11 +57,11 @@ impl Servers {
         .await
     }
 
-    /// Forgets what a project may have of servers: the defaults hold again.
+    /// Resets a project's compute quotas to the defaults.
     pub async fn reset_limits(&self, cx: &Cx, project: &str) -> Result<(), AcceptError> {
         let changes = quota::DEFAULTS.iter().map(|(resource, _)| ((*resource).to_owned(), None)).collect();
         self.decide(cx, |reader, txn| {
-            quota::change_own(reader, project, &changes, txn)?;
+            quota::change_project_limits(reader, project, &changes, txn)?;
             Ok(())
         })
         .await

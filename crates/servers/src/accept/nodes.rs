@@ -1,23 +1,23 @@
-//! What operators ask of whole nodes: that they are drained, or fenced.
+//! Operator requests for whole nodes: drain and fence.
 
 use coordinator::record::running;
-use coordinator::{Work, WorkId};
+use coordinator::{Operation, OperationId};
 use placement::Node;
 use prost::Message;
-use proto::compute::state::v1::NodeWork;
+use proto::compute::state::v1::NodeOperation;
 use store::{Reader, Record, Revision, Txn};
 use telemetry::Cx;
 
 use super::{AcceptError, Servers};
 use crate::operation::{NODE_DRAIN, NODE_FENCE, VERSION, on_node};
 
-/// Why a drained node gets no new servers.
+/// The disabled reason of a drained node.
 pub const DRAINED: &str = "drained";
 
 impl Servers {
-    /// Accepts that the servers of a node shall move to others, so many at a time, and that no new ones come. If that is under way,
-    /// nothing changes.
-    pub async fn drain(&self, cx: &Cx, node: &str, at_once: u32) -> Result<(), AcceptError> {
+    /// Accepts a request to disable a node and migrate its servers to other nodes, `concurrency` at a time. Does
+    /// nothing if that drain is already running.
+    pub async fn drain(&self, cx: &Cx, node: &str, concurrency: u32) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut found, revision) = required(reader, node)?;
             if found.disabled.is_none() {
@@ -29,25 +29,31 @@ impl Servers {
                 reader,
                 txn,
                 NODE_DRAIN,
-                NodeWork { node: node.to_owned(), at_once, ..NodeWork::default() },
+                NodeOperation { node: node.to_owned(), concurrency, ..NodeOperation::default() },
             )
         })
         .await
     }
 
-    /// Ends a drain: no further server leaves, and new ones may come. `back`: so many at a time of those that have left come back.
-    pub async fn undrain(&self, cx: &Cx, node: &str, back: Option<u32>) -> Result<(), AcceptError> {
+    /// Ends a drain: no more servers are migrated off, and the node is enabled again. With `migrate_back`, the drained
+    /// servers return, that many at a time.
+    pub async fn undrain(&self, cx: &Cx, node: &str, migrate_back: Option<u32>) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut found, revision) = required(reader, node)?;
             if found.disabled.take_if(|why| why == DRAINED).is_some() {
                 txn.replace(found.key(), revision, found.encode());
             }
-            if let Some(at_once) = back {
-                let input = NodeWork { node: node.to_owned(), at_once, back: true, ..NodeWork::default() };
+            if let Some(concurrency) = migrate_back {
+                let input = NodeOperation {
+                    node: node.to_owned(),
+                    concurrency,
+                    migrate_back: true,
+                    ..NodeOperation::default()
+                };
                 return self.on_node(cx, reader, txn, NODE_DRAIN, input);
             }
-            if let Some((work, revision)) = running(reader, &on_node(NODE_DRAIN, node)) {
-                let ended = Work { abort: Some("the drain was ended".to_owned()), ..work };
+            if let Some((operation, revision)) = running(reader, &on_node(NODE_DRAIN, node)) {
+                let ended = Operation { abort: Some("the drain was ended".to_owned()), ..operation };
                 txn.replace(ended.key(), revision, ended.encode());
             }
             Ok(())
@@ -55,14 +61,15 @@ impl Servers {
         .await
     }
 
-    /// Accepts that a node shall be fenced, and its servers start elsewhere. `by`: who says that it is off; nothing: its fence program sees
-    /// to that. `anew`: also servers whose disk is lost with it.
+    /// Accepts a request to fence a node and evacuate its servers. `by` names the operator asserting that the node is
+    /// off; with `None`, its fence program powers it off. `rebuild` includes servers that lose their disk with the
+    /// node.
     pub async fn fence(
         &self,
         cx: &Cx,
         node: &str,
         by: Option<&str>,
-        (anew, at_once): (bool, u32),
+        (rebuild, concurrency): (bool, u32),
     ) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (found, revision) = required(reader, node)?;
@@ -73,35 +80,43 @@ impl Servers {
                 reader,
                 txn,
                 NODE_FENCE,
-                NodeWork { node, by, anew, at_once, life: found.life, ..NodeWork::default() },
+                NodeOperation {
+                    node,
+                    by,
+                    rebuild,
+                    concurrency,
+                    incarnation: found.incarnation,
+                    ..NodeOperation::default()
+                },
             )
         })
         .await
     }
 
-    /// Begins an operation about a node, in place of one of this kind that was asked for otherwise.
+    /// Begins an operation on a node, superseding one of the same kind with other parameters.
     fn on_node(
         &self,
         cx: &Cx,
         reader: &Reader<'_>,
         txn: &mut Txn,
         kind: &'static str,
-        input: NodeWork,
+        input: NodeOperation,
     ) -> Result<(), AcceptError> {
-        let (id, subject) = (WorkId::random(cx.world()), on_node(kind, &input.node));
-        let under_way = running(reader, &subject);
-        let is_it = |work: &Work| {
-            work.abort.is_none()
-                && NodeWork::decode(work.input.clone()).is_ok_and(|it| NodeWork { since: 0, ..it } == input)
+        let (id, subject) = (OperationId::random(cx.world()), on_node(kind, &input.node));
+        let in_progress = running(reader, &subject);
+        let is_same = |operation: &Operation| {
+            operation.abort.is_none()
+                && NodeOperation::decode(operation.input.clone())
+                    .is_ok_and(|it| NodeOperation { since: 0, ..it } == input)
         };
-        if under_way.as_ref().is_some_and(|(work, _)| is_it(work)) {
+        if in_progress.as_ref().is_some_and(|(operation, _)| is_same(operation)) {
             return Ok(());
         }
-        let input = NodeWork { since: reader.revision().as_u64(), ..input };
+        let input = NodeOperation { since: reader.revision().as_u64(), ..input };
         let owner = self.owner_of(reader, id, kind, VERSION)?;
         let accept = super::accept_for(reader, (id, owner), (kind, subject), &input.encode_to_vec());
-        match under_way {
-            Some(running) => accept.supersede(cx, &running, "something else was asked for", txn),
+        match in_progress {
+            Some(running) => accept.supersede(cx, &running, "superseded by another request", txn),
             None => accept.begin(cx, txn),
         }
         Ok(())

@@ -1,8 +1,8 @@
-//! Power actions and snapshots: what can be asked of a server that exists, and in which state.
+//! Power actions and snapshots: the actions on an existing server, and the states that allow them.
 
 use bytes::Bytes;
 use identity::Caller;
-use proto::compute::state::v1::ServerWork;
+use proto::compute::state::v1::ServerOperation;
 use store::{Reader, Record};
 use telemetry::Cx;
 
@@ -10,35 +10,35 @@ use super::access::in_state;
 use super::volumes::attached_to;
 use super::{AcceptError, Servers, changeable, note_action};
 use crate::fields::bytes;
-use crate::operation::{FOR_EVER, POWER, SNAPSHOT};
+use crate::operation::{FOREVER, POWER, SNAPSHOT};
 use crate::server::{Server, Task, VmState};
 
-/// What may be asked of a server that exists.
+/// An action on an existing server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerAction {
     /// Start it.
     Start,
-    /// Stop it; its system is asked first.
+    /// Stop it, trying a graceful shutdown first.
     Stop,
-    /// Stop and start it; `hard`: without asking.
+    /// Reboot it.
     Reboot {
-        /// Without asking its system.
+        /// Skip the graceful shutdown.
         hard: bool,
     },
-    /// Hold its processors.
+    /// Pause its vCPUs.
     Pause,
-    /// Release them.
+    /// Resume its vCPUs.
     Unpause,
     /// Upload its disk as this image.
     Snapshot {
         /// The image that awaits the upload.
         image: images::ImageId,
     },
-    /// The same, and then older backups of the server go.
+    /// Snapshot, then delete the server's older backups.
     Backup {
         /// The image that awaits the upload.
         image: images::ImageId,
-        /// How many of its type are kept.
+        /// How many backups of this type to retain.
         keep: u32,
     },
 }
@@ -83,14 +83,20 @@ impl ServerAction {
 }
 
 impl Servers {
-    /// Accepts that a server shall be started, stopped, and so on.
-    pub async fn ask(&self, cx: &Cx, caller: &Caller, id: &str, ask: &ServerAction) -> Result<Server, AcceptError> {
+    /// Accepts an action on a server, such as start or stop.
+    pub async fn request_action(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        id: &str,
+        action: &ServerAction,
+    ) -> Result<Server, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = changeable(reader, caller, id)?;
-            in_state(ask.name(), &server, ask.allowed_in())?;
-            (server.task, server.updated) = (Some(ask.task()), cx.world().wall());
+            in_state(action.name(), &server, action.allowed_in())?;
+            (server.task, server.updated) = (Some(action.task()), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
-            let (kind, image) = match ask {
+            let (kind, image) = match action {
                 ServerAction::Snapshot { image } | ServerAction::Backup { image, .. } => {
                     refuse_further_volumes(reader, &server)?;
                     (SNAPSHOT, bytes(image.as_uuid()))
@@ -101,11 +107,12 @@ impl Servers {
                 | ServerAction::Pause
                 | ServerAction::Unpause => (POWER, Bytes::new()),
             };
-            let hard = matches!(ask, ServerAction::Reboot { hard: true });
-            let keep = if let ServerAction::Backup { keep, .. } = ask { Some(*keep) } else { None };
-            let input = ServerWork { action: ask.name().to_owned(), hard, image, keep, ..ServerWork::default() };
-            self.work(cx, reader, &server, kind, FOR_EVER, &input)?.begin(cx, txn);
-            note_action(cx, caller, &server, ask.name(), txn);
+            let hard = matches!(action, ServerAction::Reboot { hard: true });
+            let keep = if let ServerAction::Backup { keep, .. } = action { Some(*keep) } else { None };
+            let input =
+                ServerOperation { action: action.name().to_owned(), hard, image, keep, ..ServerOperation::default() };
+            self.new_operation(cx, reader, &server, kind, FOREVER, &input)?.begin(cx, txn);
+            note_action(cx, caller, &server, action.name(), txn);
             Ok(server)
         })
         .await

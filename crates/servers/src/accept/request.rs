@@ -1,66 +1,66 @@
-//! A request for new servers, as it was made.
+//! A request for new servers, as submitted.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::server::{Access, Card, Hints};
+use crate::server::{Access, Hints, Nic};
 use crate::user_data::File;
 
-/// The cards that a new server is to have.
+/// The NICs of a new server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CardRequest {
-    /// One on the only network that the project may use, if there is one.
+pub enum NicRequest {
+    /// One NIC on the only network that the project may use, if there is one.
     Auto,
-    /// None.
+    /// No NICs.
     Nothing,
-    /// These.
-    Cards(Vec<Card>),
+    /// The listed NICs.
+    Nics(Vec<Nic>),
 }
 
-/// What is said of the disk of a new server.
+/// Options for the root disk of a new server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskRequest {
-    /// By which the guest finds it.
+    /// The device tag by which the guest identifies the disk.
     pub tag: Option<String>,
-    /// Its bus, in place of what the image says.
+    /// The disk bus, overriding the image's.
     pub bus: Option<String>,
 }
 
-/// A volume that a new server is to have.
+/// A volume requested for a new server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeRequest {
-    /// Where it comes from.
+    /// The volume's source.
     pub source: VolumeSource,
     /// Whether the server boots from it.
     pub is_root: bool,
-    /// Whether it goes with the server.
-    pub goes_with_server: bool,
-    /// By which the guest finds it.
+    /// Whether it is deleted with the server.
+    pub delete_on_termination: bool,
+    /// The device tag by which the guest identifies the volume.
     pub tag: Option<String>,
-    /// What the API is to show as its device.
+    /// The device name that the API shows.
     pub device: Option<String>,
 }
 
-/// Where a volume of a new server comes from.
+/// The source of a new server's volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VolumeSource {
     /// The volume with this id.
-    There(String),
-    /// It is made with the server.
+    Existing(String),
+    /// A volume created with the server.
     New {
-        /// The image that it starts from; nothing: it is empty.
+        /// The source image; `None` for an empty volume.
         image: Option<String>,
         /// Its size in GiB.
         gib: u64,
-        /// The id or name of its type; nothing: the one that every cell has.
-        kind: Option<String>,
+        /// The id or name of the volume type; `None` for the built-in type.
+        volume_type: Option<String>,
     },
-    /// It is made with the server, as a copy.
+    /// A volume created with the server, from a snapshot.
     Snapshot {
         /// The snapshot's id.
         id: String,
-        /// Its size in GiB; nothing: that of the snapshot.
+        /// Size in GiB; defaults to the snapshot's.
         gib: Option<u64>,
     },
 }
@@ -68,29 +68,29 @@ pub enum VolumeSource {
 /// A request for new servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewServer {
-    /// Name; of several servers, each gets `-1`, `-2`, … behind it.
+    /// Name; with several servers, each gets a suffix `-1`, `-2`, …
     pub name: String,
     /// Description.
     pub description: Option<String>,
     /// The flavor's id.
     pub flavor: String,
-    /// The image's id; of no meaning where one of the volumes is the disk that it boots from.
+    /// The image's id; ignored if the server boots from a volume.
     pub image: String,
-    /// What else is said of the disk that starts from it.
+    /// Options for the disk created from the image.
     pub disk: DiskRequest,
     /// Its volumes.
     pub volumes: Vec<VolumeRequest>,
     /// The name of the caller's key pair.
     pub key_name: Option<String>,
-    /// Network cards.
-    pub cards: CardRequest,
+    /// NICs.
+    pub nics: NicRequest,
     /// Names or ids of security groups; empty: the default one.
     pub security_groups: Vec<String>,
     /// User data, decoded.
     pub user_data: Bytes,
     /// Files for the guest.
     pub files: Vec<File>,
-    /// The password that guests with a config drive give their administrator; empty: none.
+    /// The administrator password for guests with a config drive; empty for none.
     pub admin_password: String,
     /// Metadata.
     pub metadata: BTreeMap<String, String>,
@@ -104,18 +104,18 @@ pub struct NewServer {
     pub host_name: Option<String>,
     /// The server group's id.
     pub group: Option<String>,
-    /// What else is said of its host.
+    /// Scheduler hints.
     pub hints: Hints,
-    /// The reservation that it gets its capacity from.
+    /// The reservation that supplies its capacity.
     pub reservation: Option<String>,
     /// Tags.
     pub tags: Vec<String>,
-    /// The addresses that its owner says it is reached by.
+    /// The access addresses set by the owner.
     pub access: Access,
-    /// Whether its owner wants the disk's partition to be grown to the disk.
+    /// Whether to grow the partition to fill the disk.
     pub auto_disk_config: bool,
-    /// How many servers at least.
+    /// Minimum number of servers.
     pub min_count: u32,
-    /// How many at most.
+    /// Maximum number of servers.
     pub max_count: u32,
 }

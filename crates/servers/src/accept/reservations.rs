@@ -1,16 +1,16 @@
-//! Reserving capacity for servers to come.
+//! Reserving capacity for future servers.
 //!
-//! One manifest takes a *place* for each server, on nodes that the scheduler proposes, in one commit or not at all. A create
-//! that names the reservation gets one of its places, with the commit that accepts it; no counter moves. What is left when the
-//! reservation ends goes back.
+//! One manifest atomically claims a *slot* for each server, on nodes that the scheduler proposes. A create request that
+//! names the reservation consumes a slot in the commit that accepts it; no usage counter changes. Unused slots are
+//! released when the reservation expires.
 //!
-//! The end is exact, and nobody looks for it ([`keep()`]): a place is not given out any more from that moment on, whoever is
-//! there, and each coordinator has one timer, for the next end.
+//! Expiry is exact and needs no polling ([`spawn_expiry()`]): no slot is handed out after the deadline, even with no
+//! coordinator running, and each coordinator has one timer, for the next expiry.
 //!
-//! Quota is not part of it: it is claimed by the create that takes a place.
+//! Quota is not reserved: the create request that consumes a slot charges it.
 
-mod keep;
-mod places;
+mod expiry;
+mod slots;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use identity::{Caller, ProjectId};
-use placement::{Claim, ConsumerId, Node, TakerId, Takes};
+use placement::{Allocations, Claim, ConsumerId, HolderId, Node};
 use proto::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
 use proto::scheduler::v1::{SelectRequest, SelectResponse};
 use rpc::{Peers, Target};
@@ -26,62 +26,62 @@ use store::{DecodeError, Reader, Record, Revision, Txn, TxnError};
 use telemetry::Cx;
 use world::Wall;
 
-pub use keep::keep;
-use places::{Order, PlacesError};
+pub use expiry::spawn_expiry;
+use slots::{FillOrder, SlotsError};
 
 use super::{AcceptError, Servers, flavors};
 use crate::bounds::Bounds;
 use crate::fields::bytes;
-use crate::location::Neighbours;
+use crate::location::GroupPlacement;
 use crate::needs::Needs;
 use crate::reservation::{Reservation, ReservationId};
 use crate::server::Server;
 
-/// How long capacity may be held, in all: a year.
-pub const SPAN_MAX: Duration = Duration::from_secs(366 * 86_400);
-/// Places of one reservation, whatever a transaction has room for.
-pub const PLACES_MAX: u32 = 100;
-/// Nodes that are asked for at a time.
+/// Maximum total duration of a reservation: a year.
+pub const DURATION_MAX: Duration = Duration::from_secs(366 * 86_400);
+/// Maximum slots per reservation, even if a transaction could fit more.
+pub const SLOTS_MAX: u32 = 100;
+/// Candidate nodes per scheduler call.
 const CANDIDATES: u32 = 16;
-/// How often the scheduler is asked for further nodes.
-const QUESTIONS_MAX: usize = 8;
+/// Maximum number of scheduler calls for more candidates.
+const SCHEDULER_CALLS_MAX: usize = 8;
 
-/// What is to be held.
+/// A request to reserve capacity.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hold {
-    /// Whose servers may have it.
+pub struct NewReservation {
+    /// The project whose servers may use it.
     pub project: ProjectId,
-    /// What it is for, for people.
+    /// A human-readable name.
     pub name: String,
     /// The flavor's id.
     pub flavor: String,
-    /// For how many servers.
+    /// The number of servers.
     pub count: u32,
-    /// What the image of the servers requires of their hosts.
+    /// The host traits that the servers' image requires.
     pub traits: Vec<String>,
     /// Only in this availability zone.
     pub zone: Option<String>,
     /// Only on this host.
     pub host: Option<String>,
     /// The server group that the servers will be in.
-    pub group: Option<Neighbours>,
-    /// Where else they may be.
+    pub group: Option<GroupPlacement>,
+    /// Placement constraints from scheduler hints.
     pub bounds: Bounds,
-    /// For how long.
-    pub span: Duration,
+    /// How long the reservation lasts.
+    pub duration: Duration,
 }
 
 /// The scheduler of the cell.
 #[derive(Clone)]
 pub struct Scheduler {
-    /// How it is reached.
+    /// The RPC transport.
     pub peers: Arc<dyn Peers>,
-    /// Where it is.
+    /// Its address.
     pub target: Target,
 }
 
 impl Scheduler {
-    /// Nodes that can take `request`, the best first. Changes nothing.
+    /// Nodes that can satisfy `request`, best first. Read-only.
     async fn propose(&self, cx: &Cx, request: SelectRequest) -> Result<SelectResponse, rpc::Error> {
         let mut client = SchedulerServiceClient::new(self.peers.channel(&self.target, cx));
         Ok(client.select(request).await.map_err(rpc::Error::from)?.into_inner())
@@ -89,103 +89,108 @@ impl Scheduler {
 }
 
 impl Servers {
-    /// Holds capacity as `hold` says: for all of its servers, or for none.
+    /// Reserves capacity for all of the requested servers, or for none.
     ///
     /// # Errors
-    /// If it makes no sense, if there is too little room, or if it is more than one transaction can take.
-    pub async fn reserve(&self, cx: &Cx, hold: &Hold) -> Result<Reservation, AcceptError> {
-        if hold.count == 0 || hold.count > PLACES_MAX {
-            return Err(AcceptError::Invalid(format!("a reservation is for 1 to {PLACES_MAX} servers")));
+    /// If the request is invalid, capacity is insufficient, or it does not fit in one transaction.
+    pub async fn reserve(&self, cx: &Cx, new: &NewReservation) -> Result<Reservation, AcceptError> {
+        if new.count == 0 || new.count > SLOTS_MAX {
+            return Err(AcceptError::Invalid(format!("a reservation is for 1 to {SLOTS_MAX} servers")));
         }
-        if hold.span.is_zero() || hold.span > SPAN_MAX {
-            let days = SPAN_MAX.as_secs() / 86_400;
+        if new.duration.is_zero() || new.duration > DURATION_MAX {
+            let days = DURATION_MAX.as_secs() / 86_400;
             return Err(AcceptError::Invalid(format!(
-                "a reservation lasts for some time, and for {days} days at most"
+                "a reservation must have a positive duration of {days} days at most"
             )));
         }
-        let (flavor, _) = self.view().read(|reader| flavors::required(reader, &hold.flavor)).await??;
-        let needs = Needs::of(&flavor, &hold.traits);
+        let (flavor, _) = self.view().read(|reader| flavors::required(reader, &new.flavor)).await??;
+        let needs = Needs::of(&flavor, &new.traits);
         let resources = needs.resources.clone();
         if resources.is_empty() {
-            let text = format!("the flavor {} takes nothing of a host, so nothing can be held for it", flavor.name);
+            let text = format!(
+                "the flavor {} takes nothing of a host's resources, so no capacity can be reserved for it",
+                flavor.name
+            );
             return Err(AcceptError::Invalid(text));
         }
         let created = cx.world().wall();
-        let held = Reservation {
+        let reservation = Reservation {
             id: ReservationId::random(cx.world()),
-            project: hold.project.clone(),
-            name: hold.name.clone(),
-            flavor: hold.flavor.clone(),
-            expires: created + hold.span,
+            project: new.project.clone(),
+            name: new.name.clone(),
+            flavor: new.flavor.clone(),
+            expires: created + new.duration,
             created,
-            places: (0..hold.count).map(|_| ConsumerId::random(cx.world())).collect(),
+            slots: (0..new.count).map(|_| ConsumerId::random(cx.world())).collect(),
         };
-        let group = hold.group.clone().unwrap_or_default();
-        let request = hold.bounds.clone().bind(SelectRequest {
-            availability_zone: hold.zone.clone().unwrap_or_default(),
-            host: hold.host.clone().unwrap_or_default(),
+        let group = new.group.clone().unwrap_or_default();
+        let request = new.bounds.clone().bind(SelectRequest {
+            availability_zone: new.zone.clone().unwrap_or_default(),
+            host: new.host.clone().unwrap_or_default(),
             group_policy: group.policy.clone(),
             group_hosts: group.hosts(),
             limit: CANDIDATES,
-            subject: bytes(held.id.as_uuid()),
-            project: hold.project.to_string(),
+            subject: bytes(reservation.id.as_uuid()),
+            project: new.project.to_string(),
             ..needs.request()
         });
-        let (mut hosts, mut short) = (Vec::new(), String::new());
-        for _ in 0..QUESTIONS_MAX {
+        let (mut hosts, mut shortfall) = (Vec::new(), String::new());
+        for _ in 0..SCHEDULER_CALLS_MAX {
             let more = self.proposals(cx, SelectRequest { excluded: hosts.clone(), ..request.clone() }).await?;
             if more.hosts.is_empty() {
                 let refusals = more.refusals.iter().map(|refusal| format!("{} × {}", refusal.count, refusal.reason));
-                short =
-                    [short].into_iter().filter(|text| !text.is_empty()).chain(refusals).collect::<Vec<_>>().join(", ");
+                shortfall = [shortfall]
+                    .into_iter()
+                    .filter(|text| !text.is_empty())
+                    .chain(refusals)
+                    .collect::<Vec<_>>()
+                    .join(", ");
                 break;
             }
             hosts.extend(more.hosts);
             let taken = self.decide(cx, |reader, txn| {
                 let mut refusal = None;
-                for order in [Order::Around, Order::Filling] {
-                    let mut whole = txn.clone();
-                    whole.create(held.key(), held.encode());
-                    match places::on(reader, &held, &group, &resources, &hosts, order) {
-                        Ok(manifest) => drop(whole.merge(manifest)),
-                        Err(PlacesError::Room(reason)) => return Ok(Some(reason)),
-                        Err(PlacesError::Damaged(error)) => return Err(error.into()),
+                for order in [FillOrder::RoundRobin, FillOrder::Pack] {
+                    let mut candidate = txn.clone();
+                    candidate.create(reservation.key(), reservation.encode());
+                    match slots::allocate(reader, &reservation, &group, &resources, &hosts, order) {
+                        Ok(manifest) => drop(candidate.merge(manifest)),
+                        Err(SlotsError::NoCapacity(reason)) => return Ok(Some(reason)),
+                        Err(SlotsError::Damaged(error)) => return Err(error.into()),
                     }
-                    match whole.check() {
+                    match candidate.check() {
                         Ok(()) => {
-                            *txn = whole;
+                            *txn = candidate;
                             return Ok(None);
                         }
-                        Err(error) => refusal = Some(too_much(error)),
+                        Err(error) => refusal = Some(txn_too_large(error)),
                     }
                 }
                 refusal.map_or(Ok(None), Err)
             });
             match taken.await? {
-                None => return Ok(held),
-                Some(reason) => short = reason,
+                None => return Ok(reservation),
+                Some(reason) => shortfall = reason,
             }
         }
-        let count = hold.count;
+        let count = new.count;
         Err(AcceptError::Conflict(format!(
-            "No valid host was found for {count} servers together. Nothing is held: {short}"
+            "No valid host was found for {count} servers together. No capacity was reserved: {shortfall}"
         )))
     }
 
     async fn proposals(&self, cx: &Cx, request: SelectRequest) -> Result<SelectResponse, AcceptError> {
         if let Some(scheduler) = &self.scheduler {
             return scheduler.propose(cx, request).await.map_err(|error| {
-                tracing::warn!(%error, "the scheduler proposes no nodes");
-                AcceptError::Busy(
-                    "The cell cannot choose hosts now. Nothing has happened: try again in a moment.".into(),
-                )
+                tracing::warn!(%error, "the scheduler call failed");
+                AcceptError::Busy("The scheduler is unavailable. Nothing was changed: try again in a moment.".into())
             });
         }
-        // Where there is no scheduler, nodes are taken as they come.
+        // Without a scheduler, enabled nodes are used in store order.
         let hosts = self.view().read(|reader| {
             let nodes = reader.all::<Node>().filter_map(Result::ok).map(|(node, _)| node);
-            let may = nodes.filter(|node| node.disabled.is_none() && !request.excluded.contains(&node.name));
-            may.map(|node| node.name).collect()
+            let eligible = nodes.filter(|node| node.disabled.is_none() && !request.excluded.contains(&node.name));
+            eligible.map(|node| node.name).collect()
         });
         Ok(SelectResponse { hosts: hosts.await?, ..SelectResponse::default() })
     }
@@ -193,119 +198,126 @@ impl Servers {
     /// The reservations that `caller` may see, by id.
     pub async fn reservations(&self, caller: &Caller) -> Result<Vec<Reservation>, AcceptError> {
         let all = self.view().read(|reader| reader.all::<Reservation>().collect::<Result<Vec<_>, _>>()).await??;
-        let seen = all.into_iter().map(|(held, _)| held).filter(|held| caller.may_see(&held.project));
-        Ok(seen.collect())
+        let visible = all
+            .into_iter()
+            .map(|(reservation, _)| reservation)
+            .filter(|reservation| caller.may_see(&reservation.project));
+        Ok(visible.collect())
     }
 
-    /// How many servers may still come to a reservation.
-    pub(crate) async fn places_left(&self, cx: &Cx, id: &str) -> Result<u32, AcceptError> {
-        let (held, _) = self.view().read(|reader| required(reader, id, cx.world().wall())).await??;
-        Ok(u32::try_from(held.places.len()).unwrap_or(u32::MAX))
+    /// The number of unused slots in a reservation.
+    pub(crate) async fn slots_left(&self, cx: &Cx, id: &str) -> Result<u32, AcceptError> {
+        let (reservation, _) = self.view().read(|reader| required(reader, id, cx.world().wall())).await??;
+        Ok(u32::try_from(reservation.slots.len()).unwrap_or(u32::MAX))
     }
 
-    /// From now on the reservation ends at `expires`. Repeatable.
+    /// Sets the reservation's expiry to `expires`. Idempotent.
     ///
     /// # Errors
-    /// If there is none (any more), or if it would be held for too long.
+    /// If the reservation does not exist, or would last too long.
     pub async fn extend_reservation(&self, cx: &Cx, id: &str, expires: Wall) -> Result<Reservation, AcceptError> {
         self.decide(cx, |reader, txn| {
             let now = cx.world().wall();
-            let (held, revision) = required(reader, id, now)?;
-            if expires <= now || expires > held.created + SPAN_MAX {
-                let days = SPAN_MAX.as_secs() / 86_400;
-                let text = format!("a reservation ends in the future, and {days} days after it was made at the latest");
+            let (reservation, revision) = required(reader, id, now)?;
+            if expires <= now || expires > reservation.created + DURATION_MAX {
+                let days = DURATION_MAX.as_secs() / 86_400;
+                let text =
+                    format!("a reservation must expire in the future, and at most {days} days after it was created");
                 return Err(AcceptError::Invalid(text));
             }
-            let changed = Reservation { expires, ..held };
+            let changed = Reservation { expires, ..reservation };
             txn.replace(changed.key(), revision, changed.encode());
             Ok(changed)
         })
         .await
     }
 
-    /// Gives back what a reservation still holds.
+    /// Releases a reservation's unused slots.
     ///
     /// # Errors
-    /// If there is none (any more).
+    /// If the reservation does not exist.
     pub async fn release_reservation(&self, cx: &Cx, id: &str) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
-            let (held, revision) = required(reader, id, Wall::default())?;
-            txn.merge(released(reader, &held, revision)?);
+            let (reservation, revision) = required(reader, id, Wall::default())?;
+            txn.merge(release_txn(reader, &reservation, revision)?);
             Ok(())
         })
         .await
     }
 }
 
-/// A reservation that has not ended at `now`.
+/// A reservation that has not expired at `now`.
 fn required(reader: &Reader<'_>, id: &str, now: Wall) -> Result<(Reservation, Revision), AcceptError> {
     let missing = || AcceptError::NotFound { kind: "Reservation", id: id.to_owned() };
     let parsed: ReservationId = id.parse().map_err(|_| missing())?;
-    reader.get::<Reservation>(&parsed)?.filter(|(held, _)| held.expires > now).ok_or_else(missing)
+    reader.get::<Reservation>(&parsed)?.filter(|(reservation, _)| reservation.expires > now).ok_or_else(missing)
 }
 
-fn too_much(error: TxnError) -> AcceptError {
+fn txn_too_large(error: TxnError) -> AcceptError {
     AcceptError::Invalid(format!(
-        "So many servers cannot be placed together: it is more than one transaction takes ({error}). Ask for fewer at a time; servers \
-         that need not come all or none are placed one by one"
+        "So many servers cannot be placed together: they do not fit in one transaction ({error}). Request \
+         fewer at a time, or set min_count below max_count to place them one by one"
     ))
 }
 
-/// Adds to `txn` that a server which is accepted now gets a place of the reservation `id`, for the work that builds it.
-pub(crate) fn fill(
+/// Adds to `txn` the transfer of a slot of reservation `id` to the operation that builds the new server.
+pub(crate) fn consume_slot(
     reader: &Reader<'_>,
     id: &str,
     server: &Server,
-    work: TakerId,
+    operation: HolderId,
     now: Wall,
     txn: &mut Txn,
 ) -> Result<(), AcceptError> {
-    let (mut held, revision) = required(reader, id, now)?;
-    if held.project != server.project {
+    let (mut reservation, revision) = required(reader, id, now)?;
+    if reservation.project != server.project {
         return Err(AcceptError::NotFound { kind: "Reservation", id: id.to_owned() });
     }
     let mut at = None;
-    for (number, place) in held.places.iter().enumerate() {
-        if suits(reader, *place, server)? {
+    for (number, slot) in reservation.slots.iter().enumerate() {
+        if slot_matches(reader, *slot, server)? {
             at = Some(number);
         }
     }
-    let place = at.map(|at| held.places.remove(at)).ok_or_else(|| {
-        AcceptError::Conflict(format!("Nothing of the reservation {id} is where the server is asked to be."))
+    let slot = at.map(|at| reservation.slots.remove(at)).ok_or_else(|| {
+        AcceptError::Conflict(format!(
+            "The reservation {id} has no capacity in the requested availability zone or on the requested host."
+        ))
     })?;
     let (project, user) = (server.project.to_string(), server.user.to_string());
-    let own = Claim::of_work(server.id.consumer(), work, Takes::new(), project, user);
-    let taken = placement::claim::pass_on(reader, place, &own, txn)?;
+    let own = Claim::of_operation(server.id.consumer(), operation, Allocations::new(), project, user);
+    let taken = placement::claim::transfer(reader, slot, &own, txn)?;
     if taken.is_none_or(|claim| claim.total() != server.resources()) {
-        let text = format!("The reservation {id} is for servers of the size that the flavor {} had.", held.flavor);
+        let text =
+            format!("The reservation {id} is for servers of the size that the flavor {} had.", reservation.flavor);
         return Err(AcceptError::Invalid(text));
     }
-    match held.places.is_empty() {
-        true => txn.remove(held.key(), revision),
-        false => txn.replace(held.key(), revision, held.encode()),
+    match reservation.slots.is_empty() {
+        true => txn.remove(reservation.key(), revision),
+        false => txn.replace(reservation.key(), revision, reservation.encode()),
     };
     Ok(())
 }
 
-/// Whether the place is in the zone and on the host that are asked for.
-fn suits(reader: &Reader<'_>, place: ConsumerId, server: &Server) -> Result<bool, DecodeError> {
-    if server.zone.is_none() && server.wanted_host.is_none() {
+/// Whether the slot is in the requested zone and on the requested host.
+fn slot_matches(reader: &Reader<'_>, slot: ConsumerId, server: &Server) -> Result<bool, DecodeError> {
+    if server.zone.is_none() && server.requested_host.is_none() {
         return Ok(true);
     }
-    let claim = reader.get::<Claim>(&place)?;
+    let claim = reader.get::<Claim>(&slot)?;
     let node = claim.map(|(claim, _)| claim.node(reader)).transpose()?.flatten();
     Ok(node.is_some_and(|node| {
         server.zone.as_ref().is_none_or(|zone| node.zone == *zone)
-            && server.wanted_host.as_ref().is_none_or(|host| node.name == *host)
+            && server.requested_host.as_ref().is_none_or(|host| node.name == *host)
     }))
 }
 
-/// Everything that a reservation still holds is given back.
-fn released(reader: &Reader<'_>, held: &Reservation, revision: Revision) -> Result<Txn, DecodeError> {
+/// A transaction that deletes a reservation and releases its unused slots.
+fn release_txn(reader: &Reader<'_>, reservation: &Reservation, revision: Revision) -> Result<Txn, DecodeError> {
     let mut txn = Txn::new();
-    txn.remove(held.key(), revision);
-    for place in &held.places {
-        placement::claim::release_guarded(reader, *place, &mut txn)?;
+    txn.remove(reservation.key(), revision);
+    for slot in &reservation.slots {
+        placement::claim::release_guarded(reader, *slot, &mut txn)?;
     }
     Ok(txn)
 }

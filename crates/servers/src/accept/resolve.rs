@@ -1,36 +1,36 @@
-//! What a request for new servers names, found and checked: flavor, image, key pair, group, networks.
+//! Resolves and validates the references in a create request: flavor, image, key pair, group, networks.
 
 use identity::{Caller, ProjectId};
 use images::{DiskFormat, Image, Viewer};
-use networks::{PortRequest, SecurityGroup, Who};
+use networks::{PortRequest, Requester, SecurityGroup};
 use placement::quota;
 use store::Reader;
 
-use super::{AcceptError, CardRequest, NewServer, disks, files, limits};
+use super::{AcceptError, NewServer, NicRequest, disks, files, limits};
 use crate::flavor::Flavor;
 use crate::group::ServerGroup;
 use crate::hardware;
 use crate::keypair::KeyPair;
 use crate::needs::{self, Needs};
-use crate::server::{Card, Content, Hints};
+use crate::server::{Content, Hints, Nic};
 
-/// Bytes of user data, decoded, as Nova has it.
+/// Maximum size of decoded user data, as in Nova.
 pub(super) const USER_DATA_BYTES_MAX: usize = 65_535;
 
 const MIB: u64 = 1024 * 1024;
 const GIB: u64 = 1024 * MIB;
 
-/// What a request names, found and checked.
+/// The resolved and validated references of a request.
 pub(super) struct ServerParts {
     pub(super) flavor: Flavor,
     pub(super) content: Content,
     pub(super) key: Option<(String, String)>,
     pub(super) groups: Vec<(String, String)>,
-    pub(super) cards: Vec<Card>,
+    pub(super) nics: Vec<Nic>,
     pub(super) hints: Hints,
 }
 
-/// Finds all that `new` names, for a server of `project`.
+/// Resolves all references in `new`, for a server of `project`.
 pub(super) fn resolve(
     reader: &Reader<'_>,
     caller: &Caller,
@@ -42,7 +42,7 @@ pub(super) fn resolve(
     if new.user_data.len() > USER_DATA_BYTES_MAX {
         return Err(invalid(format!("User data is too large: at most {USER_DATA_BYTES_MAX} bytes")));
     }
-    let quota = quota::in_force(reader, project.as_str())?;
+    let quota = quota::effective_limits(reader, project.as_str())?;
     files::check(&new.files, &quota)?;
     limits::check_metadata(&quota, new.metadata.len())?;
     let flavor = reader.get::<Flavor>(&new.flavor)?.map(|(flavor, _)| flavor);
@@ -62,13 +62,13 @@ pub(super) fn resolve(
             return Err(invalid("The requested availability zone is not available".into()));
         }
     }
-    let who = Who { project: project.clone(), admin: caller.is_admin() };
-    let cards = cards(reader, &who, &new.cards)?;
+    let requester = Requester { project: project.clone(), admin: caller.is_admin() };
+    let nics = nics(reader, &requester, &new.nics)?;
     let groups = groups(reader, project, &new.security_groups)?;
-    let requests: Vec<PortRequest> = cards.iter().map(|card| card.port).collect();
+    let requests: Vec<PortRequest> = nics.iter().map(|nic| nic.port).collect();
     let ids: Vec<networks::GroupId> = groups.iter().filter_map(|(id, _)| id.parse().ok()).collect();
-    networks::check_requests(reader, &who, &requests, &ids)?;
-    Ok(ServerParts { flavor, content, key, groups, cards, hints: new.hints.seen_by(reader, caller)? })
+    networks::check_requests(reader, &requester, &requests, &ids)?;
+    Ok(ServerParts { flavor, content, key, groups, nics, hints: new.hints.visible_to(reader, caller)? })
 }
 
 /// Name and public key of the caller's key pair with this name.
@@ -103,7 +103,7 @@ fn content(
     image(reader, caller, project, (&new.image, new.disk.bus.as_deref()), flavor)
 }
 
-/// The image with this id, for a server of `flavor` whose disk is on `bus`, or on what the image says.
+/// The image with this id, for a server of `flavor` with its disk on `bus` (default: the image's bus).
 pub(super) fn image(
     reader: &Reader<'_>,
     caller: &Caller,
@@ -129,7 +129,7 @@ pub(super) fn image(
         return Err(invalid("Flavor's memory is too small for requested image.".into()));
     }
     let disk = flavor.disk_gib * GIB;
-    // A CD lies beside the disk, not on it.
+    // An ISO is attached as a CD-ROM, and is not written to the disk.
     let on_disk = if format == DiskFormat::Iso { 0 } else { content.virtual_bytes };
     let needed = on_disk.max(u64::from(image.min_disk_gib) * GIB);
     if disk > 0 && disk < needed {
@@ -140,7 +140,10 @@ pub(super) fn image(
     let hardware = hardware::of(&image.properties, &flavor.extra_specs).map_err(invalid)?;
     let traits = needs::traits_by(&image.properties);
     if Needs::of(flavor, &traits).resources.is_empty() {
-        return Err(invalid(format!("Flavor {} takes nothing of any host: no server can be made of it.", flavor.id)));
+        return Err(invalid(format!(
+            "Flavor {} takes nothing of any host's resources: no server can be created from it.",
+            flavor.id
+        )));
     }
     Ok(Content {
         image: image.id.to_string(),
@@ -155,20 +158,25 @@ pub(super) fn image(
     })
 }
 
-fn cards(reader: &Reader<'_>, who: &Who, wanted: &CardRequest) -> Result<Vec<Card>, AcceptError> {
-    match wanted {
-        CardRequest::Nothing => Ok(Vec::new()),
-        CardRequest::Cards(cards) => Ok(cards.clone()),
-        CardRequest::Auto => {
-            let network = networks::default_network(reader, who)?;
-            let card = |network| Card::plain(PortRequest::Network { network, fixed_ip: None });
-            Ok(network.map(card).into_iter().collect())
+fn nics(reader: &Reader<'_>, requester: &Requester, requested: &NicRequest) -> Result<Vec<Nic>, AcceptError> {
+    match requested {
+        NicRequest::Nothing => Ok(Vec::new()),
+        NicRequest::Nics(nics) => Ok(nics.clone()),
+        NicRequest::Auto => {
+            let network = networks::default_network(reader, requester)?;
+            let nic = |network| Nic::plain(PortRequest::Network { network, fixed_ip: None });
+            Ok(network.map(nic).into_iter().collect())
         }
     }
 }
 
-/// Security groups by name or id, each once: (id, name). `default` is made with the first port that needs it.
-fn groups(reader: &Reader<'_>, project: &ProjectId, wanted: &[String]) -> Result<Vec<(String, String)>, AcceptError> {
+/// Resolves security groups by name or id to unique (id, name) pairs. `default` is created with the first port that
+/// needs it.
+fn groups(
+    reader: &Reader<'_>,
+    project: &ProjectId,
+    requested: &[String],
+) -> Result<Vec<(String, String)>, AcceptError> {
     let mut out: Vec<(String, String)> = Vec::new();
     let term = networks::keys::GroupTerm::Project(project).text();
     let own: Vec<SecurityGroup> = reader
@@ -176,12 +184,12 @@ fn groups(reader: &Reader<'_>, project: &ProjectId, wanted: &[String]) -> Result
         .map(|found| found.map(|(group, _)| group))
         .collect::<Result<_, _>>()?;
     let shared = networks::policy::shared_groups(reader, project)?;
-    for name in wanted.iter().filter(|name| wanted.len() > 1 || *name != "default") {
-        let is_meant = |group: &&SecurityGroup| group.id.to_string() == *name || group.standard.name == *name;
-        let mut found: Vec<_> = own.iter().filter(is_meant).collect();
-        // What others share never takes the place of an own group.
+    for name in requested.iter().filter(|name| requested.len() > 1 || *name != "default") {
+        let is_match = |group: &&SecurityGroup| group.id.to_string() == *name || group.standard.name == *name;
+        let mut found: Vec<_> = own.iter().filter(is_match).collect();
+        // The project's own groups take precedence over shared ones.
         if found.is_empty() {
-            found = shared.iter().filter(is_meant).collect();
+            found = shared.iter().filter(is_match).collect();
         }
         match found.as_slice() {
             [group] => {

@@ -1,33 +1,33 @@
-//! A volume gets the data of one of its snapshots back.
+//! Reverting a volume to one of its snapshots.
 
 use identity::Caller;
-use node_spec::orders::Level;
-use proto::volume::state::v1::VolumeWork;
+use node_spec::commands::Level;
+use proto::volume::state::v1::VolumeOperation;
 use store::Record;
 use telemetry::Cx;
-use volumes::Shelf;
+use volumes::ResourceKind;
 
 use super::backups::restored;
-use super::copies::complete;
-use super::volumes::{idle, own};
+use super::copies::require_complete;
+use super::volumes::{own, require_available};
 use super::{AcceptError, Servers};
 use crate::fields::bytes;
 use crate::operation::{VOLUME_RESTORE, VOLUME_REVERT};
 use crate::reach;
 
 impl Servers {
-    /// Accepts that a volume that no server has shall be as it was when `snapshot` was made. It keeps its size.
+    /// Accepts a request to revert a detached volume to `snapshot`. Its size does not change.
     pub async fn revert(&self, cx: &Cx, caller: &Caller, volume: &str, snapshot: &str) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
-            let (volume, revision) = own(reader, caller, (Shelf::Volumes, volume))?;
-            let (snapshot, seen) = own(reader, caller, (Shelf::Snapshots, snapshot))?;
+            let (volume, revision) = own(reader, caller, (ResourceKind::Volumes, volume))?;
+            let (snapshot, snapshot_revision) = own(reader, caller, (ResourceKind::Snapshots, snapshot))?;
             if snapshot.snapshot_of != Some(volume.id) {
-                return Err(AcceptError::Invalid(format!("{} is no snapshot of {}.", snapshot.id, volume.id)));
+                return Err(AcceptError::Invalid(format!("{} is not a snapshot of {}.", snapshot.id, volume.id)));
             }
-            idle(reader, &volume)?;
-            complete(reader, &snapshot)?;
+            require_available(reader, &volume)?;
+            require_complete(reader, &snapshot)?;
             // Written, so that a concurrent deletion of the snapshot sees this revert.
-            txn.replace(snapshot.key(), seen, snapshot.encode());
+            txn.replace(snapshot.key(), snapshot_revision, snapshot.encode());
             let kind = match (&volume.node, &snapshot.node) {
                 (None, None) => {
                     txn.replace(volume.key(), revision, restored(&volume, &snapshot, cx.world().wall()).encode());
@@ -36,20 +36,22 @@ impl Servers {
                 (Some(_), None) => VOLUME_RESTORE,
                 (Some(node), Some(_))
                     if (volume.host(), &volume.pool) == (snapshot.host(), &snapshot.pool)
-                        && volume.sealed.as_ref().map(|it| &it.key) == snapshot.sealed.as_ref().map(|it| &it.key) =>
+                        && volume.encryption.as_ref().map(|it| &it.key)
+                            == snapshot.encryption.as_ref().map(|it| &it.key) =>
                 {
-                    reach::understands(reader, node, Level::Volumes).map_err(AcceptError::Conflict)?;
+                    reach::require_level(reader, node, Level::Volumes).map_err(AcceptError::Conflict)?;
                     VOLUME_REVERT
                 }
                 (Some(_) | None, Some(_)) => {
                     return Err(AcceptError::Conflict(format!(
-                        "the volume {} was restored or moved since the snapshot was made: make a new volume from the snapshot",
+                        "the volume {} was restored or moved since the snapshot was created: create a new \
+                         volume from the snapshot",
                         volume.id
                     )));
                 }
             };
             txn.unchanged(volume.key(), revision);
-            let input = VolumeWork { source: bytes(snapshot.id.as_uuid()), ..VolumeWork::default() };
+            let input = VolumeOperation { source: bytes(snapshot.id.as_uuid()), ..VolumeOperation::default() };
             self.on_volume(cx, reader, &volume, kind, &input)?.begin(cx, txn);
             Ok(())
         })

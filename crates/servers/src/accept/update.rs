@@ -13,13 +13,12 @@ use super::limits::check_metadata;
 use super::{AcceptError, Servers};
 use crate::server::Server;
 
-/// Bytes of a server's record as its owner makes it: there has to be room for what becomes of it (its ports, its node, a
-/// fault).
+/// Maximum size of a server's record as set by its owner. It leaves space for later additions (ports, node, fault).
 const RECORD_BYTES_MAX: usize = LIMITS.value_bytes - 32 * 1024;
 
 impl Servers {
-    /// Changes a server's record: name, description, tags, lock. A lock does not stand against it, as with Nova. `change` may
-    /// run several times.
+    /// Changes a server's record: name, description, tags, lock. As in Nova, this works on a locked server. `change`
+    /// may run several times.
     pub async fn update(
         &self,
         cx: &Cx,
@@ -66,22 +65,22 @@ impl Servers {
             check_lock(caller, server)?;
             let before = server.metadata.len();
             change(&mut server.metadata);
-            // Above a limit that was lowered, items can still be taken away.
+            // Items can still be removed when over a lowered limit.
             if server.metadata.len() < before {
                 return Ok(());
             }
-            check_metadata(&quota::in_force(reader, server.project.as_str())?, server.metadata.len())
+            check_metadata(&quota::effective_limits(reader, server.project.as_str())?, server.metadata.len())
         })
         .await
     }
 }
 
-/// Refuses what makes a server's record larger than it may be.
+/// Rejects a change that grows a server's record past the limit.
 pub(super) fn check_size(server: &Server, before: usize) -> Result<(), AcceptError> {
     let bytes = server.encode().len();
     if bytes <= RECORD_BYTES_MAX.max(before) {
         return Ok(());
     }
-    let what = "The metadata, tags, key and description of a server";
-    Err(AcceptError::Invalid(format!("{what} take {bytes} bytes; at most {RECORD_BYTES_MAX} are possible.")))
+    let fields = "The metadata, tags, key and description of a server";
+    Err(AcceptError::Invalid(format!("{fields} take {bytes} bytes; at most {RECORD_BYTES_MAX} are possible.")))
 }

@@ -1,13 +1,13 @@
 //! Public keys as OpenSSH writes them: read, written and fingerprinted.
 //!
-//! A public key is `type base64 comment`; the base64 holds a *blob*: fields with a length of four bytes in front, the
-//! first of which repeats the type.
+//! A public key is `type base64 comment`; the base64 encodes a *blob*: fields with a four-byte length prefix, the first
+//! of which repeats the type.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 
-/// Public keys that are kept.
+/// The accepted key types.
 const TYPES: [&str; 8] = [
     RSA,
     "ssh-dss",
@@ -54,12 +54,12 @@ pub(super) fn colons(digest: &[u8]) -> String {
     pairs.join(":")
 }
 
-/// The text of an RSA key with these numbers, which are bytes from the greatest on.
+/// The text of an RSA key with these big-endian numbers.
 pub(super) fn rsa(exponent: &[u8], modulus: &[u8], comment: &str) -> String {
     let mut blob = Vec::new();
     put(&mut blob, RSA.as_bytes());
     for number in [exponent, modulus] {
-        // A first bit that is set would make it negative.
+        // A set top bit would make the number negative.
         let sign: &[u8] = if number.first().is_some_and(|first| *first >= 0x80) { &[0] } else { &[] };
         put(&mut blob, &[sign, number].concat());
     }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_public_key_is_not_taken() {
+    fn invalid_public_key_is_rejected() {
         let zeros = format!("ssh-rsa {} someone", "A".repeat(2048));
         for text in ["", "ssh-rsa", "ssh-rsa JUNK", "nonsense AAAA", zeros.as_str(), "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5"]
         {

@@ -1,7 +1,7 @@
 //! PKCS12: a private key and its certificate in one file, as Windows imports them.
 //!
-//! The file has no password, like those that Nova makes, so nothing in it is encrypted. It still has the checksum that readers ask
-//! for, which is keyed with the empty password.
+//! Like Nova's, the file has no password, so nothing in it is encrypted. It still has the MAC that readers require,
+//! keyed with the empty password.
 
 use ring::digest::{Context, Digest, SHA1_FOR_LEGACY_USE_ONLY, digest};
 use ring::hmac;
@@ -16,15 +16,15 @@ const X509: &[u64] = &[1, 2, 840, 113_549, 1, 9, 22, 1];
 const LOCAL_KEY: &[u64] = &[1, 2, 840, 113_549, 1, 9, 21];
 const SHA1: &[u64] = &[1, 3, 14, 3, 2, 26];
 
-/// Rounds of the checksum's key. They slow down who guesses a password, and there is none.
+/// Iterations of the MAC key derivation. They slow down password guessing, and there is no password.
 const ROUNDS: u32 = 2048;
 const SALT_BYTES: usize = 8;
-/// Bytes that SHA-1 takes at once.
+/// The block size of SHA-1.
 const BLOCK_BYTES: usize = 64;
 
 /// A file with a key (PKCS8) and its certificate.
 pub(super) fn file(world: &World, key: &[u8], certificate: &[u8]) -> Vec<u8> {
-    // Says that the two belong together.
+    // Links the key to the certificate.
     let local = digest(&SHA1_FOR_LEGACY_USE_ONLY, certificate);
     let keys = construct_der(|writer| {
         writer.write_sequence(|bags| bag(bags, KEY_BAG, local.as_ref(), |writer| writer.write_der(key)));
@@ -83,14 +83,14 @@ fn bag(bags: &mut DERWriterSeq<'_>, kind: &[u64], local: &[u8], value: impl FnOn
     });
 }
 
-/// The key of the checksum, derived from the empty password as appendix B of RFC 7292 says: it is as long as one digest, which
-/// makes that simple.
+/// The MAC key, derived from the empty password per appendix B of RFC 7292. It is one digest long, which simplifies the
+/// derivation.
 fn checksum_key(salt: &[u8; SALT_BYTES]) -> Vec<u8> {
     let mut first = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
-    // What the key is for.
+    // The ID byte that selects a MAC key.
     first.update(&[3; BLOCK_BYTES]);
     first.update(&salt.repeat(BLOCK_BYTES / SALT_BYTES));
-    // The empty text ends with a zero of two bytes.
+    // The empty password is a two-byte zero terminator.
     first.update(&[0; BLOCK_BYTES]);
     let again = |key: Digest, _| digest(&SHA1_FOR_LEGACY_USE_ONLY, key.as_ref());
     (1..ROUNDS).fold(first.finish(), again).as_ref().to_vec()

@@ -1,7 +1,9 @@
-//! New RSA keys of 2048 bits, as Nova makes them: a Windows guest encrypts its password with its key pair, which only RSA can do.
+//! Generates 2048-bit RSA keys, as Nova does: a Windows guest encrypts its password with its key pair, which requires
+//! RSA.
 //!
-//! `ring` signs with such keys and makes none. So the two primes are drawn here: random numbers of the right size until one passes
-//! the test of Miller and Rabin. Nobody can time how a key is made, so the arithmetic need not take the same time for all of them.
+//! `ring` signs with such keys but cannot generate them, so the two primes are drawn here: random numbers of the right
+//! size until one passes the Miller-Rabin test. Key generation cannot be timed by an attacker, so the arithmetic need
+//! not be constant-time.
 
 use num_bigint::BigUint;
 use pem::{EncodeConfig, LineEnding, Pem};
@@ -13,17 +15,17 @@ use super::openssh;
 const PRIME_BYTES: usize = 128;
 const EXPONENT: u32 = 65_537;
 const RSA_ENCRYPTION: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
-/// Numbers are divided by all odd ones below this first: that sorts out most of them at once.
-const SMALL: u32 = 2_000;
-/// Tests that a prime has to pass. Of random numbers of this size, fewer than one in 2^100 passes so many and is none.
+/// Trial division by the odd numbers below this rejects most candidates quickly.
+const TRIAL_DIVISOR_MAX: u32 = 2_000;
+/// Miller-Rabin rounds. Fewer than one in 2^100 random numbers of this size is composite and passes them.
 const ROUNDS: usize = 8;
-/// The primes differ within so many of their first bits, or the key could be taken apart.
-const FAR_BITS: u64 = 100;
+/// The primes must differ within this many leading bits, or the modulus could be factored.
+const PRIME_DISTANCE_BITS: u64 = 100;
 
 /// A new key.
 pub(super) struct Rsa {
     modulus: BigUint,
-    /// As PKCS1 has it.
+    /// The key in PKCS1 DER.
     der: Vec<u8>,
 }
 
@@ -37,10 +39,10 @@ impl Rsa {
         }
     }
 
-    /// The key of two primes; `None`: they do not make a good one.
+    /// The key for two primes; `None` if they are unsuitable.
     fn of_primes(one: &BigUint, other: &BigUint) -> Option<Rsa> {
         let (p, q) = if one > other { (one, other) } else { (other, one) };
-        if (p - q).bits() + FAR_BITS <= PRIME_BYTES as u64 * 8 {
+        if (p - q).bits() + PRIME_DISTANCE_BITS <= PRIME_BYTES as u64 * 8 {
             return None;
         }
         let (below_p, below_q) = (p - 1u32, q - 1u32);
@@ -59,7 +61,7 @@ impl Rsa {
         Some(Rsa { modulus, der })
     }
 
-    /// The key as PKCS8 has it.
+    /// The key in PKCS8 DER.
     pub(super) fn pkcs8(&self) -> Vec<u8> {
         yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
@@ -73,7 +75,7 @@ impl Rsa {
         })
     }
 
-    /// The public half as OpenSSH writes it.
+    /// The public key in OpenSSH format.
     pub(super) fn public_key(&self, comment: &str) -> String {
         openssh::rsa(&BigUint::from(EXPONENT).to_bytes_be(), &self.modulus.to_bytes_be(), comment)
     }
@@ -88,7 +90,7 @@ impl Rsa {
 fn prime(world: &World) -> BigUint {
     loop {
         let mut bytes: [u8; PRIME_BYTES] = world.random();
-        // Odd, and so great that the product of two has its full length.
+        // Odd, and large enough that the product of two has the full length.
         bytes[0] |= 0b1100_0000;
         bytes[PRIME_BYTES - 1] |= 1;
         let number = BigUint::from_bytes_be(&bytes);
@@ -98,10 +100,10 @@ fn prime(world: &World) -> BigUint {
     }
 }
 
-/// Whether an odd number is a prime, which must be greater than the square of [`SMALL`]; [`ROUNDS`] says how sure that is.
+/// Whether an odd number greater than the square of [`TRIAL_DIVISOR_MAX`] is prime; [`ROUNDS`] sets the confidence.
 fn is_prime(number: &BigUint, world: &World) -> bool {
     let (zero, one) = (BigUint::ZERO, BigUint::from(1u32));
-    if (3..SMALL).step_by(2).any(|small| number % small == zero) {
+    if (3..TRIAL_DIVISOR_MAX).step_by(2).any(|small| number % small == zero) {
         return false;
     }
     let below = number - &one;
@@ -128,7 +130,7 @@ mod tests {
     fn new_key_signs_and_its_public_half_is_read() {
         world_sim::run(async {
             let key = Rsa::generate(&world_sim::world());
-            // This checks that all of its numbers belong together.
+            // This checks that the key's components are consistent.
             let pair = ring::rsa::KeyPair::from_der(&key.der).unwrap();
             assert_eq!(pair.public().modulus_len(), 2 * PRIME_BYTES);
             let private = key.private_key();

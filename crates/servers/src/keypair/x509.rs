@@ -1,4 +1,4 @@
-//! New certificates, by which users log in to Windows: signed by their own key, with the user's id in the way Windows looks for it.
+//! Generates self-signed certificates for Windows logins, with the user's id where Windows expects it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,22 +10,22 @@ use world::World;
 use super::pkcs12;
 use super::rsa::Rsa;
 
-/// The kind of name that Windows logs users in by.
+/// The OID of the name by which Windows logs users in.
 const USER_PRINCIPAL_NAME: [u64; 10] = [1, 3, 6, 1, 4, 1, 311, 20, 2, 3];
 const VALID: Duration = Duration::days(3650);
 /// Clocks of guests may be a little behind.
 const CLOCK_SKEW: Duration = Duration::minutes(5);
 
 /// A certificate with its key.
-pub(super) struct New {
+pub(super) struct NewCertificate {
     /// The certificate as PEM.
     pub(super) certificate: String,
-    /// A PKCS12 file with both and without a password, in base64: what clients of Nova expect.
+    /// A base64 PKCS12 file with the key and certificate and no password, as Nova's clients expect.
     pub(super) private_key: String,
 }
 
-/// A new certificate for `user`; `None`: its key is no good.
-pub(super) fn generate(world: &World, user: &UserId) -> Option<New> {
+/// A new certificate for `user`; `None` if its key is unusable.
+pub(super) fn generate(world: &World, user: &UserId) -> Option<NewCertificate> {
     let key = Rsa::generate(world).pkcs8();
     let signer = rcgen::KeyPair::try_from(key.as_slice()).ok()?;
     let now = OffsetDateTime::from_unix_timestamp(i64::try_from(world.wall().as_secs()).ok()?).ok()?;
@@ -38,5 +38,5 @@ pub(super) fn generate(world: &World, user: &UserId) -> Option<New> {
     params.subject_alt_names = vec![SanType::OtherName((USER_PRINCIPAL_NAME.to_vec(), name))];
     let certificate = params.self_signed(&signer).ok()?;
     let file = pkcs12::file(world, &key, certificate.der());
-    Some(New { certificate: certificate.pem(), private_key: STANDARD.encode(file) })
+    Some(NewCertificate { certificate: certificate.pem(), private_key: STANDARD.encode(file) })
 }

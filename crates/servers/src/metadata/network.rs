@@ -1,8 +1,8 @@
-//! The document `network_data.json`: how a guest is to set up its cards.
+//! The document `network_data.json`: the NIC configuration for a guest.
 //!
-//! It says what Nova says of the same ports (`cases.json` has Nova's own answers), but for one thing. Where a guest learns its
-//! IPv6 way out from router advertisements, no fixed one is told beside it: guests write that into files, and would keep it
-//! when the way out has moved.
+//! It matches Nova's for the same ports (`cases.json` has Nova's output), with one exception. If a guest learns its
+//! IPv6 default route from router advertisements, no static one is listed: guests persist it, and would still use it
+//! after the gateway has changed.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,25 +11,25 @@ use networks::{Ipv6Mode, NetError, Network, NetworkId, Port, Subnet};
 use serde_json::{Value, json};
 use store::Reader;
 
-/// What a guest's ports are attached to.
+/// The networks of a guest's ports.
 #[derive(Clone, Debug, Default)]
-pub struct Surroundings {
+pub struct GuestNetworks {
     /// MTU and subnets of each network.
     pub networks: BTreeMap<NetworkId, (u16, Vec<Subnet>)>,
 }
 
-impl Surroundings {
+impl GuestNetworks {
     /// The networks of `ports`.
-    pub fn of(reader: &Reader<'_>, ports: &[Port]) -> Result<Surroundings, NetError> {
+    pub fn of(reader: &Reader<'_>, ports: &[Port]) -> Result<GuestNetworks, NetError> {
         let mut networks = BTreeMap::new();
         for port in ports {
-            let Entry::Vacant(place) = networks.entry(port.network) else { continue };
+            let Entry::Vacant(entry) = networks.entry(port.network) else { continue };
             let network = reader.get::<Network>(&port.network)?;
             let mtu = network.map_or(networks::network::MTU_DEFAULT, |(network, _)| network.mtu);
             let subnets = networks::plan::subnets(reader, port.network)?.into_iter().map(|(subnet, _)| subnet);
-            place.insert((mtu, subnets.collect()));
+            entry.insert((mtu, subnets.collect()));
         }
-        Ok(Surroundings { networks })
+        Ok(GuestNetworks { networks })
     }
 
     /// The subnets in which `port` has addresses, with the first address in each.
@@ -41,30 +41,31 @@ impl Surroundings {
         })
     }
 
-    /// Whether a guest with these ports finds the metadata service without having been told anything: it has an IPv4 address by
-    /// DHCP. Others get a config drive. Few readers look for the service's IPv6 address, so that does not count.
-    pub fn find_metadata(&self, ports: &[Port]) -> bool {
+    /// Whether a guest with these ports reaches the metadata service without prior configuration: it has an IPv4
+    /// address from DHCP. Other guests get a config drive. Few clients try the service's IPv6 address, so that does not
+    /// count.
+    pub fn reaches_metadata_service(&self, ports: &[Port]) -> bool {
         ports.iter().flat_map(|port| self.used_by(port)).any(|(subnet, _)| subnet.dhcp && subnet.cidr.addr().is_ipv4())
     }
 }
 
 /// The document `network_data.json`.
-pub fn network_data(ports: &[Port], around: &Surroundings) -> Value {
+pub fn network_data(ports: &[Port], guest_networks: &GuestNetworks) -> Value {
     let (mut links, mut networks, mut services) = (Vec::new(), Vec::new(), Vec::new());
     for port in ports {
-        let used: Vec<_> = around.used_by(port).collect();
+        let used: Vec<_> = guest_networks.used_by(port).collect();
         if used.is_empty() {
             continue;
         }
         let link = format!("tap{}", &port.id.to_string()[..11]);
-        // DHCP and advertisements tell it themselves.
-        let told = used.iter().any(|(subnet, _)| subnet.dhcp);
-        let mtu = around.networks.get(&port.network).map(|(mtu, _)| *mtu).filter(|_| !told);
+        // DHCP and router advertisements supply the MTU.
+        let has_dhcp = used.iter().any(|(subnet, _)| subnet.dhcp);
+        let mtu = guest_networks.networks.get(&port.network).map(|(mtu, _)| *mtu).filter(|_| !has_dhcp);
         links.push(json!({
             "id": link, "vif_id": port.id.to_string(), "type": "bridge", "mtu": mtu,
             "ethernet_mac_address": port.mac.to_string(),
         }));
-        // Of several addresses of one IP version the first: some readers cannot bear two default routes on a card.
+        // Only the first address of each IP version: some clients cannot handle two default routes on a NIC.
         for v4 in [true, false] {
             let Some((subnet, address)) = used.iter().find(|(_, address)| address.is_ipv4() == v4) else { continue };
             let dns = name_servers(subnet);
@@ -92,7 +93,7 @@ fn kind(subnet: &Subnet) -> &'static str {
         (false, _, Some(Ipv6Mode::Slaac)) => "ipv6_slaac",
         (false, _, Some(Ipv6Mode::DhcpStateless)) => "ipv6_dhcpv6-stateless",
         (false, _, Some(Ipv6Mode::DhcpStateful)) => "ipv6_dhcpv6-stateful",
-        // Nobody hands out such an address, whatever `enable_dhcp` says, so the guest is told its own.
+        // No service hands out such an address, regardless of `enable_dhcp`, so it is configured statically.
         (false, _, None) => "ipv6",
     }
 }
@@ -100,7 +101,7 @@ fn kind(subnet: &Subnet) -> &'static str {
 fn routes(subnet: &Subnet) -> Value {
     let any = if subnet.cidr.addr().is_ipv4() { "0.0.0.0" } else { "::" };
     let advertised = subnet.address_mode.is_some();
-    let default = subnet.near_gateway().filter(|_| !advertised);
+    let default = subnet.on_link_gateway().filter(|_| !advertised);
     let default = default.map(|gateway| json!({ "network": any, "netmask": any, "gateway": gateway.to_string() }));
     let further = subnet.routes.iter().map(|(to, hop)| {
         let (network, netmask) = (to.network().to_string(), to.netmask().to_string());
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ipv4_by_dhcp_finds_metadata_untold() {
+    fn only_ipv4_dhcp_reaches_the_metadata_service() {
         let cases: Value = serde_json::from_str(include_str!("cases.json")).unwrap();
         let mut subnet = subnet(&cases[0]["subnets"][0]);
         let mut port = port(&cases[0]["ports"][0]);
@@ -190,14 +191,14 @@ mod tests {
             (subnet.cidr, subnet.dhcp) = (cidr.parse().unwrap(), dhcp);
             port.fixed_ips = vec![FixedIp { subnet: subnet.id, address: address.parse().unwrap() }];
             let networks = [(port.network, (1450, vec![subnet.clone()]))].into_iter().collect();
-            Surroundings { networks }.find_metadata(std::slice::from_ref(&port))
+            GuestNetworks { networks }.reaches_metadata_service(std::slice::from_ref(&port))
         };
         assert!(finds("10.0.0.0/24", "10.0.0.5", true));
         assert!(!finds("10.0.0.0/24", "10.0.0.5", false));
         assert!(!finds("fd00::/64", "fd00::5", true));
     }
 
-    /// `record.py` asks Nova again.
+    /// `record.py` regenerates the cases from Nova.
     #[test]
     fn network_data_agrees_with_nova() {
         let cases: Value = serde_json::from_str(include_str!("cases.json")).unwrap();
@@ -211,7 +212,7 @@ mod tests {
                     network["routes"].as_array_mut().unwrap().retain(|route| route["network"] != "::");
                 }
             }
-            assert_eq!(network_data(&ports, &Surroundings { networks }), nova, "{}", case["case"]);
+            assert_eq!(network_data(&ports, &GuestNetworks { networks }), nova, "{}", case["case"]);
         }
     }
 }

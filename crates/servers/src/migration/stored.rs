@@ -1,17 +1,17 @@
-//! A migration as the store keeps it.
+//! The stored form of a migration.
 
-use node_spec::{Progress, VolumeId, Wish};
+use node_spec::{MigrationControl, Progress, VolumeId};
 use placement::{ConsumerId, quota};
 use proto::compute::state::v1 as stored;
 use store::{About, Record, WrittenBy};
 use world::Wall;
 
-use super::{Migration, MigrationId, Remains, Stage, Way};
-use crate::fields::{bytes, given, parsed, uuid};
+use super::{Migration, MigrationId, MigrationStage, MigrationType, StaleCopy};
+use crate::fields::{bytes, non_empty, parsed, uuid};
 use crate::flavor::Flavor;
 use crate::server::ServerId;
 
-/// Those of one server sort by their numbers.
+/// The ids of one server's migrations sort by number.
 pub(super) fn id(server: ServerId, number: u64) -> String {
     format!("{server}/{number:020}")
 }
@@ -28,33 +28,47 @@ impl Record for Migration {
     }
 
     fn to_stored(&self) -> stored::Migration {
-        let Progress { disk_total, disk_sent, memory_total, memory_sent, memory_left, hold_ms } = self.sent;
+        let Progress {
+            disk_total,
+            disk_sent,
+            memory_total,
+            memory_sent,
+            memory_remaining: memory_left,
+            downtime_ms: hold_ms,
+        } = self.progress;
         stored::Migration {
             id: bytes(self.id.as_uuid()),
             server: bytes(self.server.as_uuid()),
             number: self.number,
             project: self.project.to_string(),
             user: self.user.clone(),
-            kind: self.way.word().to_owned(),
-            status: self.stage.word().to_owned(),
+            kind: self.migration_type.as_str().to_owned(),
+            status: self.stage.as_str().to_owned(),
             source: self.source.clone().unwrap_or_default(),
             destination: self.destination.clone().unwrap_or_default(),
-            wanted: self.wanted.clone().unwrap_or_default(),
-            seat: self.seat,
+            requested_host: self.requested_host.clone().unwrap_or_default(),
+            placement_epoch: self.placement_epoch,
             old_flavor: Some(self.old_flavor.to_stored()),
             new_flavor: Some(self.new_flavor.to_stored()),
             awaits_confirmation: self.awaits_confirmation,
             claims: self.claims.iter().map(|claim| bytes(claim.as_uuid())).collect(),
-            remains: self.remains.as_ref().map(|remains| stored::Remains {
-                node: remains.node.clone(),
-                below: remains.below,
-                volumes: remains.volumes.iter().map(|volume| bytes(volume.as_uuid())).collect(),
+            stale_copy: self.stale_copy.as_ref().map(|stale_copy| stored::StaleCopy {
+                node: stale_copy.node.clone(),
+                below: stale_copy.below,
+                volumes: stale_copy.volumes.iter().map(|volume| bytes(volume.as_uuid())).collect(),
             }),
             extra_cores: self.extra.0,
             extra_ram: self.extra.1,
-            sent: Some(stored::Sent { disk_total, disk_sent, memory_total, memory_sent, memory_left, hold_ms }),
-            abort: self.wish.abort,
-            force: self.wish.force,
+            progress: Some(stored::MigrationProgress {
+                disk_total,
+                disk_sent,
+                memory_total,
+                memory_sent,
+                memory_left,
+                downtime_ms: hold_ms,
+            }),
+            abort: self.options.abort,
+            force: self.options.force,
             ended_run: self.ended_run,
             reason: self.reason.clone().unwrap_or_default(),
             created_us: self.created.as_micros(),
@@ -63,40 +77,54 @@ impl Record for Migration {
     }
 
     fn from_stored(stored: stored::Migration) -> Result<Migration, String> {
-        let stored::Sent { disk_total, disk_sent, memory_total, memory_sent, memory_left, hold_ms } =
-            stored.sent.unwrap_or_default();
-        let remains = |remains: stored::Remains| {
-            let volumes = remains.volumes.iter().map(|volume| uuid(volume).map(VolumeId::from_uuid));
-            Ok::<_, String>(Remains {
+        let stored::MigrationProgress {
+            disk_total,
+            disk_sent,
+            memory_total,
+            memory_sent,
+            memory_left,
+            downtime_ms: hold_ms,
+        } = stored.progress.unwrap_or_default();
+        let stale_copy = |stale_copy: stored::StaleCopy| {
+            let volumes = stale_copy.volumes.iter().map(|volume| uuid(volume).map(VolumeId::from_uuid));
+            Ok::<_, String>(StaleCopy {
                 volumes: volumes.collect::<Result<_, _>>()?,
-                node: remains.node,
-                below: remains.below,
+                node: stale_copy.node,
+                below: stale_copy.below,
             })
         };
-        let way = Way::ALL.into_iter().find(|way| way.word() == stored.kind);
-        let stage = Stage::ALL.into_iter().find(|stage| stage.word() == stored.status);
+        let migration_type =
+            MigrationType::ALL.into_iter().find(|migration_type| migration_type.as_str() == stored.kind);
+        let stage = MigrationStage::ALL.into_iter().find(|stage| stage.as_str() == stored.status);
         Ok(Migration {
             id: MigrationId::from_uuid(uuid(&stored.id)?),
             server: ServerId::from_uuid(uuid(&stored.server)?),
             number: stored.number,
             project: parsed(&stored.project)?,
             user: stored.user,
-            way: way.ok_or_else(|| format!("no such kind of migration: {}", stored.kind))?,
+            migration_type: migration_type.ok_or_else(|| format!("no such kind of migration: {}", stored.kind))?,
             stage: stage.ok_or_else(|| format!("no such status of a migration: {}", stored.status))?,
-            source: given(stored.source),
-            destination: given(stored.destination),
-            wanted: given(stored.wanted),
-            seat: stored.seat,
+            source: non_empty(stored.source),
+            destination: non_empty(stored.destination),
+            requested_host: non_empty(stored.requested_host),
+            placement_epoch: stored.placement_epoch,
             old_flavor: Flavor::from_stored(stored.old_flavor.unwrap_or_default())?,
             new_flavor: Flavor::from_stored(stored.new_flavor.unwrap_or_default())?,
             awaits_confirmation: stored.awaits_confirmation,
             claims: stored.claims.iter().map(|it| uuid(it).map(ConsumerId::from_uuid)).collect::<Result<_, _>>()?,
-            remains: stored.remains.map(remains).transpose()?,
+            stale_copy: stored.stale_copy.map(stale_copy).transpose()?,
             extra: (stored.extra_cores, stored.extra_ram),
-            sent: Progress { disk_total, disk_sent, memory_total, memory_sent, memory_left, hold_ms },
-            wish: Wish { abort: stored.abort, force: stored.force },
+            progress: Progress {
+                disk_total,
+                disk_sent,
+                memory_total,
+                memory_sent,
+                memory_remaining: memory_left,
+                downtime_ms: hold_ms,
+            },
+            options: MigrationControl { abort: stored.abort, force: stored.force },
             ended_run: stored.ended_run,
-            reason: given(stored.reason),
+            reason: non_empty(stored.reason),
             created: Wall::from_micros(stored.created_us),
             updated: Wall::from_micros(stored.updated_us),
         })

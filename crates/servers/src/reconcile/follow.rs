@@ -4,52 +4,52 @@
 
 use std::collections::BTreeMap;
 
-use coordinator::ROOM;
+use coordinator::STEP_OPS_MAX;
 use coordinator::record::busy_key;
 use ids::uuid::Uuid;
 use placement::{Claim, Node};
-use proto::agent::v1::{GuestState, StockedGuest};
+use proto::agent::v1::{GuestState, InventoryGuest};
 use store::{Reader, Record, Revision, Txn};
-use volumes::{Attachment, Borrowed, Volume, attachment};
+use volumes::{Attachment, Volume, VolumeExport, attachment};
 
-use super::{Deferred, Reconciler, require_idle};
+use super::{DeferReason, Reconciler, require_idle};
 use crate::content::NOT_ON_HOST;
-use crate::migration::{BY_REMAINS, Migration};
-use crate::room;
+use crate::migration::{BY_STALE_COPY, Migration};
 use crate::server::{Server, VmState};
+use crate::volume_claim;
 
-/// The operations of a commit beside those for ports.
-const AROUND_PORTS: usize = 4;
+/// The transaction operations of a commit besides those for ports.
+const OVERHEAD_OPS: usize = 4;
 
 /// The servers and volumes that a node has, and whose records name one other node.
 #[derive(Default)]
-struct Misplaced {
+struct MisplacedResources {
     servers: Vec<(Server, Revision)>,
     volumes: Vec<(Volume, Revision)>,
 }
 
 impl Reconciler {
-    /// Moves the records of the servers and volumes on `node` to it, if their recorded host lacks them.
-    pub(super) async fn follow(&self, node: &str) -> Result<(), Deferred> {
+    /// Updates the records of the servers and volumes on `node` to name it, if their recorded host lacks them.
+    pub(super) async fn follow(&self, node: &str) -> Result<(), DeferReason> {
         let first = self.inventory(node).await?;
         let (guests, volumes): (Vec<_>, Vec<_>) =
             (first.guests.into_keys().collect(), first.volumes.into_iter().collect());
         let (found, is_pending) =
             self.view.read_skipping_unreadable(|reader| misplaced(reader, node, &guests, &volumes)).await?;
-        let mut result = if is_pending { Err(Deferred("a migration has not ended".into())) } else { Ok(()) };
+        let mut result = if is_pending { Err(DeferReason("a migration has not ended".into())) } else { Ok(()) };
         for (recorded, misplaced) in found {
             result = result.and(self.follow_from(&recorded, node, misplaced).await);
         }
         let is_here =
             |server: Option<(Server, Revision)>| server.is_some_and(|(it, _)| it.node.as_deref() == Some(node));
-        let unknown = self.attendance.unknown_guests(node).into_iter().map(|it| it.guest);
+        let unknown = self.sessions.unknown_guests(node).into_iter().map(|it| it.guest);
         let known: Vec<String> =
             unknown.filter(|id| self.view.peek(|reader| reader.get(id).is_ok_and(is_here))).collect();
-        self.attendance.recognize(node, |guest| known.iter().any(|id| id == guest));
+        self.sessions.recognize(node, |guest| known.iter().any(|id| id == guest));
         result
     }
 
-    async fn follow_from(&self, recorded: &str, node: &str, misplaced: Misplaced) -> Result<(), Deferred> {
+    async fn follow_from(&self, recorded: &str, node: &str, misplaced: MisplacedResources) -> Result<(), DeferReason> {
         let (there, here) = (self.inventory(recorded).await?, self.inventory(node).await?);
         let mut result = Ok(());
         for (volume, revision) in misplaced.volumes {
@@ -57,7 +57,7 @@ impl Reconciler {
                 let found = Volume { fault: volume.fault.clone().filter(|fault| fault != NOT_ON_HOST), ..volume };
                 let commit = self.commit(|reader, txn| {
                     require_idle(reader, (&found, revision), txn)?;
-                    Ok(room::relocate(reader, (found.clone(), revision), &record_of(reader, node)?, txn)?)
+                    Ok(volume_claim::relocate(reader, (found.clone(), revision), &record_of(reader, node)?, txn)?)
                 });
                 result = result.and(commit.await);
             }
@@ -75,18 +75,19 @@ impl Reconciler {
         &self,
         (server, revision): (&Server, Revision),
         node: &str,
-        guest: &StockedGuest,
-    ) -> Result<(), Deferred> {
+        guest: &InventoryGuest,
+    ) -> Result<(), DeferReason> {
         let busy = busy_key(&server.id.to_string());
         loop {
             let part = self.view.decide(|reader, txn| {
                 let is_unchanged = reader.entry(&server.key()).is_some_and(|entry| entry.modified == revision);
                 if !is_unchanged || reader.entry(&busy).is_some() {
-                    return Err(Deferred(format!("server {} is busy", server.id)));
+                    return Err(DeferReason(format!("server {} is busy", server.id)));
                 }
                 let (node, now) = (record_of(reader, node)?, self.ring.world().wall());
                 let host = (Some(node.name.as_str()), node.zone.as_str());
-                let mut part = networks::bind_ports(reader, server.id.guest(), host, (ROOM - AROUND_PORTS, now))?;
+                let mut part =
+                    networks::bind_ports(reader, server.id.guest(), host, (STEP_OPS_MAX - OVERHEAD_OPS, now))?;
                 if part.operations() == 0 {
                     next_attachment(reader, server, &node, &mut part)?;
                 }
@@ -109,15 +110,16 @@ impl Reconciler {
     }
 }
 
-/// By the node on record. Also returns whether one was omitted because of a migration that has not ended or been cleaned up.
+/// The misplaced resources by recorded node. Also returns whether one was omitted because its migration has not ended
+/// or been cleaned up.
 fn misplaced(
     reader: &Reader<'_>,
     node: &str,
     guests: &[Uuid],
     volumes: &[Uuid],
-) -> (BTreeMap<String, Misplaced>, bool) {
-    let known: Vec<Migration> = reader.by::<Migration>(BY_REMAINS, node).flatten().map(|(it, _)| it).collect();
-    let (mut found, mut is_pending) = (BTreeMap::<String, Misplaced>::new(), false);
+) -> (BTreeMap<String, MisplacedResources>, bool) {
+    let known: Vec<Migration> = reader.by::<Migration>(BY_STALE_COPY, node).flatten().map(|(it, _)| it).collect();
+    let (mut found, mut is_pending) = (BTreeMap::<String, MisplacedResources>::new(), false);
     for (server, revision) in guests.iter().filter_map(|id| reader.get::<Server>(id).ok().flatten()) {
         let Some(recorded) = server.node.clone().filter(|recorded| recorded != node) else { continue };
         if matches!(Migration::open(reader, server.id), Ok(None)) && known.iter().all(|it| it.server != server.id) {
@@ -128,7 +130,7 @@ fn misplaced(
     }
     for (volume, revision) in volumes.iter().filter_map(|id| reader.get::<Volume>(id).ok().flatten()) {
         let Some(recorded) = volume.host().filter(|recorded| *recorded != node).map(str::to_owned) else { continue };
-        if known.iter().filter_map(|it| it.remains.as_ref()).any(|it| it.volumes.contains(&volume.id)) {
+        if known.iter().filter_map(|it| it.stale_copy.as_ref()).any(|it| it.volumes.contains(&volume.id)) {
             is_pending = true;
         } else {
             found.entry(recorded).or_default().volumes.push((volume, revision));
@@ -137,38 +139,39 @@ fn misplaced(
     (found, is_pending)
 }
 
-fn record_of(reader: &Reader<'_>, node: &str) -> Result<Node, Deferred> {
-    Ok(reader.get::<Node>(&node)?.ok_or_else(|| Deferred(format!("node {node} has no record")))?.0)
+fn record_of(reader: &Reader<'_>, node: &str) -> Result<Node, DeferReason> {
+    Ok(reader.get::<Node>(&node)?.ok_or_else(|| DeferReason(format!("node {node} has no record")))?.0)
 }
 
 /// Corrects the first attachment of `server` that does not match its new host.
-fn next_attachment(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), Deferred> {
+fn next_attachment(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), DeferReason> {
     for found in reader.by::<Attachment>(attachment::BY_SERVER, &server.id.to_string()) {
         let (attachment, revision) = found?;
-        let Some((volume, seen)) = reader.get::<Volume>(&attachment.volume)? else { continue };
+        let Some((volume, volume_revision)) = reader.get::<Volume>(&attachment.volume)? else { continue };
         let is_here = volume.node.as_ref() == Some(&node.name);
         if volume.pool.is_some() && !is_here {
-            txn.replace(volume.key(), seen, Volume { node: Some(node.name.clone()), ..volume }.encode());
+            txn.replace(volume.key(), volume_revision, Volume { node: Some(node.name.clone()), ..volume }.encode());
             break;
         }
-        let loan = attachment.loan.clone().filter(|_| !is_here).map(|it| Borrowed { by: node.name.clone(), ..it });
-        if loan != attachment.loan {
-            txn.replace(attachment.key(), revision, Attachment { loan, ..attachment }.encode());
+        let export =
+            attachment.export.clone().filter(|_| !is_here).map(|it| VolumeExport { importer: node.name.clone(), ..it });
+        if export != attachment.export {
+            txn.replace(attachment.key(), revision, Attachment { export, ..attachment }.encode());
             break;
         }
     }
     Ok(())
 }
 
-fn relocate_claim(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), Deferred> {
+fn relocate_claim(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), DeferReason> {
     let (claim, _) =
-        reader.get::<Claim>(&server.id.consumer())?.ok_or_else(|| Deferred("the server has no claim".into()))?;
+        reader.get::<Claim>(&server.id.consumer())?.ok_or_else(|| DeferReason("the server has no claim".into()))?;
     let takes = placement::claim::divide(reader, node.provider, &claim.total())?;
-    Ok(placement::claim::relocate(reader, &Claim { takes, ..claim }, txn)?)
+    Ok(placement::claim::relocate(reader, &Claim { allocations: takes, ..claim }, txn)?)
 }
 
-/// The server with the power state of its guest. Run numbers count for each node.
-fn as_found(server: &Server, guest: &StockedGuest) -> Server {
+/// The server with the power state of its guest. Run numbers are per node.
+fn as_found(server: &Server, guest: &InventoryGuest) -> Server {
     let state = match guest.state() {
         GuestState::Running => VmState::Active,
         GuestState::Paused => VmState::Paused,

@@ -1,36 +1,35 @@
-//! What is said of a server's host when the server is asked for: Nova's scheduler hints. What they mean at a moment stands in
-//! [`crate::bounds`].
+//! Nova's scheduler hints, as passed when a server is created. [`crate::bounds`] resolves them to hosts.
 
 use ids::uuid::Uuid;
 use ipnet::IpNet;
 use proto::compute::state::v1 as stored;
 
 use super::ServerId;
-use crate::fields::{bytes, given, parsed, uuid};
+use crate::fields::{bytes, non_empty, parsed, uuid};
 
-/// Servers that the hints of one server may name, apart and beside each.
+/// Maximum number of servers in each of `different_host` and `same_host`.
 pub const NAMED_MAX: usize = 100;
 
 /// Stands for servers that the owner of the hints cannot see: no server has this id.
-pub(crate) const UNSEEN: ServerId = ServerId::from_uuid(Uuid::nil());
+pub(crate) const INVISIBLE: ServerId = ServerId::from_uuid(Uuid::nil());
 
-/// What is said of a server's host.
+/// The scheduler hints of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hints {
-    /// It has none of these servers.
+    /// `different_host`: the host has none of these servers.
     pub apart_from: Vec<ServerId>,
-    /// If there are any, it has one of these servers.
+    /// `same_host`: if not empty, the host has one of these servers.
     pub beside: Vec<ServerId>,
-    /// Its address is in this range.
+    /// `build_near_host_ip`: the host's address is in this range.
     pub near: Option<IpNet>,
 }
 
 impl Hints {
-    /// For people, by Nova's names.
+    /// Human-readable lines, with Nova's names.
     pub fn lines(&self) -> Vec<String> {
         let named = |name: &str, ids: &[ServerId]| {
             let ids: Vec<String> =
-                ids.iter().map(|id| if *id == UNSEEN { "unknown".into() } else { id.to_string() }).collect();
+                ids.iter().map(|id| if *id == INVISIBLE { "unknown".into() } else { id.to_string() }).collect();
             (!ids.is_empty()).then(|| format!("{name} {}", ids.join(" ")))
         };
         let near = self.near.map(|range| format!("build_near_host_ip {range}"));
@@ -50,7 +49,7 @@ impl Hints {
     pub(crate) fn from_stored(stored: Option<stored::Hints>) -> Result<Hints, String> {
         let stored::Hints { apart_from, beside, near } = stored.unwrap_or_default();
         let ids = |ids: &[_]| ids.iter().map(|id| uuid(id).map(ServerId::from_uuid)).collect::<Result<_, _>>();
-        let near = given(near).map(|range| parsed(&range)).transpose()?;
+        let near = non_empty(near).map(|range| parsed(&range)).transpose()?;
         Ok(Hints { apart_from: ids(&apart_from)?, beside: ids(&beside)?, near })
     }
 }

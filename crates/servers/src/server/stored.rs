@@ -6,8 +6,8 @@ use proto::compute::state::v1 as stored;
 use store::{About, Record, WrittenBy};
 use world::Wall;
 
-use super::{Access, Card, Content, Fault, Hints, Server, ServerId, Stall, Task, VmState};
-use crate::fields::{bytes, given, parsed, uuid};
+use super::{Access, Content, Fault, Hints, Nic, Server, ServerId, Stall, Task, VmState};
+use crate::fields::{bytes, non_empty, parsed, uuid};
 use crate::flavor::Flavor;
 
 impl Record for Server {
@@ -46,13 +46,13 @@ impl Record for Server {
             content: Some(stored::Content { image: String::new(), ..self.content.to_stored() }),
             rescue: self.rescue.as_ref().map(Content::to_stored),
             is_off: self.is_off,
-            shelf: self.shelf.map(|image| bytes(image.as_uuid())).unwrap_or_default(),
+            shelved_image: self.shelved_image.map(|image| bytes(image.as_uuid())).unwrap_or_default(),
             key_name,
             public_key,
             metadata: self.metadata.clone(),
             security_groups: self.security_groups.iter().map(|(_, name)| name.clone()).collect(),
             security_group_ids: self.security_groups.iter().map(|(id, _)| id.clone()).collect(),
-            cards: self.cards.iter().map(card_to_stored).collect(),
+            nics: self.nics.iter().map(nic_to_stored).collect(),
             node: self.node.clone().unwrap_or_default(),
             run: self.run,
             stalled: self
@@ -64,7 +64,7 @@ impl Record for Server {
             config_drive: self.config_drive,
             host_name: self.host_name.clone(),
             zone: self.zone.clone().unwrap_or_default(),
-            wanted_host: self.wanted_host.clone().unwrap_or_default(),
+            requested_host: self.requested_host.clone().unwrap_or_default(),
             hints: self.hints.to_stored(),
             disk_tag: self.disk_tag.clone().unwrap_or_default(),
             group: self.group.clone().unwrap_or_default(),
@@ -79,7 +79,7 @@ impl Record for Server {
             terminated_us: self.terminated.map_or(0, Wall::as_micros),
             launch_index: self.launch_index,
             reservation: self.reservation.clone(),
-            held_before: self.held_before.clone().unwrap_or_default(),
+            capacity_reservation: self.capacity_reservation.clone().unwrap_or_default(),
             password: self.password.clone(),
             tags: self.tags.clone(),
             locked: self.locked.is_some(),
@@ -110,7 +110,7 @@ impl Record for Server {
             "" => None,
             word => Some(Task::named(word).ok_or_else(|| format!("no such task: {word}"))?),
         };
-        let shelf = (!stored.shelf.is_empty()).then(|| uuid(&stored.shelf)).transpose()?;
+        let shelved_image = (!stored.shelved_image.is_empty()).then(|| uuid(&stored.shelved_image)).transpose()?;
         let fault = stored.fault.map(|fault| Fault {
             code: u16::try_from(fault.code).unwrap_or(500),
             message: fault.message,
@@ -129,23 +129,23 @@ impl Record for Server {
             content: Content { image: stored.image_id, ..Content::from_stored(stored.content.unwrap_or_default()) },
             rescue: stored.rescue.map(Content::from_stored),
             is_off: stored.is_off,
-            shelf: shelf.map(images::ImageId::from_uuid),
-            key: given(stored.key_name).map(|name| (name, stored.public_key)),
+            shelved_image: shelved_image.map(images::ImageId::from_uuid),
+            key: non_empty(stored.key_name).map(|name| (name, stored.public_key)),
             metadata: stored.metadata,
             security_groups: groups.collect(),
-            cards: stored.cards.into_iter().map(card_from_stored).collect::<Result<_, _>>()?,
-            node: given(stored.node),
+            nics: stored.nics.into_iter().map(nic_from_stored).collect::<Result<_, _>>()?,
+            node: non_empty(stored.node),
             run: stored.run,
             stalled: stored.stalled.map(|stalled| Stall { run: stalled.run, reason: stalled.reason }),
             has_user_data: stored.has_user_data,
             has_files: stored.has_files,
             config_drive: stored.config_drive,
             host_name: stored.host_name,
-            zone: given(stored.zone),
-            wanted_host: given(stored.wanted_host),
+            zone: non_empty(stored.zone),
+            requested_host: non_empty(stored.requested_host),
             hints: Hints::from_stored(stored.hints)?,
-            disk_tag: given(stored.disk_tag),
-            group: given(stored.group),
+            disk_tag: non_empty(stored.disk_tag),
+            group: non_empty(stored.group),
             fault,
             created: Wall::from_micros(stored.created_us),
             updated: Wall::from_micros(stored.updated_us),
@@ -153,14 +153,14 @@ impl Record for Server {
             terminated: (stored.terminated_us > 0).then(|| Wall::from_micros(stored.terminated_us)),
             launch_index: stored.launch_index,
             reservation: stored.reservation,
-            held_before: Some(stored.held_before).filter(|id| !id.is_empty()),
+            capacity_reservation: Some(stored.capacity_reservation).filter(|id| !id.is_empty()),
             password: stored.password,
             tags: stored.tags,
             locked: stored.locked.then_some(stored.locked_reason),
             locked_by_admin: stored.locked_by_admin,
             access: Access {
-                v4: given(stored.access_ipv4).map(|text| parsed(&text)).transpose()?,
-                v6: given(stored.access_ipv6).map(|text| parsed(&text)).transpose()?,
+                v4: non_empty(stored.access_ipv4).map(|text| parsed(&text)).transpose()?,
+                v6: non_empty(stored.access_ipv6).map(|text| parsed(&text)).transpose()?,
             },
             auto_disk_config: stored.auto_disk_config,
             counted_in_group: stored.counted_in_group,
@@ -168,14 +168,18 @@ impl Record for Server {
         })
     }
 
-    /// The first release forgets files, tags of devices and hints, and that only an administrator may unlock the server. Hints
-    /// have done their work once it has a host. Releases before servers could change do not know the states and tasks of that, and
-    /// would forget that a disk stands alone.
+    /// The first release would drop files, device tags, hints and the administrator's lock. Hints are not needed once
+    /// the server has a host. Releases without migrations and rebuilds do not know their states and tasks, and would
+    /// drop `is_flat`.
     fn version(&self) -> u8 {
-        if self.is_changing() || !self.state.is_plain() || self.content.is_flat || self.shelf.is_some() {
+        if self.is_changing()
+            || !self.state.is_in_first_releases()
+            || self.content.is_flat
+            || self.shelved_image.is_some()
+        {
             return 3;
         }
-        let has_tags = self.disk_tag.is_some() || self.cards.iter().any(|card| card.tag.is_some());
+        let has_tags = self.disk_tag.is_some() || self.nics.iter().any(|nic| nic.tag.is_some());
         let needs_hints = self.node.is_none() && self.hints != Hints::default();
         if has_tags || needs_hints || self.has_files || self.locked_by_admin { 2 } else { 1 }
     }
@@ -238,24 +242,24 @@ fn format_from_stored(content: &stored::Content) -> DiskFormat {
     }
 }
 
-fn card_to_stored(card: &Card) -> stored::Card {
-    let tag = card.tag.clone().unwrap_or_default();
-    match &card.port {
+fn nic_to_stored(nic: &Nic) -> stored::Nic {
+    let tag = nic.tag.clone().unwrap_or_default();
+    match &nic.port {
         PortRequest::Network { network, fixed_ip } => {
             let fixed_ip = fixed_ip.map(|address| address.to_string()).unwrap_or_default();
-            stored::Card { network: bytes(network.as_uuid()), fixed_ip, tag, ..stored::Card::default() }
+            stored::Nic { network: bytes(network.as_uuid()), fixed_ip, tag, ..stored::Nic::default() }
         }
-        PortRequest::Port(port) => stored::Card { port: bytes(port.as_uuid()), tag, ..stored::Card::default() },
+        PortRequest::Port(port) => stored::Nic { port: bytes(port.as_uuid()), tag, ..stored::Nic::default() },
     }
 }
 
-fn card_from_stored(stored: stored::Card) -> Result<Card, String> {
-    let tag = given(stored.tag);
+fn nic_from_stored(stored: stored::Nic) -> Result<Nic, String> {
+    let tag = non_empty(stored.tag);
     if stored.network.is_empty() {
-        return Ok(Card { port: PortRequest::Port(PortId::from_uuid(uuid(&stored.port)?)), tag });
+        return Ok(Nic { port: PortRequest::Port(PortId::from_uuid(uuid(&stored.port)?)), tag });
     }
-    let fixed_ip = given(stored.fixed_ip).map(|text| parsed(&text)).transpose()?;
-    Ok(Card { port: PortRequest::Network { network: NetworkId::from_uuid(uuid(&stored.network)?), fixed_ip }, tag })
+    let fixed_ip = non_empty(stored.fixed_ip).map(|text| parsed(&text)).transpose()?;
+    Ok(Nic { port: PortRequest::Network { network: NetworkId::from_uuid(uuid(&stored.network)?), fixed_ip }, tag })
 }
 
 #[cfg(test)]
@@ -269,12 +273,12 @@ mod tests {
         server.set_state(stored::VmState::Building);
         let plain = Server::from_stored(server).unwrap();
         let hints = Hints { apart_from: vec![plain.id], ..Hints::default() };
-        let card = Card { port: PortRequest::Port(PortId::from_uuid(*plain.id.as_uuid())), tag: Some("nic".into()) };
+        let nic = Nic { port: PortRequest::Port(PortId::from_uuid(*plain.id.as_uuid())), tag: Some("nic".into()) };
         for (server, version) in [
             (Server { locked: Some("why".into()), ..plain.clone() }, 1),
             (Server { hints: hints.clone(), node: Some("n1".into()), ..plain.clone() }, 1),
             (Server { hints, ..plain.clone() }, 2),
-            (Server { cards: vec![card], ..plain.clone() }, 2),
+            (Server { nics: vec![nic], ..plain.clone() }, 2),
             (Server { disk_tag: Some("disk".into()), ..plain.clone() }, 2),
             (Server { has_files: true, ..plain.clone() }, 2),
             (Server { locked: Some("why".into()), locked_by_admin: true, ..plain }, 2),

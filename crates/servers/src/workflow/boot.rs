@@ -1,16 +1,16 @@
-//! Boots a server. The order is the contract: claim all, then build, then hand over.
+//! Boots a server. The step order is the contract: claim everything, then build, then activate.
 //!
-//! `Claim` (store): capacity on one node, addresses, ports: one manifest, or several if the server has many cards: first the
-//! capacity, then its ports in the order of its cards. `Build` (call): everything on that node.
-//! `HandOver` (store): ACTIVE, control passes to the user. A node that refuses, or to which nothing could be sent, is
-//! left and the next one tried; after an unknown outcome nothing moves on until the node has answered.
+//! `Claim` (store): capacity on one node, addresses and ports, in one manifest. A server with many NICs needs several:
+//! first the capacity, then its ports in NIC order. `Build` (call): everything on that node. `Activate` (store):
+//! ACTIVE, control passes to the user. If a node rejects the command, or it could not be sent, the next node is tried;
+//! after an unknown outcome the boot waits until the node has answered.
 //!
-//! A boot that comes back from a backup takes over what its node has, and begins nothing: after the backup it may have gone
-//! on, to that node or to another, and a server must not be built on two. So it claims nothing anew, and orders nothing from
-//! a node that has no guest of it; the server is shown in error, and its owner deletes it.
+//! A boot restored from a backup adopts the guest on its node, but starts nothing: it may have continued after the
+//! backup, on that node or another, and a server must not be built on two. So it makes no new claim, and sends no
+//! command to a node without the guest; the server goes into error, and its owner deletes it.
 //!
-//! Undo is derived: `Build` by the order that removes the guest, whatever of it is there; `Claim` by returning whatever
-//! the claims of this server name.
+//! Undo needs no log: `Build` is undone by the command that destroys the guest, however much of it exists; `Claim` by
+//! releasing everything that the server's claims name.
 
 pub(super) mod bind;
 pub(super) mod disks;
@@ -18,61 +18,66 @@ pub(super) mod disks;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coordinator::record::Work;
-use coordinator::{Advance, Conclusion, Effect, Outcome, ROOM, Step, StepCx, StepError, StepTime, Workflow};
+use coordinator::record::Operation;
+use coordinator::{Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime, Workflow};
 use placement::{Claim as CapacityClaim, ClaimError, Holder, Node};
 use planted::Bug;
-use proto::agent::v1::{Build as BuildOrder, perform_request::Act};
-use proto::compute::state::v1::ServerWorkState;
+use proto::agent::v1::{Build as BuildOrder, perform_request::Action};
+use proto::compute::state::v1::ServerOperationState;
 use proto::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
 use proto::scheduler::v1::{SelectRequest, SelectResponse};
 use store::{Reader, Record, Txn};
 
 use super::Context;
-use super::common::{self, OrderOutcome};
-use super::volume::place::{Keys, Misplaced};
+use super::common::{self, CommandOutcome};
+use super::volume::allocation::{AllocationError, KeySource};
 use crate::accept::charge::{refund, refund_ports};
-use crate::deleted::remember;
+use crate::deleted::record_deletion;
 use crate::guest;
-use crate::operation::{BOOT, BOOT_BOUND, BOOT_IN_PARTS, BOOT_WITH_VOLUMES, VERSION};
+use crate::operation::{BOOT, BOOT_IN_PARTS, BOOT_WITH_HINTS, BOOT_WITH_VOLUMES, VERSION};
 use crate::server::{Fault, Server, ServerId, Task, VmState};
 
-/// Nodes that one decision proposes: a lost race costs no second decision.
+/// Candidates per scheduler call, so that a lost race needs no second call.
 pub(super) const CANDIDATES: u32 = 4;
-/// Nodes that are proposed and cannot do what is asked for, before a boot is given up: some filter is switched off then.
-pub(super) const UNABLE_MAX: usize = 64;
+/// Maximum number of proposed but unsuitable nodes before a boot fails. They occur when a scheduler filter is disabled.
+pub(super) const UNSUITABLE_MAX: usize = 64;
 /// How long a server waits in a cell that has no host at all.
-const HOSTS_COME_WITHIN: Duration = Duration::from_secs(30);
-/// Nodes that are tried before a boot is given up.
+const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of nodes tried before a boot fails.
 pub(super) const NODES_TRIED_MAX: usize = 3;
 
 /// The workflow in each of its versions.
 pub(super) fn workflows(context: &Context) -> [Workflow; 4] {
-    let versions = [(VERSION, usize::MAX), (BOOT_IN_PARTS, ROOM), (BOOT_BOUND, ROOM), (BOOT_WITH_VOLUMES, ROOM)];
-    versions.map(|(version, room)| {
-        let claim = Claim { context: context.clone(), room };
-        Workflow::new::<ServerWorkState>(
+    let versions = [
+        (VERSION, usize::MAX),
+        (BOOT_IN_PARTS, STEP_OPS_MAX),
+        (BOOT_WITH_HINTS, STEP_OPS_MAX),
+        (BOOT_WITH_VOLUMES, STEP_OPS_MAX),
+    ];
+    versions.map(|(version, ops_max)| {
+        let claim = Claim { context: context.clone(), ops_max };
+        Workflow::new::<ServerOperationState>(
             BOOT,
             version,
             3,
-            vec![Box::new(claim), Box::new(Build(context.clone())), Box::new(HandOver)],
+            vec![Box::new(claim), Box::new(Build(context.clone())), Box::new(Activate)],
             BootConclusion,
         )
     })
 }
 
-/// Why a boot that came back from a backup goes no further.
-const RESTORED: &str = "the cell was restored from a backup that was made while this server was being built: delete it, and \
-                        create it again";
+/// Why a boot that was restored from a backup fails.
+const RESTORED: &str = "the cell was restored from a backup that was taken while this server was being built: delete it, and create \
+ it again";
 
 struct Claim {
     context: Context,
-    /// Operations of one transaction; what a server needs beyond that is claimed by further ones.
-    room: usize,
+    /// Maximum operations per transaction; the rest is claimed in further transactions.
+    ops_max: usize,
 }
 
 #[async_trait]
-impl Step<ServerWorkState> for Claim {
+impl Step<ServerOperationState> for Claim {
     fn name(&self) -> &'static str {
         "claim manifest"
     }
@@ -81,9 +86,9 @@ impl Step<ServerWorkState> for Claim {
         Effect::Store
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let Some((server, _)) = common::server(cx).await? else {
-            return Err(StepError::refused("the server is gone"));
+            return Err(StepError::refused("the server no longer exists"));
         };
         if cx.restored {
             return Err(StepError::refused(RESTORED));
@@ -91,70 +96,72 @@ impl Step<ServerWorkState> for Claim {
         if state.excluded.len() >= NODES_TRIED_MAX {
             return Err(StepError::refused(&state.last_error));
         }
-        if let Some(other) = cx.view.read(|reader| server.hints.awaited(reader)).await?? {
+        if let Some(other) = cx.view.read(|reader| server.hints.pending_server(reader)).await?? {
             let reason = format!("the server {other}, which its scheduler hints name, has no host yet");
             return Err(StepError::Retry { reason, unknown: false });
         }
-        if let Some(advance) = self.held(cx, &server, state).await? {
+        if let Some(advance) = self.continue_claim(cx, &server, state).await? {
             return Ok(advance);
         }
-        // Hosts that cannot do what is asked for, whatever chose them: it would choose them again.
-        let mut unable = Vec::new();
+        // Unsuitable hosts, which the scheduler would otherwise propose again.
+        let mut unsuitable = Vec::new();
         loop {
-            let decision = self.select(cx, &server, state, &unable).await?;
-            let (mut short, unable_before) = (None, unable.len());
+            let decision = self.select(cx, &server, state, &unsuitable).await?;
+            let (mut short, unsuitable_before) = (None, unsuitable.len());
             for host in &decision.hosts {
                 let planned = cx.view.read(|reader| self.manifest(cx, reader, &server, host)).await?;
                 match planned {
-                    Ok(manifest) => return Ok(manifest.taken(cx, state)),
-                    Err(Shortage::Capacity(error)) => short = Some(error.to_string()),
-                    Err(Shortage::Group) => short = Some("another member of its server group came first".to_owned()),
-                    Err(Shortage::Ability(reason)) => {
-                        unable.push(host.clone());
+                    Ok(manifest) => return Ok(manifest.apply(cx, state)),
+                    Err(PlacementError::Capacity(error)) => short = Some(error.to_string()),
+                    Err(PlacementError::Group) => {
+                        short = Some("another member of its server group was placed first".to_owned())
+                    }
+                    Err(PlacementError::Unsuitable(reason)) => {
+                        unsuitable.push(host.clone());
                         state.last_error = reason;
                     }
-                    Err(Shortage::Final(error)) => return Err(error),
+                    Err(PlacementError::Final(error)) => return Err(error),
                 }
             }
             if let Some(reason) = short {
-                // Decided on a view that others overtook: decide again.
+                // The scheduler's view was stale: schedule again.
                 return Err(StepError::Retry { reason, unknown: false });
             }
-            if (unable_before + 1..UNABLE_MAX).contains(&unable.len()) {
+            if (unsuitable_before + 1..UNSUITABLE_MAX).contains(&unsuitable.len()) {
                 continue;
             }
             let reason = no_valid_host(&decision, &state.last_error);
-            if decision.refusals.is_empty() && is_young(cx).await? {
-                // The first hosts of a new cell may be on their way.
+            if decision.refusals.is_empty() && is_recent(cx).await? {
+                // The first hosts of a new cell may be about to register.
                 return Err(StepError::Retry { reason, unknown: false });
             }
             if decision.doubted > 0 {
-                // Whoever doubts may be cut off itself; the work has time.
+                // A scheduler that suspects hosts are down may be partitioned itself; the operation can wait.
                 return Err(StepError::Retry { reason, unknown: false });
             }
             return Err(StepError::refused(reason));
         }
     }
 
-    async fn undo(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = common::subject(cx)?;
         let released = cx.view.read(|reader| release(reader, id)).await??;
         if !state.node.is_empty() {
             state.excluded.push(std::mem::take(&mut state.node));
         }
-        (state.last_error, state.lent) = (cx.failure.clone().unwrap_or_default(), 0);
+        (state.last_error, state.exported) = (cx.failure.clone().unwrap_or_default(), 0);
         Ok(released)
     }
 }
 
 impl Claim {
-    /// What comes next for a server whose capacity was taken with its acceptance, or by an earlier part of its manifest;
-    /// `None`: it has none yet.
-    async fn held(
+    /// The next step for a server whose capacity was claimed on acceptance, or by an earlier part of its manifest;
+    /// `None` if it has no claim yet.
+    async fn continue_claim(
         &self,
         cx: &StepCx,
         server: &Server,
-        state: &mut ServerWorkState,
+        state: &mut ServerOperationState,
     ) -> Result<Option<Advance>, StepError> {
         let planned = cx.view.read(|reader| {
             let Some((claim, _)) = reader.get::<CapacityClaim>(&server.id.consumer())? else { return Ok(None) };
@@ -163,14 +170,14 @@ impl Claim {
         });
         match planned.await?? {
             None => Ok(None),
-            Some(Ok(manifest)) => Ok(Some(manifest.taken(cx, state))),
-            // It is placed as any other: what it had goes back first.
-            Some(Err(Shortage::Capacity(_) | Shortage::Group | Shortage::Ability(_))) => {
+            Some(Ok(manifest)) => Ok(Some(manifest.apply(cx, state))),
+            // Release the existing claim, then schedule it like any other server.
+            Some(Err(PlacementError::Capacity(_) | PlacementError::Group | PlacementError::Unsuitable(_))) => {
                 let (Advance::Done(txn) | Advance::Again(txn)) =
                     cx.view.read(|reader| release(reader, server.id)).await??;
                 Ok(Some(Advance::Again(txn)))
             }
-            Some(Err(Shortage::Final(error))) => Err(error),
+            Some(Err(PlacementError::Final(error))) => Err(error),
         }
     }
 
@@ -178,13 +185,14 @@ impl Claim {
         &self,
         cx: &StepCx,
         server: &Server,
-        state: &ServerWorkState,
-        unable: &[String],
+        state: &ServerOperationState,
+        unsuitable: &[String],
     ) -> Result<SelectResponse, StepError> {
-        let asked =
-            cx.view.read(|reader| Ok::<_, StepError>((server.request(reader), disks::near(reader, server.id)?)));
-        let (request, near) = asked.await??;
-        let excluded = [&state.excluded, unable].concat();
+        let inputs = cx
+            .view
+            .read(|reader| Ok::<_, StepError>((server.request(reader), disks::preferred_host(reader, server.id)?)));
+        let (request, near) = inputs.await??;
+        let excluded = [&state.excluded, unsuitable].concat();
         let request = SelectRequest { excluded, limit: CANDIDATES, ..request };
         let near = near.filter(|near| request.host.is_empty() && !request.excluded.contains(near));
         let near = near.map(|host| SelectRequest { host, ..request.clone() });
@@ -199,80 +207,91 @@ impl Claim {
     }
 }
 
-pub(super) enum Shortage {
-    /// This node has no room any more.
+pub(super) enum PlacementError {
+    /// This node no longer has the capacity.
     Capacity(ClaimError),
-    /// The server's group does not allow this node any more.
+    /// The server's group no longer allows this node.
     Group,
-    /// This node cannot do any more what the server asks of it.
-    Ability(String),
-    /// No node will do.
+    /// This node no longer meets the server's requirements.
+    Unsuitable(String),
+    /// The error does not depend on the node.
     Final(StepError),
 }
 
-/// What a server needs on a node, or the next part of it.
+/// The claims of a server on a node, or the next part of them.
 struct Manifest {
     txn: Txn,
     /// The node's name.
     node: String,
-    picked: networks::Picked,
-    /// Nothing is lacking after it.
-    whole: bool,
+    picked: networks::RequestPicks,
+    /// Whether this is the last part.
+    is_complete: bool,
 }
 
 impl Manifest {
-    fn taken(self, cx: &StepCx, state: &mut ServerWorkState) -> Advance {
+    fn apply(self, cx: &StepCx, state: &mut ServerOperationState) -> Advance {
         cx.hold(self.picked);
         state.node = self.node;
-        if self.whole { Advance::Done(self.txn) } else { Advance::Again(self.txn) }
+        if self.is_complete { Advance::Done(self.txn) } else { Advance::Again(self.txn) }
     }
 }
 
 impl Claim {
-    /// Everything that the server lacks on `host`, as far as one transaction has room for it.
-    fn manifest(&self, cx: &StepCx, reader: &Reader<'_>, server: &Server, host: &str) -> Result<Manifest, Shortage> {
-        let fatal = |error: &dyn std::fmt::Display| Shortage::Final(StepError::refused(error));
+    /// The server's remaining claims on `host`, as many as fit in one transaction.
+    fn manifest(
+        &self,
+        cx: &StepCx,
+        reader: &Reader<'_>,
+        server: &Server,
+        host: &str,
+    ) -> Result<Manifest, PlacementError> {
+        let fatal = |error: &dyn std::fmt::Display| PlacementError::Final(StepError::refused(error));
         let found = reader.get::<Node>(&host).map_err(|error| fatal(&error))?;
         let (node, _) = found.ok_or_else(|| {
-            Shortage::Final(StepError::Retry { reason: format!("the node {host} is gone"), unknown: false })
+            PlacementError::Final(StepError::Retry {
+                reason: format!("the node {host} no longer exists"),
+                unknown: false,
+            })
         })?;
         let mut txn = Txn::new();
         let short = |error| match error {
-            error @ (ClaimError::NoRoom { .. } | ClaimError::NoProvider(_)) => Shortage::Capacity(error),
+            error @ (ClaimError::NoCapacity { .. } | ClaimError::NoProvider(_)) => PlacementError::Capacity(error),
             ClaimError::Damaged(error) => fatal(&error),
         };
-        let mut room = placement::claim::Manifest::new(reader);
+        let mut capacity = placement::claim::Manifest::new(reader);
         match reader.get::<CapacityClaim>(&server.id.consumer()).map_err(|error| fatal(&error))? {
-            // It was taken with the server's acceptance, or by an earlier part.
+            // It was claimed when the server was accepted, or by an earlier part.
             Some((claim, revision)) => drop(txn.unchanged(claim.key(), revision)),
             None => {
                 let takes = placement::claim::divide(reader, node.provider, &server.resources()).map_err(short)?;
                 let (project, user) = (server.project.to_string(), server.user.to_string());
-                let claim = CapacityClaim::of_work(server.id.consumer(), common::taker(cx), takes, project, user);
-                room.take(&claim).map_err(short)?;
+                let claim = CapacityClaim::of_operation(server.id.consumer(), common::taker(cx), takes, project, user);
+                capacity.take(&claim).map_err(short)?;
             }
         }
-        let keys = Keys { world: cx.cx.world(), vault: &self.context.vault };
-        // Volumes are a part of their own: what follows may take all the room that a transaction has.
+        let keys = KeySource { world: cx.cx.world(), vault: &self.context.vault };
+        // Volumes get their own part: the ports may fill a whole transaction.
         let placed =
-            disks::place((&keys, reader), server.id, &node, &mut room, &mut txn).map_err(|error| match error {
-                Misplaced::Short(error) => short(error),
-                Misplaced::Unreached(why) => Shortage::Ability(why),
-            })?;
-        txn.merge(room.finish());
+            disks::allocate((&keys, reader), server.id, &node, &mut capacity, &mut txn).map_err(
+                |error| match error {
+                    AllocationError::NoCapacity(error) => short(error),
+                    AllocationError::Unsuitable(why) => PlacementError::Unsuitable(why),
+                },
+            )?;
+        txn.merge(capacity.finish());
         if placed {
-            return Ok(Manifest { txn, node: node.name, picked: self.context.picks.begin(), whole: false });
+            return Ok(Manifest { txn, node: node.name, picked: self.context.picks.begin(), is_complete: false });
         }
-        let there = networks::ports_of(reader, server.id.guest()).map_err(|error| fatal(&error))?.len();
-        if there == 0 {
-            // The first part binds: from then on the server counts among what its group and its node have.
+        let existing_ports = networks::ports_of(reader, server.id.guest()).map_err(|error| fatal(&error))?.len();
+        if existing_ports == 0 {
+            // The first part checks the constraints: from then on the server counts for its group and its node.
             bind::bind(reader, server, &node, &mut txn)?;
         }
-        // What the caller may use was checked when the request was accepted.
-        let who = networks::Who { project: server.project.clone(), admin: true };
-        let mut plan = networks::Plan::new(reader, cx.cx.world(), &self.context.picks, &who);
+        // The caller's permissions were checked when the request was accepted.
+        let requester = networks::Requester { project: server.project.clone(), admin: true };
+        let mut plan = networks::Plan::new(reader, cx.cx.world(), &self.context.picks, &requester);
         plan.merge(txn);
-        let requests: Vec<networks::PortRequest> = server.cards.iter().map(|card| card.port).collect();
+        let requests: Vec<networks::PortRequest> = server.nics.iter().map(|nic| nic.port).collect();
         let groups: Vec<networks::GroupId> =
             server.security_groups.iter().filter_map(|(id, _)| id.parse().ok()).collect();
         let needs = networks::ServerNeeds {
@@ -283,50 +302,50 @@ impl Claim {
             node: Some(&node.name),
             zone: &node.zone,
         };
-        let ports = networks::server_ports(&mut plan, &needs, self.room).map_err(|error| fatal(&error))?;
-        let whole = there + ports.len() == server.cards.len();
+        let ports = networks::server_ports(&mut plan, &needs, self.ops_max).map_err(|error| fatal(&error))?;
+        let is_complete = existing_ports + ports.len() == server.nics.len();
         let (txn, picked) = plan.finish();
-        Ok(Manifest { txn, node: node.name, picked, whole })
+        Ok(Manifest { txn, node: node.name, picked, is_complete })
     }
 }
 
-/// Asks a scheduler.
+/// Calls a scheduler.
 pub(super) async fn select(
     context: &Context,
     cx: &StepCx,
     request: SelectRequest,
 ) -> Result<SelectResponse, StepError> {
     let mut client = SchedulerServiceClient::new(cx.peers.channel(&context.scheduler, &cx.cx));
-    // Choosing changes nothing, so whatever went wrong may be tried again.
+    // Scheduling is read-only, so every error can be retried.
     let retry = |error: rpc::Error| StepError::Retry { reason: error.to_string(), unknown: false };
     Ok(client.select(request).await.map_err(rpc::Error::from).map_err(retry)?.into_inner())
 }
 
-/// Returns what the server holds: its ports first, since they are accounted for by its claim.
+/// Releases the server's resources, ports first, because its claim accounts for them.
 fn release(reader: &Reader<'_>, id: ServerId) -> Result<Advance, StepError> {
-    if let Some(volumes) = disks::displace(reader, id)? {
+    if let Some(volumes) = disks::deallocate(reader, id)? {
         return Ok(Advance::Again(volumes));
     }
     let mut txn = Txn::new();
     placement::claim::release(reader, id.consumer(), &mut txn)?;
-    let ports = networks::release_ports(reader, id.guest(), ROOM).map_err(StepError::fatal)?;
+    let ports = networks::release_ports(reader, id.guest(), STEP_OPS_MAX).map_err(StepError::fatal)?;
     if planted::is(Bug::UndoKeepsThePorts) {
         return Ok(Advance::Done(txn));
     }
     let part = ports.txn.operations();
-    if ports.left > 0 || (part > 0 && txn.operations() + part > ROOM) {
+    if ports.left > 0 || (part > 0 && txn.operations() + part > STEP_OPS_MAX) {
         return Ok(Advance::Again(ports.txn));
     }
     txn.merge(ports.txn);
     Ok(Advance::Done(txn))
 }
 
-/// Whether the work was accepted a moment ago.
-async fn is_young(cx: &StepCx) -> Result<bool, StepError> {
-    let work = cx.view.read(|reader| reader.get::<Work>(&cx.work)).await??;
+/// Whether the operation was accepted only recently.
+async fn is_recent(cx: &StepCx) -> Result<bool, StepError> {
+    let operation = cx.view.read(|reader| reader.get::<Operation>(&cx.operation)).await??;
     let now = cx.cx.world().wall().as_micros();
-    let until = |work: Work| Duration::from_micros(work.accepted.as_micros()) + HOSTS_COME_WITHIN;
-    Ok(work.is_some_and(|(work, _)| Duration::from_micros(now) < until(work)))
+    let until = |operation: Operation| Duration::from_micros(operation.accepted.as_micros()) + FIRST_HOST_TIMEOUT;
+    Ok(operation.is_some_and(|(operation, _)| Duration::from_micros(now) < until(operation)))
 }
 
 pub(super) fn no_valid_host(decision: &SelectResponse, last_error: &str) -> String {
@@ -345,7 +364,7 @@ pub(super) fn no_valid_host(decision: &SelectResponse, last_error: &str) -> Stri
 struct Build(Context);
 
 #[async_trait]
-impl Step<ServerWorkState> for Build {
+impl Step<ServerOperationState> for Build {
     fn name(&self) -> &'static str {
         "build on node"
     }
@@ -354,60 +373,60 @@ impl Step<ServerWorkState> for Build {
         Effect::Call
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let id = common::subject(cx)?;
         if cx.restored && !common::has_guest(&self.0, cx, &state.node).await? {
             return Err(StepError::refused(RESTORED));
         }
-        if disks::lend_ahead(&self.0, cx, id, &mut state.lent).await? {
+        if disks::export_next(&self.0, cx, id, &mut state.exported).await? {
             return Ok(Advance::Again(Txn::new()));
         }
-        let password = common::asked(cx)?.admin_password;
+        let password = common::input(cx)?.admin_password;
         let built = cx.view.read(|reader| guest::build(reader, id, &password)).await?;
-        let mut order: BuildOrder = built.map_err(StepError::fatal)?;
-        disks::borrow(&self.0, cx, (id, &state.node), &mut order).await?;
-        let ordered = match common::order(&self.0, cx, &state.node, Act::Build(order)).await {
+        let mut command: BuildOrder = built.map_err(StepError::fatal)?;
+        disks::add_exports(&self.0, cx, (id, &state.node), &mut command).await?;
+        let outcome = match common::send_command(&self.0, cx, &state.node, Action::Build(command)).await {
             Err(StepError::Retry { reason, unknown: true }) if planted::is(Bug::TriesAnotherNode) => {
-                OrderOutcome::Refused(reason)
+                CommandOutcome::Refused(reason)
             }
-            ordered => ordered?,
+            outcome => outcome?,
         };
-        match ordered {
-            OrderOutcome::Done(response) => {
-                common::note(state, &response);
+        match outcome {
+            CommandOutcome::Done(response) => {
+                common::record_response(state, &response);
                 Ok(Advance::Done(Txn::new()))
             }
-            OrderOutcome::Refused(reason) => Err(StepError::Failed { reason, clean: true, resume: Some(0) }),
-            OrderOutcome::Away(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
-            OrderOutcome::Away(reason) => Err(StepError::Failed { reason, clean: true, resume: Some(0) }),
+            CommandOutcome::Refused(reason) => Err(StepError::Failed { reason, clean: true, resume: Some(0) }),
+            CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
+            CommandOutcome::Unreachable(reason) => Err(StepError::Failed { reason, clean: true, resume: Some(0) }),
         }
     }
 
-    async fn undo(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        let destroy = Act::Destroy(common::destroy(cx).await?);
-        common::order(&self.0, cx, &state.node, destroy).await?.insisted()?;
+    async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let destroy = Action::Destroy(common::destroy(cx).await?);
+        common::send_command(&self.0, cx, &state.node, destroy).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
 }
 
-struct HandOver;
+struct Activate;
 
 #[async_trait]
-impl Step<ServerWorkState> for HandOver {
+impl Step<ServerOperationState> for Activate {
     fn name(&self) -> &'static str {
-        "hand over"
+        "activate server"
     }
 
     fn effect(&self) -> Effect {
         Effect::Store
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let Some((mut server, revision)) = common::server(cx).await? else {
-            return Err(StepError::fatal("the server is gone"));
+            return Err(StepError::fatal("the server no longer exists"));
         };
         let now = cx.cx.world().wall();
-        // News of this very run may have come first: a guest that ended at once is not shown as running.
+        // A report about this run may have arrived first: a guest that ended immediately is not shown as running.
         if server.run < state.run || planted::is(Bug::HandsOverTheEnded) {
             server.state = VmState::Active;
             server.run = state.run;
@@ -415,22 +434,22 @@ impl Step<ServerWorkState> for HandOver {
         (server.task, server.node, server.updated) = (None, Some(state.node.clone()), now);
         server.launched = server.launched.or(Some(now));
         let id = server.id;
-        let held = cx.view.read(|reader| {
+        let claimed = cx.view.read(|reader| {
             let mut txn = Txn::new();
-            let claim = placement::claim::hand_over(reader, id.consumer(), Holder::Consumer, &mut txn)?;
-            disks::hand_over(reader, id, &mut txn)?;
+            let claim = placement::claim::set_holder(reader, id.consumer(), Holder::Consumer, &mut txn)?;
+            disks::mark_attached(reader, id, &mut txn)?;
             Ok::<_, StepError>((claim, txn, networks::ports_of(reader, id.guest()).map_err(StepError::fatal)?))
         });
-        let (Some(_), mut txn, ports) = held.await?? else {
-            return Err(StepError::fatal("the server has no claim to be handed over"));
+        let (Some(_), mut txn, ports) = claimed.await?? else {
+            return Err(StepError::fatal("the server has no claim to activate"));
         };
         server.ports = ports.into_iter().map(|(port, _)| port.id).collect();
         txn.replace(server.key(), revision, server.encode());
         Ok(Advance::Done(txn))
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        // It is the last step: its own commit ends the work, so it is never done and then undone.
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        // This is the last step: its commit ends the operation, so it is never undone after completing.
         Ok(Advance::nothing())
     }
 }
@@ -438,19 +457,20 @@ impl Step<ServerWorkState> for HandOver {
 struct BootConclusion;
 
 #[async_trait]
-impl Conclusion<ServerWorkState> for BootConclusion {
-    async fn failing(&self, cx: &StepCx, _state: &mut ServerWorkState, reason: &str) -> Result<Txn, StepError> {
+impl Conclusion<ServerOperationState> for BootConclusion {
+    async fn failing(&self, cx: &StepCx, _state: &mut ServerOperationState, reason: &str) -> Result<Txn, StepError> {
         let mut txn = Txn::new();
         if let Some((mut server, revision)) = common::server(cx).await? {
             let now = cx.cx.world().wall();
             if server.task == Some(Task::Deleting) {
-                // Nobody waits for a node any more: the tenant's server is gone, its claims stay with this work.
+                // The tenant does not wait for the node: the server is deleted, and its claims stay with this
+                // operation.
                 txn.remove(server.key(), revision);
                 refund(&server, &mut txn);
                 refund_ports(&server, &mut txn);
                 let remembered = cx.view.read(|reader| {
                     let mut txn = Txn::new();
-                    remember(reader, &server, now, &mut txn);
+                    record_deletion(reader, &server, now, &mut txn);
                     txn
                 });
                 txn.merge(remembered.await?);
@@ -466,7 +486,7 @@ impl Conclusion<ServerWorkState> for BootConclusion {
     async fn ended(
         &self,
         cx: &StepCx,
-        _state: &ServerWorkState,
+        _state: &ServerOperationState,
         outcome: &Outcome,
         times: &[StepTime],
     ) -> Result<Txn, StepError> {
@@ -474,7 +494,7 @@ impl Conclusion<ServerWorkState> for BootConclusion {
         match outcome {
             Outcome::Succeeded => {}
             Outcome::Failed(_) => {
-                // What was taken with the acceptance is still there if the first step never began.
+                // Resources claimed on acceptance are still claimed if the first step never began.
                 let id = common::subject(cx)?;
                 let freed = cx.view.read(|reader| {
                     let mut txn = Txn::new();

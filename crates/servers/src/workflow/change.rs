@@ -1,32 +1,34 @@
-//! Rebuilds, rescues, suspends or resumes a server, or confirms its resize: one order to its node, one record of what came of it.
+//! Rebuilds, rescues, suspends or resumes a server, or confirms its resize: one command to its node, one record of the
+//! result.
 //!
-//! `Change` (call): the order. `Back` (call): a guest that could not become what it was to be is made what it was. `Note` (store). The
-//! server is in error only where that fails too, as after a rebuild that had begun with the new disk.
+//! `Change` (call): the command. `RollBack` (call): restores the guest's previous configuration if the change failed.
+//! `RecordState` (store). The server goes into error only if the rollback fails too, as after a rebuild that had
+//! already replaced the disk.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
-use proto::agent::v1::{DiskChange, GuestState, Refit, Start, Suspend, perform_request::Act};
-use proto::compute::state::v1::{ServerWork, ServerWorkState};
+use proto::agent::v1::{DiskChange, GuestState, Reconfigure, Start, Suspend, perform_request::Action};
+use proto::compute::state::v1::{ServerOperation, ServerOperationState};
 use store::{Reader, Record, Txn};
 use volumes::{Origin, Volume, qos};
 
 use super::Context;
-use super::common::{self, OrderOutcome};
+use super::common::{self, CommandOutcome};
 use super::power::ActionConclusion;
 use crate::accept::changes::root_volume;
 use crate::guest;
-use crate::migration::{Migration, Stage};
+use crate::migration::{Migration, MigrationStage};
 use crate::operation::{CHANGE, VERSION};
 use crate::server::{Content, Fault, Server, Task, VmState};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<ServerWorkState>>> =
-        vec![Box::new(Change(context.clone())), Box::new(Back(context.clone())), Box::new(Note)];
+    let steps: Vec<Box<dyn Step<ServerOperationState>>> =
+        vec![Box::new(Change(context.clone())), Box::new(RollBack(context.clone())), Box::new(RecordState)];
     Workflow::new(CHANGE, VERSION, 1, steps, ChangeConclusion)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
+enum ChangeKind {
     Rebuild,
     Rescue,
     Unrescue,
@@ -35,44 +37,45 @@ enum What {
     Confirm,
 }
 
-impl What {
-    fn of(asked: &ServerWork) -> Result<What, StepError> {
-        Ok(match asked.action.as_str() {
-            "rebuild" => What::Rebuild,
-            "rescue" => What::Rescue,
-            "unrescue" => What::Unrescue,
-            "suspend" => What::Suspend,
-            "resume" => What::Resume,
-            "confirmResize" => What::Confirm,
+impl ChangeKind {
+    fn of(input: &ServerOperation) -> Result<ChangeKind, StepError> {
+        Ok(match input.action.as_str() {
+            "rebuild" => ChangeKind::Rebuild,
+            "rescue" => ChangeKind::Rescue,
+            "unrescue" => ChangeKind::Unrescue,
+            "suspend" => ChangeKind::Suspend,
+            "resume" => ChangeKind::Resume,
+            "confirmResize" => ChangeKind::Confirm,
             other => return Err(StepError::refused(format!("this release does not know the action {other}"))),
         })
     }
 
-    /// The server once it is done.
-    fn next(self, server: &Server, asked: &ServerWork) -> Server {
-        let content = asked.content.clone().map(Content::from_stored);
+    /// The server's record after the change.
+    fn next(self, server: &Server, input: &ServerOperation) -> Server {
+        let content = input.content.clone().map(Content::from_stored);
         match (self, content) {
-            (What::Rebuild, Some(Content { traits, hardware, .. })) if server.boots_from_volume() => {
+            (ChangeKind::Rebuild, Some(Content { traits, hardware, .. })) if server.boots_from_volume() => {
                 Server { content: Content { traits, hardware, ..server.content.clone() }, ..server.clone() }
             }
-            (What::Rebuild, Some(content)) => Server { content, ..server.clone() },
-            (What::Rescue | What::Unrescue, rescue) => Server { rescue, ..server.clone() },
-            (What::Rebuild | What::Suspend | What::Resume | What::Confirm, _) => server.clone(),
+            (ChangeKind::Rebuild, Some(content)) => Server { content, ..server.clone() },
+            (ChangeKind::Rescue | ChangeKind::Unrescue, rescue) => Server { rescue, ..server.clone() },
+            (ChangeKind::Rebuild | ChangeKind::Suspend | ChangeKind::Resume | ChangeKind::Confirm, _) => server.clone(),
         }
     }
 }
 
-/// The volume that a server boots from as it is after a rebuild, if that gives it another image.
-fn new_root(reader: &Reader<'_>, server: &Server, asked: &ServerWork) -> Result<Option<Volume>, StepError> {
-    let Some(content) = asked.content.clone().map(Content::from_stored) else { return Ok(None) };
+/// The record of a server's boot volume after a rebuild with another image.
+fn new_root(reader: &Reader<'_>, server: &Server, input: &ServerOperation) -> Result<Option<Volume>, StepError> {
+    let Some(content) = input.content.clone().map(Content::from_stored) else { return Ok(None) };
     let Content { image, sha256, format, packed, size_bytes, virtual_bytes, .. } = content;
-    let origin = Origin { image, sha256, format, packed, size_bytes, virtual_bytes, shown: asked.properties.clone() };
+    let origin =
+        Origin { image, sha256, format, packed, size_bytes, virtual_bytes, image_metadata: input.properties.clone() };
     let root = root_volume(reader, server).map_err(StepError::refused)?;
-    Ok(root.map(|root| Volume { image: Some(origin), properties: None, awaits: None, ..root }))
+    Ok(root.map(|root| Volume { image: Some(origin), properties: None, pending_snapshot: None, ..root }))
 }
 
 async fn placed(cx: &StepCx) -> Result<(Server, String), StepError> {
-    let (server, _) = common::server(cx).await?.ok_or_else(|| StepError::refused("the server is gone"))?;
+    let (server, _) = common::server(cx).await?.ok_or_else(|| StepError::refused("the server no longer exists"))?;
     let node = server.node.clone().ok_or_else(|| StepError::refused("the server is on no node"))?;
     Ok((server, node))
 }
@@ -80,141 +83,151 @@ async fn placed(cx: &StepCx) -> Result<(Server, String), StepError> {
 struct Change(Context);
 
 #[async_trait]
-impl Step<ServerWorkState> for Change {
+impl Step<ServerOperationState> for Change {
     fn name(&self) -> &'static str {
-        "change it"
+        "change guest"
     }
 
     fn effect(&self) -> Effect {
         Effect::Call
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        let ((server, node), asked) = (placed(cx).await?, common::asked(cx)?);
-        let what = What::of(&asked)?;
-        let (next, restart) =
-            (what.next(&server, &asked), Refit { starts: true, grace_ms: common::grace_ms(), ..Refit::default() });
-        let order = async |act| common::order_unless_fenced(&self.0, cx, &node, act).await;
-        let refit = async |how| common::refit(&self.0, cx, &node, (&next, &asked.admin_password), how).await;
-        let ordered = match what {
-            // What the node has since is not what was to be lost.
-            What::Rebuild if cx.restored => {
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let ((server, node), input) = (placed(cx).await?, common::input(cx)?);
+        let kind = ChangeKind::of(&input)?;
+        let (next, restart) = (
+            kind.next(&server, &input),
+            Reconfigure { starts: true, grace_ms: common::grace_ms(), ..Reconfigure::default() },
+        );
+        let send = async |action| common::send_unless_fenced(&self.0, cx, &node, action).await;
+        let reconfigure =
+            async |options| common::reconfigure(&self.0, cx, &node, (&next, &input.admin_password), options).await;
+        let outcome = match kind {
+            // The node may have newer data, which the rebuild was not meant to discard.
+            ChangeKind::Rebuild if cx.restored => {
                 return Err(StepError::refused("the cell was restored from a backup meanwhile"));
             }
-            What::Rebuild if asked.content.is_some() => {
+            ChangeKind::Rebuild if input.content.is_some() => {
                 let root = cx.view.read(|reader| {
-                    let Some(root) = new_root(reader, &server, &asked)? else { return Ok(None) };
-                    let by = (true, guest::turn(reader, root.id));
+                    let Some(root) = new_root(reader, &server, &input)? else { return Ok(None) };
+                    let by = (true, guest::attachment_epoch(reader, root.id));
                     let mut disk = guest::disk(&root, qos::limits_of(reader, &root)?, true, by);
-                    disk.encryption.iter_mut().for_each(|how| how.seals = true);
+                    disk.encryption.iter_mut().for_each(|options| options.encrypts_source = true);
                     Ok::<_, StepError>(Some((&disk).into()))
                 });
-                // Its own disk is lost anyway, but not what it has written to volumes.
+                // Its own disk is discarded anyway, but writes to volumes need a graceful shutdown.
                 let has_volumes = !cx.view.read(|reader| common::attached(reader, server.id)).await??.is_empty();
                 let grace_ms = if has_volumes { restart.grace_ms } else { 0 };
-                let disk = DiskChange::Anew.into();
-                refit(Refit { disk, root: root.await??, starts: asked.runs, grace_ms, spec: None }).await?
+                let disk = DiskChange::Rebuild.into();
+                reconfigure(Reconfigure { disk, root: root.await??, starts: input.runs, grace_ms, spec: None }).await?
             }
-            What::Rebuild => refit(Refit { starts: asked.runs, ..restart }).await?,
-            What::Rescue | What::Unrescue => refit(restart).await?.unless_fenced(cx, &node).await?,
-            What::Suspend => order(Act::Suspend(Suspend {})).await?,
-            What::Resume => order(Act::Start(Start {})).await?,
-            What::Confirm => order(Act::Move((&node_spec::Move::Confirm).into())).await?,
+            ChangeKind::Rebuild => reconfigure(Reconfigure { starts: input.runs, ..restart }).await?,
+            ChangeKind::Rescue | ChangeKind::Unrescue => reconfigure(restart).await?.unless_fenced(cx, &node).await?,
+            ChangeKind::Suspend => send(Action::Suspend(Suspend {})).await?,
+            ChangeKind::Resume => send(Action::Start(Start {})).await?,
+            ChangeKind::Confirm => send(Action::Migration((&node_spec::MigrationStep::Confirm).into())).await?,
         };
-        match ordered {
-            OrderOutcome::Refused(reason) if matches!(what, What::Rebuild | What::Rescue | What::Unrescue) => {
+        match outcome {
+            CommandOutcome::Refused(reason)
+                if matches!(kind, ChangeKind::Rebuild | ChangeKind::Rescue | ChangeKind::Unrescue) =>
+            {
                 state.last_error = reason
             }
-            OrderOutcome::Done(_) | OrderOutcome::Refused(_) | OrderOutcome::Away(_) => {
-                common::note(state, &ordered.tried(cx)?)
+            CommandOutcome::Done(_) | CommandOutcome::Refused(_) | CommandOutcome::Unreachable(_) => {
+                common::record_response(state, &outcome.done_or_fail(cx)?)
             }
         }
         Ok(Advance::nothing())
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        // Reached only when the server is being deleted: the node serves that order after this one.
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        // Reached only when the server is being deleted: the node executes that command after this one.
         Ok(Advance::nothing())
     }
 }
 
-struct Back(Context);
+struct RollBack(Context);
 
 #[async_trait]
-impl Step<ServerWorkState> for Back {
+impl Step<ServerOperationState> for RollBack {
     fn name(&self) -> &'static str {
-        "make it what it was"
+        "roll back guest"
     }
 
     fn effect(&self) -> Effect {
         Effect::Call
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         if state.last_error.is_empty() {
             return Ok(Advance::nothing());
         }
         let (server, node) = placed(cx).await?;
-        let how = Refit { starts: common::asked(cx)?.runs, ..Refit::default() };
-        let ordered = common::refit(&self.0, cx, &node, (&server, ""), how).await?;
-        if let Ok(response) = ordered.unless_fenced(cx, &node).await?.answered()? {
-            common::note(state, &response);
+        let options = Reconfigure { starts: common::input(cx)?.runs, ..Reconfigure::default() };
+        let outcome = common::reconfigure(&self.0, cx, &node, (&server, ""), options).await?;
+        if let Ok(response) = outcome.unless_fenced(cx, &node).await?.answered()? {
+            common::record_response(state, &response);
         }
         Ok(Advance::nothing())
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         Ok(Advance::nothing())
     }
 }
 
-struct Note;
+struct RecordState;
 
 #[async_trait]
-impl Step<ServerWorkState> for Note {
+impl Step<ServerOperationState> for RecordState {
     fn name(&self) -> &'static str {
-        "note the state"
+        "record guest state"
     }
 
     fn effect(&self) -> Effect {
         Effect::Store
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        let (id, asked, now) = (common::subject(cx)?, common::asked(cx)?, cx.cx.world().wall());
-        let (what, is_done) = (What::of(&asked)?, state.last_error.is_empty());
-        let told = state.guest_state.cast_signed();
-        let noted = cx.view.read(|reader| {
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let (id, input, now) = (common::subject(cx)?, common::input(cx)?, cx.cx.world().wall());
+        let (kind, is_done) = (ChangeKind::of(&input)?, state.last_error.is_empty());
+        let guest_state = state.guest_state.cast_signed();
+        let recorded = cx.view.read(|reader| {
             let mut txn = Txn::new();
             let (mut server, revision) =
-                reader.get::<Server>(&id)?.ok_or_else(|| StepError::fatal("the server is gone"))?;
+                reader.get::<Server>(&id)?.ok_or_else(|| StepError::fatal("the server no longer exists"))?;
             if is_done {
-                if let Some(root) = new_root(reader, &server, &asked)?.filter(|_| what == What::Rebuild) {
-                    let seen = reader.entry(&root.key()).map(|entry| entry.modified).unwrap_or_default();
-                    txn.replace(root.key(), seen, root.encode());
+                if let Some(root) = new_root(reader, &server, &input)?.filter(|_| kind == ChangeKind::Rebuild) {
+                    let seen_revision = reader.entry(&root.key()).map(|entry| entry.modified).unwrap_or_default();
+                    txn.replace(root.key(), seen_revision, root.encode());
                 }
-                server = what.next(&server, &asked);
+                server = kind.next(&server, &input);
             }
-            common::stands(&mut server, told, state.run);
-            if told == GuestState::Unspecified as i32 {
+            common::apply_guest_state(&mut server, guest_state, state.run);
+            if guest_state == GuestState::Unspecified as i32 {
                 (server.state, server.is_off, server.rescue) = (VmState::Error, false, None);
                 server.fault = Some(Fault { code: 500, message: state.last_error.clone(), at: now });
             } else if server.rescue.is_some() {
-                common::enter(&mut server, VmState::Rescued);
-            } else if what == What::Suspend {
+                common::enter_state(&mut server, VmState::Rescued);
+            } else if kind == ChangeKind::Suspend {
                 server.state = VmState::Suspended;
             }
-            if let Some((resize, seen)) = Migration::open(reader, id)?.filter(|_| what == What::Confirm) {
-                Migration { stage: Stage::Confirmed, ..resize }.write(reader, (seen, now), &mut txn)?;
+            if let Some((resize, seen_revision)) = Migration::open(reader, id)?.filter(|_| kind == ChangeKind::Confirm)
+            {
+                Migration { stage: MigrationStage::Confirmed, ..resize }.write(
+                    reader,
+                    (seen_revision, now),
+                    &mut txn,
+                )?;
             }
             (server.task, server.updated) = (server.task.filter(|task| *task == Task::Deleting), now);
             txn.replace(server.key(), revision, server.encode());
             Ok(Advance::Done(txn))
         });
-        noted.await?
+        recorded.await?
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         Ok(Advance::nothing())
     }
 }
@@ -222,15 +235,15 @@ impl Step<ServerWorkState> for Note {
 struct ChangeConclusion;
 
 #[async_trait]
-impl Conclusion<ServerWorkState> for ChangeConclusion {
-    async fn failing(&self, cx: &StepCx, state: &mut ServerWorkState, reason: &str) -> Result<Txn, StepError> {
+impl Conclusion<ServerOperationState> for ChangeConclusion {
+    async fn failing(&self, cx: &StepCx, state: &mut ServerOperationState, reason: &str) -> Result<Txn, StepError> {
         ActionConclusion.failing(cx, state, reason).await
     }
 
     async fn ended(
         &self,
         cx: &StepCx,
-        state: &ServerWorkState,
+        state: &ServerOperationState,
         outcome: &Outcome,
         times: &[StepTime],
     ) -> Result<Txn, StepError> {

@@ -1,28 +1,32 @@
-//! Removes the copy of a server that a move has left behind. Only forward, for as long as its node is away.
+//! Deletes the stale copy of a server that a migration has left behind. It has no undo, and retries while the node is
+//! unreachable.
 //!
-//! `Clear` (call): the node removes the guest, if it is that copy. `Return` (store): what the migration held there.
+//! `Clear` (call): the node deletes the guest, if it is that copy. `Release` (store): releases the migration's claims
+//! there.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
-use node_spec::Move;
-use proto::agent::v1::perform_request::Act;
+use node_spec::MigrationStep;
+use proto::agent::v1::perform_request::Action;
 use store::{Record, Txn};
 
-use super::volume::forget::is_there;
-use super::{Context, common, moving};
-use crate::migration::{Migration, Remains};
+use super::volume::forget::is_member;
+use super::{Context, common, migrate};
+use crate::migration::{Migration, StaleCopy};
 use crate::operation::{CLEAR, VERSION};
 use crate::server::Server;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Clear(context.clone())), Box::new(Return)];
-    Workflow::new(CLEAR, VERSION, 0, steps, Silent)
+    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Clear(context.clone())), Box::new(Release)];
+    Workflow::new(CLEAR, VERSION, 0, steps, NoConclusion)
 }
 
-/// The order for it. The node knows the networks of its guest.
-pub(super) fn order(remains: &Remains, only_arriving: bool) -> Act {
-    let (below, volumes) = (remains.below, remains.volumes.clone());
-    Act::Move((&Move::Clear { below, only_arriving, networks: Vec::new(), volumes }).into())
+/// The command that deletes the copy. The node knows the networks of its guest.
+pub(super) fn command(stale_copy: &StaleCopy, only_arriving: bool) -> Action {
+    let (below, volumes) = (stale_copy.below, stale_copy.volumes.clone());
+    Action::Migration(
+        (&MigrationStep::Clear { below, only_incoming: only_arriving, networks: Vec::new(), volumes }).into(),
+    )
 }
 
 struct Clear(Context);
@@ -30,7 +34,7 @@ struct Clear(Context);
 #[async_trait]
 impl Step<()> for Clear {
     fn name(&self) -> &'static str {
-        "remove the old copy"
+        "delete stale copy"
     }
 
     fn effect(&self) -> Effect {
@@ -38,12 +42,14 @@ impl Step<()> for Clear {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (migration, _) = moving::migration(cx).await?;
-        if let Some(remains) = &migration.remains
-            && is_there(cx, &remains.node).await?
+        let (migration, _) = migrate::migration(cx).await?;
+        if let Some(stale_copy) = &migration.stale_copy
+            && is_member(cx, &stale_copy.node).await?
         {
             let server = migration.server.as_uuid();
-            common::order_about(&self.0, cx, &remains.node, server, order(remains, false)).await?.insisted()?;
+            common::send_command_for(&self.0, cx, &stale_copy.node, server, command(stale_copy, false))
+                .await?
+                .done_or_retry()?;
         }
         Ok(Advance::nothing())
     }
@@ -53,12 +59,12 @@ impl Step<()> for Clear {
     }
 }
 
-struct Return;
+struct Release;
 
 #[async_trait]
-impl Step<()> for Return {
+impl Step<()> for Release {
     fn name(&self) -> &'static str {
-        "return claims"
+        "release claims"
     }
 
     fn effect(&self) -> Effect {
@@ -66,11 +72,11 @@ impl Step<()> for Return {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (migration, revision) = moving::migration(cx).await?;
-        let returned = cx.view.read(|reader| {
+        let (migration, revision) = migrate::migration(cx).await?;
+        let released = cx.view.read(|reader| {
             let (mut txn, server) = (Txn::new(), Server::key_of(&migration.server));
-            let mut cleared = Migration { remains: None, ..migration.clone() };
-            // The deletion of its server has left it to this operation.
+            let mut cleared = Migration { stale_copy: None, ..migration.clone() };
+            // The server's deletion has left the migration's record to this operation.
             if reader.entry(&server).is_none() && cleared.stage.is_over() {
                 cleared.settle(reader, &mut txn)?;
                 txn.remove(cleared.key(), revision);
@@ -82,7 +88,7 @@ impl Step<()> for Return {
             }
             Ok(Advance::Done(txn))
         });
-        returned.await?
+        released.await?
     }
 
     async fn undo(&self, _cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
@@ -90,11 +96,11 @@ impl Step<()> for Return {
     }
 }
 
-/// For an operation whose end changes nothing more.
-pub(super) struct Silent;
+/// The conclusion of an operation that writes nothing at its end.
+pub(super) struct NoConclusion;
 
 #[async_trait]
-impl<S: Send + Sync> Conclusion<S> for Silent {
+impl<S: Send + Sync> Conclusion<S> for NoConclusion {
     async fn failing(&self, _cx: &StepCx, _state: &mut S, _reason: &str) -> Result<Txn, StepError> {
         Ok(Txn::new())
     }

@@ -1,16 +1,16 @@
-//! What the steps share: reading their server, giving orders to a node, concluding an action.
+//! Helpers shared by the steps: reading their server, sending commands to a node, finishing an action.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinator::{Outcome, StepCx, StepError, StepTime};
 use ids::uuid::Uuid;
-use placement::{Holder, TakerId};
+use placement::{Holder, HolderId};
 use prost::Message;
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
-use proto::agent::v1::perform_request::Act;
-use proto::compute::state::v1::{ServerWork, ServerWorkState};
+use proto::agent::v1::perform_request::Action;
+use proto::compute::state::v1::{ServerOperation, ServerOperationState};
 use rpc::Verdict;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use volumes::attachment::BY_SERVER;
@@ -18,36 +18,36 @@ use volumes::{Attachment, Phase, Volume};
 
 use super::boot::disks;
 use super::{Context, SHUTDOWN_GRACE};
-use crate::action::Action;
+use crate::action::Action as InstanceAction;
 use crate::fence::Fence;
 use crate::fields::bytes;
 use crate::guest;
 use crate::server::{Server, ServerId, VmState};
 
-/// How long an order waits for a node that does not attend before the node counts as away.
-const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long a command waits for a node to connect before the node counts as unreachable.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the answer to an order is waited for before it is sent again.
-pub(super) const ORDER_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long to wait for the response to a command before resending it.
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The server that the work is about.
+/// The server that the operation is about.
 pub(super) fn subject(cx: &StepCx) -> Result<ServerId, StepError> {
     cx.subject.parse().map_err(StepError::fatal)
 }
 
-/// This work, as who takes something.
-pub(super) fn taker(cx: &StepCx) -> TakerId {
-    TakerId::from_uuid(*cx.work.as_uuid())
+/// This operation's id for taking claims.
+pub(super) fn taker(cx: &StepCx) -> HolderId {
+    HolderId::from_uuid(*cx.operation.as_uuid())
 }
 
-/// This work, as the holder of a claim.
-pub(super) fn held_by(cx: &StepCx) -> Holder {
-    Holder::Work(taker(cx))
+/// This operation, as the holder of a claim.
+pub(super) fn claim_holder(cx: &StepCx) -> Holder {
+    Holder::Operation(taker(cx))
 }
 
-/// What was asked.
-pub(super) fn asked(cx: &StepCx) -> Result<ServerWork, StepError> {
-    ServerWork::decode(cx.input.clone()).map_err(StepError::fatal)
+/// The operation's input.
+pub(super) fn input(cx: &StepCx) -> Result<ServerOperation, StepError> {
+    ServerOperation::decode(cx.input.clone()).map_err(StepError::fatal)
 }
 
 /// The server's record, if it still exists.
@@ -56,199 +56,204 @@ pub(super) async fn server(cx: &StepCx) -> Result<Option<(Server, Revision)>, St
     Ok(cx.view.read(|reader| reader.get::<Server>(&id)).await??)
 }
 
-/// How an order to a node went.
-pub(super) enum OrderOutcome {
-    /// Done; the guest is as told.
+/// The outcome of a command to a node.
+pub(super) enum CommandOutcome {
+    /// The node has executed the command.
     Done(wire::PerformResponse),
-    /// Nothing happened: the node refused, and nothing of the order exists there.
+    /// The node rejected the command, which left no effect there.
     Refused(String),
-    /// Nothing was sent: the node does not attend.
-    Away(String),
+    /// Nothing was sent: the node is not connected.
+    Unreachable(String),
 }
 
-impl OrderOutcome {
-    /// What the node said of an order that may fail: then nothing of it exists.
-    pub(super) fn tried(self, cx: &StepCx) -> Result<wire::PerformResponse, StepError> {
+impl CommandOutcome {
+    /// The node's response to a command that may fail; a failure leaves no effect.
+    pub(super) fn done_or_fail(self, cx: &StepCx) -> Result<wire::PerformResponse, StepError> {
         match self {
-            OrderOutcome::Done(response) => Ok(response),
-            OrderOutcome::Away(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
-            OrderOutcome::Refused(reason) | OrderOutcome::Away(reason) => Err(StepError::refused(reason)),
+            CommandOutcome::Done(response) => Ok(response),
+            CommandOutcome::Unreachable(reason) if cx.maybe_sent => Err(StepError::Retry { reason, unknown: true }),
+            CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason) => Err(StepError::refused(reason)),
         }
     }
 
-    /// A node that is away and fenced has refused.
-    pub(super) async fn unless_fenced(self, cx: &StepCx, node: &str) -> Result<OrderOutcome, StepError> {
-        if matches!(self, OrderOutcome::Away(_)) && cx.view.read(|reader| Fence::of(reader, node)).await??.is_some() {
-            return Ok(OrderOutcome::Refused(format!("the node {node} is fenced")));
+    /// Treats an unreachable node that is fenced as having rejected the command.
+    pub(super) async fn unless_fenced(self, cx: &StepCx, node: &str) -> Result<CommandOutcome, StepError> {
+        if matches!(self, CommandOutcome::Unreachable(_))
+            && cx.view.read(|reader| Fence::of(reader, node)).await??.is_some()
+        {
+            return Ok(CommandOutcome::Refused(format!("the node {node} is fenced")));
         }
         Ok(self)
     }
 
-    /// What the node has done, or why it has not; the order is sent until it has said.
+    /// The node's response or its rejection; the command is resent until the node answers.
     pub(super) fn answered(self) -> Result<Result<wire::PerformResponse, String>, StepError> {
         match self {
-            OrderOutcome::Done(response) => Ok(Ok(response)),
-            OrderOutcome::Refused(reason) => Ok(Err(reason)),
-            OrderOutcome::Away(reason) => Err(StepError::Retry { reason, unknown: true }),
+            CommandOutcome::Done(response) => Ok(Ok(response)),
+            CommandOutcome::Refused(reason) => Ok(Err(reason)),
+            CommandOutcome::Unreachable(reason) => Err(StepError::Retry { reason, unknown: true }),
         }
     }
 
-    /// The same of an order that is given until it is done.
-    pub(super) fn insisted(self) -> Result<wire::PerformResponse, StepError> {
+    /// The response to a command that is resent until it succeeds.
+    pub(super) fn done_or_retry(self) -> Result<wire::PerformResponse, StepError> {
         match self {
-            OrderOutcome::Done(response) => Ok(response),
-            OrderOutcome::Refused(reason) | OrderOutcome::Away(reason) => {
+            CommandOutcome::Done(response) => Ok(response),
+            CommandOutcome::Refused(reason) | CommandOutcome::Unreachable(reason) => {
                 Err(StepError::Retry { reason, unknown: true })
             }
         }
     }
 }
 
-/// Gives `act`, which is about the server, to `node` and waits for it to be done.
-pub(super) async fn order(
+/// Sends `action` for the operation's server to `node`, and waits for the outcome.
+pub(super) async fn send_command(
     context: &Context,
     cx: &StepCx,
     node: &str,
-    act: wire::perform_request::Act,
-) -> Result<OrderOutcome, StepError> {
-    order_about(context, cx, node, subject(cx)?.as_uuid(), act).await
+    action: wire::perform_request::Action,
+) -> Result<CommandOutcome, StepError> {
+    send_command_for(context, cx, node, subject(cx)?.as_uuid(), action).await
 }
 
-/// The same for an act that is about `guest`, or about a volume that no guest has.
-pub(super) async fn order_about(
+/// The same for an action on `guest`, or on a volume that no guest has.
+pub(super) async fn send_command_for(
     context: &Context,
     cx: &StepCx,
     node: &str,
     guest: &Uuid,
-    act: wire::perform_request::Act,
-) -> Result<OrderOutcome, StepError> {
-    let request = wire::PerformRequest { guest: bytes(guest), act: Some(act), ..wire::PerformRequest::default() };
+    action: wire::perform_request::Action,
+) -> Result<CommandOutcome, StepError> {
+    let request = wire::PerformRequest { guest: bytes(guest), action: Some(action), ..wire::PerformRequest::default() };
     perform(context, cx, node, request).await
 }
 
-/// The same as [`order`], and a node that is fenced has refused: whatever it did of the order has ended with its guests.
-pub(super) async fn order_unless_fenced(
+/// Like [`send_command`], but a fenced node counts as rejecting: any partial effect has ended with its guests.
+pub(super) async fn send_unless_fenced(
     context: &Context,
     cx: &StepCx,
     node: &str,
-    act: Act,
-) -> Result<OrderOutcome, StepError> {
-    order(context, cx, node, act).await?.unless_fenced(cx, node).await
+    action: Action,
+) -> Result<CommandOutcome, StepError> {
+    send_command(context, cx, node, action).await?.unless_fenced(cx, node).await
 }
 
-/// Gives `node` an order about the server, with the networks and ports that `described` has.
-pub(super) async fn order_with(
+/// Sends `node` a command for the server, with the networks and ports in `described`.
+pub(super) async fn send_with_networks(
     context: &Context,
     cx: &StepCx,
     node: &str,
-    act: Act,
+    action: Action,
     described: wire::Build,
-) -> Result<OrderOutcome, StepError> {
+) -> Result<CommandOutcome, StepError> {
     let (guest, wire::Build { networks, ports, .. }) = (bytes(subject(cx)?.as_uuid()), described);
-    let request = wire::PerformRequest { guest, act: Some(act), networks, ports, ..wire::PerformRequest::default() };
+    let request =
+        wire::PerformRequest { guest, action: Some(action), networks, ports, ..wire::PerformRequest::default() };
     perform(context, cx, node, request).await
 }
 
-/// Has `node` stop the guest and make it what `server` says, in the way that `how` says.
-pub(super) async fn refit(
+/// Commands `node` to stop the guest and reconfigure it to match `server`, with `options`.
+pub(super) async fn reconfigure(
     context: &Context,
     cx: &StepCx,
     node: &str,
     (server, admin_password): (&Server, &str),
-    how: wire::Refit,
-) -> Result<OrderOutcome, StepError> {
+    options: wire::Reconfigure,
+) -> Result<CommandOutcome, StepError> {
     let described = cx.view.read(|reader| guest::build_as(reader, server.clone(), admin_password)).await?;
     let mut described = described.map_err(StepError::refused)?;
-    disks::borrow(context, cx, (server.id, node), &mut described).await?;
-    let act = Act::Refit(wire::Refit { spec: described.spec.take(), ..how });
-    order_with(context, cx, node, act, described).await
+    disks::add_exports(context, cx, (server.id, node), &mut described).await?;
+    let action = Action::Reconfigure(wire::Reconfigure { spec: described.spec.take(), ..options });
+    send_with_networks(context, cx, node, action, described).await
 }
 
-/// How long a guest's system may take to shut down, for an order.
+/// The graceful shutdown timeout for a command.
 pub(super) fn grace_ms() -> u32 {
     u32::try_from(SHUTDOWN_GRACE.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// Where the agent of `node` answers; nothing if it is away.
+/// The address of the agent of `node`; `None` if it is unreachable.
 pub(super) async fn agent(context: &Context, cx: &StepCx, node: &str) -> Option<rpc::Target> {
-    // An agent or a coordinator that was just started again needs a moment until they have found each other.
-    cx.cx.world().timeout(ARRIVAL_WAIT_MAX, context.attendance.arrival(node)).await.ok()
+    // After an agent or a coordinator restarts, they need a moment to reconnect.
+    cx.cx.world().timeout(CONNECT_TIMEOUT, context.sessions.arrival(node)).await.ok()
 }
 
-/// Gives `request` to `node` in the name of this step.
+/// Sends `request` to `node` on behalf of this step.
 async fn perform(
     context: &Context,
     cx: &StepCx,
     node: &str,
     request: wire::PerformRequest,
-) -> Result<OrderOutcome, StepError> {
+) -> Result<CommandOutcome, StepError> {
     let Some(target) = agent(context, cx, node).await else {
-        return Ok(OrderOutcome::Away(format!("the node {node} is away")));
+        return Ok(CommandOutcome::Unreachable(format!("the node {node} is unreachable")));
     };
     let guest = Uuid::from_slice(&request.guest).map_err(StepError::fatal)?;
-    let opens =
-        matches!(request.act, Some(Act::Build(_) | Act::Start(_) | Act::Reboot(_) | Act::Attach(_) | Act::Refit(_)));
-    let keys = if opens { cx.view.read(|reader| keys_of(context, reader, &guest)).await?? } else { Vec::new() };
-    let work = wire::WorkRef {
-        work: bytes(cx.work.as_uuid()),
+    let needs_keys = matches!(
+        request.action,
+        Some(Action::Build(_) | Action::Start(_) | Action::Reboot(_) | Action::Attach(_) | Action::Reconfigure(_))
+    );
+    let keys = if needs_keys { cx.view.read(|reader| keys_of(context, reader, &guest)).await?? } else { Vec::new() };
+    let operation = wire::OperationRef {
+        operation: bytes(cx.operation.as_uuid()),
         epoch: cx.epoch.as_u64(),
-        step: cx.order,
+        step: cx.command_number,
         floor: cx.floor.as_u64(),
         created: cx.created.as_u64(),
     };
-    let request = wire::PerformRequest { keys, work: Some(work), ..request };
-    // An order may be given late in a step that has waited.
-    let call = cx.cx.anew(ORDER_WAIT_MAX);
+    let request = wire::PerformRequest { keys, operation: Some(operation), ..request };
+    // The command gets a fresh deadline: the step may have waited for long.
+    let call = cx.cx.with_timeout(COMMAND_TIMEOUT);
     let mut client = AgentServiceClient::new(cx.peers.channel(&target, &call));
     match client.perform(request).await.map_err(rpc::Error::from) {
-        Ok(response) => Ok(OrderOutcome::Done(response.into_inner())),
+        Ok(response) => Ok(CommandOutcome::Done(response.into_inner())),
         Err(error) => match error.verdict {
-            Verdict::No => Ok(OrderOutcome::Refused(error.reason)),
+            Verdict::No => Ok(CommandOutcome::Refused(error.reason)),
             Verdict::NotNow | Verdict::Unknown => Err(error.into()),
         },
     }
 }
 
-/// The keys of the encrypted volumes that a server has.
+/// The keys of a server's encrypted volumes.
 fn keys_of(context: &Context, reader: &Reader<'_>, guest: &Uuid) -> Result<Vec<wire::VolumeKey>, StepError> {
     let mut keys = Vec::new();
     for attachment in reader.by::<Attachment>(BY_SERVER, &guest.to_string()) {
         let volume = reader.get::<Volume>(&attachment?.0.volume)?.map(|(volume, _)| volume);
-        if let Some((volume, sealed)) = volume.and_then(|volume| Some((volume.id, volume.sealed?))) {
-            let key = context.vault.open_volume_key(&sealed.key).map_err(StepError::refused)?;
+        if let Some((volume, encryption)) = volume.and_then(|volume| Some((volume.id, volume.encryption?))) {
+            let key = context.vault.decrypt_volume_key(&encryption.key).map_err(StepError::refused)?;
             keys.push(wire::VolumeKey { volume: bytes(volume.as_uuid()), key });
         }
     }
     Ok(keys)
 }
 
-/// Whether anything of the server is on `node`, as the node says itself.
+/// Asks `node` whether it has any part of the server.
 pub(super) async fn has_guest(context: &Context, cx: &StepCx, node: &str) -> Result<bool, StepError> {
     let guest = bytes(subject(cx)?.as_uuid());
     let Some(target) = agent(context, cx, node).await else {
-        return Err(StepError::Retry { reason: format!("the node {node} is away"), unknown: true });
+        return Err(StepError::Retry { reason: format!("the node {node} is unreachable"), unknown: true });
     };
     let mut client = AgentServiceClient::new(cx.peers.channel(&target, &cx.cx));
-    let told = client.list_guests(wire::ListGuestsRequest {}).await.map_err(rpc::Error::from);
-    let told = told.map_err(|error| StepError::Retry { reason: error.to_string(), unknown: true })?;
-    Ok(told.into_inner().guests.iter().any(|found| found.guest == guest))
+    let reported = client.list_guests(wire::ListGuestsRequest {}).await.map_err(rpc::Error::from);
+    let reported = reported.map_err(|error| StepError::Retry { reason: error.to_string(), unknown: true })?;
+    Ok(reported.into_inner().guests.iter().any(|found| found.guest == guest))
 }
 
-/// The order to remove everything of the server from its node, with its networks. The node keeps those that another guest
-/// of it is on by then; only the node can tell which: of two servers that are deleted at once, each would see the other's
-/// port in the records, and neither would take their network along.
+/// The command to delete the server from its node, with its networks. The node retains the networks that its other
+/// guests use by then. Only the node can decide that: two servers deleted concurrently would each see the other's port
+/// in the records, and neither would remove their network.
 pub(super) async fn destroy(cx: &StepCx) -> Result<wire::Destroy, StepError> {
     let id = subject(cx)?;
     let ports = cx.view.read(|reader| networks::ports_of(reader, id.guest())).await?.map_err(StepError::fatal)?;
     let networks: BTreeSet<_> = ports.iter().map(|(port, _)| port.network).collect();
     let networks = networks.iter().map(|network| bytes(network.as_uuid())).collect();
     let volumes = cx.view.read(|reader| attached(reader, id)).await??;
-    // What was borrowed goes from where it is.
-    let goes = |it: &Attachment| match it.phase {
-        Phase::Coming => it.is_fresh,
-        Phase::There | Phase::Leaving => it.goes_with_server && it.loan.is_none(),
+    // A remote volume is deleted on its own host.
+    let is_deleted = |it: &Attachment| match it.phase {
+        Phase::Attaching => it.is_fresh,
+        Phase::Attached | Phase::Detaching => it.delete_on_termination && it.export.is_none(),
     };
-    let volumes = volumes.iter().filter(|(attachment, _)| goes(attachment));
+    let volumes = volumes.iter().filter(|(attachment, _)| is_deleted(attachment));
     let volumes = volumes.map(|(attachment, _)| bytes(attachment.volume.as_uuid())).collect();
     Ok(wire::Destroy { networks, volumes })
 }
@@ -258,12 +263,12 @@ pub(super) fn attached(reader: &Reader<'_>, id: ServerId) -> Result<Vec<(Attachm
     reader.by::<Attachment>(BY_SERVER, &id.to_string()).collect()
 }
 
-/// Adds to `txn` that the action behind this work has ended.
+/// A transaction that marks this operation's action as finished.
 pub(super) async fn finish_action(cx: &StepCx, outcome: &Outcome, times: &[StepTime]) -> Result<Txn, StepError> {
     finish_action_on(cx, subject(cx)?, outcome, times).await
 }
 
-/// The same for the action on a server that this work is not about.
+/// The same for an action on a server that is not the operation's subject.
 pub(super) async fn finish_action_on(
     cx: &StepCx,
     id: ServerId,
@@ -272,8 +277,8 @@ pub(super) async fn finish_action_on(
 ) -> Result<Txn, StepError> {
     let mut txn = Txn::new();
     let request = cx.cx.request().map(|request| request.to_string()).unwrap_or_default();
-    let key = Action::key_for(id, &request);
-    let found = cx.view.read(|reader| reader.entry(&key).map(Action::decode_entry).transpose()).await??;
+    let key = InstanceAction::key_for(id, &request);
+    let found = cx.view.read(|reader| reader.entry(&key).map(InstanceAction::decode_entry).transpose()).await??;
     if let Some((mut action, revision)) = found {
         let failure = match outcome {
             Outcome::Succeeded => None,
@@ -285,28 +290,28 @@ pub(super) async fn finish_action_on(
     Ok(txn)
 }
 
-/// Takes over what a node said of a guest after an order.
-pub(super) fn note(state: &mut ServerWorkState, response: &wire::PerformResponse) {
+/// Copies the guest's state from a command's response into the operation's state.
+pub(super) fn record_response(state: &mut ServerOperationState, response: &wire::PerformResponse) {
     state.guest_state = response.state.unsigned_abs();
     state.run = response.run;
 }
 
-/// Takes into the record of a server what its node has said of its guest after an order, as a [`wire::GuestState`] and a run.
-pub(super) fn stands(server: &mut Server, told: i32, run: u64) {
-    let told = match wire::GuestState::try_from(told).unwrap_or_default() {
+/// Applies a guest's [`wire::GuestState`] and run number, as returned for a command, to the server's record.
+pub(super) fn apply_guest_state(server: &mut Server, reported: i32, run: u64) {
+    let reported = match wire::GuestState::try_from(reported).unwrap_or_default() {
         wire::GuestState::Running => VmState::Active,
         wire::GuestState::Stopped => VmState::Stopped,
         wire::GuestState::Paused => VmState::Paused,
         wire::GuestState::Absent | wire::GuestState::Unspecified => return,
     };
-    // News that a run has ended by itself may have come before the answer to an order about it.
+    // The report that a run ended by itself may have arrived before the response to a command for that run.
     let has_ended = server.run == run && (server.state == VmState::Stopped || server.is_off);
-    server.state = if has_ended { VmState::Stopped } else { told };
+    server.state = if has_ended { VmState::Stopped } else { reported };
     (server.run, server.is_off, server.fault) = (server.run.max(run), false, None);
 }
 
-/// Puts a server into a state that does not say whether its guest runs.
-pub(super) fn enter(server: &mut Server, state: VmState) {
+/// Puts a server into a state that does not show whether its guest runs.
+pub(super) fn enter_state(server: &mut Server, state: VmState) {
     server.is_off |= server.state == VmState::Stopped;
     server.state = state;
 }

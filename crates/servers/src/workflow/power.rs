@@ -1,30 +1,31 @@
-//! Starts, stops, reboots, pauses and unpauses a server: one order to its node, one record of what came of it.
+//! Starts, stops, reboots, pauses and unpauses a server: one command to its node, one record of the result.
 //!
-//! If nothing was sent, or the node refused, the server is as it was and the action says why. After an unknown outcome
-//! the order is sent until the node has answered: it may yet happen, so nothing else may be concluded.
+//! If nothing was sent, or the node rejected the command, the server is unchanged and the action records why. After an
+//! unknown outcome the command is resent until the node answers, because it may still take effect.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
-use proto::agent::v1::{Pause, Reboot, Refit, Start, Stop, Unpause, perform_request::Act};
-use proto::compute::state::v1::{ServerWork, ServerWorkState};
+use proto::agent::v1::{Pause, Reboot, Reconfigure, Start, Stop, Unpause, perform_request::Action};
+use proto::compute::state::v1::{ServerOperation, ServerOperationState};
 use store::{Record, Txn};
 
 use super::{Context, common};
 use crate::operation::{POWER, VERSION};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<ServerWorkState>>> = vec![Box::new(OnNode(context.clone())), Box::new(Note)];
+    let steps: Vec<Box<dyn Step<ServerOperationState>>> =
+        vec![Box::new(OnNode(context.clone())), Box::new(RecordState)];
     Workflow::new(POWER, VERSION, 2, steps, ActionConclusion)
 }
 
-fn act(asked: &ServerWork) -> Result<Act, StepError> {
-    let grace_ms = if asked.hard { 0 } else { common::grace_ms() };
-    match asked.action.as_str() {
-        "start" => Ok(Act::Start(Start {})),
-        "stop" => Ok(Act::Stop(Stop { grace_ms })),
-        "reboot" => Ok(Act::Reboot(Reboot { hard: asked.hard, grace_ms })),
-        "pause" => Ok(Act::Pause(Pause {})),
-        "unpause" => Ok(Act::Unpause(Unpause {})),
+fn action(input: &ServerOperation) -> Result<Action, StepError> {
+    let grace_ms = if input.hard { 0 } else { common::grace_ms() };
+    match input.action.as_str() {
+        "start" => Ok(Action::Start(Start {})),
+        "stop" => Ok(Action::Stop(Stop { grace_ms })),
+        "reboot" => Ok(Action::Reboot(Reboot { hard: input.hard, grace_ms })),
+        "pause" => Ok(Action::Pause(Pause {})),
+        "unpause" => Ok(Action::Unpause(Unpause {})),
         other => Err(StepError::refused(format!("this release does not know the action {other}"))),
     }
 }
@@ -32,59 +33,66 @@ fn act(asked: &ServerWork) -> Result<Act, StepError> {
 struct OnNode(Context);
 
 #[async_trait]
-impl Step<ServerWorkState> for OnNode {
+impl Step<ServerOperationState> for OnNode {
     fn name(&self) -> &'static str {
-        "order to node"
+        "change power state"
     }
 
     fn effect(&self) -> Effect {
         Effect::Call
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let Some((server, _)) = common::server(cx).await? else {
-            return Err(StepError::refused("the server is gone"));
+            return Err(StepError::refused("the server no longer exists"));
         };
         let Some(node) = &server.node else {
             return Err(StepError::refused("the server is on no node"));
         };
         let volumes = cx.view.read(|reader| common::attached(reader, server.id)).await??;
-        // An evacuation that came to nothing has given its volumes other numbers than its node knows.
-        let is_renumbered = volumes.iter().any(|(attachment, _)| attachment.turn > 0);
-        let act = act(&common::asked(cx)?)?;
-        let ordered = if is_renumbered && matches!(act, Act::Start(_)) {
-            common::refit(&self.0, cx, node, (&server, ""), Refit { starts: true, ..Refit::default() }).await?
+        // A failed evacuation has given its volumes attachment epochs that its node does not know.
+        let has_new_epochs = volumes.iter().any(|(attachment, _)| attachment.attachment_epoch > 0);
+        let action = action(&common::input(cx)?)?;
+        let outcome = if has_new_epochs && matches!(action, Action::Start(_)) {
+            common::reconfigure(
+                &self.0,
+                cx,
+                node,
+                (&server, ""),
+                Reconfigure { starts: true, ..Reconfigure::default() },
+            )
+            .await?
         } else {
-            common::order(&self.0, cx, node, act).await?
+            common::send_command(&self.0, cx, node, action).await?
         };
-        let response = ordered.unless_fenced(cx, node).await?.tried(cx)?;
-        common::note(state, &response);
+        let response = outcome.unless_fenced(cx, node).await?.done_or_fail(cx)?;
+        common::record_response(state, &response);
         Ok(Advance::nothing())
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        // Reached only when the server is being deleted: the node serves that order after this one.
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        // Reached only when the server is being deleted: the node executes that command after this one.
         Ok(Advance::nothing())
     }
 }
 
-struct Note;
+struct RecordState;
 
 #[async_trait]
-impl Step<ServerWorkState> for Note {
+impl Step<ServerOperationState> for RecordState {
     fn name(&self) -> &'static str {
-        "note the state"
+        "record guest state"
     }
 
     fn effect(&self) -> Effect {
         Effect::Store
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let Some((mut server, revision)) = common::server(cx).await? else {
-            return Err(StepError::fatal("the server is gone"));
+            return Err(StepError::fatal("the server no longer exists"));
         };
-        common::stands(&mut server, state.guest_state.cast_signed(), state.run);
+        common::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
         server.task = None;
         server.updated = cx.cx.world().wall();
         let mut txn = Txn::new();
@@ -92,7 +100,7 @@ impl Step<ServerWorkState> for Note {
         Ok(Advance::Done(txn))
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         Ok(Advance::nothing())
     }
 }
@@ -100,8 +108,8 @@ impl Step<ServerWorkState> for Note {
 pub(super) struct ActionConclusion;
 
 #[async_trait]
-impl Conclusion<ServerWorkState> for ActionConclusion {
-    async fn failing(&self, cx: &StepCx, _state: &mut ServerWorkState, _reason: &str) -> Result<Txn, StepError> {
+impl Conclusion<ServerOperationState> for ActionConclusion {
+    async fn failing(&self, cx: &StepCx, _state: &mut ServerOperationState, _reason: &str) -> Result<Txn, StepError> {
         let mut txn = Txn::new();
         if let Some((mut server, revision)) = common::server(cx).await? {
             server.task = server.task.filter(|task| *task == crate::Task::Deleting);
@@ -114,7 +122,7 @@ impl Conclusion<ServerWorkState> for ActionConclusion {
     async fn ended(
         &self,
         cx: &StepCx,
-        _state: &ServerWorkState,
+        _state: &ServerOperationState,
         outcome: &Outcome,
         times: &[StepTime],
     ) -> Result<Txn, StepError> {

@@ -1,66 +1,67 @@
-//! Takes a server off its host. It keeps its addresses, its volumes and its quota; its disk is kept as an image that nobody else sees.
+//! Shelves a server and removes it from its host. It retains its addresses, volumes and quota; its disk is stored as a
+//! hidden image.
 //!
-//! `Stop`, `Upload` (calls): undone, the server is started again. `Note` (store): its disk is that image from now on; only forward from
-//! here. `Destroy` (call), `Return` (store).
+//! `Stop`, `Upload` (calls): undo starts the server again. `RecordImage` (store): the image becomes its disk; this is
+//! the point of no return. `Destroy` (call), `Release` (store).
 
 use async_trait::async_trait;
-use coordinator::{Advance, Conclusion, Effect, Outcome, ROOM, Step, StepCx, StepError, StepTime, Workflow};
+use coordinator::{Advance, Conclusion, Effect, Outcome, STEP_OPS_MAX, Step, StepCx, StepError, StepTime, Workflow};
 use images::Image;
-use proto::agent::v1::{self as wire, perform_request::Act};
-use proto::compute::state::v1::ServerWorkState;
+use proto::agent::v1::{self as wire, perform_request::Action};
+use proto::compute::state::v1::ServerOperationState;
 use store::{Record, Revision, Txn};
 
 use super::{Context, common};
 use crate::operation::{SHELVE, VERSION};
 use crate::server::{Server, Task, VmState};
 
-/// Operations of the last transaction beside those for ports.
-const AROUND_PORTS: usize = 16;
+/// Operations of the last transaction besides those for ports.
+const OVERHEAD_OPS: usize = 16;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<ServerWorkState>>> = vec![
+    let steps: Vec<Box<dyn Step<ServerOperationState>>> = vec![
         Box::new(Stop(context.clone())),
         Box::new(Upload(context.clone())),
-        Box::new(Note),
+        Box::new(RecordImage),
         Box::new(Destroy(context.clone())),
-        Box::new(Return),
+        Box::new(Release),
     ];
     Workflow::new(SHELVE, VERSION, 3, steps, ShelveConclusion)
 }
 
 async fn server(cx: &StepCx) -> Result<(Server, Revision), StepError> {
-    common::server(cx).await?.ok_or_else(|| StepError::refused("the server is gone"))
+    common::server(cx).await?.ok_or_else(|| StepError::refused("the server no longer exists"))
 }
 
-async fn order(context: &Context, cx: &StepCx, act: Act) -> Result<common::OrderOutcome, StepError> {
+async fn send_command(context: &Context, cx: &StepCx, action: Action) -> Result<common::CommandOutcome, StepError> {
     let node = server(cx).await?.0.node.unwrap_or_default();
-    common::order_unless_fenced(context, cx, &node, act).await
+    common::send_unless_fenced(context, cx, &node, action).await
 }
 
 struct Stop(Context);
 
 #[async_trait]
-impl Step<ServerWorkState> for Stop {
+impl Step<ServerOperationState> for Stop {
     fn name(&self) -> &'static str {
-        "stop it"
+        "stop guest"
     }
 
     fn effect(&self) -> Effect {
         Effect::Call
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        let stop = Act::Stop(wire::Stop { grace_ms: common::grace_ms() });
-        common::note(state, &order(&self.0, cx, stop).await?.tried(cx)?);
+    async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let stop = Action::Stop(wire::Stop { grace_ms: common::grace_ms() });
+        common::record_response(state, &send_command(&self.0, cx, stop).await?.done_or_fail(cx)?);
         Ok(Advance::nothing())
     }
 
-    async fn undo(&self, cx: &StepCx, state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        if common::asked(cx)?.runs
+    async fn undo(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        if common::input(cx)?.runs
             && server(cx).await?.0.task != Some(Task::Deleting)
-            && let Ok(started) = order(&self.0, cx, Act::Start(wire::Start {})).await?.answered()?
+            && let Ok(started) = send_command(&self.0, cx, Action::Start(wire::Start {})).await?.answered()?
         {
-            common::note(state, &started);
+            common::record_response(state, &started);
         }
         Ok(Advance::nothing())
     }
@@ -69,7 +70,7 @@ impl Step<ServerWorkState> for Stop {
 struct Upload(Context);
 
 #[async_trait]
-impl Step<ServerWorkState> for Upload {
+impl Step<ServerOperationState> for Upload {
     fn name(&self) -> &'static str {
         "upload the disk"
     }
@@ -78,45 +79,45 @@ impl Step<ServerWorkState> for Upload {
         Effect::Call
     }
 
-    async fn run(&self, cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        let image = common::asked(cx)?.image;
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        let image = common::input(cx)?.image;
         if !image.is_empty() {
-            order(&self.0, cx, Act::Snapshot(wire::Snapshot { image })).await?.tried(cx)?;
+            send_command(&self.0, cx, Action::Snapshot(wire::Snapshot { image })).await?.done_or_fail(cx)?;
         }
         Ok(Advance::nothing())
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        // The image goes when the server does not name it any more.
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        // The image is deleted once the server no longer references it.
         Ok(Advance::nothing())
     }
 }
 
-struct Note;
+struct RecordImage;
 
 #[async_trait]
-impl Step<ServerWorkState> for Note {
+impl Step<ServerOperationState> for RecordImage {
     fn name(&self) -> &'static str {
-        "note the image"
+        "record image"
     }
 
     fn effect(&self) -> Effect {
         Effect::Store
     }
 
-    async fn run(&self, cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let (mut server, revision) = server(cx).await?;
-        if let Some(image) = server.shelf {
+        if let Some(image) = server.shelved_image {
             let image = cx.view.read(|reader| reader.get::<Image>(&image)).await??;
             let content = image.and_then(|(image, _)| server.content.with_data_of(&image));
-            server.content = content.ok_or_else(|| StepError::refused("its disk has not arrived"))?;
+            server.content = content.ok_or_else(|| StepError::refused("its disk was not uploaded"))?;
         }
         let mut txn = Txn::new();
         txn.replace(server.key(), revision, server.encode());
         Ok(Advance::Done(txn))
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         // Its own commit is the point of no return.
         Ok(Advance::nothing())
     }
@@ -125,7 +126,7 @@ impl Step<ServerWorkState> for Note {
 struct Destroy(Context);
 
 #[async_trait]
-impl Step<ServerWorkState> for Destroy {
+impl Step<ServerOperationState> for Destroy {
     fn name(&self) -> &'static str {
         "destroy on node"
     }
@@ -134,37 +135,37 @@ impl Step<ServerWorkState> for Destroy {
         Effect::Call
     }
 
-    async fn run(&self, cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let destroy = wire::Destroy { volumes: Vec::new(), ..common::destroy(cx).await? };
         let Some(node) = server(cx).await?.0.node else { return Ok(Advance::nothing()) };
-        common::order(&self.0, cx, &node, Act::Destroy(destroy)).await?.insisted()?;
+        common::send_command(&self.0, cx, &node, Action::Destroy(destroy)).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         Ok(Advance::nothing())
     }
 }
 
-struct Return;
+struct Release;
 
 #[async_trait]
-impl Step<ServerWorkState> for Return {
+impl Step<ServerOperationState> for Release {
     fn name(&self) -> &'static str {
-        "return claims"
+        "release claims"
     }
 
     fn effect(&self) -> Effect {
         Effect::Store
     }
 
-    async fn run(&self, cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let ((server, revision), now) = (server(cx).await?, cx.cx.world().wall());
-        let returned = cx.view.read(|reader| {
-            let room = ROOM - AROUND_PORTS;
-            let mut txn =
-                networks::bind_ports(reader, server.id.guest(), (None, ""), (room, now)).map_err(StepError::fatal)?;
-            if txn.operations() + 2 > room {
+        let released = cx.view.read(|reader| {
+            let ops_max = STEP_OPS_MAX - OVERHEAD_OPS;
+            let mut txn = networks::bind_ports(reader, server.id.guest(), (None, ""), (ops_max, now))
+                .map_err(StepError::fatal)?;
+            if txn.operations() + 2 > ops_max {
                 return Ok(Advance::Again(txn));
             }
             placement::claim::release(reader, server.id.consumer(), &mut txn)?;
@@ -173,10 +174,10 @@ impl Step<ServerWorkState> for Return {
             txn.replace(shelved.key(), revision, shelved.encode());
             Ok(Advance::Done(txn))
         });
-        returned.await?
+        released.await?
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         Ok(Advance::nothing())
     }
 }
@@ -184,24 +185,24 @@ impl Step<ServerWorkState> for Return {
 struct ShelveConclusion;
 
 #[async_trait]
-impl Conclusion<ServerWorkState> for ShelveConclusion {
-    async fn failing(&self, _cx: &StepCx, _state: &mut ServerWorkState, _reason: &str) -> Result<Txn, StepError> {
+impl Conclusion<ServerOperationState> for ShelveConclusion {
+    async fn failing(&self, _cx: &StepCx, _state: &mut ServerOperationState, _reason: &str) -> Result<Txn, StepError> {
         Ok(Txn::new())
     }
 
     async fn ended(
         &self,
         cx: &StepCx,
-        state: &ServerWorkState,
+        state: &ServerOperationState,
         outcome: &Outcome,
         times: &[StepTime],
     ) -> Result<Txn, StepError> {
         let mut txn = common::finish_action(cx, outcome, times).await?;
         if let (Outcome::Failed(_), Some((mut server, revision))) = (outcome, common::server(cx).await?) {
             if server.state != VmState::Suspended {
-                common::stands(&mut server, state.guest_state.cast_signed(), state.run);
+                common::apply_guest_state(&mut server, state.guest_state.cast_signed(), state.run);
             }
-            (server.task, server.shelf) = (server.task.filter(|task| *task == Task::Deleting), None);
+            (server.task, server.shelved_image) = (server.task.filter(|task| *task == Task::Deleting), None);
             server.updated = cx.cx.world().wall();
             txn.replace(server.key(), revision, server.encode());
         }

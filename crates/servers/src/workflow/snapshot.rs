@@ -1,14 +1,14 @@
-//! Uploads a server's disk as an image: the node exports and uploads, then the server is free again.
+//! Uploads a server's disk as an image: the node exports and uploads it, then the server's task is cleared.
 //!
-//! The image record exists and is queued since the request was accepted; it turns active when its content is durable.
-//! A snapshot that cannot be made leaves the record to its owner, still queued, and the action says why.
+//! The image record has been queued since the request was accepted; it becomes active when its content is durable. A
+//! failed snapshot leaves the record queued for its owner, and the action records why.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use images::{DiskFormat, Image, ImageId, Status, needed};
-use proto::agent::v1::{Snapshot as SnapshotOrder, perform_request::Act};
-use proto::compute::state::v1::ServerWorkState;
-use proto::volume::state::v1::VolumeWork;
+use proto::agent::v1::{Snapshot as SnapshotOrder, perform_request::Action};
+use proto::compute::state::v1::ServerOperationState;
+use proto::volume::state::v1::VolumeOperation;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use volumes::Volume;
 
@@ -19,14 +19,14 @@ use super::volume::upload;
 use crate::operation::{SNAPSHOT, VERSION};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<ServerWorkState>>> = vec![Box::new(Upload(context.clone())), Box::new(Free)];
+    let steps: Vec<Box<dyn Step<ServerOperationState>>> = vec![Box::new(Upload(context.clone())), Box::new(ClearTask)];
     Workflow::new(SNAPSHOT, VERSION, 2, steps, ActionConclusion)
 }
 
 struct Upload(Context);
 
 #[async_trait]
-impl Step<ServerWorkState> for Upload {
+impl Step<ServerOperationState> for Upload {
     fn name(&self) -> &'static str {
         "upload the disk"
     }
@@ -35,42 +35,45 @@ impl Step<ServerWorkState> for Upload {
         Effect::Call
     }
 
-    async fn run(&self, cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let Some((server, _)) = common::server(cx).await? else {
-            return Err(StepError::refused("the server is gone"));
+            return Err(StepError::refused("the server no longer exists"));
         };
         let Some(node) = server.node.clone() else {
             return Err(StepError::refused("the server is on no node"));
         };
-        let (image, id) = (common::asked(cx)?.image, server.id);
+        let (image, id) = (common::input(cx)?.image, server.id);
         let root = match server.boots_from_volume() {
             true => cx.view.read(|reader| common::attached(reader, id)).await??,
             false => Vec::new(),
         };
         let Some((root, _)) = root.into_iter().find(|(attachment, _)| attachment.is_root) else {
-            common::order_unless_fenced(&self.0, cx, &node, Act::Snapshot(SnapshotOrder { image })).await?.tried(cx)?;
+            common::send_unless_fenced(&self.0, cx, &node, Action::Snapshot(SnapshotOrder { image }))
+                .await?
+                .done_or_fail(cx)?;
             return Ok(Advance::nothing());
         };
         let found = cx.view.read(|reader| reader.get::<Volume>(&root.volume)).await??;
-        let (volume, _) = found.ok_or_else(|| StepError::refused("the volume that it boots from is gone"))?;
-        if volume.sealed.is_some() {
+        let (volume, _) = found.ok_or_else(|| StepError::refused("the volume that it boots from no longer exists"))?;
+        if volume.encryption.is_some() {
             return Err(StepError::refused("the volume that it boots from is encrypted, and images are not"));
         }
-        let asked = VolumeWork { image, format: DiskFormat::Qcow2.name().to_owned(), ..VolumeWork::default() };
-        upload::send(&self.0, cx, &volume, asked).await?;
+        let input =
+            VolumeOperation { image, format: DiskFormat::Qcow2.name().to_owned(), ..VolumeOperation::default() };
+        upload::send(&self.0, cx, &volume, input).await?;
         Ok(Advance::nothing())
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
-        // Reached only when the server is being deleted; a finished image stays its owner's.
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
+        // Reached only when the server is being deleted; its owner retains a finished image.
         Ok(Advance::nothing())
     }
 }
 
-/// The most backups that one new one replaces.
+/// Maximum number of backups that a new one rotates out.
 const REPLACED_MAX: usize = 16;
 
-/// The backups of the same server and type as `newest` beyond the last `keep`.
+/// The backups of the same server and type as `newest`, except the latest `keep`.
 fn replaced(reader: &Reader<'_>, newest: ImageId, keep: usize) -> Result<Vec<(Image, Revision)>, DecodeError> {
     let Some((newest, _)) = reader.get::<Image>(&newest)? else { return Ok(Vec::new()) };
     let is_alike = |other: &Image| {
@@ -84,36 +87,36 @@ fn replaced(reader: &Reader<'_>, newest: ImageId, keep: usize) -> Result<Vec<(Im
     Ok(all.into_iter().skip(keep).filter(|(image, _)| !image.protected).take(REPLACED_MAX).collect())
 }
 
-struct Free;
+struct ClearTask;
 
 #[async_trait]
-impl Step<ServerWorkState> for Free {
+impl Step<ServerOperationState> for ClearTask {
     fn name(&self) -> &'static str {
-        "free the server"
+        "clear server task"
     }
 
     fn effect(&self) -> Effect {
         Effect::Store
     }
 
-    async fn run(&self, cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn run(&self, cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         let Some((mut server, revision)) = common::server(cx).await? else {
-            return Err(StepError::fatal("the server is gone"));
+            return Err(StepError::fatal("the server no longer exists"));
         };
         (server.task, server.updated) = (None, cx.cx.world().wall());
         let mut txn = Txn::new();
         txn.replace(server.key(), revision, server.encode());
-        let asked = common::asked(cx)?;
-        if let Some(keep) = asked.keep {
-            let newest = ImageId::from_uuid(crate::fields::uuid(&asked.image).map_err(StepError::fatal)?);
+        let input = common::input(cx)?;
+        if let Some(keep) = input.keep {
+            let newest = ImageId::from_uuid(crate::fields::uuid(&input.image).map_err(StepError::fatal)?);
             for (image, revision) in cx.view.read(|reader| replaced(reader, newest, keep as usize)).await?? {
-                txn.replace(image.key(), revision, needed::given_up(image, server.updated).encode());
+                txn.replace(image.key(), revision, needed::disowned(image, server.updated).encode());
             }
         }
         Ok(Advance::Done(txn))
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut ServerWorkState) -> Result<Advance, StepError> {
+    async fn undo(&self, _cx: &StepCx, _state: &mut ServerOperationState) -> Result<Advance, StepError> {
         Ok(Advance::nothing())
     }
 }

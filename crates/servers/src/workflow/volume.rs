@@ -1,35 +1,38 @@
-//! The workflows over volumes: each about one volume, some with a server.
+//! The workflows on volumes. The subject of each is one volume; some also involve a server.
 //!
-//! - `volume.attach`: the volume gets its place if it has none, the node plugs it in, the server has it.
-//! - `volume.detach`: the guest lets go of it, then it is free. - `volume.extend`: room, then the data grows.
-//! - `volume.copy`: a volume or a snapshot gets the data of another. - `volume.upload`: an image gets it.
-//! - `volume.backup`: an image that is kept for a backup gets it. - `volume.restore`: a volume has the data of a backup.
-//! - `volume.revert`: it has that of a snapshot. - `volume.migrate`: the data goes to the disk of another node.
-//! - `volume.move`: the data goes to other storage. - `volume.delete`: the data goes, then the record. - [`place`]: where the data of a volume is.
-//! - `volume.forget`: nodes are told of an attachment that has ended. - [`lend`]: a volume for a server on another node.
+//! - `volume.attach`: allocates storage if needed, the node hot-plugs the volume, then it is marked attached.
+//! - `volume.detach`: the guest releases it, then it is available. - `volume.extend`: claims capacity, then grows the
+//!   data.
+//! - `volume.copy`: copies the data to another volume or snapshot. - `volume.upload`: uploads it as an image.
+//! - `volume.backup`: uploads it to the backup's image. - `volume.restore`: overwrites it with a backup.
+//! - `volume.revert`: overwrites it with a snapshot. - `volume.migrate`: migrates the data to the disk of another node.
+//! - `volume.move`: migrates the data to another backend. - `volume.delete`: erases the data, then deletes the record.
+//!   - [`allocation`]: the location of a volume's data.
+//! - `volume.forget`: notifies nodes that an attachment has ended. - [`export`]: exports a volume to a server on
+//!   another node.
 //!
-//! A server may be deleted meanwhile. Its node then has no such guest, and says so.
+//! A server may be deleted meanwhile. Its node then reports that it has no such guest.
 
+pub(super) mod allocation;
 mod attach;
 mod backup;
 mod copy;
 mod detach;
 mod erase;
+pub(super) mod export;
 pub(super) mod forget;
 mod grow;
-pub(super) mod lend;
 pub(super) mod migrate;
-pub(super) mod place;
 mod restore;
+mod retype;
 mod revert;
-mod shift;
 pub(super) mod upload;
 
 use coordinator::{Advance, StepCx, StepError, Workflow};
 use ids::uuid::Uuid;
 use node_spec::VolumeId;
 use prost::Message;
-use proto::volume::state::v1::VolumeWork;
+use proto::volume::state::v1::VolumeOperation;
 use store::{Record, Revision, Txn};
 use volumes::{Attachment, Phase, Volume};
 
@@ -51,17 +54,17 @@ pub(super) fn workflows(context: &Context) -> [Workflow; 13] {
         migrate::workflow(context),
         revert::workflow(context),
         erase::workflow(context),
-        shift::workflow(context),
+        retype::workflow(context),
         forget::workflow(context),
     ]
 }
 
-/// Whom an order is about that leaves a volume where it is: the guest that has it, or itself if none does.
-async fn holder(cx: &StepCx, volume: &Volume) -> Result<Uuid, StepError> {
+/// The subject of a command that does not relocate a volume: the guest that has it attached, or else the volume itself.
+async fn command_subject(cx: &StepCx, volume: &Volume) -> Result<Uuid, StepError> {
     let held = cx.view.read(|reader| reader.get::<Attachment>(&volume.id)).await??;
-    // A node that lends a volume sees to it by itself.
-    let held = held.filter(|(attachment, _)| attachment.phase != Phase::Coming && attachment.loan.is_none());
-    // One that is shelved has no guest.
+    // A node that exports a volume handles it without a guest.
+    let held = held.filter(|(attachment, _)| attachment.phase != Phase::Attaching && attachment.export.is_none());
+    // A shelved server has no guest.
     let has_guest = |server| {
         cx.view.peek(|reader| reader.get::<Server>(server)).is_ok_and(|it| it.is_none_or(|(it, _)| it.node.is_some()))
     };
@@ -69,29 +72,29 @@ async fn holder(cx: &StepCx, volume: &Volume) -> Result<Uuid, StepError> {
     Ok(held.map_or(*volume.id.as_uuid(), |(attachment, _)| *attachment.server.as_uuid()))
 }
 
-/// Whom an order is about that reads a volume: where it is in a pool, no guest has to do with that.
-async fn reading(cx: &StepCx, volume: &Volume) -> Result<Uuid, StepError> {
-    if volume.pool.is_some() { Ok(*volume.id.as_uuid()) } else { holder(cx, volume).await }
+/// The subject of a command that reads a volume. For a volume in a pool, no guest is involved.
+async fn read_subject(cx: &StepCx, volume: &Volume) -> Result<Uuid, StepError> {
+    if volume.pool.is_some() { Ok(*volume.id.as_uuid()) } else { command_subject(cx, volume).await }
 }
 
-/// Another node for what is to be done about a volume in a pool that no server has, if its node is away. What may have been done there
-/// already stays there, unless it `insists`: then several may do it.
-async fn moved(
+/// Reassigns a detached pool volume to another node if its own is unreachable. A command that may already have been
+/// sent stays with its node, unless `is_idempotent` allows several nodes to execute it.
+async fn reassign_node(
     context: &Context,
     cx: &StepCx,
     (volume, revision): (&Volume, Revision),
-    insists: bool,
+    is_idempotent: bool,
 ) -> Result<Option<Advance>, StepError> {
     let (Some(pool), Some(node)) = (&volume.pool, &volume.node) else { return Ok(None) };
-    if context.attendance.target(node).is_some() || (cx.maybe_sent && !insists) {
+    if context.sessions.target(node).is_some() || (cx.maybe_sent && !is_idempotent) {
         return Ok(None);
     }
-    let able = cx.view.read(|reader| match reader.entry(&Attachment::key_of(&volume.id)) {
+    let capable = cx.view.read(|reader| match reader.entry(&Attachment::key_of(&volume.id)) {
         Some(_) => Ok(Vec::new()),
         None => reach::nodes(reader, pool),
     });
-    let there = context.attendance.all();
-    let other = able.await??.into_iter().find(|node| there.contains(node));
+    let connected = context.sessions.all();
+    let other = capable.await??.into_iter().find(|node| connected.contains(node));
     Ok(other.map(|other| {
         let mut txn = Txn::new();
         txn.replace(volume.key(), revision, Volume { node: Some(other), ..volume.clone() }.encode());
@@ -102,38 +105,38 @@ async fn moved(
 /// Ends a call step with a journal entry of its own. Otherwise the next call could have its effect, and after a crash this step
 /// could run again and fail, as if nothing had followed it.
 async fn journalled(cx: &StepCx) -> Result<Advance, StepError> {
-    let ((volume, revision), mut txn) = (own(cx).await?, Txn::new());
+    let ((volume, revision), mut txn) = (required_volume(cx).await?, Txn::new());
     txn.replace(volume.key(), revision, volume.encode());
     Ok(Advance::Done(txn))
 }
 
-/// The volume that the work is about.
+/// The volume that the operation is about.
 fn subject(cx: &StepCx) -> Result<VolumeId, StepError> {
     cx.subject.parse().map_err(StepError::fatal)
 }
 
-/// What was asked.
-fn asked(cx: &StepCx) -> Result<VolumeWork, StepError> {
-    VolumeWork::decode(cx.input.clone()).map_err(StepError::fatal)
+/// The operation's input.
+fn input(cx: &StepCx) -> Result<VolumeOperation, StepError> {
+    VolumeOperation::decode(cx.input.clone()).map_err(StepError::fatal)
 }
 
-/// The server that the volume comes to or leaves.
+/// The server that the volume is attached to or detached from.
 fn server(cx: &StepCx) -> Result<ServerId, StepError> {
-    uuid(&asked(cx)?.server).map(ServerId::from_uuid).map_err(StepError::fatal)
+    uuid(&input(cx)?.server).map(ServerId::from_uuid).map_err(StepError::fatal)
 }
 
-/// The volume's record; nothing if that has gone with its server.
+/// The volume's record; `None` if it was deleted with its server.
 async fn volume(cx: &StepCx) -> Result<Option<(Volume, Revision)>, StepError> {
     let id = subject(cx)?;
     Ok(cx.view.read(|reader| reader.get::<Volume>(&id)).await??)
 }
 
-/// The same where nothing can be done without it.
-async fn own(cx: &StepCx) -> Result<(Volume, Revision), StepError> {
-    volume(cx).await?.ok_or_else(|| StepError::refused("the volume is gone"))
+/// The same, but a missing record is an error.
+async fn required_volume(cx: &StepCx) -> Result<(Volume, Revision), StepError> {
+    volume(cx).await?.ok_or_else(|| StepError::refused("the volume no longer exists"))
 }
 
-/// Its attachment to the server that this work is about; nothing if that has gone with the server.
+/// Its attachment to this operation's server; `None` if it was deleted with the server.
 async fn attachment(cx: &StepCx) -> Result<Option<(Attachment, Revision)>, StepError> {
     let (id, server) = (subject(cx)?, server(cx)?);
     let found = cx.view.read(|reader| reader.get::<Attachment>(&id)).await??;

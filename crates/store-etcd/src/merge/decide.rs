@@ -1,47 +1,47 @@
-//! Decides on one of our transactions: whether it can join the present commit, is refused, needs more knowledge, or has to wait
+//! Evaluates one of our transactions: it can join the current commit, is refused, needs keys to be read, or must wait
 //! for the next commit.
 
 use std::collections::BTreeMap;
 
-use store::core::moved;
+use store::core::bounded_add;
 use store::{CommitError, Key, Op, Precondition, Txn, TxnError};
 
-use super::facts::{Facts, Kind, Seen};
-use super::plan::{Change, Must, Part, Plan};
+use super::facts::{Facts, KeyState, ValueKind};
+use super::plan::{Change, Comparison, Part, Plan};
 use crate::revision::Generation;
 
-/// What to do with a transaction now.
+/// The next action for a transaction.
 #[derive(Debug)]
 pub(super) enum Verdict {
-    /// It may be merged: as far as is known it holds, and etcd will compare the rest.
+    /// It may be merged: it holds for the cached state, and etcd compares the rest.
     Join(Part),
-    /// It does not hold, and did not at a moment after it came.
+    /// It does not hold, as confirmed by a read made after it arrived.
     Refuse(CommitError),
     /// These keys must be read first, those marked with their values.
     Ask(BTreeMap<Key, bool>),
-    /// It touches what the present commit changes: it is decided when that is known.
+    /// It touches keys that the current commit changes, so it is decided after that commit.
     Later,
 }
 
-/// Decides `txn`, which came when question number `came` had been asked, for the commit that is planned so far.
-pub(super) fn decide(txn: &Txn, came: u64, facts: &Facts, plan: &Plan, generation: Generation) -> Verdict {
-    let mut judge = Judge { txn, facts, plan, generation, part: Part::default(), found: Found::Nothing };
-    judge.look();
-    match judge.found {
-        Found::Nothing => Verdict::Join(judge.part),
-        Found::Later => Verdict::Later,
-        Found::Against(error) if facts.pictured(deciding(txn), came) => Verdict::Refuse(error),
-        Found::Against(_) | Found::Unknown => Verdict::Ask(questions(txn)),
+/// Decides `txn`, which arrived after request number `arrived_at` was sent, for the commit planned so far.
+pub(super) fn decide(txn: &Txn, arrived_at: u64, facts: &Facts, plan: &Plan, generation: Generation) -> Verdict {
+    let mut evaluator = Evaluator { txn, facts, plan, generation, part: Part::default(), obstacle: Obstacle::Nothing };
+    evaluator.evaluate();
+    match evaluator.obstacle {
+        Obstacle::Nothing => Verdict::Join(evaluator.part),
+        Obstacle::Later => Verdict::Later,
+        Obstacle::Against(error) if facts.read_together(deciding(txn), arrived_at) => Verdict::Refuse(error),
+        Obstacle::Against(_) | Obstacle::Unknown => Verdict::Ask(keys_to_read(txn)),
     }
 }
 
-/// The keys that a decision on `txn` rests on. A deletion is fine with whatever is there.
+/// The keys that a decision on `txn` depends on. A deletion succeeds in any state.
 fn deciding(txn: &Txn) -> impl Iterator<Item = &Key> {
     let changed = txn.ops.iter().filter(|op| !matches!(op, Op::Delete(_))).map(Op::key);
     txn.preconditions.iter().map(Precondition::key).chain(changed)
 }
 
-fn questions(txn: &Txn) -> BTreeMap<Key, bool> {
+fn keys_to_read(txn: &Txn) -> BTreeMap<Key, bool> {
     let mut keys: BTreeMap<Key, bool> = deciding(txn).map(|key| (key.clone(), false)).collect();
     for op in &txn.ops {
         if let Some(value) = keys.get_mut(op.key()) {
@@ -57,33 +57,33 @@ fn questions(txn: &Txn) -> BTreeMap<Key, bool> {
 }
 
 /// Obstacles, the most serious first.
-enum Found {
+enum Obstacle {
     Nothing,
     Unknown,
     Against(CommitError),
     Later,
 }
 
-struct Judge<'a> {
+struct Evaluator<'a> {
     txn: &'a Txn,
     facts: &'a Facts,
     plan: &'a Plan,
     generation: Generation,
     part: Part,
-    found: Found,
+    obstacle: Obstacle,
 }
 
-impl Judge<'_> {
+impl Evaluator<'_> {
     /// Preconditions come first: a bound that does not hold may be outdated for the same reason.
-    fn look(&mut self) {
+    fn evaluate(&mut self) {
         let txn = self.txn;
         for (index, precondition) in txn.preconditions.iter().enumerate() {
             if self.plan.change(precondition.key()).is_some() {
-                return self.found = Found::Later;
+                return self.obstacle = Obstacle::Later;
             }
             if !self.require(precondition) {
                 let key = precondition.key().clone();
-                return self.found = Found::Against(CommitError::Conflict { index, key });
+                return self.obstacle = Obstacle::Against(CommitError::Conflict { index, key });
             }
         }
         for op in &txn.ops {
@@ -95,9 +95,9 @@ impl Judge<'_> {
             match changed {
                 Ok(change) => self.part.changes.push((op.key().clone(), change)),
                 // An unknown key may hide a precondition that does not hold, so the key is read first.
-                Err(found) => {
-                    if matches!(self.found, Found::Nothing) {
-                        self.found = found;
+                Err(obstacle) => {
+                    if matches!(self.obstacle, Obstacle::Nothing) {
+                        self.obstacle = obstacle;
                     }
                     return;
                 }
@@ -108,54 +108,54 @@ impl Judge<'_> {
     /// Whether it can hold.
     fn require(&mut self, precondition: &Precondition) -> bool {
         let seen = self.facts.of(precondition.key());
-        let must = match precondition {
-            Precondition::Absent(_) => (!matches!(seen, Some(Seen::There { .. }))).then_some(Must::Absent),
-            Precondition::Exists(_) => (seen != Some(Seen::Absent)).then_some(Must::Exist),
+        let comparison = match precondition {
+            Precondition::Absent(_) => (!matches!(seen, Some(KeyState::Present { .. }))).then_some(Comparison::Absent),
+            Precondition::Exists(_) => (seen != Some(KeyState::Absent)).then_some(Comparison::Exist),
             Precondition::RevisionIs(_, revision) => self
                 .generation
                 .of_etcd(*revision)
                 .filter(|wanted| match seen {
                     None => true,
-                    Some(Seen::Absent) => false,
-                    Some(Seen::There { modified, .. }) => modified == *wanted,
+                    Some(KeyState::Absent) => false,
+                    Some(KeyState::Present { modified, .. }) => modified == *wanted,
                 })
-                .map(Must::Modified),
+                .map(Comparison::Modified),
             Precondition::CounterIs(_, number) => match seen {
-                None | Some(Seen::There { kind: Kind::Unasked, .. }) => {
-                    self.found = Found::Unknown;
+                None | Some(KeyState::Present { kind: ValueKind::NotRead, .. }) => {
+                    self.obstacle = Obstacle::Unknown;
                     return true;
                 }
-                Some(Seen::Absent) => (*number == 0).then_some(Must::Absent),
-                Some(Seen::There { kind: Kind::Counter(there), .. }) => {
-                    (there == *number).then_some(Must::Counter(there))
+                Some(KeyState::Absent) => (*number == 0).then_some(Comparison::Absent),
+                Some(KeyState::Present { kind: ValueKind::Counter(there), .. }) => {
+                    (there == *number).then_some(Comparison::Counter(there))
                 }
-                Some(Seen::There { kind: Kind::Record, .. }) => None,
+                Some(KeyState::Present { kind: ValueKind::Record, .. }) => None,
             },
         };
-        must.map(|must| self.must(precondition.key(), must)).is_some()
+        comparison.map(|comparison| self.compare(precondition.key(), comparison)).is_some()
     }
 
-    fn must(&mut self, key: &Key, must: Must) {
-        if !self.plan.agrees(key, must) {
-            self.found = Found::Later;
+    fn compare(&mut self, key: &Key, comparison: Comparison) {
+        if !self.plan.agrees(key, comparison) {
+            self.obstacle = Obstacle::Later;
         }
-        self.part.musts.push((key.clone(), must));
+        self.part.comparisons.push((key.clone(), comparison));
     }
 
     fn requires(&self, wanted: fn(&Precondition) -> bool, key: &Key) -> bool {
         self.txn.preconditions.iter().any(|precondition| precondition.key() == key && wanted(precondition))
     }
 
-    fn untouched(&self, key: &Key) -> Result<(), Found> {
-        if self.plan.change(key).is_some() { Err(Found::Later) } else { Ok(()) }
+    fn untouched(&self, key: &Key) -> Result<(), Obstacle> {
+        if self.plan.change(key).is_some() { Err(Obstacle::Later) } else { Ok(()) }
     }
 
-    fn wrong_kind(key: &Key) -> Found {
-        Found::Against(CommitError::Invalid(TxnError::WrongKind { key: key.clone() }))
+    fn wrong_kind(key: &Key) -> Obstacle {
+        Obstacle::Against(CommitError::Invalid(TxnError::WrongKind { key: key.clone() }))
     }
 
-    /// A record may be put where nothing is, or a record.
-    fn put(&mut self, key: &Key) -> Result<(), Found> {
+    /// A record may be put on an absent key, or over another record.
+    fn put(&mut self, key: &Key) -> Result<(), Obstacle> {
         self.untouched(key)?;
         if self.requires(|precondition| matches!(precondition, Precondition::Absent(_)), key) {
             return Ok(());
@@ -164,34 +164,34 @@ impl Judge<'_> {
             matches!(precondition, Precondition::Exists(_) | Precondition::RevisionIs(..))
         };
         match self.facts.of(key) {
-            Some(Seen::Absent) => self.must(key, Must::Absent),
-            Some(Seen::There { kind: Kind::Record, .. }) => self.must(key, Must::Record),
-            Some(Seen::There { kind: Kind::Counter(_), .. }) => return Err(Self::wrong_kind(key)),
-            None | Some(Seen::There { kind: Kind::Unasked, .. }) if self.requires(there, key) => {
-                self.must(key, Must::Record);
+            Some(KeyState::Absent) => self.compare(key, Comparison::Absent),
+            Some(KeyState::Present { kind: ValueKind::Record, .. }) => self.compare(key, Comparison::Record),
+            Some(KeyState::Present { kind: ValueKind::Counter(_), .. }) => return Err(Self::wrong_kind(key)),
+            None | Some(KeyState::Present { kind: ValueKind::NotRead, .. }) if self.requires(there, key) => {
+                self.compare(key, Comparison::Record);
             }
-            None | Some(Seen::There { kind: Kind::Unasked, .. }) => return Err(Found::Unknown),
+            None | Some(KeyState::Present { kind: ValueKind::NotRead, .. }) => return Err(Obstacle::Unknown),
         }
         Ok(())
     }
 
-    /// The counter's new number.
-    fn add(&mut self, key: &Key, delta: i64, limit: Option<u64>) -> Result<u64, Found> {
+    /// The counter's new value.
+    fn add(&mut self, key: &Key, delta: i64, limit: Option<u64>) -> Result<u64, Obstacle> {
         if let Some(change) = self.plan.change(key) {
-            let Change::Sum(sum) = change else { return Err(Found::Later) };
-            // Over a limit only because of what is not committed yet: who knows.
-            return moved(key, *sum, delta, limit).map_err(|_| Found::Later);
+            let Change::Sum(sum) = change else { return Err(Obstacle::Later) };
+            // The limit is exceeded only because of uncommitted adds, so decide later.
+            return bounded_add(key, *sum, delta, limit).map_err(|_| Obstacle::Later);
         }
         let absent = self.requires(|precondition| matches!(precondition, Precondition::Absent(_)), key);
-        let (current, must) = match self.facts.of(key) {
-            None if absent => (0, Must::Absent),
-            None | Some(Seen::There { kind: Kind::Unasked, .. }) => return Err(Found::Unknown),
-            Some(Seen::Absent) => (0, Must::Absent),
-            Some(Seen::There { kind: Kind::Counter(number), .. }) => (number, Must::Counter(number)),
-            Some(Seen::There { kind: Kind::Record, .. }) => return Err(Self::wrong_kind(key)),
+        let (current, comparison) = match self.facts.of(key) {
+            None if absent => (0, Comparison::Absent),
+            None | Some(KeyState::Present { kind: ValueKind::NotRead, .. }) => return Err(Obstacle::Unknown),
+            Some(KeyState::Absent) => (0, Comparison::Absent),
+            Some(KeyState::Present { kind: ValueKind::Counter(number), .. }) => (number, Comparison::Counter(number)),
+            Some(KeyState::Present { kind: ValueKind::Record, .. }) => return Err(Self::wrong_kind(key)),
         };
-        let sum = moved(key, current, delta, limit).map_err(Found::Against)?;
-        self.must(key, must);
+        let sum = bounded_add(key, current, delta, limit).map_err(Obstacle::Against)?;
+        self.compare(key, comparison);
         Ok(sum)
     }
 }

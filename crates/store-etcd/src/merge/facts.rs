@@ -1,75 +1,75 @@
-//! What the committer knows about keys, and since when.
+//! The committer's cache of key states, and when each was read.
 //!
-//! All of it may be outdated, because others commit too. It is safe to build a commit on it, because etcd compares again.
-//! Refusing a transaction needs more: only knowledge that was requested after the transaction came counts, and all of it from
-//! one answer, so that there was a moment at which the refusal was right.
+//! Any of it may be stale, because others commit too. Building a commit on it is safe, because etcd compares again.
+//! Refusing a transaction needs more: the state must have been requested after the transaction arrived, and all of it
+//! in one response, so that the refusal was correct at some moment.
 
 use std::collections::BTreeMap;
 
 use store::Key;
 
-/// Keys that are remembered. Those asked last are kept: hot counters are in every answer.
+/// The cache size in keys. The most recently read are retained: hot counters are in every response.
 const FACTS_MAX: usize = 4096;
-/// Facts asked within so many questions are not forgotten to make room.
+/// Facts read within this many requests are not evicted.
 const RECENT: u64 = 8;
 
-/// What etcd said of a key.
+/// The state of a key in etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
-    /// It holds nothing.
+pub(crate) enum KeyState {
+    /// The key does not exist.
     Absent,
-    /// It holds something, written at this revision of etcd's.
-    There { modified: u64, kind: Kind },
+    /// The key exists, last written at this etcd revision.
+    Present { modified: u64, kind: ValueKind },
 }
 
-/// What a key holds.
+/// The kind of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// Its value was not asked for.
-    Unasked,
+pub(crate) enum ValueKind {
+    /// The value was not read.
+    NotRead,
     Record,
     Counter(u64),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Fact {
-    seen: Seen,
+    state: KeyState,
     asked: u64,
 }
 
-/// What is known.
+/// The cached key states.
 #[derive(Default)]
 pub(crate) struct Facts {
     known: BTreeMap<Key, Fact>,
 }
 
 impl Facts {
-    pub(super) fn of(&self, key: &Key) -> Option<Seen> {
-        self.known.get(key).map(|fact| fact.seen)
+    pub(super) fn of(&self, key: &Key) -> Option<KeyState> {
+        self.known.get(key).map(|fact| fact.state)
     }
 
-    /// Learned from the answer to question number `asked`.
-    pub(super) fn learn(&mut self, key: Key, seen: Seen, asked: u64) {
-        self.known.insert(key, Fact { seen, asked });
+    /// Caches a state from the response to request number `asked`.
+    pub(super) fn learn(&mut self, key: Key, state: KeyState, asked: u64) {
+        self.known.insert(key, Fact { state, asked });
     }
 
     pub(super) fn forget(&mut self, key: &Key) {
         self.known.remove(key);
     }
 
-    pub(super) fn doubt_counters(&mut self) {
-        self.known.retain(|_, fact| !matches!(fact.seen, Seen::There { kind: Kind::Counter(_), .. }));
+    pub(super) fn invalidate_counters(&mut self) {
+        self.known.retain(|_, fact| !matches!(fact.state, KeyState::Present { kind: ValueKind::Counter(_), .. }));
     }
 
-    /// Keeps the memory bounded; `asked` is the newest question.
+    /// Bounds the cache; `asked` is the newest request.
     pub(super) fn trim(&mut self, asked: u64) {
         if self.known.len() > FACTS_MAX {
             self.known.retain(|_, fact| fact.asked + RECENT > asked);
         }
     }
 
-    /// Whether all of `keys` were seen in one answer to a question that was asked after question number `since`.
-    pub(super) fn pictured<'a>(&self, keys: impl Iterator<Item = &'a Key>, since: u64) -> bool {
+    /// Whether all of `keys` were read in one response to a request sent after request number `since`.
+    pub(super) fn read_together<'a>(&self, keys: impl Iterator<Item = &'a Key>, since: u64) -> bool {
         let mut asked = keys.map(|key| self.known.get(key).map(|fact| fact.asked));
         let Some(first) = asked.next() else { return false };
         first.is_some_and(|first| first > since) && asked.all(|other| other == first)

@@ -1,13 +1,14 @@
-//! The committer's decisions: what to ask etcd next, and what an answer means for the callers.
+//! The committer's state machine: chooses the next request to etcd, and turns its response into results for the
+//! callers.
 //!
-//! Only one etcd transaction is in progress at a time. It contains as many of ours as fit; the others wait, and are decided
-//! with the knowledge from its answer. If its comparisons fail, the answer contains the present values. So the transactions
-//! that caused it are known, and the others are sent again with fresh numbers.
+//! Only one etcd transaction is in flight at a time. It contains as many of ours as fit; the others wait, and are
+//! decided with the state from its response. If its comparisons fail, the response contains the current values. That
+//! identifies the conflicting transactions, and the others are resent with fresh values.
 //!
-//! Every commit compares and rewrites the committer's own key, the *fence*, which holds the number of the commit that wrote it
-//! last. So the outcome of a commit whose answer was lost is found out by another commit, which compares the old number and
-//! writes a new one. If that succeeds, the lost one has not happened and never will; otherwise the fence says that it has
-//! happened, and when.
+//! Every commit compares and rewrites the committer's own key, the *fence*, which holds the number of the commit that
+//! wrote it last. The outcome of a commit whose response was lost is resolved by another commit, which compares the old
+//! number and writes a new one. If that succeeds, the lost one was not applied and never will be; otherwise the fence
+//! shows that it was applied, and when.
 
 use std::collections::VecDeque;
 
@@ -15,56 +16,56 @@ use store::{CommitError, Revision, Txn};
 use world::Mono;
 
 use super::decide::{Verdict, decide};
-use super::facts::{Facts, Kind, Seen};
+use super::facts::{Facts, KeyState, ValueKind};
 use super::plan::{Change, Plan};
 use crate::revision::Generation;
 
-/// Transactions that are looked at for one commit: those behind them would hardly fit.
-const LOOK_MAX: usize = 256;
+/// Transactions examined for one commit: more would hardly fit.
+const EXAMINED_MAX: usize = 256;
 
-/// A transaction that waits.
+/// A waiting transaction.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingTxn {
     /// Identifies it to the caller that waits for the answer.
     pub(crate) ticket: u64,
     pub(crate) txn: Txn,
     pub(crate) bytes: usize,
-    /// When it is given up.
+    /// Its deadline.
     pub(crate) until: Mono,
-    /// The newest question when it came.
-    came: u64,
+    /// The number of the newest request when it arrived.
+    arrived_at: u64,
     /// Whether it was in a commit that failed because of others.
-    held_up: bool,
+    delayed: bool,
 }
 
-/// An answer for one who waits.
+/// The result for one caller, with its ticket.
 pub(crate) type Answer = (u64, Result<Revision, CommitError>);
 
-/// What to send to etcd.
+/// The next request to etcd.
 #[derive(Debug)]
-pub(crate) enum Next {
+pub(crate) enum NextRequest {
     /// Nothing: no caller waits.
     Idle,
-    /// Make the fence, with this number.
+    /// Create the fence, with this number.
     Register(u64),
     /// Write the number `write` to the fence if it holds `expect`, else read it.
     Settle { expect: u64, write: u64 },
-    /// Read the plan's questions; it changes nothing.
+    /// Read the keys that the plan needs, without changing anything.
     Ask,
-    /// Do the plan if the fence holds `expect`, and write `write` to it.
+    /// Apply the plan if the fence holds `expect`, and write `write` to it.
     Commit { expect: u64, write: u64 },
 }
 
-/// What came of it.
+/// The outcome of a request.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub(crate) enum Outcome {
     /// etcd answered.
     Reply(Reply),
-    /// Nothing was done: no member could be reached, or they have no leader.
+    /// The request had no effect: no member was reachable, or there is no leader.
     NotSent(String),
-    /// etcd refuses, and would again.
+    /// etcd refused the request, and would again.
     Refused(String),
-    /// It may have been done.
+    /// The outcome is unknown.
     Lost(String),
 }
 
@@ -72,30 +73,30 @@ pub(crate) enum Heard {
 #[derive(Debug)]
 pub(crate) struct Reply {
     /// Whether the comparisons held.
-    pub(crate) held: bool,
+    pub(crate) succeeded: bool,
     /// etcd's revision; that of the commit, if it was one.
     pub(crate) revision: u64,
-    /// What was read.
-    pub(crate) seen: Vec<(store::Key, Seen)>,
+    /// The keys that were read.
+    pub(crate) seen: Vec<(store::Key, KeyState)>,
     /// The fence's number and the revision that wrote it, if it was read and is there.
     pub(crate) fence: Option<(u64, u64)>,
 }
 
-/// What is known of the fence.
+/// The known state of the fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fence {
-    /// It is not there, or not known to be.
+    /// It does not exist, or is not known to.
     Missing,
     /// It holds this number.
     At(u64),
-    /// It held this number before something was sent whose answer was lost.
+    /// It held this number before a request whose response was lost.
     Doubtful(u64),
 }
 
-/// The commit that is on its way, or whose answer was lost.
+/// The commit that is in flight, or whose response was lost.
 #[derive(Default)]
 struct Flight {
-    members: Vec<Waiting>,
+    members: Vec<PendingTxn>,
     plan: Plan,
     number: u64,
 }
@@ -103,21 +104,21 @@ struct Flight {
 /// The state of a committer.
 pub(crate) struct Lane {
     generation: Generation,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<PendingTxn>,
     facts: Facts,
     fence: Fence,
     /// The number of fences that others have removed so far. Each new one has a key of its own, so that a late commit never
     /// finds its old number again.
-    lives: u64,
+    incarnation: u64,
     flight: Flight,
-    /// Questions asked so far.
+    /// Requests sent so far.
     asked: u64,
-    /// The last number that was given to a commit: each has its own.
+    /// The last number assigned to a commit; each is unique.
     numbers: u64,
     /// Commits in a row that failed because another committer was faster.
     lost_races: u32,
-    /// Why etcd was last not to be had.
-    trouble: String,
+    /// The last reason why etcd was unavailable.
+    last_error: String,
 }
 
 impl Lane {
@@ -127,18 +128,18 @@ impl Lane {
             waiting: VecDeque::new(),
             facts: Facts::default(),
             fence: Fence::Missing,
-            lives: 0,
+            incarnation: 0,
             flight: Flight::default(),
             asked: 0,
             numbers: 0,
             lost_races: 0,
-            trouble: String::new(),
+            last_error: String::new(),
         }
     }
 
     /// Adds a transaction whose caller waits.
     pub(crate) fn arrive(&mut self, ticket: u64, txn: Txn, bytes: usize, until: Mono) {
-        self.waiting.push_back(Waiting { ticket, txn, bytes, until, came: self.asked, held_up: false });
+        self.waiting.push_back(PendingTxn { ticket, txn, bytes, until, arrived_at: self.asked, delayed: false });
     }
 
     /// Whether no caller waits and no outcome is unknown.
@@ -155,41 +156,40 @@ impl Lane {
     }
 
     /// Which of the committer's fences is in use.
-    pub(crate) fn life(&self) -> u64 {
-        self.lives
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.incarnation
     }
 
     fn cleared(&mut self) {
         self.fence = Fence::Missing;
-        self.lives += 1;
+        self.incarnation += 1;
     }
 
-    /// Whether two races in a row were lost. After the first, the knowledge is fresh, and another attempt at once is
-    /// worthwhile; but repeating that would make etcd write much in vain.
-    pub(crate) fn loses(&self) -> bool {
+    /// Whether two races in a row were lost. After the first, the cache is fresh and an immediate retry is worthwhile;
+    /// further ones would waste etcd writes.
+    pub(crate) fn should_back_off(&self) -> bool {
         self.lost_races >= 2
     }
 
-    /// Time has passed since a race was lost, in which others have moved on: counters are read again before anything is
-    /// built on them.
-    pub(crate) fn doubt(&mut self) {
+    /// Invalidates the cached counters after a backoff, during which others have changed them.
+    pub(crate) fn invalidate_counters(&mut self) {
         self.lost_races = 0;
-        self.facts.doubt_counters();
+        self.facts.invalidate_counters();
     }
 
-    /// The commit that [`Next`] speaks of.
+    /// The commit that [`NextRequest`] refers to.
     pub(crate) fn plan(&self) -> &Plan {
         &self.flight.plan
     }
 
-    /// What to send next, and the callers that are answered without it.
-    pub(crate) fn next(&mut self) -> (Next, Vec<Answer>) {
+    /// The next request, and the callers that can be answered without it.
+    pub(crate) fn next(&mut self) -> (NextRequest, Vec<Answer>) {
         if self.is_idle() {
-            return (Next::Idle, Vec::new());
+            return (NextRequest::Idle, Vec::new());
         }
         match self.fence {
-            Fence::Missing => (Next::Register(self.number()), Vec::new()),
-            Fence::Doubtful(expect) => (Next::Settle { expect, write: self.number() }, Vec::new()),
+            Fence::Missing => (NextRequest::Register(self.number()), Vec::new()),
+            Fence::Doubtful(expect) => (NextRequest::Settle { expect, write: self.number() }, Vec::new()),
             Fence::At(expect) => self.plan_next(expect),
         }
     }
@@ -199,19 +199,19 @@ impl Lane {
         self.numbers
     }
 
-    fn plan_next(&mut self, expect: u64) -> (Next, Vec<Answer>) {
+    fn plan_next(&mut self, expect: u64) -> (NextRequest, Vec<Answer>) {
         let (mut plan, mut members, mut answers) = (Plan::default(), Vec::new(), Vec::new());
         let mut rest = VecDeque::with_capacity(self.waiting.len());
         let mut full = false;
-        // Of those that were held up all is known that made their commit fail. Newcomers might bring the next failure along.
-        let careful = self.waiting.iter().take(LOOK_MAX).any(|one| one.held_up);
-        for _ in 0..LOOK_MAX {
+        // The cause of the failure is known for the delayed transactions. Newcomers might cause another one.
+        let careful = self.waiting.iter().take(EXAMINED_MAX).any(|one| one.delayed);
+        for _ in 0..EXAMINED_MAX {
             let Some(one) = self.waiting.pop_front() else { break };
-            if careful && !one.held_up {
+            if careful && !one.delayed {
                 rest.push_back(one);
                 continue;
             }
-            match decide(&one.txn, one.came, &self.facts, &plan, self.generation) {
+            match decide(&one.txn, one.arrived_at, &self.facts, &plan, self.generation) {
                 Verdict::Join(mut part) => {
                     part.bytes = one.bytes;
                     full = !plan.join(part);
@@ -231,77 +231,77 @@ impl Lane {
         rest.append(&mut self.waiting);
         self.waiting = rest;
         let next = if plan.commits() || !members.is_empty() {
-            Next::Commit { expect, write: self.number() }
+            NextRequest::Commit { expect, write: self.number() }
         } else if plan.asks_any() {
-            Next::Ask
+            NextRequest::Ask
         } else {
-            Next::Idle
+            NextRequest::Idle
         };
         self.flight = Flight { members, plan, number: self.numbers };
         self.asked += 1;
         (next, answers)
     }
 
-    /// Takes what came of `next`; who is answered by it.
-    pub(crate) fn hear(&mut self, next: &Next, heard: Heard) -> Vec<Answer> {
-        match (next, heard) {
-            (Next::Idle, _) => Vec::new(),
-            (Next::Register(number), Heard::Reply(reply)) => {
-                // An earlier attempt whose answer was lost may have made it.
-                let number = if reply.held { Some(*number) } else { reply.fence.map(|(number, _)| number) };
+    /// Processes the outcome of `next`, and returns the results for callers.
+    pub(crate) fn handle(&mut self, next: &NextRequest, outcome: Outcome) -> Vec<Answer> {
+        match (next, outcome) {
+            (NextRequest::Idle, _) => Vec::new(),
+            (NextRequest::Register(number), Outcome::Reply(reply)) => {
+                // An earlier attempt whose response was lost may have created it.
+                let number = if reply.succeeded { Some(*number) } else { reply.fence.map(|(number, _)| number) };
                 self.fence = number.map_or(Fence::Missing, Fence::At);
                 Vec::new()
             }
-            (Next::Settle { write, .. }, Heard::Reply(reply)) => self.settled(*write, &reply),
-            (Next::Ask, Heard::Reply(reply)) => {
+            (NextRequest::Settle { write, .. }, Outcome::Reply(reply)) => self.settled(*write, &reply),
+            (NextRequest::Ask, Outcome::Reply(reply)) => {
                 self.learn(reply.seen);
                 Vec::new()
             }
-            (Next::Commit { expect, write }, Heard::Reply(reply)) => self.committed(*expect, *write, reply),
-            (Next::Commit { expect, .. }, Heard::Lost(why)) => {
+            (NextRequest::Commit { expect, write }, Outcome::Reply(reply)) => self.committed(*expect, *write, reply),
+            (NextRequest::Commit { expect, .. }, Outcome::Lost(why)) => {
                 self.fence = Fence::Doubtful(*expect);
-                self.trouble = why;
+                self.last_error = why;
                 Vec::new()
             }
-            (Next::Register(_) | Next::Settle { .. } | Next::Ask, Heard::Lost(why)) => {
-                self.trouble = why;
+            (NextRequest::Register(_) | NextRequest::Settle { .. } | NextRequest::Ask, Outcome::Lost(why)) => {
+                self.last_error = why;
                 Vec::new()
             }
-            (_, Heard::NotSent(why)) => {
-                self.trouble = why;
-                if matches!(next, Next::Commit { .. }) {
-                    self.again();
+            (_, Outcome::NotSent(why)) => {
+                self.last_error = why;
+                if matches!(next, NextRequest::Commit { .. }) {
+                    self.requeue();
                 }
                 Vec::new()
             }
-            (_, Heard::Refused(why)) => self.refused(next, &why),
+            (_, Outcome::Refused(why)) => self.refused(next, &why),
         }
     }
 
-    fn learn(&mut self, seen: Vec<(store::Key, Seen)>) {
+    fn learn(&mut self, seen: Vec<(store::Key, KeyState)>) {
         for (key, seen) in seen {
             self.facts.learn(key, seen, self.asked);
         }
         self.facts.trim(self.asked);
     }
 
-    /// The members of the flight wait again, before all others.
-    fn again(&mut self) {
+    /// Requeues the members of the flight at the front.
+    fn requeue(&mut self) {
         for one in self.flight.members.drain(..).rev() {
             self.waiting.push_front(one);
         }
     }
 
     fn committed(&mut self, expect: u64, write: u64, reply: Reply) -> Vec<Answer> {
-        if reply.held {
+        if reply.succeeded {
             self.fence = Fence::At(write);
             self.lost_races = 0;
             self.learn(reply.seen);
             return self.done(reply.revision);
         }
         self.learn(reply.seen);
-        self.flight.members.iter_mut().for_each(|one| one.held_up = true);
-        self.again();
+        self.flight.members.iter_mut().for_each(|one| one.delayed = true);
+        self.requeue();
         if reply.fence.is_some_and(|(number, _)| number == expect) {
             self.lost_races += 1;
         } else {
@@ -310,12 +310,12 @@ impl Lane {
         Vec::new()
     }
 
-    /// The flight's commit happened at `number`.
+    /// The flight's commit was applied at `number`.
     fn done(&mut self, number: u64) -> Vec<Answer> {
         for (key, change) in self.flight.plan.changes() {
             match change {
                 Change::Sum(sum) => {
-                    let seen = Seen::There { modified: number, kind: Kind::Counter(*sum) };
+                    let seen = KeyState::Present { modified: number, kind: ValueKind::Counter(*sum) };
                     self.facts.learn(key.clone(), seen, self.asked);
                 }
                 Change::Put(_) | Change::Delete => self.facts.forget(key),
@@ -328,9 +328,9 @@ impl Lane {
     fn settled(&mut self, write: u64, reply: &Reply) -> Vec<Answer> {
         let lost = self.flight.number;
         match reply.fence {
-            _ if reply.held => {
+            _ if reply.succeeded => {
                 self.fence = Fence::At(write);
-                self.again();
+                self.requeue();
                 Vec::new()
             }
             Some((number, modified)) => {
@@ -338,8 +338,8 @@ impl Lane {
                 if number == lost {
                     return self.done(modified);
                 }
-                // An earlier attempt to settle it has, and its answer was lost too.
-                self.again();
+                // An earlier attempt settled it, and its response was lost too.
+                self.requeue();
                 Vec::new()
             }
             None => {
@@ -350,27 +350,27 @@ impl Lane {
     }
 
     fn unknown(&mut self, why: &str) -> Vec<Answer> {
-        let unknown = |one: Waiting| (one.ticket, Err(CommitError::Unknown { reason: why.to_owned() }));
+        let unknown = |one: PendingTxn| (one.ticket, Err(CommitError::Unknown { reason: why.to_owned() }));
         self.flight.members.drain(..).map(unknown).collect()
     }
 
-    fn refused(&mut self, next: &Next, why: &str) -> Vec<Answer> {
-        self.trouble = why.to_owned();
+    fn refused(&mut self, next: &NextRequest, why: &str) -> Vec<Answer> {
+        self.last_error = why.to_owned();
         // The lost commit stays in doubt; no other caller can be served now.
-        if matches!(next, Next::Commit { .. }) {
-            self.again();
+        if matches!(next, NextRequest::Commit { .. }) {
+            self.requeue();
         }
-        let not_now = |one: Waiting| (one.ticket, Err(CommitError::NotNow { reason: why.to_owned() }));
+        let not_now = |one: PendingTxn| (one.ticket, Err(CommitError::NotNow { reason: why.to_owned() }));
         self.waiting.drain(..).map(not_now).collect()
     }
 
-    /// Gives up those whose time is over.
+    /// Fails the transactions whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Mono) -> Vec<Answer> {
-        let why = format!("etcd did not answer in time; last: {}", self.trouble);
-        let over = |one: &Waiting| one.until <= now;
+        let why = format!("etcd did not answer in time; last: {}", self.last_error);
+        let over = |one: &PendingTxn| one.until <= now;
         let mut answers = Vec::new();
         if self.flight.members.iter().any(over) {
-            // They share one fate, and what is known of it now is all that there is.
+            // They share one outcome, which stays unknown.
             answers = self.unknown(&why);
         }
         if self.waiting.iter().any(over) {

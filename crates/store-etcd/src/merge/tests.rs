@@ -1,4 +1,4 @@
-//! The committer's decisions, against an etcd of a few lines.
+//! The committer's logic, against a minimal model of etcd.
 
 mod model;
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 use store::{CommitError, Key, Revision, Txn, TxnError};
 use world::Mono;
 
-use super::{Answer, Heard, Lane, Next};
+use super::{Answer, Lane, NextRequest, Outcome};
 use crate::revision::Generation;
 use model::Model;
 
@@ -36,57 +36,57 @@ fn conflict(index: usize, name: &str) -> Result<Revision, CommitError> {
     Err(CommitError::Conflict { index, key: key(name) })
 }
 
-/// A committer, its fence's name in the model, and what it has answered.
-struct One {
+/// A committer, its fence's name in the model, and its results.
+struct TestCommitter {
     lane: Lane,
     name: &'static str,
     tickets: u64,
     answers: Vec<Answer>,
 }
 
-impl One {
-    fn new(name: &'static str) -> One {
-        One { lane: Lane::new(Generation(0)), name, tickets: 0, answers: Vec::new() }
+impl TestCommitter {
+    fn new(name: &'static str) -> TestCommitter {
+        TestCommitter { lane: Lane::new(Generation(0)), name, tickets: 0, answers: Vec::new() }
     }
 
-    /// One whose fence is there.
-    fn ready(name: &'static str, etcd: &mut Model) -> One {
-        let mut one = One::new(name);
-        one.ask(create(&format!("first/{name}")));
+    /// A committer whose fence exists.
+    fn ready(name: &'static str, etcd: &mut Model) -> TestCommitter {
+        let mut one = TestCommitter::new(name);
+        one.submit(create(&format!("first/{name}")));
         one.settle(etcd);
         assert!(one.answers.pop().unwrap().1.is_ok());
         one
     }
 
-    fn ask(&mut self, txn: Txn) -> u64 {
+    fn submit(&mut self, txn: Txn) -> u64 {
         self.tickets += 1;
         let bytes = txn.weigh().unwrap();
         self.lane.arrive(self.tickets, txn, bytes, UNTIL);
         self.tickets
     }
 
-    fn next(&mut self) -> Next {
+    fn next(&mut self) -> NextRequest {
         let (next, answers) = self.lane.next();
         self.answers.extend(answers);
         next
     }
 
-    fn hear(&mut self, next: &Next, heard: Heard) {
-        let answers = self.lane.hear(next, heard);
+    fn handle(&mut self, next: &NextRequest, outcome: Outcome) {
+        let answers = self.lane.handle(next, outcome);
         self.answers.extend(answers);
     }
 
-    /// One question and its answer.
-    fn step(&mut self, etcd: &mut Model) -> Next {
+    /// One request and its response.
+    fn step(&mut self, etcd: &mut Model) -> NextRequest {
         let next = self.next();
-        if !matches!(next, Next::Idle) {
-            let reply = etcd.act(self.name, &next, self.lane.plan());
-            self.hear(&next, Heard::Reply(reply));
+        if !matches!(next, NextRequest::Idle) {
+            let reply = etcd.apply(self.name, &next, self.lane.plan());
+            self.handle(&next, Outcome::Reply(reply));
         }
         next
     }
 
-    /// Until nobody waits; how many questions that took.
+    /// Runs until no caller waits. Returns the number of requests.
     fn settle(&mut self, etcd: &mut Model) -> usize {
         let mut questions = 0;
         while !self.lane.is_idle() {
@@ -104,10 +104,10 @@ impl One {
 }
 
 #[test]
-fn what_waits_becomes_one_commit_and_a_counter_one_sum() {
+fn waiting_adds_merge_into_one_commit() {
     let mut etcd = Model::default();
-    let mut one = One::ready("one", &mut etcd);
-    let tickets: Vec<u64> = (0..30).map(|number| one.ask(add(&number.to_string(), 2, 1000))).collect();
+    let mut one = TestCommitter::ready("one", &mut etcd);
+    let tickets: Vec<u64> = (0..30).map(|number| one.submit(add(&number.to_string(), 2, 1000))).collect();
     let before = etcd.revision;
     one.settle(&mut etcd);
     assert_eq!((etcd.revision - before, etcd.counter("counter")), (1, 60), "thirty adds, one revision");
@@ -117,64 +117,67 @@ fn what_waits_becomes_one_commit_and_a_counter_one_sum() {
 #[test]
 fn lost_race_refuses_only_the_conflicting_transaction() {
     let mut etcd = Model::default();
-    let (mut one, mut two) = (One::ready("one", &mut etcd), One::ready("two", &mut etcd));
-    one.ask(add("x", 1, 10));
+    let (mut one, mut two) = (TestCommitter::ready("one", &mut etcd), TestCommitter::ready("two", &mut etcd));
+    one.submit(add("x", 1, 10));
     one.settle(&mut etcd);
-    let (fine, late) = (one.ask(add("y", 5, 10)), one.ask(create("taken")));
+    let (fine, late) = (one.submit(add("y", 5, 10)), one.submit(create("taken")));
     let first = one.next();
-    two.ask(once("taken", |txn| txn.add(key("counter"), 3, Some(10))));
+    two.submit(once("taken", |txn| txn.add(key("counter"), 3, Some(10))));
     two.settle(&mut etcd);
 
-    let reply = etcd.act("one", &first, one.lane.plan());
-    assert!(!reply.held);
-    one.hear(&first, Heard::Reply(reply));
-    assert!(matches!(one.step(&mut etcd), Next::Commit { .. }), "the failure told the new number: nothing is read");
+    let reply = etcd.apply("one", &first, one.lane.plan());
+    assert!(!reply.succeeded);
+    one.handle(&first, Outcome::Reply(reply));
+    assert!(
+        matches!(one.step(&mut etcd), NextRequest::Commit { .. }),
+        "the failure returned the new value: no read is needed"
+    );
     assert!(one.answer(fine).is_ok());
     assert_eq!(*one.answer(late), conflict(0, "taken"));
     assert_eq!(etcd.counter("counter"), 9);
 }
 
 #[test]
-fn a_refusal_is_of_a_moment_after_the_question_came() {
+fn refusal_needs_a_read_after_arrival() {
     let mut etcd = Model::default();
-    let (mut one, mut two) = (One::ready("one", &mut etcd), One::ready("two", &mut etcd));
-    one.ask(add("x", 10, 10));
+    let (mut one, mut two) = (TestCommitter::ready("one", &mut etcd), TestCommitter::ready("two", &mut etcd));
+    one.submit(add("x", 10, 10));
     one.settle(&mut etcd);
-    // What one knows (it is full) is outdated: two has made room.
-    two.ask(add("y", -5, 0));
+    // The first committer's cached value (at the limit) is stale: the second has lowered it.
+    two.submit(add("y", -5, 0));
     two.settle(&mut etcd);
-    let fits = one.ask(add("z", 5, 10));
-    assert!(matches!(one.step(&mut etcd), Next::Ask), "it asks before it refuses");
+    let fits = one.submit(add("z", 5, 10));
+    assert!(matches!(one.step(&mut etcd), NextRequest::Ask), "it reads before it refuses");
     one.settle(&mut etcd);
     assert!(one.answer(fits).is_ok());
-    let over = one.ask(add("w", 1, 10));
+    let over = one.submit(add("w", 1, 10));
     one.settle(&mut etcd);
     let expected = CommitError::OverLimit { key: key("counter"), current: 10, delta: 1, limit: 10 };
     assert_eq!(*one.answer(over), Err(expected));
 }
 
 #[test]
-fn what_touches_what_is_changed_waits_for_the_next_revision() {
+fn overlapping_transactions_wait_for_next_commit() {
     let mut etcd = Model::default();
-    let mut one = One::ready("one", &mut etcd);
-    let made = one.ask(create("a"));
-    let again = one.ask(create("a"));
-    let rests = one.ask(once("b", |txn| txn.exists(key("a"))));
-    let apart = one.ask(create("c"));
+    let mut one = TestCommitter::ready("one", &mut etcd);
+    let made = one.submit(create("a"));
+    let again = one.submit(create("a"));
+    let rests = one.submit(once("b", |txn| txn.exists(key("a"))));
+    let apart = one.submit(create("c"));
     one.settle(&mut etcd);
     let of = |ticket| one.answer(ticket).clone();
     assert_eq!(of(again), conflict(0, "a"));
-    assert_eq!(of(made), of(apart), "what has nothing to do with each other goes together");
+    assert_eq!(of(made), of(apart), "independent transactions share a commit");
     assert!(of(rests).unwrap() > of(made).unwrap());
 }
 
 #[test]
 fn opposites_do_not_block_each_other() {
     let mut etcd = Model::default();
-    let mut one = One::ready("one", &mut etcd);
-    // Together they could never hold, whatever is there.
-    let there = one.ask(once("a", |txn| txn.exists(key("x"))));
-    let absent = one.ask(once("b", |txn| txn.absent(key("x"))));
+    let mut one = TestCommitter::ready("one", &mut etcd);
+    // Both together can never hold, in any state.
+    let there = one.submit(once("a", |txn| txn.exists(key("x"))));
+    let absent = one.submit(once("b", |txn| txn.absent(key("x"))));
     one.settle(&mut etcd);
     assert_eq!(*one.answer(there), conflict(0, "x"));
     assert!(one.answer(absent).is_ok());
@@ -183,64 +186,64 @@ fn opposites_do_not_block_each_other() {
 #[test]
 fn conflicting_newcomers_do_not_delay_others() {
     let mut etcd = Model::default();
-    let (mut one, mut two) = (One::ready("one", &mut etcd), One::ready("two", &mut etcd));
+    let (mut one, mut two) = (TestCommitter::ready("one", &mut etcd), TestCommitter::ready("two", &mut etcd));
     for number in 0..20 {
-        two.ask(create(&format!("taken/{number}")));
+        two.submit(create(&format!("taken/{number}")));
     }
     two.settle(&mut etcd);
-    let fine: Vec<u64> = (0..10).map(|number| one.ask(create(&number.to_string()))).collect();
+    let fine: Vec<u64> = (0..10).map(|number| one.submit(create(&number.to_string()))).collect();
     for number in 0..2 {
-        one.ask(create(&format!("taken/{number}")));
+        one.submit(create(&format!("taken/{number}")));
         one.step(&mut etcd);
     }
-    assert!(fine.iter().all(|ticket| one.answer(*ticket).is_ok()), "one failure, then it went through");
+    assert!(fine.iter().all(|ticket| one.answer(*ticket).is_ok()), "they succeed after one failure");
 }
 
 #[test]
 fn kinds_are_compared_where_they_are_not_known() {
     let mut etcd = Model::default();
-    let (mut one, mut two) = (One::ready("one", &mut etcd), One::ready("two", &mut etcd));
-    two.ask(add("x", 1, 10));
+    let (mut one, mut two) = (TestCommitter::ready("one", &mut etcd), TestCommitter::ready("two", &mut etcd));
+    two.submit(add("x", 1, 10));
     two.settle(&mut etcd);
     let modified = Revision::from_u64(etcd.revision);
     let mut replace = Txn::new();
     replace.replace(key("counter"), modified, "no number");
-    let (blind, known) = (one.ask(once("y", |txn| txn.put(key("counter"), ""))), one.ask(replace));
+    let (blind, known) = (one.submit(once("y", |txn| txn.put(key("counter"), ""))), one.submit(replace));
     one.settle(&mut etcd);
     let wrong = Err(CommitError::Invalid(TxnError::WrongKind { key: key("counter") }));
     assert_eq!((one.answer(blind), one.answer(known)), (&wrong, &wrong));
 }
 
 #[test]
-fn a_lost_answer_is_found_out_by_a_commit() {
+fn lost_response_is_resolved_by_a_commit() {
     for happened in [true, false] {
         let mut etcd = Model::default();
-        let mut one = One::ready("one", &mut etcd);
-        let ticket = one.ask(create("a"));
+        let mut one = TestCommitter::ready("one", &mut etcd);
+        let ticket = one.submit(create("a"));
         let lost = one.next();
         let late = etcd.prepared("one", &lost, one.lane.plan());
         if happened {
             etcd.arrives(&late);
         }
         let at = etcd.revision;
-        one.hear(&lost, Heard::Lost("on request".into()));
-        // The first attempt to find out is lost as well, after it did what it was for.
+        one.handle(&lost, Outcome::Lost("on request".into()));
+        // The response to the first attempt to settle is lost too, after it was applied.
         let first = one.next();
-        assert!(matches!(first, Next::Settle { .. }));
-        etcd.act("one", &first, one.lane.plan());
-        one.hear(&first, Heard::Lost("on request".into()));
-        assert!(matches!(one.step(&mut etcd), Next::Settle { .. }));
+        assert!(matches!(first, NextRequest::Settle { .. }));
+        etcd.apply("one", &first, one.lane.plan());
+        one.handle(&first, Outcome::Lost("on request".into()));
+        assert!(matches!(one.step(&mut etcd), NextRequest::Settle { .. }));
         one.settle(&mut etcd);
-        let revision = one.answer(ticket).clone().expect("it is known, and it is so");
+        let revision = one.answer(ticket).clone().expect("the outcome is known, and is a success");
         assert_eq!(revision.as_u64() == at, happened, "the revision is that of the commit");
 
-        // What was lost comes late, when the world is as it was: nothing may happen.
+        // The lost request arrives late, when the keys are as they were before: it must not be applied.
         let mut delete = Txn::new();
         delete.remove(key("a"), revision);
-        one.ask(delete);
+        one.submit(delete);
         one.settle(&mut etcd);
         let before = etcd.revision;
-        assert!(!etcd.arrives(&late).held, "a late commit happened");
+        assert!(!etcd.arrives(&late).succeeded, "a late commit happened");
         assert_eq!(etcd.revision, before);
     }
 }
@@ -248,70 +251,70 @@ fn a_lost_answer_is_found_out_by_a_commit() {
 #[test]
 fn late_commits_are_unknown_and_unsent_ones_refused() {
     let mut etcd = Model::default();
-    let mut one = One::ready("one", &mut etcd);
+    let mut one = TestCommitter::ready("one", &mut etcd);
     let soon = Mono::START + Duration::from_secs(1);
     one.lane.arrive(100, create("a"), 1, soon);
     let lost = one.next();
-    one.hear(&lost, Heard::Lost("no quorum".into()));
+    one.handle(&lost, Outcome::Lost("no quorum".into()));
     one.lane.arrive(101, create("b"), 1, soon);
     let settle = one.next();
-    one.hear(&settle, Heard::NotSent("no quorum".into()));
+    one.handle(&settle, Outcome::NotSent("no quorum".into()));
     assert!(one.lane.expire(Mono::START).is_empty());
     let answers = one.lane.expire(soon);
     assert!(matches!(&answers[..], [(100, Err(CommitError::Unknown { .. })), (101, Err(CommitError::NotNow { .. }))]));
-    // Nobody waits: then nobody asks.
-    assert!(matches!(one.next(), Next::Idle));
+    // Without waiting callers, no request is sent.
+    assert!(matches!(one.next(), NextRequest::Idle));
     // Before anything else happens, the unknown one is decided.
-    one.ask(create("c"));
-    assert!(matches!(one.step(&mut etcd), Next::Settle { .. }));
+    one.submit(create("c"));
+    assert!(matches!(one.step(&mut etcd), NextRequest::Settle { .. }));
     one.settle(&mut etcd);
 }
 
 #[test]
-fn a_fence_that_was_cleared_away_is_replaced_by_another() {
+fn removed_fence_is_replaced() {
     let mut etcd = Model::default();
-    let mut one = One::ready("one", &mut etcd);
+    let mut one = TestCommitter::ready("one", &mut etcd);
     etcd.clear_fences();
-    let ticket = one.ask(create("a"));
+    let ticket = one.submit(create("a"));
     one.settle(&mut etcd);
-    assert!(one.answer(ticket).is_ok(), "nothing was on its way, so nothing is unknown");
-    assert_eq!(one.lane.life(), 1);
+    assert!(one.answer(ticket).is_ok(), "no commit was in flight, so no outcome is unknown");
+    assert_eq!(one.lane.incarnation(), 1);
 
-    let lost = one.ask(create("b"));
+    let lost = one.submit(create("b"));
     let next = one.next();
-    one.hear(&next, Heard::Lost("on request".into()));
+    one.handle(&next, Outcome::Lost("on request".into()));
     etcd.clear_fences();
     one.settle(&mut etcd);
     assert!(matches!(one.answer(lost), Err(CommitError::Unknown { .. })), "the evidence is gone");
 }
 
 #[test]
-fn no_space_refuses_commits_and_leaves_questions() {
+fn commit_refused_for_space_can_be_retried() {
     let mut etcd = Model::default();
-    let mut one = One::ready("one", &mut etcd);
-    let ticket = one.ask(create("a"));
+    let mut one = TestCommitter::ready("one", &mut etcd);
+    let ticket = one.submit(create("a"));
     let next = one.next();
-    one.hear(&next, Heard::Refused("full".into()));
+    one.handle(&next, Outcome::Refused("full".into()));
     assert_eq!(*one.answer(ticket), Err(CommitError::NotNow { reason: "full".into() }));
-    let again = one.ask(create("a"));
+    let again = one.submit(create("a"));
     one.settle(&mut etcd);
     assert!(one.answer(again).is_ok());
 }
 
 #[test]
-fn no_commit_is_larger_than_etcd_takes() {
+fn commits_stay_within_etcd_limits() {
     let mut etcd = Model::default();
-    let mut one = One::ready("one", &mut etcd);
+    let mut one = TestCommitter::ready("one", &mut etcd);
     let value = bytes::Bytes::from(vec![0; 200 * 1024]);
     for number in 0..100 {
-        one.ask(once(&format!("s/{number}"), |txn| txn.put(key(&format!("v/{number}")), value.clone())));
+        one.submit(once(&format!("s/{number}"), |txn| txn.put(key(&format!("v/{number}")), value.clone())));
     }
     for number in 0..100 {
         let mut many = create(&format!("m/{number}"));
         for part in 0..49 {
             many.absent(key(&format!("n/{number}/{part}")));
         }
-        one.ask(many);
+        one.submit(many);
     }
     one.settle(&mut etcd);
     assert!(one.answers.iter().all(|(_, result)| result.is_ok()));

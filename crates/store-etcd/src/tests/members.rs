@@ -1,4 +1,4 @@
-//! Three members, of which some die, hang, or come back.
+//! Three members, some of which die, hang or restart.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use tokio::sync::Notify;
 use super::{create, start, store, world};
 use crate::EtcdStore;
 
-/// No answer takes longer, whatever is broken.
+/// The upper bound for any response, under any fault.
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
-/// A claim of one of `limit`, which can be made once.
+/// Claims one unit of a capacity of `limit`. Each name can be claimed once.
 fn claim(name: &str, limit: u64) -> Txn {
     let mut txn = create(name);
     txn.add(Key::from("capacity"), 1, Some(limit));
     txn
 }
 
-/// How a claim ended, after it was sent until that was known.
+/// Whether a claim succeeded; retries until the outcome is known.
 async fn claimed(store: &EtcdStore, name: &str, limit: u64) -> bool {
     let mut doubtful = false;
     loop {
@@ -30,11 +30,11 @@ async fn claimed(store: &EtcdStore, name: &str, limit: u64) -> bool {
         match answer {
             Ok(_) => return true,
             Err(CommitError::OverLimit { current, limit: bound, .. }) => {
-                assert_eq!((current, bound), (limit, limit), "refused although there was room");
+                assert_eq!((current, bound), (limit, limit), "refused although there was capacity");
                 return false;
             }
             Err(CommitError::Conflict { .. }) => {
-                assert!(doubtful, "{name} was made by nobody else");
+                assert!(doubtful, "{name} conflicts without an earlier attempt");
                 return true;
             }
             Err(CommitError::Unknown { .. }) => doubtful = true,
@@ -44,7 +44,7 @@ async fn claimed(store: &EtcdStore, name: &str, limit: u64) -> bool {
     }
 }
 
-/// Makes an entry, however often members elect meanwhile.
+/// Creates an entry, retrying through elections.
 async fn made(store: &EtcdStore, name: &str) -> Revision {
     loop {
         match world().timeout(ANSWER_WITHIN, store.commit(create(name))).await.expect("it hangs") {
@@ -58,17 +58,16 @@ async fn made(store: &EtcdStore, name: &str) -> Revision {
     }
 }
 
-/// A watch of everything that is opened again where it closed, as whoever watches has to: members that elect for too long
-/// close it.
-struct Following<'a> {
+/// A watch of all keys that resumes where it closed, as every watcher must: a long election closes it.
+struct ResumingWatch<'a> {
     store: &'a EtcdStore,
     watch: Box<dyn Watch>,
     seen: Revision,
 }
 
-impl Following<'_> {
-    async fn after(store: &EtcdStore, seen: Revision) -> Following<'_> {
-        Following { store, watch: store.watch(&KeyRange::all(), seen).await.unwrap(), seen }
+impl ResumingWatch<'_> {
+    async fn after(store: &EtcdStore, seen: Revision) -> ResumingWatch<'_> {
+        ResumingWatch { store, watch: store.watch(&KeyRange::all(), seen).await.unwrap(), seen }
     }
 
     async fn next(&mut self) -> Vec<Arc<Batch>> {
@@ -87,8 +86,9 @@ impl Following<'_> {
     }
 }
 
-/// What `names` claim, each committer some of them, while `harm` happens when a third has been claimed.
-async fn race(stores: &[EtcdStore], limit: u64, harm: impl Future<Output = ()>) -> BTreeSet<String> {
+/// Claims concurrently through all committers, and injects `fault` when a third has been claimed. Returns the
+/// successful claims.
+async fn race(stores: &[EtcdStore], limit: u64, fault: impl Future<Output = ()>) -> BTreeSet<String> {
     let (done, third) = (AtomicUsize::new(0), Notify::new());
     let one = async |store: &EtcdStore, worker: usize| {
         let mut mine = Vec::new();
@@ -105,19 +105,19 @@ async fn race(stores: &[EtcdStore], limit: u64, harm: impl Future<Output = ()>) 
         mine
     };
     let workers = (0..24).map(|worker| one(&stores[worker % stores.len()], worker));
-    let harming = async {
+    let injecting = async {
         third.notified().await;
-        harm.await;
+        fault.await;
     };
-    let (mine, ()) = join(join_all(workers), harming).await;
+    let (mine, ()) = join(join_all(workers), injecting).await;
     mine.into_iter().flatten().collect()
 }
 
-/// Everybody's claims are there, and no others, and they are as many as the counter says.
+/// Exactly the acknowledged claims exist, and their number matches the counter.
 async fn check(store: &EtcdStore, claims: &BTreeSet<String>, limit: u64) {
     let page = store.range(&KeyRange::prefix(b"claim/"), usize::MAX).await.unwrap();
     let found: BTreeSet<String> = page.entries.iter().map(|(key, _)| key.to_text().into_owned()).collect();
-    assert!(found == *claims, "acknowledged and there: {} and {}", claims.len(), found.len());
+    assert!(found == *claims, "acknowledged and stored: {} and {}", claims.len(), found.len());
     assert_eq!(found.len() as u64, limit);
     let counter = store.get(&Key::from("capacity")).await.unwrap().unwrap().counter();
     assert_eq!(counter, limit);
@@ -128,41 +128,41 @@ async fn a_killed_leader_loses_nothing_and_doubles_nothing() {
     const LIMIT: u64 = 1500;
     let mut etcd = start(3);
     let stores: Vec<_> = (0..3).map(|_| store(&etcd, "race")).collect();
-    let mut watch = Following::after(&stores[0], Revision::ZERO).await;
+    let mut watch = ResumingWatch::after(&stores[0], Revision::ZERO).await;
     let leader = etcd.await_leader();
     let claims = race(&stores, LIMIT, async { etcd.member(leader).kill() }).await;
     check(&stores[0], &claims, LIMIT).await;
     // And the watch has seen each of them once.
-    let mut told = Vec::new();
-    while told.len() < claims.len() {
+    let mut received = Vec::new();
+    while received.len() < claims.len() {
         let batches = watch.next().await;
         let keys = batches.iter().flat_map(|batch| &batch.events).map(|event| event.key.to_text().into_owned());
-        told.extend(keys.filter(|key| key.starts_with("claim/")));
+        received.extend(keys.filter(|key| key.starts_with("claim/")));
     }
-    assert!(told.len() == claims.len() && told.into_iter().collect::<BTreeSet<_>>() == claims);
+    assert!(received.len() == claims.len() && received.into_iter().collect::<BTreeSet<_>>() == claims);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_held_leader_costs_seconds_and_does_nothing_late() {
+async fn paused_leader_delays_but_applies_nothing_late() {
     const LIMIT: u64 = 600;
     let mut etcd = start(3);
     let stores: Vec<_> = (0..3).map(|_| store(&etcd, "held")).collect();
     let leader = etcd.await_leader();
-    let claims = race(&stores, LIMIT, async { etcd.member(leader).hold() }).await;
+    let claims = race(&stores, LIMIT, async { etcd.member(leader).pause() }).await;
     check(&stores[1], &claims, LIMIT).await;
-    etcd.member(leader).release();
+    etcd.member(leader).resume();
     etcd.healthy();
     made(&stores[2], "after").await;
     check(&stores[2], &claims, LIMIT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_goes_on_at_another_member_without_loss_or_repetition() {
+async fn watch_fails_over_without_loss_or_repetition() {
     let mut etcd = start(3);
     let store = store(&etcd, "watch");
-    let mut watch = Following::after(&store, Revision::ZERO).await;
+    let mut watch = ResumingWatch::after(&store, Revision::ZERO).await;
     let mut all = vec![made(&store, "first").await];
-    let mut told: Vec<Revision> = watch.next().await.iter().map(|batch| batch.revision).collect();
+    let mut received: Vec<Revision> = watch.next().await.iter().map(|batch| batch.revision).collect();
     for round in 0..3 {
         etcd.member(round).kill();
         for number in 0..10 {
@@ -171,14 +171,14 @@ async fn a_watch_goes_on_at_another_member_without_loss_or_repetition() {
         etcd.member(round).restart();
         etcd.healthy();
     }
-    while told.last() != all.last() {
-        told.extend(watch.next().await.iter().map(|batch| batch.revision));
+    while received.last() != all.last() {
+        received.extend(watch.next().await.iter().map(|batch| batch.revision));
     }
-    assert_eq!(told, all);
+    assert_eq!(received, all);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_everybody_is_told_and_with_it_all_goes_on() {
+async fn calls_fail_without_quorum_and_recover_with_it() {
     let mut etcd = start(3);
     let store = Arc::new(store(&etcd, "quorum"));
     let first = made(&store, "first").await;
@@ -189,10 +189,10 @@ async fn without_a_quorum_everybody_is_told_and_with_it_all_goes_on() {
     let asked = join3(store.commit(create("lost")), store.head(), store.range(&all, 1));
     let (commit, head, range) = within.timeout(ANSWER_WITHIN, asked).await.expect("it hangs");
     assert!(matches!(commit, Err(CommitError::NotNow { .. } | CommitError::Unknown { .. })), "{commit:?}");
-    let head = head.expect_err("nobody can know");
+    let head = head.expect_err("the head is unknown without a quorum");
     assert!(head.reason.contains("etcd"), "{head}");
-    range.expect_err("nor here");
-    let mut watch = Following::after(&store, first).await;
+    range.expect_err("ranges need a quorum too");
+    let mut watch = ResumingWatch::after(&store, first).await;
 
     etcd.member(0).restart();
     etcd.healthy();

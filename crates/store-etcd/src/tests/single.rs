@@ -15,16 +15,16 @@ use crate::wire::pb;
 use crate::{OpenError, Settings, Tls, User, open};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_is_refused() {
+async fn untrusted_certificates_are_refused() {
     let etcd = start(1);
     let other = Authority::create(&world(), "other.test").unwrap();
     let own =
         other.issue(&world(), &Identity { cell: "other.test".into(), role: Role::Store, name: "x".into() }).unwrap();
     let mut wanted = settings(&etcd, "stranger");
     wanted.tls = Some(Tls::new(etcd.authority_pem(), &own.certificate_pem, &own.key_pem).unwrap());
-    let stranger = open(&world(), wanted.clone()).unwrap();
+    let untrusted = open(&world(), wanted.clone()).unwrap();
 
-    // The other way round: a server that somebody else vouches for is told nothing.
+    // Conversely, nothing is sent to a server with a certificate of another CA.
     let certificate = etcd.client_certificate(&world());
     wanted.tls = Some(Tls::new(&other.certificate_pem, &certificate.certificate_pem, &certificate.key_pem).unwrap());
     let careful = open(&world(), wanted.clone()).unwrap();
@@ -35,10 +35,10 @@ async fn a_stranger_is_refused() {
     wanted.endpoints = wanted.endpoints.iter().map(|endpoint| endpoint.replace("https", "http")).collect();
     let plain = open(&world(), wanted).unwrap();
 
-    // Side by side: each goes on trying for seconds.
+    // Concurrently, because each retries for seconds.
     let key = Key::from("a");
-    let commits = join(stranger.commit(create("a")), plain.commit(create("a")));
-    let reads = join3(stranger.get(&key), careful.head(), plain.head());
+    let commits = join(untrusted.commit(create("a")), plain.commit(create("a")));
+    let reads = join3(untrusted.get(&key), careful.head(), plain.head());
     let ((first, second), (get, head, plainly)) = join(commits, reads).await;
     for refused in [first, second] {
         assert!(matches!(refused, Err(CommitError::NotNow { .. } | CommitError::Unknown { .. })), "{refused:?}");
@@ -46,7 +46,7 @@ async fn a_stranger_is_refused() {
     for read in [get.map(|_| ()), head.map(|_| ()), plainly.map(|_| ())] {
         read.expect_err("a read");
     }
-    assert_eq!(store(&etcd, "stranger").head().await, Ok(Revision::ZERO), "nobody has written anything");
+    assert_eq!(store(&etcd, "stranger").head().await, Ok(Revision::ZERO), "nothing was written");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,27 +60,27 @@ async fn a_certificate_is_replaced_while_the_store_is_open() {
     let store = open(&world(), wanted).unwrap();
     store.commit(create("a")).await.unwrap();
 
-    // The connection that stands is not touched; one that etcd would refuse is seen only with the next.
+    // The open connection is unaffected; an invalid certificate takes effect with the next one.
     assert_eq!(tls.replace(&wrong.certificate_pem, &wrong.key_pem), Ok(true));
-    store.get(&Key::from("a")).await.expect("the connection stands");
+    store.get(&Key::from("a")).await.expect("the connection stays open");
     etcd.member(0).kill();
     etcd.member(0).restart();
     etcd.healthy();
-    store.get(&Key::from("a")).await.expect_err("who shows what another authority gave is refused");
+    store.get(&Key::from("a")).await.expect_err("a certificate of another CA is refused");
     assert_eq!(tls.replace(&right.certificate_pem, &right.key_pem), Ok(true));
     assert_eq!(tls.replace(&right.certificate_pem, &right.key_pem), Ok(false));
-    assert!(tls.replace("nonsense", &right.key_pem).is_err(), "what cannot be read replaces nothing");
+    assert!(tls.replace("nonsense", &right.key_pem).is_err(), "an unreadable certificate replaces nothing");
     let world = world();
     let read = world.timeout(Duration::from_secs(30), async {
         while store.get(&Key::from("a")).await.is_err() {
             world.sleep(Duration::from_millis(50)).await;
         }
     });
-    assert!(read.await.is_ok(), "it is known again, without being opened again");
+    assert!(read.await.is_ok(), "the store recovers without being reopened");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_etcd_says_what_to_do_and_can_be_read() {
+async fn full_etcd_names_the_fix_and_stays_readable() {
     let etcd = Etcd::start(&world(), &Options::members(1).plain().quota_bytes(8 * 1024 * 1024));
     let plain = Settings { endpoints: etcd.endpoints(), tls: None, prefix: "/full/".into(), generation: 0, user: None };
     let store = open(&world(), plain).unwrap();
@@ -90,7 +90,7 @@ async fn a_full_etcd_says_what_to_do_and_can_be_read() {
         txn.put(Key::from("large"), value.clone());
         txn
     };
-    assert_eq!(store.concern().await, None);
+    assert_eq!(store.space_warning().await, None);
     let mut full = None;
     let mut last = Revision::ZERO;
     for number in 0..200 {
@@ -104,12 +104,12 @@ async fn a_full_etcd_says_what_to_do_and_can_be_read() {
     }
     let Some(CommitError::NotNow { reason }) = full else { panic!("it is not full: {full:?}") };
     assert!(reason.contains("defrag") && reason.contains("alarm disarm"), "{reason}");
-    assert!(store.concern().await.is_some_and(|concern| concern.contains("NOSPACE")));
+    assert!(store.space_warning().await.is_some_and(|concern| concern.contains("NOSPACE")));
     assert_eq!(store.get(&Key::from("large")).await.unwrap().unwrap().modified, last, "it can be read");
     assert_eq!(store.range(&KeyRange::prefix(b"large"), 10).await.unwrap().entries.len(), 1);
     assert_eq!(store.head().await, Ok(last));
 
-    // What the text says helps.
+    // The fix in the message works.
     etcd.administer("/v3/kv/compaction", &format!("{{\"revision\": {last}, \"physical\": true}}"));
     etcd.administer("/v3/maintenance/defragment", "{}");
     let alarms = etcd.administer("/v3/maintenance/alarm", "{\"action\": \"GET\"}");
@@ -120,7 +120,7 @@ async fn a_full_etcd_says_what_to_do_and_can_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_logs_in_and_again_when_the_token_is_worth_nothing() {
+async fn user_logs_in_again_after_an_invalid_token() {
     let etcd = Etcd::start(&world(), &Options::members(1).plain());
     etcd.administer("/v3/auth/user/add", "{\"name\": \"root\", \"password\": \"secret\"}");
     etcd.administer("/v3/auth/role/add", "{\"name\": \"root\"}");
@@ -138,15 +138,15 @@ async fn a_user_logs_in_and_again_when_the_token_is_worth_nothing() {
     store.reader.etcd.forge_token("nonsense.1");
     store.commit(create("b")).await.unwrap();
 
-    for stranger in [as_user(None), as_user(Some(("root", "wrong")))] {
-        let refused = stranger.commit(create("c")).await;
+    for untrusted in [as_user(None), as_user(Some(("root", "wrong")))] {
+        let refused = untrusted.commit(create("c")).await;
         assert!(matches!(refused, Err(CommitError::NotNow { .. })), "{refused:?}");
-        stranger.head().await.expect_err("a read");
+        untrusted.head().await.expect_err("a read");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_that_was_compacted_while_it_was_read_is_an_error() {
+async fn snapshot_fails_if_compacted_while_read() {
     let etcd = start(1);
     let store = store(&etcd, "slow");
     for part in 0..10 {
@@ -166,17 +166,17 @@ async fn a_state_that_was_compacted_while_it_was_read_is_an_error() {
     store.reader.etcd.compact(newest.as_u64()).await.unwrap();
     let error = loop {
         match snapshot.next().await {
-            Ok(page) => assert!(!page.is_empty(), "the end of a state that is gone"),
+            Ok(page) => assert!(!page.is_empty(), "a compacted snapshot ended without an error"),
             Err(error) => break error,
         }
     };
     assert!(error.reason.contains("compacted"), "{error}");
-    // A watch that is new begins before what is gone; one that follows is not concerned, whatever its range.
+    // A new watch from a compacted revision fails; a running one is unaffected, for any range.
     let late = store.watch(&KeyRange::all(), Revision::ZERO).await.unwrap().next().await;
     assert_eq!(late, Err(WatchError::Compacted { after: Revision::ZERO }));
     store.commit(create("0/new")).await.unwrap();
-    let told = world().timeout(Duration::from_secs(10), watch.next()).await.expect("it goes on").unwrap();
-    assert_eq!(told[0].events[0].key, Key::from("0/new"));
+    let batches = world().timeout(Duration::from_secs(10), watch.next()).await.expect("the watch continues").unwrap();
+    assert_eq!(batches[0].events[0].key, Key::from("0/new"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,12 +189,13 @@ async fn quiet_cell_misses_nothing_after_compaction() {
     quiet.reader.etcd.compact(newest.as_u64()).await.unwrap();
     let mut watch = quiet.watch(&KeyRange::all(), seen).await.unwrap();
     let next = quiet.commit(create("b")).await.unwrap();
-    let told = world().timeout(Duration::from_secs(10), watch.next()).await.expect("it is told").unwrap();
-    assert_eq!((told[0].revision, &told[0].events[0].key), (next, &Key::from("b")));
+    let batches =
+        world().timeout(Duration::from_secs(10), watch.next()).await.expect("the event is delivered").unwrap();
+    assert_eq!((batches[0].revision, &batches[0].events[0].key), (next, &Key::from("b")));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_etcd_that_was_emptied_takes_nothing_from_who_knew_it() {
+async fn emptied_etcd_gets_no_commits_from_old_clients() {
     let mut etcd = start(1);
     let store = store(&etcd, "emptied");
     for name in ["a", "b", "c"] {
@@ -204,7 +205,7 @@ async fn an_etcd_that_was_emptied_takes_nothing_from_who_knew_it() {
     std::fs::remove_dir_all(etcd.dir().join("m0")).unwrap();
     etcd.member(0).restart();
     etcd.healthy();
-    // An answer that took too long may be the last that it heard.
+    // The committer's last error may still be a timeout.
     let refused = loop {
         match store.commit(create("d")).await.unwrap_err().to_string() {
             late if late.ends_with("did not answer in time") => {}
@@ -231,7 +232,7 @@ async fn committers_remove_their_fences() {
             }
         })
         .await
-        .expect("one that ends takes its fence along");
+        .expect("a committer removes its fence when it ends");
 
     let restored = open(&world(), Settings { generation: 1, ..settings(&etcd, "fences") }).unwrap();
     assert!(restored.head().await.unwrap() > first.next().next().next());
@@ -240,46 +241,53 @@ async fn committers_remove_their_fences() {
     let mut replace = store::Txn::new();
     replace.replace(Key::from("a"), first, "x");
     let stale = restored.commit(replace).await;
-    assert_eq!(stale, Err(CommitError::Conflict { index: 0, key: Key::from("a") }), "a revision of the past");
-    assert!(store.watch(&KeyRange::all(), restored.head().await.unwrap()).await.is_err(), "one of the future");
+    assert_eq!(
+        stale,
+        Err(CommitError::Conflict { index: 0, key: Key::from("a") }),
+        "a revision of an earlier generation"
+    );
+    assert!(
+        store.watch(&KeyRange::all(), restored.head().await.unwrap()).await.is_err(),
+        "a revision of a later generation"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn history_ends_by_itself_when_there_is_enough_of_it() {
+async fn long_history_is_compacted_automatically() {
     const HISTORY: u64 = 10_100;
     let etcd = start(1);
     let store = store(&etcd, "history");
     let first = store.commit(create("first")).await.unwrap();
     let mut watch = store.watch(&KeyRange::all(), Revision::ZERO).await.unwrap();
     assert_eq!(watch.next().await.unwrap()[0].revision, first);
-    // Somebody else's writes, since etcd has one history for all.
+    // Writes of another application, since etcd has one history for all.
     let write = async |number: u64| {
         let key = Bytes::from(format!("/other/{}", number % 100));
         let put = pb::PutRequest { key, value: Bytes::new() };
         let put = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) };
         let request = pb::TxnRequest { success: vec![put], ..pb::TxnRequest::default() };
-        // Again until it is done: a disk that is busy may take longer than a call does.
+        // Retry until it succeeds: a busy disk may exceed the call timeout.
         while let Err(error) = store.reader.etcd.change(request.clone()).await {
             assert!(!matches!(error, CallError::Refused(_)), "{error}");
         }
     };
     let writes = stream::iter(0..HISTORY).for_each_concurrent(256, write);
-    world().timeout(Duration::from_secs(300), writes).await.expect("etcd takes writes");
+    world().timeout(Duration::from_secs(300), writes).await.expect("etcd accepts writes");
     let second = store.commit(create("second")).await.unwrap();
     assert!(second.as_u64() > HISTORY);
-    assert_eq!(watch.next().await.unwrap()[0].revision, second, "who was there before goes on");
+    assert_eq!(watch.next().await.unwrap()[0].revision, second, "an existing watch continues");
     let forgotten = async {
         loop {
-            // Until then it is told of the first commit again.
+            // Until the compaction, the first commit is delivered again.
             match store.watch(&KeyRange::all(), Revision::ZERO).await.unwrap().next().await {
-                Ok(told) => assert_eq!(told[0].revision, first),
+                Ok(batches) => assert_eq!(batches[0].revision, first),
                 Err(error) => break error,
             }
         }
     };
     let forgotten = world().timeout(Duration::from_secs(10), forgotten).await.expect("it is never compacted");
     assert_eq!(forgotten, WatchError::Compacted { after: Revision::ZERO });
-    // What is kept is enough for whoever is some seconds behind.
+    // The retained history suffices for a watcher that is a few seconds behind.
     let late = store.watch(&KeyRange::all(), Revision::from_u64(second.as_u64() - 4_000)).await.unwrap().next().await;
     assert_eq!(late.unwrap()[0].revision, second);
 }

@@ -19,12 +19,12 @@ async fn etcd_users_write_only_their_own_tables() {
     let prefix = |text: &str| KeyRange::prefix(text.as_bytes());
     let rights = |user: &str, writes: Vec<KeyRange>| Rights { user: user.into(), writes };
     let all = [rights("api", vec![prefix("srv/")]), rights("scheduler", Vec::new())];
-    // The second time everything is there, and etcd asks who we are.
+    // The second time everything exists, and authentication is enabled.
     for _ in 0..2 {
         users::establish(&world, of(ROOT), &all).await.unwrap();
     }
 
-    let (api, scheduler, stranger) =
+    let (api, scheduler, unknown_user) =
         (open(&world, of("api")).unwrap(), open(&world, of("scheduler")).unwrap(), open(&world, of("nobody")).unwrap());
     let create = |key: &str| {
         let mut txn = Txn::new();
@@ -35,14 +35,14 @@ async fn etcd_users_write_only_their_own_tables() {
     let mut watch = scheduler.watch(&KeyRange::all(), store::Revision::ZERO).await.unwrap();
     assert_eq!(watch.next().await.unwrap()[0].revision, made, "the scheduler follows");
     assert!(scheduler.get(&Key::from("srv/server/1")).await.unwrap().is_some(), "and reads");
-    for (who, store, key) in
-        [("api", &api, "user/1"), ("scheduler", &scheduler, "srv/server/2"), ("nobody", &stranger, "srv/x")]
+    for (user_name, store, key) in
+        [("api", &api, "user/1"), ("scheduler", &scheduler, "srv/server/2"), ("nobody", &unknown_user, "srv/x")]
     {
         let refused = world.timeout(Duration::from_secs(30), store.commit(create(key))).await.expect("an answer");
-        assert!(matches!(refused, Err(CommitError::NotNow { .. })), "{who} writes {key}: {refused:?}");
+        assert!(matches!(refused, Err(CommitError::NotNow { .. })), "{user_name} writes {key}: {refused:?}");
     }
-    stranger.get(&Key::from("srv/server/1")).await.expect_err("who is no user reads nothing");
-    assert!(api.commit(create("srv/server/3")).await.is_ok(), "what was refused has broken nothing");
+    unknown_user.get(&Key::from("srv/server/1")).await.expect_err("an unknown user cannot read");
+    assert!(api.commit(create("srv/server/3")).await.is_ok(), "the refusals have no lasting effect");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,7 +50,7 @@ async fn a_generation_is_raised_and_never_lowered() {
     let (etcd, world) = (start(1), world());
     let of = |generation| Settings { generation, ..settings(&etcd, "generations") };
     let number = |generation: store::Generation| generation.as_u64();
-    assert_eq!(number(crate::generation(&world, of(0)).await.unwrap()), 0, "nobody has said");
+    assert_eq!(number(crate::generation(&world, of(0)).await.unwrap()), 0, "no generation is stored yet");
     for (wanted, becomes) in [(2, 2), (1, 2), (2, 2), (5, 5)] {
         assert_eq!(number(crate::raise(&world, of(wanted)).await.unwrap()), becomes);
         assert_eq!(number(crate::generation(&world, of(0)).await.unwrap()), becomes);
@@ -61,7 +61,11 @@ async fn a_generation_is_raised_and_never_lowered() {
     let mut txn = Txn::new();
     txn.create(Key::from("a"), "x");
     assert_eq!(store.commit(txn).await.unwrap().generation().as_u64(), 5);
-    assert_eq!(store.range(&KeyRange::all(), 9).await.unwrap().entries.len(), 1, "it is none of the cell's entries");
+    assert_eq!(
+        store.range(&KeyRange::all(), 9).await.unwrap().entries.len(),
+        1,
+        "the generation key is not an entry of the cell"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,7 +21,7 @@ fn identity(role: Role, name: &str) -> Identity {
     Identity { cell: "c1.mainstay".into(), role, name: name.into() }
 }
 
-/// Serves `store` with a world of its own, so that it can die by itself; returns how to reach it.
+/// Serves `store` in its own world, so that it can be killed separately. Returns its target.
 async fn serve(world: &World, authority: &Authority, store: Arc<dyn Store>) -> Target {
     let holder = identity(Role::Store, "holder");
     let own = authority.issue(world, &holder).unwrap();
@@ -84,5 +84,5 @@ async fn when_the_holder_dies_watches_end_and_commits_say_so() {
     assert!(matches!(ended, Err(WatchError::Closed { .. })), "{ended:?}");
     let later = world().timeout(Duration::from_secs(20), store.commit(create("b"))).await.expect("the end is noticed");
     assert!(matches!(later, Err(CommitError::NotNow { .. } | CommitError::Unknown { .. })), "{later:?}");
-    store.head().await.expect_err("nobody can answer");
+    store.head().await.expect_err("the store is down");
 }

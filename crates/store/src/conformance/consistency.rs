@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::{join, join_all};
 
-use super::{contents, counter, create, key, once, replay, told};
+use super::{contents, counter, create, key, once, receive_until, replay};
 use crate::port::{Key, KeyRange, Revision, Store};
 
 pub(super) async fn revisions(store: Arc<dyn Store>) {
@@ -23,9 +23,9 @@ pub(super) async fn revisions(store: Arc<dyn Store>) {
     assert_eq!(revisions.len(), 200);
     assert!(revisions.iter().all(|revision| *revision > first));
     let newest = revisions.iter().copied().max().unwrap();
-    assert_eq!(store.head().await, Ok(newest), "refused ones took a revision");
+    assert_eq!(store.head().await, Ok(newest), "refused commits consumed a revision");
 
-    // A commit that begins after another was answered has a higher revision, whatever keys they change.
+    // A commit that begins after another was answered has a higher revision, regardless of their keys.
     let mut last = newest;
     for number in 0..20 {
         let next = store.commit(create(&format!("after/{number}"), "")).await.unwrap();
@@ -69,14 +69,17 @@ pub(super) async fn head(store: Arc<dyn Store>) {
     let entry = store.get(&Key::HEAD).await.unwrap().unwrap();
     assert_eq!(entry.modified, revision);
     let revision = store.commit(create("b", "")).await.unwrap();
-    assert_eq!(store.get(&Key::HEAD).await.unwrap().unwrap().modified, revision, "every commit moves the head");
+    assert_eq!(store.get(&Key::HEAD).await.unwrap().unwrap().modified, revision, "every commit advances the head");
     assert_eq!(store.head().await, Ok(revision));
     store.commit(create("b", "")).await.unwrap_err();
     assert_eq!(store.head().await, Ok(revision), "a refused one does not");
 
     let mut watch = store.watch(&KeyRange::all(), Revision::ZERO).await.unwrap();
-    let events = told(&mut watch, revision).await;
-    assert!(events.iter().flat_map(|batch| &batch.events).all(|event| event.key != Key::HEAD), "no watch tells of it");
+    let events = receive_until(&mut watch, revision).await;
+    assert!(
+        events.iter().flat_map(|batch| &batch.events).all(|event| event.key != Key::HEAD),
+        "no watch reports the head"
+    );
     assert_eq!(contents(&store).await.len(), 2, "no range shows it");
 }
 
@@ -119,13 +122,13 @@ pub(super) async fn snapshot(store: Arc<dyn Store>) {
     };
     let ((), taken) = join(moves, snapshots).await;
 
-    let all = told(&mut history, store.head().await.unwrap()).await;
+    let all = receive_until(&mut history, store.head().await.unwrap()).await;
     for (revision, entries) in taken {
         let number = |name| entries.get(&key(name)).map_or(0, crate::port::Entry::counter);
         assert_eq!(number("left") + number("right"), 1000, "the snapshot of {revision} is torn");
         let mut state = BTreeMap::new();
         let until = all.partition_point(|batch| batch.revision <= revision);
         replay(&mut state, &all[..until]);
-        assert!(state == entries, "the snapshot of {revision} is not what the history makes of it");
+        assert!(state == entries, "the snapshot of {revision} differs from the replayed history");
     }
 }

@@ -19,14 +19,14 @@ pub(super) async fn bounds(store: Arc<dyn Store>) {
     add(&store, "0", 10, Some(10)).await.expect("up to the limit");
     assert_eq!(add(&store, "1", 1, Some(10)).await, Err(over(10, 1, 10)), "one over the limit");
     add(&store, "2", 0, Some(3)).await.expect("no increase, so the limit does not matter");
-    add(&store, "3", -2, Some(3)).await.expect("a limit may be lowered under what is in use");
+    add(&store, "3", -2, Some(3)).await.expect("a limit may be lowered below the current usage");
     assert_eq!(add(&store, "4", 1, Some(3)).await, Err(over(8, 1, 3)), "but then nothing more fits");
     add(&store, "5", -8, None).await.expect("down to zero");
     assert_eq!(add(&store, "6", -1, None).await, Err(over(0, -1, u64::MAX)), "below zero");
     assert_eq!(add(&store, "7", 1, Some(0)).await, Err(over(0, 1, 0)), "nothing is allowed");
     assert_eq!(counter(&store, "counter").await, 0);
 
-    add(&store, "8", i64::MAX, None).await.expect("up to what a counter can hold");
+    add(&store, "8", i64::MAX, None).await.expect("up to the maximum of a counter");
     assert_eq!(counter(&store, "counter").await, COUNTER_MAX);
     assert_eq!(add(&store, "9", 1, None).await, Err(over(COUNTER_MAX, 1, COUNTER_MAX)));
     assert_eq!(add(&store, "10", 1, Some(u64::MAX)).await, Err(over(COUNTER_MAX, 1, COUNTER_MAX)));
@@ -42,7 +42,7 @@ pub(super) async fn race(store: Arc<dyn Store>) {
     }
     assert_eq!(counter(&store, "counter").await, 30);
 
-    // Increases and decreases at once: the sum stays what was accepted, and within the bounds.
+    // Concurrent increases and decreases: the counter equals the sum of the accepted ones, and stays within the bounds.
     let deltas: Vec<i64> = (0..60).map(|number| if number % 3 == 0 { -7 } else { 3 }).collect();
     let ids: Vec<String> = (60..120).map(|number| number.to_string()).collect();
     let results = join_all(ids.iter().zip(&deltas).map(|(id, delta)| add(&store, id, *delta, Some(32)))).await;
@@ -61,7 +61,7 @@ pub(super) async fn summed(store: Arc<dyn Store>) {
     let txn = once("1", |txn| txn.add(key("counter"), 2, Some(50)).add(key("counter"), 2, Some(9)));
     assert_eq!(store.commit(txn).await, Err(over(6, 4, 9)), "the sum counts, against the lowest limit");
     let txn = once("2", |txn| txn.add(key("counter"), -1, Some(0)).add(key("counter"), 3, None));
-    store.commit(txn).await.expect("a decrease brings no limit along");
+    store.commit(txn).await.expect("the limit of a decrease is ignored");
     assert_eq!(counter(&store, "counter").await, 8);
     let txn = once("3", |txn| txn.add(key("counter"), i64::MAX, None).add(key("counter"), i64::MAX, None));
     let result = store.commit(txn).await;

@@ -1,4 +1,4 @@
-//! What a store reports when its writes fail, for engines whose writes can be made to fail.
+//! The behaviour of a store whose writes fail, for engines that support fault injection.
 
 use super::{Subject, contents, create, key};
 use crate::port::{CommitError, KeyRange, Revision, Store, WatchError};
@@ -30,8 +30,8 @@ pub(super) async fn run(subject: &dyn Subject) {
     assert_eq!(contents(&store).await, before, "a refused write left something behind");
     let second = store.commit(create("second", "")).await;
     assert_eq!(second, Ok(first.next()), "the same transaction may be sent again");
-    let told = watch.next().await.unwrap();
-    assert_eq!(told.len(), 1, "watches hear of what happened only: {told:?}");
+    let batches = watch.next().await.unwrap();
+    assert_eq!(batches.len(), 1, "watches report only applied commits: {batches:?}");
 
     faults.fail_next(Fault::Unknown);
     let unknown = store.commit(create("third", "")).await;

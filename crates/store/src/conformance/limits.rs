@@ -10,7 +10,7 @@ use crate::port::{CommitError, Key, LIMITS, Op, Revision, Store, Txn, TxnError};
 async fn refused(store: &Arc<dyn Store>, txn: Txn) -> TxnError {
     let head = store.head().await.unwrap();
     let result = store.commit(txn).await;
-    assert_eq!(store.head().await, Ok(head), "a refused transaction took a revision");
+    assert_eq!(store.head().await, Ok(head), "a refused transaction consumed a revision");
     match result {
         Err(CommitError::Invalid(error)) => error,
         Ok(_)
@@ -78,7 +78,7 @@ pub(super) async fn keys(store: Arc<dyn Store>) {
         txn.ops.extend(pair.map(Op::clone));
         assert_eq!(refused(&store, txn).await, TxnError::KeyTwice { key: key("twice") }, "{pair:?}");
     }
-    // Named by a precondition and changed is not twice.
+    // A key may be in both a precondition and an operation.
     store.commit(once("fine", |txn| txn.absent(key("x")).counter_is(key("x"), 0).put(key("x"), ""))).await.unwrap();
 }
 

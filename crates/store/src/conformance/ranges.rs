@@ -30,9 +30,9 @@ pub(super) async fn pages(store: Arc<dyn Store>) {
     assert_eq!(names(&store, &range("b/11", None), 2).await, (texts(&["b/2", "b/3"]), true), "start between keys");
     assert_eq!(names(&store, &range("b", Some("b")), 100).await, (vec![], false), "empty range");
     assert_eq!(names(&store, &range("c", Some("a")), 100).await, (vec![], false), "ends before it starts");
-    assert_eq!(names(&store, &range("zz", None), 100).await, (vec![], false), "behind everything");
-    assert_eq!(names(&store, &KeyRange::all(), 0).await, (vec![], true), "no room for any");
-    assert_eq!(names(&store, &KeyRange::all(), 7).await, (texts(&all), false), "just enough room");
+    assert_eq!(names(&store, &range("zz", None), 100).await, (vec![], false), "after all keys");
+    assert_eq!(names(&store, &KeyRange::all(), 0).await, (vec![], true), "a limit of zero");
+    assert_eq!(names(&store, &KeyRange::all(), 7).await, (texts(&all), false), "a limit that just suffices");
     assert_eq!(names(&store, &KeyRange::all(), 6).await, (texts(&all[..6]), true), "one too few");
 
     for size in 1..=3 {

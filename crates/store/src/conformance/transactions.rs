@@ -1,4 +1,4 @@
-//! Preconditions, and that a transaction happens as a whole or not at all.
+//! Preconditions and atomicity.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub(super) async fn each_precondition(store: Arc<dyn Store>) {
             Err(error) => {
                 let conflict = CommitError::Conflict { index: 0, key: wanted.key().clone() };
                 assert!(!holds && error == conflict, "{wanted:?}: {error}");
-                assert_eq!(store.head().await, Ok(head), "a refused one took a revision");
+                assert_eq!(store.head().await, Ok(head), "a refused transaction consumed a revision");
             }
         }
     }
@@ -57,7 +57,7 @@ pub(super) async fn first_failing(store: Arc<dyn Store>) {
     txn.absent(key("a")).exists(key("there")).absent(key("there")).exists(key("b")).create(key("c"), "");
     assert_eq!(store.commit(txn).await, conflict(2, "there"), "the third is the first that fails");
 
-    // A failing precondition comes before a bound that does not hold: the bound may be outdated for the same reason.
+    // A failing precondition is reported before an exceeded bound: the bound may be outdated for the same reason.
     let txn = once("bound", |txn| txn.exists(key("b")).add(key("counter"), 2, Some(1)));
     assert_eq!(store.commit(txn).await, conflict(0, "b"));
 }
@@ -72,7 +72,7 @@ pub(super) async fn all_or_nothing(store: Arc<dyn Store>) {
     let over = once("over", |txn| txn.delete(key("old")).put(key("new"), "1").add(key("counter"), 2, Some(1)));
     store.commit(over).await.unwrap_err();
     assert_eq!(contents(&store).await, before, "a refused transaction left something behind");
-    assert_eq!(store.head().await, Ok(old), "a refused transaction took a revision");
+    assert_eq!(store.head().await, Ok(old), "a refused transaction consumed a revision");
 
     let mut accepted = Txn::new();
     accepted.remove(key("old"), old).put(key("new"), "1").add(key("counter"), 1, None).delete(key("never there"));
@@ -96,7 +96,7 @@ pub(super) async fn created_and_modified(store: Arc<dyn Store>) {
     assert_eq!(store.get(&key("key")).await, Ok(None));
     let again = store.commit(create("key", "3")).await.unwrap();
     let entry = store.get(&key("key")).await.unwrap().unwrap();
-    assert_eq!((entry.created, entry.modified), (again, again), "a key that was deleted begins anew");
+    assert_eq!((entry.created, entry.modified), (again, again), "a recreated key has a new creation revision");
 }
 
 pub(super) async fn kinds(store: Arc<dyn Store>) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join, join_all, select};
 
-use super::{Subject, contents, create, key, once, replay, told};
+use super::{Subject, contents, create, key, once, receive_until, replay};
 use crate::port::{Batch, KeyRange, Revision, Store, Txn, Watch, WatchError};
 
 /// Some commits of every kind, one after the other; returns their revisions.
@@ -43,27 +43,31 @@ pub(super) async fn everything_once(store: Arc<dyn Store>) {
     let after = history(&store, "after").await;
     let end = *after.last().unwrap();
 
-    let all = told(&mut early, end).await;
+    let all = receive_until(&mut early, end).await;
     assert_eq!(revisions(&all), [before.clone(), after.clone()].concat(), "from the start");
     let mut state = BTreeMap::new();
     replay(&mut state, &all);
-    assert_eq!(state, contents(&store).await, "what the watch told is what is there");
+    assert_eq!(state, contents(&store).await, "the replayed watch matches the store");
 
-    let rest = told(&mut late, end).await;
-    assert_eq!(revisions(&rest), after, "from where it was asked to begin");
+    let rest = receive_until(&mut late, end).await;
+    assert_eq!(revisions(&rest), after, "from the requested revision");
     let mut state = at_middle;
     replay(&mut state, &rest);
     assert_eq!(state, contents(&store).await);
 
     let mut again = store.watch(&KeyRange::all(), before[4]).await.unwrap();
-    assert_eq!(revisions(&told(&mut again, end).await), [&before[5..], &after].concat(), "from a past revision");
+    assert_eq!(
+        revisions(&receive_until(&mut again, end).await),
+        [&before[5..], &after].concat(),
+        "from a past revision"
+    );
     let mut ahead = store.watch(&KeyRange::all(), end.next()).await.unwrap();
     let mut next =
         vec![store.commit(create("next", "")).await.unwrap(), store.commit(create("told", "")).await.unwrap()];
     let last = next[1];
     // The engine decides how far a commit raises the revision: the first may be the one that is skipped.
     next.retain(|revision| *revision > end.next());
-    assert_eq!(revisions(&told(&mut ahead, last).await), next, "from a revision that was still to come");
+    assert_eq!(revisions(&receive_until(&mut ahead, last).await), next, "from a future revision");
 }
 
 pub(super) async fn filtered(store: Arc<dyn Store>) {
@@ -76,8 +80,8 @@ pub(super) async fn filtered(store: Arc<dyn Store>) {
     delete.remove(key("a/1"), both.clone().unwrap());
     let gone = store.commit(delete).await.unwrap();
 
-    let found = told(&mut part, gone).await;
-    assert_eq!(revisions(&found), [both.unwrap(), gone], "only what touches the range");
+    let found = receive_until(&mut part, gone).await;
+    assert_eq!(revisions(&found), [both.unwrap(), gone], "only commits that touch the range");
     let events: Vec<_> = found.iter().flat_map(|batch| &batch.events).collect();
     assert!(events.iter().all(|event| event.key == key("a/1")), "only the part inside the range: {events:?}");
     assert!(events.len() == 2 && events[0].entry.is_some() && events[1].entry.is_none(), "put, then deleted");
@@ -111,7 +115,7 @@ pub(super) async fn many(store: Arc<dyn Store>) {
     for batches in seen {
         assert_eq!(revisions(&batches), expected);
         let events = batches.iter().map(|batch| batch.events.len()).sum::<usize>();
-        assert_eq!(events, 201, "each commit is told once");
+        assert_eq!(events, 201, "each commit is reported once");
     }
 }
 
@@ -120,7 +124,7 @@ pub(super) async fn dropped_waits(store: Arc<dyn Store>) {
     let mut seen = Vec::new();
     let mut made = Vec::new();
     for round in 0..100 {
-        // Polled once, or after some work, and then dropped.
+        // Polled once, or after some progress, and then dropped.
         let commit = store.commit(create(&round.to_string(), ""));
         match select(watch.next(), commit).await {
             Either::Left((batches, commit)) => {
@@ -135,11 +139,11 @@ pub(super) async fn dropped_waits(store: Arc<dyn Store>) {
     }
     let end = store.commit(create("end", "")).await.unwrap();
     made.push(end);
-    seen.extend(revisions(&told(&mut watch, end).await));
+    seen.extend(revisions(&receive_until(&mut watch, end).await));
     assert_eq!(seen, made);
 }
 
-pub(super) async fn forgotten(subject: &dyn Subject) {
+pub(super) async fn compacted(subject: &dyn Subject) {
     let store = subject.open_empty().await;
     let old = store.commit(create("old", "")).await.unwrap();
     let mut idle: Box<dyn Watch> = store.watch(&KeyRange::all(), Revision::ZERO).await.unwrap();
@@ -149,18 +153,18 @@ pub(super) async fn forgotten(subject: &dyn Subject) {
         Ok(mut watch) => watch.next().await.map(drop),
         Err(error) => Err(error),
     };
-    assert_eq!(late, Err(WatchError::Compacted { after: Revision::ZERO }), "a watch of what is forgotten");
+    assert_eq!(late, Err(WatchError::Compacted { after: Revision::ZERO }), "a watch of compacted history");
 
-    // A watch that was not read may have kept what it had not reported yet; it must not skip it.
+    // An idle watch may have retained its undelivered batches; it must not skip them.
     match idle.next().await {
         Err(WatchError::Compacted { after }) => assert_eq!(after, Revision::ZERO),
         Ok(batches) => assert_eq!(batches[0].revision, old, "an idle watch skipped something"),
         Err(WatchError::Closed { reason }) => panic!("the watch ended: {reason}"),
     }
 
-    // The reaction to that: list, and watch from there.
+    // The recovery: list, and watch from there.
     let head = store.head().await.unwrap();
     let mut fresh = store.watch(&KeyRange::all(), head).await.unwrap();
     let new = store.commit(create("new", "")).await.unwrap();
-    assert_eq!(revisions(&told(&mut fresh, new).await), [new]);
+    assert_eq!(revisions(&receive_until(&mut fresh, new).await), [new]);
 }

@@ -124,7 +124,7 @@ proptest! {
                     states.push(model.clone());
                 }
             }
-            prop_assert_eq!(core.entries(), before, "what is only prepared must not show");
+            prop_assert_eq!(core.entries(), before, "prepared changes must not be visible");
             let mut written: BTreeMap<Key, Entry> = core.entries().into_iter().collect();
             for (key, entry) in pending.changes() {
                 match entry {

@@ -15,7 +15,7 @@ use crate::port::{CommitError, Revision, Txn};
 
 /// Transactions that share one durable write.
 const GROUP_COMMITS_MAX: usize = 512;
-/// Bytes of transactions after which a group takes no more. This keeps a single write short, and with it all waiting times.
+/// The size at which a group is closed. This keeps a single write short, and with it all waiting times.
 const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 type Reply = oneshot::Sender<Result<Revision, CommitError>>;
@@ -69,7 +69,7 @@ impl<J: Journal> Committer<J> {
                 bytes
             }
             Request::Close(closer) => {
-                // Requests that are queued already are still received, and then the end.
+                // Requests that are already queued are still received before the end.
                 self.queue.close();
                 self.closers.push(closer);
                 0

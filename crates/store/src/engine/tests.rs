@@ -26,14 +26,14 @@ fn create(name: &str) -> Txn {
 
 /// A journal that writes nothing, one group for each permit, and that fails on request.
 #[derive(Clone)]
-struct Gate {
+struct GatedJournal {
     permits: Arc<Semaphore>,
     groups: Arc<Mutex<Vec<usize>>>,
     fault: Arc<Mutex<Option<Fault>>>,
 }
 
 #[async_trait]
-impl Journal for Gate {
+impl Journal for GatedJournal {
     async fn append(&mut self, group: &Pending) -> Result<(), AppendError> {
         self.permits.acquire().await.unwrap().forget();
         self.groups.lock().push(group.batches().len());
@@ -45,15 +45,15 @@ impl Journal for Gate {
     }
 }
 
-impl Faults for Gate {
+impl Faults for GatedJournal {
     fn fail_next(&self, fault: Fault) {
         *self.fault.lock() = Some(fault);
     }
 }
 
-fn gated(world: &World, permits: usize) -> (Engine, Gate) {
+fn gated(world: &World, permits: usize) -> (Engine, GatedJournal) {
     let permits = Arc::new(Semaphore::new(permits));
-    let gate = Gate { permits, groups: Arc::default(), fault: Arc::default() };
+    let gate = GatedJournal { permits, groups: Arc::default(), fault: Arc::default() };
     let (engine, committer) = Engine::new(Core::default(), gate.clone());
     world.spawn("committer", async move { drop(committer.run().await) });
     (engine, gate)
@@ -84,7 +84,7 @@ async fn conforms() {
 
 /// This engine numbers its commits one by one. Users of the store must not rely on that, but its journals do.
 #[tokio::test]
-async fn revisions_rise_by_exactly_one_and_refused_ones_take_none() {
+async fn revisions_rise_by_one_per_accepted_commit() {
     let engine = memory::open(&world());
     let names: Vec<String> =
         (0..300).map(|number| if number % 3 == 0 { "0".into() } else { number.to_string() }).collect();
@@ -95,7 +95,7 @@ async fn revisions_rise_by_exactly_one_and_refused_ones_take_none() {
     assert_eq!(engine.head().await, Ok(Revision::from_u64(201)));
 }
 
-/// Commits `names` at once; all of them are queued when this returns.
+/// Commits `names` concurrently; all of them are queued when this returns.
 fn queued(engine: &Engine, names: &[&str]) -> Vec<BoxFuture<'static, Result<Revision, CommitError>>> {
     let commit = |name: &&str| {
         let (engine, txn) = (engine.clone(), create(name));
@@ -107,11 +107,11 @@ fn queued(engine: &Engine, names: &[&str]) -> Vec<BoxFuture<'static, Result<Revi
 }
 
 #[tokio::test]
-async fn what_waits_shares_one_write_and_nobody_is_told_before_it() {
+async fn queued_commits_share_a_write_and_wait_for_it() {
     let (engine, gate) = gated(&world(), 0);
     let first = queued(&engine, &["a"]);
     tokio::task::yield_now().await;
-    // "a" again rests on a commit that is not durable yet: even its refusal has to wait.
+    // The second "a" conflicts with a commit that is not durable yet, so even its refusal has to wait.
     let rest = queued(&engine, &["b", "a", "c"]);
     let mut watch = engine.watch(&KeyRange::all(), Revision::ZERO).await.unwrap();
     assert_eq!(engine.get(&Key::from("a")).await, Ok(None), "not durable, so not visible");
@@ -133,7 +133,7 @@ async fn what_waits_shares_one_write_and_nobody_is_told_before_it() {
 }
 
 #[tokio::test]
-async fn a_refused_group_takes_back_also_what_rested_on_it() {
+async fn refused_group_also_fails_dependent_conflicts() {
     let (engine, gate) = gated(&world(), 0);
     let group = queued(&engine, &["a", "a"]);
     gate.fail_next(Fault::Refused);
@@ -171,7 +171,7 @@ async fn large_transactions_are_bounded_in_bytes() {
 }
 
 #[tokio::test]
-async fn closing_commits_what_waits_and_then_ends_everything() {
+async fn close_commits_the_queue_and_ends_the_engine() {
     let (engine, gate) = gated(&world(), 0);
     let waiting = queued(&engine, &["a", "b"]);
     let mut watch = engine.watch(&KeyRange::all(), Revision::ZERO).await.unwrap();
@@ -191,7 +191,7 @@ async fn closing_commits_what_waits_and_then_ends_everything() {
 
 #[tokio::test]
 async fn a_committer_that_is_cancelled_ends_the_engine() {
-    let (engine, committer) = Engine::new(Core::default(), memory::Nowhere);
+    let (engine, committer) = Engine::new(Core::default(), memory::NullJournal);
     let mut watch = engine.watch(&KeyRange::all(), Revision::ZERO).await.unwrap();
     assert!(watch.next().now_or_never().is_none());
     drop(committer);

@@ -1,7 +1,7 @@
 //! Watches over the commits that the core still holds.
 //!
-//! A watch is only a position in the history, so a slow watcher holds up nothing else. It gets `Compacted` when the history has
-//! moved past its position.
+//! A watch is only a position in the history, so a slow watcher delays nothing else. It gets `Compacted` when the
+//! history no longer reaches its position.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use planted::Bug;
 use super::Shared;
 use crate::port::{Batch, KeyRange, Revision, Watch, WatchError};
 
-/// Commits that a watch looks through at once.
+/// Commits that a watch scans at once.
 const WATCH_COMMITS_MAX: usize = 1024;
 
 pub(super) fn open(shared: &Arc<Shared>, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
@@ -27,7 +27,7 @@ pub(super) fn open(shared: &Arc<Shared>, range: &KeyRange, after: Revision) -> R
 struct EngineWatch {
     shared: Arc<Shared>,
     range: KeyRange,
-    /// Everything up to this commit was handed out, or does not touch the range.
+    /// Everything up to this commit was delivered, or does not touch the range.
     after: Revision,
 }
 

@@ -17,18 +17,19 @@ pub struct Limits {
     pub key_bytes: usize,
 }
 
-/// The limits. They leave room for `head`, the precondition on [`Key::MARK`] and the bookkeeping within etcd's 128 operations.
+/// The limits. They leave space for `head`, the precondition on [`Key::MARK`] and the bookkeeping within etcd's 128
+/// operations.
 pub const LIMITS: Limits = Limits { operations: 100, bytes: 512 * 1024, value_bytes: 256 * 1024, key_bytes: 512 };
 
 /// The highest value of a counter: every engine can store it.
 pub const COUNTER_MAX: u64 = i64::MAX as u64;
 
-/// What must be true when the transaction happens.
+/// A condition that must hold when the transaction is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Precondition {
-    /// The key holds nothing.
+    /// The key does not exist.
     Absent(Key),
-    /// The key holds something.
+    /// The key exists.
     Exists(Key),
     /// The key was last written by this commit.
     RevisionIs(Key, Revision),
@@ -37,7 +38,7 @@ pub enum Precondition {
 }
 
 impl Precondition {
-    /// The key that it is about.
+    /// The key that it refers to.
     pub fn key(&self) -> &Key {
         match self {
             Precondition::Absent(key)
@@ -55,8 +56,8 @@ pub enum Op {
     Put(Key, Bytes),
     /// Removes a key, if it is there.
     Delete(Key),
-    /// Moves a counter. An increase is refused if the result would exceed `limit`; a decrease only if it would go below zero,
-    /// so that a limit may be set lower than the present use.
+    /// Adds to a counter. An increase is refused if the result would exceed `limit`; a decrease only if it would go
+    /// below zero, so that a limit may be set below the current usage.
     Add {
         /// The counter.
         key: Key,
@@ -76,12 +77,12 @@ impl Op {
     }
 }
 
-/// Preconditions and changes that happen together or not at all.
+/// Preconditions and changes, applied atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn {
-    /// What must be true.
+    /// The conditions that must hold.
     pub preconditions: Vec<Precondition>,
-    /// What changes.
+    /// The changes.
     pub ops: Vec<Op>,
 }
 
@@ -141,7 +142,7 @@ pub enum TxnError {
 
 impl TxnError {
     /// The reason, for tenants: without keys, which describe the inside of the cell.
-    pub fn plainly(&self) -> String {
+    pub fn tenant_reason(&self) -> String {
         match self {
             TxnError::TooManyOperations { count } => {
                 format!("it needs {count} changes at once, and {} are possible", LIMITS.operations)
@@ -176,7 +177,7 @@ impl TxnError {
             | TxnError::WrongKind { .. }
             | TxnError::Repeatable => "This is too much for one request",
         };
-        format!("{summary}: {}.", self.plainly())
+        format!("{summary}: {}.", self.tenant_reason())
     }
 }
 
@@ -186,12 +187,12 @@ impl Txn {
         Txn::default()
     }
 
-    /// Requires that `key` holds nothing.
+    /// Requires that `key` does not exist.
     pub fn absent(&mut self, key: Key) -> &mut Txn {
         self.require(Precondition::Absent(key))
     }
 
-    /// Requires that `key` holds something.
+    /// Requires that `key` exists.
     pub fn exists(&mut self, key: Key) -> &mut Txn {
         self.require(Precondition::Exists(key))
     }
@@ -206,7 +207,7 @@ impl Txn {
         self.require(Precondition::CounterIs(key, number))
     }
 
-    /// Adds a precondition; one that is there already is not added twice.
+    /// Adds a precondition, unless it is a duplicate.
     pub fn require(&mut self, precondition: Precondition) -> &mut Txn {
         if !self.preconditions.contains(&precondition) {
             self.preconditions.push(precondition);
@@ -220,7 +221,7 @@ impl Txn {
         self
     }
 
-    /// Writes a record under a key that must hold nothing yet.
+    /// Writes a record under a key that must not exist yet.
     pub fn create(&mut self, key: Key, value: impl Into<Bytes>) -> &mut Txn {
         self.absent(key.clone()).put(key, value)
     }
@@ -241,14 +242,14 @@ impl Txn {
         self.unchanged(key.clone(), revision).delete(key)
     }
 
-    /// Moves a counter; several moves of one counter become one. The lowest limit of an increase applies.
+    /// Adds to a counter; several adds to one counter are merged. The lowest limit of an increase applies.
     pub fn add(&mut self, key: Key, delta: i64, limit: Option<u64>) -> &mut Txn {
         // A decrease has no limit of its own, so it must not lower the limit of an increase that it is summed with.
         let limit = limit.filter(|_| delta > 0);
         for op in &mut self.ops {
             match op {
-                // A sum that no counter can hold is left as two moves, which every engine refuses.
-                Op::Add { key: there, delta: sum, limit: bound } if *there == key => {
+                // A sum that overflows is left as two adds, which every engine refuses.
+                Op::Add { key: existing, delta: sum, limit: bound } if *existing == key => {
                     let Some(both) = sum.checked_add(delta) else { break };
                     *sum = both;
                     *bound = match (*bound, limit) {

@@ -1,7 +1,7 @@
-//! The one way to change records for a waiting caller: read, decide, commit, and find out whether it happened.
+//! The one way to change records for a waiting caller: read, decide, commit, and resolve the outcome.
 //!
-//! A commit whose answer is lost is sent again until the store has answered. If that answer is a refusal, the reason may be
-//! that the first attempt succeeded. The store's history tells: it has every commit since the state on which the decision was
+//! A commit whose response is lost is retried until the store answers. If that answer is a refusal, the first attempt
+//! may have succeeded. The store's history resolves this: it has every commit since the state on which the decision was
 //! made.
 
 use std::ops::Deref;
@@ -13,86 +13,86 @@ use world::Mono;
 
 use super::relay::watch;
 use super::{CATCH_UP_WAIT_MAX, Reader, View};
+use crate::commit_hook::{CommitHook, Hookable};
 use crate::port::{Batch, CommitError, Key, KeyRange, Op, ReadError, Revision, Txn, TxnError};
-use crate::ride::{Rider, Rides};
 
-/// How long a decision is pursued if its caller has no deadline.
-pub const PATIENCE: Duration = Duration::from_secs(10);
-/// How often a decision is made again while others change what it depends on.
+/// The timeout of a decision whose caller has no deadline.
+pub const DECIDE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a decision is retried after conflicts.
 const DECISIONS_MAX: usize = 32;
-/// Pauses before a transaction is sent again: reconnecting to a store takes a moment.
+/// The backoff before a transaction is resent: reconnecting to a store takes a moment.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_LAST: Duration = Duration::from_millis(160);
 
-/// A decision that was carried out.
+/// A decision that was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Decided<T> {
+pub struct DecideOutcome<T> {
     /// The result of the decision.
     pub value: T,
     /// Its commit; `None`: nothing had to be changed.
     pub revision: Option<Revision>,
 }
 
-/// A decision that was not carried out, although the caller's own rules permit it.
+/// Why a decision was not applied, although the caller's own rules permit it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Undecided {
-    /// The store cannot be read. Nothing has happened.
+pub enum DecideError {
+    /// The store cannot be read. Nothing was changed.
     #[error(transparent)]
     Unreadable(#[from] ReadError),
-    /// Other callers changed what it depends on, each time. Nothing has happened.
+    /// Every attempt conflicted with other callers. Nothing was changed.
     #[error("others keep changing the same thing ({0}); try again")]
     Contended(Key),
-    /// The store refuses it: a limit is reached, it is too large, or the store is unavailable. Nothing has happened.
+    /// The store refuses it: a limit is reached, it is too large, or the store is unavailable. Nothing was changed.
     #[error(transparent)]
     Refused(CommitError),
-    /// It may have happened, or may still happen.
+    /// It may have been applied, or may still be.
     #[error("it is not known whether this has happened: {0}")]
     Unknown(String),
 }
 
-impl From<Undecided> for String {
-    fn from(undecided: Undecided) -> String {
+impl From<DecideError> for String {
+    fn from(undecided: DecideError) -> String {
         undecided.to_string()
     }
 }
 
 /// The outcome of a transaction.
-enum Became {
+enum TxnOutcome {
     Committed(Revision),
-    /// Nothing of it has happened, or will.
+    /// It was not applied, and never will be.
     Refused(CommitError),
-    /// It was refused in the end, and it cannot be found out any more whether it had happened before.
-    Untold,
+    /// The last attempt was refused, and the outcome of an earlier one can no longer be determined.
+    Unresolved,
 }
 
-/// A view through which records are changed, optionally with a [rider](crate::ride) on the commits. Cloning is cheap.
+/// A view through which records are changed, optionally with a [commit hook](crate::commit_hook). Cloning is cheap.
 #[derive(Clone)]
 pub struct Writer {
     view: Arc<View>,
-    rider: Option<Arc<dyn Rider>>,
+    commit_hook: Option<Arc<dyn CommitHook>>,
 }
 
 impl Writer {
-    /// Over `view`, without a rider.
+    /// Over `view`, without a commit hook.
     pub fn new(view: &Arc<View>) -> Writer {
-        Writer { view: Arc::clone(view), rider: None }
+        Writer { view: Arc::clone(view), commit_hook: None }
     }
 
-    /// [`View::decide`], with the rider.
-    pub async fn decide<T, E: From<Undecided>>(
+    /// [`View::decide`], with the commit hook.
+    pub async fn decide<T, E: From<DecideError>>(
         &self,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
-    ) -> Result<Decided<T>, E> {
-        self.decide_until(self.view.world.now() + PATIENCE, decide).await
+    ) -> Result<DecideOutcome<T>, E> {
+        self.decide_until(self.view.world.now() + DECIDE_TIMEOUT, decide).await
     }
 
-    /// [`View::decide_until`], with the rider.
-    pub async fn decide_until<T, E: From<Undecided>>(
+    /// [`View::decide_until`], with the commit hook.
+    pub async fn decide_until<T, E: From<DecideError>>(
         &self,
         deadline: Mono,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
-    ) -> Result<Decided<T>, E> {
-        self.view.carry_out(self.rider.as_deref(), deadline, decide).await
+    ) -> Result<DecideOutcome<T>, E> {
+        self.view.run_decision(self.commit_hook.as_deref(), deadline, decide).await
     }
 }
 
@@ -103,42 +103,42 @@ impl Deref for Writer {
     }
 }
 
-impl Rides for Writer {
-    fn riding(&self, rider: Option<&Arc<dyn Rider>>) -> Writer {
-        Writer { view: Arc::clone(&self.view), rider: rider.cloned() }
+impl Hookable for Writer {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Writer {
+        Writer { view: Arc::clone(&self.view), commit_hook: commit_hook.cloned() }
     }
 }
 
 impl View {
-    /// [`View::decide_until`] with [`PATIENCE`].
-    pub async fn decide<T, E: From<Undecided>>(
+    /// [`View::decide_until`] with [`DECIDE_TIMEOUT`].
+    pub async fn decide<T, E: From<DecideError>>(
         &self,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
-    ) -> Result<Decided<T>, E> {
-        self.decide_until(self.world.now() + PATIENCE, decide).await
+    ) -> Result<DecideOutcome<T>, E> {
+        self.decide_until(self.world.now() + DECIDE_TIMEOUT, decide).await
     }
 
-    /// Lets `decide` fill a transaction on the newest state, and commits it; repeats this on a newer state if another change
-    /// came first. If `decide` refuses, nothing has happened. An empty transaction is not committed.
+    /// Lets `decide` fill a transaction on the newest state, and commits it; retries on a newer state after a conflict.
+    /// If `decide` fails, nothing is changed. An empty transaction is not committed.
     ///
-    /// After `deadline`, an unknown outcome stays unknown. If the process is killed before the commit, nothing has happened;
-    /// after it, everything has.
-    pub async fn decide_until<T, E: From<Undecided>>(
+    /// After `deadline`, an unknown outcome stays unknown. If the process is killed, the change is applied entirely or
+    /// not at all.
+    pub async fn decide_until<T, E: From<DecideError>>(
         &self,
         deadline: Mono,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
-    ) -> Result<Decided<T>, E> {
-        self.carry_out(None, deadline, decide).await
+    ) -> Result<DecideOutcome<T>, E> {
+        self.run_decision(None, deadline, decide).await
     }
 
-    async fn carry_out<T, E: From<Undecided>>(
+    async fn run_decision<T, E: From<DecideError>>(
         &self,
-        rider: Option<&dyn Rider>,
+        commit_hook: Option<&dyn CommitHook>,
         deadline: Mono,
         decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
-    ) -> Result<Decided<T>, E> {
-        // Whether an earlier attempt may have happened.
-        let mut untold = false;
+    ) -> Result<DecideOutcome<T>, E> {
+        // Whether an earlier attempt may have been applied.
+        let mut unresolved = false;
         let mut refusal = CommitError::NotNow { reason: "it was never tried".into() };
         for _ in 0..DECISIONS_MAX {
             let planned = self.read(|reader| {
@@ -147,63 +147,65 @@ impl View {
             });
             let (value, txn, seen) = match planned.await {
                 Ok(Ok(planned)) => planned,
-                Ok(Err(_)) | Err(_) if untold => return Err(E::from(lost_sight())),
+                Ok(Err(_)) | Err(_) if unresolved => return Err(E::from(history_compacted())),
                 Ok(Err(refusal)) => return Err(refusal),
                 Err(unreadable) => return Err(E::from(unreadable.into())),
             };
             if txn.ops.is_empty() {
-                return Ok(Decided { value, revision: None });
+                return Ok(DecideOutcome { value, revision: None });
             }
-            match self.pursue(rider, deadline, &txn, seen).await? {
-                Became::Committed(revision) => return Ok(Decided { value, revision: Some(revision) }),
-                Became::Untold => untold = true,
-                Became::Refused(error @ CommitError::Conflict { .. }) => refusal = error,
-                // After another read, the counter may have room, or `decide` may give a better reason.
-                Became::Refused(error @ CommitError::OverLimit { .. }) if !is_over(&refusal, &error) => refusal = error,
-                Became::Refused(_) if untold => return Err(E::from(lost_sight())),
-                Became::Refused(error) => return Err(E::from(Undecided::Refused(error))),
+            match self.commit_with_retries(commit_hook, deadline, &txn, seen).await? {
+                TxnOutcome::Committed(revision) => return Ok(DecideOutcome { value, revision: Some(revision) }),
+                TxnOutcome::Unresolved => unresolved = true,
+                TxnOutcome::Refused(error @ CommitError::Conflict { .. }) => refusal = error,
+                // After another read, the counter may be below its limit, or `decide` may give a better reason.
+                TxnOutcome::Refused(error @ CommitError::OverLimit { .. }) if !is_same_limit(&refusal, &error) => {
+                    refusal = error
+                }
+                TxnOutcome::Refused(_) if unresolved => return Err(E::from(history_compacted())),
+                TxnOutcome::Refused(error) => return Err(E::from(DecideError::Refused(error))),
             }
         }
         Err(E::from(match refusal {
-            _ if untold => lost_sight(),
-            CommitError::Conflict { key, .. } => Undecided::Contended(key),
+            _ if unresolved => history_compacted(),
+            CommitError::Conflict { key, .. } => DecideError::Contended(key),
             other @ (CommitError::OverLimit { .. }
             | CommitError::NotNow { .. }
             | CommitError::Unknown { .. }
-            | CommitError::Invalid(_)) => Undecided::Refused(other),
+            | CommitError::Invalid(_)) => DecideError::Refused(other),
         }))
     }
 
-    /// Commits `txn`, which was decided on the state of `seen`, and sends it again while its outcome is unknown.
-    async fn pursue(
+    /// Commits `txn`, which was decided on the state of `seen`, and retries while its outcome is unknown.
+    async fn commit_with_retries(
         &self,
-        rider: Option<&dyn Rider>,
+        commit_hook: Option<&dyn CommitHook>,
         deadline: Mono,
         txn: &Txn,
         seen: Revision,
-    ) -> Result<Became, Undecided> {
+    ) -> Result<TxnOutcome, DecideError> {
         let (mut doubt, mut pause) = (None, PAUSE_FIRST);
         loop {
-            let sent = match rider {
-                Some(rider) => rider.commit(&*self.store, txn.clone()).await,
+            let sent = match commit_hook {
+                Some(commit_hook) => commit_hook.commit(&*self.store, txn.clone()).await,
                 None => self.store.commit(txn.clone()).await,
             };
             let unknown = match (sent, doubt) {
-                (Ok(revision), _) => return Ok(Became::Committed(revision)),
+                (Ok(revision), _) => return Ok(TxnOutcome::Committed(revision)),
                 (Err(CommitError::Unknown { .. }), _) if planted::is(Bug::UnknownIsAccepted) => {
-                    return Ok(Became::Committed(seen));
+                    return Ok(TxnOutcome::Committed(seen));
                 }
                 (Err(CommitError::Unknown { .. }), _) if planted::is(Bug::UnknownIsRefused) => {
-                    return Ok(Became::Refused(CommitError::Invalid(TxnError::Repeatable)));
+                    return Ok(TxnOutcome::Refused(CommitError::Invalid(TxnError::Repeatable)));
                 }
                 (Err(CommitError::Unknown { reason }), _) => reason,
-                // Only an answer to a later attempt tells the outcome of an earlier one, and this is none.
+                // Only a definite answer to a later attempt resolves an earlier one, and this is none.
                 (Err(CommitError::NotNow { .. }), Some(reason)) => reason,
-                (Err(refusal), Some(_)) => return Ok(self.became(txn, seen, refusal).await),
-                (Err(refusal), None) => return Ok(Became::Refused(refusal)),
+                (Err(refusal), Some(_)) => return Ok(self.resolve(txn, seen, refusal).await),
+                (Err(refusal), None) => return Ok(TxnOutcome::Refused(refusal)),
             };
             if self.world.now() >= deadline {
-                return Err(Undecided::Unknown(unknown));
+                return Err(DecideError::Unknown(unknown));
             }
             doubt = Some(unknown);
             self.world.sleep(pause).await;
@@ -211,20 +213,20 @@ impl View {
         }
     }
 
-    /// The outcome of a transaction that is refused now, and had an unknown outcome before.
-    async fn became(&self, txn: &Txn, seen: Revision, refusal: CommitError) -> Became {
-        let told = self.world.timeout(CATCH_UP_WAIT_MAX, self.search(txn, seen)).await;
-        match told {
-            Ok(Some(Some(revision))) => Became::Committed(revision),
-            Ok(Some(None)) => Became::Refused(refusal),
+    /// Resolves a transaction whose retry was refused after an unknown outcome.
+    async fn resolve(&self, txn: &Txn, seen: Revision, refusal: CommitError) -> TxnOutcome {
+        let searched = self.world.timeout(CATCH_UP_WAIT_MAX, self.search(txn, seen)).await;
+        match searched {
+            Ok(Some(Some(revision))) => TxnOutcome::Committed(revision),
+            Ok(Some(None)) => TxnOutcome::Refused(refusal),
             Ok(None) | Err(_) => match self.trace(txn, seen).await {
-                Some(revision) => Became::Committed(revision),
-                None => Became::Untold,
+                Some(revision) => TxnOutcome::Committed(revision),
+                None => TxnOutcome::Unresolved,
             },
         }
     }
 
-    /// Looks for `txn` among the commits after `seen`; `None`: they are not all kept any more.
+    /// Searches for `txn` among the commits after `seen`; `None`: some of them are compacted.
     async fn search(&self, txn: &Txn, seen: Revision) -> Option<Option<Revision>> {
         // Without a record the commit cannot be recognized.
         txn.ops.iter().find(|op| !matches!(op, Op::Add { .. }))?;
@@ -245,25 +247,27 @@ impl View {
         }
     }
 
-    /// The commit of `txn`, if something that it wrote after `seen` is still there.
+    /// The revision of `txn`, if a record that it wrote after `seen` still exists.
     async fn trace(&self, txn: &Txn, seen: Revision) -> Option<Revision> {
         let written = self.read(|reader| {
             txn.ops.iter().find_map(|op| {
                 let Op::Put(key, value) = op else { return None };
-                let there = reader.entry(key).filter(|entry| entry.modified > seen && guards(txn, key))?;
-                (there.record() == Some(value)).then_some(there.modified)
+                let stored = reader.entry(key).filter(|entry| entry.modified > seen && guards(txn, key))?;
+                (stored.record() == Some(value)).then_some(stored.modified)
             })
         });
         written.await.ok().flatten()
     }
 }
 
-fn lost_sight() -> Undecided {
-    Undecided::Unknown("the store no longer has the history that would tell whether the first attempt succeeded".into())
+fn history_compacted() -> DecideError {
+    DecideError::Unknown(
+        "the store no longer has the history that would show whether the first attempt succeeded".into(),
+    )
 }
 
 /// Whether both were refused because the same counter is full.
-fn is_over(before: &CommitError, now: &CommitError) -> bool {
+fn is_same_limit(before: &CommitError, now: &CommitError) -> bool {
     let full = |error: &CommitError| match error {
         CommitError::OverLimit { key, .. } => Some(key.clone()),
         CommitError::Conflict { .. }
@@ -279,8 +283,8 @@ fn guards(txn: &Txn, key: &Key) -> bool {
     txn.preconditions.iter().any(|precondition| precondition.key() == key)
 }
 
-/// Whether `batch` has the records that `txn` writes and removes. It may have more: transactions can share a revision. Counters
-/// are ignored for that reason, since another transaction may have moved them too.
+/// Whether `batch` has the records that `txn` writes and removes. It may have more: transactions can share a revision.
+/// Counters are ignored for that reason, since another transaction may have changed them too.
 fn is_of(txn: &Txn, batch: &Batch) -> bool {
     txn.ops.iter().all(|op| {
         let event = batch.events.iter().find(|event| event.key == *op.key());

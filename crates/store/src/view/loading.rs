@@ -13,31 +13,31 @@ use world::World;
 
 use super::pages::RANGE_ENTRIES_MAX;
 use super::state::{Reader, State};
-use super::{CATCH_UP_WAIT_MAX, View, goes_on};
+use super::{CATCH_UP_WAIT_MAX, View, check_continuity};
 use crate::port::{Batch, KeyRange, ReadError, WatchError};
 
 /// How long to wait after a failure before asking the store again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How often a read is repeated with what it asked for. Each time it gets further; chains of records that name each other are
-/// short.
+/// How often a read is retried after fetching its missing keys. Each round gets further; chains of references between
+/// records are short.
 const ROUNDS_MAX: usize = 24;
 /// Ranges that are fetched at the same time.
-const ASKED_AT_ONCE_MAX: usize = 32;
+const CONCURRENT_FETCHES_MAX: usize = 32;
 /// The load pauses for this long after a read has fetched something: more reads will come, and their callers wait.
-const STANDS_BACK: Duration = Duration::from_millis(5);
-/// But at most for this long with each page: it has to finish, however many reads there are.
-const STANDS_BACK_MAX: Duration = Duration::from_millis(20);
-/// Entries that are taken in before other tasks get a turn on this thread.
-const AT_A_TIME: usize = 256;
+const LOAD_PAUSE: Duration = Duration::from_millis(5);
+/// The maximum pause per page: the load has to finish, however many reads there are.
+const LOAD_PAUSE_MAX: Duration = Duration::from_millis(20);
+/// Entries that are inserted before yielding to other tasks.
+const YIELD_INTERVAL: usize = 256;
 
 impl View {
-    /// Runs `read` on the present state, once everything that it asks for is known.
-    pub(super) async fn look<T>(&self, read: &impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
+    /// Runs `read` on the current state, once all the keys that it needs are known.
+    pub(super) async fn read_fetching<T>(&self, read: &impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
         for _ in 0..ROUNDS_MAX {
             let wanted = {
                 let inner = self.inner.read();
                 let (found, wanted) = inner.try_read(read);
-                if wanted.is_nothing() {
+                if wanted.is_empty() {
                     return found;
                 }
                 wanted
@@ -50,9 +50,9 @@ impl View {
     }
 
     fn still_loading(&self) -> ReadError {
-        let brought = self.brought();
+        let loaded = self.loaded_entries();
         ReadError {
-            reason: format!("this process is still loading its views ({brought} entries so far); try again soon"),
+            reason: format!("this process is still loading its views ({loaded} entries so far); try again soon"),
         }
     }
 
@@ -62,7 +62,7 @@ impl View {
             let page = self.plain.range(&range, RANGE_ENTRIES_MAX).await?;
             Ok::<_, ReadError>((range, page))
         });
-        let pages: Vec<_> = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE_MAX).try_collect().await?;
+        let pages: Vec<_> = stream::iter(asked).buffer_unordered(CONCURRENT_FETCHES_MAX).try_collect().await?;
         let newest = pages.iter().map(|(_, page)| page.revision).max().unwrap_or_default();
         self.reach(newest).await?;
         let mut inner = self.inner.write();
@@ -72,12 +72,12 @@ impl View {
     }
 
     /// Lets reads that fetch data go first.
-    async fn stand_back(&self) {
+    async fn yield_to_reads(&self) {
         let begun = self.world.now();
-        while self.fetched.lock().is_some_and(|at| self.world.now() < at + STANDS_BACK)
-            && self.world.now() < begun + STANDS_BACK_MAX
+        while self.fetched.lock().is_some_and(|at| self.world.now() < at + LOAD_PAUSE)
+            && self.world.now() < begun + LOAD_PAUSE_MAX
         {
-            self.world.sleep(STANDS_BACK).await;
+            self.world.sleep(LOAD_PAUSE).await;
         }
     }
 
@@ -103,8 +103,9 @@ impl View {
         let _before = {
             let mut inner = self.inner.write();
             let Some(pages) = inner.pages() else { return Ok(()) };
-            let rest =
-                pages.since(fresh.revision()).expect("the listing was begun after the view was, which keeps all since");
+            let rest = pages
+                .since(fresh.revision())
+                .expect("the listing began after the view, which retains all later commits");
             rest.iter().for_each(|batch| fresh.apply(batch));
             std::mem::replace(&mut *inner, fresh)
         };
@@ -120,30 +121,30 @@ impl View {
     async fn snapshot(&self) -> Result<State, ReadError> {
         let seen = self.revision();
         let mut snapshot = self.plain.snapshot().await?;
-        goes_on(seen, snapshot.revision())?;
+        check_continuity(seen, snapshot.revision())?;
         let mut fresh = State::empty(Arc::clone(&self.indexes), snapshot.revision());
-        self.brought.store(0, Ordering::Relaxed);
+        self.loaded_entries.store(0, Ordering::Relaxed);
         loop {
             let page = snapshot.next().await?;
             if page.is_empty() {
                 fresh.settle();
                 return Ok(fresh);
             }
-            self.brought.fetch_add(page.len(), Ordering::Relaxed);
+            self.loaded_entries.fetch_add(page.len(), Ordering::Relaxed);
             let is_read = !self.is_complete();
             for (number, (key, entry)) in page.into_iter().enumerate() {
-                fresh.place(key, Some(entry));
-                if is_read && number % AT_A_TIME == 0 {
+                fresh.set_entry(key, Some(entry));
+                if is_read && number % YIELD_INTERVAL == 0 {
                     // Lets other tasks run: a store in this process never makes this one wait.
                     tokio::task::yield_now().await;
                 }
             }
-            self.stand_back().await;
+            self.yield_to_reads().await;
         }
     }
 
     /// Starts the view at the newest revision, without any entries.
-    async fn stand(&self) -> Result<(), ReadError> {
+    async fn start_at_head(&self) -> Result<(), ReadError> {
         let head = self.plain.head().await?;
         *self.inner.write() = State::unknown(Arc::clone(&self.indexes), head);
         self.relay.begin(head);
@@ -154,24 +155,24 @@ impl View {
 
 /// Loads an empty view, once a caller waits for that, and keeps it up to date.
 pub(super) fn begin(view: &Arc<View>) {
-    let (world, weak, wanted) = (view.world.clone(), Arc::downgrade(view), Arc::clone(&view.wanted));
+    let (world, weak, wanted) = (view.world.clone(), Arc::downgrade(view), Arc::clone(&view.load_requested));
     view.world.spawn("view", async move {
-        if tried(&world, &weak, async |view: Arc<View>| view.stand().await).await {
+        if retry(&world, &weak, async |view: Arc<View>| view.start_at_head().await).await {
             let (own, loaded) = (world.clone(), weak.clone());
             world.spawn("load of the view", async move {
                 wanted.notified().await;
-                tried(&own, &loaded, async |view: Arc<View>| view.load().await).await;
+                retry(&own, &loaded, async |view: Arc<View>| view.load().await).await;
             });
             keep_up(weak).await;
         }
     });
 }
 
-/// Repeats something until it succeeds; `false`: the view is no longer in use.
-async fn tried(world: &World, view: &Weak<View>, work: impl AsyncFn(Arc<View>) -> Result<(), ReadError>) -> bool {
+/// Retries `attempt` until it succeeds; `false`: the view is no longer in use.
+async fn retry(world: &World, view: &Weak<View>, attempt: impl AsyncFn(Arc<View>) -> Result<(), ReadError>) -> bool {
     loop {
         let Some(view) = view.upgrade() else { return false };
-        match work(view).await {
+        match attempt(view).await {
             Ok(()) => return true,
             // Readers get the reason meanwhile.
             Err(_) => world.sleep(RETRY_PAUSE).await,

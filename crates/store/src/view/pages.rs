@@ -1,10 +1,11 @@
 //! A partly known state: ranges, each fetched when a read first asked for it.
 //!
-//! A fetched range is as old as its answer, and other ranges are older or newer. All commits since the state was begun are
-//! kept. A range is brought from its own revision to that of the state by leaving out the entries that these commits have
-//! changed. So all parts always belong to one revision, and a read of them is as correct as one of a complete state.
+//! A fetched range is as old as its response, and other ranges are older or newer. All commits since the state was
+//! begun are retained. A range is brought from its own revision to that of the state by omitting the entries that these
+//! commits have changed. So all parts always belong to one revision, and a read of them is as correct as one of a
+//! complete state.
 //!
-//! The kept commits need as much memory as is written during a load. Pure.
+//! The retained commits need as much memory as is written during a load. Pure logic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +19,10 @@ pub(super) const RANGES_MAX: usize = 512;
 
 /// The known part of a state.
 pub(super) struct Pages {
-    /// All commits behind this one are in `log`.
+    /// All commits after this one are in `log`.
     from: Revision,
     log: Vec<Arc<Batch>>,
-    /// Known ranges: where each starts, and where it ends.
+    /// Known ranges, by start and end.
     known: BTreeMap<Key, Option<Key>>,
     /// Ranges that hold too many entries.
     large: BTreeSet<(Key, Option<Key>)>,
@@ -29,12 +30,12 @@ pub(super) struct Pages {
 
 /// The keys and ranges that a read looked for and that are not known.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct MissingRanges {
     ranges: BTreeSet<(Key, Option<Key>)>,
     too_much: bool,
 }
 
-impl Wanted {
+impl MissingRanges {
     pub(super) fn add(&mut self, pages: &Pages, range: KeyRange) {
         if pages.knows(&range) {
             return;
@@ -47,7 +48,7 @@ impl Wanted {
     }
 
     /// Whether it is empty.
-    pub(super) fn is_nothing(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.ranges.is_empty() && !self.too_much
     }
 
@@ -63,7 +64,7 @@ impl Pages {
         Pages { from: revision, log: Vec::new(), known: BTreeMap::new(), large: BTreeSet::new() }
     }
 
-    /// The next commit, which the state has applied.
+    /// Records the next commit, which the state has applied.
     pub(super) fn note(&mut self, batch: &Arc<Batch>) {
         self.log.push(Arc::clone(batch));
     }
@@ -92,7 +93,7 @@ impl Pages {
         if self.knows(&range) {
             return;
         }
-        // Only the last start before a key is looked at: a narrow range must not hide the wide one around it.
+        // Only the last start before a key is checked, so a narrow range must not hide a wider one around it.
         let behind = self.known.range(range.start.clone()..).map(|(start, _)| start);
         let within: Vec<Key> = behind.take_while(|start| range.contains(start)).cloned().collect();
         within.iter().for_each(|start| drop(self.known.remove(start)));

@@ -1,4 +1,4 @@
-//! The terms of all indexes, each with the keys that it leads to, in order.
+//! The terms of all indexes, each with its keys, in order.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -8,41 +8,41 @@ use bytes::Bytes;
 use super::state::Index;
 use crate::port::Key;
 
-/// Index, term and key: so all keys of a term stand side by side.
+/// Index, term and key, so that all keys of a term are adjacent.
 type Posting = (&'static str, String, Key);
 
-/// Postings that stand together in a run, at most.
+/// The maximum number of postings in a run.
 const RUN_MAX: usize = 512;
 
 #[derive(Default)]
 pub(super) struct Postings {
     all: BTreeSet<Posting>,
-    /// Those of numbered indexes once more, in order, in runs of which none is empty. On the way to a number, runs are passed
-    /// as a whole.
+    /// A second copy of the postings of numbered indexes, in order, in non-empty runs. Seeking to an offset skips whole
+    /// runs.
     numbered: Vec<Vec<Posting>>,
 }
 
 impl Postings {
-    /// Takes a key from its old terms in an index to its new ones.
+    /// Replaces a key's old terms in an index with its new ones.
     pub(super) fn change(&mut self, index: &Index, key: &Key, [old, new]: [Vec<String>; 2]) {
         if old == new {
             return;
         }
         for posting in old.into_iter().map(|term| (index.name, term, key.clone())) {
             if index.is_numbered {
-                self.take_number(&posting);
+                self.remove_numbered(&posting);
             }
             self.all.remove(&posting);
         }
         for posting in new.into_iter().map(|term| (index.name, term, key.clone())) {
             if index.is_numbered {
-                self.give_number(&posting);
+                self.insert_numbered(&posting);
             }
             self.all.insert(posting);
         }
     }
 
-    /// The keys of a term between two keys, of which neither is told.
+    /// The keys of a term strictly between two keys.
     pub(super) fn between(
         &self,
         index: &'static str,
@@ -55,7 +55,7 @@ impl Postings {
         };
         let to = match before {
             Some(before) => (index, term.to_owned(), before.clone()),
-            // The next term that there can be.
+            // The smallest possible next term.
             None => (index, format!("{term}\0"), Key::new(Bytes::new())),
         };
         let is_empty = matches!(&from, Bound::Excluded(from) | Bound::Included(from) if *from >= to);
@@ -63,7 +63,7 @@ impl Postings {
         range.into_iter().flatten().map(|(_, _, key)| key)
     }
 
-    /// The terms of an index from one on and before another, with their keys.
+    /// The terms of an index in `from..to`, with their keys.
     pub(super) fn terms(
         &self,
         index: &'static str,
@@ -82,33 +82,33 @@ impl Postings {
         term: &'p str,
         passed: usize,
     ) -> impl Iterator<Item = &'p Key> + use<'p> {
-        let (run, Ok(place) | Err(place)) = self.find_number(&(index, term.to_owned(), Key::new(Bytes::new())));
-        let behind = self.numbered.iter().skip(run).flatten().skip(place.saturating_add(passed));
-        behind.take_while(move |(name, there, _)| (*name, there.as_str()) == (index, term)).map(|(_, _, key)| key)
+        let (run, Ok(position) | Err(position)) = self.find_number(&(index, term.to_owned(), Key::new(Bytes::new())));
+        let behind = self.numbered.iter().skip(run).flatten().skip(position.saturating_add(passed));
+        behind.take_while(move |(name, other, _)| (*name, other.as_str()) == (index, term)).map(|(_, _, key)| key)
     }
 
-    /// The run that a posting is in or belongs into, and its place there.
+    /// The run that a posting is in or belongs in, and its position there.
     fn find_number(&self, posting: &Posting) -> (usize, Result<usize, usize>) {
         let run = self.numbered.partition_point(|run| run[0] <= *posting).saturating_sub(1);
         (run, self.numbered.get(run).map_or(Err(0), |run| run.binary_search(posting)))
     }
 
-    fn give_number(&mut self, posting: &Posting) {
-        let (at, Err(place)) = self.find_number(posting) else { return };
+    fn insert_numbered(&mut self, posting: &Posting) {
+        let (at, Err(position)) = self.find_number(posting) else { return };
         if self.numbered.is_empty() {
             self.numbered.push(Vec::new());
         }
         let run = &mut self.numbered[at];
-        run.insert(place, posting.clone());
+        run.insert(position, posting.clone());
         if run.len() > RUN_MAX {
             let rest = run.split_off(RUN_MAX / 2);
             self.numbered.insert(at + 1, rest);
         }
     }
 
-    fn take_number(&mut self, posting: &Posting) {
-        let (at, Ok(place)) = self.find_number(posting) else { return };
-        self.numbered[at].remove(place);
+    fn remove_numbered(&mut self, posting: &Posting) {
+        let (at, Ok(position)) = self.find_number(posting) else { return };
+        self.numbered[at].remove(position);
         if self.numbered[at].is_empty() {
             self.numbered.remove(at);
         }

@@ -1,8 +1,8 @@
-//! One watch for a whole process: passes what the view receives to all other watches through it.
+//! One watch for a whole process: relays the batches that the view receives to all other watches through it.
 //!
-//! The latest batches are kept, so that a watch that begins a little in the past, or whose owner is busy, finds its place. A
-//! watch that needs older ones uses a watch of its own until it has caught up with the view. A reported change is always
-//! visible in the view already.
+//! The latest batches are retained, so that a watch that begins slightly in the past, or whose owner is busy, can
+//! resume. A watch that needs older ones uses a watch of its own until it has caught up with the view. A reported
+//! change is always visible in the view already.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,26 +14,26 @@ use tokio::sync::Notify;
 use crate::core::weight;
 use crate::port::{Batch, Event, KeyRange, Revision, Store, Watch, WatchError};
 
-/// Limits of what is kept. The watchers are tasks of this process that only take notes of what they receive.
+/// Limits of the retained batches. The watchers are tasks of this process that do little per batch.
 const BATCHES_MAX: usize = 1024;
 const BYTES_MAX: usize = 8 << 20;
 
-/// What a view has received lately.
+/// The batches that a view has received recently.
 #[derive(Default)]
 pub(crate) struct Relay {
-    latest: Mutex<Latest>,
-    told: Notify,
+    latest: Mutex<RecentBatches>,
+    published: Notify,
 }
 
 #[derive(Default)]
-struct Latest {
-    /// All batches after this revision are kept. `None`: the view is not following.
+struct RecentBatches {
+    /// All batches after this revision are retained. `None`: the view is not following.
     since: Option<Revision>,
     batches: VecDeque<Arc<Batch>>,
     bytes: usize,
 }
 
-impl Latest {
+impl RecentBatches {
     fn keep(&mut self, batch: &Arc<Batch>) {
         self.bytes += weight(batch);
         self.batches.push_back(Arc::clone(batch));
@@ -56,24 +56,24 @@ impl Latest {
 }
 
 impl Relay {
-    /// The view is at `revision` and receives what follows.
+    /// The view is at `revision` and receives all later commits.
     pub(super) fn begin(&self, revision: Revision) {
-        *self.latest.lock() = Latest { since: Some(revision), ..Latest::default() };
-        self.told.notify_waiters();
+        *self.latest.lock() = RecentBatches { since: Some(revision), ..RecentBatches::default() };
+        self.published.notify_waiters();
     }
 
     /// The view has received and applied `batches`.
-    pub(super) fn tell(&self, batches: &[Arc<Batch>]) {
+    pub(super) fn publish(&self, batches: &[Arc<Batch>]) {
         let mut latest = self.latest.lock();
         batches.iter().for_each(|batch| latest.keep(batch));
         drop(latest);
-        self.told.notify_waiters();
+        self.published.notify_waiters();
     }
 
     /// The view receives nothing any more.
     pub(super) fn end(&self) {
-        *self.latest.lock() = Latest::default();
-        self.told.notify_waiters();
+        *self.latest.lock() = RecentBatches::default();
+        self.published.notify_waiters();
     }
 
     fn reaches_back_to(&self, after: Revision) -> bool {
@@ -90,10 +90,10 @@ pub(crate) async fn watch(
 ) -> Result<Box<dyn Watch>, WatchError> {
     let own = if relay.reaches_back_to(after) { None } else { Some(store.watch(range, after).await?) };
     let (relay, store, range) = (Arc::clone(relay), Arc::clone(store), range.clone());
-    Ok(Box::new(Riding { relay, store, range, after, own }))
+    Ok(Box::new(RelayedWatch { relay, store, range, after, own }))
 }
 
-struct Riding {
+struct RelayedWatch {
     relay: Arc<Relay>,
     store: Arc<dyn Store>,
     range: KeyRange,
@@ -101,9 +101,9 @@ struct Riding {
     own: Option<Box<dyn Watch>>,
 }
 
-impl Riding {
-    /// The kept batches of the range, and advances; `None`: not all of them are kept any more.
-    fn there_is(&mut self) -> Option<Vec<Arc<Batch>>> {
+impl RelayedWatch {
+    /// Returns the retained batches of the range, and advances; `None`: some have been dropped.
+    fn take_retained(&mut self) -> Option<Vec<Arc<Batch>>> {
         let latest = self.relay.latest.lock();
         if !latest.reaches_back_to(self.after) {
             return None;
@@ -131,7 +131,7 @@ impl Riding {
 }
 
 #[async_trait]
-impl Watch for Riding {
+impl Watch for RelayedWatch {
     async fn next(&mut self) -> Result<Vec<Arc<Batch>>, WatchError> {
         let relay = Arc::clone(&self.relay);
         loop {
@@ -143,10 +143,10 @@ impl Watch for Riding {
                 }
                 return Ok(batches);
             }
-            let mut told = std::pin::pin!(relay.told.notified());
-            told.as_mut().enable();
-            match self.there_is() {
-                Some(found) if found.is_empty() => told.await,
+            let mut published = std::pin::pin!(relay.published.notified());
+            published.as_mut().enable();
+            match self.take_retained() {
+                Some(found) if found.is_empty() => published.await,
                 Some(found) => return Ok(found),
                 None => self.own = Some(self.store.watch(&self.range, self.after).await?),
             }

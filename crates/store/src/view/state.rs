@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::pages::{Pages, Wanted};
+use super::pages::{MissingRanges, Pages};
 use super::postings::Postings;
-use super::unreadable::{self, TableOf, Unreadable};
+use super::unreadable::{self, TableOf, UnreadableRecord};
 use crate::port::{Batch, Entry, Key, KeyRange, Page, ReadError, Revision};
 use crate::table::{DecodeError, Record};
 
@@ -21,61 +21,61 @@ use crate::table::{DecodeError, Record};
 pub struct Index {
     /// Its name, unique within a view.
     pub name: &'static str,
-    /// The table: keys that begin with this are looked at.
+    /// The key prefix of the indexed table.
     pub table: &'static str,
-    /// Whether the keys of a term are found by number too.
+    /// Whether the keys of a term can also be found by offset.
     pub(super) is_numbered: bool,
-    kind: Kind,
+    kind: IndexKind,
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum IndexKind {
     /// The terms under which a record is found. A record that cannot be decoded has none.
     Terms(fn(&Key, &Bytes) -> Vec<String>),
     /// The same, if they depend on a second record.
-    Joined(Joined),
-    /// What is kept beside the entries.
+    IndexJoin(IndexJoin),
+    /// Data derived from the entries.
     Derived(fn() -> Box<dyn Derived>),
     /// The records of all tables that cannot be decoded.
     Unreadable(TableOf),
 }
 
-/// How records are found by what another one says, to which they belong: subnets by the owner of their network.
+/// Indexes records by a field of the record that they belong to: subnets by the owner of their network.
 #[derive(Clone, Copy)]
-pub struct Joined {
+pub struct IndexJoin {
     /// The table of that other record.
     pub table: &'static str,
-    /// Its key, which a record names. That is a term of the record too.
+    /// The key of that other record, as a record names it. It is also a term of the record.
     pub key: fn(&Bytes) -> Option<Key>,
-    /// The other terms of a record, with the one that it belongs to, if that is there.
+    /// The other terms of a record, given the record that it belongs to, if that exists.
     pub terms: fn(&Bytes, Option<&Bytes>) -> Vec<String>,
 }
 
 impl Index {
     /// An index over a typed table. A record that cannot be decoded is in no index; see [`Index::of_unreadable`].
     pub const fn new(name: &'static str, table: &'static str, terms: fn(&Key, &Bytes) -> Vec<String>) -> Index {
-        Index { name, table, is_numbered: false, kind: Kind::Terms(terms) }
+        Index { name, table, is_numbered: false, kind: IndexKind::Terms(terms) }
     }
 
     /// An index over a table whose terms depend on another one too. It answers when both are known.
-    pub const fn joined(name: &'static str, table: &'static str, joined: Joined) -> Index {
-        Index { name, table, is_numbered: false, kind: Kind::Joined(joined) }
+    pub const fn joined(name: &'static str, table: &'static str, joined: IndexJoin) -> Index {
+        Index { name, table, is_numbered: false, kind: IndexKind::IndexJoin(joined) }
     }
 
-    /// The same index for lists whose pages begin at a number: see [`Reader::keys_from`].
+    /// The same index for lists whose pages begin at an offset: see [`Reader::keys_from`].
     #[must_use]
     pub const fn numbered(self) -> Index {
         Index { is_numbered: true, ..self }
     }
 
-    /// Something that is [derived](Derived) from a table; `make` makes that of an empty one.
+    /// Data [derived](Derived) from a table; `make` creates it for an empty table.
     pub const fn derived(name: &'static str, table: &'static str, make: fn() -> Box<dyn Derived>) -> Index {
-        Index { name, table, is_numbered: false, kind: Kind::Derived(make) }
+        Index { name, table, is_numbered: false, kind: IndexKind::Derived(make) }
     }
 
     /// Tracks the records that cannot be decoded, in all tables. Reads that need one of them fail.
     pub const fn of_unreadable(table_of: TableOf) -> Index {
-        Index { name: "unreadable records", table: "", is_numbered: false, kind: Kind::Unreadable(table_of) }
+        Index { name: "unreadable records", table: "", is_numbered: false, kind: IndexKind::Unreadable(table_of) }
     }
 }
 
@@ -85,9 +85,9 @@ impl Index {
 /// It is written under the view's lock, so processing an entry must be quick.
 pub trait Derived: Any + Send + Sync {
     /// Sets an entry; `None`: it was removed. The same may be reported twice.
-    fn place(&mut self, key: &Key, entry: Option<&Entry>);
+    fn set_entry(&mut self, key: &Key, entry: Option<&Entry>);
 
-    /// Everything set until now belongs together: it may be read after this.
+    /// Marks the entries set so far as consistent: the data may be read after this.
     fn settle(&mut self);
 }
 
@@ -99,8 +99,8 @@ pub struct State {
     postings: Postings,
     derived: Vec<(Index, Box<dyn Derived>)>,
     table_of: Option<TableOf>,
-    unreadable: BTreeMap<Key, Unreadable>,
-    /// What is known of an incomplete state; `None`: it is complete.
+    unreadable: BTreeMap<Key, UnreadableRecord>,
+    /// The known part of an incomplete state; `None`: it is complete.
     pages: Option<Pages>,
 }
 
@@ -112,13 +112,13 @@ impl State {
 
     pub(super) fn empty(indexes: Arc<[Index]>, revision: Revision) -> State {
         let derived = indexes.iter().filter_map(|index| match index.kind {
-            Kind::Terms(_) | Kind::Joined(_) | Kind::Unreadable(_) => None,
-            Kind::Derived(make) => Some((*index, make())),
+            IndexKind::Terms(_) | IndexKind::IndexJoin(_) | IndexKind::Unreadable(_) => None,
+            IndexKind::Derived(make) => Some((*index, make())),
         });
         let derived = derived.collect();
         let table_of = indexes.iter().find_map(|index| match index.kind {
-            Kind::Terms(_) | Kind::Joined(_) | Kind::Derived(_) => None,
-            Kind::Unreadable(table_of) => Some(table_of),
+            IndexKind::Terms(_) | IndexKind::IndexJoin(_) | IndexKind::Derived(_) => None,
+            IndexKind::Unreadable(table_of) => Some(table_of),
         });
         let (entries, postings, unreadable) = (BTreeMap::new(), Postings::default(), BTreeMap::new());
         State { indexes, revision, entries, postings, derived, table_of, unreadable, pages: None }
@@ -132,7 +132,7 @@ impl State {
     /// Advances to the state after `batch`, which is the next one.
     pub fn apply(&mut self, batch: &Batch) {
         for event in &batch.events {
-            self.place(event.key.clone(), event.entry.clone());
+            self.set_entry(event.key.clone(), event.entry.clone());
         }
         self.settle();
         self.revision = batch.revision;
@@ -151,7 +151,7 @@ impl State {
     pub(super) fn admit(&mut self, range: KeyRange, page: Page) {
         let Some(pages) = &mut self.pages else { return };
         if let Some(fresh) = pages.admit(range, page, self.revision) {
-            fresh.into_iter().for_each(|(key, entry)| self.place(key, Some(entry)));
+            fresh.into_iter().for_each(|(key, entry)| self.set_entry(key, Some(entry)));
             self.settle();
         }
     }
@@ -160,7 +160,7 @@ impl State {
         self.revision
     }
 
-    /// What is known, unless the state is complete.
+    /// The known part, unless the state is complete.
     pub(super) fn pages(&self) -> Option<&Pages> {
         self.pages.as_ref()
     }
@@ -170,9 +170,9 @@ impl State {
         read(&self.reader())
     }
 
-    /// The same, and what `read` has looked for in vain, if the state is incomplete: the result is valid only if that is
-    /// nothing. The result is an error if `read` has met an unreadable record.
-    pub(super) fn try_read<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> (Result<T, ReadError>, Wanted) {
+    /// The same, and the ranges that `read` needed but an incomplete state lacks: the result is valid only if there are
+    /// none. The result is an error if `read` has met an unreadable record.
+    pub(super) fn try_read<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> (Result<T, ReadError>, MissingRanges) {
         let reader = self.reader();
         let found = read(&reader);
         let failure = reader.failure.into_inner().filter(|_| !reader.skips_unreadable.get());
@@ -184,32 +184,33 @@ impl State {
     }
 
     /// Sets one entry. The caller has to settle the entries before they are read.
-    pub(super) fn place(&mut self, key: Key, entry: Option<Entry>) {
+    pub(super) fn set_entry(&mut self, key: Key, entry: Option<Entry>) {
         let before = self.entries.get(&key).and_then(Entry::record);
         let after = entry.as_ref().and_then(Entry::record);
         let is_in = |table: &str| key.as_bytes().starts_with(table.as_bytes());
         let both = |terms: &dyn Fn(&Bytes) -> Vec<String>| [before, after].map(|it| it.map_or_else(Vec::new, terms));
         let table = self.table_of.and_then(|table_of| table_of(key.as_bytes()));
         let was_unreadable = self.unreadable.remove(&key);
-        let is_unreadable = table.zip(entry.as_ref()).and_then(|(table, entry)| Unreadable::examine(table, entry));
+        let is_unreadable =
+            table.zip(entry.as_ref()).and_then(|(table, entry)| UnreadableRecord::examine(table, entry));
         let indexed = [(&was_unreadable, before), (&is_unreadable, after)]
             .map(|(unreadable, record)| unreadable.as_ref().map_or(record, |it| it.indexed_as.as_ref()));
         for index in &*self.indexes {
             match &index.kind {
-                Kind::Terms(terms) if is_in(index.table) => {
+                IndexKind::Terms(terms) if is_in(index.table) => {
                     let terms = indexed.map(|record| record.map_or_else(Vec::new, |record| terms(&key, record)));
                     self.postings.change(index, &key, terms);
                 }
-                Kind::Joined(joined) if is_in(index.table) => {
+                IndexKind::IndexJoin(joined) if is_in(index.table) => {
                     let terms = |record: &Bytes| {
                         let other = (joined.key)(record);
-                        let there = other.as_ref().and_then(|other| self.entries.get(other)?.record());
-                        let terms = (joined.terms)(record, there).into_iter();
+                        let other_record = other.as_ref().and_then(|other| self.entries.get(other)?.record());
+                        let terms = (joined.terms)(record, other_record).into_iter();
                         terms.chain(other.map(|other| other.to_text().into_owned())).collect()
                     };
                     self.postings.change(index, &key, both(&terms));
                 }
-                Kind::Joined(joined) if is_in(joined.table) => {
+                IndexKind::IndexJoin(joined) if is_in(joined.table) => {
                     let belonging = self.postings.between(index.name, &key.to_text(), (None, None));
                     for belonging in belonging.cloned().collect::<Vec<_>>() {
                         let Some(record) = self.entries.get(&belonging).and_then(Entry::record) else { continue };
@@ -217,12 +218,12 @@ impl State {
                         self.postings.change(index, &belonging, terms);
                     }
                 }
-                Kind::Terms(_) | Kind::Joined(_) | Kind::Derived(_) | Kind::Unreadable(_) => {}
+                IndexKind::Terms(_) | IndexKind::IndexJoin(_) | IndexKind::Derived(_) | IndexKind::Unreadable(_) => {}
             }
         }
         for (index, derived) in &mut self.derived {
             if is_in(index.table) {
-                derived.place(&key, entry.as_ref());
+                derived.set_entry(&key, entry.as_ref());
             }
         }
         if let Some(unreadable) = is_unreadable {
@@ -242,7 +243,7 @@ impl State {
 /// One state of the view: everything that is read through it has the same revision.
 pub struct Reader<'a> {
     state: &'a State,
-    wanted: RefCell<Wanted>,
+    wanted: RefCell<MissingRanges>,
     /// The first unreadable record that this read has met.
     failure: OnceCell<ReadError>,
     skips_unreadable: Cell<bool>,
@@ -287,12 +288,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether everything is known. Before, what is read without need keeps its reader waiting.
+    /// Whether the view is fully loaded. Until then, unnecessary reads delay the reader.
     pub fn is_complete(&self) -> bool {
         self.state.pages.is_none()
     }
 
-    /// The number of a counter; zero if it was never moved.
+    /// The value of a counter; zero if it does not exist.
     pub fn counter(&self, key: &Key) -> u64 {
         self.entry(key).map_or(0, Entry::counter)
     }
@@ -321,7 +322,7 @@ impl<'a> Reader<'a> {
         self.keys_between(name, term, (None, None))
     }
 
-    /// The same between two keys, of which neither is told: so a page of a list costs what is on it.
+    /// The same, strictly between two keys, so that a page of a list costs only its own size.
     pub fn keys_between<'r>(
         &'r self,
         name: &'static str,
@@ -339,8 +340,8 @@ impl<'a> Reader<'a> {
         self.state.postings.numbered(name, term, passed)
     }
 
-    /// The terms of index `name` that begin with `prefix`, with their keys, in the order of the terms; only those between two terms, of
-    /// which neither is told.
+    /// The terms of index `name` that begin with `prefix` and lie strictly between two terms, with their keys, in term
+    /// order.
     pub fn terms_under<'r>(
         &'r self,
         name: &'static str,
@@ -348,9 +349,9 @@ impl<'a> Reader<'a> {
         (after, before): (Option<&str>, Option<&str>),
     ) -> impl DoubleEndedIterator<Item = (&'r str, &'r Key)> + use<'r, 'a> {
         self.need_index(name);
-        // The next term after `after` that there can be.
+        // The smallest possible term after `after`.
         let from = after.map_or_else(|| prefix.to_owned(), |after| format!("{after}\0"));
-        let to = before.map_or_else(|| behind(prefix), str::to_owned);
+        let to = before.map_or_else(|| prefix_end(prefix), str::to_owned);
         self.state.postings.terms(name, from, to)
     }
 
@@ -363,7 +364,7 @@ impl<'a> Reader<'a> {
         self.keys_by(name, term).filter_map(|key| self.entry(key)).map(R::decode_entry)
     }
 
-    /// What is derived under `name`.
+    /// The derived data of index `name`.
     ///
     /// # Panics
     /// If the view has no such index, or that derives something else.
@@ -377,11 +378,12 @@ impl<'a> Reader<'a> {
     /// The answer of an index is right only if its whole table is known, and every record of it is indexed.
     fn need_index(&self, name: &'static str) {
         for index in self.state.indexes.iter().filter(|index| index.name == name) {
-            let joined = if let Kind::Joined(joined) = &index.kind { Some(joined.table) } else { None };
+            let joined = if let IndexKind::IndexJoin(joined) = &index.kind { Some(joined.table) } else { None };
             for table in [index.table].into_iter().chain(joined) {
                 self.need(|| KeyRange::prefix(table.as_bytes()));
                 if self.has_unreadable() {
-                    let is_indexed = |it: &Unreadable| matches!(index.kind, Kind::Terms(_)) && it.indexed_as.is_some();
+                    let is_indexed =
+                        |it: &UnreadableRecord| matches!(index.kind, IndexKind::Terms(_)) && it.indexed_as.is_some();
                     let missing = unreadable::in_table(&self.state.unreadable, table).find(|(_, it)| !is_indexed(it));
                     missing.into_iter().for_each(|(key, _)| self.check_readable(key));
                 }
@@ -397,11 +399,11 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The first text that comes behind all that begin with `prefix`.
-fn behind(prefix: &str) -> String {
+/// The first string that sorts after all that begin with `prefix`.
+fn prefix_end(prefix: &str) -> String {
     let mut text = prefix.to_owned();
     while let Some(last) = text.pop() {
-        // Between the letters below and above the surrogates there is none.
+        // Skips the surrogate range, which contains no characters.
         if let Some(next) = (u32::from(last) + 1..=u32::from(char::MAX)).find_map(char::from_u32) {
             text.push(next);
             return text;

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use parking_lot::Mutex;
 use world::World;
 
-use super::{Derived, Index, Reader, Undecided, View};
+use super::{DecideError, Derived, Index, Reader, View};
 use crate::engine::Engine;
 use crate::memory;
 use crate::port::{
@@ -110,7 +110,7 @@ struct Letters {
 }
 
 impl Derived for Letters {
-    fn place(&mut self, key: &Key, entry: Option<&Entry>) {
+    fn set_entry(&mut self, key: &Key, entry: Option<&Entry>) {
         match entry.and_then(Entry::record) {
             Some(value) => self.lengths.insert(key.clone(), value.len()),
             None => self.lengths.remove(key),
@@ -123,7 +123,7 @@ impl Derived for Letters {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_derived_is_of_the_same_revision_as_the_entries() {
+async fn derived_data_matches_the_entries() {
     let (world, store) = (world(), Arc::new(memory::open(&world())));
     put(&*store, "pet/rex", "big dog").await;
     let indexes = || vec![Index::derived("letters", "pet/", || Box::new(Letters::default()))];
@@ -147,7 +147,7 @@ async fn what_is_derived_is_of_the_same_revision_as_the_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_process_wrote_the_view_of_another_shows() {
+async fn view_shows_writes_of_other_processes() {
     let (world, store) = (world(), Arc::new(memory::open(&world())));
     let open = || View::open(&world, Arc::clone(&store) as Arc<dyn Store>, indexes());
     let (one, other) = (open().await.unwrap(), open().await.unwrap());
@@ -176,7 +176,7 @@ async fn ranges_of_a_reader_have_edges_too() {
 }
 
 #[tokio::test]
-async fn waiting_for_the_view_ends_with_the_commit_that_is_waited_for() {
+async fn wait_ends_with_the_next_commit() {
     let (world, store) = (world(), Arc::new(memory::open(&world())));
     let view = View::open(&world, Arc::clone(&store) as Arc<dyn Store>, indexes()).await.unwrap();
     let seen = view.revision();
@@ -186,25 +186,25 @@ async fn waiting_for_the_view_ends_with_the_commit_that_is_waited_for() {
     let waiting = view.advanced(seen);
     let revision = put(&*store, "a", "").await;
     assert_eq!(waiting.await, revision);
-    assert_eq!(view.advanced(seen).await, revision, "what has happened is not waited for");
+    assert_eq!(view.advanced(seen).await, revision, "an applied commit needs no wait");
     view.reach(revision).await.unwrap();
 }
 
 /// A store whose watches can be made to break, or to report that their history is gone.
-struct Shaky {
+struct FlakyStore {
     store: Mutex<Engine>,
     /// How the next poll of every watch ends.
     breaking: Mutex<Option<WatchError>>,
     broken: tokio::sync::Notify,
     deaf: AtomicBool,
     snapshots: AtomicUsize,
-    /// What the next commits answer instead of their result, the last first.
+    /// Errors that the next commits return instead of their result, the last first.
     answers: Mutex<Vec<CommitError>>,
 }
 
-impl Shaky {
-    fn new(store: Engine) -> Arc<Shaky> {
-        Arc::new(Shaky {
+impl FlakyStore {
+    fn new(store: Engine) -> Arc<FlakyStore> {
+        Arc::new(FlakyStore {
             store: Mutex::new(store),
             breaking: Mutex::new(None),
             broken: tokio::sync::Notify::new(),
@@ -219,13 +219,13 @@ impl Shaky {
     }
 }
 
-struct ShakyWatch {
-    store: Arc<Shaky>,
+struct FlakyWatch {
+    store: Arc<FlakyStore>,
     watch: Box<dyn Watch>,
 }
 
 #[async_trait]
-impl Watch for ShakyWatch {
+impl Watch for FlakyWatch {
     async fn next(&mut self) -> Result<Vec<Arc<crate::port::Batch>>, WatchError> {
         loop {
             if let Some(error) = self.store.breaking.lock().take() {
@@ -243,10 +243,10 @@ impl Watch for ShakyWatch {
     }
 }
 
-struct Shared(Arc<Shaky>);
+struct SharedStore(Arc<FlakyStore>);
 
 #[async_trait]
-impl Store for Shared {
+impl Store for SharedStore {
     async fn get(&self, key: &Key) -> Result<Option<Entry>, ReadError> {
         self.0.engine().get(key).await
     }
@@ -255,7 +255,7 @@ impl Store for Shared {
     }
     async fn watch(&self, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
         let watch = self.0.engine().watch(range, after).await?;
-        Ok(Box::new(ShakyWatch { store: Arc::clone(&self.0), watch }))
+        Ok(Box::new(FlakyWatch { store: Arc::clone(&self.0), watch }))
     }
     async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
         self.0.snapshots.fetch_add(1, Ordering::Relaxed);
@@ -270,28 +270,28 @@ impl Store for Shared {
 /// The watch reports nothing, commits happen, and then it ends with `error`: the view must reach the same state.
 async fn catches_up(error: WatchError) -> usize {
     let world = world();
-    let shaky = Shaky::new(memory::open(&world));
-    let store: Arc<dyn Store> = Arc::new(Shared(Arc::clone(&shaky)));
+    let flaky = FlakyStore::new(memory::open(&world));
+    let store: Arc<dyn Store> = Arc::new(SharedStore(Arc::clone(&flaky)));
     put(&*store, "pet/old", "dog").await;
     put(&*store, "pet/rex", "dog").await;
     let view = View::open(&world, Arc::clone(&store), indexes()).await.unwrap();
     check(&view, "dog", &["pet/old", "pet/rex"]).await;
 
-    shaky.deaf.store(true, Ordering::Relaxed);
-    shaky.broken.notify_waiters();
+    flaky.deaf.store(true, Ordering::Relaxed);
+    flaky.broken.notify_waiters();
     remove(&*store, "pet/old").await;
     put(&*store, "pet/rex", "cat").await;
     put(&*store, "pet/new", "dog").await;
-    *shaky.breaking.lock() = Some(error);
-    shaky.deaf.store(false, Ordering::Relaxed);
-    shaky.broken.notify_waiters();
+    *flaky.breaking.lock() = Some(error);
+    flaky.deaf.store(false, Ordering::Relaxed);
+    flaky.broken.notify_waiters();
     check(&view, "dog", &["pet/new"]).await;
     check(&view, "cat", &["pet/rex"]).await;
     assert_eq!(view.peek(|reader| reader.range(KeyRange::all()).count()), 2);
-    // And it goes on following.
+    // The view keeps following.
     put(&*store, "pet/eve", "cat").await;
     check(&view, "cat", &["pet/eve", "pet/rex"]).await;
-    shaky.snapshots.load(Ordering::Relaxed)
+    flaky.snapshots.load(Ordering::Relaxed)
 }
 
 #[tokio::test]
@@ -307,7 +307,7 @@ async fn catches_up_when_the_watch_breaks() {
 }
 
 #[tokio::test]
-async fn without_the_store_it_says_how_old_what_it_shows_may_be() {
+async fn read_without_the_store_reports_staleness() {
     let (world, store) = (world(), memory::open(&world()));
     put(&store, "pet/rex", "dog").await;
     let view = View::open(&world, Arc::new(store.clone()), indexes()).await.unwrap();
@@ -315,47 +315,47 @@ async fn without_the_store_it_says_how_old_what_it_shows_may_be() {
     assert_eq!((found, stale), (vec!["pet/rex".to_owned()], None), "the store answers");
 
     store.close().await;
-    assert!(view.read(|_| ()).await.is_err(), "who must know the newest is told that it cannot be had");
+    assert!(view.read(|_| ()).await.is_err(), "a linearizable read fails without the store");
     let (found, stale) = view.read_or_peek(|reader| tagged(reader, "dog")).await;
     assert_eq!(found, ["pet/rex"]);
-    let stale = stale.expect("nobody can know whether it is still so");
+    let stale = stale.expect("the state may be outdated");
     assert!(stale.as_of <= world.wall() && stale.as_of.as_secs() > 0 && !stale.reason.is_empty(), "{stale:?}");
 }
 
 #[tokio::test]
-async fn a_store_that_was_emptied_is_not_taken_for_the_cell() {
+async fn emptied_store_is_refused() {
     let world = world();
-    let shaky = Shaky::new(memory::open(&world));
-    let store: Arc<dyn Store> = Arc::new(Shared(Arc::clone(&shaky)));
+    let flaky = FlakyStore::new(memory::open(&world));
+    let store: Arc<dyn Store> = Arc::new(SharedStore(Arc::clone(&flaky)));
     put(&*store, "pet/old", "dog").await;
     put(&*store, "pet/rex", "dog").await;
     let view = View::open(&world, Arc::clone(&store), indexes()).await.unwrap();
-    *shaky.store.lock() = memory::open(&world);
+    *flaky.store.lock() = memory::open(&world);
     put(&*store, "pet/eve", "dog").await;
     let refused = view.read(|reader| tagged(reader, "dog")).await.unwrap_err();
     assert!(refused.reason.contains("emptied or set back"), "{refused}");
     let (found, stale) = view.read_or_peek(|reader| tagged(reader, "dog")).await;
     assert_eq!((found.len(), stale.is_some()), (2, true));
-    assert!(view.list().await.is_err(), "nor is it listed anew");
+    assert!(view.list().await.is_err(), "listing again fails too");
 }
 
 #[tokio::test]
 async fn unknown_outcome_is_not_settled_by_not_now() {
     let world = world();
-    let shaky = Shaky::new(memory::open(&world));
-    let view = View::open(&world, Arc::new(Shared(Arc::clone(&shaky))), indexes()).await.unwrap();
+    let flaky = FlakyStore::new(memory::open(&world));
+    let view = View::open(&world, Arc::new(SharedStore(Arc::clone(&flaky))), indexes()).await.unwrap();
     let reason = || "on request".to_owned();
-    *shaky.answers.lock() = vec![CommitError::NotNow { reason: reason() }, CommitError::Unknown { reason: reason() }];
+    *flaky.answers.lock() = vec![CommitError::NotNow { reason: reason() }, CommitError::Unknown { reason: reason() }];
     let decided = view.decide(|_, txn| {
         txn.create(Key::from("pet/rex"), "dog");
-        Ok::<_, Undecided>(())
+        Ok::<_, DecideError>(())
     });
     let there = async || view.read(|reader| reader.entry(&Key::from("pet/rex")).map(|entry| entry.modified)).await;
     assert_eq!(decided.await.unwrap().revision, there().await.unwrap());
 }
 
 #[tokio::test]
-async fn a_view_that_nobody_holds_lets_go_of_its_store() {
+async fn dropped_view_releases_its_store() {
     let (world, store) = (world(), Arc::new(memory::open(&world())));
     let view = View::open(&world, Arc::clone(&store) as Arc<dyn Store>, indexes()).await.unwrap();
     let mut watch = store.watch(&KeyRange::all(), Revision::ZERO).await.unwrap();

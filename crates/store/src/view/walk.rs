@@ -1,6 +1,6 @@
-//! Records in the order of their keys, out of one or several sources: what lists read.
+//! Iterates over records in key order, from one or several sources. Lists are built on this.
 //!
-//! Nothing is read before it is reached, so a page costs what is on it.
+//! Records are read lazily, so a page costs only its own size.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use super::Reader;
 use crate::port::{Entry, Key, KeyRange};
 use crate::table::{DecodeError, Record};
 
-/// Where the records of a list are looked for.
+/// A source of the records of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// At the one with this id, if there is one.
+    /// The record with this id, if there is one.
     One(Option<String>),
-    /// At those that an index has under a term.
+    /// The records that an index has under a term.
     Term(&'static str, String),
-    /// At all of the table.
+    /// The whole table.
     All,
 }
 
@@ -27,8 +27,8 @@ impl Source {
 }
 
 impl<'a> Reader<'a> {
-    /// The records at all `sources`, in the order of their keys and each once; with `from`, only those behind the one with that
-    /// id, which need not be there. `back`: the other way round. Each is decoded when it is reached.
+    /// The records of all `sources`, in key order and each once; with `from`, only those after that id, which need not
+    /// exist. `back` reverses the order. Each is decoded lazily.
     pub fn walk<'r, R: Record>(
         &'r self,
         sources: Vec<Source>,
@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Several runs as one, each key once. They are in the order of their keys, and so is the whole; `back`: all from the end on.
+/// Merges runs that are sorted by key into one sorted run, each key once. `back` reverses the order.
 pub fn merged<K: Ord + Copy, T, I: DoubleEndedIterator<Item = (K, T)>>(
     mut runs: Vec<I>,
     back: bool,

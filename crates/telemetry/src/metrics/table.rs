@@ -2,13 +2,13 @@
 //!
 //! [`Metrics`]: super::Metrics
 
-use super::{Kind, Metric};
+use super::{Metric, MetricKind};
 
 /// Declares each metric once: as a static, and as a row of [`TABLE`]. Its comment is its help text.
 macro_rules! table {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal, $kind:ident [$($label:literal),*];)+) => {
         $($(#[doc = $doc])+ pub static $name: Metric =
-            Metric { name: $text, kind: Kind::$kind, labels: &[$($label),*], doc: concat!($($doc),+) };)+
+            Metric { name: $text, kind: MetricKind::$kind, labels: &[$($label),*], doc: concat!($($doc),+) };)+
 
         /// Every metric, in the order of their names.
         pub static TABLE: &[&Metric] = &[$(&$name),+];
@@ -18,7 +18,7 @@ macro_rules! table {
 table! {
     /// Always 1. The labels are the version and commit of this process, and the newest format level that it supports.
     BUILD_INFO = "mainstay_build_info", Gauge ["version", "commit", "format"];
-    /// Events, by what became of them: published, dropped (no room), or unsigned.
+    /// Events, by outcome: published, dropped (queue full), or unsigned.
     BUS_EVENTS = "mainstay_bus_events_total", Counter ["outcome"];
     /// The format level of the cell, as this process knows it.
     FORMAT_LEVEL = "mainstay_format_level", Gauge [];
@@ -32,7 +32,7 @@ table! {
     LOG_BYTES = "mainstay_log_bytes_total", Counter [];
     /// Syncs of the agent's log. Appends share them.
     LOG_SYNCS = "mainstay_log_syncs_total", Counter [];
-    /// Spans offered to the collector of traces, by what became of them: sent, dropped (no room), or given up.
+    /// Spans offered to the trace collector, by outcome: sent, dropped (queue full), or given up.
     OTLP_SPANS = "mainstay_otlp_spans_total", Counter ["outcome"];
     /// Calls of other processes being served.
     RPC_OPEN = "mainstay_rpc_in_flight", Gauge [];
@@ -55,7 +55,7 @@ table! {
     /// The store's revision that this process's view shows. Processes that differ for long do not follow the store.
     VIEW_REVISION = "mainstay_view_revision", Gauge [];
     /// Operations in progress, by workflow and state: running, waiting, failing, or undoing.
-    WORKS = "mainstay_works", Gauge ["kind", "state"];
+    OPERATIONS = "mainstay_works", Gauge ["kind", "state"];
 }
 
 #[cfg(test)]
@@ -67,7 +67,7 @@ mod tests {
         assert!(TABLE.is_sorted_by(|one, two| one.name < two.name));
         for metric in TABLE {
             assert!(metric.name.starts_with("mainstay_") && metric.help().ends_with('.'), "{metric:?}");
-            assert_eq!(metric.name.ends_with("_total"), metric.kind == Kind::Counter, "{metric:?}");
+            assert_eq!(metric.name.ends_with("_total"), metric.kind == MetricKind::Counter, "{metric:?}");
         }
     }
 }

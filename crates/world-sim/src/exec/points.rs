@@ -1,9 +1,9 @@
 //! Boundaries between effects, numbered in the order in which a run reaches them: a sweep injects faults there.
 //!
-//! An effect is anything that outlives the process that causes it: a durable commit, a record of a node's log, a message, a
-//! file of image content, an action of a driver. Right before and after each of them the simulation calls [`Exec::reach`]. The
-//! places are not listed by hand, so a new step is included as soon as it has an effect. The [`Hook`] of the scenario decides
-//! what happens at a boundary; it may kill or pause the process there, or let the effect fail.
+//! An effect is anything that outlives the process that causes it: a durable commit, a record of a node's log, a
+//! message, a file of image content, an action of a driver. Right before and after each of them the simulation calls
+//! [`Exec::reach`]. The boundaries are not listed by hand, so a new step is included as soon as it has an effect. The
+//! scenario's [`Hook`] runs at each boundary; it may kill or pause the process there, or make the effect fail.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -33,9 +33,9 @@ pub enum Boundary {
     /// The answer has reached the caller.
     AnswerReceived,
     /// A driver, or the storage of image content, is about to act.
-    ActBegun,
-    /// It has acted, and who asked for it does not know yet.
-    ActDone,
+    ActionBegun,
+    /// It has acted, and the caller does not know yet.
+    ActionDone,
 }
 
 impl Boundary {
@@ -51,26 +51,28 @@ impl Boundary {
             Boundary::CallReceived => "call received",
             Boundary::CallAnswered => "call answered",
             Boundary::AnswerReceived => "answer received",
-            Boundary::ActBegun => "act begun",
-            Boundary::ActDone => "act done",
+            Boundary::ActionBegun => "act begun",
+            Boundary::ActionDone => "act done",
         }
     }
 
-    /// In which ways the effect that follows can fail; the far side of an effect cannot.
+    /// The ways in which the following effect can fail; none for a boundary after an effect.
     pub const fn failures(self) -> &'static [Failure] {
         match self {
-            Boundary::CommitAsked | Boundary::ActBegun => {
-                &[Failure::Refused, Failure::NotDone, Failure::DoneAndNotSaid]
+            Boundary::CommitAsked | Boundary::ActionBegun => {
+                &[Failure::Refused, Failure::NotDone, Failure::DoneUnacknowledged]
             }
             Boundary::LogAsked => &[Failure::Refused, Failure::NotDone],
-            Boundary::CallSent => &[Failure::NotDone, Failure::DoneAndNotSaid, Failure::DoneLate, Failure::DoneAgain],
-            Boundary::StreamAsked => &[Failure::NotDone, Failure::DoneAndNotSaid],
+            Boundary::CallSent => {
+                &[Failure::NotDone, Failure::DoneUnacknowledged, Failure::DoneLate, Failure::DoneAgain]
+            }
+            Boundary::StreamAsked => &[Failure::NotDone, Failure::DoneUnacknowledged],
             Boundary::CommitDurable
             | Boundary::LogDurable
             | Boundary::CallReceived
             | Boundary::CallAnswered
             | Boundary::AnswerReceived
-            | Boundary::ActDone => &[],
+            | Boundary::ActionDone => &[],
         }
     }
 }
@@ -78,12 +80,12 @@ impl Boundary {
 /// How an effect fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Failure {
-    /// It is refused, cleanly: no space on a disk, an act that cannot work here.
+    /// It is refused cleanly: a full disk, or an action that is not possible here.
     Refused,
     /// It does not happen, and its outcome is not known.
     NotDone,
     /// It happens, and its outcome is not known.
-    DoneAndNotSaid,
+    DoneUnacknowledged,
     /// Its outcome is unknown, and it happens long afterwards, when no caller waits for it any more.
     DoneLate,
     /// It happens, and it happens again long afterwards.
@@ -96,24 +98,24 @@ impl Failure {
         match self {
             Failure::Refused => "refused",
             Failure::NotDone => "not done",
-            Failure::DoneAndNotSaid => "done, not said",
+            Failure::DoneUnacknowledged => "done, not said",
             Failure::DoneLate => "done late",
             Failure::DoneAgain => "done again",
         }
     }
 }
 
-/// Looks at each boundary; whatever it does to the process (or to any other) has happened when it returns.
+/// Runs at each boundary. Its effects on any process are complete when it returns.
 pub type Hook = Arc<dyn Fn(Process, Boundary, &str) -> Option<Failure> + Send + Sync>;
 
 impl Exec {
-    /// From here on `hook` looks at every boundary.
+    /// Sets the hook that runs at every boundary.
     pub fn set_hook(&self, hook: Option<Hook>) {
         self.inner.state.lock().hook = hook;
     }
 
-    /// `process` has come to a boundary. Returns how the effect that follows shall fail, if it shall; in a process that
-    /// was killed here it does not return, in one that was paused it returns when that goes on.
+    /// Called when `process` reaches a boundary. Returns the failure to inject into the following effect, if any. It
+    /// never returns in a process that was killed here, and in a paused one only after it is resumed.
     pub async fn reach(&self, process: Process, boundary: Boundary, detail: &str) -> Option<Failure> {
         let hook = self.inner.state.lock().hook.clone();
         let failure = match hook {
@@ -125,7 +127,7 @@ impl Exec {
             if !self.is_alive(process) {
                 return Poll::Pending;
             }
-            // Once more around: the executor does not poll what is paused.
+            // Yield once: the executor does not poll a paused process.
             if self.is_paused(process) && !parked {
                 parked = true;
                 cx.waker().wake_by_ref();

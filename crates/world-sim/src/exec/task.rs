@@ -7,7 +7,7 @@ use std::task::{Wake, Waker};
 use parking_lot::Mutex;
 
 #[derive(Default)]
-pub(super) struct Ready {
+pub(super) struct RunQueue {
     /// Tasks that can run, each once.
     pub(super) queue: Vec<u64>,
     /// The same: those that were woken since their last poll began.
@@ -16,11 +16,11 @@ pub(super) struct Ready {
 
 pub(super) struct TaskWaker {
     id: u64,
-    ready: Arc<Mutex<Ready>>,
+    ready: Arc<Mutex<RunQueue>>,
 }
 
 impl TaskWaker {
-    pub(super) fn waker(id: u64, ready: &Arc<Mutex<Ready>>) -> Waker {
+    pub(super) fn waker(id: u64, ready: &Arc<Mutex<RunQueue>>) -> Waker {
         Waker::from(Arc::new(TaskWaker { id, ready: Arc::clone(ready) }))
     }
 }

@@ -1,7 +1,7 @@
 //! A log in a file: framed records, and one thread that writes and syncs for all callers.
 //!
-//! Opening reads [`frames`](crate::frames) until the first that is not whole, and cuts the file there: that tail was never
-//! acknowledged.
+//! Opening reads [`frames`](crate::frames) until the first incomplete one, and truncates the file there: that tail was
+//! never acknowledged.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -18,9 +18,9 @@ use tokio::sync::{mpsc, oneshot};
 use crate::frames::{FRAME_HEADER_BYTES, frame, parse};
 use crate::{DiskError, Log, Tally};
 
-/// Requests that may wait for the log's thread. Beyond it an append waits for a place, which bounds memory.
+/// The queue length of the log's thread. When the queue is full an append waits, which bounds memory.
 const WAITING_APPENDS_MAX: usize = 1024;
-/// The logs may contain secrets: orders carry what users gave their guests.
+/// The logs may contain secrets: commands carry the data that users pass to their guests.
 const OWNERS_ONLY: u32 = 0o600;
 
 enum Request {
@@ -28,7 +28,7 @@ enum Request {
     Rewrite(Vec<Bytes>, oneshot::Sender<Result<(), DiskError>>),
 }
 
-/// What the logs of a process have done.
+/// Counters of all logs of a process.
 #[derive(Default)]
 pub(super) struct Counts {
     appends: AtomicU64,
@@ -127,7 +127,7 @@ struct Writer {
     name: String,
     bytes: Arc<AtomicU64>,
     counts: Arc<Counts>,
-    /// The first failure: what lies behind it in the file is unknown, so nothing may be written after it.
+    /// The first failure. The file's content after it is unknown, so nothing more may be written.
     broken: Option<DiskError>,
 }
 
@@ -170,14 +170,14 @@ impl Writer {
         }
     }
 
-    fn guarded(&mut self, act: impl FnOnce(&mut Writer) -> std::io::Result<()>) -> Result<(), DiskError> {
+    fn guarded(&mut self, write: impl FnOnce(&mut Writer) -> std::io::Result<()>) -> Result<(), DiskError> {
         if let Some(error) = &self.broken {
             return Err(error.clone());
         }
-        act(self).map_err(|error| {
+        write(self).map_err(|error| {
             let error = classify(&self.name, &error);
             match &error {
-                // Nothing of the refused append stayed in the file: when there is room again, the log goes on.
+                // Nothing of the refused append stayed in the file, so the log continues once there is free space.
                 DiskError::Full { .. } => {}
                 DiskError::Failed { .. } => self.broken = Some(error.clone()),
             }
@@ -188,7 +188,7 @@ impl Writer {
     fn append(&mut self, frames: &[u8]) -> std::io::Result<()> {
         let start = self.bytes.load(Ordering::Relaxed);
         if let Err(error) = self.file.write_all(frames) {
-            self.take_back(start)?;
+            self.truncate_to(start)?;
             return Err(error);
         }
         self.file.sync_data()?;
@@ -196,9 +196,9 @@ impl Writer {
         Ok(())
     }
 
-    /// A full disk leaves a torn frame: it is cut, and the next append begins where it began. Else that would land behind
-    /// a gap, and reading ends at a gap.
-    fn take_back(&mut self, start: u64) -> std::io::Result<()> {
+    /// Truncates the torn frame that a full disk leaves. Otherwise the next append would land after a gap, where
+    /// reading ends.
+    fn truncate_to(&mut self, start: u64) -> std::io::Result<()> {
         self.file.set_len(start)?;
         self.file.seek(SeekFrom::Start(start))?;
         Ok(())
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn behind_a_refused_append_the_log_goes_on_without_a_gap() {
+    fn refused_append_leaves_no_gap() {
         let framed = |record: &'static str| {
             let mut out = Vec::new();
             frame(&Bytes::from_static(record.as_bytes()), &mut out);
@@ -255,9 +255,9 @@ mod tests {
             broken: None,
         };
         writer.append(&framed("one")).unwrap();
-        // What a full disk took of the next one before it refused the rest.
+        // The part of the next frame that a full disk accepted.
         writer.file.write_all(&framed("refused")[..10]).unwrap();
-        writer.take_back(framed("one").len() as u64).unwrap();
+        writer.truncate_to(framed("one").len() as u64).unwrap();
         writer.append(&framed("two")).unwrap();
         let (records, _) = parse(&std::fs::read(&path).unwrap());
         assert_eq!(records, [Bytes::from_static(b"one"), Bytes::from_static(b"two")]);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_appended_is_read_back_after_a_rewrite_too() {
+    async fn records_are_read_back_after_a_rewrite() {
         let dir = std::env::temp_dir().join(format!("mainstay-log-{}", std::process::id()));
         let counts = Arc::default();
         let (log, records) = FileLog::open(&dir, "wal", &counts).unwrap();

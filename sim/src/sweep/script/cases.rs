@@ -7,131 +7,132 @@ use super::{Change, Data};
 pub enum Script {
     /// A server is created.
     Boot,
-    /// A server is created where there is no room for it.
-    BootWithoutRoom,
-    /// A server that runs is deleted.
+    /// A server is created when no node has capacity for it.
+    BootWithoutCapacity,
+    /// A running server is deleted.
     Delete,
     /// A server is deleted while it is being built.
     DeleteDuringBoot,
     /// A server is stopped.
     Stop,
-    /// A stopped one is started.
+    /// A stopped server is started.
     Start,
-    /// Its system is asked to shut down, and it is started again.
+    /// Soft reboot: the guest OS is asked to shut down, and the server is started again.
     Reboot,
-    /// The same without asking.
+    /// Hard reboot.
     RebootHard,
     /// A server is paused.
     Pause,
-    /// A paused one goes on.
+    /// A paused server is unpaused.
     Unpause,
     /// A server is deleted while it is being stopped.
     DeleteDuringStop,
-    /// Its disk is uploaded as an image.
+    /// A server's disk is uploaded as an image.
     Snapshot,
     /// A server is deleted while its disk is being uploaded.
     DeleteDuringSnapshot,
-    /// Two servers are created together, or neither.
+    /// Two servers are created atomically.
     BootTogether,
-    /// A server is created that has so many cards that it takes several transactions to claim and to return them.
+    /// A server is created with so many NICs that claiming and releasing them takes several transactions.
     BootWide,
-    /// It is deleted.
+    /// Such a server is deleted.
     DeleteWide,
-    /// A server is created that must not be where another one is, which still looks for a host.
-    BootBound,
+    /// A server is created with anti-affinity to another that is still being scheduled.
+    BootAntiAffinity,
     /// A guest posts its password.
     PostPassword,
-    /// An image gets its data from the web.
+    /// Image data is imported from the web.
     Import,
-    /// An image gets data that its owner has staged.
+    /// Image data is imported from staging.
     ImportStaged,
-    /// A server gets a volume that has no data yet.
+    /// A volume that has no data yet is attached.
     Attach,
-    /// A server gets one that has.
+    /// A volume that has data is attached.
     AttachAgain,
-    /// It lets go of it.
+    /// A volume is detached.
     Detach,
-    /// A volume grows that a server has.
+    /// An attached volume is extended.
     Extend,
-    /// A volume is deleted that no server has any more.
+    /// A detached volume is deleted.
     DeleteVolume,
     /// A server is deleted, and its volume with it.
     DeleteWithVolume,
-    /// A server is deleted that is getting a volume.
+    /// A server is deleted during a volume attach.
     DeleteDuringAttach,
-    /// A server is deleted whose volume grows, and goes with it.
+    /// A server is deleted while its delete-on-termination volume is being extended.
     DeleteDuringExtend,
-    /// A server is deleted that is letting go of a volume: that stays, whatever was said before.
+    /// A server is deleted during a volume detach: the volume survives despite delete-on-termination.
     DeleteDuringDetach,
-    /// A server is made that boots from a volume, with another one.
+    /// A server is created with a boot volume and a second volume.
     BootFromVolume,
-    /// Such a server is deleted while it is being made.
+    /// Such a server is deleted while it is being built.
     DeleteDuringBootFromVolume,
-    /// A server is made that boots from a snapshot.
+    /// A server is created that boots from a snapshot.
     BootFromSnapshot,
-    /// Such a server is deleted while it is being made.
+    /// Such a server is deleted while it is being built.
     DeleteDuringBootFromSnapshot,
-    /// A volume in a pool comes to a server on another host than that of the last one.
+    /// A pool volume is attached on a different host than before.
     AttachElsewhere,
-    /// A volume in a pool is taken from a server whose host is away, and comes back later.
-    DetachFromAway,
-    /// The same, and a server on another host gets it meanwhile.
-    AttachFromAway,
-    /// A volume on the disk of one host comes to a server on another.
-    Borrow,
-    /// It grows there.
-    ExtendBorrowed,
-    /// It goes with that server.
-    DeleteWithBorrowed,
-    /// It is taken from that server, whose host is away and comes back later, and a server on its own host gets it meanwhile.
-    AttachFromBorrower,
-    /// A volume that no server has goes from the disk of its host to a pool.
-    MoveToPool,
-    /// The other way.
-    MoveToDisk,
-    /// The same, and another volume takes the room on that disk while the data is copied.
-    MoveToFullDisk,
-    /// A snapshot is made of a volume that a server has.
+    /// A pool volume is detached from a server whose host is temporarily unreachable.
+    DetachFromUnreachable,
+    /// The same, and meanwhile it is attached to a server on another host.
+    AttachFromUnreachable,
+    /// A volume on one host's local disk is attached to a server on another host.
+    AttachRemote,
+    /// Such a remote volume is extended.
+    ExtendRemote,
+    /// A remote volume is deleted with its server.
+    DeleteWithRemote,
+    /// A remote volume is detached from a server whose host is temporarily unreachable, and meanwhile attached to a
+    /// server on the volume's own host.
+    ReattachRemoteLocally,
+    /// A detached volume is migrated from a local disk to a pool.
+    MigrateToPool,
+    /// A detached volume is migrated from a pool to a local disk.
+    MigrateToDisk,
+    /// The same, and another volume fills that disk while the data is copied.
+    MigrateToFullDisk,
+    /// A snapshot is taken of an attached volume.
     Copy,
     /// The same, and the server is deleted with its volume meanwhile.
     DeleteDuringCopy,
-    /// A volume is copied that no server has any more.
-    CopyAlone,
-    /// Such a volume becomes an image.
+    /// A detached volume is cloned.
+    CloneDetached,
+    /// A detached volume is uploaded as an image.
     Upload,
-    /// So does one that has no data yet.
-    UploadUnmade,
-    /// A volume that no server has gets the data of its snapshot back.
+    /// A volume that has no data yet is uploaded as an image.
+    UploadUnallocated,
+    /// A detached volume is reverted to its snapshot.
     Revert,
-    /// A volume is taken from a server whose system is not asked.
-    CutOff,
-    /// A backup is made of the volume of a server that runs.
+    /// A volume is force-detached, without asking the guest OS.
+    ForceDetach,
+    /// The volume of a running server is backed up.
     BackUp,
-    /// A volume that no server has gets the data of its backup.
+    /// A detached volume is restored from its backup.
     Restore,
-    /// A server gets one more network card.
+    /// A NIC is attached.
     Plug,
-    /// It lets go of one.
+    /// A NIC is detached.
     Unplug,
-    /// A server is deleted that is getting a network card.
+    /// A server is deleted during a NIC attach.
     DeleteDuringPlug,
-    /// A server is deleted that is letting go of one.
+    /// A server is deleted during a NIC detach.
     DeleteDuringUnplug,
-    /// A server changes, or moves.
+    /// A server is reconfigured or migrated.
     Change(Change),
-    /// Stored data is replaced, migrated or harmed.
+    /// Stored data is replaced, migrated or damaged.
     Data(Data),
 }
 
 impl Script {
-    /// All of them.
+    /// All scripts.
     pub fn all() -> impl Iterator<Item = Script> {
         Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change)).chain(Data::ALL.map(Script::Data))
     }
 
     const PLAIN: [Script; 56] = [
         Script::Boot,
-        Script::BootWithoutRoom,
+        Script::BootWithoutCapacity,
         Script::Delete,
         Script::DeleteDuringBoot,
         Script::Stop,
@@ -146,7 +147,7 @@ impl Script {
         Script::BootTogether,
         Script::BootWide,
         Script::DeleteWide,
-        Script::BootBound,
+        Script::BootAntiAffinity,
         Script::PostPassword,
         Script::Import,
         Script::ImportStaged,
@@ -164,22 +165,22 @@ impl Script {
         Script::BootFromSnapshot,
         Script::DeleteDuringBootFromSnapshot,
         Script::AttachElsewhere,
-        Script::DetachFromAway,
-        Script::AttachFromAway,
-        Script::Borrow,
-        Script::ExtendBorrowed,
-        Script::DeleteWithBorrowed,
-        Script::AttachFromBorrower,
-        Script::MoveToPool,
-        Script::MoveToDisk,
-        Script::MoveToFullDisk,
+        Script::DetachFromUnreachable,
+        Script::AttachFromUnreachable,
+        Script::AttachRemote,
+        Script::ExtendRemote,
+        Script::DeleteWithRemote,
+        Script::ReattachRemoteLocally,
+        Script::MigrateToPool,
+        Script::MigrateToDisk,
+        Script::MigrateToFullDisk,
         Script::Copy,
         Script::DeleteDuringCopy,
-        Script::CopyAlone,
+        Script::CloneDetached,
         Script::Upload,
-        Script::UploadUnmade,
+        Script::UploadUnallocated,
         Script::Revert,
-        Script::CutOff,
+        Script::ForceDetach,
         Script::BackUp,
         Script::Restore,
         Script::Plug,
@@ -194,7 +195,7 @@ impl Script {
             Script::Change(change) => change.name(),
             Script::Data(data) => data.name(),
             Script::Boot => "boot",
-            Script::BootWithoutRoom => "boot-without-room",
+            Script::BootWithoutCapacity => "boot-without-room",
             Script::Delete => "delete",
             Script::DeleteDuringBoot => "delete-during-boot",
             Script::Stop => "stop",
@@ -209,7 +210,7 @@ impl Script {
             Script::BootTogether => "boot-together",
             Script::BootWide => "boot-wide",
             Script::DeleteWide => "delete-wide",
-            Script::BootBound => "boot-bound",
+            Script::BootAntiAffinity => "boot-bound",
             Script::PostPassword => "post-password",
             Script::Import => "import",
             Script::ImportStaged => "import-staged",
@@ -227,22 +228,22 @@ impl Script {
             Script::BootFromSnapshot => "boot-from-snapshot",
             Script::DeleteDuringBootFromSnapshot => "delete-during-boot-from-snapshot",
             Script::AttachElsewhere => "attach-elsewhere",
-            Script::DetachFromAway => "detach-from-away",
-            Script::AttachFromAway => "attach-from-away",
-            Script::Borrow => "borrow",
-            Script::ExtendBorrowed => "extend-borrowed",
-            Script::DeleteWithBorrowed => "delete-with-borrowed",
-            Script::AttachFromBorrower => "attach-from-borrower",
-            Script::MoveToPool => "move-to-pool",
-            Script::MoveToDisk => "move-to-disk",
-            Script::MoveToFullDisk => "move-to-full-disk",
+            Script::DetachFromUnreachable => "detach-from-away",
+            Script::AttachFromUnreachable => "attach-from-away",
+            Script::AttachRemote => "borrow",
+            Script::ExtendRemote => "extend-borrowed",
+            Script::DeleteWithRemote => "delete-with-borrowed",
+            Script::ReattachRemoteLocally => "attach-from-borrower",
+            Script::MigrateToPool => "move-to-pool",
+            Script::MigrateToDisk => "move-to-disk",
+            Script::MigrateToFullDisk => "move-to-full-disk",
             Script::Copy => "copy",
             Script::DeleteDuringCopy => "delete-during-copy",
-            Script::CopyAlone => "copy-alone",
+            Script::CloneDetached => "copy-alone",
             Script::Upload => "upload",
-            Script::UploadUnmade => "upload-unmade",
+            Script::UploadUnallocated => "upload-unmade",
             Script::Revert => "revert",
-            Script::CutOff => "cut-off",
+            Script::ForceDetach => "cut-off",
             Script::BackUp => "back-up",
             Script::Restore => "restore",
             Script::Plug => "plug",

@@ -1,84 +1,84 @@
-//! Servers that change and move.
+//! Scripts that reconfigure or migrate a server.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver_fake::{Latency, Operation};
-use node_spec::Wish;
+use driver_fake::{DriverCall, Latency};
+use node_spec::MigrationControl;
 use parking_lot::Mutex;
-use servers::accept::{NewMove, Rebuild, ServerAction, ServerChange};
-use servers::migration::{Stage, Way};
+use servers::accept::{NewMigration, Rebuild, ServerAction, ServerChange};
+use servers::migration::{MigrationStage, MigrationType};
 use servers::{Migration, Server, VmState};
 
-use super::create::{Kind, create_with};
-use super::disks::{self, Ask};
-use super::{asked, cx, id_of};
-use crate::cell::{Cell, IMAGE, LARGER, Who, caller};
+use super::create::{ServerVariant, create_with};
+use super::disks::{self, VolumeAction};
+use super::{cx, id_of, outcome_of};
+use crate::cell::{Cell, Daemon, IMAGE, LARGER, caller};
 use crate::churn::Oracle;
 use crate::sweep::trial;
 
-/// Half of what it takes to send a guest whose move is aborted.
-const SENDING: Duration = Duration::from_secs(2);
+/// Half the transfer time of a guest whose migration is aborted.
+const TRANSFER_TIME: Duration = Duration::from_secs(2);
 /// How long a host stays off.
 const OFF: Duration = Duration::from_secs(90);
 
 /// How a server changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// It moves while it runs.
+    /// Live migration.
     Live,
-    /// The same with a volume on its host's disk.
+    /// Live migration with a volume on the host's local disk.
     LiveWithVolume,
-    /// The same with a volume in a pool.
+    /// Live migration with a pool volume.
     LiveInPool,
-    /// Such a move is aborted.
+    /// A live migration is aborted.
     Abort,
-    /// It moves while it is stopped, with a volume.
+    /// Cold migration of a stopped server with a volume.
     Cold,
-    /// It gets another size.
+    /// The server is resized.
     Resize,
-    /// Its owner confirms a move.
+    /// A cold migration is confirmed.
     Confirm,
-    /// Its owner reverts one.
+    /// A cold migration is reverted.
     Revert,
-    /// Its owner reverts a resize.
+    /// A resize is reverted.
     RevertResize,
-    /// It begins anew.
+    /// The server is rebuilt.
     Rebuild,
-    /// So does the volume that it boots from.
+    /// The server and its boot volume are rebuilt.
     RebuildVolume,
-    /// It starts from another disk.
+    /// The server boots from a rescue disk.
     Rescue,
-    /// From its own again.
+    /// The server boots from its own disk again.
     Unrescue,
-    /// Its memory goes to its disk.
+    /// The server is suspended to disk.
     Suspend,
-    /// It goes on.
+    /// The server is resumed.
     Resume,
-    /// It leaves its host.
+    /// The server is shelved.
     Shelve,
-    /// It comes to one.
+    /// The server is unshelved.
     Unshelve,
-    /// Its host is drained.
+    /// The server's host is drained.
     Drain,
-    /// Its host, which resumes guests after a boot, is off and fenced; it comes back later.
+    /// The server's host, which resumes guests on boot, is powered off and fenced, and returns later.
     Fence,
-    /// The same, and the operator asks once more in another way while the host is being emptied.
+    /// The same, and the operator repeats the request with other options during the evacuation.
     FenceAgain,
-    /// It is evacuated from a host that is only out of reach, and comes back later.
+    /// The server is evacuated from a host that is only unreachable and returns later.
     Unfenced,
 }
 
 /// One request.
 #[derive(Clone, Debug)]
 enum Request {
-    /// `true`: to the node where it is not.
-    Move(Way, bool),
+    /// `true`: name the other node as the destination.
+    Migrate(MigrationType, bool),
     Change(ServerChange),
     Revert,
     Abort,
     Drain,
-    /// The node, unless it is that of the server; so many servers leave it at once.
+    /// The node (default: the server's), and the number of concurrent evacuations.
     Fence(Option<String>, u32),
 }
 
@@ -133,14 +133,15 @@ impl Change {
         }
     }
 
-    /// What is asked for before, and what is swept.
+    /// The preparatory request, and the request under test.
     fn requests(self) -> (Option<Request>, Request) {
         let rebuild = Rebuild { image: IMAGE.to_owned(), replaces_volume: true, ..Rebuild::default() };
         let rescue = Request::Change(ServerChange::Rescue { image: None, admin_password: String::new() });
-        let (cold, resize) = (Request::Move(Way::Cold, true), Request::Move(Way::Resize, false));
+        let (cold, resize) =
+            (Request::Migrate(MigrationType::Cold, true), Request::Migrate(MigrationType::Resize, false));
         match self {
             Change::Live | Change::LiveWithVolume | Change::LiveInPool | Change::Abort => {
-                (None, Request::Move(Way::Live, false))
+                (None, Request::Migrate(MigrationType::Live, false))
             }
             Change::Cold => (None, cold),
             Change::Resize => (None, resize),
@@ -155,27 +156,34 @@ impl Change {
             Change::Suspend => (None, Request::Change(ServerChange::Suspend)),
             Change::Resume => (Some(Request::Change(ServerChange::Suspend)), Request::Change(ServerChange::Resume)),
             Change::Shelve => (None, Request::Change(ServerChange::Shelve)),
-            Change::Unshelve => (Some(Request::Change(ServerChange::Shelve)), Request::Move(Way::Unshelve, false)),
+            Change::Unshelve => {
+                (Some(Request::Change(ServerChange::Shelve)), Request::Migrate(MigrationType::Unshelve, false))
+            }
             Change::Drain => (None, Request::Drain),
             Change::Fence | Change::FenceAgain => (None, Request::Fence(None, 2)),
-            Change::Unfenced => (None, Request::Move(Way::Evacuation, false)),
+            Change::Unfenced => (None, Request::Migrate(MigrationType::Evacuation, false)),
         }
     }
 
     pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
-        create_with(cell, oracle, "it", if self == Change::RebuildVolume { Kind::OnVolumes } else { Kind::Plain })
-            .await;
+        create_with(
+            cell,
+            oracle,
+            "it",
+            if self == Change::RebuildVolume { ServerVariant::OnVolumes } else { ServerVariant::Plain },
+        )
+        .await;
         let is_in_pool = matches!(self, Change::LiveInPool | Change::Fence);
         if is_in_pool || matches!(self, Change::LiveWithVolume | Change::Cold | Change::Revert | Change::Unshelve) {
             if is_in_pool {
-                disks::make_in_pool(cell).await
+                disks::create_in_pool(cell).await
             } else {
-                disks::make(cell).await
+                disks::create(cell).await
             }
-            let _checked_at_the_end = trial::ends(cell).await;
-            disks::ask(cell, oracle, Ask::Attach).await;
+            let _checked_at_the_end = trial::wait_idle(cell).await;
+            disks::ask(cell, oracle, VolumeAction::Attach).await;
         }
-        let _checked_at_the_end = trial::ends(cell).await;
+        let _checked_at_the_end = trial::wait_idle(cell).await;
         if self == Change::Cold {
             super::ask(cell, oracle, ServerAction::Stop).await;
         }
@@ -184,27 +192,29 @@ impl Change {
         }
     }
 
-    pub(super) async fn act(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
-        let host = it(cell).and_then(|server| server.node);
+    pub(super) async fn execute(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
+        let host = test_server(cell).and_then(|server| server.node);
         if self == Change::FenceAgain {
-            let starting = Latency { least: SENDING, spread: Duration::ZERO };
-            cell.machine.faults(|faults| faults.latency.extend([(Operation::Start, starting)]));
+            let starting = Latency { min: TRANSFER_TIME, spread: Duration::ZERO };
+            cell.machine.faults(|faults| faults.latency.extend([(DriverCall::Start, starting)]));
         }
         if matches!(self, Change::Fence | Change::FenceAgain) {
             oracle.lock().resumes = true;
             switch_off(cell);
         } else if self == Change::Unfenced {
-            disks::away(cell, Some("it"));
+            disks::make_unreachable(cell, Some("it"));
         }
-        let sending =
-            Latency { least: if self == Change::Abort { 2 * SENDING } else { Duration::ZERO }, spread: Duration::ZERO };
-        cell.machine.faults(|faults| faults.latency.extend([(Operation::Send, sending)]));
+        let sending = Latency {
+            min: if self == Change::Abort { 2 * TRANSFER_TIME } else { Duration::ZERO },
+            spread: Duration::ZERO,
+        };
+        cell.machine.faults(|faults| faults.latency.extend([(DriverCall::Send, sending)]));
         send(cell, oracle, self.requests().1).await;
         if self == Change::Abort {
-            cell.outside.sleep(SENDING / 2).await;
+            cell.outside.sleep(TRANSFER_TIME / 2).await;
             send(cell, oracle, Request::Abort).await;
         } else if self == Change::FenceAgain {
-            cell.outside.sleep(SENDING).await;
+            cell.outside.sleep(TRANSFER_TIME).await;
             send(cell, oracle, Request::Fence(host, 1)).await;
         }
     }
@@ -217,38 +227,39 @@ impl Change {
             | Change::Drain
             | Change::Fence
             | Change::FenceAgain
-            | Change::Unshelve => (VmState::Active, Some(Stage::Completed)),
-            Change::Abort => (VmState::Active, Some(Stage::Cancelled)),
-            Change::Unfenced => (VmState::Active, Some(Stage::Failed)),
-            Change::Cold | Change::Resize => (VmState::Resized, Some(Stage::Finished)),
-            Change::Confirm => (VmState::Active, Some(Stage::Confirmed)),
-            Change::Revert | Change::RevertResize => (VmState::Active, Some(Stage::Reverted)),
+            | Change::Unshelve => (VmState::Active, Some(MigrationStage::Completed)),
+            Change::Abort => (VmState::Active, Some(MigrationStage::Cancelled)),
+            Change::Unfenced => (VmState::Active, Some(MigrationStage::Failed)),
+            Change::Cold | Change::Resize => (VmState::Resized, Some(MigrationStage::Finished)),
+            Change::Confirm => (VmState::Active, Some(MigrationStage::Confirmed)),
+            Change::Revert | Change::RevertResize => (VmState::Active, Some(MigrationStage::Reverted)),
             Change::Rebuild | Change::RebuildVolume | Change::Unrescue | Change::Resume => (VmState::Active, None),
             Change::Rescue => (VmState::Rescued, None),
             Change::Suspend => (VmState::Suspended, None),
             Change::Shelve => (VmState::Shelved, None),
         };
-        let (server, last) = (it(cell)?, disks::all::<Migration>(cell).pop());
-        let is_anew = !matches!(self, Change::Rebuild | Change::RebuildVolume | Change::Unrescue) || server.run > 1;
-        // Else late news of the run that has received it would show it as running.
+        let (server, last) = (test_server(cell)?, disks::all::<Migration>(cell).pop());
+        let has_new_run = !matches!(self, Change::Rebuild | Change::RebuildVolume | Change::Unrescue) || server.run > 1;
+        // Otherwise a late report from the run that received the migration would show the server as running.
         let knows_its_run = self != Change::Cold || server.run > 0;
-        let is_so = server.state == state
+        let has_expected_result = server.state == state
             && knows_its_run
-            && is_anew
-            && stage.is_none_or(|stage| last.as_ref().is_some_and(|it| it.stage == stage));
-        (!is_so).then(|| format!("the server is {} in run {}, after {last:?}", server.vm_state(), server.run))
+            && has_new_run
+            && stage.is_none_or(|stage| last.as_ref().is_some_and(|test_server| test_server.stage == stage));
+        (!has_expected_result)
+            .then(|| format!("the server is {} in run {}, after {last:?}", server.vm_state(), server.run))
     }
 }
 
-fn it(cell: &Cell) -> Option<Server> {
+fn test_server(cell: &Cell) -> Option<Server> {
     disks::all::<Server>(cell).into_iter().find(|server| server.name == "it")
 }
 
-/// The server's host loses power, and gets it back after a while.
+/// Powers off the server's host, and powers it on again after a while.
 fn switch_off(cell: &Arc<Cell>) {
-    let Some(host) = it(cell).and_then(|server| server.node) else { return };
-    for who in cell.everybody().into_iter().filter(|who| cell.nodes_of(*who).contains(&host)) {
-        let Who::Agent(number) = who else { continue };
+    let Some(host) = test_server(cell).and_then(|server| server.node) else { return };
+    for who in cell.daemons().into_iter().filter(|who| cell.nodes_of(*who).contains(&host)) {
+        let Daemon::Agent(number) = who else { continue };
         cell.resumes_guests(number);
         cell.boot(number);
         let back = Arc::clone(cell);
@@ -261,7 +272,7 @@ fn switch_off(cell: &Arc<Cell>) {
 
 async fn send(cell: &Cell, oracle: &Mutex<Oracle>, request: Request) {
     let Some(id) = id_of(oracle, "it") else { return };
-    let node = it(cell).and_then(|server| server.node).unwrap_or_default();
+    let node = test_server(cell).and_then(|server| server.node).unwrap_or_default();
     let other = cell.nodes().into_iter().find(|other| *other != node);
     let number = disks::all::<Migration>(cell).pop().map_or(0, |last| last.number);
     let what = format!("{request:?}");
@@ -270,14 +281,22 @@ async fn send(cell: &Cell, oracle: &Mutex<Oracle>, request: Request) {
         Box::pin(async move {
             let (cx, caller, servers) = (cx(&control, &name), caller(), &control.servers);
             match request {
-                Request::Move(way, is_named) => {
-                    let flavor = (way == Way::Resize).then(|| LARGER.to_owned());
-                    let new = NewMove { flavor, host: other.filter(|_| is_named), ..NewMove::by(way) };
-                    servers.move_server(&cx, &caller, &id, &new).await
+                Request::Migrate(migration_type, is_named) => {
+                    let flavor = (migration_type == MigrationType::Resize).then(|| LARGER.to_owned());
+                    let new = NewMigration {
+                        flavor,
+                        host: other.filter(|_| is_named),
+                        ..NewMigration::of_type(migration_type)
+                    };
+                    servers.migrate_server(&cx, &caller, &id, &new).await
                 }
                 Request::Change(change) => servers.change(&cx, &caller, &id, &change).await.map(drop),
                 Request::Revert => servers.revert_resize(&cx, &caller, &id).await,
-                Request::Abort => servers.steer(&cx, &caller, (&id, number), Wish { abort: true, force: false }).await,
+                Request::Abort => {
+                    servers
+                        .control_migration(&cx, &caller, (&id, number), MigrationControl { abort: true, force: false })
+                        .await
+                }
                 Request::Drain => servers.drain(&cx, &node, 2).await,
                 Request::Fence(named, at_once) => {
                     servers.fence(&cx, &named.unwrap_or(node), Some("an operator"), (true, at_once)).await
@@ -286,5 +305,5 @@ async fn send(cell: &Cell, oracle: &Mutex<Oracle>, request: Request) {
         })
     });
     let answer = answer.await;
-    cell.exec.note("client", "change", &format!("{what}: {:?}", asked(&answer)));
+    cell.exec.note("client", "change", &format!("{what}: {:?}", outcome_of(&answer)));
 }

@@ -1,4 +1,4 @@
-//! What is asked about images.
+//! Requests on images.
 
 use bytes::Bytes;
 use images::{Change, ContainerFormat, DiskFormat, Image, Project, Requester, Source, Visibility};
@@ -16,7 +16,7 @@ pub(super) fn has_own_image(cell: &Cell) -> bool {
     images.filter(|(image, _)| image.visibility != Visibility::Public).any(|(image, _)| image.content().is_some())
 }
 
-/// The disk of the server becomes an image.
+/// Uploads the server's disk as an image.
 pub(super) async fn snapshot(cell: &Cell, oracle: &Mutex<Oracle>) {
     let Some(id) = id_of(oracle, "it") else { return };
     let answer = cell
@@ -27,7 +27,7 @@ pub(super) async fn snapshot(cell: &Cell, oracle: &Mutex<Oracle>) {
     cell.exec.note("client", "createImage", &format!("{answer:?}"));
 }
 
-/// An image gets data from the web, or what its owner has staged.
+/// Imports image data from the web or from staging.
 pub(super) async fn import(cell: &Cell, is_staged: bool) {
     let answer = cell
         .ask_images(move |_, images| {

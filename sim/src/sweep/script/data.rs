@@ -1,14 +1,14 @@
-//! Stored data that is replaced, migrated or harmed. These cases run in a cell whose upgrade is finished.
+//! Stored data that is replaced, migrated or damaged. These cases run in a cell whose upgrade is finished.
 
 use std::sync::Arc;
 
-use images::{Held, Image};
+use images::{Image, Replica};
 use parking_lot::Mutex;
-use volumes::{Shelf, Volume};
+use volumes::{ResourceKind, Volume};
 
 use super::create::create;
-use super::disks::{self, Ask};
-use super::{asked, cx, delete};
+use super::disks::{self, VolumeAction};
+use super::{cx, delete, outcome_of};
 use crate::cell::Cell;
 use crate::churn::Oracle;
 use crate::content::{self, records};
@@ -27,7 +27,7 @@ pub enum Data {
     Drain,
     /// That node loses its disk.
     LostDisk,
-    /// A server is deleted whose volume was to be deleted with it, and has a snapshot.
+    /// A server is deleted whose delete-on-termination volume has a snapshot.
     DeleteWithSnapshot,
 }
 
@@ -54,19 +54,19 @@ impl Data {
 
     pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
         create(cell, oracle, "it").await;
-        disks::make(cell).await;
-        let requests: &[Ask] = match self {
+        disks::create(cell).await;
+        let requests: &[VolumeAction] = match self {
             Data::RestoreVerified | Data::RestoreCorrupt | Data::RestoreLost => {
-                &[Ask::Attach, Ask::BackUp, Ask::Detach]
+                &[VolumeAction::Attach, VolumeAction::BackUp, VolumeAction::Detach]
             }
-            Data::Drain | Data::LostDisk => &[Ask::Attach, Ask::Snapshot, Ask::Detach],
-            Data::DeleteWithSnapshot => &[Ask::AttachForGood, Ask::Snapshot],
+            Data::Drain | Data::LostDisk => &[VolumeAction::Attach, VolumeAction::Snapshot, VolumeAction::Detach],
+            Data::DeleteWithSnapshot => &[VolumeAction::AttachDeleteOnTermination, VolumeAction::Snapshot],
         };
         for request in requests {
-            let _checked_at_the_end = trial::ends(cell).await;
+            let _checked_at_the_end = trial::wait_idle(cell).await;
             disks::ask(cell, oracle, *request).await;
         }
-        let _checked_at_the_end = trial::ends(cell).await;
+        let _checked_at_the_end = trial::wait_idle(cell).await;
         let finished = cell.ask(|control| {
             Box::pin(async move {
                 upgrade::finish(control.ring.world(), control.servers.view(), &control.directory, &[]).await
@@ -80,17 +80,17 @@ impl Data {
         }
     }
 
-    pub(super) async fn act(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
+    pub(super) async fn execute(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
         let host = records::<Volume>(cell).into_iter().find_map(|volume| volume.node).unwrap_or_default();
         match self {
             Data::RestoreVerified | Data::RestoreCorrupt | Data::RestoreLost => {
-                disks::ask(cell, oracle, Ask::Restore).await
+                disks::ask(cell, oracle, VolumeAction::Restore).await
             }
             Data::Drain => {
                 let drain = cell.ask(|control| {
                     Box::pin(async move { control.servers.drain(&cx(&control, "req-drain"), &host, 2).await })
                 });
-                cell.exec.note("operator", "drain", &format!("{:?}", asked(&drain.await)));
+                cell.exec.note("operator", "drain", &format!("{:?}", outcome_of(&drain.await)));
             }
             Data::LostDisk => content::lose_disk(cell, &host),
             Data::DeleteWithSnapshot => delete(cell, oracle).await,
@@ -99,11 +99,11 @@ impl Data {
 
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
         let all = records::<Volume>(cell);
-        let volume = all.iter().find(|it| it.shelf() == Shelf::Volumes);
+        let volume = all.iter().find(|it| it.resource_kind() == ResourceKind::Volumes);
         let is_enabled =
             |host: &str| records::<placement::Node>(cell).iter().any(|it| it.name == host && it.disabled.is_none());
         let is_done = volume.is_some_and(|volume| match self {
-            Data::RestoreVerified => disks::is_so(cell, Ask::Restore),
+            Data::RestoreVerified => disks::has_expected_result(cell, VolumeAction::Restore),
             Data::RestoreCorrupt | Data::RestoreLost => volume.node.is_some() && volume.fault.is_some(),
             Data::Drain => all.iter().all(|it| it.host().is_some_and(is_enabled)),
             Data::LostDisk => all.iter().all(|it| it.fault.is_some()),
@@ -115,10 +115,10 @@ impl Data {
 }
 
 async fn destroy_backup(cell: &Cell, removes: bool) {
-    let backups = records::<Image>(cell).into_iter().filter(images::needed::is_kept);
+    let backups = records::<Image>(cell).into_iter().filter(images::needed::is_retained);
     let blobs: Vec<_> = backups.flat_map(|image| image.blobs()).map(|blob| blob.hash).collect();
     cell.damage.lock().destroyed.extend(&blobs);
-    for replica in records::<Held>(cell).iter().filter(|it| blobs.contains(&it.hash)) {
-        content::harm_replica(cell, replica, removes).await;
+    for replica in records::<Replica>(cell).iter().filter(|it| blobs.contains(&it.hash)) {
+        content::damage_replica(cell, replica, removes).await;
     }
 }

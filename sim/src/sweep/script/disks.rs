@@ -1,11 +1,11 @@
-//! What is asked about volumes.
+//! Requests on volumes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Scope, Slot, Wish, keys};
-use driver_fake::{Latency, Operation};
+use config::{ChangeRequest, Scope, Slot, keys};
+use driver_fake::{DriverCall, Latency};
 use images::{Change, ContainerFormat, DiskFormat, Project};
 use node_spec::VolumeId;
 use parking_lot::Mutex;
@@ -13,67 +13,67 @@ use placement::quota;
 use servers::accept::{NewAttachment, NewCopy, NewSnapshot, VolumeRequest, VolumeSource};
 use servers::{AcceptError, Server};
 use store::Record;
-use volumes::{Attachment, Kind, KindId, Phase, Shelf, Volume};
+use volumes::{Attachment, Phase, ResourceKind, Volume, VolumeType, VolumeTypeId};
 
-use super::{asked, cx, id_of};
-use crate::cell::{Cell, Control, IMAGE, PROJECT, Who, caller, tenant};
+use super::{cx, id_of, outcome_of};
+use crate::cell::{Cell, Control, Daemon, IMAGE, PROJECT, caller, tenant};
 use crate::churn::Oracle;
 pub(super) use crate::content::records as all;
 
-/// The volume that all is about.
+/// The volume under test.
 const VOLUME: &str = "00000000-0000-4000-8000-0000000000f1";
-/// One that takes all the room that a server leaves on the disk of its host.
+/// A volume that fills all the disk space that a server leaves free on its host.
 const FILLER: &str = "00000000-0000-4000-8000-0000000000f2";
 const FILLER_GIB: u64 = 99;
-/// How long data is copied while the filler comes.
+/// Duration of the data copy during which the filler is attached.
 const COPYING: Duration = Duration::from_secs(2);
-/// The other type.
-const OTHER_KIND: &str = "other";
+/// The second volume type.
+const OTHER_TYPE: &str = "other";
 /// A pool.
 const POOL: &str = "fast";
-/// How long hosts are away: longer than anything waits for them that does not need them.
-const AWAY: Duration = Duration::from_secs(90);
-/// Its sizes, before and after it has grown.
+/// How long hosts stay unreachable: longer than any operation waits that can proceed without them.
+const OUTAGE: Duration = Duration::from_secs(90);
+/// The volume's size before and after it is extended.
 const GIB: u64 = 1;
 const MORE_GIB: u64 = 2;
 
-/// What an owner asks about a volume.
+/// A tenant's request on the volume.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Ask {
-    /// A server shall have it.
+pub(super) enum VolumeAction {
+    /// Attach it.
     Attach,
-    /// The same, and that it goes with the server.
-    AttachForGood,
-    /// A server shall have the filler.
+    /// Attach it with delete-on-termination.
+    AttachDeleteOnTermination,
+    /// Attach the filler.
     Fill,
-    /// The server shall let go of it.
+    /// Detach it.
     Detach,
-    /// The same, and its system is not asked.
-    CutOff,
-    /// It shall have the data of its snapshot.
+    /// Force-detach it, without asking the guest OS.
+    ForceDetach,
+    /// Revert it to its snapshot.
     Revert,
-    /// It shall be larger.
+    /// Extend it.
     Extend,
-    /// A snapshot shall be made of it.
+    /// Take a snapshot of it.
     Snapshot,
-    /// Another volume shall start from it.
+    /// Clone it.
     Clone,
-    /// A backup shall be made of it.
+    /// Back it up.
     BackUp,
-    /// It shall have the data of its backup.
+    /// Restore it from its backup.
     Restore,
-    /// It shall have the other type, whose volumes are in other storage.
-    Move,
-    /// It shall go.
+    /// Retype it to the second type, which uses another backend.
+    Retype,
+    /// Delete it.
     Delete,
 }
 
 /// The disk that a new server boots from, and an empty one.
 pub(super) fn of_new_server() -> Vec<VolumeRequest> {
     let volume = |image: Option<&str>| VolumeRequest {
-        source: VolumeSource::New { image: image.map(str::to_owned), gib: GIB, kind: None },
+        source: VolumeSource::New { image: image.map(str::to_owned), gib: GIB, volume_type: None },
         is_root: image.is_some(),
-        goes_with_server: true,
+        delete_on_termination: true,
         tag: None,
         device: None,
     };
@@ -83,7 +83,7 @@ pub(super) fn of_new_server() -> Vec<VolumeRequest> {
 /// A disk that starts from the only snapshot.
 pub(super) async fn of_snapshot(control: &Control) -> Result<Vec<VolumeRequest>, AcceptError> {
     let source = VolumeSource::Snapshot { id: the_snapshot(control).await?, gib: Some(MORE_GIB) };
-    Ok(vec![VolumeRequest { source, is_root: false, goes_with_server: true, tag: None, device: None }])
+    Ok(vec![VolumeRequest { source, is_root: false, delete_on_termination: true, tag: None, device: None }])
 }
 
 async fn the_snapshot(control: &Control) -> Result<String, AcceptError> {
@@ -94,29 +94,29 @@ async fn the_snapshot(control: &Control) -> Result<String, AcceptError> {
     Ok(found.await?.unwrap_or_default())
 }
 
-/// Makes the volume, which costs no work.
-pub(super) async fn make(cell: &Cell) {
-    make_in(cell, None).await;
+/// Creates the volume, which needs no operation.
+pub(super) async fn create(cell: &Cell) {
+    create_in(cell, None).await;
 }
 
-/// The same in a pool that all nodes reach from now on.
-pub(super) async fn make_in_pool(cell: &Cell) {
-    name_pool(cell).await;
-    make_in(cell, Some(POOL)).await;
+/// Configures a pool that all nodes reach, and creates the volume in it.
+pub(super) async fn create_in_pool(cell: &Cell) {
+    configure_pool(cell).await;
+    create_in(cell, Some(POOL)).await;
 }
 
-/// The same in a pool or not, and a type whose volumes are in the other place.
-pub(super) async fn make_to_move(cell: &Cell, is_in_pool: bool) {
-    name_pool(cell).await;
-    make_in(cell, is_in_pool.then_some(POOL)).await;
+/// Creates the volume, in a pool or not, and a volume type for the other backend.
+pub(super) async fn create_for_retype(cell: &Cell, is_in_pool: bool) {
+    configure_pool(cell).await;
+    create_in(cell, is_in_pool.then_some(POOL)).await;
     let answer = cell.ask(move |control| {
         Box::pin(async move {
-            let place = if is_in_pool { "local" } else { POOL };
-            let kind = Kind {
-                id: KindId::random(control.ring.world()),
-                name: OTHER_KIND.to_owned(),
-                specs: [("volume_backend_name".to_owned(), place.to_owned())].into(),
-                ..Kind::usual()
+            let backend = if is_in_pool { "local" } else { POOL };
+            let kind = VolumeType {
+                id: VolumeTypeId::random(control.ring.world()),
+                name: OTHER_TYPE.to_owned(),
+                specs: [("volume_backend_name".to_owned(), backend.to_owned())].into(),
+                ..VolumeType::built_in()
             };
             let decided = control.servers.view().decide(|_, txn| {
                 txn.create(kind.key(), kind.encode());
@@ -125,47 +125,47 @@ pub(super) async fn make_to_move(cell: &Cell, is_in_pool: bool) {
             decided.await.map(drop).map_err(|error| error.to_string())
         })
     });
-    cell.exec.note("operator", "make a type", &format!("{:?}", answer.await));
+    cell.exec.note("operator", "create a volume type", &format!("{:?}", answer.await));
 }
 
-async fn name_pool(cell: &Cell) {
+async fn configure_pool(cell: &Cell) {
     let answer = cell.ask(|control| {
         Box::pin(async move {
             let slot = Slot { key: keys::POOLS.spec().name.to_owned(), scope: Scope::Cell };
-            let wish = Wish::Set(slot, POOL.to_owned());
-            let set = config::change(control.ring.world(), control.servers.view(), "operator", &wish).await;
+            let request = ChangeRequest::Set(slot, POOL.to_owned());
+            let set = config::change(control.ring.world(), control.servers.view(), "operator", &request).await;
             set.map(drop).map_err(|error| error.to_string())
         })
     });
-    cell.exec.note("operator", "name a pool", &format!("{:?}", answer.await));
+    cell.exec.note("operator", "configure a pool", &format!("{:?}", answer.await));
 }
 
-/// The host of the server with this name, or all hosts, are away, and come back after a while.
-pub(super) fn away(cell: &Arc<Cell>, of: Option<&str>) {
+/// Kills the agent on the named server's host, or all agents, and restarts them after a while.
+pub(super) fn make_unreachable(cell: &Arc<Cell>, of: Option<&str>) {
     let host = of.and_then(|name| all::<Server>(cell).into_iter().find(|server| server.name == name)?.node);
-    let is_meant = |who: &Who| match (who, &host) {
-        (Who::Agent(number), Some(host)) => host.starts_with(&format!("n{number}-")),
-        (Who::Agent(_), None) => of.is_none(),
-        (Who::Store | Who::Api(_) | Who::Coordinator(_) | Who::Scheduler | Who::Liveness(_), _) => false,
+    let is_meant = |who: &Daemon| match (who, &host) {
+        (Daemon::Agent(number), Some(host)) => host.starts_with(&format!("n{number}-")),
+        (Daemon::Agent(_), None) => of.is_none(),
+        (Daemon::Store | Daemon::Api(_) | Daemon::Coordinator(_) | Daemon::Scheduler | Daemon::Liveness(_), _) => false,
     };
-    let agents: Vec<Who> = cell.everybody().into_iter().filter(is_meant).filter(|who| cell.kill(*who)).collect();
+    let agents: Vec<Daemon> = cell.daemons().into_iter().filter(is_meant).filter(|who| cell.kill(*who)).collect();
     let back = Arc::clone(cell);
     cell.outside.spawn("hosts come back", async move {
-        back.outside.sleep(AWAY).await;
+        back.outside.sleep(OUTAGE).await;
         agents.into_iter().for_each(|who| back.start(who));
     });
 }
 
-/// The volume is to come to the disk of its last host, which is filled meanwhile.
-pub(super) async fn move_and_fill(cell: &Cell, oracle: &Mutex<Oracle>) {
-    let copying = Latency { least: COPYING, spread: Duration::ZERO };
-    cell.machine.faults(|faults| faults.latency.extend([(Operation::Copy, copying)]));
-    ask(cell, oracle, Ask::Move).await;
+/// Migrates the volume to the disk of its last host, and fills that disk meanwhile.
+pub(super) async fn retype_and_fill(cell: &Cell, oracle: &Mutex<Oracle>) {
+    let copying = Latency { min: COPYING, spread: Duration::ZERO };
+    cell.machine.faults(|faults| faults.latency.extend([(DriverCall::Copy, copying)]));
+    ask(cell, oracle, VolumeAction::Retype).await;
     record(cell, (FILLER, FILLER_GIB), None).await;
-    ask(cell, oracle, Ask::Fill).await;
+    ask(cell, oracle, VolumeAction::Fill).await;
 }
 
-async fn make_in(cell: &Cell, pool: Option<&'static str>) {
+async fn create_in(cell: &Cell, pool: Option<&'static str>) {
     record(cell, (VOLUME, GIB), pool).await;
 }
 
@@ -189,12 +189,12 @@ async fn record(cell: &Cell, (id, gib): (&'static str, u64), pool: Option<&'stat
                 fault: None,
                 snapshot_of: None,
                 backup_of: None,
-                kept_metadata: BTreeMap::new(),
+                source_metadata: BTreeMap::new(),
                 copy_of: None,
-                awaits: None,
-                is_void: false,
-                kind: None,
-                sealed: None,
+                pending_snapshot: None,
+                is_failed_copy: false,
+                volume_type: None,
+                encryption: None,
                 is_read_only: None,
                 properties: None,
                 failed_migration: None,
@@ -202,7 +202,7 @@ async fn record(cell: &Cell, (id, gib): (&'static str, u64), pool: Option<&'stat
                 updated: now,
             };
             let decided = control.servers.view().decide(|reader, txn| {
-                let quota = quota::in_force(reader, PROJECT)?;
+                let quota = quota::effective_limits(reader, PROJECT)?;
                 volume.charges().into_iter().for_each(|(resource, amount)| quota.charge(&resource, amount, txn));
                 txn.create(volume.key(), volume.encode());
                 Ok::<_, AcceptError>(())
@@ -213,47 +213,51 @@ async fn record(cell: &Cell, (id, gib): (&'static str, u64), pool: Option<&'stat
     cell.exec.note("client", "create a volume", &format!("{:?}", answer.await));
 }
 
-pub(super) async fn ask(cell: &Cell, oracle: &Mutex<Oracle>, ask: Ask) {
+pub(super) async fn ask(cell: &Cell, oracle: &Mutex<Oracle>, ask: VolumeAction) {
     ask_of(cell, oracle, "it", ask).await;
 }
 
-/// The same about the server of this name.
-pub(super) async fn ask_of(cell: &Cell, oracle: &Mutex<Oracle>, name: &str, ask: Ask) {
+/// Sends the request for the named server.
+pub(super) async fn ask_of(cell: &Cell, oracle: &Mutex<Oracle>, name: &str, ask: VolumeAction) {
     let Some(server) = id_of(oracle, name) else { return };
     let request = format!("req-{ask:?}");
     let answer = cell
         .ask(move |control| {
             Box::pin(async move {
                 let (cx, servers) = (cx(&control, &request), &control.servers);
-                let new = |goes_with_server| NewAttachment {
+                let new = |delete_on_termination| NewAttachment {
                     volume: VOLUME.into(),
-                    goes_with_server,
+                    delete_on_termination,
                     ..NewAttachment::default()
                 };
                 match ask {
-                    Ask::Attach => servers.attach(&cx, &caller(), &server, &new(false)).await.map(drop),
-                    Ask::AttachForGood => servers.attach(&cx, &caller(), &server, &new(true)).await.map(drop),
-                    Ask::Fill => {
+                    VolumeAction::Attach => servers.attach(&cx, &caller(), &server, &new(false)).await.map(drop),
+                    VolumeAction::AttachDeleteOnTermination => {
+                        servers.attach(&cx, &caller(), &server, &new(true)).await.map(drop)
+                    }
+                    VolumeAction::Fill => {
                         let filler = NewAttachment { volume: FILLER.into(), ..new(false) };
                         servers.attach(&cx, &caller(), &server, &filler).await.map(drop)
                     }
-                    Ask::Detach => servers.detach(&cx, &caller(), &server, VOLUME).await,
-                    Ask::CutOff => servers.cut_off(&cx, &caller(), &server, VOLUME).await,
-                    Ask::Revert => servers.revert(&cx, &caller(), VOLUME, &the_snapshot(&control).await?).await,
-                    Ask::Extend => servers.extend_volume(&cx, &caller(), VOLUME, MORE_GIB).await,
-                    Ask::Snapshot => {
+                    VolumeAction::Detach => servers.detach(&cx, &caller(), &server, VOLUME).await,
+                    VolumeAction::ForceDetach => servers.force_detach(&cx, &caller(), &server, VOLUME).await,
+                    VolumeAction::Revert => {
+                        servers.revert(&cx, &caller(), VOLUME, &the_snapshot(&control).await?).await
+                    }
+                    VolumeAction::Extend => servers.extend_volume(&cx, &caller(), VOLUME, MORE_GIB).await,
+                    VolumeAction::Snapshot => {
                         let new = NewSnapshot { force: true, ..NewSnapshot::default() };
                         servers.snapshot(&cx, &caller(), VOLUME, &new).await.map(drop)
                     }
-                    Ask::Clone => {
+                    VolumeAction::Clone => {
                         let new = NewCopy { gib: Some(MORE_GIB), ..NewCopy::default() };
-                        servers.copy_volume(&cx, &caller(), (Shelf::Volumes, VOLUME), &new).await.map(drop)
+                        servers.copy_volume(&cx, &caller(), (ResourceKind::Volumes, VOLUME), &new).await.map(drop)
                     }
-                    Ask::BackUp => {
+                    VolumeAction::BackUp => {
                         let new = NewSnapshot { force: true, ..NewSnapshot::default() };
-                        servers.back_up(&cx, &caller(), (Shelf::Volumes, VOLUME), &new, true).await.map(drop)
+                        servers.back_up(&cx, &caller(), (ResourceKind::Volumes, VOLUME), &new, true).await.map(drop)
                     }
-                    Ask::Restore => {
+                    VolumeAction::Restore => {
                         let found = servers.view().read(|reader| {
                             let mut all = reader.all::<Volume>().filter_map(Result::ok);
                             all.find(|(volume, _)| volume.backup_of.is_some()).map(|(backup, _)| backup.id.to_string())
@@ -261,16 +265,18 @@ pub(super) async fn ask_of(cell: &Cell, oracle: &Mutex<Oracle>, name: &str, ask:
                         let backup = found.await?.unwrap_or_default();
                         servers.restore(&cx, &caller(), &backup, VOLUME).await.map(drop)
                     }
-                    Ask::Move => servers.retype(&cx, &caller(), VOLUME, OTHER_KIND, true).await,
-                    Ask::Delete => servers.delete_volume(&cx, &caller(), (Shelf::Volumes, VOLUME)).await,
+                    VolumeAction::Retype => servers.retype(&cx, &caller(), VOLUME, OTHER_TYPE, true).await,
+                    VolumeAction::Delete => {
+                        servers.delete_volume(&cx, &caller(), (ResourceKind::Volumes, VOLUME)).await
+                    }
                 }
             })
         })
         .await;
-    cell.exec.note("client", "volume", &format!("{ask:?}: {:?}", asked(&answer)));
+    cell.exec.note("client", "volume", &format!("{ask:?}: {:?}", outcome_of(&answer)));
 }
 
-/// The volume becomes an image.
+/// Uploads the volume as an image.
 pub(super) async fn upload(cell: &Cell) {
     let answer = cell
         .ask_images(move |control, images| {
@@ -280,8 +286,8 @@ pub(super) async fn upload(cell: &Cell) {
                     Change::DiskFormat(Some(DiskFormat::Qcow2)),
                     Change::ContainerFormat(Some(ContainerFormat::Bare)),
                 ];
-                let made = images.create(&tenant(), owner, None, changes).await.map_err(|error| error.to_string())?;
-                let asked = (made.id, DiskFormat::Qcow2);
+                let image = images.create(&tenant(), owner, None, changes).await.map_err(|error| error.to_string())?;
+                let asked = (image.id, DiskFormat::Qcow2);
                 let accepted = control.servers.upload_volume(&cx, &caller(), VOLUME, asked, false).await;
                 accepted.map_err(|error| error.to_string())
             })
@@ -292,31 +298,36 @@ pub(super) async fn upload(cell: &Cell) {
 
 /// Whether a server has a copy of the snapshot.
 pub(super) fn has_copied(cell: &Cell) -> bool {
-    all::<Volume>(cell).iter().any(|volume| volume.awaits.is_some() && volume.node.is_some())
+    all::<Volume>(cell).iter().any(|volume| volume.pending_snapshot.is_some() && volume.node.is_some())
 }
 
-/// Whether the volume is in its pool with its first type, and says why.
+/// Whether the volume is still in its pool with its original type, and records a fault.
 pub(super) fn has_stayed(cell: &Cell) -> bool {
-    let stayed = |volume: &Volume| volume.pool.is_some() && volume.kind.is_none() && volume.fault.is_some();
+    let stayed = |volume: &Volume| volume.pool.is_some() && volume.volume_type.is_none() && volume.fault.is_some();
     all::<Volume>(cell).iter().any(stayed)
 }
 
-/// Whether it is as it was asked to be, where nobody has done any harm.
-pub(super) fn is_so(cell: &Cell, ask: Ask) -> bool {
+/// Whether the request had its expected result in a fault-free run.
+pub(super) fn has_expected_result(cell: &Cell, ask: VolumeAction) -> bool {
     let (volumes, attachment) = (all::<Volume>(cell), all::<Attachment>(cell).pop());
-    let copy =
-        volumes.iter().find(|volume| volume.id.to_string() != VOLUME && volume.node.is_some() && !volume.is_void);
+    let copy = volumes
+        .iter()
+        .find(|volume| volume.id.to_string() != VOLUME && volume.node.is_some() && !volume.is_failed_copy);
     let volume = volumes.iter().find(|volume| volume.id.to_string() == VOLUME);
     match ask {
-        Ask::Attach | Ask::AttachForGood | Ask::Fill => attachment.is_some_and(|it| it.phase == Phase::There),
-        Ask::Detach | Ask::CutOff => volume.is_some() && attachment.is_none(),
-        Ask::Revert => volume.is_some_and(|volume| volume.node.is_some() && volume.fault.is_none()),
-        Ask::Extend => volume.is_some_and(|volume| volume.gib == MORE_GIB),
-        Ask::Snapshot => copy.is_some_and(|copy| copy.snapshot_of.is_some()),
-        Ask::Clone => copy.is_some_and(|copy| copy.gib == MORE_GIB),
-        Ask::BackUp => volumes.iter().filter(|volume| volume.backup_of.is_some() && !volume.is_void).count() == 2,
-        Ask::Restore => volume.is_some_and(|volume| volume.node.is_none() && volume.image.is_some()),
-        Ask::Move => volume.is_some_and(|volume| volume.kind.is_some()),
-        Ask::Delete => volume.is_none(),
+        VolumeAction::Attach | VolumeAction::AttachDeleteOnTermination | VolumeAction::Fill => {
+            attachment.is_some_and(|it| it.phase == Phase::Attached)
+        }
+        VolumeAction::Detach | VolumeAction::ForceDetach => volume.is_some() && attachment.is_none(),
+        VolumeAction::Revert => volume.is_some_and(|volume| volume.node.is_some() && volume.fault.is_none()),
+        VolumeAction::Extend => volume.is_some_and(|volume| volume.gib == MORE_GIB),
+        VolumeAction::Snapshot => copy.is_some_and(|copy| copy.snapshot_of.is_some()),
+        VolumeAction::Clone => copy.is_some_and(|copy| copy.gib == MORE_GIB),
+        VolumeAction::BackUp => {
+            volumes.iter().filter(|volume| volume.backup_of.is_some() && !volume.is_failed_copy).count() == 2
+        }
+        VolumeAction::Restore => volume.is_some_and(|volume| volume.node.is_none() && volume.image.is_some()),
+        VolumeAction::Retype => volume.is_some_and(|volume| volume.volume_type.is_some()),
+        VolumeAction::Delete => volume.is_none(),
     }
 }

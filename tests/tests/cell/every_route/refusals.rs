@@ -1,45 +1,45 @@
-//! Whether an error is written as its family writes them; and all that was found wrong on a walk.
+//! Checks that errors have their service's format, and collects the findings of a pass over all routes.
 
-use cell_tests::{RawAnswer, Route};
+use cell_tests::{RawResponse, Route};
 use serde_json::Value;
 
-/// What was found wrong: a walk goes on to its end, so that one look shows everything.
+/// Collected findings: a pass runs to its end, so that one run shows them all.
 #[derive(Default)]
 pub(super) struct Findings(Vec<String>);
 
 impl Findings {
-    /// Notes `what` unless it is as it should be.
-    pub(super) fn check(&mut self, good: bool, what: impl FnOnce() -> String) {
+    /// Records `describe()` unless `good` is true.
+    pub(super) fn check(&mut self, good: bool, describe: impl FnOnce() -> String) {
         if !good {
-            self.0.push(what());
+            self.0.push(describe());
         }
     }
 
-    /// Notes it if `answer` is no refusal in the words of the route's family.
-    pub(super) fn refusal(&mut self, route: &Route, answer: &RawAnswer, sent: &str) {
+    /// Records a finding unless `answer` is a rejection in the error format of the route's service.
+    pub(super) fn refusal(&mut self, route: &Route, answer: &RawResponse, sent: &str) {
         let ours = (400..500).contains(&answer.status) || answer.status == 501;
         self.check(ours, || format!("{} {} {sent:.80}: {answer:?}", route.method, route.path));
-        self.words(route, answer, sent);
+        self.check_format(route, answer, sent);
     }
 
-    /// Notes it if `answer` has no id, is our fault, or is an error in other words than those of the route's family.
-    pub(super) fn words(&mut self, route: &Route, answer: &RawAnswer, sent: &str) {
-        let told = |what: &str| format!("{} {} {sent:.80}: {what}: {answer:?}", route.method, route.path);
-        self.check(answer.status < 500 || answer.status == 501, || told("our fault"));
-        if let Err(what) = words(route, answer) {
-            self.0.push(told(what));
+    /// Records a finding if `answer` has no request id, is a server error, or is an error in the wrong format.
+    pub(super) fn check_format(&mut self, route: &Route, answer: &RawResponse, sent: &str) {
+        let finding = |describe: &str| format!("{} {} {sent:.80}: {describe}: {answer:?}", route.method, route.path);
+        self.check(answer.status < 500 || answer.status == 501, || finding("server error"));
+        if let Err(describe) = check_format(route, answer) {
+            self.0.push(finding(describe));
         }
     }
 
     /// # Panics
-    /// If anything was found.
+    /// If there are findings.
     #[track_caller]
-    pub(super) fn are_none(self) {
+    pub(super) fn assert_none(self) {
         assert!(self.0.is_empty(), "{} findings:\n{}", self.0.len(), self.0.join("\n"));
     }
 }
 
-fn words(route: &Route, answer: &RawAnswer) -> Result<(), &'static str> {
+fn check_format(route: &Route, answer: &RawResponse) -> Result<(), &'static str> {
     let id = answer.headers.get("x-openstack-request-id").map(String::as_str).unwrap_or_default();
     if !id.starts_with("req-") {
         return Err("without the request's id");
@@ -49,7 +49,7 @@ fn words(route: &Route, answer: &RawAnswer) -> Result<(), &'static str> {
     }
     let body = answer.json();
     let dialect = if answer.status == 401 { "Keystone" } else { route.dialect.as_str() };
-    let said = match dialect {
+    let is_valid = match dialect {
         "Keystone" => numbered(&body["error"], "code", answer.status) && is_text(&body["error"]["title"]),
         "Nova" | "Cinder" => {
             let inner = body.as_object().filter(|object| object.len() == 1).and_then(|object| object.values().next());
@@ -61,11 +61,11 @@ fn words(route: &Route, answer: &RawAnswer) -> Result<(), &'static str> {
             numbered(&serde_json::json!({ "code": error["status"], "message": error["detail"] }), "code", answer.status)
                 && error["request_id"] == id
         }
-        // A page for people, as its clients expect.
+        // An HTML page, as its clients expect.
         "Glance" => String::from_utf8_lossy(&answer.body).contains(&format!("<h1>{} ", answer.status)),
-        other => panic!("{other} is a dialect that this test does not know"),
+        other => panic!("{other} is an error format that this test does not know"),
     };
-    if said { Ok(()) } else { Err("not in its family's words") }
+    if is_valid { Ok(()) } else { Err("not in its service's error format") }
 }
 
 fn numbered(error: &Value, name: &str, status: u16) -> bool {

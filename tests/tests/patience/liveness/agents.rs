@@ -1,30 +1,30 @@
-//! Agents that are killed or held.
+//! Agents that are killed or paused.
 
 use std::time::Duration;
 
-use cell_tests::{Cell, Client, Crew, Signal, Watcher, pause, until};
+use cell_tests::{Cell, Client, ProcessSet, Signal, Watcher, pause, until};
 
-use super::{all_alive, becomes, doubts, node};
+use super::{all_alive, becomes, node, suspicions};
 
-/// A host that answers while its process does not is asked 15 s after its last word, and suspected 5 s later; both begin anew
-/// when this machine stands still.
+/// A silent process on a responsive host is probed 15 s after its last message and suspected 5 s later. Both timers
+/// restart if this machine stalls.
 const SUSPECTED_WITHIN: Duration = Duration::from_secs(90);
 
-/// `main` and two agents, each a process of its own; where `main` answers.
-fn two_agents() -> (Cell, Crew, String) {
-    let (cell, mut crew) = Crew::muster();
-    let main = Crew::address();
-    crew.serve("main", "control", &main, &[]);
-    crew.finds(&[&main]);
-    crew.agent("a", &["node-1"], None, &[]);
-    crew.agent("b", &["node-2"], None, &[]);
+/// Starts `main` and two agents in separate processes. Also returns the address of `main`.
+fn two_agents() -> (Cell, ProcessSet, String) {
+    let (cell, mut processes) = ProcessSet::with_new_cell();
+    let main = ProcessSet::address();
+    processes.serve("main", "control", &main, &[]);
+    processes.set_bootstrap(&[&main]);
+    processes.agent("a", &["node-1"], None, &[]);
+    processes.agent("b", &["node-2"], None, &[]);
     for name in ["node-1", "node-2"] {
         becomes(&cell, name, "alive");
     }
-    (cell, crew, main)
+    (cell, processes, main)
 }
 
-/// What Nova calls the state of the agent of `host`.
+/// The Nova service state of the agent on `host`.
 fn state(admin: &Client, host: &str) -> String {
     let services = admin.get(&format!("/compute/v2.1/os-services?host={host}")).is(200);
     services.text("/services/0/state")
@@ -35,34 +35,34 @@ fn host(admin: &Client, server: &str) -> String {
 }
 
 #[test]
-fn killed_agent_gets_no_work_and_its_guests_keep_running() {
-    let (cell, mut crew, _) = two_agents();
+fn killed_agent_gets_no_servers_and_guests_keep_running() {
+    let (cell, mut processes, _) = two_agents();
     let admin = cell.admin();
-    // One after the other, so that the scheduler knows where the last one is.
+    // Create them one at a time, so that each placement sees the previous one.
     let created = (0..4).map(|number| admin.create(&format!("before-{number}")));
     let (hosts, servers): (Vec<String>, Vec<String>) = created.map(|server| (host(&admin, &server), server)).unzip();
     assert!(hosts.contains(&"node-1".to_owned()), "{hosts:?}");
     let guests = cell.guests();
     assert_eq!((state(&admin, "node-1"), node(&cell, "node-1")["since_us"].as_u64()), ("up".into(), Some(0)));
 
-    crew.kill("a");
+    processes.kill("a");
     let shown = becomes(&cell, "node-1", "dead");
     assert!(shown["evidence"].as_str().is_some_and(|text| text.contains("nobody listens at its address")), "{shown}");
     assert!(shown["since_us"].as_u64().is_some_and(|since| since > 0) && shown["up"] == false, "{shown}");
     assert_eq!((state(&admin, "node-1"), state(&admin, "node-2")), ("down".into(), "up".into()));
     let elsewhere = admin.create("elsewhere");
     assert_eq!(host(&admin, &elsewhere), "node-2");
-    assert_eq!(cell.guests(), guests, "the guests of a dead agent are nobody's to touch");
+    assert_eq!(cell.guests(), guests, "the guests of a dead agent are left untouched");
 
-    // Its servers are as they were: the death of an agent says nothing of its guests.
+    // Its servers are unchanged: an agent's death implies nothing about its guests.
     for server in &servers {
         assert_eq!(admin.show(server).text("/server/status"), "ACTIVE");
     }
-    crew.agent("a", &["node-1"], None, &[]);
+    processes.agent("a", &["node-1"], None, &[]);
     becomes(&cell, "node-1", "alive");
     assert_eq!((state(&admin, "node-1"), cell.guests()), ("up".into(), guests));
 
-    crew.kill("b");
+    processes.kill("b");
     becomes(&cell, "node-2", "dead");
     let back = admin.create("back");
     assert_eq!(host(&admin, &back), "node-1");
@@ -70,28 +70,28 @@ fn killed_agent_gets_no_work_and_its_guests_keep_running() {
 
 #[test]
 fn stopped_agent_is_suspected_until_it_resumes() {
-    let (cell, crew, main) = two_agents();
+    let (cell, processes, main) = two_agents();
     let watcher = Watcher::new(&cell.home(), &main);
     all_alive(&watcher, &["agent/node-1", "agent/node-2"]);
 
     for _ in 0..3 {
-        crew.signal("a", Signal::STOP);
+        processes.signal("a", Signal::STOP);
         pause(Duration::from_millis(700));
-        crew.signal("a", Signal::CONT);
+        processes.signal("a", Signal::CONT);
         pause(Duration::from_millis(300));
     }
-    let doubted = doubts(&watcher, &[]);
+    let doubted = suspicions(&watcher, &[]);
     assert!(doubted.is_empty(), "{doubted:?}");
 
-    // Its host answers and it does not: it is asked after a while.
-    crew.signal("a", Signal::STOP);
+    // Its host responds but the process does not, so it is probed after a while.
+    processes.signal("a", Signal::STOP);
     until("it is suspected for its silence", SUSPECTED_WITHIN, || match node(&cell, "node-1") {
         found if found["evidence"] == "its host answers, the process does not" => Ok(()),
         found => Err(found.to_string()),
     });
-    crew.signal("a", Signal::CONT);
+    processes.signal("a", Signal::CONT);
     becomes(&cell, "node-1", "alive");
-    let doubted = doubts(&watcher, &["agent/node-1"]);
+    let doubted = suspicions(&watcher, &["agent/node-1"]);
     assert!(doubted.is_empty(), "{doubted:?}");
     let events = watcher.events_of("agent/node-1");
     assert!(events.iter().all(|event| event.session == events[0].session), "it is the same session: {events:?}");

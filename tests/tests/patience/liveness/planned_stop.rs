@@ -1,27 +1,27 @@
-//! Processes that are told to end leave; that is told apart from death, and no call fails for it.
+//! A process that gets SIGTERM leaves gracefully: this is distinguished from death, and no call fails.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use cell_tests::{Crew, Watcher, pause, until};
+use cell_tests::{ProcessSet, Watcher, pause, until};
 
 use super::all_alive;
 
 #[test]
-fn who_is_told_to_end_leaves_and_creates_go_on() {
-    let (cell, mut crew) = Crew::muster();
-    let live = Crew::address();
-    crew.finds(&[&live]);
-    crew.serve("live", "liveness", &live, &[]);
-    crew.serve("store", "store", "127.0.0.1:0", &[]);
-    crew.serve("first", "scheduler", "127.0.0.1:0", &[]);
-    crew.serve("second", "scheduler", "127.0.0.1:0", &[]);
-    crew.serve("one", "coordinator", "127.0.0.1:0", &[]);
-    crew.serve("api", "api", "127.0.0.1:0", &[]);
-    let other = Crew::address();
-    crew.serve("spare", "api", "127.0.0.1:0", &["--listen", &other]);
-    crew.agent("agents", &["node-1", "node-2"], None, &[]);
+fn terminated_process_leaves_and_creates_continue() {
+    let (cell, mut processes) = ProcessSet::with_new_cell();
+    let live = ProcessSet::address();
+    processes.set_bootstrap(&[&live]);
+    processes.serve("live", "liveness", &live, &[]);
+    processes.serve("store", "store", "127.0.0.1:0", &[]);
+    processes.serve("first", "scheduler", "127.0.0.1:0", &[]);
+    processes.serve("second", "scheduler", "127.0.0.1:0", &[]);
+    processes.serve("one", "coordinator", "127.0.0.1:0", &[]);
+    processes.serve("api", "api", "127.0.0.1:0", &[]);
+    let other = ProcessSet::address();
+    processes.serve("spare", "api", "127.0.0.1:0", &["--listen", &other]);
+    processes.agent("agents", &["node-1", "node-2"], None, &[]);
     let watcher = Watcher::new(&cell.home(), &live);
     all_alive(
         &watcher,
@@ -41,21 +41,21 @@ fn who_is_told_to_end_leaves_and_creates_go_on() {
             servers
         });
         pause(Duration::from_millis(300));
-        crew.terminate("first");
-        crew.terminate("spare");
+        processes.terminate("first");
+        processes.terminate("spare");
         ended.store(true, Ordering::Relaxed);
         let servers = creates.join().expect("no call failed");
         for server in &servers {
             admin.reaches(server, "ACTIVE");
         }
     });
-    for who in ["scheduler/first", "api/spare"] {
-        until("it has left", super::WITHIN, || match watcher.status(who) {
+    for identity in ["scheduler/first", "api/spare"] {
+        until("it has left", super::WITHIN, || match watcher.status(identity) {
             "left" => Ok(()),
             other => Err(other.to_owned()),
         });
-        let said: Vec<&str> = watcher.events_of(who).iter().map(|event| event.status).collect();
-        assert!(said.iter().all(|status| ["alive", "left"].contains(status)), "{who}: {said:?}");
+        let statuses: Vec<&str> = watcher.events_of(identity).iter().map(|event| event.status).collect();
+        assert!(statuses.iter().all(|status| ["alive", "left"].contains(status)), "{identity}: {statuses:?}");
     }
     let status = cell.operator(&["status"]);
     let first = status["processes"].as_array().into_iter().flatten().find(|one| one["identity"] == "scheduler/first");
@@ -64,6 +64,6 @@ fn who_is_told_to_end_leaves_and_creates_go_on() {
         Some(&"it said that it was leaving, or was removed".into()),
         "{status}"
     );
-    crew.serve("first", "scheduler", "127.0.0.1:0", &[]);
+    processes.serve("first", "scheduler", "127.0.0.1:0", &[]);
     all_alive(&watcher, &["scheduler/first"]);
 }

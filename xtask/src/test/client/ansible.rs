@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 
 use super::cell::Cell;
 use super::openstack;
-use crate::{house, python, run};
+use crate::{paths, python, run};
 
 const IMAGE_BYTES: usize = 1 << 20;
 
@@ -20,32 +20,32 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     cell.operator(&["config", "set", "network.physnets", "physnet1:br-ex"])?;
     let variables = format!("image_file={} key_file={}.pub", image.display(), key.display());
     for playbook in ["site.yaml", "outside.yaml", "end.yaml"] {
-        for turn in ["first", "second"] {
+        for pass in ["first", "second"] {
             let recap = play(&cell, &programs, playbook, &variables)
-                .with_context(|| format!("the {turn} run of {playbook}"))
+                .with_context(|| format!("the {pass} run of {playbook}"))
                 .with_context(|| cell.log_end())?;
-            println!("{playbook}, {turn} run: {}", recap.trim());
-            ensure!(turn == "first" || recap.contains(" changed=0 "), "the second run of {playbook} changes something");
+            println!("{playbook}, {pass} run: {}", recap.trim());
+            ensure!(pass == "first" || recap.contains(" changed=0 "), "the second run of {playbook} changes something");
         }
     }
     cell.settles_empty()
 }
 
-/// Runs a playbook; the last line, which counts what became of its tasks.
+/// Runs a playbook and returns its recap line.
 fn play(cell: &Cell, programs: &Path, playbook: &str, variables: &str) -> anyhow::Result<String> {
     let mut command = openstack::command(programs.join("ansible-playbook"), &openstack::admin(&cell.home()));
     command.env("ANSIBLE_HOME", cell.dir().join("ansible")).env("ANSIBLE_NOCOLOR", "1");
     command.env("ANSIBLE_PYTHON_INTERPRETER", programs.join("python")).env("ANSIBLE_LOCALHOST_WARNING", "0");
-    command.arg(house::root().join("xtask/src/test/client/ansible").join(playbook)).args(["-e", variables]);
+    command.arg(paths::root().join("xtask/src/test/client/ansible").join(playbook)).args(["-e", variables]);
     let output = command.output().context("cannot run Ansible")?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(output.status.success(), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
-    if !said.contains(" changed=0 ") {
-        let changes = said.split("\n\n").filter(|task| task.contains("\nchanged: "));
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    ensure!(output.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&output.stderr));
+    if !stdout.contains(" changed=0 ") {
+        let changes = stdout.split("\n\n").filter(|task| task.contains("\nchanged: "));
         println!(
             "changed:\n{}",
             changes.map(|task| task.lines().next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
         );
     }
-    said.lines().rev().find(|line| line.contains("changed=")).map(str::to_owned).context("Ansible counted nothing")
+    stdout.lines().rev().find(|line| line.contains("changed=")).map(str::to_owned).context("Ansible printed no recap")
 }

@@ -1,5 +1,4 @@
-//! A cell of the test's own: `mainstay dev` in a directory of its own. It ends, with all it has on this machine, when it
-//! is dropped.
+//! A test cell: `mainstay dev` in its own directory. Dropping it stops it and removes its resources from this machine.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -9,7 +8,7 @@ use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::{house, run};
+use crate::{paths, run};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const END_WITHIN: Duration = Duration::from_secs(30);
@@ -25,13 +24,13 @@ impl Cell {
     /// Starts one with this driver, `fake` or `qemu`, and this many nodes.
     pub(super) fn start(driver: &str, nodes: usize) -> anyhow::Result<Cell> {
         let dir = std::env::temp_dir().join(format!("mainstay-client-{driver}-{}", std::process::id()));
-        std::fs::create_dir(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        std::fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let port = super::free_port()?;
         let (out, log) = (std::fs::File::create(dir.join("out"))?, std::fs::File::create(dir.join("log"))?);
         let mut dev = run::command(binary());
         dev.args(["dev", "--driver", driver, "--nodes", &nodes.to_string()]);
         dev.arg("--listen").arg(format!("127.0.0.1:{port}")).arg("--home").arg(dir.join("home"));
-        dev.env("MAINSTAY_TINY", house::guest_image()).stdin(Stdio::null()).stdout(out).stderr(log);
+        dev.env("MAINSTAY_TINY", paths::guest_image()).stdin(Stdio::null()).stdout(out).stderr(log);
         let daemon = dev.spawn().with_context(|| format!("cannot start {}", binary().display()))?;
         let mut cell = Cell { dir, daemon };
         cell.wait_until_ready(nodes).with_context(|| cell.log_end())?;
@@ -41,12 +40,12 @@ impl Cell {
     fn wait_until_ready(&mut self, nodes: usize) -> anyhow::Result<()> {
         steps::wait_for("the cell's `ready` line", READY_WITHIN, || {
             if let Some(status) = self.daemon.try_wait()? {
-                bail!("the cell ended with {status} before it was ready");
+                bail!("the cell exited with {status} before it was ready");
             }
             let out = std::fs::read_to_string(self.dir.join("out"))?;
-            Ok(if out.starts_with("ready ") { Ok(()) } else { Err("it said nothing yet".to_owned()) })
+            Ok(if out.starts_with("ready ") { Ok(()) } else { Err("it has printed nothing yet".to_owned()) })
         })?;
-        steps::wait_for("all nodes to attend", READY_WITHIN, || {
+        steps::wait_for("all nodes to connect", READY_WITHIN, || {
             let list = self.operator(&["node", "list"])?;
             let up = list.as_array().into_iter().flatten().filter(|node| node["up"] == true).count();
             Ok(if up == nodes { Ok(()) } else { Err(format!("{up} of {nodes} are up")) })
@@ -58,40 +57,41 @@ impl Cell {
         self.dir.join("home")
     }
 
-    /// Where the test may write files of its own.
+    /// A directory for the test's own files.
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// What is in its names of devices and namespaces on this machine.
+    /// The tag in the names of its devices and namespaces on this machine.
     pub(super) fn tag(&self) -> anyhow::Result<String> {
         let cell: Value = serde_json::from_slice(&std::fs::read(self.home().join("cell.json"))?)?;
-        super::said::text(&cell, "/tag")
+        super::output::text(&cell, "/tag")
     }
 
-    /// An operator's command, as JSON.
-    pub(super) fn operator(&self, words: &[&str]) -> anyhow::Result<Value> {
+    /// Runs an operator command with JSON output.
+    pub(super) fn operator(&self, args: &[&str]) -> anyhow::Result<Value> {
         let mut command = run::command(binary());
-        command.args(words).args(["--output", "json", "--home"]).arg(self.home());
+        command.args(args).args(["--output", "json", "--home"]).arg(self.home());
         Ok(serde_json::from_str(&run::output(&mut command)?)?)
     }
 
-    /// Waits until no work is in flight, and no node has anything claimed or anything that nobody knows of.
+    /// Waits until no operation is in flight, and no node has claims or unknown guests.
     pub(super) fn settles_empty(&self) -> anyhow::Result<()> {
         steps::wait_for("the cell to be empty", END_WITHIN, || {
-            let (works, nodes) = (self.operator(&["work", "list"])?, self.operator(&["node", "list"])?);
+            let (operations, nodes) = (self.operator(&["work", "list"])?, self.operator(&["node", "list"])?);
             let idle = |node: &Value| {
                 let amounts = node["amounts"].as_array();
                 amounts.is_some_and(|all| all.iter().all(|amount| amount["used"] == 0))
                     && node["servers"] == 0
                     && node["unknown_guests"] == Value::Array(Vec::new())
             };
-            let empty = works == Value::Array(Vec::new()) && nodes.as_array().is_some_and(|all| all.iter().all(idle));
-            Ok(if empty { Ok(()) } else { Err(format!("works {works}, nodes {nodes}")) })
+            let empty =
+                operations == Value::Array(Vec::new()) && nodes.as_array().is_some_and(|all| all.iter().all(idle));
+            Ok(if empty { Ok(()) } else { Err(format!("operations {operations}, nodes {nodes}")) })
         })
     }
 
-    /// The last of what its daemons logged.
+    /// The tail of its daemons' log.
     pub(super) fn log_end(&self) -> String {
         let text = std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -99,23 +99,23 @@ impl Cell {
     }
 }
 
-/// What the stage before has built. `MAINSTAY_BIN` names another one.
+/// The binary built by the previous stage, unless `MAINSTAY_BIN` names another.
 pub(super) fn binary() -> PathBuf {
-    std::env::var_os("MAINSTAY_BIN").map_or_else(|| house::target().join("debug/mainstay"), PathBuf::from)
+    std::env::var_os("MAINSTAY_BIN").map_or_else(|| paths::target().join("debug/mainstay"), PathBuf::from)
 }
 
 impl Drop for Cell {
     fn drop(&mut self) {
         if let Some(pid) = i32::try_from(self.daemon.id()).ok().and_then(Pid::from_raw) {
-            // One that has ended by itself needs no signal.
+            // It may have exited already.
             let _gone = kill_process(pid, Signal::TERM);
         }
         let ended = || Ok(self.daemon.try_wait()?.map(drop).ok_or_else(|| "it runs".to_owned()));
-        if steps::wait_for("the cell's orderly end", END_WITHIN, ended).is_err() {
+        if steps::wait_for("the cell's graceful shutdown", END_WITHIN, ended).is_err() {
             let _gone = self.daemon.kill();
             let _status = self.daemon.wait();
         }
-        // Guests and networks of a test that failed; its directory with them.
+        // Remove the guests and networks that a failed test left, and then the directory.
         if let Err(error) = run::output(run::command(binary()).args(["down", "--home"]).arg(self.home())) {
             eprintln!("left on this machine by the cell in {}: {error:#}", self.dir.display());
         } else if let Err(error) = std::fs::remove_dir_all(&self.dir) {

@@ -1,10 +1,10 @@
-//! The compute family on guests that only pretend: everything but what a guest itself would say.
+//! The compute commands on fake guests: everything that needs no running guest OS.
 
 use serde_json::{Value, json};
 
 use super::families::Walk;
 use super::openstack::Openstack;
-use super::said::{check, no_row, row, text};
+use super::output::{check, no_row, row, text};
 
 pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     let os = &mut walk.os;
@@ -32,8 +32,8 @@ fn flavors(os: &mut Openstack) -> anyhow::Result<()> {
     for (name, ram) in [("m1.tiny", 128), ("m1.small", 512), ("m1.medium", 1024), ("m1.large", 2048)] {
         os.lists("flavor list", &json!({ "Name": name, "RAM": ram, "Is Public": true }))?;
     }
-    let made = json!({ "ram": 96, "vcpus": 1, "disk": 2, "properties": { "hw:a": "b" }, "description": "d" });
-    os.shows("flavor create odd --ram 96 --vcpus 1 --disk 2 --property hw:a=b --description d", &made)?;
+    let created = json!({ "ram": 96, "vcpus": 1, "disk": 2, "properties": { "hw:a": "b" }, "description": "d" });
+    os.shows("flavor create odd --ram 96 --vcpus 1 --disk 2 --property hw:a=b --description d", &created)?;
     os.refused("flavor create odd --ram 96 --vcpus 1 --disk 2", "Flavor with name odd already exists")?;
     os.refused("flavor create none --ram 0 --vcpus 1 --disk 1", "flavor.ram")?;
     os.done("flavor set odd --property hw:c=d")?;
@@ -51,10 +51,10 @@ fn flavors(os: &mut Openstack) -> anyhow::Result<()> {
 }
 
 fn key_pairs(os: &mut Openstack, file: &std::path::Path) -> anyhow::Result<()> {
-    let private = os.writes("keypair create made")?;
+    let private = os.stdout("keypair create made")?;
     anyhow::ensure!(private.starts_with("-----BEGIN OPENSSH PRIVATE KEY-----"), "this is no private key");
     os.refused("keypair create made", "Key pair 'made' already exists")?;
-    let public = os.writes("keypair show --public-key made")?;
+    let public = os.stdout("keypair show --public-key made")?;
     anyhow::ensure!(public.starts_with("ssh-ed25519 "), "{public}");
     std::fs::write(file, &public)?;
     let import = format!("keypair create --public-key {}", file.display());
@@ -119,7 +119,7 @@ fn one_server(os: &mut Openstack, user_data: &str) -> anyhow::Result<()> {
     let line = format!("{create} --user-data {user_data} --config-drive True --description d --wait");
     let server = os.json(&line)?;
     let mut wanted_now = wanted.clone();
-    // What the client makes of "True" is its own affair; it is looked at in what it shows.
+    // The client converts "True" in its own way, so this field is left out of the comparison.
     wanted_now.as_object_mut().map(|fields| fields.remove("config_drive"));
     check(&server, &wanted_now)?;
     let four = server.pointer("/addresses/private").and_then(Value::as_array);
@@ -132,7 +132,7 @@ fn one_server(os: &mut Openstack, user_data: &str) -> anyhow::Result<()> {
     os.done("server set one --name uno --property c=d --description new")?;
     os.done("server unset uno --property a")?;
     os.shows("server show uno", &json!({ "properties": { "c": "d" }, "description": "new" }))?;
-    let console = os.writes("console log show uno")?;
+    let console = os.stdout("console log show uno")?;
     anyhow::ensure!(console.contains(" login:"), "no prompt on the console: {console}");
     os.done("security group create extra")?;
     os.done("server add security group uno extra")?;
@@ -200,9 +200,9 @@ fn many_servers(os: &mut Openstack) -> anyhow::Result<()> {
         os.lists(&format!("server list --host {} --all-projects", nodes[nodes.len() - 1]), &json!({ "Name": name }))?;
     }
     nodes.sort();
-    anyhow::ensure!(nodes == ["node-1", "node-2", "node-3"], "they are apart on {nodes:?}");
+    anyhow::ensure!(nodes == ["node-1", "node-2", "node-3"], "they are placed on {nodes:?}");
     // There is no fourth node.
-    os.say(&create)?.done()?;
+    os.execute(&create)?.done()?;
     reaches(os, "many", "ERROR")?;
     let failed = os.json("server show many")?;
     anyhow::ensure!(text(&failed, "/fault/message")?.contains("No valid host"), "{failed}");

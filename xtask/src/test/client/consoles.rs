@@ -1,4 +1,4 @@
-//! A person with a browser in front of a server's consoles: `consoles/talk.py` types, and the server answers.
+//! A server's consoles in a browser: `consoles/talk.py` types, and the server responds.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use anyhow::Context;
 
 use super::cell::Cell;
 use super::openstack::{self, Openstack};
-use crate::{house, packages, python, run};
+use crate::{packages, paths, python, run};
 
 const BOOTS_WITHIN: Duration = Duration::from_secs(150);
 
-/// Has a terminal on the screen, which shows what is typed.
-const EAR: &str = "#!/bin/sh
+/// Opens a terminal on the display, so that typed input is echoed.
+const USER_DATA: &str = "#!/bin/sh
 sleep 1000 < /dev/tty1 > /dev/null 2>&1 &
 echo 'all ears.' > /dev/ttyS0
 ";
@@ -20,26 +20,26 @@ echo 'all ears.' > /dev/ttyS0
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     packages::for_browsers()?;
     let (client, browser) = (python::environment("openstack")?, python::environment("browser")?);
-    let pictures = house::target().join("consoles");
-    std::fs::create_dir_all(&pictures)?;
+    let screenshots = paths::target().join("consoles");
+    std::fs::create_dir_all(&screenshots)?;
     let cell = Cell::start("qemu", 1)?;
     let mut os = Openstack::program(&client, openstack::admin(&cell.home()));
     let data = cell.dir().join("user-data");
-    std::fs::write(&data, EAR)?;
+    std::fs::write(&data, USER_DATA)?;
     let create = "server create talks --image tiny --flavor m1.tiny --network private";
     os.done(&format!("{create} --user-data {} --wait", data.display()))?;
     steps::wait_for("the server to listen", BOOTS_WITHIN, || {
-        let said = os.writes("console log show talks")?;
-        Ok(if said.contains("all ears.") { Ok(()) } else { Err(said) })
+        let console_log = os.stdout("console log show talks")?;
+        Ok(if console_log.contains("all ears.") { Ok(()) } else { Err(console_log) })
     })?;
-    let mut address = |kind: &str| super::said::text(&os.json(&format!("console url show --{kind} talks"))?, "/url");
+    let mut address = |kind: &str| super::output::text(&os.json(&format!("console url show --{kind} talks"))?, "/url");
     let (screen, serial) = (address("novnc")?, address("serial")?);
     let mut talk = run::command(browser.join("python"));
-    let scripts = house::root().join("xtask/src/test/client");
+    let scripts = paths::root().join("xtask/src/test/client");
     talk.env("PYTHONPATH", &scripts).env("PYTHONDONTWRITEBYTECODE", "1");
-    talk.arg(scripts.join("consoles/talk.py")).args([&screen, &serial]).arg(&pictures);
+    talk.arg(scripts.join("consoles/talk.py")).args([&screen, &serial]).arg(&screenshots);
     run::check(&mut talk)
-        .with_context(|| format!("pictures are in {}", pictures.display()))
+        .with_context(|| format!("screenshots are in {}", screenshots.display()))
         .with_context(|| cell.log_end())?;
     os.done("server delete talks --wait")?;
     cell.settles_empty()

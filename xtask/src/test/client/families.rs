@@ -1,5 +1,5 @@
-//! Each family of commands, on a cell whose guests only pretend: identity and image here, the others in files of their
-//! own. A walk makes what it needs and deletes it, so that each can be read and run alone.
+//! Each family of commands, on a cell with fake guests: identity and image here, the others in their own files. Each
+//! walk creates and deletes its own resources, so that it can be read and run alone.
 
 use std::path::Path;
 
@@ -8,13 +8,13 @@ use serde_json::json;
 
 use super::cell::Cell;
 use super::openstack::{self, Openstack};
-use super::said::{check, no_row, row, text};
+use super::output::{check, no_row, row, text};
 use super::{compute, network, placement, scheduler};
 
-/// Nodes of the cell that is walked.
+/// Number of nodes in the cell.
 pub(super) const NODES: usize = 3;
 
-/// What a walk has.
+/// The context of a walk.
 pub(super) struct Walk<'a> {
     pub(super) cell: &'a Cell,
     pub(super) programs: &'a Path,
@@ -24,7 +24,7 @@ pub(super) struct Walk<'a> {
 
 type Steps = fn(&mut Walk<'_>) -> anyhow::Result<()>;
 
-/// Walks all; returns what failed.
+/// Runs all walks and returns the failures.
 pub(super) fn walk(programs: &Path) -> anyhow::Result<Vec<String>> {
     let cell = Cell::start("fake", NODES)?;
     let mut failed = Vec::new();
@@ -86,8 +86,8 @@ fn domains_and_projects(os: &mut Openstack) -> anyhow::Result<()> {
     os.done("domain set --disable north")?;
     os.done("domain delete north")?;
     no_row(&os.json("domain list")?, &json!({ "Name": "north" }))?;
-    let made = json!({ "name": "red", "description": "paint", "enabled": true, "domain_id": "default" });
-    os.shows("project create red --description paint --tag dry", &made)?;
+    let created = json!({ "name": "red", "description": "paint", "enabled": true, "domain_id": "default" });
+    os.shows("project create red --description paint --tag dry", &created)?;
     os.refused("project create red", "Duplicate entry found with name red")?;
     os.shows("project show red", &json!({ "tags": ["dry"] }))?;
     os.done("project set --name crimson --disable red")?;
@@ -100,8 +100,8 @@ fn domains_and_projects(os: &mut Openstack) -> anyhow::Result<()> {
 fn users_and_groups(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     let os = &mut walk.os;
     os.done("project create red")?;
-    let made = json!({ "name": "ann", "email": "ann@example.org", "enabled": true, "domain_id": "default" });
-    os.shows("user create ann --password Secret-1 --project red --email ann@example.org", &made)?;
+    let created = json!({ "name": "ann", "email": "ann@example.org", "enabled": true, "domain_id": "default" });
+    os.shows("user create ann --password Secret-1 --project red --email ann@example.org", &created)?;
     os.refused("user create ann --password x", "Duplicate entry found with name ann")?;
     let login = |password: &str| openstack::user(&walk.cell.home(), "ann", password, "red");
     let mut ann = Openstack::shell(walk.programs, login("Secret-1"))?;
@@ -115,16 +115,16 @@ fn users_and_groups(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     ann.done("network list")?;
     ann.refused("flavor create big --ram 1 --vcpus 1 --disk 1", "403")?;
     ann.refused("hypervisor list", "403")?;
-    // Whoever changes the password ends what was logged in with the old one.
+    // Changing the password revokes the tokens issued with the old one.
     os.done("user set --password Secret-2 ann")?;
     Openstack::shell(walk.programs, login("Secret-1"))?.refused("token issue", "401")?;
     Openstack::shell(walk.programs, login("Secret-2"))?.json("token issue")?;
     os.done("role remove --user ann --project red member")?;
     Openstack::shell(walk.programs, login("Secret-2"))?.refused("token issue", "401")?;
-    // By way of a group.
+    // A role through a group.
     os.done("group create painters --description p")?;
     os.done("group add user painters ann")?;
-    let contained = os.writes("group contains user painters ann")?;
+    let contained = os.stdout("group contains user painters ann")?;
     anyhow::ensure!(contained.contains("ann in group painters"), "{contained}");
     os.done("role add --group painters --project red reader")?;
     let mut ann = Openstack::shell(walk.programs, login("Secret-2"))?;
@@ -144,9 +144,9 @@ fn users_and_groups(walk: &mut Walk<'_>) -> anyhow::Result<()> {
 
 fn application_credentials(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     let os = &mut walk.os;
-    let made =
+    let created =
         os.shows("application credential create robot --role member --secret oil", &json!({ "Secret": "oil" }))?;
-    let id = text(&made, "/ID")?;
+    let id = text(&created, "/ID")?;
     os.lists("application credential list", &json!({ "ID": id, "Name": "robot" }))?;
     os.refused("application credential create robot", "409")?;
     let home = walk.cell.home();
@@ -164,7 +164,7 @@ fn application_credentials(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     let mut robot = Openstack::shell(walk.programs, login)?;
     robot.json("token issue")?;
     robot.json("server list")?;
-    // It has the one role that it was given, and may not make others like itself.
+    // It has only the role that it was assigned, and cannot create further credentials.
     robot.refused("user list", "403")?;
     robot.refused("application credential create other", "403")?;
     walk.os.done("application credential delete robot")?;
@@ -189,17 +189,17 @@ fn image(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     let bytes: Vec<u8> = (0..70_000_u32).flat_map(u32::to_be_bytes).collect();
     std::fs::write(&file, &bytes)?;
     let (upload, back) = (file.display(), file.with_extension("back"));
-    let made = os.json(&format!(
+    let created = os.json(&format!(
         "image create one --disk-format raw --container-format bare --file {upload} --property shape=round --tag red \
          --min-disk 1 --min-ram 64 --protected"
     ))?;
     let wanted = json!({ "status": "active", "protected": true, "min_disk": 1, "min_ram": 64, "tags": ["red"] });
-    check(&made, &wanted)?;
+    check(&created, &wanted)?;
     let size = json!({ "size": bytes.len(), "visibility": "shared", "disk_format": "raw" });
     let shown = os.shows("image show one", &size)?;
     check(&shown["properties"], &json!({ "shape": "round", "os_hash_algo": "sha512" }))?;
     os.done(&format!("image save --file {} one", back.display()))?;
-    anyhow::ensure!(std::fs::read(&back)? == bytes, "what was saved is not what was uploaded");
+    anyhow::ensure!(std::fs::read(&back)? == bytes, "the saved image differs from the upload");
     os.lists("image list --tag red --long", &json!({ "Name": "one", "Status": "active" }))?;
     no_row(&os.json("image list --tag blue")?, &json!({ "Name": "one" }))?;
     os.lists("image list --property shape=round", &json!({ "Name": "one" }))?;
@@ -208,16 +208,16 @@ fn image(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     os.done("image unset two --property shape --tag red")?;
     let shown = os.shows("image show two", &json!({ "visibility": "public", "tags": [], "protected": false }))?;
     check(&shown["properties"], &json!({ "colour": "blue" }))?;
-    anyhow::ensure!(shown["properties"].get("shape").is_none(), "an unset property is there: {shown}");
-    lies(os, &file)?;
+    anyhow::ensure!(shown["properties"].get("shape").is_none(), "an unset property remains: {shown}");
+    mislabelled_uploads(os, &file)?;
     members(walk, &format!("image save --file {} two", back.display()))?;
     let os = &mut walk.os;
     os.done("image delete two")?;
     os.refused("image show two", "No Image found for two")
 }
 
-/// An upload is looked at before anybody can use it, whatever it is called.
-fn lies(os: &mut Openstack, file: &Path) -> anyhow::Result<()> {
+/// An upload is inspected before it can be used, regardless of its declared format.
+fn mislabelled_uploads(os: &mut Openstack, file: &Path) -> anyhow::Result<()> {
     let file = file.display();
     os.refused(&format!("image create liar --disk-format qcow2 --file {file}"), "does not begin with a qcow2 header")?;
     os.refused(&format!("image create liar --disk-format vmdk --file {file}"), "400")?;

@@ -1,5 +1,5 @@
-//! A real guest under QEMU, from the key pair to the last deletion, each command as a user gives it. The guest itself is
-//! asked whether it has what it was promised. At the end nothing is left on this machine.
+//! A real guest under QEMU, from the key pair to the last deletion, with each command run as a user would. The results
+//! are verified inside the guest. At the end nothing may be left on this machine.
 
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::cell::Cell;
 use super::openstack::{self, Openstack};
-use super::said::{check, row, text};
+use super::output::{check, row, text};
 use crate::run;
 use steps::Login;
 use steps::wait_for;
@@ -19,7 +19,7 @@ use steps::wait_for;
 /// Emulated, on two busy cores, a guest boots within half a minute.
 const BOOTS_WITHIN: Duration = Duration::from_secs(150);
 const STATE_WITHIN: Duration = Duration::from_secs(60);
-/// How long a connection is tried that must not come about.
+/// Timeout of a connection attempt that must fail.
 const NO_ANSWER: Duration = Duration::from_secs(2);
 const SSH: u16 = 22;
 
@@ -48,20 +48,20 @@ fn steps(walk: &mut Walk) -> anyhow::Result<()> {
     first_server(walk)?;
     its_networks(walk)?;
     its_volume(walk)?;
-    its_life(walk)?;
+    its_lifecycle(walk)?;
     its_snapshot(walk)?;
     end(walk)
 }
 
-/// Keys, a group that lets nothing in yet, and two networks that a router joins.
+/// Creates a key pair, a security group without ingress rules, and two networks joined by a router.
 fn prepare(walk: &mut Walk) -> anyhow::Result<()> {
     let os = &mut walk.os;
     os.done(&format!("keypair create --private-key {} key", walk.key.display()))?;
-    // The client leaves it readable by all, and ssh takes no such key.
+    // The client creates it world-readable, which ssh rejects.
     std::fs::set_permissions(&walk.key, std::fs::Permissions::from_mode(0o600))?;
     os.done("security group create web")?;
     os.done("network create lan")?;
-    // The guests have a better way out than these networks, so they are told what lies behind the router.
+    // The guests' default route is on another network, so they need host routes through this router.
     let route = "--host-route destination=10.99.2.0/24,gateway=10.99.1.1";
     os.done(&format!("subnet create lan4 --network lan --subnet-range 10.99.1.0/24 {route}"))?;
     let modes = "--ip-version 6 --ipv6-ra-mode slaac --ipv6-address-mode slaac";
@@ -89,35 +89,35 @@ fn first_server(walk: &mut Walk) -> anyhow::Result<()> {
     for address in &addresses {
         let socket = SocketAddr::new(address.parse()?, SSH);
         let got_in = TcpStream::connect_timeout(&socket, NO_ANSWER).is_ok();
-        anyhow::ensure!(!got_in, "no rule lets SSH in, and {address} answers");
+        anyhow::ensure!(!got_in, "no rule allows SSH, but {address} accepts it");
     }
     walk.os.done("security group rule create web --protocol tcp --dst-port 22")?;
     walk.os.done("security group rule create web --ethertype IPv6 --protocol tcp --dst-port 22")?;
-    // It runs beside the SSH server, which may be quicker.
-    let told = "n=0; until [ -s told ] || [ $n = 60 ]; do sleep 1; n=$((n + 1)); done; cat told";
+    // The user data runs concurrently with the SSH server, which may be ready first.
+    let read_marker = "n=0; until [ -s told ] || [ $n = 60 ]; do sleep 1; n=$((n + 1)); done; cat told";
     for address in &addresses {
-        let said = login(walk, address).wait_for(told)?;
-        anyhow::ensure!(said == "first was told", "its user data left `{said}`");
+        let output = login(walk, address).wait_for(read_marker)?;
+        anyhow::ensure!(output == "first was told", "its user data left `{output}`");
     }
     Ok(())
 }
 
-/// The second card is the port that was named second, though it is the older one, and has what its network promised, by
-/// DHCP and by the router's advertisement.
+/// The second NIC is the port that was named second, although it is older, and gets its addresses by DHCP and router
+/// advertisement.
 fn its_networks(walk: &mut Walk) -> anyhow::Result<()> {
-    let promised = addresses(walk, "first", "lan")?;
+    let expected = addresses(walk, "first", "lan")?;
     let address = first_address(walk, "first")?;
     let login = login(walk, &address);
     let has = login.wait_for("ip addr show dev eth1")?;
-    anyhow::ensure!(promised.len() == 2, "it has {promised:?} and not an address of each family");
-    for address in promised {
-        anyhow::ensure!(has.contains(&format!(" {address}/")), "its second card lacks {address}:\n{has}");
+    anyhow::ensure!(expected.len() == 2, "it has {expected:?} and not an address of each family");
+    for address in expected {
+        anyhow::ensure!(has.contains(&format!(" {address}/")), "its second NIC lacks {address}:\n{has}");
     }
     login.wait_for("ping -c 1 -W 5 10.99.1.1").context("its gateway does not answer it")?;
     Ok(())
 }
 
-/// A volume that one server has, then another, which boots from a volume of its own. What was written stays.
+/// A volume is attached to one server and then to another, which boots from its own volume. The data must persist.
 fn its_volume(walk: &mut Walk) -> anyhow::Result<()> {
     walk.os.shows("volume create --size 1 data", &json!({ "status": "available", "size": 1 }))?;
     walk.os.done("server add volume first data")?;
@@ -125,7 +125,7 @@ fn its_volume(walk: &mut Walk) -> anyhow::Result<()> {
     walk.os.refused("volume delete data", "Invalid volume")?;
     let address = first_address(walk, "first")?;
     login(walk, &address).wait_for("echo kept | sudo dd of=/dev/vdb 2>/dev/null && sync")?;
-    // Older versions cannot do that while a server has it.
+    // Older microversions cannot extend an attached volume.
     walk.os.done("--os-volume-api-version 3.42 volume set --size 2 data")?;
     wait_for("the guest to see a larger disk", STATE_WITHIN, || {
         let sectors = login(walk, &address).wait_for("cat /sys/block/vdb/size")?;
@@ -139,8 +139,8 @@ fn its_volume(walk: &mut Walk) -> anyhow::Result<()> {
     walk.os.done("server add volume other data")?;
     volume_is(walk, "data", "in-use")?;
     let address = first_address(walk, "other")?;
-    let said = login(walk, &address).wait_for("sudo head -c 4 /dev/vdb")?;
-    anyhow::ensure!(said == "kept", "the volume has `{said}`");
+    let output = login(walk, &address).wait_for("sudo head -c 4 /dev/vdb")?;
+    anyhow::ensure!(output == "kept", "the volume has `{output}`");
     walk.os.done("server delete --wait other")?;
     let volumes = walk.os.json("volume list")?;
     let all = volumes.as_array().context("no list")?;
@@ -161,15 +161,15 @@ fn volume_is(walk: &mut Walk, volume: &str, status: &str) -> anyhow::Result<()> 
     })
 }
 
-fn its_life(walk: &mut Walk) -> anyhow::Result<()> {
+fn its_lifecycle(walk: &mut Walk) -> anyhow::Result<()> {
     let address = first_address(walk, "first")?;
     login(walk, &address).wait_for("echo kept > kept && sync")?;
     walk.os.done("server stop first")?;
     reaches(walk, "first", "SHUTOFF")?;
     walk.os.done("server start first")?;
     reaches(walk, "first", "ACTIVE")?;
-    let said = login(walk, &address).wait_for("cat kept; cut -d . -f 1 /proc/uptime")?;
-    anyhow::ensure!(said.starts_with("kept"), "after a stop and a start it has `{said}`");
+    let output = login(walk, &address).wait_for("cat kept; cut -d . -f 1 /proc/uptime")?;
+    anyhow::ensure!(output.starts_with("kept"), "after a stop and a start it has `{output}`");
     walk.os.done("server reboot --hard --wait first")?;
     login(walk, &address).wait_for("cat kept")?;
     walk.os.done("server reboot --wait first")?;
@@ -181,7 +181,7 @@ fn its_life(walk: &mut Walk) -> anyhow::Result<()> {
     login(walk, &address).wait_for("cat kept").map(drop)
 }
 
-/// A server of an image that was made of a server; what it is told comes on a drive this time.
+/// Boots a server from a snapshot of the first, this time with a config drive.
 fn its_snapshot(walk: &mut Walk) -> anyhow::Result<()> {
     let photo = walk.os.json("server image create --name photo --wait first")?;
     check(&photo, &json!({ "status": "active" }))?;
@@ -193,25 +193,25 @@ fn its_snapshot(walk: &mut Walk) -> anyhow::Result<()> {
     let address = first_address(walk, "second")?;
     prompt(walk, "second")?;
     wait_for("the user data of the second server to run", BOOTS_WITHIN, || {
-        let said = login(walk, &address).wait_for("cat kept told")?;
-        Ok(if said == "kept\nsecond was told" { Ok(()) } else { Err(said) })
+        let output = login(walk, &address).wait_for("cat kept told")?;
+        Ok(if output == "kept\nsecond was told" { Ok(()) } else { Err(output) })
     })?;
     let dumped = login(walk, &address).wait_for("sudo mount | grep -c /run/tiny/drive || sudo ls /run/tiny/source")?;
     anyhow::ensure!(!dumped.is_empty(), "it shows no trace of its config drive");
     through_the_router(walk)
 }
 
-/// From one network to the other, as far as the group lets it.
+/// Traffic between the two networks, subject to the security group.
 fn through_the_router(walk: &mut Walk) -> anyhow::Result<()> {
     let (first, far) = (first_address(walk, "first")?, addresses(walk, "second", "far")?);
     let far = far.first().context("the second server has no address on its network")?;
     let ping = format!("ping -c 1 -W 2 {far} >/dev/null && echo answered || echo silent");
-    let said = login(walk, &first).wait_for(&ping)?;
-    anyhow::ensure!(said == "silent", "no rule lets a ping in, and {far} answers");
+    let output = login(walk, &first).wait_for(&ping)?;
+    anyhow::ensure!(output == "silent", "no rule allows ping, but {far} replies");
     walk.os.done("security group rule create web --protocol icmp --remote-ip 10.99.1.0/24")?;
     wait_for("an answer through the router", STATE_WITHIN, || {
-        let said = login(walk, &first).wait_for(&ping)?;
-        Ok(if said == "answered" { Ok(()) } else { Err(said) })
+        let output = login(walk, &first).wait_for(&ping)?;
+        Ok(if output == "answered" { Ok(()) } else { Err(output) })
     })
 }
 
@@ -219,7 +219,7 @@ fn end(walk: &mut Walk) -> anyhow::Result<()> {
     let os = &mut walk.os;
     os.done("server delete --wait first second")?;
     os.done("image delete photo")?;
-    // It was there before the server, and stays.
+    // The port existed before the server, so it survives.
     os.done("port delete door")?;
     for subnet in ["lan4", "lan6", "far4"] {
         os.done(&format!("router remove subnet gate {subnet}"))?;
@@ -267,10 +267,10 @@ fn login<'a>(walk: &'a Walk, address: &'a str) -> Login<'a> {
     Login { key: &walk.key, address, known_hosts: &walk.known_hosts }
 }
 
-/// The guest's own sign of life.
+/// Waits for the guest's login prompt.
 fn prompt(walk: &mut Walk, server: &str) -> anyhow::Result<()> {
     wait_for("a login prompt on the console", BOOTS_WITHIN, || {
-        let console = walk.os.writes(&format!("console log show {server}"))?;
+        let console = walk.os.stdout(&format!("console log show {server}"))?;
         let last = console.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("an empty console");
         Ok(if console.contains(" login:") { Ok(()) } else { Err(last.to_owned()) })
     })

@@ -1,4 +1,4 @@
-//! Horizon, unmodified, in front of a cell, and a browser in front of Horizon: `horizon/walk.py` says what is done there.
+//! Unmodified Horizon against a cell, driven by a browser. The steps are in `horizon/walk.py`.
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, TcpStream};
@@ -10,8 +10,8 @@ use anyhow::Context;
 
 use super::cell::Cell;
 use super::openstack;
-use super::prometheus::Running;
-use crate::{house, packages, python, run};
+use super::prometheus::ChildGuard;
+use crate::{packages, paths, python, run};
 
 const LISTENS_WITHIN: Duration = Duration::from_secs(60);
 const THREADS: &str = "8";
@@ -21,8 +21,8 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     packages::for_browsers()?;
     let programs = python::environment("horizon")?;
     let files = files(&programs)?;
-    // It outlives the cell: pictures of what failed, and what Horizon logged.
-    let findings = house::target().join("horizon");
+    // This directory outlives the cell: screenshots of failures, and Horizon's log.
+    let findings = paths::target().join("horizon");
     if findings.exists() {
         std::fs::remove_dir_all(&findings)?;
     }
@@ -33,19 +33,19 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     server.env("HORIZON_CLOUDS", &clouds).args(["--threads", THREADS, "--bind"]);
     server.arg(format!("127.0.0.1:{port}")).arg("dashboard");
     let log = std::fs::File::create(findings.join("log"))?;
-    let _horizon = Running(server.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
+    let _horizon = ChildGuard(server.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
     steps::wait_for("Horizon to listen", LISTENS_WITHIN, || {
         Ok(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).map(drop).map_err(|error| error.to_string()))
     })?;
     let mut walk = command(&programs, "python", &files);
     walk.arg(scripts().join("walk.py")).arg(format!("http://127.0.0.1:{port}")).arg(&clouds).arg(&findings);
     run::check(&mut walk)
-        .with_context(|| format!("pictures and Horizon's log are in {}", findings.display()))
+        .with_context(|| format!("screenshots and Horizon's log are in {}", findings.display()))
         .with_context(|| cell.log_end())?;
     cell.settles_empty()
 }
 
-/// Horizon's scripts and styles, collected and compressed once for each environment, in which they lie.
+/// Horizon's static files, collected and compressed once into each environment.
 fn files(programs: &Path) -> anyhow::Result<PathBuf> {
     let dir = programs.with_file_name("files");
     let stamp = dir.join("complete");
@@ -58,17 +58,17 @@ fn files(programs: &Path) -> anyhow::Result<PathBuf> {
     Ok(dir)
 }
 
-/// A program of the environment, which finds Horizon's settings.
+/// A command from the environment, configured with Horizon's settings.
 fn command(programs: &Path, program: &str, files: &Path) -> Command {
     let mut command = openstack::command(programs.join(program), &[]);
     command.env("DJANGO_SETTINGS_MODULE", "dashboard_settings").env("PYTHONPATH", search());
     command.env("HORIZON_FILES", files).env("PYTHONDONTWRITEBYTECODE", "1");
-    // For some of Horizon's clients they would weigh more than the authority in its settings.
+    // For some of Horizon's clients these would override the CA in its settings.
     command.env_remove("REQUESTS_CA_BUNDLE").env_remove("CURL_CA_BUNDLE");
     command
 }
 
-/// Where Python finds our scripts.
+/// The `PYTHONPATH` for our scripts.
 fn search() -> OsString {
     let dir = scripts();
     let shared = dir.parent().map(Path::to_path_buf);
@@ -76,5 +76,5 @@ fn search() -> OsString {
 }
 
 fn scripts() -> PathBuf {
-    house::root().join("xtask/src/test/client/horizon")
+    paths::root().join("xtask/src/test/client/horizon")
 }

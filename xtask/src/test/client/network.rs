@@ -1,17 +1,17 @@
-//! The network family: what is made, shown, refused and deleted. What packets do about it is another test's matter.
+//! The network commands: create, show, delete and their errors. Packet forwarding is tested elsewhere.
 
 use serde_json::json;
 
 use super::families::Walk;
 use super::openstack::{self, Openstack};
-use super::said::{check, no_row, row, text};
+use super::output::{check, no_row, row, text};
 
 pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     let os = &mut walk.os;
     os.lists("extension list --network", &json!({ "Alias": "security-group" }))?;
     os.lists("network list", &json!({ "Name": "private" }))?;
-    let made = json!({ "name": "lan", "description": "d", "mtu": 1400, "status": "ACTIVE", "shared": false });
-    os.shows("network create lan --description d --mtu 1400 --tag x", &made)?;
+    let created = json!({ "name": "lan", "description": "d", "mtu": 1400, "status": "ACTIVE", "shared": false });
+    os.shows("network create lan --description d --mtu 1400 --tag x", &created)?;
     subnets(os)?;
     ports(os)?;
     router(os)?;
@@ -21,7 +21,7 @@ pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     os.done("network delete outside")?;
     os.done("network set lan --name wan --disable")?;
     os.shows("network show wan", &json!({ "admin_state_up": false }))?;
-    strangers(walk)?;
+    other_project(walk)?;
     let os = &mut walk.os;
     os.done("network delete wan")?;
     os.refused("network show wan", "No Network found for wan")?;
@@ -42,13 +42,13 @@ fn subnets(os: &mut Openstack) -> anyhow::Result<()> {
     let six = json!({ "cidr": "fd00:9::/64", "gateway_ip": "fd00:9::1", "ipv6_ra_mode": "slaac", "ip_version": 6 });
     let modes = "--ip-version 6 --ipv6-ra-mode slaac --ipv6-address-mode slaac";
     os.shows(&format!("subnet create six --network lan --subnet-range fd00:9::/64 {modes}"), &six)?;
-    for (range, words) in [
+    for (range, expected) in [
         ("10.9.0.128/25", "overlaps with another subnet"),
         ("10.9.1.0/33", "is not a valid IP subnet"),
         ("10.9.1.0/24 --gateway fd00::1", "400"),
         ("10.9.1.0/24 --allocation-pool start=10.9.2.1,end=10.9.2.9", "400"),
     ] {
-        os.refused(&format!("subnet create bad --network lan --subnet-range {range}"), words)?;
+        os.refused(&format!("subnet create bad --network lan --subnet-range {range}"), expected)?;
     }
     os.refused("subnet create bad --network nowhere --subnet-range 10.1.0.0/24", "No Network found for nowhere")?;
     os.done("subnet set four --name quattro --no-dns-nameservers --dns-nameserver 192.0.2.54")?;
@@ -62,7 +62,7 @@ fn ports(os: &mut Openstack) -> anyhow::Result<()> {
         &json!({ "mac_address": "fa:16:3e:00:00:01", "status": "DOWN", "port_security_enabled": true }),
     )?;
     row(&port["fixed_ips"], &json!({ "ip_address": "10.9.0.50" }))?;
-    // By the hardware address, as the guest will derive it from the router's advertisement.
+    // Derived from the MAC address, as the guest will do by SLAAC.
     row(&port["fixed_ips"], &json!({ "ip_address": "fd00:9::f816:3eff:fe00:1" }))?;
     let group = text(&port, "/security_group_ids/0")?;
     os.shows(&format!("security group show {group}"), &json!({ "name": "default" }))?;
@@ -109,11 +109,12 @@ fn router(os: &mut Openstack) -> anyhow::Result<()> {
 }
 
 fn groups(os: &mut Openstack) -> anyhow::Result<()> {
-    let made = os.shows("security group create web --description d", &json!({ "name": "web", "description": "d" }))?;
-    // What is new lets everything out, and nothing in.
-    row(&made["rules"], &json!({ "direction": "egress", "ethertype": "IPv4" }))?;
-    row(&made["rules"], &json!({ "direction": "egress", "ethertype": "IPv6" }))?;
-    no_row(&made["rules"], &json!({ "direction": "ingress" }))?;
+    let created =
+        os.shows("security group create web --description d", &json!({ "name": "web", "description": "d" }))?;
+    // A new group allows all egress and no ingress.
+    row(&created["rules"], &json!({ "direction": "egress", "ethertype": "IPv4" }))?;
+    row(&created["rules"], &json!({ "direction": "egress", "ethertype": "IPv6" }))?;
+    no_row(&created["rules"], &json!({ "direction": "ingress" }))?;
     let create = "security group rule create web";
     let ports = json!({ "protocol": "tcp", "port_range_min": 80, "port_range_max": 90, "direction": "ingress" });
     let rule = os.shows(&format!("{create} --protocol tcp --dst-port 80:90 --remote-ip 10.0.0.0/8"), &ports)?;
@@ -133,8 +134,8 @@ fn groups(os: &mut Openstack) -> anyhow::Result<()> {
     os.refused("security group show www", "No SecurityGroup found for www")
 }
 
-/// Another project sees nothing of it, and may have the same ranges.
-fn strangers(walk: &mut Walk<'_>) -> anyhow::Result<()> {
+/// Another project cannot see the network, and may use the same CIDRs.
+fn other_project(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     let os = &mut walk.os;
     let id = text(&os.json("network show wan")?, "/id")?;
     os.done("project create red")?;

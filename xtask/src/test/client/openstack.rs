@@ -1,4 +1,4 @@
-//! Running the client's commands: as a user would, a process each, or many of them in one process.
+//! Runs the client's commands, either in one process each as a user would, or many in one process.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -7,26 +7,26 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use anyhow::Context;
 use serde_json::Value;
 
-use super::said::Said;
+use super::output::CommandOutput;
 use crate::run;
 
-/// Answers commands from its standard input.
+/// A script that runs commands from its standard input.
 const SHELL: &str = include_str!("shell.py");
 
-/// The client, logged in by one cell's `clouds.yaml`.
+/// The client, authenticated with one cell's `clouds.yaml`.
 pub(super) struct Openstack {
-    how: How,
+    mode: ClientMode,
     ran: usize,
 }
 
-enum How {
-    /// The program itself, started anew for each command.
+enum ClientMode {
+    /// The real program, started for each command.
     Program { program: PathBuf, login: Vec<(String, String)> },
     /// One process that has the client loaded.
     Shell { child: Child, words: ChildStdin, answers: BufReader<ChildStdout> },
 }
 
-/// Who the client logs in as, by variables of its environment.
+/// The environment variables with which the client logs in as the administrator.
 pub(super) fn admin(home: &Path) -> Vec<(String, String)> {
     let clouds = home.join("clouds.yaml").display().to_string();
     let login = [("OS_CLOUD", "mainstay"), ("OS_CLIENT_CONFIG_FILE", &clouds), ("PYTHONWARNINGS", "ignore")];
@@ -41,12 +41,12 @@ pub(super) fn user(home: &Path, name: &str, password: &str, project: &str) -> Ve
 }
 
 impl Openstack {
-    /// As a user has it.
+    /// A client that starts the real program for each command.
     pub(super) fn program(programs: &Path, login: Vec<(String, String)>) -> Openstack {
-        Openstack { how: How::Program { program: programs.join("openstack"), login }, ran: 0 }
+        Openstack { mode: ClientMode::Program { program: programs.join("openstack"), login }, ran: 0 }
     }
 
-    /// Loaded once for many commands.
+    /// A client that is loaded once for many commands.
     pub(super) fn shell(programs: &Path, login: Vec<(String, String)>) -> anyhow::Result<Openstack> {
         let mut python = command(programs.join("python"), &login);
         python.args(["-c", SHELL]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
@@ -54,7 +54,7 @@ impl Openstack {
         let (words, answers) = (child.stdin.take(), child.stdout.take());
         let words = words.context("the client's input")?;
         let answers = BufReader::new(answers.context("the client's output")?);
-        Ok(Openstack { how: How::Shell { child, words, answers }, ran: 0 })
+        Ok(Openstack { mode: ClientMode::Shell { child, words, answers }, ran: 0 })
     }
 
     /// How many commands it ran.
@@ -62,68 +62,72 @@ impl Openstack {
         self.ran
     }
 
-    /// Runs a command, given as words with spaces between.
-    pub(super) fn say(&mut self, line: &str) -> anyhow::Result<Said> {
+    /// Runs a command whose arguments are separated by spaces.
+    pub(super) fn execute(&mut self, line: &str) -> anyhow::Result<CommandOutput> {
         let words: Vec<&str> = line.split_whitespace().collect();
         self.ran += 1;
         self.run(&words).with_context(|| format!("openstack {line}"))
     }
 
-    fn run(&mut self, words: &[&str]) -> anyhow::Result<Said> {
-        match &mut self.how {
-            How::Program { program, login } => {
+    fn run(&mut self, words: &[&str]) -> anyhow::Result<CommandOutput> {
+        match &mut self.mode {
+            ClientMode::Program { program, login } => {
                 let output = command(&*program, login).args(words).stdin(Stdio::null()).output()?;
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
                 let status = output.status.code().map_or(-1, i64::from);
-                Ok(Said { status, out: text(&output.stdout), err: text(&output.stderr) })
+                Ok(CommandOutput { status, out: text(&output.stdout), err: text(&output.stderr) })
             }
-            How::Shell { words: to, answers, .. } => {
+            ClientMode::Shell { words: to, answers, .. } => {
                 writeln!(to, "{}", serde_json::to_string(words)?)?;
                 let mut line = String::new();
                 answers.read_line(&mut line)?;
-                let answer: Value = serde_json::from_str(&line).context("the client's process ended")?;
+                let answer: Value = serde_json::from_str(&line).context("the client's process exited")?;
                 let text = |name: &str| answer[name].as_str().unwrap_or_default().to_owned();
-                Ok(Said { status: answer["status"].as_i64().unwrap_or(-1), out: text("out"), err: text("err") })
+                Ok(CommandOutput {
+                    status: answer["status"].as_i64().unwrap_or(-1),
+                    out: text("out"),
+                    err: text("err"),
+                })
             }
         }
     }
 
-    /// A command that must succeed.
+    /// Runs a command that must succeed.
     pub(super) fn done(&mut self, line: &str) -> anyhow::Result<()> {
-        self.writes(line).map(drop)
+        self.stdout(line).map(drop)
     }
 
-    /// A command that must succeed; what it wrote.
-    pub(super) fn writes(&mut self, line: &str) -> anyhow::Result<String> {
-        self.say(line)?.done().with_context(|| format!("openstack {line}"))
+    /// Runs a command that must succeed, and returns its output.
+    pub(super) fn stdout(&mut self, line: &str) -> anyhow::Result<String> {
+        self.execute(line)?.done().with_context(|| format!("openstack {line}"))
     }
 
-    /// A command that must succeed; its answer as JSON.
+    /// Runs a command that must succeed, and returns its JSON output.
     pub(super) fn json(&mut self, line: &str) -> anyhow::Result<Value> {
-        self.say(&format!("{line} -f json"))?.json().with_context(|| format!("openstack {line}"))
+        self.execute(&format!("{line} -f json"))?.json().with_context(|| format!("openstack {line}"))
     }
 
-    /// A command whose answer must have these fields; all of the answer.
+    /// Runs a command whose output must have these fields, and returns all of it.
     pub(super) fn shows(&mut self, line: &str, wanted: &Value) -> anyhow::Result<Value> {
         let found = self.json(line)?;
-        super::said::check(&found, wanted).with_context(|| format!("openstack {line}"))?;
+        super::output::check(&found, wanted).with_context(|| format!("openstack {line}"))?;
         Ok(found)
     }
 
-    /// A list in which one row must have these fields; all of the list.
+    /// Runs a list command in which one row must have these fields, and returns the list.
     pub(super) fn lists(&mut self, line: &str, wanted: &Value) -> anyhow::Result<Value> {
         let found = self.json(line)?;
-        super::said::row(&found, wanted).with_context(|| format!("openstack {line}"))?;
+        super::output::row(&found, wanted).with_context(|| format!("openstack {line}"))?;
         Ok(found)
     }
 
-    /// A command that must be refused in words that contain these.
-    pub(super) fn refused(&mut self, line: &str, words: &str) -> anyhow::Result<()> {
-        self.say(line)?.refused(words).with_context(|| format!("openstack {line}"))
+    /// Runs a command that must fail with a message that contains `expected`.
+    pub(super) fn refused(&mut self, line: &str, expected: &str) -> anyhow::Result<()> {
+        self.execute(line)?.refused(expected).with_context(|| format!("openstack {line}"))
     }
 }
 
-/// A program with this login. Nothing of the caller's own clouds may reach it.
+/// A command with this login, and without the caller's own `OS_` variables.
 pub(super) fn command(program: impl AsRef<std::ffi::OsStr>, login: &[(String, String)]) -> Command {
     let mut command = run::command(program);
     for (name, _) in std::env::vars_os() {
@@ -137,8 +141,8 @@ pub(super) fn command(program: impl AsRef<std::ffi::OsStr>, login: &[(String, St
 
 impl Drop for Openstack {
     fn drop(&mut self) {
-        if let How::Shell { child, .. } = &mut self.how {
-            // It may have ended by itself: that is as gone.
+        if let ClientMode::Shell { child, .. } = &mut self.mode {
+            // It may have exited already.
             let _gone = child.kill();
             let _status = child.wait();
         }

@@ -1,14 +1,15 @@
-//! The placement family: what runs is what placement tells, and others keep books of their own there.
+//! The placement commands: placement reflects the running servers, and other services can track their own resources in
+//! it.
 
 use serde_json::{Value, json};
 
 use super::families::{NODES, Walk};
 use super::openstack::{self, Openstack};
-use super::said::{row, text};
+use super::output::{row, text};
 
 pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     servers(&mut walk.os)?;
-    // The client keeps to the version that it has begun with.
+    // A client process keeps the microversion that it started with.
     let mut login = openstack::admin(&walk.cell.home());
     login.push(("OS_PLACEMENT_API_VERSION".into(), "1.39".into()));
     volumes(&mut Openstack::shell(walk.programs, login)?)
@@ -20,7 +21,7 @@ fn servers(os: &mut Openstack) -> anyhow::Result<()> {
         row(&classes, &json!({ "name": class }))?;
     }
     let providers = os.json("resource provider list")?;
-    anyhow::ensure!(providers.as_array().is_some_and(|all| all.len() == NODES), "a provider a node: {providers}");
+    anyhow::ensure!(providers.as_array().is_some_and(|all| all.len() == NODES), "one provider per node: {providers}");
     let server = os.json("server create one --image tiny --flavor m1.small --network private --wait")?;
     let id = text(&server, "/id")?;
     let node = text(&server, "/OS-EXT-SRV-ATTR:hypervisor_hostname")?;
@@ -32,13 +33,13 @@ fn servers(os: &mut Openstack) -> anyhow::Result<()> {
     }
     let claimed = json!({ "resource_provider": provider, "resources": { "VCPU": 1, "MEMORY_MB": 512, "DISK_GB": 5 } });
     os.lists(&format!("resource provider allocation show {id}"), &claimed)?;
-    for what_the_cell_sees_to in [
+    for managed_by_cell in [
         format!("resource provider allocation delete {id}"),
         format!("resource provider delete {provider}"),
         format!("resource provider set {provider} --name mine"),
         format!("resource provider inventory delete {provider}"),
     ] {
-        os.refused(&what_the_cell_sees_to, "409")?;
+        os.refused(&managed_by_cell, "409")?;
     }
     os.done("server delete --wait one")?;
     os.lists(&format!("resource provider usage show {provider}"), &json!({ "resource_class": "VCPU", "usage": 0 }))?;
@@ -48,33 +49,35 @@ fn servers(os: &mut Openstack) -> anyhow::Result<()> {
     os.refused("resource provider show nonsense", "404")
 }
 
-/// As a service that gives out disks of its own would do it.
+/// Uses placement like an external service that allocates its own disks.
 fn volumes(os: &mut Openstack) -> anyhow::Result<()> {
-    const SHELVES: &str = "a0000000-0000-4000-8000-000000000001";
+    const AGGREGATE: &str = "a0000000-0000-4000-8000-000000000001";
     const VOLUME: &str = "c0000000-0000-4000-8000-000000000001";
     const OTHER: &str = "c0000000-0000-4000-8000-000000000002";
     os.done("resource class create CUSTOM_IOPS")?;
     os.refused("resource class create CUSTOM_IOPS", "already exists")?;
     os.done("trait create CUSTOM_FAST")?;
-    let shelf = text(&os.json("resource provider create shelf")?, "/uuid")?;
-    let place = json!({ "generation": 0, "root_provider_uuid": shelf, "parent_provider_uuid": shelf });
-    let disk = os.shows(&format!("resource provider create disk --parent-provider {shelf}"), &place)?;
+    let enclosure = text(&os.json("resource provider create enclosure")?, "/uuid")?;
+    let position = json!({ "generation": 0, "root_provider_uuid": enclosure, "parent_provider_uuid": enclosure });
+    let disk = os.shows(&format!("resource provider create disk --parent-provider {enclosure}"), &position)?;
     let disk = text(&disk, "/uuid")?;
     os.refused("resource provider create disk", "disk already exists")?;
     let amounts = "--resource DISK_GB=100 --resource DISK_GB:reserved=10 --resource CUSTOM_IOPS=2000";
     let has = json!({ "resource_class": "DISK_GB", "total": 100, "reserved": 10 });
     os.lists(&format!("resource provider inventory set {disk} {amounts}"), &has)?;
     os.lists(&format!("resource provider trait set {disk} --trait CUSTOM_FAST"), &json!({ "name": "CUSTOM_FAST" }))?;
-    let group = format!("resource provider aggregate set {disk} --aggregate {SHELVES} --generation");
+    let group = format!("resource provider aggregate set {disk} --aggregate {AGGREGATE} --generation");
     os.refused(&format!("{group} 1"), "409")?;
-    os.lists(&format!("{group} 2"), &json!({ "uuid": SHELVES }))?;
-    let wanted = format!("--in-tree {shelf} --member-of {SHELVES} --required CUSTOM_FAST,HW_CPU_X86_AVX2");
+    os.lists(&format!("{group} 2"), &json!({ "uuid": AGGREGATE }))?;
+    let wanted = format!("--in-tree {enclosure} --member-of {AGGREGATE} --required CUSTOM_FAST,HW_CPU_X86_AVX2");
     os.lists(&format!("resource provider list {wanted} --resource DISK_GB=90"), &json!({ "uuid": disk }))?;
     let found = json!({ "resource provider": disk, "allocation": "CUSTOM_IOPS=500,DISK_GB=60" });
     os.lists("allocation candidate list --resource DISK_GB=60 --resource CUSTOM_IOPS=500", &found)?;
 
-    let whose = "--project-id shop --user-id till --consumer-type VOLUME";
-    let take = |who: &str| format!("resource provider allocation set {who} --allocation rp={disk},DISK_GB=60 {whose}");
+    let owner = "--project-id shop --user-id till --consumer-type VOLUME";
+    let take = |consumer: &str| {
+        format!("resource provider allocation set {consumer} --allocation rp={disk},DISK_GB=60 {owner}")
+    };
     let taken = json!({ "resources": { "DISK_GB": 60 }, "project_id": "shop", "consumer_type": "VOLUME" });
     os.lists(&take(VOLUME), &taken)?;
     os.refused(&take(OTHER), "would exceed the capacity")?;
@@ -82,8 +85,8 @@ fn volumes(os: &mut Openstack) -> anyhow::Result<()> {
     os.refused(&format!("resource provider delete {disk}"), "has allocations")?;
     os.refused("trait delete CUSTOM_FAST", "in use")?;
     os.done(&format!("resource provider allocation delete {VOLUME}"))?;
-    os.refused(&format!("resource provider delete {shelf}"), "has child")?;
-    for gone in [disk, shelf] {
+    os.refused(&format!("resource provider delete {enclosure}"), "has child")?;
+    for gone in [disk, enclosure] {
         os.done(&format!("resource provider delete {gone}"))?;
     }
     os.done("trait delete CUSTOM_FAST")?;

@@ -1,5 +1,5 @@
-//! The Prometheus exporter for OpenStack clouds, unmodified: every service that Mainstay has is up, nothing is complained of, and
-//! what is counted is what there is.
+//! The unmodified Prometheus exporter for OpenStack clouds: every Mainstay service is up, no errors are logged, and the
+//! counts are correct.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
@@ -19,10 +19,10 @@ const EXPORTER: Program = Program {
     module: "github.com/openstack-exporter/openstack-exporter@v1.7.0",
     package: "github.com/openstack-exporter/openstack-exporter",
 };
-/// The variable that names an exporter which is there. Not every mirror of Go's modules has it.
+/// The variable that names a prebuilt exporter. Not every Go module mirror has it.
 const NAMED: &str = "OPENSTACK_EXPORTER";
 const SERVERS: usize = 3;
-/// Its compute client asks for the newest version, in which Nova itself no longer has what the exporter reads.
+/// Its compute client requests the latest microversion, in which even Nova lacks fields that the exporter reads.
 const COMPUTE_VERSION: &str = "2.35";
 /// The exporter's names of services that a cell does not have.
 const ABSENT: [&str; 9] = [
@@ -59,19 +59,19 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     command.args(ABSENT.map(|service| format!("--disable-service.{service}")));
     command.arg("--os-client-config").arg(cell.home().join("clouds.yaml")).arg("mainstay");
     let daemon = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(&log)?).spawn()?;
-    let exporter = Running(daemon);
+    let exporter = ChildGuard(daemon);
     let metrics = steps::wait_for("the exporter's metrics", SCRAPE_WITHIN, || Ok(scrape(port)));
     drop(exporter);
-    let complaints = std::fs::read_to_string(&log)?;
-    let metrics = metrics.with_context(|| complaints.clone())?;
-    check(&metrics).with_context(|| format!("the exporter said:\n{complaints}"))?;
-    let errors: Vec<&str> = complaints.lines().filter(|line| line.to_lowercase().contains("level=error")).collect();
-    ensure!(errors.is_empty(), "the exporter complains:\n{}", errors.join("\n"));
+    let log_text = std::fs::read_to_string(&log)?;
+    let metrics = metrics.with_context(|| log_text.clone())?;
+    check(&metrics).with_context(|| format!("the exporter logged:\n{log_text}"))?;
+    let errors: Vec<&str> = log_text.lines().filter(|line| line.to_lowercase().contains("level=error")).collect();
+    ensure!(errors.is_empty(), "the exporter logged errors:\n{}", errors.join("\n"));
     println!("{} metrics", metrics.lines().filter(|line| line.starts_with("openstack_")).count());
     Ok(())
 }
 
-/// The exporter: one that [`NAMED`] names, else it is built.
+/// The exporter named by [`NAMED`], or else a freshly built one.
 fn exporter() -> anyhow::Result<PathBuf> {
     if let Some(program) = std::env::var_os(NAMED) {
         return Ok(program.into());
@@ -92,14 +92,14 @@ fn check(metrics: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The value of a metric, whatever its labels.
+/// The value of a metric, regardless of its labels.
 fn value<'a>(metrics: &'a str, name: &str) -> anyhow::Result<&'a str> {
     let is_it = |line: &&str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with([' ', '{']));
     let line = metrics.lines().find(is_it).with_context(|| format!("there is no {name} in\n{metrics}"))?;
     line.rsplit(' ').next().context("a metric has a value")
 }
 
-/// What the exporter answers to Prometheus; the error if it does not yet.
+/// The exporter's metrics, or an error if it does not serve them yet.
 fn scrape(port: u16) -> Result<String, String> {
     let ask = || {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
@@ -116,12 +116,12 @@ fn scrape(port: u16) -> Result<String, String> {
     }
 }
 
-/// A program that ends with the test.
-pub(super) struct Running(pub(super) Child);
+/// A child process that is killed on drop.
+pub(super) struct ChildGuard(pub(super) Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
-        // One that has ended by itself is as gone.
+        // It may have exited already.
         let _gone = self.0.kill();
         let _status = self.0.wait();
     }

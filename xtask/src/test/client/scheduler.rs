@@ -1,4 +1,4 @@
-//! A program of somebody else's that chooses hosts: the example in Python, beside a cell that runs.
+//! An external scheduling program: the Python example, against a running cell.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
@@ -8,10 +8,10 @@ use anyhow::Context;
 use serde_json::Value;
 
 use super::families::Walk;
-use super::said::text;
-use crate::{house, python, run};
+use super::output::text;
+use crate::{paths, python, run};
 
-const HEARD_WITHIN: Duration = Duration::from_secs(20);
+const APPLIED_WITHIN: Duration = Duration::from_secs(20);
 
 pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     let nodes = |walk: &mut Walk<'_>, names: [&str; 2]| -> anyhow::Result<[String; 2]> {
@@ -22,37 +22,37 @@ pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
         Ok([place(names[0])?, place(names[1])?])
     };
     let program = Program::start()?;
-    // Its first answer brings the connection and a cold Python; what a slow one costs is tested elsewhere.
+    // Its first response includes connection setup and Python start-up. Slow programs are tested elsewhere.
     walk.cell.operator(&["config", "set", "scheduler.program_wait_ms", "1000"])?;
     walk.cell.operator(&["config", "set", "scheduler.program", &program.address])?;
-    let asked = |walk: &Walk<'_>| -> anyhow::Result<Value> {
+    let program_stats = |walk: &Walk<'_>| -> anyhow::Result<Value> {
         Ok(walk.cell.operator(&["sched", "policy"])?["schedulers"][0]["program"].clone())
     };
-    steps::wait_for("the scheduler to hear of the program", HEARD_WITHIN, || {
-        let said = asked(walk)?;
-        Ok(if said["address"] == program.address.as_str() { Ok(()) } else { Err(said.to_string()) })
+    steps::wait_for("the scheduler to pick up the program", APPLIED_WITHIN, || {
+        let stats = program_stats(walk)?;
+        Ok(if stats["address"] == program.address.as_str() { Ok(()) } else { Err(stats.to_string()) })
     })?;
-    // A cold Python may be late with its first answer.
+    // Python's start-up may delay the first response.
     walk.os.done("server create warm --image tiny --flavor m1.small --network private --wait")?;
     walk.os.done("server delete --wait warm")?;
-    let before = asked(walk)?["answers"].as_u64();
+    let before = program_stats(walk)?["answers"].as_u64();
     // The scheduler would spread them; the program fills one host after the other.
     let [one, two] = nodes(walk, ["one", "two"])?;
-    let said = asked(walk)?;
-    anyhow::ensure!(one == two && said["answers"].as_u64() > before, "on {one} and {two}: {said}");
+    let stats = program_stats(walk)?;
+    anyhow::ensure!(one == two && stats["answers"].as_u64() > before, "on {one} and {two}: {stats}");
 
-    // Nobody relies on it.
+    // Scheduling continues without the program.
     drop(program);
     let [three, four] = nodes(walk, ["three", "four"])?;
-    let said = asked(walk)?;
-    anyhow::ensure!(three != four && said["failures"]["away"].as_u64() >= Some(2), "on {three} and {four}: {said}");
+    let stats = program_stats(walk)?;
+    anyhow::ensure!(three != four && stats["failures"]["away"].as_u64() >= Some(2), "on {three} and {four}: {stats}");
     for key in ["scheduler.program", "scheduler.program_wait_ms"] {
         walk.cell.operator(&["config", "unset", key])?;
     }
     walk.os.done("server delete --wait one two three four")
 }
 
-/// The example, as its own words say that it is run.
+/// The example program, run as its documentation describes.
 struct Program {
     address: String,
     child: Child,
@@ -64,20 +64,20 @@ impl Program {
         let port = super::free_port()?;
         let address = format!("127.0.0.1:{port}");
         let mut command = run::command(python);
-        command.arg(house::root().join("examples/policy/least_left.py")).arg(&address);
-        let child = command.stdout(Stdio::piped()).spawn().context("cannot start the program that chooses hosts")?;
+        command.arg(paths::root().join("examples/policy/least_left.py")).arg(&address);
+        let child = command.stdout(Stdio::piped()).spawn().context("cannot start the scheduling program")?;
         let mut program = Program { address, child };
         let out = program.child.stdout.take().context("its output")?;
         let mut line = String::new();
         BufReader::new(out).read_line(&mut line)?;
-        anyhow::ensure!(line.starts_with("choosing hosts at"), "it ended before it was ready: {line:?}");
+        anyhow::ensure!(line.starts_with("choosing hosts at"), "it exited before it was ready: {line:?}");
         Ok(program)
     }
 }
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // It may have ended by itself: that is as gone.
+        // It may have exited already.
         let _gone = self.child.kill();
         let _status = self.child.wait();
     }

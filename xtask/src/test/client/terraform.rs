@@ -19,7 +19,7 @@ const PROVIDER: Program = Program {
 const CONFIGURATION: &str = include_str!("terraform/main.tf");
 /// The change that a user makes to the configuration.
 const CHANGED: [&str; 2] = ["-var=stage=live", "-var=open_ports=[22,443,8080]"];
-/// What is taken from Terraform's state and imported again.
+/// The resources that are removed from Terraform's state and imported again.
 const IMPORTED: [&str; 7] = [
     "openstack_networking_network_v2.shop",
     "openstack_networking_subnet_v2.shop",
@@ -29,7 +29,7 @@ const IMPORTED: [&str; 7] = [
     "openstack_compute_servergroup_v2.shop",
     "openstack_networking_secgroup_rule_v2.shop[\"22\"]",
 ];
-/// With `-detailed-exitcode`: there is something to do.
+/// The exit code with `-detailed-exitcode` if the plan is not empty.
 const PLAN_HAS_CHANGES: i32 = 2;
 const IMAGE_BYTES: usize = 1 << 20;
 
@@ -55,7 +55,7 @@ fn walk(terraform: &Terraform) -> anyhow::Result<()> {
         terraform.run(&["state", "rm", address])?;
         terraform.run(&["import", CHANGED[0], CHANGED[1], address, &id])?;
     }
-    // The provider does not fill in what a configuration calls `tags` and `fixed_ip`. It does at the next apply.
+    // The provider does not import the `tags` and `fixed_ip` attributes; the next apply sets them.
     terraform.run(&["apply", "-auto-approve", CHANGED[0], CHANGED[1]])?;
     terraform.has_nothing_to_do(&CHANGED).context("after the import")?;
     println!("destroy");
@@ -68,7 +68,7 @@ struct Terraform {
 }
 
 impl Terraform {
-    /// In a directory of the cell's, with the provider as it was built here.
+    /// Sets up a working directory in the cell's, with the locally built provider.
     fn new(cell: &Cell, provider: &Path) -> anyhow::Result<Terraform> {
         let dir = cell.dir().join("terraform");
         std::fs::create_dir(&dir)?;
@@ -107,7 +107,7 @@ impl Terraform {
         run::output(&mut self.command(words)).map(drop)
     }
 
-    /// A plan that ends well and changes nothing.
+    /// Checks that a plan succeeds and is empty.
     fn has_nothing_to_do(&self, variables: &[&str]) -> anyhow::Result<()> {
         let words: Vec<&str> = ["plan", "-detailed-exitcode"].iter().chain(variables).copied().collect();
         let output = self.command(&words).output()?;

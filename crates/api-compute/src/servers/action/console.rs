@@ -1,4 +1,4 @@
-//! `os-getConsoleOutput`: what a guest has printed last.
+//! `os-getConsoleOutput`: a guest's latest console output.
 
 use api::body::OrNull;
 use api::{Fault, Json};
@@ -8,27 +8,27 @@ use proto::coordinator::v1::servers_service_client::ServersServiceClient;
 use rpc::Verdict;
 use serde_json::json;
 
-use super::At;
+use super::ActionContext;
 use crate::kinds::Amount;
-use crate::servers::records::with;
+use crate::servers::records::with_server;
 
-/// The most of a console that is read: as much as fits an answer of RPC comfortably.
+/// Maximum bytes of console output to read: this fits comfortably in an RPC response.
 const CONSOLE_BYTES_MAX: u32 = 256 * 1024;
-/// Bytes of a line of a console, for guessing how much holds so many lines.
+/// The assumed length of a line, for estimating how many bytes to read.
 const LINE_BYTES: u32 = 256;
 
 api::body! {
-    /// How much of a console is wanted.
+    /// How much console output to return.
     pub(super) struct Console {
-        /// So many lines from its end; null and -1: all.
+        /// The number of lines from its end; null and -1 mean all.
         "length" => lines: OrNull<Amount<-1>>,
     }
 }
 
-impl At<'_> {
-    pub(super) async fn console(&self, asked: Console) -> Result<Response, Fault> {
-        let lines = asked.lines.and_then(|lines| usize::try_from(lines).ok());
-        let server = with(self.cloud, self.caller, self.id, |_, server| Ok(server)).await?;
+impl ActionContext<'_> {
+    pub(super) async fn console(&self, options: Console) -> Result<Response, Fault> {
+        let lines = options.lines.and_then(|lines| usize::try_from(lines).ok());
+        let server = with_server(self.cloud, self.caller, self.id, |_, server| Ok(server)).await?;
         if server.node.is_none() {
             return Err(Fault::conflict(format!("Instance {} is not ready", server.id)));
         }

@@ -4,13 +4,13 @@ use api::Fault;
 use api::body::Text;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use networks::{GroupId, SecurityGroup, Who};
+use networks::{GroupId, Requester, SecurityGroup};
 use servers::Server;
-use store::Rides;
+use store::Hookable;
 
-use super::At;
+use super::ActionContext;
 use crate::fault;
-use crate::servers::records::with;
+use crate::servers::records::with_server;
 
 api::body! {
     /// A security group by its name or id.
@@ -19,26 +19,29 @@ api::body! {
     }
 }
 
-impl At<'_> {
-    /// Puts a group on all ports of a server, or takes it off.
+impl ActionContext<'_> {
+    /// Adds a group to all ports of a server, or removes it.
     pub(super) async fn change_groups(&self, Group { name }: Group, add: bool) -> Result<Response, Fault> {
         let verb = if add { "addSecurityGroup" } else { "removeSecurityGroup" };
-        let server = with(self.cloud, self.caller, self.id, |_, server| Ok(server)).await?;
-        let who = Who { project: server.project.clone(), admin: self.caller.is_admin() };
+        let server = with_server(self.cloud, self.caller, self.id, |_, server| Ok(server)).await?;
+        let requester = Requester { project: server.project.clone(), admin: self.caller.is_admin() };
         let (call, mut span) = self.cloud.open(self.cx, verb, Some(self.id));
-        // The note at the end decides: until then all of it may be done again.
-        let networks = self.cloud.networks.riding(None);
-        let changed = networks.decide(&who, |plan| {
-            let group = group_named(plan.reader(), &who, &name)?;
+        // The commit hook runs with the final update of the server: everything before that is idempotent.
+        let networks = self.cloud.networks.with_commit_hook(None);
+        let changed = networks.decide(&requester, |plan| {
+            let group = group_named(plan.reader(), &requester, &name)?;
             let ports = networks::ports_of(plan.reader(), server.id.guest())?;
             let noted = server.security_groups.iter().any(|(id, _)| *id == group.to_string());
             if !add && !noted && !ports.iter().any(|(port, _)| port.groups.contains(&group)) {
-                return Err(networks::NetError::NotFound { kind: networks::Kind::SecurityGroup, id: name.clone() });
+                return Err(networks::NetError::NotFound {
+                    kind: networks::NetResourceKind::SecurityGroup,
+                    id: name.clone(),
+                });
             }
             let mut all = Vec::new();
             for (port, _) in ports.iter().filter(|(port, _)| port.port_security) {
                 let mut groups = port.groups.clone();
-                groups.retain(|there| *there != group);
+                groups.retain(|existing| *existing != group);
                 if add {
                     groups.push(group);
                 }
@@ -56,7 +59,7 @@ impl At<'_> {
             }
         })?;
         drop(span);
-        // What the ports have counts: a server that was given no groups has the default one without naming it.
+        // The ports' groups are authoritative: a server created without groups has the default one without naming it.
         let note = |server: &mut Server| {
             server.security_groups.clone_from(&groups);
             Ok(())
@@ -75,15 +78,15 @@ fn named(reader: &store::Reader<'_>, groups: Vec<GroupId>) -> Result<Vec<(String
     groups.into_iter().filter_map(|id| named(id).transpose()).collect()
 }
 
-fn group_named(reader: &store::Reader<'_>, who: &Who, name: &str) -> Result<GroupId, networks::NetError> {
-    let term = networks::keys::GroupTerm::Project(&who.project).text();
+fn group_named(reader: &store::Reader<'_>, requester: &Requester, name: &str) -> Result<GroupId, networks::NetError> {
+    let term = networks::keys::GroupTerm::Project(&requester.project).text();
     let own = reader.by::<SecurityGroup>(networks::keys::GROUPS, &term).map(|found| found.map(|(group, _)| group));
-    let shared = networks::policy::shared_groups(reader, &who.project)?;
+    let shared = networks::policy::shared_groups(reader, &requester.project)?;
     for found in own.chain(shared.into_iter().map(Ok)) {
         let group = found?;
         if group.standard.name == name || group.id.to_string() == name {
             return Ok(group.id);
         }
     }
-    Err(networks::NetError::NotFound { kind: networks::Kind::SecurityGroup, id: name.to_owned() })
+    Err(networks::NetError::NotFound { kind: networks::NetResourceKind::SecurityGroup, id: name.to_owned() })
 }

@@ -5,16 +5,16 @@ use api::body::{Name, Text};
 use axum::response::Response;
 use images::{Change, ContainerFormat, DiskFormat, Image, ImageError, ImageId, Status, Viewer};
 use servers::accept::ServerAction;
-use store::Rides;
+use store::Hookable;
 
-use super::{At, imaged};
+use super::{ActionContext, image_response};
 use crate::fault;
 use crate::kinds::{Amount, Metadata};
 use crate::metadata::check_items;
-use crate::servers::records::with;
+use crate::servers::records::with_server;
 
 api::body! {
-    /// An image to be made of a server.
+    /// The `createImage` action.
     pub(super) struct Snapshot {
         "name" => name: Name,
         /// Properties of the image.
@@ -23,87 +23,98 @@ api::body! {
 }
 
 api::body! {
-    /// An image that takes the place of older ones of the server.
+    /// The `createBackup` action: an image that replaces older backups of the server.
     pub(super) struct Backup {
         "name" => name: Name,
         /// Such as `daily`. Only backups of one type replace each other.
         "backup_type" => kind: Text<0, 255>,
-        /// How many of them are kept, with this one.
+        /// The number of backups to retain, including this one.
         "rotation" => keep: Amount<0>,
         /// Properties of the image.
         "metadata" => properties: Option<Metadata>,
     }
 }
 
-impl At<'_> {
-    pub(super) async fn create_backup(&self, asked: Backup, id: Option<ImageId>) -> Result<Response, Fault> {
-        if with(self.cloud, self.caller, self.id, |_, server| Ok(server.boots_from_volume())).await? {
+impl ActionContext<'_> {
+    pub(super) async fn create_backup(&self, request: Backup, id: Option<ImageId>) -> Result<Response, Fault> {
+        if with_server(self.cloud, self.caller, self.id, |_, server| Ok(server.boots_from_volume())).await? {
             return Err(Fault::bad_request("Backup is not supported for volume-backed instances: back up the volume."));
         }
-        let mut properties = asked.properties.unwrap_or_default();
-        properties.extend([("image_type".to_owned(), "backup".to_owned()), ("backup_type".to_owned(), asked.kind)]);
-        let keep = Some(u32::try_from(asked.keep).unwrap_or(u32::MAX));
-        self.take_image(Snapshot { name: asked.name, properties: Some(properties) }, id, keep).await
+        let mut properties = request.properties.unwrap_or_default();
+        properties.extend([("image_type".to_owned(), "backup".to_owned()), ("backup_type".to_owned(), request.kind)]);
+        let keep = Some(u32::try_from(request.keep).unwrap_or(u32::MAX));
+        self.snapshot_to_image(Snapshot { name: request.name, properties: Some(properties) }, id, keep).await
     }
 
-    pub(super) async fn create_image(&self, asked: Snapshot, id: Option<ImageId>) -> Result<Response, Fault> {
-        self.take_image(asked, id, None).await
+    pub(super) async fn create_image(&self, request: Snapshot, id: Option<ImageId>) -> Result<Response, Fault> {
+        self.snapshot_to_image(request, id, None).await
     }
 
-    /// The image's record first: the work names it. If the server cannot be asked, the record goes again.
-    async fn take_image(&self, asked: Snapshot, id: Option<ImageId>, keep: Option<u32>) -> Result<Response, Fault> {
-        let server = with(self.cloud, self.caller, self.id, |_, server| Ok(server)).await?;
+    /// Creates the image record first, because the operation refers to it. Deletes the record if the server rejects the
+    /// action.
+    async fn snapshot_to_image(
+        &self,
+        request: Snapshot,
+        id: Option<ImageId>,
+        keep: Option<u32>,
+    ) -> Result<Response, Fault> {
+        let server = with_server(self.cloud, self.caller, self.id, |_, server| Ok(server)).await?;
         let mut changes = vec![
-            Change::Name(Some(asked.name)),
+            Change::Name(Some(request.name)),
             Change::DiskFormat(Some(DiskFormat::Qcow2)),
             Change::ContainerFormat(Some(ContainerFormat::Bare)),
             Change::SetProperty("image_type".into(), "snapshot".into()),
             Change::SetProperty("instance_uuid".into(), server.id.to_string()),
             Change::SetProperty("base_image_ref".into(), server.content.image.clone()),
         ];
-        // Its system starts on the same hardware only.
+        // The guest OS boots only on the same virtual hardware.
         let hardware = server.content.hardware.iter();
         changes.extend(hardware.map(|(name, value)| Change::SetProperty(name.clone(), value.clone())));
-        let properties = asked.properties.unwrap_or_default();
+        let properties = request.properties.unwrap_or_default();
         check_items(self.cloud, self.caller, properties.len()).await?;
         changes.extend(properties.into_iter().map(|(name, value)| Change::SetProperty(name, value)));
         let owner = images::Project::new(self.caller.project()?.as_str());
-        let room = self.cloud.images.read(|reader| images::quota::has_room(reader, &owner)).await?;
-        room.map_err(fault::image)?;
+        let quota_check = self.cloud.images.read(|reader| images::quota::check_data_quota(reader, &owner)).await?;
+        quota_check.map_err(fault::image)?;
         let viewer = Viewer { project: Some(owner), admin: self.caller.is_admin(), writes: true };
         let (call, mut span) = self.cloud.open(self.cx, "createImage", Some(self.id));
-        let made = span.note(self.empty_image(&viewer, id, changes).await).map_err(fault::image)?;
-        let image = made.id;
-        let ask = keep.map_or(ServerAction::Snapshot { image }, |keep| ServerAction::Backup { image, keep });
-        if let Err(error) = span.note(self.cloud.servers.ask(&call, self.caller, self.id, &ask).await) {
-            if let Err(error) = self.cloud.images.riding(None).withdraw(&viewer, made.id).await {
-                tracing_left(&error, &made.id);
+        let created = span.note(self.create_queued_image(&viewer, id, changes).await).map_err(fault::image)?;
+        let image = created.id;
+        let action = keep.map_or(ServerAction::Snapshot { image }, |keep| ServerAction::Backup { image, keep });
+        if let Err(error) = span.note(self.cloud.servers.request_action(&call, self.caller, self.id, &action).await) {
+            if let Err(error) = self.cloud.images.with_commit_hook(None).withdraw(&viewer, created.id).await {
+                warn_orphaned_image(&error, &created.id);
             }
             return Err(fault::accept(error));
         }
-        Ok(imaged(self.cx, made.id))
+        Ok(image_response(self.cx, created.id))
     }
 
-    /// The record of a snapshot's image. It decides nothing: who asks again finds the one that an earlier try has left.
-    async fn empty_image(
+    /// Creates the image record of a snapshot. Does not commit the request: a retry reuses the record of an earlier
+    /// attempt.
+    async fn create_queued_image(
         &self,
         viewer: &Viewer,
         id: Option<ImageId>,
         changes: Vec<Change>,
     ) -> Result<Image, ImageError> {
         let owner = images::Project::new(self.caller.project().map_or("", |project| project.as_str()));
-        let images = self.cloud.images.riding(None);
+        let images = self.cloud.images.with_commit_hook(None);
         match (images.create(viewer, owner, id, changes).await, id) {
             (Err(ImageError::Exists), Some(id)) => {
-                let left = images.get(viewer, id).await?;
-                let of_this = left.properties.get("instance_uuid").is_some_and(|server| server == self.id);
-                if of_this && matches!(left.status, Status::Queued) { Ok(left) } else { Err(ImageError::Exists) }
+                let existing = images.get(viewer, id).await?;
+                let same_server = existing.properties.get("instance_uuid").is_some_and(|server| server == self.id);
+                if same_server && matches!(existing.status, Status::Queued) {
+                    Ok(existing)
+                } else {
+                    Err(ImageError::Exists)
+                }
             }
-            (made, _) => made,
+            (created, _) => created,
         }
     }
 }
 
-fn tracing_left(error: &ImageError, id: &images::ImageId) {
-    tracing::warn!(%error, image = %id, "the record of a snapshot that was not taken is left to its owner");
+fn warn_orphaned_image(error: &ImageError, id: &images::ImageId) {
+    tracing::warn!(%error, image = %id, "cannot delete the image record of a failed snapshot; its owner must delete it");
 }

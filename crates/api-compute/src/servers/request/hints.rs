@@ -1,4 +1,4 @@
-//! What is said of a server's host: Nova's scheduler hints.
+//! Nova's scheduler hints.
 
 use std::net::IpAddr;
 
@@ -11,44 +11,44 @@ use servers::server::hints::NAMED_MAX;
 use crate::fault::invalid;
 use crate::kinds::{Id, Ip};
 
-/// The range around `build_near_host_ip`, if none is given: of both IP versions, as with Nova.
-const RANGE: &str = "/24";
+/// The default prefix length for `build_near_host_ip`: for both IP versions, as in Nova.
+const DEFAULT_CIDR: &str = "/24";
 
 api::body! {
-    /// What the scheduler observes. Other hints would have no effect, so they are refused.
+    /// The supported hints. Others would have no effect, so they are rejected.
     pub(crate) struct Hints {
         /// The id of a server group.
         "group" => group: OrNull<OneOrList<Text<36, 36>>>,
         /// The id of the reservation that holds the capacity.
         "reservation" => reservation: OrNull<Text<36, 36>>,
-        /// On none of the hosts of these servers. A server that still looks for a host is waited for.
+        /// On none of the hosts of these servers. Waits for any that is still being scheduled.
         "different_host" => apart: OrNull<OneOrList<Id<ServerId>>>,
-        /// On the host of one of these servers. If none has a host yet, one that looks for a host is waited for.
+        /// On the host of one of these servers. If none has a host yet, waits for one that is being scheduled.
         "same_host" => beside: OrNull<OneOrList<Id<ServerId>>>,
-        /// On a host whose address is in a range around this one.
+        /// On a host whose address is in the same subnet as this one.
         "build_near_host_ip" => near: OrNull<Ip>,
-        /// How large that range is: `/24`, unless given.
+        /// The prefix length of that subnet; `/24` by default.
         "cidr" => range: OrNull<Text<1, 64>>,
-        /// Refused: the attributes of hosts that it compares are not known here.
+        /// Rejected: the host attributes that it compares are not tracked.
         "query" => query: OrNull<Any>,
     }
 }
 
-/// The same, read.
+/// Parsed scheduler hints.
 #[derive(Default)]
-pub(super) struct Wished {
+pub(super) struct ParsedHints {
     pub(super) group: Option<String>,
     pub(super) reservation: Option<String>,
     pub(super) hints: servers::Hints,
 }
 
-impl Wished {
-    pub(super) fn read(given: Option<Hints>) -> Result<Wished, Fault> {
+impl ParsedHints {
+    pub(super) fn read(given: Option<Hints>) -> Result<ParsedHints, Fault> {
         let Some(Hints { group, reservation, apart, beside, near, range, query }) = given else {
-            return Ok(Wished::default());
+            return Ok(ParsedHints::default());
         };
         if let Some(query) = query {
-            let why = "This cloud does not compare attributes of hosts: ask with the traits of a flavor";
+            let why = "This cloud does not compare attributes of hosts: use flavor traits";
             return Err(invalid("os:scheduler_hints.query", query, why));
         }
         let mut groups = group.unwrap_or_default();
@@ -56,16 +56,16 @@ impl Wished {
             return Err(Fault::bad_request("A server is in one server group at most."));
         }
         let near = match (near, range) {
-            (Some(address), range) => Some(around(address, range.as_deref().unwrap_or(RANGE))?),
+            (Some(address), range) => Some(network_around(address, range.as_deref().unwrap_or(DEFAULT_CIDR))?),
             (None, Some(range)) => return Err(invalid("cidr", range, "It has no effect without build_near_host_ip")),
             (None, None) => None,
         };
-        let hints = servers::Hints { apart_from: few(apart)?, beside: few(beside)?, near };
-        Ok(Wished { group: groups.pop(), reservation, hints })
+        let hints = servers::Hints { apart_from: limited_ids(apart)?, beside: limited_ids(beside)?, near };
+        Ok(ParsedHints { group: groups.pop(), reservation, hints })
     }
 }
 
-fn few(ids: Option<Vec<ServerId>>) -> Result<Vec<ServerId>, Fault> {
+fn limited_ids(ids: Option<Vec<ServerId>>) -> Result<Vec<ServerId>, Fault> {
     let ids = ids.unwrap_or_default();
     if ids.len() > NAMED_MAX {
         return Err(Fault::bad_request(format!("A scheduler hint names at most {NAMED_MAX} servers.")));
@@ -73,17 +73,18 @@ fn few(ids: Option<Vec<ServerId>>) -> Result<Vec<ServerId>, Fault> {
     Ok(ids)
 }
 
-/// The range around an address, whose size is written as `/24` or as `/255.255.255.0`.
-fn around(address: IpAddr, range: &str) -> Result<IpNet, Fault> {
+/// The subnet that contains an address, with a size written as `/24` or `/255.255.255.0`.
+fn network_around(address: IpAddr, range: &str) -> Result<IpNet, Fault> {
     let size = range.trim().trim_start_matches('/');
     let by_mask = || size.parse().ok().and_then(|mask| IpNet::with_netmask(address, mask).ok());
     let net = size.parse().ok().and_then(|length| IpNet::new(address, length).ok()).or_else(by_mask);
-    net.map(|net| net.trunc()).ok_or_else(|| invalid("cidr", range, "It must be the size of a range, such as /24"))
+    net.map(|net| net.trunc())
+        .ok_or_else(|| invalid("cidr", range, "It must be a prefix length or netmask, such as /24"))
 }
 
 #[cfg(test)]
 mod tests {
-    use api::body::Kind;
+    use api::body::BodyType;
     use api::schema::Schema;
     use images::PartKind;
     use images::metadefs::built_in;
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hints_that_are_offered_are_known() {
+    fn advertised_hints_are_accepted() {
         let Schema::Object(hints) = Hints::SCHEMA else { panic!("hints are an object") };
         let offered = built_in::all().iter().find(|namespace| namespace.name == built_in::HINTS).unwrap();
         for (name, _) in offered.of(PartKind::Property) {
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_read_as_people_write_them() {
+    fn cidr_accepts_prefix_length_or_netmask() {
         for (address, range, net) in [
             ("10.1.2.3", "/24", Some("10.1.2.0/24")),
             ("10.1.2.3", " 16\n", Some("10.1.0.0/16")),
@@ -110,7 +111,7 @@ mod tests {
             ("10.1.2.3", "/255.0.255.0", None),
             ("10.1.2.3", "wide", None),
         ] {
-            let found = around(address.parse().unwrap(), range).ok();
+            let found = network_around(address.parse().unwrap(), range).ok();
             assert_eq!(found, net.map(|net| net.parse().unwrap()), "{address} {range}");
         }
     }

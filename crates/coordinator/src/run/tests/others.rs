@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use names::{Dying, Listing, Status, Version};
+use names::{DeathEvidence, Listing, Status, Version};
 use pki::{Identity, Role};
 use store::Reader;
 use world::{Mono, Wall, World};
@@ -11,18 +11,18 @@ use world_sim::exec::Exec;
 use super::*;
 
 /// Which process ran a step, and the step's name.
-type Ran = Arc<Mutex<Vec<(&'static str, &'static str)>>>;
+type RunLog = Arc<Mutex<Vec<(&'static str, &'static str)>>>;
 
 /// A step that waits for its process to have a permit.
-struct Gated {
+struct GatedStep {
     name: &'static str,
     by: &'static str,
-    ran: Ran,
-    leave: Arc<Semaphore>,
+    ran: RunLog,
+    permits: Arc<Semaphore>,
 }
 
 #[async_trait]
-impl Step<()> for Gated {
+impl Step<()> for GatedStep {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -32,14 +32,14 @@ impl Step<()> for Gated {
     }
 
     async fn run(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
-        // A step that is tried again, because what it read had changed meanwhile, counts once.
+        // A step that is retried after a conflict counts once.
         {
             let mut ran = self.ran.lock();
             if ran.last() != Some(&(self.by, self.name)) {
                 ran.push((self.by, self.name));
             }
         }
-        self.leave.acquire().await.expect("it is never closed").forget();
+        self.permits.acquire().await.expect("it is never closed").forget();
         Ok(Advance::Done(Txn::new()))
     }
 
@@ -52,7 +52,7 @@ impl Step<()> for Gated {
 struct Process {
     coordinator: Arc<Coordinator>,
     directory: Arc<Directory>,
-    leave: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     exec: Exec,
     process: world_sim::exec::Process,
 }
@@ -62,10 +62,10 @@ impl Process {
         self.exec.kill(self.process);
     }
 
-    /// What it is told of the other.
-    fn is_told(&self, other: &str, status: Status) {
-        let who = Identity { cell: "c".into(), role: Role::Coordinator, name: other.into() };
-        let listing = Listing { status, ..Listing::new(who, [Role::Coordinator], "nowhere:1") };
+    /// Sets the status of the other coordinator in its directory.
+    fn set_peer_status(&self, other: &str, status: Status) {
+        let identity = Identity { cell: "c".into(), role: Role::Coordinator, name: other.into() };
+        let listing = Listing { status, ..Listing::new(identity, [Role::Coordinator], "nowhere:1") };
         let version = Version { instance: 1, number: self.directory.changes() };
         self.directory.replace(version, [Arc::new(listing)]);
         self.directory.vouch(Some(Mono::default()));
@@ -76,7 +76,7 @@ struct Lab {
     world: World,
     store: Arc<dyn Store>,
     view: Arc<View>,
-    ran: Ran,
+    ran: RunLog,
 }
 
 impl Lab {
@@ -84,31 +84,32 @@ impl Lab {
         let world = world_sim::world();
         let store: Arc<dyn Store> = Arc::new(store::memory::open(&world));
         let view = View::open(&world, Arc::clone(&store), Vec::new()).await.unwrap();
-        Lab { world, store, view, ran: Ran::default() }
+        Lab { world, store, view, ran: RunLog::default() }
     }
 
     /// Starts a coordinator, and waits until it has its name.
     async fn process(&self, by: &'static str) -> Process {
         let (exec, process, world) = world_sim::process(by);
-        let (leave, directory) = (Arc::new(Semaphore::new(0)), Directory::new());
+        let (permits, directory) = (Arc::new(Semaphore::new(0)), Directory::new());
         let gated = |name| -> Box<dyn Step<()>> {
-            Box::new(Gated { name, by, ran: Arc::clone(&self.ran), leave: Arc::clone(&leave) })
+            Box::new(GatedStep { name, by, ran: Arc::clone(&self.ran), permits: Arc::clone(&permits) })
         };
-        let workflow = Workflow::new("test", 1, 3, vec![gated("first"), gated("second"), gated("third")], Ending);
-        let (told, begun) = tokio::sync::oneshot::channel();
+        let workflow =
+            Workflow::new("test", 1, 3, vec![gated("first"), gated("second"), gated("third")], EmptyConclusion);
+        let (sender, begun) = tokio::sync::oneshot::channel();
         let (own, store, known) = (world.clone(), Arc::clone(&self.store), Arc::clone(&directory));
         world.spawn("begin", async move {
             let view = View::open(&own, store, Vec::new()).await.unwrap();
-            let (ring, peers) = (Ring::new(&own, by), Arc::new(Nobody) as Arc<dyn Peers>);
+            let (ring, peers) = (Ring::new(&own, by), Arc::new(NoPeers) as Arc<dyn Peers>);
             let options = Options { owner: by.to_owned(), concurrent: 8 };
-            assert!(told.send(Coordinator::start(&view, &ring, &peers, &known, vec![workflow], options)).is_ok());
+            assert!(sender.send(Coordinator::start(&view, &ring, &peers, &known, vec![workflow], options)).is_ok());
         });
         let coordinator = begun.await.unwrap();
-        self.until("it has its name", |reader| name::present(reader, by) != Life::default()).await;
-        Process { coordinator, directory, leave, exec, process }
+        self.until("it has its name", |reader| name::present(reader, by) != Incarnation::default()).await;
+        Process { coordinator, directory, permits, exec, process }
     }
 
-    async fn until(&self, what: &str, holds: impl Fn(&Reader<'_>) -> bool + Sync) {
+    async fn until(&self, expectation: &str, holds: impl Fn(&Reader<'_>) -> bool + Sync) {
         let holds = async {
             loop {
                 let seen = self.view.revision();
@@ -118,16 +119,26 @@ impl Lab {
                 self.view.advanced(seen).await;
             }
         };
-        self.world.timeout(BOUND, holds).await.expect(what);
+        self.world.timeout(BOUND, holds).await.expect(expectation);
     }
 
-    /// Gives an operation to `owner`.
-    async fn accept(&self, number: u128, owner: &str) -> WorkId {
-        let id = WorkId::from_uuid(Uuid::from_u128(number));
-        let life = self.view.peek(|reader| name::present(reader, owner));
+    /// Assigns a new operation to `owner`.
+    async fn accept(&self, number: u128, owner: &str) -> OperationId {
+        let id = OperationId::from_uuid(Uuid::from_u128(number));
+        let incarnation = self.view.peek(|reader| name::present(reader, owner));
         let (subject, input, owner) = (number.to_string(), bytes::Bytes::new(), owner.to_owned());
         let generation = store::Generation::FIRST;
-        let accept = Accept { id, kind: "test", version: 1, subject, input, budget: BOUND, owner, life, generation };
+        let accept = NewOperation {
+            id,
+            kind: "test",
+            version: 1,
+            subject,
+            input,
+            budget: BOUND,
+            owner,
+            incarnation,
+            generation,
+        };
         let mut txn = Txn::new();
         let ring = Ring::new(&self.world, "api");
         accept.begin(&Cx::root(&ring, None, self.world.now() + BOUND), &mut txn);
@@ -147,7 +158,7 @@ impl Lab {
 }
 
 fn dead() -> Status {
-    Status::Dead { since: Wall::default(), seen: Dying::Refused, by: "liveness/one".into() }
+    Status::Dead { since: Wall::default(), seen: DeathEvidence::Refused, by: "liveness/one".into() }
 }
 
 fn unreachable() -> Status {
@@ -155,25 +166,26 @@ fn unreachable() -> Status {
 }
 
 #[test]
-fn what_a_killed_one_began_another_finishes_at_the_exact_step() {
+fn killed_owners_operation_resumes_at_the_same_step() {
     world_sim::run(async {
         let lab = Lab::new().await;
         let (one, two) = (lab.process("one").await, lab.process("two").await);
-        two.is_told("one", Status::Alive);
-        let work = lab.accept(1, "one").await;
-        one.leave.add_permits(1);
+        two.set_peer_status("one", Status::Alive);
+        let operation = lab.accept(1, "one").await;
+        one.permits.add_permits(1);
         lab.has_run(&[("one", "first"), ("one", "second")]).await;
         one.kill();
-        two.leave.add_permits(2);
-        two.is_told("one", dead());
-        lab.until("the work ends", |reader| reader.all::<Work>().count() == 0).await;
+        two.permits.add_permits(2);
+        two.set_peer_status("one", dead());
+        lab.until("the operation ends", |reader| reader.all::<Operation>().count() == 0).await;
         lab.has_run(&[("one", "first"), ("one", "second"), ("two", "second"), ("two", "third")]).await;
 
-        // An operation that it is given from now on, by a process that does not know of its end yet, is taken over at once.
+        // An operation that is assigned to it later, by a process that does not know of its death yet, is taken over at
+        // once.
         lab.accept(2, "one").await;
-        two.leave.add_permits(3);
-        lab.until("that one ends too", |reader| reader.all::<Work>().count() == 0).await;
-        let left = lab.view.peek(|reader| reader.range(JournalEntry::of(work)).count());
+        two.permits.add_permits(3);
+        lab.until("that one ends too", |reader| reader.all::<Operation>().count() == 0).await;
+        let left = lab.view.peek(|reader| reader.range(JournalEntry::of(operation)).count());
         assert_eq!((lab.ran.lock().len(), left), (7, 0));
     });
 }
@@ -183,16 +195,19 @@ fn resumed_coordinator_drops_operations_others_took() {
     world_sim::run(async {
         let lab = Lab::new().await;
         let (one, two) = (lab.process("one").await, lab.process("two").await);
-        let work = lab.accept(1, "one").await;
-        one.leave.add_permits(1);
+        let operation = lab.accept(1, "one").await;
+        one.permits.add_permits(1);
         lab.has_run(&[("one", "first"), ("one", "second")]).await;
         // More than the first epoch, if the operation existed before its owner looked for those of earlier incarnations.
-        let known = async || lab.view.read(|reader| reader.get::<Work>(&work)).await.unwrap().unwrap().unwrap().0;
+        let known =
+            async || lab.view.read(|reader| reader.get::<Operation>(&operation)).await.unwrap().unwrap().unwrap().0;
         let epoch = known().await.epoch.as_u64();
         one.exec.pause(one.process);
-        two.is_told("one", unreachable());
+        two.set_peer_status("one", unreachable());
         let of_two = |reader: &Reader<'_>| {
-            reader.get::<Work>(&work).is_ok_and(|found| found.is_some_and(|(work, _)| work.owner == "two"))
+            reader
+                .get::<Operation>(&operation)
+                .is_ok_and(|found| found.is_some_and(|(operation, _)| operation.owner == "two"))
         };
         lab.until("it is taken over", of_two).await;
         lab.has_run(&[("one", "first"), ("one", "second"), ("two", "second")]).await;
@@ -200,23 +215,23 @@ fn resumed_coordinator_drops_operations_others_took() {
         assert_eq!((taken.epoch.as_u64(), taken.taken_from.as_deref()), (epoch + 1, Some("one")));
 
         // It comes back in the middle of its step, with a permit to finish it: its commit is refused, and has no effect.
-        one.leave.add_permits(3);
+        one.permits.add_permits(3);
         one.exec.resume(one.process);
-        let lets_go = async {
-            while one.coordinator.attempt(work).is_some() {
+        let stops_driving = async {
+            while one.coordinator.attempt(operation).is_some() {
                 lab.world.sleep(Duration::from_millis(1)).await;
             }
         };
-        lab.world.timeout(BOUND, lets_go).await.expect("it lets go");
-        let entry = lab.view.read(|reader| reader.entry(&JournalEntry::key_at(work, 1)).cloned()).await.unwrap();
+        lab.world.timeout(BOUND, stops_driving).await.expect("it stops driving the operation");
+        let entry = lab.view.read(|reader| reader.entry(&JournalEntry::key_at(operation, 1)).cloned()).await.unwrap();
         assert_eq!(entry, None, "the second step is not done");
-        two.leave.add_permits(2);
-        lab.until("the work ends", |reader| reader.all::<Work>().count() == 0).await;
-        assert!(one.coordinator.life().is_some(), "it has its name still");
-        two.is_told("one", Status::Alive);
-        one.leave.add_permits(3);
+        two.permits.add_permits(2);
+        lab.until("the operation ends", |reader| reader.all::<Operation>().count() == 0).await;
+        assert!(one.coordinator.incarnation().is_some(), "it has its name still");
+        two.set_peer_status("one", Status::Alive);
+        one.permits.add_permits(3);
         lab.accept(2, "one").await;
-        lab.until("and works", |reader| reader.all::<Work>().count() == 0).await;
+        lab.until("it runs new operations", |reader| reader.all::<Operation>().count() == 0).await;
         let ran = lab.ran.lock().clone();
         assert_eq!(ran[3..], [("two", "third"), ("one", "first"), ("one", "second"), ("one", "third")]);
     });

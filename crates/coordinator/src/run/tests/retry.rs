@@ -1,4 +1,4 @@
-//! An operator does not wait for the next attempt of a step that keeps failing.
+//! Tests that an operator's retry skips the backoff of a failing step.
 
 use super::*;
 
@@ -30,16 +30,19 @@ fn retry_ends_the_pause_between_two_attempts() {
         let world = world_sim::world();
         let store: Arc<dyn Store> = Arc::new(store::memory::open(&world));
         let view = View::open(&world, Arc::clone(&store), Vec::new()).await.unwrap();
-        let (ring, peers) = (Ring::new(&world, "test"), Arc::new(Nobody) as Arc<dyn Peers>);
-        let workflows = vec![Workflow::new("test", 1, 1, vec![Box::new(Failing) as Box<dyn Step<()>>], Ending)];
+        let (ring, peers) = (Ring::new(&world, "test"), Arc::new(NoPeers) as Arc<dyn Peers>);
+        let workflows =
+            vec![Workflow::new("test", 1, 1, vec![Box::new(Failing) as Box<dyn Step<()>>], EmptyConclusion)];
         let options = Options { owner: NAME.to_owned(), concurrent: 8 };
         let coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options);
         world.sleep(BOUND).await;
 
-        let (id, life) = (WorkId::from_uuid(Uuid::from_u128(1)), coordinator.life().expect("it has its name"));
+        let (id, incarnation) =
+            (OperationId::from_uuid(Uuid::from_u128(1)), coordinator.incarnation().expect("it has its name"));
         let (subject, owner) = ("it".to_owned(), NAME.to_owned());
         let (input, generation, budget) = (bytes::Bytes::new(), store::Generation::FIRST, BOUND * 10);
-        let accept = Accept { id, kind: "test", version: 1, subject, input, budget, owner, life, generation };
+        let accept =
+            NewOperation { id, kind: "test", version: 1, subject, input, budget, owner, incarnation, generation };
         let mut txn = Txn::new();
         accept.begin(&Cx::root(&ring, None, world.now() + BOUND), &mut txn);
         store.commit(txn).await.unwrap();
@@ -51,11 +54,11 @@ fn retry_ends_the_pause_between_two_attempts() {
             world.sleep(MOMENT).await;
         }
         world.sleep(MOMENT * 10).await;
-        assert_eq!(failures(), before, "by now it pauses for seconds");
-        for asked in 1..=10 {
+        assert_eq!(failures(), before, "the backoff is seconds long by now");
+        for retries in 1..=10 {
             coordinator.retry(id);
             world.sleep(MOMENT).await;
-            assert_eq!(failures(), before + asked);
+            assert_eq!(failures(), before + retries);
         }
     });
 }

@@ -1,14 +1,14 @@
-//! Operations that ask for what no transaction can do, or for many transactions: each of them ends.
+//! Operations that need an impossible transaction, or many transactions: each of them ends.
 
 use store::port::LIMITS;
 use store::{Key, Reader};
 
 use super::*;
 
-/// What a step writes, each time that it is run or undone.
+/// The transaction that a step writes each time it is run or undone.
 type Write = fn(&Reader<'_>) -> Advance;
 
-/// A store's step.
+/// A store step.
 struct Writes {
     run: Write,
     undo: Write,
@@ -33,11 +33,11 @@ impl Step<()> for Writes {
     }
 }
 
-/// Keeps how operations ended.
-struct Told(Arc<Mutex<Vec<Outcome>>>);
+/// Records how operations ended.
+struct OutcomeLog(Arc<Mutex<Vec<Outcome>>>);
 
 #[async_trait]
-impl Conclusion<()> for Told {
+impl Conclusion<()> for OutcomeLog {
     async fn failing(&self, _: &StepCx, _: &mut (), _: &str) -> Result<Txn, StepError> {
         Ok(Txn::new())
     }
@@ -48,7 +48,7 @@ impl Conclusion<()> for Told {
     }
 }
 
-/// Things that steps make and remove.
+/// The number of keys that steps create and delete.
 const THINGS: usize = 300;
 
 fn thing(number: usize) -> Key {
@@ -63,14 +63,14 @@ fn nothing(_: &Reader<'_>) -> Advance {
     Advance::nothing()
 }
 
-/// Makes one more of them with each transaction.
-fn makes(reader: &Reader<'_>) -> Advance {
-    let there = reader.range(things()).count();
+/// Creates one more key with each transaction.
+fn creates(reader: &Reader<'_>) -> Advance {
+    let count = reader.range(things()).count();
     let mut txn = Txn::new();
-    if there == THINGS {
+    if count == THINGS {
         return Advance::Done(txn);
     }
-    txn.create(thing(there), "thing");
+    txn.create(thing(count), "thing");
     Advance::Again(txn)
 }
 
@@ -97,27 +97,28 @@ async fn ends(steps: Vec<Writes>, journal: u32) -> (Outcome, usize) {
     let world = world_sim::world();
     let store: Arc<dyn Store> = Arc::new(store::memory::open(&world));
     let view = View::open(&world, Arc::clone(&store), Vec::new()).await.unwrap();
-    let (ring, peers) = (Ring::new(&world, "test"), Arc::new(Nobody) as Arc<dyn Peers>);
-    let id = WorkId::from_uuid(Uuid::from_u128(1));
+    let (ring, peers) = (Ring::new(&world, "test"), Arc::new(NoPeers) as Arc<dyn Peers>);
+    let id = OperationId::from_uuid(Uuid::from_u128(1));
     for number in 0..journal {
         let (event, state) = (record::Event::Progress, bytes::Bytes::new());
         let entry =
-            JournalEntry { work: id, number, event, step: 0, state, left_ms: 60_000, at: world.wall(), epoch: 1 };
+            JournalEntry { operation: id, number, event, step: 0, state, left_ms: 60_000, at: world.wall(), epoch: 1 };
         let mut txn = Txn::new();
         txn.create(JournalEntry::key_at(id, number), entry.encode());
         store.commit(txn).await.unwrap();
     }
     let generation = store::Generation::FIRST;
-    let (subject, owner, life) = ("it".to_owned(), NAME.to_owned(), Life::default());
+    let (subject, owner, incarnation) = ("it".to_owned(), NAME.to_owned(), Incarnation::default());
     let input = bytes::Bytes::new();
-    let accept = Accept { id, kind: "test", version: 1, subject, input, budget: BOUND, owner, life, generation };
+    let accept =
+        NewOperation { id, kind: "test", version: 1, subject, input, budget: BOUND, owner, incarnation, generation };
     let mut txn = Txn::new();
     accept.begin(&Cx::root(&ring, None, world.now() + BOUND), &mut txn);
     store.commit(txn).await.unwrap();
 
-    let told = Arc::new(Mutex::new(Vec::new()));
+    let outcomes = Arc::new(Mutex::new(Vec::new()));
     let steps: Vec<Box<dyn Step<()>>> = steps.into_iter().map(|step| -> Box<dyn Step<()>> { Box::new(step) }).collect();
-    let workflow = Workflow::new("test", 1, steps.len(), steps, Told(Arc::clone(&told)));
+    let workflow = Workflow::new("test", 1, steps.len(), steps, OutcomeLog(Arc::clone(&outcomes)));
     let options = Options { owner: NAME.to_owned(), concurrent: 8 };
     let _coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), vec![workflow], options);
     let ended = async {
@@ -129,9 +130,9 @@ async fn ends(steps: Vec<Writes>, journal: u32) -> (Outcome, usize) {
             view.advanced(seen).await;
         }
     };
-    world.timeout(BOUND, ended).await.expect("the work ends");
+    world.timeout(BOUND, ended).await.expect("the operation ends");
     let left = view.peek(|reader| reader.range(things()).count());
-    let outcome = told.lock().last().cloned().unwrap();
+    let outcome = outcomes.lock().last().cloned().unwrap();
     (outcome, left)
 }
 
@@ -176,9 +177,9 @@ fn impossible_transaction_fails_the_operation_with_its_reason() {
 #[test]
 fn steps_of_many_transactions_end_forward_and_back() {
     world_sim::run(async {
-        let makes = || Writes { run: makes, undo: removes };
-        assert_eq!(ends(vec![makes()], 0).await, (Outcome::Succeeded, THINGS));
-        let (outcome, left) = ends(vec![makes(), Writes { run: fails, undo: nothing }], 0).await;
+        let creates = || Writes { run: creates, undo: removes };
+        assert_eq!(ends(vec![creates()], 0).await, (Outcome::Succeeded, THINGS));
+        let (outcome, left) = ends(vec![creates(), Writes { run: fails, undo: nothing }], 0).await;
         assert!(matches!(outcome, Outcome::Failed(_)) && left == 0, "{outcome:?}, {left} left");
     });
 }

@@ -1,4 +1,4 @@
-//! Which roles follow from which, in memory: for questions about very many grants.
+//! An in-memory graph of implied roles, for queries over many grants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,36 +10,36 @@ use crate::name::RoleId;
 use crate::record::{Implication, Role};
 use crate::service::Identity;
 
-pub(super) struct Rules {
-    /// The roles that follow directly from each role.
-    follow: BTreeMap<RoleId, Vec<RoleId>>,
-    /// The roles from which each role follows directly.
+pub(super) struct RoleGraph {
+    /// The roles that each role implies directly.
+    implied: BTreeMap<RoleId, Vec<RoleId>>,
+    /// The roles that directly imply each role.
     prior: BTreeMap<RoleId, Vec<RoleId>>,
-    /// Those that give rights: not private to a domain, and not going away.
-    real: BTreeSet<RoleId>,
+    /// The roles that confer rights: global ones that are not being deleted.
+    effective: BTreeSet<RoleId>,
 }
 
-impl Rules {
-    pub(super) async fn read(identity: &Identity) -> Result<Rules, Error> {
+impl RoleGraph {
+    pub(super) async fn read(identity: &Identity) -> Result<RoleGraph, Error> {
         let roles = identity.gather::<Role>(&[Source::Range(Role::all())]).await?;
-        let is_real = |role: &Role| role.domain.is_none() && !role.deleting;
-        let real = roles.into_iter().filter(is_real).map(|role| role.id).collect();
-        let mut rules = Rules { follow: BTreeMap::new(), prior: BTreeMap::new(), real };
+        let is_effective = |role: &Role| role.domain.is_none() && !role.deleting;
+        let real = roles.into_iter().filter(is_effective).map(|role| role.id).collect();
+        let mut rules = RoleGraph { implied: BTreeMap::new(), prior: BTreeMap::new(), effective: real };
         for Implication { prior, implied } in identity.gather(&[Source::Range(Implication::all())]).await? {
-            rules.follow.entry(prior.clone()).or_default().push(implied.clone());
+            rules.implied.entry(prior.clone()).or_default().push(implied.clone());
             rules.prior.entry(implied).or_default().push(prior);
         }
         Ok(rules)
     }
 
-    /// What somebody has who was given `role`.
-    pub(super) fn following(&self, role: &RoleId) -> BTreeSet<RoleId> {
-        let mut all = reached(&self.follow, role);
-        all.retain(|role| self.real.contains(role));
+    /// The effective roles that an assignment of `role` confers.
+    pub(super) fn implied_by(&self, role: &RoleId) -> BTreeSet<RoleId> {
+        let mut all = reached(&self.implied, role);
+        all.retain(|role| self.effective.contains(role));
         all
     }
 
-    /// A role, and all from which it follows.
+    /// A role and all roles that imply it.
     pub(super) fn priors(&self, role: &RoleId) -> BTreeSet<RoleId> {
         reached(&self.prior, role)
     }

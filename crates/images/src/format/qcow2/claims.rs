@@ -2,7 +2,7 @@
 
 use crate::format::Refusal;
 
-/// Clusters that can be kept track of: 2 × 32 MiB of memory. With the usual 64 KiB clusters that is 16 TiB.
+/// The maximum number of tracked clusters: 2 × 32 MiB of memory. With the usual 64 KiB clusters that is 16 TiB.
 const CLUSTERS_MAX: u64 = 1 << 28;
 
 /// The clusters of one file.
@@ -10,8 +10,8 @@ const CLUSTERS_MAX: u64 = 1 << 28;
 pub(super) struct Claims {
     file_bytes: u64,
     cluster_bits: u32,
-    /// Used by one thing alone.
-    sole: Vec<u64>,
+    /// Used exclusively by one structure.
+    exclusive: Vec<u64>,
     /// Used by compressed clusters, which may share one.
     shared: Vec<u64>,
 }
@@ -23,22 +23,22 @@ impl Claims {
             Ok(words) if clusters <= CLUSTERS_MAX => words,
             Ok(_) | Err(_) => return Err(Refusal::Header { what: "its clusters are too small for its size" }),
         };
-        Ok(Claims { file_bytes, cluster_bits, sole: vec![0; words], shared: vec![0; words] })
+        Ok(Claims { file_bytes, cluster_bits, exclusive: vec![0; words], shared: vec![0; words] })
     }
 
-    /// A table of `bytes` at `offset` (the start of a cluster): all of it must be there.
+    /// Claims a table of `bytes` at `offset` (the start of a cluster), which must be entirely inside the file.
     pub(super) fn take(&mut self, what: &'static str, offset: u64, bytes: u64) -> Result<(), Refusal> {
         self.within(what, offset.saturating_add(bytes), self.file_bytes)?;
         self.claim(what, offset, offset.saturating_add(bytes))
     }
 
-    /// A cluster of the guest's data, of which the first `needed` bytes must be there. A file may end inside its last
-    /// cluster, behind what the guest can see.
+    /// Claims a data cluster, whose first `needed` bytes must be in the file. A file may end inside its last cluster,
+    /// past the part that the guest can see.
     pub(super) fn take_data(&mut self, offset: u64, needed: u64) -> Result<(), Refusal> {
         const WHAT: &str = "data";
         self.within(WHAT, offset.saturating_add(needed), self.file_bytes)?;
         if offset >= self.file_bytes {
-            // Only a place kept for later (a cluster that reads as zeros): there are no bytes to claim.
+            // A preallocated zero cluster: there are no bytes to claim.
             return Ok(());
         }
         self.claim(WHAT, offset, offset + 1)
@@ -48,7 +48,7 @@ impl Claims {
     pub(super) fn share(&mut self, what: &'static str, start: u64, end: u64) -> Result<(), Refusal> {
         self.within(what, end, self.file_bytes.next_multiple_of(512))?;
         for cluster in self.clusters(start, end.min(self.file_bytes)) {
-            if bit(&self.sole, cluster) {
+            if bit(&self.exclusive, cluster) {
                 return Err(Refusal::Overlap { what, offset: cluster << self.cluster_bits });
             }
             set(&mut self.shared, cluster);
@@ -62,10 +62,10 @@ impl Claims {
 
     fn claim(&mut self, what: &'static str, start: u64, end: u64) -> Result<(), Refusal> {
         for cluster in self.clusters(start, end) {
-            if bit(&self.sole, cluster) || bit(&self.shared, cluster) {
+            if bit(&self.exclusive, cluster) || bit(&self.shared, cluster) {
                 return Err(Refusal::Overlap { what, offset: cluster << self.cluster_bits });
             }
-            set(&mut self.sole, cluster);
+            set(&mut self.exclusive, cluster);
         }
         Ok(())
     }

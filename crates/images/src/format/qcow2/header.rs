@@ -6,7 +6,7 @@ use crate::format::{Refusal, VIRTUAL_BYTES_MAX, be32, be64};
 pub(super) const V2_BYTES: u64 = 72;
 /// The header of version 3 without the fields that were added later.
 const V3_BYTES: u32 = 104;
-/// As much of the fixed header as is looked at.
+/// The part of the fixed header that is examined.
 pub(super) const FIXED_BYTES_MAX: u64 = 112;
 
 /// Limits that QEMU itself has.
@@ -14,14 +14,14 @@ const L1_BYTES_MAX: u64 = 32 << 20;
 const REFCOUNT_TABLE_BYTES_MAX: u64 = 8 << 20;
 const CLUSTER_BITS: std::ops::RangeInclusive<u32> = 9..=21;
 
-/// Bits of the features that a reader must know.
+/// Incompatible feature bits.
 const DIRTY: u64 = 1;
 const CORRUPT: u64 = 1 << 1;
 const EXTERNAL_DATA: u64 = 1 << 2;
 const COMPRESSION_TYPE: u64 = 1 << 3;
 const EXTENDED_L2: u64 = 1 << 4;
 const KNOWN: u64 = DIRTY | CORRUPT | EXTERNAL_DATA | COMPRESSION_TYPE | EXTENDED_L2;
-/// A bit of the features that a reader may ignore: the external data file is raw.
+/// An autoclear feature bit: the external data file is raw.
 const AUTOCLEAR_RAW_EXTERNAL: u64 = 1 << 1;
 
 /// Types of header extensions.
@@ -47,7 +47,7 @@ impl Header {
     /// From the first bytes of a file: at least [`V2_BYTES`], at most [`FIXED_BYTES_MAX`].
     pub(super) fn parse(bytes: &[u8], file_bytes: u64) -> Result<Header, Refusal> {
         if !bytes.starts_with(b"QFI\xfb") {
-            return Err(Refusal::not("qcow2", bytes));
+            return Err(Refusal::wrong_format("qcow2", bytes));
         }
         let version = be32(bytes, 4);
         let header_bytes = match version {
@@ -96,7 +96,7 @@ impl Header {
             return bad("its cluster size is not between 512 bytes and 2 MiB");
         }
         if self.extended_l2 && self.cluster_bits < 14 {
-            return bad("its clusters are too small to have parts");
+            return bad("its clusters are too small to have subclusters");
         }
         if self.version == 3 && (self.header_bytes < V3_BYTES || !self.header_bytes.is_multiple_of(8)) {
             return bad("its header length is impossible");
@@ -147,7 +147,7 @@ impl Header {
                 EXTENSION_END => return Ok(()),
                 EXTENSION_EXTERNAL_DATA => return Err(Refusal::ExternalData),
                 EXTENSION_ENCRYPTION => return Err(Refusal::Encrypted),
-                // Others (names of features, bitmaps, the format of a backing file that is not there) do no harm.
+                // Others (feature names, bitmaps, the format of an absent backing file) are harmless.
                 _ => {}
             }
             let length =

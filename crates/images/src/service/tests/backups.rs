@@ -1,4 +1,4 @@
-//! Data of backups, which share what has not changed.
+//! Backup data, with unchanged chunks shared between backups.
 
 use std::collections::BTreeSet;
 
@@ -7,28 +7,28 @@ use store::{Index, Key, Reader, Record};
 use super::buckets::BUCKET;
 use super::several::{Hub, content};
 use super::*;
-use crate::pieces::PIECE_BYTES;
+use crate::chunks::CHUNK_BYTES;
 use crate::{BlobRef, Layout, Sha256, needed};
 
 /// Records that need images, as those of backups do. The rest of a key is the image's id.
 const BACKUPS: &str = "backup/";
-const PIECE: usize = PIECE_BYTES as usize;
+const CHUNK: usize = CHUNK_BYTES as usize;
 
-/// Those of a cell with backups.
+/// The indexes of a cell with backups.
 pub(super) fn indexes() -> Vec<Index> {
     let image = |key: &Key, _: &Bytes| key.to_text().strip_prefix(BACKUPS).map(str::to_owned).into_iter().collect();
     super::super::indexes().into_iter().chain([Index::new(needed::NEEDED, BACKUPS, image)]).collect()
 }
 
-/// A disk of which each piece says its number, and with some bytes more.
-fn disk(pieces: impl IntoIterator<Item = u32>) -> Vec<u8> {
-    let pieces = pieces.into_iter().flat_map(|number| number.to_be_bytes().repeat(PIECE / 4));
-    pieces.chain(*b"the end").collect()
+/// A disk with each chunk filled with its number, and a few trailing bytes.
+fn disk(chunks: impl IntoIterator<Item = u32>) -> Vec<u8> {
+    let chunks = chunks.into_iter().flat_map(|number| number.to_be_bytes().repeat(CHUNK / 4));
+    chunks.chain(*b"the end").collect()
 }
 
-/// Accepts a backup, over another one if it is to be incremental.
+/// Accepts a backup; incremental if it has a base.
 async fn accepted(images: &Images, base: Option<ImageId>) -> ImageId {
-    let image = needed::kept(ImageId::random(&images.world), DiskFormat::Raw, images.world.wall());
+    let image = needed::new_retained(ImageId::random(&images.world), DiskFormat::Raw, images.world.wall());
     let accepted = images.view.decide(|reader, txn| {
         let mut image = image.clone();
         if let Some(base) = base {
@@ -45,17 +45,17 @@ async fn accepted(images: &Images, base: Option<ImageId>) -> ImageId {
 }
 
 async fn send(images: &Arc<Images>, id: ImageId, bytes: &[u8]) -> Result<Image, IngestError> {
-    let pieces: Vec<_> = bytes.chunks(100_000).map(|bytes| Ok::<_, String>(Bytes::copy_from_slice(bytes))).collect();
-    images.ingest(&Viewer::CLOUD, id, None, stream::iter(pieces)).await
+    let chunks: Vec<_> = bytes.chunks(100_000).map(|bytes| Ok::<_, String>(Bytes::copy_from_slice(bytes))).collect();
+    images.ingest(&Viewer::CLOUD, id, None, stream::iter(chunks)).await
 }
 
-/// Makes a backup with this data.
+/// Creates a backup with this data.
 async fn back_up(images: &Arc<Images>, base: Option<&Image>, bytes: &[u8]) -> Image {
     let id = accepted(images, base.map(|base| base.id)).await;
     send(images, id, bytes).await.unwrap()
 }
 
-/// Deletes a backup; its image follows when the keeper sees that.
+/// Deletes a backup, and waits until the reconciler has deleted its image.
 async fn delete(images: &Images, backup: &Image) {
     let key = Key::from(format!("{BACKUPS}{}", backup.id));
     let deleted = images.view.decide(|reader, txn| {
@@ -72,7 +72,7 @@ fn hash_of(backup: &Image) -> Sha256 {
     backup.content().unwrap().sha256
 }
 
-/// The blobs that only this one of two backups has, without its table: how much it takes.
+/// The size of the blobs that only this one of two backups has, without its table.
 fn own(backup: &Image, other: &Image) -> u64 {
     let others = other.blobs();
     let own = backup.blobs().into_iter().filter(|blob| !others.contains(blob) && Some(*blob) != backup.layout.table);
@@ -84,25 +84,25 @@ fn names(images: &[&Image]) -> BTreeSet<String> {
 }
 
 #[tokio::test]
-async fn incremental_backup_keeps_only_what_has_changed() {
+async fn incremental_backup_stores_only_changed_chunks() {
     let hub = Hub::new();
     let (a, b, c) = (hub.start("a").await, hub.start("b").await, hub.start("c").await);
     let monday = back_up(&a, None, &disk(0..100)).await;
     assert_eq!(monday.layout.parts, []);
-    // Some pieces are new, and all behind them have moved.
+    // Some chunks are new, and all after them have shifted.
     let later = disk((0..10).chain(200..203).chain(10..100));
     let tuesday = back_up(&b, Some(&monday), &later).await;
-    assert_eq!(own(&tuesday, &monday), 3 * PIECE_BYTES);
+    assert_eq!(own(&tuesday, &monday), 3 * CHUNK_BYTES);
     assert!(tuesday.layout.is_incremental && tuesday.layout.base.is_none());
-    // Another one is made over that, and needs no table but its own.
+    // A third backup is based on that one, and needs no table but its own.
     let last = disk((0..10).chain(201..203).chain(300..301).chain(10..90));
     let wednesday = back_up(&c, Some(&tuesday), &last).await;
-    assert_eq!(own(&wednesday, &tuesday), PIECE_BYTES);
+    assert_eq!(own(&wednesday, &tuesday), CHUNK_BYTES);
     assert_eq!(wednesday.layout.parts.len(), 3);
     for images in [&a, &b, &c] {
         assert!(content(images, hash_of(&tuesday), None).await == later);
         assert!(content(images, hash_of(&wednesday), None).await == last);
-        let part = 10 * PIECE_BYTES - 5..12 * PIECE_BYTES + 9;
+        let part = 10 * CHUNK_BYTES - 5..12 * CHUNK_BYTES + 9;
         assert!(
             content(images, hash_of(&tuesday), Some(part.clone())).await
                 == later[part.start as usize..part.end as usize]
@@ -112,20 +112,20 @@ async fn incremental_backup_keeps_only_what_has_changed() {
         let outside = images.open_blob(hash_of(&tuesday), Some(size..size + 1)).await;
         assert!(matches!(outside, Err(BlobError::Range { size_bytes }) if size_bytes == size));
     }
-    // Every blob has as many copies as it should.
+    // Every blob has the configured number of replicas.
     for blob in wednesday.blobs() {
-        assert_eq!(hub.who_has(blob.hash).len(), 2, "{blob:?}");
+        assert_eq!(hub.holders_on_disk(blob.hash).len(), 2, "{blob:?}");
     }
 }
 
 #[tokio::test]
-async fn deleted_backup_leaves_what_later_ones_need() {
+async fn deleted_backup_keeps_blobs_of_later_ones() {
     let home = Home::new();
     let images = home.open(Arc::new(store::memory::open(&home.world)), Limits::default()).await;
     let (first, second) = (disk(0..50), disk((0..40).chain(90..95)));
     let monday = back_up(&images, None, &first).await;
     let tuesday = back_up(&images, Some(&monday), &second).await;
-    // The same once more costs nothing, and has a table of its own.
+    // An identical backup adds no data, and has its own table.
     let again = back_up(&images, Some(&tuesday), &second).await;
     assert_eq!((own(&again, &tuesday), &again.layout.parts), (0, &tuesday.layout.parts));
     delete(&images, &monday).await;
@@ -139,33 +139,33 @@ async fn deleted_backup_leaves_what_later_ones_need() {
 }
 
 #[tokio::test]
-async fn backup_is_made_over_one_that_is_only_in_the_bucket() {
+async fn backup_base_can_be_in_the_bucket_only() {
     let hub = Hub::new();
-    hub.buckets.make(BUCKET);
+    hub.buckets.create(BUCKET);
     hub.configure(&[("image.bucket", BUCKET), ("image.copies", "1")]);
     let (a, b) = (hub.start("a").await, hub.start("b").await);
     let (first, second) = (disk(0..60), disk(3..63));
-    let all_away = async |backup: &Image| {
+    let all_in_bucket = async |backup: &Image| {
         let blobs = backup.blobs();
-        until("all is in the bucket", || blobs.iter().all(|blob| hub.who_has(blob.hash).is_empty())).await;
+        until("all is in the bucket", || blobs.iter().all(|blob| hub.holders_on_disk(blob.hash).is_empty())).await;
     };
     let monday = back_up(&a, None, &first).await;
-    all_away(&monday).await;
+    all_in_bucket(&monday).await;
     let tuesday = back_up(&b, Some(&monday), &second).await;
-    assert_eq!(own(&tuesday, &monday), 3 * PIECE_BYTES);
-    all_away(&tuesday).await;
+    assert_eq!(own(&tuesday, &monday), 3 * CHUNK_BYTES);
+    all_in_bucket(&tuesday).await;
     delete(&a, &monday).await;
     let expected = names(&[&tuesday]);
-    let there = || {
+    let in_bucket = || {
         let objects = hub.buckets.content(BUCKET).into_iter();
         objects.map(|path| path.split('/').next().unwrap().to_owned()).collect::<BTreeSet<_>>()
     };
-    until("the bucket has what is needed", || there() == expected).await;
+    until("the bucket has only the needed blobs", || in_bucket() == expected).await;
     for images in [&a, &b] {
         assert!(content(images, hash_of(&tuesday), None).await == second);
     }
     delete(&b, &tuesday).await;
-    until("the bucket is empty", || there().is_empty()).await;
+    until("the bucket is empty", || in_bucket().is_empty()).await;
 }
 
 #[tokio::test]
@@ -195,7 +195,7 @@ async fn damaged_part_of_a_backup_is_refused() {
 }
 
 #[tokio::test]
-async fn damaged_copy_is_passed_over_for_another_one() {
+async fn damaged_replica_is_skipped_for_another() {
     let hub = Hub::new();
     let (a, b) = (hub.start("a").await, hub.start("b").await);
     let monday = back_up(&a, None, &disk(0..50)).await;
@@ -220,15 +220,15 @@ async fn backup_of_an_earlier_release_is_a_base() {
     let plain = plain.await.unwrap();
     until("there is no table", || home.files("blobs") == [hash_of(&monday).to_string()]).await;
     let tuesday = back_up(&images, Some(&plain), &disk(2..52)).await;
-    assert_eq!(own(&tuesday, &monday), 2 * PIECE_BYTES);
+    assert_eq!(own(&tuesday, &monday), 2 * CHUNK_BYTES);
     assert!(content(&images, hash_of(&tuesday), None).await == disk(2..52));
-    // One that has little in common with it is whole.
+    // A backup that has little in common with its base is stored in one blob.
     let other = back_up(&images, Some(&tuesday), &disk((1000..1050).chain(2..9))).await;
     assert_eq!((other.layout.parts.len(), other.layout.is_incremental), (0, true));
 }
 
-/// Kills the service around each commit of an incremental backup, from its acceptance to the deletion of the first one. The next service
-/// finds both backups whole or awaiting their data, and no other file.
+/// Kills the service around each commit of an incremental backup, from its acceptance to the deletion of the first one.
+/// The next service finds both backups complete or awaiting their data, and no other file.
 #[tokio::test]
 async fn killed_service_leaves_whole_backups_and_nothing_else() {
     let (first, second) = (disk(0..30), disk(1..31));
@@ -239,21 +239,21 @@ async fn killed_service_leaves_whole_backups_and_nothing_else() {
             let home = Home::new();
             let inner: Arc<dyn Store> = Arc::new(store::memory::open(&home.world));
             let died = tokio::sync::Notify::new();
-            let mortal = Arc::new(Mortal { inner: Arc::clone(&inner), commits: 0.into(), last, done, died });
-            let images = home.open(Arc::clone(&mortal) as Arc<dyn Store>, Limits::default()).await;
-            let life = async {
+            let crashing = Arc::new(CrashingStore { inner: Arc::clone(&inner), commits: 0.into(), last, done, died });
+            let images = home.open(Arc::clone(&crashing) as Arc<dyn Store>, Limits::default()).await;
+            let scenario = async {
                 let monday = back_up(&images, None, &first).await;
                 let tuesday = back_up(&images, Some(&monday), &second).await;
                 delete(&images, &monday).await;
-                until("what is not needed has gone", || home.files("blobs").len() == tuesday.blobs().len()).await;
+                until("unneeded blobs are removed", || home.files("blobs").len() == tuesday.blobs().len()).await;
             };
-            let (life, death) = (std::pin::pin!(life), std::pin::pin!(mortal.died.notified()));
-            match futures_util::future::select(life, death).await {
+            let (scenario, death) = (std::pin::pin!(scenario), std::pin::pin!(crashing.died.notified()));
+            match futures_util::future::select(scenario, death).await {
                 futures_util::future::Either::Left(((), _)) => lived = true,
                 futures_util::future::Either::Right(((), _)) => deaths += 1,
             }
             let images = home.open(inner, Limits::default()).await;
-            until("what nobody needs is deleted", || images.view.peek(needed::unneeded).is_empty()).await;
+            until("unneeded images are deleted", || images.view.peek(needed::unneeded).is_empty()).await;
             let mut all = images.list(|_| true).await.unwrap();
             all.sort_by_key(|image| image.created);
             for image in &mut all {
@@ -265,13 +265,16 @@ async fn killed_service_leaves_whole_backups_and_nothing_else() {
             }
             let expected = names(&all.iter().collect::<Vec<_>>());
             let on_disk = || home.files("blobs").into_iter().collect::<BTreeSet<_>>();
-            let held = || {
+            let recorded = || {
                 let names = |reader: &Reader<'_>| {
-                    reader.all::<Held>().map(|held| held.unwrap().0.hash.to_string()).collect::<BTreeSet<_>>()
+                    reader
+                        .all::<Replica>()
+                        .map(|recorded| recorded.unwrap().0.hash.to_string())
+                        .collect::<BTreeSet<_>>()
                 };
                 images.view.peek(names)
             };
-            until("nothing else is left", || on_disk() == expected && held() == expected).await;
+            until("nothing else is left", || on_disk() == expected && recorded() == expected).await;
             assert!(home.files("incoming").is_empty(), "{last} {done}");
         }
         if lived {

@@ -1,4 +1,4 @@
-//! Several image services with a bucket beside them, in memory.
+//! Several image services with an in-memory bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ const OTHER: &str = "https://s3.example.org/images";
 
 /// Buckets by address.
 #[derive(Default)]
-pub(super) struct Pails(Mutex<BTreeMap<String, Arc<InMemory>>>);
+pub(super) struct MemoryBuckets(Mutex<BTreeMap<String, Arc<InMemory>>>);
 
-impl Pails {
-    pub(super) fn make(&self, address: &str) {
+impl MemoryBuckets {
+    pub(super) fn create(&self, address: &str) {
         self.0.lock().entry(address.to_owned()).or_default();
     }
 
@@ -34,7 +34,7 @@ impl Pails {
     }
 }
 
-impl Buckets for Pails {
+impl Buckets for MemoryBuckets {
     fn open(&self, address: &str) -> Result<Arc<dyn ObjectStore>, String> {
         let files = self.0.lock().get(address).cloned();
         files.map(|files| files as Arc<dyn ObjectStore>).ok_or_else(|| "it is not there".into())
@@ -49,17 +49,17 @@ async fn objects(images: &Images) -> Vec<Object> {
 #[tokio::test]
 async fn one_copy_in_the_bucket_is_enough_if_one_is_wanted() {
     let hub = Hub::new();
-    hub.buckets.make(BUCKET);
+    hub.buckets.create(BUCKET);
     hub.configure(&[("image.bucket", BUCKET), ("image.copies", "1")]);
     let (a, b) = (hub.start("a").await, hub.start("b").await);
     let (id, hash) = active(&a).await;
-    until("the only copy is in the bucket", || hub.who_has(hash).is_empty()).await;
+    until("the only copy is in the bucket", || hub.holders_on_disk(hash).is_empty()).await;
     assert_eq!(hub.buckets.content(BUCKET).len(), 1);
     for images in [&a, &b] {
         assert_eq!(content(images, hash, None).await, BYTES);
         assert_eq!(content(images, hash, Some(4..9)).await, b"bytes");
     }
-    // The one that wrote it is gone when the image is deleted.
+    // The service that wrote it is gone when the image is deleted.
     hub.end("a");
     drop(a);
     b.delete(&owner(), id).await.unwrap();
@@ -68,50 +68,50 @@ async fn one_copy_in_the_bucket_is_enough_if_one_is_wanted() {
 }
 
 #[tokio::test]
-async fn bucket_counts_as_a_copy_and_one_that_is_away_is_made_up_for() {
+async fn unreachable_bucket_is_replaced_by_a_replica() {
     let hub = Hub::new();
     hub.configure(&[("image.bucket", BUCKET)]);
     let (a, _b) = (hub.start("a").await, hub.start("b").await);
     let (_, hash) = active(&a).await;
-    until("both have it, since the bucket has not", || hub.who_has(hash).len() == 2).await;
-    hub.buckets.make(BUCKET);
+    until("both have it, since the bucket has not", || hub.holders_on_disk(hash).len() == 2).await;
+    hub.buckets.create(BUCKET);
     hub.configure(&[("image.bucket", BUCKET), ("image.import_from", "")]);
-    // A failed attempt is repeated after a while, a new image at once.
+    // A failed attempt is retried after a delay, but a new image is uploaded at once.
     let id = queued(&a).await.id;
     let second = upload(&a, id, b"another image").await.unwrap().content().unwrap().sha256;
-    assert_eq!((hub.who_has(second), hub.buckets.content(BUCKET).len()), (BTreeSet::from(["a"]), 1));
+    assert_eq!((hub.holders_on_disk(second), hub.buckets.content(BUCKET).len()), (BTreeSet::from(["a"]), 1));
 }
 
 #[tokio::test]
 async fn images_leave_a_bucket_that_is_used_no_longer() {
     let hub = Hub::new();
-    hub.buckets.make(BUCKET);
-    hub.buckets.make(OTHER);
+    hub.buckets.create(BUCKET);
+    hub.buckets.create(OTHER);
     hub.configure(&[("image.bucket", BUCKET), ("image.copies", "1")]);
     let a = hub.start("a").await;
     let (_, hash) = active(&a).await;
-    until("the only copy is in the bucket", || hub.who_has(hash).is_empty()).await;
+    until("the only copy is in the bucket", || hub.holders_on_disk(hash).is_empty()).await;
     hub.configure(&[("image.bucket", OTHER), ("image.copies", "1")]);
     until("it has moved", || hub.buckets.content(BUCKET).is_empty()).await;
     assert_eq!((content(&a, hash, None).await, hub.buckets.content(OTHER).len()), (BYTES.to_vec(), 1));
     hub.configure(&[("image.copies", "1")]);
     until("it has come back", || hub.buckets.content(OTHER).is_empty()).await;
-    assert_eq!((content(&a, hash, None).await, hub.who_has(hash).len()), (BYTES.to_vec(), 1));
+    assert_eq!((content(&a, hash, None).await, hub.holders_on_disk(hash).len()), (BYTES.to_vec(), 1));
 }
 
 #[tokio::test]
-async fn what_a_dead_service_left_in_the_bucket_is_removed() {
+async fn leftovers_of_a_dead_service_are_removed() {
     let hub = Hub::new();
-    hub.buckets.make(BUCKET);
+    hub.buckets.create(BUCKET);
     hub.configure(&[("image.bucket", BUCKET)]);
     let a = hub.start("a").await;
     let (id, hash) = active(&a).await;
-    let there = objects(&a).await;
-    assert_eq!(there.iter().map(|object| object.state).collect::<Vec<_>>(), [ObjectState::Whole]);
-    // As if it had been killed while it wrote another copy, while it doubted one, and while it removed one.
-    let left = [("half", ObjectState::Arriving), ("closed", ObjectState::Closed), ("old", ObjectState::Leaving)];
+    let stored = objects(&a).await;
+    assert_eq!(stored.iter().map(|object| object.state).collect::<Vec<_>>(), [ObjectState::Complete]);
+    // Simulates crashes while an object was uploading, closed, and being deleted.
+    let left = [("half", ObjectState::Uploading), ("closed", ObjectState::Closed), ("old", ObjectState::Deleting)];
     for (name, state) in left {
-        let object = Object { name: name.into(), run: "an earlier one".into(), state, ..there[0].clone() };
+        let object = Object { name: name.into(), run: "an earlier one".into(), state, ..stored[0].clone() };
         let files = hub.buckets.open(BUCKET).unwrap();
         files.put_opts(&object.path(), "left".into(), object_store::PutOptions::default()).await.unwrap();
         let written = a.view.decide(|_, txn| {
@@ -120,7 +120,7 @@ async fn what_a_dead_service_left_in_the_bucket_is_removed() {
         });
         written.await.unwrap();
     }
-    until("only the copy is left", || hub.buckets.content(BUCKET) == [there[0].path().to_string()]).await;
+    until("only the copy is left", || hub.buckets.content(BUCKET) == [stored[0].path().to_string()]).await;
     assert_eq!(content(&a, hash, None).await, BYTES);
     a.delete(&owner(), id).await.unwrap();
     until("the bucket is empty", || hub.buckets.content(BUCKET).is_empty()).await;

@@ -1,4 +1,4 @@
-//! Imports: staged data, data from a pretended web, and what becomes of both when processes end.
+//! Imports of staged data and from a fake web, and their behaviour when processes crash.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::image::Purpose;
 use crate::import::{Import, Outcome, Requester, Source};
 use crate::tasks;
 use crate::web::{Download, Web, WebError};
-use crate::{Among, Blobs, Place};
+use crate::{Blobs, ImageDirectory, ServiceContext};
 
-/// A web with two addresses: one has the bytes of a disk, the other never sends all of its own.
-pub(super) struct Pretended;
+/// A fake web: one URL serves a disk, another never finishes.
+pub(super) struct FakeWeb;
 
 pub(super) const BYTES: &[u8] = b"the bytes of a disk";
 pub(super) const WHOLE: &str = "http://images.test/whole?signature=secret";
@@ -24,7 +24,7 @@ pub(super) const ENDLESS: &str = "http://images.test/endless";
 const WRONG: &str = "http://images.test/wrong";
 
 #[async_trait]
-impl Web for Pretended {
+impl Web for FakeWeb {
     fn check(&self, url: &str) -> Result<(), WebError> {
         if url.starts_with("http://images.test/") { Ok(()) } else { Err(WebError::Scheme { scheme: url.into() }) }
     }
@@ -45,13 +45,14 @@ pub(super) fn by() -> Requester {
 }
 
 async fn open(home: &Home, store: Arc<dyn Store>) -> Arc<Images> {
-    open_over(home, store, Blobs::open(Place::of(&home.world, &home.dir.join("images")).unwrap()).unwrap()).await
+    open_over(home, store, Blobs::open(ImageDirectory::of(&home.world, &home.dir.join("images")).unwrap()).unwrap())
+        .await
 }
 
 async fn open_over(home: &Home, store: Arc<dyn Store>, blobs: Blobs) -> Arc<Images> {
     let view = View::open(&home.world, store, indexes()).await.unwrap();
-    let among = Among { web: Some(Arc::new(Pretended)), ..Among::nobody() };
-    Images::open_over(&home.world, view, blobs, Limits::default(), among).await.unwrap()
+    let context = ServiceContext { web: Some(Arc::new(FakeWeb)), ..ServiceContext::standalone() };
+    Images::open_over(&home.world, view, blobs, Limits::default(), context).await.unwrap()
 }
 
 async fn stage(images: &Arc<Images>, id: ImageId, bytes: &'static [u8]) -> Result<Image, IngestError> {
@@ -104,7 +105,7 @@ async fn staged_data_is_imported_at_once() {
 }
 
 #[tokio::test]
-async fn imports_from_the_web_end_and_say_how() {
+async fn web_imports_finish_and_report_their_outcome() {
     let home = Home::new();
     let images = open(&home, Arc::new(store::memory::open(&home.world))).await;
     let id = queued(&images).await.id;
@@ -144,11 +145,11 @@ async fn imports_from_the_web_end_and_say_how() {
     assert_eq!(seen(Viewer { project: None, admin: true, writes: true }).await.unwrap(), all);
     assert!(seen(Viewer { project: Some(Project::new("p2")), admin: false, writes: true }).await.unwrap().is_empty());
     let in_three_days = Wall::from_micros(now.as_micros() + 3 * 24 * 3_600_000_000);
-    assert_eq!(seen_at(owner(), in_three_days).await.unwrap(), [running], "what has ended is forgotten");
+    assert_eq!(seen_at(owner(), in_three_days).await.unwrap(), [running], "finished imports expire");
 }
 
 #[tokio::test]
-async fn project_with_many_imports_keeps_no_other_out() {
+async fn busy_project_does_not_block_other_imports() {
     let home = Home::new();
     let images = open(&home, Arc::new(store::memory::open(&home.world))).await;
     for _ in 0..50 {
@@ -164,7 +165,7 @@ async fn project_with_many_imports_keeps_no_other_out() {
     assert_eq!(settled(&images, id).await.status.name(), "active");
 }
 
-/// The import is through while the new process still looks through its directory, where the dead one has left the same blob.
+/// The import finishes while the new process is still scanning its directory, where the dead one left the same blob.
 #[tokio::test]
 async fn blob_of_an_import_survives_a_slow_start() {
     let home = Home::new();
@@ -173,41 +174,41 @@ async fn blob_of_an_import_survives_a_slow_start() {
     let blobs =
         async || Blobs::over(Arc::clone(&files) as Arc<dyn object_store::ObjectStore>, Vec::new()).await.unwrap();
     let died = tokio::sync::Notify::new();
-    let mortal = Arc::new(Mortal { inner: Arc::clone(&inner), commits: 0.into(), last: 4, done: false, died });
-    let images = open_over(&home, Arc::clone(&mortal) as Arc<dyn Store>, blobs().await).await;
+    let crashing = Arc::new(CrashingStore { inner: Arc::clone(&inner), commits: 0.into(), last: 4, done: false, died });
+    let images = open_over(&home, Arc::clone(&crashing) as Arc<dyn Store>, blobs().await).await;
     let id = queued(&images).await.id;
     import(&images, id, WHOLE).await.unwrap();
-    mortal.died.notified().await;
+    crashing.died.notified().await;
     assert_eq!(images.blobs.list().await.unwrap().len(), 1);
 
     files.config_mut(|config| config.wait_list_per_call = Duration::from_millis(300));
     let images = open_over(&home, inner, blobs().await).await;
     let content = settled(&images, id).await.content().unwrap().clone();
     assert_eq!(images.blobs.list().await.unwrap(), [(content.sha256, content.size_bytes)]);
-    assert_eq!(on_record(&images).await, [content.sha256.to_string()]);
+    assert_eq!(recorded_blobs(&images).await, [content.sha256.to_string()]);
 }
 
-/// Kills the service around each commit of an import: its acceptance, the record of the blob with the end of the import. The next one
-/// finds an image without an import, or brings the import to its end.
+/// Kills the service around each commit of an import: its acceptance, and the blob's record with the end of the import.
+/// The next service finds an image without an import, or finishes the import.
 #[tokio::test]
 async fn an_accepted_import_outlives_its_process() {
     let mut ends = Vec::new();
-    // The first two are those with which it takes its name and makes the image.
+    // The first two commits register the service's name and create the image.
     for last in 3..=4 {
         for done in [false, true] {
             let home = Home::new();
             let inner: Arc<dyn Store> = Arc::new(store::memory::open(&home.world));
             let died = tokio::sync::Notify::new();
-            let mortal = Arc::new(Mortal { inner: Arc::clone(&inner), commits: 0.into(), last, done, died });
-            let images = open(&home, Arc::clone(&mortal) as Arc<dyn Store>).await;
+            let crashing = Arc::new(CrashingStore { inner: Arc::clone(&inner), commits: 0.into(), last, done, died });
+            let images = open(&home, Arc::clone(&crashing) as Arc<dyn Store>).await;
             let id = queued(&images).await.id;
             home.world.spawn("a client", async move { drop(import(&images, id, WHOLE).await) });
-            mortal.died.notified().await;
+            crashing.died.notified().await;
 
             let images = open(&home, inner).await;
             let image = settled(&images, id).await;
             let blobs: Vec<String> = image.content().map(|content| content.sha256.to_string()).into_iter().collect();
-            assert_eq!((home.files("blobs"), on_record(&images).await), (blobs.clone(), blobs), "{last} {done}");
+            assert_eq!((home.files("blobs"), recorded_blobs(&images).await), (blobs.clone(), blobs), "{last} {done}");
             let attempts = image.imports.last().map(|import| import.attempts);
             ends.push((image.status.name(), outcomes(&image).pop(), attempts));
         }
@@ -217,19 +218,20 @@ async fn an_accepted_import_outlives_its_process() {
 }
 
 #[test]
-fn an_import_that_ends_its_processes_is_given_up() {
+fn import_that_keeps_crashing_is_abandoned() {
     world_sim::run(async {
         let world = world_sim::world();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes()).await.unwrap();
         let blobs = Blobs::over(Arc::new(object_store::memory::InMemory::new()), Vec::new()).await.unwrap();
-        let images = Images::open_over(&world, view, blobs, Limits::default(), Among::nobody()).await.unwrap();
+        let images =
+            Images::open_over(&world, view, blobs, Limits::default(), ServiceContext::standalone()).await.unwrap();
         let mut image = queued(&images).await;
         let now = world.wall();
         let (created, updated) = (now, now);
         let source = Source::Web(ENDLESS.into());
         let id = crate::TaskId::random(&world);
         let outcome = Outcome::Running;
-        let running = Import { id, source, by: by(), made_image: false, attempts: 1, created, updated, outcome };
+        let running = Import { id, source, by: by(), created_image: false, attempts: 1, created, updated, outcome };
         image = image.with_import(running);
         let (upload, _live) = images.new_upload(Purpose::Import);
         for _ in 0..4 {
@@ -242,13 +244,14 @@ fn an_import_that_ends_its_processes_is_given_up() {
 }
 
 #[test]
-fn staged_data_that_is_not_imported_goes_after_a_day() {
+fn staged_data_expires_after_a_day() {
     world_sim::run(async {
         let world = world_sim::world();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes()).await.unwrap();
         let files = Arc::new(object_store::memory::InMemory::new());
         let blobs = Blobs::over(Arc::clone(&files) as Arc<dyn object_store::ObjectStore>, Vec::new()).await.unwrap();
-        let images = Images::open_over(&world, view, blobs, Limits::default(), Among::nobody()).await.unwrap();
+        let images =
+            Images::open_over(&world, view, blobs, Limits::default(), ServiceContext::standalone()).await.unwrap();
         let id = queued(&images).await.id;
         stage(&images, id, BYTES).await.unwrap();
         world.sleep(Duration::from_secs(23 * 3600)).await;

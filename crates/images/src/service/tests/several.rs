@@ -14,33 +14,33 @@ use parking_lot::Mutex;
 use store::{Store, View};
 use tokio::sync::watch;
 
-use super::buckets::Pails;
-use super::imports::{BYTES, ENDLESS, Pretended, import, settled};
+use super::buckets::MemoryBuckets;
+use super::imports::{BYTES, ENDLESS, FakeWeb, import, settled};
 use super::{Home, backups, owner, queued, until, upload};
 use crate::buckets::Buckets;
 use crate::image::{Sha256, Status};
-use crate::others::{Among, Others, Refusal, Wanted, unknown};
+use crate::peers::{PeerError, PeerServices, ReplicaRequest, ServiceContext, unknown};
 use crate::verify::Health;
-use crate::{BlobRef, Blobs, Held, Holder, ImageId, Images, IngestError, Limits, Place};
+use crate::{BlobRef, Blobs, Holder, ImageDirectory, ImageId, Images, IngestError, Limits, Replica};
 
-/// The available services, for all of them.
+/// The registry of available services.
 pub(super) struct Hub {
     pub(super) home: Home,
-    /// The buckets that they use, by address; without one, none can be used.
-    pub(super) buckets: Arc<Pails>,
+    /// The buckets by address; only these can be used.
+    pub(super) buckets: Arc<MemoryBuckets>,
     store: Arc<dyn Store>,
     settings: Arc<Settings>,
-    there: Mutex<BTreeMap<String, Weak<Images>>>,
+    running: Mutex<BTreeMap<String, Weak<Images>>>,
     configured: Mutex<u64>,
     changes: watch::Sender<u64>,
     /// Whether requests to hold something are refused.
     refusing: Mutex<bool>,
-    /// After so many bytes the next source of a reader is gone.
+    /// The next source of a read fails after this many bytes.
     breaks_after: Mutex<Option<u64>>,
 }
 
 /// The hub as one service sees it.
-struct Seen {
+struct HubPeers {
     hub: Arc<Hub>,
     own: String,
 }
@@ -51,9 +51,9 @@ impl Hub {
         let store = Arc::new(store::memory::open(&home.world));
         let (settings, buckets) = (Settings::defaults(), Arc::default());
         let (changes, _) = watch::channel(0);
-        let (there, refusing, breaks_after) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let (running, refusing, breaks_after) = (Mutex::default(), Mutex::default(), Mutex::default());
         let configured = Mutex::default();
-        let hub = Hub { home, buckets, store, settings, there, configured, changes, refusing, breaks_after };
+        let hub = Hub { home, buckets, store, settings, running, configured, changes, refusing, breaks_after };
         hub.configure(&[]);
         Arc::new(hub)
     }
@@ -62,35 +62,35 @@ impl Hub {
     pub(super) fn configure(&self, values: &[(&str, &str)]) {
         let all = [("image.settle_seconds", "1")].iter().chain(values).map(|(key, text)| {
             let slot = config::Slot { key: (*key).into(), scope: config::Scope::Cell };
-            (slot, config::Held { schema: 1, text: (*text).into() })
+            (slot, config::StoredValue { schema: 1, text: (*text).into() })
         });
         let mut revision = self.configured.lock();
         *revision += 1;
         self.settings.take(Document { revision: *revision, values: all.collect(), ..Document::default() });
     }
 
-    /// Starts the service `name` with what lies in its directory.
+    /// Starts the service `name` on its existing directory.
     pub(super) async fn start(self: &Arc<Hub>, name: &str) -> Arc<Images> {
         let world = &self.home.world;
         let view = View::open(world, Arc::clone(&self.store), backups::indexes()).await.unwrap();
-        let blobs = Blobs::open(Place::of(world, &self.home.dir.join(name)).unwrap()).unwrap();
-        let among = Among {
+        let blobs = Blobs::open(ImageDirectory::of(world, &self.home.dir.join(name)).unwrap()).unwrap();
+        let context = ServiceContext {
             name: name.into(),
             machine: name.into(),
-            others: Arc::new(Seen { hub: Arc::clone(self), own: name.into() }),
+            peers: Arc::new(HubPeers { hub: Arc::clone(self), own: name.into() }),
             settings: Arc::clone(&self.settings),
-            web: Some(Arc::new(Pretended)),
+            web: Some(Arc::new(FakeWeb)),
             buckets: Some(Arc::clone(&self.buckets) as Arc<dyn Buckets>),
         };
-        let images = Images::open_over(world, view, blobs, Limits::default(), among).await.unwrap();
-        self.there.lock().insert(name.into(), Arc::downgrade(&images));
+        let images = Images::open_over(world, view, blobs, Limits::default(), context).await.unwrap();
+        self.running.lock().insert(name.into(), Arc::downgrade(&images));
         self.changes.send_modify(|changes| *changes += 1);
         images
     }
 
-    /// Ends it as seen by all others.
+    /// Makes a service unreachable for all others.
     pub(super) fn end(&self, name: &str) {
-        self.there.lock().remove(name);
+        self.running.lock().remove(name);
         self.changes.send_modify(|changes| *changes += 1);
     }
 
@@ -103,25 +103,25 @@ impl Hub {
     }
 
     /// The services that have the blob on disk.
-    pub(super) fn who_has(&self, hash: Sha256) -> BTreeSet<&'static str> {
+    pub(super) fn holders_on_disk(&self, hash: Sha256) -> BTreeSet<&'static str> {
         ["a", "b", "c"].into_iter().filter(|name| self.has(name, hash)).collect()
     }
 }
 
-/// The services that have the blob on record.
+/// The services with a recorded replica of the blob.
 pub(super) async fn recorded(images: &Images, hash: Sha256) -> BTreeSet<String> {
-    let held = images.view.read(|reader| {
-        let all = reader.all::<Held>().map(|held| held.unwrap().0);
-        all.filter(|held| held.hash == hash).map(|held| held.holder).collect()
+    let replica = images.view.read(|reader| {
+        let all = reader.all::<Replica>().map(|replica| replica.unwrap().0);
+        all.filter(|replica| replica.hash == hash).map(|replica| replica.holder).collect()
     });
-    held.await.unwrap()
+    replica.await.unwrap()
 }
 
 #[async_trait]
-impl Others for Seen {
-    fn there(&self) -> BTreeMap<String, String> {
-        let there = self.hub.there.lock();
-        there.keys().filter(|name| **name != self.own).map(|name| (name.clone(), name.clone())).collect()
+impl PeerServices for HubPeers {
+    fn reachable(&self) -> BTreeMap<String, String> {
+        let running = self.hub.running.lock();
+        running.keys().filter(|name| **name != self.own).map(|name| (name.clone(), name.clone())).collect()
     }
 
     fn changes(&self) -> u64 {
@@ -132,38 +132,38 @@ impl Others for Seen {
         self.hub.changes.subscribe().wait_for(|changes| *changes > seen).await.unwrap();
     }
 
-    async fn hold(&self, who: &str, wanted: &Wanted) -> Result<(), Refusal> {
-        let refused = |reason: String| Refusal { who: who.into(), reason };
+    async fn hold(&self, peer: &str, request: &ReplicaRequest) -> Result<(), PeerError> {
+        let refused = |reason: String| PeerError { who: peer.into(), reason };
         if *self.hub.refusing.lock() {
             return Err(refused("not now".into()));
         }
-        let asked = self.hub.there.lock().get(who).and_then(Weak::upgrade).ok_or_else(|| unknown(who))?;
-        asked.hold(wanted).await.map_err(|error| refused(error.to_string()))
+        let service = self.hub.running.lock().get(peer).and_then(Weak::upgrade).ok_or_else(|| unknown(peer))?;
+        service.hold(request).await.map_err(|error| refused(error.to_string()))
     }
 
-    async fn verify(&self, who: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, Refusal> {
-        let asked = self.hub.there.lock().get(who).and_then(Weak::upgrade).ok_or_else(|| unknown(who))?;
-        let health = asked.verify_replica(blob, bytes_per_second).await;
-        health.map_err(|error| Refusal { who: who.into(), reason: error.to_string() })
+    async fn verify(&self, peer: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, PeerError> {
+        let service = self.hub.running.lock().get(peer).and_then(Weak::upgrade).ok_or_else(|| unknown(peer))?;
+        let health = service.verify_replica(blob, bytes_per_second).await;
+        health.map_err(|error| PeerError { who: peer.into(), reason: error.to_string() })
     }
 
     async fn read(
         &self,
-        who: &str,
+        peer: &str,
         hash: Sha256,
         range: Range<u64>,
-    ) -> Result<BoxStream<'static, Result<Bytes, Refusal>>, Refusal> {
-        let refused = |reason: String| Refusal { who: who.into(), reason };
-        let asked = self.hub.there.lock().get(who).and_then(Weak::upgrade).ok_or_else(|| unknown(who))?;
+    ) -> Result<BoxStream<'static, Result<Bytes, PeerError>>, PeerError> {
+        let refused = |reason: String| PeerError { who: peer.into(), reason };
+        let service = self.hub.running.lock().get(peer).and_then(Weak::upgrade).ok_or_else(|| unknown(peer))?;
         let breaks_after = self.hub.breaks_after.lock().take();
         let part = breaks_after.map_or(range.clone(), |bytes| range.start..range.start + bytes);
-        let blob = asked.open_own(hash, part).await.map_err(|error| refused(error.to_string()))?;
+        let blob = service.open_own(hash, part).await.map_err(|error| refused(error.to_string()))?;
         let gone = breaks_after.map(|_| Err(refused("it is gone".into())));
         if breaks_after.is_some() {
-            self.hub.end(who);
+            self.hub.end(peer);
         }
-        let who = who.to_owned();
-        let bytes = blob.bytes.map_err(move |error| Refusal { who: who.clone(), reason: error.to_string() });
+        let peer = peer.to_owned();
+        let bytes = blob.bytes.map_err(move |error| PeerError { who: peer.clone(), reason: error.to_string() });
         Ok(bytes.chain(stream::iter(gone)).boxed())
     }
 }
@@ -184,7 +184,7 @@ async fn upload_is_replicated_before_the_image_is_active() {
     let hub = Hub::new();
     let (a, b, c) = (hub.start("a").await, hub.start("b").await, hub.start("c").await);
     let (id, hash) = active(&a).await;
-    let copies = hub.who_has(hash);
+    let copies = hub.holders_on_disk(hash);
     assert!(copies.len() == 2 && copies.contains("a"), "{copies:?}");
     for images in [&a, &b, &c] {
         assert_eq!(content(images, hash, None).await, BYTES);
@@ -193,30 +193,29 @@ async fn upload_is_replicated_before_the_image_is_active() {
         let outside = images.open_blob(hash, Some(19..20)).await;
         assert!(matches!(outside, Err(crate::BlobError::Range { size_bytes: 19 })));
     }
-    // A service without a copy has read the blob without keeping it.
-    assert_eq!(hub.who_has(hash), copies);
-    until("the end of the upload, as all see it", || [&b, &c].iter().all(|one| one.keeping.kept.lock().is_empty()))
-        .await;
+    // A service without a replica has read the blob without storing it.
+    assert_eq!(hub.holders_on_disk(hash), copies);
+    until("the end of the upload, as all see it", || [&b, &c].iter().all(|one| one.state.pins.lock().is_empty())).await;
 
-    // The one that is not there when the image is deleted removes its copy when it comes back.
+    // A service that is down when the image is deleted removes its replica when it returns.
     hub.end("a");
     drop(a);
     b.delete(&owner(), id).await.unwrap();
-    until("the removal of the copy that is there", || hub.who_has(hash) == BTreeSet::from(["a"])).await;
+    until("the removal of the copy that is there", || hub.holders_on_disk(hash) == BTreeSet::from(["a"])).await;
     let a = hub.start("a").await;
-    assert!(hub.who_has(hash).is_empty());
+    assert!(hub.holders_on_disk(hash).is_empty());
     assert_eq!(recorded(&a, hash).await, BTreeSet::new());
 }
 
 #[tokio::test]
-async fn a_lost_copy_is_made_anew_and_one_too_many_goes() {
+async fn lost_replica_is_restored_and_surplus_dropped() {
     let hub = Hub::new();
     let (a, b) = (hub.start("a").await, hub.start("b").await);
     let (_, hash) = active(&a).await;
-    assert_eq!(hub.who_has(hash), BTreeSet::from(["a", "b"]));
+    assert_eq!(hub.holders_on_disk(hash), BTreeSet::from(["a", "b"]));
     let c = hub.start("c").await;
 
-    // The first goes and loses its disk: its copy is missed after a second, and made anew by the third.
+    // The first stops and loses its disk: its replica counts as missing after a second, and the third restores it.
     hub.end("a");
     drop(a);
     until("the new copy", || hub.has("c", hash)).await;
@@ -225,13 +224,14 @@ async fn a_lost_copy_is_made_anew_and_one_too_many_goes() {
     assert_eq!(recorded(&a, hash).await, BTreeSet::from(["b".to_owned(), "c".to_owned()]));
     assert_eq!(content(&a, hash, None).await, BYTES);
 
-    // The second goes for so long that the first makes a copy; when it comes back with its own there is one too many.
+    // The second is down long enough for the first to replicate; when it returns with its own replica there is a
+    // surplus.
     hub.end("b");
     drop(b);
     until("the third copy", || hub.has("a", hash)).await;
     let b = hub.start("b").await;
-    until("the end of one", || hub.who_has(hash).len() == 2).await;
-    let on_disk: BTreeSet<String> = hub.who_has(hash).into_iter().map(str::to_owned).collect();
+    until("the end of one", || hub.holders_on_disk(hash).len() == 2).await;
+    let on_disk: BTreeSet<String> = hub.holders_on_disk(hash).into_iter().map(str::to_owned).collect();
     assert_eq!(recorded(&b, hash).await, on_disk);
     for images in [&a, &b, &c] {
         assert_eq!(content(images, hash, None).await, BYTES);
@@ -243,12 +243,12 @@ async fn two_that_rely_on_each_other_do_not_both_drop_their_copies() {
     let hub = Hub::new();
     let (a, b) = (hub.start("a").await, hub.start("b").await);
     let (_, hash) = active(&a).await;
-    let _shelves = (a.shelf.lock().await, b.shelf.lock().await);
-    // Each has heard that the other holds it.
-    let (one, two) = tokio::join!(a.let_go(hash, &["b"]), b.let_go(hash, &["a"]));
+    let _index = (a.blob_lock.lock().await, b.blob_lock.lock().await);
+    // Each believes that the other holds it.
+    let (one, two) = tokio::join!(a.drop_replica(hash, &["b"]), b.drop_replica(hash, &["a"]));
     assert!(one.is_ok() != two.is_ok(), "{one:?} {two:?}");
     let left = if one.is_ok() { "b" } else { "a" };
-    assert_eq!(hub.who_has(hash), BTreeSet::from([left]));
+    assert_eq!(hub.holders_on_disk(hash), BTreeSet::from([left]));
     assert_eq!(recorded(&a, hash).await, BTreeSet::from([left.to_owned()]));
 }
 
@@ -260,7 +260,7 @@ async fn an_image_becomes_active_with_one_copy_and_the_second_follows() {
     *hub.refusing.lock() = true;
     let (_, hash) = active(&a).await;
     *hub.refusing.lock() = false;
-    until("the second copy", || hub.who_has(hash).len() == 2).await;
+    until("the second copy", || hub.holders_on_disk(hash).len() == 2).await;
 }
 
 #[tokio::test]
@@ -271,7 +271,7 @@ async fn download_continues_at_the_next_replica() {
     let reader = if hub.has("c", hash) { b } else { c };
     *hub.breaks_after.lock() = Some(5);
     assert_eq!(content(&reader, hash, None).await, BYTES);
-    assert_eq!(hub.there.lock().len(), 2, "one of them broke off");
+    assert_eq!(hub.running.lock().len(), 2, "one of them broke off");
 }
 
 #[tokio::test]
@@ -296,7 +296,7 @@ async fn upload_is_requeued_only_after_its_receiver_is_gone() {
             b.view.advanced(seen).await;
         }
         upload(&b, id, BYTES).await.unwrap();
-        // The first was only out of sight. It finds that its upload is over.
+        // The first was only unreachable. It finds that it has lost its claim.
         drop(sender);
         b
     };
@@ -314,7 +314,7 @@ async fn import_of_a_lost_service_is_taken_over() {
     import(&a, id, ENDLESS).await.unwrap();
     let b = hub.start("b").await;
     hub.end("a");
-    // The other one begins it anew, and has as little luck.
+    // The other service restarts the import, which does not finish either.
     let attempts = async || b.get(&owner(), id).await.unwrap().imports[0].attempts;
     while attempts().await == 1 {
         b.view.advanced(b.view.revision()).await;
@@ -328,7 +328,7 @@ async fn import_of_a_lost_service_is_taken_over() {
 }
 
 #[tokio::test]
-async fn of_two_processes_of_one_name_only_the_later_speaks_for_it() {
+async fn newer_process_with_same_name_fences_older() {
     let hub = Hub::new();
     let earlier = hub.start("a").await;
     let (_, hash) = active(&earlier).await;
@@ -340,7 +340,7 @@ async fn of_two_processes_of_one_name_only_the_later_speaks_for_it() {
 }
 
 #[tokio::test]
-async fn places_of_one_home_are_several_and_what_nobody_has_is_found() {
+async fn directories_are_exclusive_and_unused_ones_merge() {
     let home = Home::new();
     let root = home.dir.join("images");
     let names = |dir: &Path| -> BTreeSet<String> {
@@ -350,16 +350,16 @@ async fn places_of_one_home_are_several_and_what_nobody_has_is_found() {
     // As an earlier release left it.
     std::fs::create_dir_all(root.join("blobs")).unwrap();
     std::fs::write(root.join("blobs/old"), "").unwrap();
-    let first = Place::take(&home.world, &root).unwrap();
-    let second = Place::take(&home.world, &root).unwrap();
+    let first = ImageDirectory::acquire(&home.world, &root).unwrap();
+    let second = ImageDirectory::acquire(&home.world, &root).unwrap();
     assert_ne!(first.disks, second.disks);
     std::fs::write(second.dir.join("blobs/new"), "").unwrap();
     assert_eq!((names(&first.dir), names(&second.dir)), (["old".into()].into(), ["new".into()].into()));
     let left = second.disks.clone();
     drop((first, second));
-    let again = Place::take(&home.world, &root).unwrap();
+    let again = ImageDirectory::acquire(&home.world, &root).unwrap();
     assert_eq!(names(&again.dir), ["new".into(), "old".into()].into());
-    assert!(again.disks.contains(&left[0]), "who has its directory knows that its records are stale");
+    assert!(again.disks.contains(&left[0]), "the new owner of a directory knows that its records are stale");
 }
 
 #[tokio::test]

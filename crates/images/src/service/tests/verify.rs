@@ -25,7 +25,7 @@ async fn corrupt_replica_is_repaired_from_the_good_one() {
     hub.configure(&[("image.copies", "3")]);
     let (a, _b, c) = (hub.start("a").await, hub.start("b").await, hub.start("c").await);
     let (_, hash) = active(&a).await;
-    until("three replicas", || a.holders_on_record(hash).len() == 3).await;
+    until("three replicas", || a.recorded_holders(hash).len() == 3).await;
     let good = content(&c, hash, None).await;
     let blob = corrupt(&hub, "a", hash);
     corrupt(&hub, "b", hash);
@@ -55,12 +55,12 @@ async fn surplus_replica_stays_until_the_other_is_verified() {
     let (a, b) = (hub.start("a").await, hub.start("b").await);
     let (_, hash) = active(&a).await;
     let good = content(&b, hash, None).await;
-    let company = crate::Company { copies: 1, ..a.present() };
-    let keeper = company.keepers(hash, &recorded(&a, hash).await).unwrap()[0];
-    corrupt(&hub, keeper, hash);
+    let membership = crate::Membership { copies: 1, ..a.current_membership() };
+    let retainer = membership.retainers(hash, &recorded(&a, hash).await).unwrap()[0];
+    corrupt(&hub, retainer, hash);
     hub.configure(&[("image.copies", "1")]);
-    until("one replica", || hub.who_has(hash).len() == 1).await;
-    assert_eq!(std::fs::read(file(&hub, keeper, hash)).unwrap(), good);
+    until("one replica", || hub.holders_on_disk(hash).len() == 1).await;
+    assert_eq!(std::fs::read(file(&hub, retainer, hash)).unwrap(), good);
 }
 
 #[tokio::test]

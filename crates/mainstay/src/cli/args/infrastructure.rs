@@ -1,4 +1,4 @@
-//! What a cell is built on: its store, etcd and NATS.
+//! Arguments for a cell's infrastructure: its store, etcd and NATS.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ pub struct Backup {
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Check that a backup is complete, and show what it contains.
+    /// Check that a backup is complete, and show its contents.
     Verify {
         /// The file.
         file: PathBuf,
@@ -41,7 +41,7 @@ pub struct Restore {
     /// Create the home with the keys of this one. Agents recognize the cell by its keys.
     #[arg(long)]
     pub keys_from: Option<PathBuf>,
-    /// The generation that nodes name when they refuse the restored cell. The cell then starts with a later one.
+    /// The generation that nodes report when they reject the restored cell. The cell then starts with a later one.
     #[arg(long, default_value = "0")]
     pub at_least: u64,
     /// Confirm that changes after the backup may be lost, and that no other control process of the cell will run.
@@ -60,7 +60,7 @@ pub enum StoreCommand {
     /// Copy a stopped cell to another store. The old one is marked as abandoned and will not start. If interrupted, run it
     /// again.
     Copy {
-        /// The present store: embedded:HOME or etcd:URL,…
+        /// The current store: embedded:HOME or etcd:URL,…
         #[arg(long)]
         from: StoreLocation,
         /// The new store. A home that does not exist is created with the cell's keys.
@@ -88,7 +88,7 @@ pub enum QuorumCommand {
         /// The directory for the files.
         #[arg(long)]
         to: PathBuf,
-        /// The user who gets the directory. Needs root.
+        /// The owner of the directory. Needs root.
         #[arg(long)]
         owner: Option<String>,
     },
@@ -97,7 +97,7 @@ pub enum QuorumCommand {
         /// The cell's home directory.
         #[arg(long, env = "MAINSTAY_HOME", default_value = INSTALLED)]
         home: PathBuf,
-        /// The addresses of etcd, as etcd:URL,URL, if the cell has not moved there yet.
+        /// The addresses of etcd, as etcd:URL,URL, if the cell does not use it yet.
         #[arg(long)]
         store: Option<StoredAt>,
     },
@@ -120,8 +120,8 @@ pub struct Bus {
 
 #[derive(Debug, Subcommand)]
 pub enum BusCommand {
-    /// Create the certificates and configuration of a NATS server: authority.crt, server.crt, server.key, nats.conf, and
-    /// clients.conf, which lists who may connect. Runs on a control host.
+    /// Create the certificates and configuration of a NATS server: authority.crt, server.crt, server.key, nats.conf,
+    /// and clients.conf, which lists the allowed clients. Runs on a control host.
     Server {
         /// The cell's home directory.
         #[arg(long, env = "MAINSTAY_HOME", default_value = INSTALLED)]
@@ -133,7 +133,7 @@ pub enum BusCommand {
         /// The directory for the files.
         #[arg(long)]
         to: PathBuf,
-        /// The user who gets the directory. Needs root.
+        /// The owner of the directory. Needs root.
         #[arg(long)]
         owner: Option<String>,
     },

@@ -1,4 +1,4 @@
-//! How a cell is made, and how other hosts come to it.
+//! Arguments for creating a cell and for joining hosts to it.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use clap::Subcommand;
 use pki::Role;
 use proto::join::v1 as wire;
 
-use super::Ask;
+use super::ClientArgs;
 use crate::cli::question::{MembersQuestion, Question};
 use crate::home::{DriverKind, INSTALLED, StoredAt};
 
@@ -22,7 +22,7 @@ pub struct Init {
     /// The address of the public API.
     #[arg(long)]
     pub listen: Option<SocketAddr>,
-    /// How guests are run.
+    /// The driver that runs guests.
     #[arg(long, default_value = "qemu")]
     pub driver: DriverKind,
     /// The cell's store: `embedded` (the default) or `etcd:URL,URL`.
@@ -32,13 +32,13 @@ pub struct Init {
 
 #[derive(Debug, clap::Args)]
 pub struct JoinArgs {
-    /// The home to create.
+    /// The home directory to create.
     #[arg(long, env = "MAINSTAY_HOME")]
     pub home: PathBuf,
     /// The token that `mainstay token create` printed. Other users of this host cannot see it in the environment variable.
     #[arg(long, env = "MAINSTAY_JOIN_TOKEN", hide_env_values = true)]
     pub token: String,
-    /// Addresses at which control hosts let others join (their --join-listen). One that answers is enough.
+    /// Join addresses of control hosts (their --join-listen). One reachable address is enough.
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", required = true)]
     pub at: Vec<String>,
     /// The name of the process. For an agent, the name of its node.
@@ -52,7 +52,7 @@ pub struct JoinArgs {
 #[derive(Debug, clap::Args)]
 pub struct Token {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub question: TokenQuestion,
 }
@@ -64,24 +64,24 @@ pub enum TokenQuestion {
         /// The role that the token is for: agent for a node, control for a control host, or a single control role.
         #[arg(long)]
         role: Role,
-        /// The only name that the token is for [default: any that is free].
+        /// Restrict the token to this name [default: any unused name].
         #[arg(long)]
         name: Option<String>,
         /// How long the token is valid: a number with s, m, h or d, at most 30d.
-        #[arg(long, default_value = "1h", value_parser = span)]
+        #[arg(long, default_value = "1h", value_parser = parse_duration)]
         ttl: u64,
     },
-    /// List tokens that are valid, or were until a day ago.
+    /// List tokens that are valid or expired within the last day.
     List,
-    /// Revoke a token. Processes that joined with it stay.
+    /// Revoke a token. Processes that joined with it remain members.
     Revoke {
-        /// The id that `list` shows, or its beginning.
+        /// The id that `list` shows, or a prefix of it.
         id: String,
     },
 }
 
-/// Seconds of a span such as `90s`, `10m`, `1h`, `2d`.
-fn span(text: &str) -> Result<u64, String> {
+/// Parses a duration such as `90s`, `10m`, `1h` or `2d` into seconds.
+fn parse_duration(text: &str) -> Result<u64, String> {
     let bad = || format!("{text:?} is not a duration, such as 10m, 1h or 2d");
     let unit = text.chars().last().ok_or_else(bad)?;
     let secs = match unit {

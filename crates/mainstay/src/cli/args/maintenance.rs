@@ -1,41 +1,44 @@
 //! `mainstay node drain`, `undrain` and `fence`.
 
-/// The node, and how its servers move.
+/// The node, and options for migrating its servers.
 #[derive(Debug, clap::Args)]
-pub struct Emptying {
+pub struct DrainArgs {
     /// The name of the node.
     pub node: String,
-    /// How many servers move at a time.
+    /// The number of concurrent migrations.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub at_once: u32,
-    /// Only show what would become of each server and volume.
+    /// Only show the plan for each server and volume.
     #[arg(long)]
     pub plan: bool,
-    /// Do not wait for the end. Interrupting the wait stops nothing either.
+    /// Do not wait for completion. Interrupting the wait does not cancel the migrations either.
     #[arg(long)]
     pub no_wait: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Maintenance {
-    /// Migrate a node's servers, volumes and snapshots to other nodes, and give it no new ones. Exits with 0 if it is empty.
-    Drain(Emptying),
-    /// End a drain: no further server leaves, and new ones may come.
+    /// Migrate a node's servers, volumes and snapshots to other nodes, and schedule no new ones to it. Exits with 0 if
+    /// the node is empty.
+    Drain(DrainArgs),
+    /// End a drain: start no further migrations, and allow new servers on the node.
     Undrain {
         #[command(flatten)]
-        of: Emptying,
-        /// Bring back the servers that the drain has moved.
+        of: DrainArgs,
+        /// Migrate the drained servers back to the node.
         #[arg(long)]
         back: bool,
     },
-    /// Cut a node's power with its fence program, and start its servers elsewhere. Exits with 0 if none is left.
+    /// Power a node off with its fence program, and start its servers elsewhere. Exits with 0 if no server is left.
     Fence {
         #[command(flatten)]
-        of: Emptying,
-        /// Give your word that the node is off; no program is run. If it is not, its servers run twice.
+        of: DrainArgs,
+        /// Confirm that the node is powered off, and skip the fence program. If the node is still on, its servers run
+        /// twice.
         #[arg(long)]
         is_off: bool,
-        /// Also start servers whose disk is on the node: they begin anew from their images, and that disk is lost.
+        /// Also evacuate servers with a local disk: they are rebuilt from their images, and the data on that disk is
+        /// lost.
         #[arg(long)]
         anew: bool,
     },

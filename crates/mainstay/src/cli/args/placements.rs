@@ -1,17 +1,17 @@
-//! Where servers are, why, and where they would be.
+//! Arguments of the commands that explain and simulate placement.
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use proto::operator::v1 as wire;
 
-use super::Ask;
+use super::ClientArgs;
 use crate::cli::question::{PlacementsQuestion, Question};
 
 #[derive(Debug, clap::Args)]
 pub struct Why {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     /// The name or id of a server, or of a volume, a snapshot or a backup.
     pub server: String,
 }
@@ -19,7 +19,7 @@ pub struct Why {
 #[derive(Debug, clap::Args)]
 pub struct WhyNot {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     /// The server's name or id.
     pub server: String,
     /// The node.
@@ -29,7 +29,7 @@ pub struct WhyNot {
 #[derive(Debug, clap::Args)]
 pub struct WhatIf {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     /// The flavor's name or id.
     #[arg(long)]
     pub flavor: String,
@@ -42,7 +42,7 @@ pub struct WhatIf {
     /// The name or id of the project that owns them. Some hosts are reserved for some projects.
     #[arg(long, default_value = "")]
     pub project: String,
-    /// The name or id of their image, which may require something of hosts.
+    /// The name or id of their image, which may have host requirements.
     #[arg(long, default_value = "")]
     pub image: String,
     /// The policy of a server group that they would be in, such as anti-affinity.
@@ -51,14 +51,14 @@ pub struct WhatIf {
 }
 
 impl From<WhatIf> for Question {
-    fn from(asked: WhatIf) -> Question {
+    fn from(args: WhatIf) -> Question {
         Question::Placements(PlacementsQuestion::WhatIf(wire::SimulatePlacementRequest {
-            flavor: asked.flavor,
-            count: asked.count,
-            availability_zone: asked.zone,
-            project: asked.project,
-            image: asked.image,
-            group_policy: asked.group,
+            flavor: args.flavor,
+            count: args.count,
+            availability_zone: args.zone,
+            project: args.project,
+            image: args.image,
+            group_policy: args.group,
         }))
     }
 }
@@ -66,7 +66,7 @@ impl From<WhatIf> for Question {
 #[derive(Debug, clap::Args)]
 pub struct Sched {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub question: SchedCommand,
 }
@@ -77,7 +77,7 @@ pub enum SchedCommand {
     Policy,
     /// Compare a policy in shadow mode (`config set scheduler.shadow`) with the real one.
     Shadow,
-    /// Record a trace for `replay` until interrupted: a line for each server that comes and goes.
+    /// Record a trace for `replay` until interrupted: one line for each server that is created or deleted.
     Record {
         /// The file.
         file: PathBuf,
@@ -100,7 +100,7 @@ pub struct Replay {
     /// The length of a generated trace in days.
     #[arg(long, default_value = "30")]
     pub days: u64,
-    /// The load of a generated trace, in per cent of the cell's processors.
+    /// The load of a generated trace, in per cent of the cell's vCPUs.
     #[arg(long, default_value = "90")]
     pub load: u64,
     /// The hosts: COUNT, or COUNTxVCPUSxMEMORY_GIBxDISK_GIB. Separate several kinds by commas.

@@ -1,33 +1,33 @@
-//! Who reaches whom.
+//! Arguments for explaining reachability between two servers.
 
 use proto::operator::v1 as wire;
 
-use super::Ask;
+use super::ClientArgs;
 use crate::cli::question::Question;
 
 #[derive(Debug, clap::Args)]
 pub struct Explain {
     #[command(flatten)]
-    pub ask: Ask,
-    /// The name or id of the server that sends first.
+    pub ask: ClientArgs,
+    /// The name or id of the source server.
     pub from: String,
-    /// The name or id of the server that is to be reached.
+    /// The name or id of the destination server.
     pub to: String,
-    /// The port there [default: none, a ping].
+    /// The destination port [default: none, a ping].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
-    /// Send datagrams to that port, instead of a TCP connection.
+    /// Use UDP instead of TCP.
     #[arg(long, requires = "port")]
     pub udp: bool,
 }
 
 impl From<Explain> for Question {
-    fn from(asked: Explain) -> Question {
+    fn from(args: Explain) -> Question {
         Question::Reach(wire::ExplainReachRequest {
-            from: asked.from,
-            to: asked.to,
-            port: asked.port.unwrap_or_default().into(),
-            udp: asked.udp,
+            from: args.from,
+            to: args.to,
+            port: args.port.unwrap_or_default().into(),
+            udp: args.udp,
         })
     }
 }

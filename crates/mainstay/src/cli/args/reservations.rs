@@ -1,15 +1,15 @@
-//! Capacity that is held for servers to come.
+//! Arguments for reserving capacity for future servers.
 
 use clap::Subcommand;
 use proto::reservation::v1 as wire;
 
-use super::Ask;
+use super::ClientArgs;
 use crate::cli::question::{Question, ReservationsQuestion};
 
 #[derive(Debug, clap::Args)]
 pub struct Reservations {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub question: ReservationsCommand,
 }
@@ -51,16 +51,16 @@ pub enum ReservationsCommand {
         #[arg(long = "for", value_parser = seconds)]
         span: u64,
     },
-    /// Release what a reservation still holds.
+    /// Release a reservation's unused capacity.
     Release {
         /// The reservation's name or id.
         reservation: String,
     },
 }
 
-/// A span of time with its unit, in seconds.
+/// Parses a duration with a unit into seconds.
 fn seconds(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is not a duration: give a number with s, m, h or d behind it");
+    let wrong = || format!("{text:?} is not a duration: use a number followed by s, m, h or d");
     let (number, unit) = text.split_at(text.len().saturating_sub(text.chars().next_back().map_or(0, char::len_utf8)));
     let each = match unit {
         "s" => 1,
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_has_a_unit() {
+    fn duration_requires_a_unit() {
         assert_eq!((seconds("90s"), seconds("2h"), seconds("7d")), (Ok(90), Ok(7200), Ok(604_800)));
         for bad in ["", "s", "90", "-1h", "1.5h", "5é", "99999999999999999999d", "9999999999999999999d"] {
             assert!(seconds(bad).is_err(), "{bad}");

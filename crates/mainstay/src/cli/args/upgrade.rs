@@ -1,11 +1,11 @@
 //! `mainstay upgrade`.
 
-use super::Ask;
+use super::ClientArgs;
 
 #[derive(Debug, clap::Args)]
 pub struct Upgrade {
     #[command(flatten)]
-    pub ask: Ask,
+    pub ask: ClientArgs,
     #[command(subcommand)]
     pub command: UpgradeCommand,
 }

@@ -1,4 +1,4 @@
-//! `mainstay config`: what is asked, and the answers as tables and as values.
+//! `mainstay config`: its requests, and the responses as tables and JSON.
 
 use std::fmt::Write;
 
@@ -11,49 +11,49 @@ use tonic::Status;
 use crate::cli::question::ConfigQuestion;
 use crate::cli::table::columns;
 
-/// Asks; the answer for people and for programs.
+/// Sends the request and returns the response as text and as JSON.
 pub(super) async fn ask(
     client: &mut OperatorServiceClient<Channel>,
     question: ConfigQuestion,
 ) -> Result<(String, Value), Status> {
     Ok(match question {
-        ConfigQuestion::Get(asked) => {
-            let got = client.get_config(asked).await?.into_inner();
-            (values(&got), values_json(&got))
+        ConfigQuestion::Get(request) => {
+            let response = client.get_config(request).await?.into_inner();
+            (values(&response), values_json(&response))
         }
-        ConfigQuestion::Set(asked) => {
-            let set = client.set_config(asked).await?.into_inner();
-            let mut text = done(set.revision, &set.changes);
+        ConfigQuestion::Set(request) => {
+            let set = client.set_config(request).await?.into_inner();
+            let mut text = applied_changes(set.revision, &set.changes);
             if !set.note.is_empty() {
                 let _infallible = writeln!(text, "note: {}", set.note);
             }
-            let mut value = done_json(set.revision, &set.changes);
+            let mut value = applied_changes_json(set.revision, &set.changes);
             value["note"] = set.note.into();
             (text, value)
         }
-        ConfigQuestion::Unset(asked) => {
-            let unset = client.unset_config(asked).await?.into_inner();
-            (done(unset.revision, &unset.changes), done_json(unset.revision, &unset.changes))
+        ConfigQuestion::Unset(request) => {
+            let unset = client.unset_config(request).await?.into_inner();
+            (applied_changes(unset.revision, &unset.changes), applied_changes_json(unset.revision, &unset.changes))
         }
-        ConfigQuestion::Rollback(asked) => {
-            let rolled = client.rollback_config(asked).await?.into_inner();
-            (done(rolled.revision, &rolled.changes), done_json(rolled.revision, &rolled.changes))
+        ConfigQuestion::Rollback(request) => {
+            let rolled = client.rollback_config(request).await?.into_inner();
+            (applied_changes(rolled.revision, &rolled.changes), applied_changes_json(rolled.revision, &rolled.changes))
         }
-        ConfigQuestion::History(asked) => {
-            let history = client.config_history(asked).await?.into_inner();
+        ConfigQuestion::History(request) => {
+            let history = client.config_history(request).await?.into_inner();
             let all = history.changes.iter().map(change_json).collect::<Vec<_>>();
             (changes(&history), json!({ "changes": all, "reaches": history.reaches }))
         }
-        ConfigQuestion::Explain(asked) => {
-            let place = place(&asked);
-            let explained = client.explain_config(asked).await?.into_inner();
-            (explanation(&explained, &place), explanation_json(&explained))
+        ConfigQuestion::Explain(request) => {
+            let location = scope_label(&request);
+            let explained = client.explain_config(request).await?.into_inner();
+            (explanation(&explained, &location), explanation_json(&explained))
         }
     })
 }
 
-fn values(got: &wire::GetConfigResponse) -> String {
-    if got.values.is_empty() {
+fn values(response: &wire::GetConfigResponse) -> String {
+    if response.values.is_empty() {
         return "no key is set, all have their defaults (`mainstay config get --all` shows them)\n".to_owned();
     }
     let row = |value: &wire::ConfigValue| {
@@ -67,12 +67,12 @@ fn values(got: &wire::GetConfigResponse) -> String {
             format!("{unapplied}{}", value.unapplied),
         ]
     };
-    let rows: Vec<_> = got.values.iter().map(row).collect();
+    let rows: Vec<_> = response.values.iter().map(row).collect();
     let table = columns(&["KEY", "SCOPE", "VALUE", "UNIT", ""], &rows);
-    format!("{table}revision {}\n", got.revision)
+    format!("{table}revision {}\n", response.revision)
 }
 
-fn done(revision: u64, changes: &[wire::ConfigChange]) -> String {
+fn applied_changes(revision: u64, changes: &[wire::ConfigChange]) -> String {
     if changes.is_empty() {
         return format!("nothing to change at revision {revision}\n");
     }
@@ -97,7 +97,7 @@ fn changes(history: &wire::ConfigHistoryResponse) -> String {
         let why = change.rolled_back_to.map(|to| format!("back to {to}")).unwrap_or_default();
         vec![
             change.revision.to_string(),
-            when(change.at_us),
+            format_timestamp(change.at_us),
             change.who.clone(),
             change.key.clone(),
             change.scope.clone(),
@@ -110,15 +110,15 @@ fn changes(history: &wire::ConfigHistoryResponse) -> String {
     columns(&["REVISION", "WHEN", "WHO", "KEY", "SCOPE", "OLD", "NEW", ""], &rows)
 }
 
-/// A moment as people in no particular place write it.
-fn when(micros: u64) -> String {
+/// Formats a timestamp as ISO 8601 in UTC.
+fn format_timestamp(micros: u64) -> String {
     let secs = micros / 1_000_000;
     let (days, rest) = (secs / 86_400, secs % 86_400);
     let (year, month, day) = civil(days);
     format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", rest / 3600, rest / 60 % 60, rest % 60)
 }
 
-/// Year, month and day of so many days after 1970-01-01.
+/// Converts days since 1970-01-01 to year, month and day.
 fn civil(days: u64) -> (u64, u64, u64) {
     // Years that begin in March have their leap day at the end, so that months have a regular length.
     let shifted = days + 719_468;
@@ -132,14 +132,14 @@ fn civil(days: u64) -> (u64, u64, u64) {
     (year, month, day)
 }
 
-fn place(asked: &wire::ExplainConfigRequest) -> String {
-    let named = [("node", &asked.node), ("role", &asked.role), ("zone", &asked.zone)];
+fn scope_label(request: &wire::ExplainConfigRequest) -> String {
+    let named = [("node", &request.node), ("role", &request.role), ("zone", &request.zone)];
     let named: Vec<String> =
         named.iter().filter(|(_, name)| !name.is_empty()).map(|(level, name)| format!("{level} {name}")).collect();
     if named.is_empty() { "the cell".to_owned() } else { named.join(", ") }
 }
 
-fn explanation(explained: &wire::ExplainConfigResponse, place: &str) -> String {
+fn explanation(explained: &wire::ExplainConfigResponse, location: &str) -> String {
     let mut text = format!("{}\n  {}\n\n", explained.key, explained.doc);
     let unit = if explained.unit.is_empty() { String::new() } else { format!(" ({})", explained.unit) };
     let facts = [
@@ -164,16 +164,16 @@ fn explanation(explained: &wire::ExplainConfigResponse, place: &str) -> String {
     let by_default = if explained.winner.is_empty() { "wins" } else { "overridden" };
     rows.push(vec!["default".to_owned(), explained.default.clone(), by_default.to_owned()]);
     let _infallible = writeln!(text, "\n{}", columns(&["SCOPE", "VALUE", ""], &rows));
-    let _infallible = writeln!(text, "value for {place}: {}", explained.value);
+    let _infallible = writeln!(text, "value for {location}: {}", explained.value);
     text
 }
 
-fn values_json(got: &wire::GetConfigResponse) -> Value {
+fn values_json(response: &wire::GetConfigResponse) -> Value {
     let value = |value: &wire::ConfigValue| {
         json!({ "key": value.key, "scope": value.scope, "value": value.value, "unit": value.unit,
                 "schema": value.schema, "unapplied": value.unapplied })
     };
-    json!({ "revision": got.revision, "values": got.values.iter().map(value).collect::<Vec<_>>() })
+    json!({ "revision": response.revision, "values": response.values.iter().map(value).collect::<Vec<_>>() })
 }
 
 fn change_json(change: &wire::ConfigChange) -> Value {
@@ -181,7 +181,7 @@ fn change_json(change: &wire::ConfigChange) -> Value {
             "scope": change.scope, "old": change.old, "new": change.new, "rolled_back_to": change.rolled_back_to })
 }
 
-fn done_json(revision: u64, changes: &[wire::ConfigChange]) -> Value {
+fn applied_changes_json(revision: u64, changes: &[wire::ConfigChange]) -> Value {
     json!({ "revision": revision, "changes": changes.iter().map(change_json).collect::<Vec<_>>() })
 }
 
@@ -200,19 +200,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_written_as_dates() {
+    fn timestamps_are_formatted_as_dates() {
         for (secs, text) in [
             (0, "1970-01-01T00:00:00Z"),
             (951_827_696, "2000-02-29T12:34:56Z"),
             (1_772_323_199, "2026-02-28T23:59:59Z"),
             (1_772_323_200, "2026-03-01T00:00:00Z"),
         ] {
-            assert_eq!(when(secs * 1_000_000), text);
+            assert_eq!(format_timestamp(secs * 1_000_000), text);
         }
     }
 
     #[test]
-    fn an_explanation_says_what_wins_and_why() {
+    fn explanation_shows_the_winning_scope() {
         let layer = |scope: &str, value: &str, reaches| wire::ConfigLayer {
             scope: scope.into(),
             value: value.into(),

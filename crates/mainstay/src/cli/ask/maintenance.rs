@@ -1,4 +1,4 @@
-//! Nodes that are emptied: asked, and shown.
+//! Node drain and fence: requests and output.
 
 use proto::maintenance::v1 as wire;
 use proto::maintenance::v1::maintenance_service_client::MaintenanceServiceClient;
@@ -9,11 +9,11 @@ use tonic::Status;
 use crate::cli::question::MaintenanceQuestion;
 use crate::cli::table::columns;
 
-/// Asks; the answer for people, and for programs.
+/// Sends the request and returns the response as text and as JSON.
 pub(super) async fn ask(channel: Channel, question: MaintenanceQuestion) -> Result<(String, Value), Status> {
     let mut client = MaintenanceServiceClient::new(channel);
     match question {
-        MaintenanceQuestion::Plan(request) => return Ok(shown(&client.plan(request).await?.into_inner())),
+        MaintenanceQuestion::Plan(request) => return Ok(render_plan(&client.plan(request).await?.into_inner())),
         MaintenanceQuestion::Drain(request) => drop(client.drain(request).await?),
         MaintenanceQuestion::Undrain(request) => drop(client.undrain(request).await?),
         MaintenanceQuestion::Fence(request) => drop(client.fence(request).await?),
@@ -21,12 +21,12 @@ pub(super) async fn ask(channel: Channel, question: MaintenanceQuestion) -> Resu
     Ok((String::new(), Value::Null))
 }
 
-fn shown(plan: &wire::PlanResponse) -> (String, Value) {
-    let row = |it: &wire::Planned| {
+fn render_plan(plan: &wire::PlanResponse) -> (String, Value) {
+    let row = |it: &wire::PlannedServer| {
         vec![it.server.clone(), it.name.escape_debug().to_string(), it.fate.clone(), it.why.clone()]
     };
     let rows: Vec<_> = plan.servers.iter().map(row).collect();
-    let one = |it: &wire::Planned| json!({ "id": it.server, "name": it.name, "plan": it.fate, "why": it.why });
+    let one = |it: &wire::PlannedServer| json!({ "id": it.server, "name": it.name, "plan": it.fate, "why": it.why });
     let volume_row = |it: &wire::PlannedVolume| {
         vec![it.id.clone(), it.name.escape_debug().to_string(), it.kind.clone(), it.plan.clone(), it.why.clone()]
     };

@@ -1,4 +1,4 @@
-//! Join tokens and members: asked, and shown.
+//! Join tokens and members: requests and output.
 
 use proto::join::v1 as wire;
 use proto::join::v1::members_service_client::MembersServiceClient;
@@ -11,7 +11,7 @@ use crate::cli::colours::Colours;
 use crate::cli::question::MembersQuestion;
 use crate::cli::table::{columns, columns_in, span};
 
-/// Asks; the answer for people, and for programs.
+/// Sends the request and returns the response as text and as JSON.
 pub(super) async fn ask(
     channel: Channel,
     question: MembersQuestion,
@@ -21,9 +21,9 @@ pub(super) async fn ask(
     let mut client = MembersServiceClient::new(channel);
     Ok(match question {
         MembersQuestion::CreateToken(request) => {
-            let made = client.create_token(request).await?.into_inner();
-            let value = json!({ "token": made.token, "id": made.id, "expires_us": made.expires_us });
-            (format!("{}\n", made.token), value)
+            let created = client.create_token(request).await?.into_inner();
+            let value = json!({ "token": created.token, "id": created.id, "expires_us": created.expires_us });
+            (format!("{}\n", created.token), value)
         }
         MembersQuestion::Tokens => {
             let tokens = client.list_tokens(wire::ListTokensRequest {}).await?.into_inner().tokens;
@@ -38,19 +38,19 @@ pub(super) async fn ask(
             (members_table(&members, now), Value::Array(members.iter().map(member_json).collect()))
         }
         MembersQuestion::Remove(request) => {
-            let who = format!("{}/{}", request.role, request.name);
+            let member_name = format!("{}/{}", request.role, request.name);
             let key_hash = client.remove_member(request).await?.into_inner().key_hash;
-            let said = format!(
-                "removed {who}: its key is refused and its connections are closed. To add it again, join with a new token and \
+            let text = format!(
+                "removed {member_name}: its key is refused and its connections are closed. To add it again, join with a new token and \
                  a new home\n"
             );
-            (said, json!({ "who": who, "key_hash": key_hash }))
+            (text, json!({ "who": member_name, "key_hash": key_hash }))
         }
     })
 }
 
-/// A time as people want it.
-fn when(us: u64, now: Wall) -> String {
+/// Formats a timestamp relative to `now`.
+fn relative_time(us: u64, now: Wall) -> String {
     match us.abs_diff(now.as_micros()) / 1_000_000 {
         _ if us == 0 => "-".to_owned(),
         secs if us <= now.as_micros() => format!("{} ago", span(secs)),
@@ -62,12 +62,12 @@ fn tokens_table(tokens: &[wire::Token], now: Wall, colours: Colours) -> String {
     let state = |token: &wire::Token| match (token.used_by.as_str(), token.expires_us <= now.as_micros()) {
         ("", false) => "valid".to_owned(),
         ("", true) => "expired".to_owned(),
-        (who, _) => format!("used by {who}"),
+        (member_name, _) => format!("used by {member_name}"),
     };
     let row = |token: &wire::Token| {
         let name = if token.name.is_empty() { "any".to_owned() } else { token.name.clone() };
-        let (made, expires) = (when(token.made_us, now), when(token.expires_us, now));
-        vec![token.id.clone(), token.role.clone(), name, state(token), token.made_by.clone(), made, expires]
+        let (created, expires) = (relative_time(token.created_us, now), relative_time(token.expires_us, now));
+        vec![token.id.clone(), token.role.clone(), name, state(token), token.created_by.clone(), created, expires]
     };
     let rows: Vec<Vec<String>> = tokens.iter().map(row).collect();
     columns_in(colours, &["TOKEN", "ROLE", "NAME", "STATE", "CREATED BY", "CREATED", "EXPIRES"], &rows)
@@ -75,7 +75,7 @@ fn tokens_table(tokens: &[wire::Token], now: Wall, colours: Colours) -> String {
 
 fn members_table(members: &[wire::Member], now: Wall) -> String {
     let row = |member: &wire::Member| {
-        let (joined, removed) = (when(member.joined_us, now), when(member.removed_us, now));
+        let (joined, removed) = (relative_time(member.joined_us, now), relative_time(member.removed_us, now));
         let key = member.key_hash.chars().take(16).collect();
         vec![format!("{}/{}", member.role, member.name), joined, removed, key]
     };
@@ -84,7 +84,7 @@ fn members_table(members: &[wire::Member], now: Wall) -> String {
 }
 
 fn token_json(token: &wire::Token) -> Value {
-    json!({ "id": token.id, "role": token.role, "name": token.name, "made_by": token.made_by, "made_us": token.made_us,
+    json!({ "id": token.id, "role": token.role, "name": token.name, "made_by": token.created_by, "made_us": token.created_us,
             "expires_us": token.expires_us, "used_by": token.used_by })
 }
 

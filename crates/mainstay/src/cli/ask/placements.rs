@@ -1,4 +1,4 @@
-//! Where servers are, why, and where they would be: asked, and shown.
+//! Placement explanations and simulations: requests and output.
 
 use std::fmt::Write;
 
@@ -13,20 +13,20 @@ use world::Wall;
 use crate::cli::question::PlacementsQuestion;
 use crate::cli::table::{columns, span};
 
-/// Asks; the answer for people, and for programs.
+/// Sends the request and returns the response as text and as JSON.
 pub(super) async fn ask(channel: Channel, question: PlacementsQuestion, now: Wall) -> Result<(String, Value), Status> {
     let mut client = PlacementsServiceClient::new(channel);
     Ok(match question {
         PlacementsQuestion::Why(server) => {
-            let asked = wire::ExplainPlacementRequest { server: server.clone() };
-            match client.explain_placement(asked).await {
-                Ok(held) => {
-                    let held = held.into_inner();
-                    (why(&held, now), why_json(&held))
+            let request = wire::ExplainPlacementRequest { server: server.clone() };
+            match client.explain_placement(request).await {
+                Ok(placement) => {
+                    let placement = placement.into_inner();
+                    (why(&placement, now), why_json(&placement))
                 }
                 Err(no_server) if no_server.code() == Code::NotFound => {
                     let volume = client.explain_volume(wire::ExplainVolumeRequest { volume: server }).await;
-                    // A control process of an earlier release does not know of volumes.
+                    // A control process of an earlier release does not support volumes.
                     let unknown = [Code::NotFound, Code::Unimplemented];
                     let volume =
                         volume.map_err(|error| if unknown.contains(&error.code()) { no_server } else { error });
@@ -38,8 +38,8 @@ pub(super) async fn ask(channel: Channel, question: PlacementsQuestion, now: Wal
         }
         PlacementsQuestion::WhyNot { server, node } => {
             let request = wire::JudgePlacementRequest { server, node: node.clone() };
-            let judged = client.judge_placement(request).await?.into_inner();
-            (why_not(&judged, &node), why_not_json(&judged))
+            let verdict = client.judge_placement(request).await?.into_inner();
+            (why_not(&verdict, &node), why_not_json(&verdict))
         }
         PlacementsQuestion::WhatIf(request) => {
             let count = request.count;
@@ -47,12 +47,12 @@ pub(super) async fn ask(channel: Channel, question: PlacementsQuestion, now: Wal
             (what_if(&fit, count), what_if_json(&fit))
         }
         PlacementsQuestion::Policies => {
-            let told = client.list_policies(wire::ListPoliciesRequest {}).await?.into_inner();
-            (policies(&told), policies_json(&told))
+            let response = client.list_policies(wire::ListPoliciesRequest {}).await?.into_inner();
+            (policies(&response), policies_json(&response))
         }
         PlacementsQuestion::Shadow => {
-            let told = client.list_policies(wire::ListPoliciesRequest {}).await?.into_inner();
-            (shadow(&told, now), policies_json(&told))
+            let response = client.list_policies(wire::ListPoliciesRequest {}).await?.into_inner();
+            (shadow(&response, now), policies_json(&response))
         }
     })
 }
@@ -67,39 +67,39 @@ fn amounts<'a, N: std::fmt::Display + 'a>(all: impl IntoIterator<Item = (&'a Str
     all.collect::<Vec<_>>().join(", ")
 }
 
-fn why(held: &wire::ExplainPlacementResponse, now: Wall) -> String {
+fn why(placement: &wire::ExplainPlacementResponse, now: Wall) -> String {
     let mut out = String::new();
     let mut line = |name: &str, text: &str| {
         if !text.is_empty() {
             let _infallible = writeln!(out, "{name:<9}{text}");
         }
     };
-    line("server", &format!("{} {} {}", held.id, held.name, held.status));
-    line("node", or_dash(&held.node));
-    line("fault", &held.fault);
-    line("held by", &or_dash(&held.holder).replace("work ", "operation "));
-    if !held.reservation.is_empty() {
-        line("before", &format!("held by the reservation {}", held.reservation));
+    line("server", &format!("{} {} {}", placement.id, placement.name, placement.status));
+    line("node", or_dash(&placement.node));
+    line("fault", &placement.fault);
+    line("held by", &or_dash(&placement.holder).replace("work ", "operation "));
+    if !placement.reservation.is_empty() {
+        line("before", &format!("held by the reservation {}", placement.reservation));
     }
-    for taken in &held.taken {
+    for taken in &placement.taken {
         line("takes", &format!("{} of {}", amounts(&taken.amounts), taken.provider));
     }
-    for port in &held.ports {
+    for port in &placement.ports {
         line("port", &format!("{} {} {}", port.id, port.mac, port.addresses.join(" ")));
     }
-    line("needs", &held.required_traits.join(" "));
-    line("forbids", &held.forbidden_traits.join(" "));
-    held.hints.iter().for_each(|hint| line("hint", hint));
-    if held.decisions.is_empty() {
-        let all = if held.silent.is_empty() { "no scheduler" } else { "no scheduler that answers" };
+    line("needs", &placement.required_traits.join(" "));
+    line("forbids", &placement.forbidden_traits.join(" "));
+    placement.hints.iter().for_each(|hint| line("hint", hint));
+    if placement.decisions.is_empty() {
+        let all = if placement.silent.is_empty() { "no scheduler" } else { "no scheduler that answers" };
         let _infallible = writeln!(
             out,
-            "\n{all} remembers how its host was chosen: each keeps its last 4096 decisions until it stops; `mainstay trace {}` \
-             may show more",
-            held.id
+            "\n{all} has a record of its placement decision: each retains its last 4096 decisions until it \
+             stops; `mainstay trace {}` may show more",
+            placement.id
         );
     }
-    for decision in &held.decisions {
+    for decision in &placement.decisions {
         let age = span(now.as_micros().saturating_sub(decision.at_us) / 1_000_000);
         let _infallible = writeln!(
             out,
@@ -109,37 +109,37 @@ fn why(held: &wire::ExplainPlacementResponse, now: Wall) -> String {
         out.push_str(&candidates(&decision.candidates));
         out.push_str(&refusals(&decision.refusals));
     }
-    for silent in &held.silent {
+    for silent in &placement.silent {
         let _infallible = writeln!(out, "no answer from {silent}");
     }
     out
 }
 
-fn why_volume(told: &wire::ExplainVolumeResponse) -> String {
+fn why_volume(response: &wire::ExplainVolumeResponse) -> String {
     let mut out = String::new();
     let mut line = |name: &str, text: &str| {
         if !text.is_empty() {
             let _infallible = writeln!(out, "{name:<9}{text}");
         }
     };
-    line(&told.kind, &format!("{} {} {} GiB", told.id, told.name, told.gib));
-    line("project", &told.project);
-    line("node", or_dash(&told.node));
-    for taken in &told.taken {
+    line(&response.kind, &format!("{} {} {} GiB", response.id, response.name, response.gib));
+    line("project", &response.project);
+    line("node", or_dash(&response.node));
+    for taken in &response.taken {
         line("takes", &format!("{} of {}", amounts(&taken.amounts), taken.provider));
     }
-    if !told.server.is_empty() {
-        line("server", &format!("{} {} {}", told.server, told.server_name, told.phase));
+    if !response.server.is_empty() {
+        line("server", &format!("{} {} {}", response.server, response.server_name, response.phase));
     }
-    if !told.work.is_empty() {
-        line("doing", &format!("{}: `mainstay work show {}` says how far it is", told.doing, told.id));
+    if !response.work.is_empty() {
+        line("doing", &format!("{}: `mainstay work show {}` shows its progress", response.doing, response.id));
     }
-    line("fault", &told.fault);
-    told.reasons.iter().for_each(|reason| line("so", reason));
+    line("fault", &response.fault);
+    response.reasons.iter().for_each(|reason| line("so", reason));
     out
 }
 
-/// Hosts with what each weigher says.
+/// A table of hosts with each weigher's score.
 fn candidates(all: &[scheduler::Candidate]) -> String {
     let Some(first) = all.first() else { return String::new() };
     let heads = first.scores.iter().map(|score| format!("{} x{}", score.weigher.to_uppercase(), score.weight));
@@ -160,8 +160,8 @@ fn refusals(all: &[scheduler::Refusal]) -> String {
     all.iter().map(line).collect()
 }
 
-fn why_not(judged: &wire::JudgePlacementResponse, node: &str) -> String {
-    let wire::JudgePlacementResponse { name, id, node: now, judgement } = judged;
+fn why_not(verdict: &wire::JudgePlacementResponse, node: &str) -> String {
+    let wire::JudgePlacementResponse { name, id, node: now, judgement } = verdict;
     let judgement = judgement.clone().unwrap_or_default();
     let mut out = String::new();
     if now == node {
@@ -206,9 +206,9 @@ fn what_if(fit: &scheduler::SimulateResponse, count: u32) -> String {
     out
 }
 
-fn policies(told: &wire::ListPoliciesResponse) -> String {
+fn policies(response: &wire::ListPoliciesResponse) -> String {
     let mut out = String::new();
-    for wire::SchedulerPolicy { process, policy } in &told.schedulers {
+    for wire::SchedulerPolicy { process, policy } in &response.schedulers {
         let policy = policy.clone().unwrap_or_default();
         let _infallible = writeln!(
             out,
@@ -223,7 +223,7 @@ fn policies(told: &wire::ListPoliciesResponse) -> String {
                 true => "never failed".to_owned(),
                 false => format!("failed: {}; last: {}", amounts(&program.failures), program.last_error),
             };
-            let rest = if program.resting { "; it is not asked for now" } else { "" };
+            let rest = if program.resting { "; it is not called during backoff" } else { "" };
             let _infallible = writeln!(
                 out,
                 "    the program at {} chose {} times, {failures}{rest}",
@@ -231,7 +231,7 @@ fn policies(told: &wire::ListPoliciesResponse) -> String {
             );
         }
     }
-    silent(&mut out, &told.silent);
+    silent(&mut out, &response.silent);
     out
 }
 
@@ -241,9 +241,9 @@ fn silent(out: &mut String, silent: &[String]) {
     }
 }
 
-fn shadow(told: &wire::ListPoliciesResponse, now: Wall) -> String {
+fn shadow(response: &wire::ListPoliciesResponse, now: Wall) -> String {
     let mut out = String::new();
-    let tried = told.schedulers.iter().filter_map(|one| Some((&one.process, one.policy.as_ref()?)));
+    let tried = response.schedulers.iter().filter_map(|one| Some((&one.process, one.policy.as_ref()?)));
     for (process, policy) in tried {
         let Some(shadow) = &policy.shadow else { continue };
         let share = |part: u64| format!("{:.1} %", part as f64 * 100.0 / shadow.compared.max(1) as f64);
@@ -278,7 +278,7 @@ fn shadow(told: &wire::ListPoliciesResponse, now: Wall) -> String {
             "no policy is in shadow mode: `mainstay config set scheduler.shadow \"pack=1, holes=0.2\"` tests one, without effect\n",
         );
     }
-    silent(&mut out, &told.silent);
+    silent(&mut out, &response.silent);
     out
 }
 
@@ -302,9 +302,9 @@ fn refusals_json(all: &[scheduler::Refusal]) -> Value {
     all.iter().map(refusal).collect()
 }
 
-fn why_json(held: &wire::ExplainPlacementResponse) -> Value {
-    let taken = |one: &wire::Taken| json!({ "provider": one.provider, "amounts": one.amounts });
-    let port = |one: &wire::HeldPort| json!({ "id": one.id, "mac": one.mac, "addresses": one.addresses });
+fn why_json(placement: &wire::ExplainPlacementResponse) -> Value {
+    let taken = |one: &wire::Allocation| json!({ "provider": one.provider, "amounts": one.amounts });
+    let port = |one: &wire::ServerPort| json!({ "id": one.id, "mac": one.mac, "addresses": one.addresses });
     let decision = |one: &scheduler::Decision| {
         json!({
             "at_us": one.at_us, "process": one.process, "policy": one.policy, "revision": one.revision,
@@ -313,27 +313,27 @@ fn why_json(held: &wire::ExplainPlacementResponse) -> Value {
         })
     };
     json!({
-        "id": held.id, "name": held.name, "status": held.status, "node": held.node, "holder": held.holder,
-        "fault": held.fault, "reservation": held.reservation, "taken": held.taken.iter().map(taken).collect::<Vec<_>>(),
-        "ports": held.ports.iter().map(port).collect::<Vec<_>>(), "required_traits": held.required_traits,
-        "forbidden_traits": held.forbidden_traits, "hints": held.hints, "silent": held.silent,
-        "decisions": held.decisions.iter().map(decision).collect::<Vec<_>>(),
+        "id": placement.id, "name": placement.name, "status": placement.status, "node": placement.node, "holder": placement.holder,
+        "fault": placement.fault, "reservation": placement.reservation, "taken": placement.taken.iter().map(taken).collect::<Vec<_>>(),
+        "ports": placement.ports.iter().map(port).collect::<Vec<_>>(), "required_traits": placement.required_traits,
+        "forbidden_traits": placement.forbidden_traits, "hints": placement.hints, "silent": placement.silent,
+        "decisions": placement.decisions.iter().map(decision).collect::<Vec<_>>(),
     })
 }
 
-fn why_volume_json(told: &wire::ExplainVolumeResponse) -> Value {
-    let taken = |one: &wire::Taken| json!({ "provider": one.provider, "amounts": one.amounts });
+fn why_volume_json(response: &wire::ExplainVolumeResponse) -> Value {
+    let taken = |one: &wire::Allocation| json!({ "provider": one.provider, "amounts": one.amounts });
     json!({
-        "id": told.id, "name": told.name, "kind": told.kind, "gib": told.gib, "project": told.project,
-        "node": told.node, "taken": told.taken.iter().map(taken).collect::<Vec<_>>(), "server": told.server,
-        "phase": told.phase, "work": told.work, "doing": told.doing, "fault": told.fault, "reasons": told.reasons,
+        "id": response.id, "name": response.name, "kind": response.kind, "gib": response.gib, "project": response.project,
+        "node": response.node, "taken": response.taken.iter().map(taken).collect::<Vec<_>>(), "server": response.server,
+        "phase": response.phase, "work": response.work, "doing": response.doing, "fault": response.fault, "reasons": response.reasons,
     })
 }
 
-fn why_not_json(judged: &wire::JudgePlacementResponse) -> Value {
-    let judgement = judged.judgement.clone().unwrap_or_default();
+fn why_not_json(verdict: &wire::JudgePlacementResponse) -> Value {
+    let judgement = verdict.judgement.clone().unwrap_or_default();
     json!({
-        "id": judged.id, "name": judged.name, "node": judged.node, "against": judgement.against,
+        "id": verdict.id, "name": verdict.name, "node": verdict.node, "against": judgement.against,
         "candidate": judgement.candidate.as_ref().map(candidate_json), "better": candidates_json(&judgement.better),
         "policy": judgement.policy, "revision": judgement.revision,
     })
@@ -346,7 +346,7 @@ fn what_if_json(fit: &scheduler::SimulateResponse) -> Value {
     })
 }
 
-fn policies_json(told: &wire::ListPoliciesResponse) -> Value {
+fn policies_json(response: &wire::ListPoliciesResponse) -> Value {
     let program = |one: &scheduler::Program| {
         json!({ "address": one.address, "answers": one.answers, "failures": one.failures, "resting": one.resting,
                 "last_error": one.last_error })
@@ -368,5 +368,5 @@ fn policies_json(told: &wire::ListPoliciesResponse) -> Value {
             "shadow": policy.shadow.as_ref().map(shadow),
         })
     };
-    json!({ "schedulers": told.schedulers.iter().map(scheduler).collect::<Vec<_>>(), "silent": told.silent })
+    json!({ "schedulers": response.schedulers.iter().map(scheduler).collect::<Vec<_>>(), "silent": response.silent })
 }

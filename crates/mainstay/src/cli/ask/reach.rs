@@ -1,4 +1,4 @@
-//! Who reaches whom: asked, and shown.
+//! Reachability between servers: request and output.
 
 use std::fmt::Write;
 
@@ -8,14 +8,14 @@ use rpc::Channel;
 use serde_json::{Value, json};
 use tonic::Status;
 
-/// Asks; the answer for people, and for programs.
+/// Sends the request and returns the response as text and as JSON.
 pub(super) async fn ask(channel: Channel, question: wire::ExplainReachRequest) -> Result<(String, Value), Status> {
-    let told = ReachServiceClient::new(channel).explain_reach(question).await?.into_inner();
-    Ok((shown(&told), as_json(&told)))
+    let response = ReachServiceClient::new(channel).explain_reach(question).await?.into_inner();
+    Ok((render(&response), as_json(&response)))
 }
 
-fn shown(told: &wire::ExplainReachResponse) -> String {
-    let wire::ExplainReachResponse { from, to, traffic, tries, hosts } = told;
+fn render(response: &wire::ExplainReachResponse) -> String {
+    let wire::ExplainReachResponse { from, to, traffic, tries, hosts } = response;
     let name = |end: &Option<wire::ReachEnd>| end.as_ref().map(|end| end.name.clone()).unwrap_or_default();
     let (from, to) = (name(from), name(to));
     let reaches = if tries.iter().any(|one| one.reached) { "reaches" } else { "does not reach" };
@@ -31,7 +31,7 @@ fn shown(told: &wire::ExplainReachResponse) -> String {
         }
     }
     if !hosts.is_empty() {
-        let _infallible = writeln!(out, "\nBut their hosts have it otherwise now:");
+        let _infallible = writeln!(out, "\nBut the actual state on their hosts differs:");
     }
     for difference in hosts {
         let _infallible = writeln!(out, "  {difference}");
@@ -39,18 +39,18 @@ fn shown(told: &wire::ExplainReachResponse) -> String {
     out
 }
 
-fn as_json(told: &wire::ExplainReachResponse) -> Value {
+fn as_json(response: &wire::ExplainReachResponse) -> Value {
     let end = |end: &Option<wire::ReachEnd>| {
         let wire::ReachEnd { id, name, node } = end.clone().unwrap_or_default();
         json!({ "id": id, "name": name, "node": node })
     };
     let one = |one: &wire::Reach| json!({ "source": one.source, "target": one.target, "reached": one.reached, "because": one.because });
     json!({
-        "from": end(&told.from),
-        "to": end(&told.to),
-        "traffic": told.traffic,
-        "reached": told.tries.iter().any(|one| one.reached),
-        "tries": told.tries.iter().map(one).collect::<Vec<_>>(),
-        "hosts": told.hosts,
+        "from": end(&response.from),
+        "to": end(&response.to),
+        "traffic": response.traffic,
+        "reached": response.tries.iter().any(|one| one.reached),
+        "tries": response.tries.iter().map(one).collect::<Vec<_>>(),
+        "hosts": response.hosts,
     })
 }

@@ -1,4 +1,4 @@
-//! Reservations: asked, and shown.
+//! Reservations: requests and output.
 
 use proto::reservation::v1 as wire;
 use proto::reservation::v1::reservations_service_client::ReservationsServiceClient;
@@ -11,46 +11,54 @@ use world::Wall;
 use crate::cli::question::ReservationsQuestion;
 use crate::cli::table::{columns, span};
 
-/// Asks; the answer for people, and for programs.
+/// Sends the request and returns the response as text and as JSON.
 pub(super) async fn ask(
     channel: Channel,
     question: ReservationsQuestion,
     now: Wall,
 ) -> Result<(String, Value), Status> {
     let mut client = ReservationsServiceClient::new(channel);
-    let one = |held: Option<wire::Reservation>| {
-        let held = held.unwrap_or_default();
-        (table(std::slice::from_ref(&held), now), shown(&held))
+    let one = |reservation: Option<wire::Reservation>| {
+        let reservation = reservation.unwrap_or_default();
+        (table(std::slice::from_ref(&reservation), now), reservation_json(&reservation))
     };
     Ok(match question {
         ReservationsQuestion::Create(request) => one(client.create(request).await?.into_inner().reservation),
         ReservationsQuestion::Extend(request) => one(client.extend(request).await?.into_inner().reservation),
         ReservationsQuestion::List => {
             let all = client.list(wire::ListRequest {}).await?.into_inner().reservations;
-            (table(&all, now), Value::Array(all.iter().map(shown).collect()))
+            (table(&all, now), Value::Array(all.iter().map(reservation_json).collect()))
         }
-        ReservationsQuestion::Release(wanted) => {
-            client.release(wire::ReleaseRequest { id: wanted.clone() }).await?;
-            let given = if wanted.parse::<ReservationId>().is_ok() { "id" } else { "name" };
-            (format!("released the reservation {wanted}\n"), json!({ given: wanted }))
+        ReservationsQuestion::Release(name_or_id) => {
+            client.release(wire::ReleaseRequest { id: name_or_id.clone() }).await?;
+            let field = if name_or_id.parse::<ReservationId>().is_ok() { "id" } else { "name" };
+            (format!("released the reservation {name_or_id}\n"), json!({ field: name_or_id }))
         }
     })
 }
 
 fn table(all: &[wire::Reservation], now: Wall) -> String {
-    let row = |held: &wire::Reservation| {
-        let left = span(held.expires_us.saturating_sub(now.as_micros()) / 1_000_000);
-        let mut hosts = held.hosts.clone();
+    let row = |reservation: &wire::Reservation| {
+        let left = span(reservation.expires_us.saturating_sub(now.as_micros()) / 1_000_000);
+        let mut hosts = reservation.hosts.clone();
         hosts.sort();
         hosts.dedup();
-        let (places, hosts) = (held.hosts.len().to_string(), hosts.join(" "));
-        vec![held.id.clone(), held.name.clone(), held.project.clone(), held.flavor.clone(), places, left, hosts]
+        let (slots, hosts) = (reservation.hosts.len().to_string(), hosts.join(" "));
+        vec![
+            reservation.id.clone(),
+            reservation.name.clone(),
+            reservation.project.clone(),
+            reservation.flavor.clone(),
+            slots,
+            left,
+            hosts,
+        ]
     };
     let rows: Vec<Vec<String>> = all.iter().map(row).collect();
     columns(&["RESERVATION", "NAME", "PROJECT", "FLAVOR", "SERVERS", "EXPIRES IN", "HOSTS"], &rows)
 }
 
-fn shown(held: &wire::Reservation) -> Value {
-    json!({ "id": held.id, "name": held.name, "project": held.project, "flavor": held.flavor,
-            "expires_us": held.expires_us, "hosts": held.hosts })
+fn reservation_json(reservation: &wire::Reservation) -> Value {
+    json!({ "id": reservation.id, "name": reservation.name, "project": reservation.project, "flavor": reservation.flavor,
+            "expires_us": reservation.expires_us, "hosts": reservation.hosts })
 }

@@ -17,15 +17,15 @@ const BLOB_WAIT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The result of a verification of all blobs.
 #[derive(Default)]
-pub(super) struct Verified {
+pub(super) struct VerifyReport {
     blobs: u64,
     bytes: u64,
     repaired: Vec<String>,
     failed: Vec<String>,
 }
 
-impl Verified {
-    /// Whether every replica has the right content now.
+impl VerifyReport {
+    /// Whether every replica is intact or was repaired.
     pub(super) fn is_intact(&self) -> bool {
         self.failed.is_empty()
     }
@@ -36,7 +36,7 @@ impl Verified {
 }
 
 /// Verifies all blobs. With the table output, it prints each problem as soon as it is found.
-pub(super) fn run(home: &Home, mib_per_second: u32, output: Output) -> anyhow::Result<Verified> {
+pub(super) fn run(home: &Home, mib_per_second: u32, output: Output) -> anyhow::Result<VerifyReport> {
     let print = |line: &str| match output {
         Output::Table => stdout::write(&format!("{line}\n")).map(drop),
         Output::Json => Ok(()),
@@ -44,7 +44,7 @@ pub(super) fn run(home: &Home, mib_per_second: u32, output: Output) -> anyhow::R
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
         let (operator, target) = (Operator::of(&world, home)?, coordinator(&world, home).await?);
-        let (mut all, mut after) = (Verified::default(), String::new());
+        let (mut all, mut after) = (VerifyReport::default(), String::new());
         loop {
             let request = wire::VerifyDataRequest { after, bytes_per_second: u64::from(mib_per_second) << 20 };
             let mut client = OperatorServiceClient::new(operator.channel(&target, BLOB_WAIT_MAX));

@@ -1,4 +1,4 @@
-//! A trace as a waterfall: one line a span, indented by depth, with a bar for when it ran.
+//! Renders a trace as a waterfall: one line per span, indented by depth, with a timeline bar.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -6,7 +6,7 @@ use std::fmt::Write;
 use proto::operator::v1 as wire;
 use proto::telemetry::v1::Span;
 
-/// Characters of a bar's line.
+/// Width of the timeline in characters.
 const BAR_WIDTH: u64 = 40;
 
 /// Draws a trace: the durable actions first, then every trace of spans.
@@ -57,14 +57,14 @@ fn draw_spans(out: &mut String, spans: &[&Span]) {
     let start = spans.iter().map(|span| span.start_us).min().unwrap_or(0);
     let end = spans.iter().map(|span| span.start_us + span.took_us).max().unwrap_or(start);
     let whole = (end - start).max(1);
-    // Of several requests about one server each says which one it is.
+    // Print the request id, to distinguish several requests for one server.
     if let Some(request) = spans.iter().map(|span| &span.request_id).find(|request| !request.is_empty()) {
         let _infallible = writeln!(out, "{request}");
     }
     let known: BTreeSet<u64> = spans.iter().map(|span| span.id).collect();
     let mut children: BTreeMap<u64, Vec<&Span>> = BTreeMap::new();
     for span in spans {
-        // A parent that no ring holds any more leaves its children at the top.
+        // Spans whose parent was evicted from every ring buffer become roots.
         let parent = if known.contains(&span.parent) { span.parent } else { 0 };
         children.entry(parent).or_default().push(span);
     }
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn children_stand_under_their_parents_wherever_they_ran() {
+    fn child_spans_nest_across_processes() {
         let span = |id: u64, parent: u64, name: &str, process: &str, start_us: u64, took_us: u64| Span {
             trace: vec![1; 16].into(),
             id,

@@ -1,16 +1,16 @@
-//! The page of the API: the paths of each family, and the parameters that are taken without effect.
+//! The API reference page: the paths of each service, and the parameters that are accepted but ignored.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use api::describe::{Described, Param};
+use api::describe::{DescribedRoute, Param};
 
 use super::{NOTE, escaped, sentence};
 
-/// A reason, and the names of what is ignored for it.
+/// A reason, and the names of the parameters that are ignored for it.
 type Ignored<'a> = (&'a str, Vec<String>);
 
-/// What block storage serves a second time, below the client's project.
+/// The prefix under which block storage serves its routes a second time.
 const BELOW_PROJECT: &str = "/{project_id}/";
 
 pub(super) fn page() -> String {
@@ -51,9 +51,10 @@ pub(super) fn page() -> String {
     page + &ignored
 }
 
-/// A family's rows of the last table. Requests that ignore the same for the same reason share one.
-fn without_effect(prefix: &str, routes: &[Described]) -> String {
-    let request = |route: &Described| format!("`{} {prefix}{}`", route.method, route.path);
+/// A service's rows in the table of ignored parameters. Requests that ignore the same parameters for the same reason
+/// share a row.
+fn without_effect(prefix: &str, routes: &[DescribedRoute]) -> String {
+    let request = |route: &DescribedRoute| format!("`{} {prefix}{}`", route.method, route.path);
     let all: Vec<String> = routes.iter().map(request).collect();
     let mut rows: Vec<(Ignored<'_>, Vec<&str>)> = Vec::new();
     for (route, request) in routes.iter().zip(all.iter().map(String::as_str)) {
@@ -70,7 +71,7 @@ fn without_effect(prefix: &str, routes: &[Described]) -> String {
     rows.into_iter().map(row).collect()
 }
 
-/// Adds to the group of `key`. Groups stay in the order in which they came.
+/// Adds a value to the group of `key`. Groups keep their insertion order.
 fn add<K: PartialEq, V>(groups: &mut Vec<(K, Vec<V>)>, key: K, value: V) {
     match groups.iter_mut().find(|(known, _)| *known == key) {
         Some((_, values)) => values.push(value),
@@ -82,7 +83,7 @@ fn named(param: &Param) -> String {
     format!("`{}`{}", param.name, if param.is_header { " (header)" } else { "" })
 }
 
-/// The names of requests. If these are most of a family, the others are named.
+/// Lists requests by name. If they are the majority of a service's, lists the exceptions instead.
 fn shortened(prefix: &str, requests: &[&str], all: &[String]) -> String {
     if requests.len() * 2 <= all.len() {
         return requests.join(", ");
@@ -112,7 +113,7 @@ mod tests {
         ];
         let route = |path: &str, params: &[&'static Param]| {
             let about = api::describe::Description { params: params.to_vec(), ..Default::default() };
-            Described { method: Method::GET, path: path.to_owned(), about }
+            DescribedRoute { method: Method::GET, path: path.to_owned(), about }
         };
         let [limit, name, page] = &IGNORED;
         let few =

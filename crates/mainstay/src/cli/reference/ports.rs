@@ -1,4 +1,4 @@
-//! The page of ports: where processes listen, from the units of the package and from the defaults of the command line.
+//! The ports reference page, generated from the package's systemd units and the command line defaults.
 
 use std::fmt::Write as _;
 
@@ -51,7 +51,7 @@ pub(super) fn page() -> String {
     page
 }
 
-/// Which roles listen where an option of a command says, and over which protocols.
+/// The roles that listen on the address of a command's option, and their protocols.
 fn listener(command: &str, option: &str) -> (&'static str, &'static str) {
     match (command, option) {
         ("agent", _) => ("agent", "TCP"),
@@ -62,7 +62,7 @@ fn listener(command: &str, option: &str) -> (&'static str, &'static str) {
     }
 }
 
-/// The port that a unit gives an option.
+/// The port that a unit sets for an option.
 fn port_in<'unit>(unit: &'unit str, option: &str) -> Option<&'unit str> {
     let value = unit.split_whitespace().skip_while(|word| *word != option).nth(1)?;
     value.rsplit_once(':').map(|(_, port)| port)

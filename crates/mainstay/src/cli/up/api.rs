@@ -1,5 +1,5 @@
-//! A small client of the public API: logs in with what the cell wrote for its users, finds services in the catalog,
-//! trusts the cell's own authority and nothing else.
+//! A small client of the public API: logs in with the cell's `openrc`, finds services in the catalog, and trusts only
+//! the cell's CA.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use ureq::http;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-/// No call of this client is answered late by design.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+/// Request timeout. This client makes no long-running calls.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A service of the catalog.
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +32,7 @@ impl Service {
         }
     }
 
-    /// What stands between the catalog's address and a resource: compute's address has its version in it.
+    /// The version prefix between the catalog endpoint and a resource. Compute's endpoint already includes its version.
     fn prefix(self) -> &'static str {
         match self {
             Service::Compute => "",
@@ -42,8 +42,8 @@ impl Service {
     }
 }
 
-/// An answer that is no error of the transport; whether it is one of the service's the caller decides.
-pub struct Answer {
+/// An HTTP response with any status; the caller decides whether it is an error.
+pub struct ApiResponse {
     pub status: u16,
     pub request_id: Option<String>,
     pub body: Value,
@@ -102,7 +102,7 @@ impl Api {
         self.accepted(http::Method::PUT, service, path, Some(body))
     }
 
-    pub fn delete(&self, service: Service, path: &str) -> anyhow::Result<Answer> {
+    pub fn delete(&self, service: Service, path: &str) -> anyhow::Result<ApiResponse> {
         self.call(http::Method::DELETE, service, path, None)
     }
 
@@ -126,7 +126,7 @@ impl Api {
         service: Service,
         path: &str,
         body: Option<&Value>,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<ApiResponse> {
         let kind = service.kind();
         let endpoint = self.endpoints.get(kind).with_context(|| format!("the catalog has no {kind} service"))?;
         let url = format!("{}{}{path}", endpoint.trim_end_matches('/'), service.prefix());
@@ -142,26 +142,26 @@ impl Api {
         let id = response.headers().get("x-openstack-request-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
         let text = response.body_mut().read_to_string()?;
         let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
-        Ok(Answer { status: response.status().as_u16(), request_id: id, body })
+        Ok(ApiResponse { status: response.status().as_u16(), request_id: id, body })
     }
 }
 
-/// The text at a place in an answer.
-pub fn text_at(answer: &Value, place: &str) -> anyhow::Result<String> {
-    let text = answer.pointer(place).and_then(Value::as_str);
-    text.map(str::to_owned).with_context(|| format!("the answer has nothing at {place}: {answer}"))
+/// The string at a JSON pointer in a response.
+pub fn text_at(answer: &Value, pointer: &str) -> anyhow::Result<String> {
+    let text = answer.pointer(pointer).and_then(Value::as_str);
+    text.map(str::to_owned).with_context(|| format!("the answer has nothing at {pointer}: {answer}"))
 }
 
 fn agent(authority: &Path) -> anyhow::Result<ureq::Agent> {
     let pem = fs::read(authority).with_context(|| format!("cannot read {}", authority.display()))?;
-    let certificate = Certificate::from_pem(&pem).context("the cell's authority is not a certificate")?;
+    let certificate = Certificate::from_pem(&pem).context("the cell's CA file is not a certificate")?;
     let tls = TlsConfig::builder()
         .root_certs(RootCerts::new_with_certs(&[certificate]))
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .build();
-    // An error of the service has a text that people should see, so it is not one of the transport.
+    // Do not treat error statuses as transport errors: their bodies should be shown to the user.
     let config = ureq::Agent::config_builder().tls_config(tls).http_status_as_error(false).proxy(None);
-    Ok(config.timeout_global(Some(ANSWER_WITHIN)).build().new_agent())
+    Ok(config.timeout_global(Some(REQUEST_TIMEOUT)).build().new_agent())
 }
 
 /// `export NAME=value`, with or without quotes.

@@ -1,23 +1,23 @@
-//! The directory of the cell that `up` starts: which one is meant, and what lies where in it.
+//! The directory of the cell that `up` starts: its selection and its layout.
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use crate::home::OF_USER;
+use crate::home::USER_DIR;
 
 /// A cell's directory.
 pub struct CellDir {
     dir: PathBuf,
 }
 
-/// The directory that was named, else `~/.mainstay`; absolute.
+/// The absolute path of the named directory, or else of `~/.mainstay`.
 pub fn choose(named: Option<&Path>) -> anyhow::Result<CellDir> {
     let dir = match named {
         Some(dir) => dir.to_owned(),
         None => PathBuf::from(std::env::var_os("HOME").context("no HOME in the environment: name one with --home")?)
-            .join(OF_USER),
+            .join(USER_DIR),
     };
     Ok(CellDir { dir: std::path::absolute(dir)? })
 }
@@ -27,24 +27,25 @@ impl CellDir {
         &self.dir
     }
 
-    /// What an `openstack` client reads.
+    /// The configuration file for the `openstack` client.
     pub fn clouds_yaml(&self) -> PathBuf {
         self.dir.join("clouds.yaml")
     }
 
-    /// The same as shell variables; written by the cell when its API answers.
+    /// The client configuration as shell variables; the cell writes it once its API is up.
     pub fn openrc(&self) -> PathBuf {
         self.dir.join("openrc")
     }
 
-    /// Makes it, for its owner only, if it is not there.
-    pub fn make(&self) -> anyhow::Result<()> {
+    /// Creates the directory, accessible only to its owner, unless it exists.
+    pub fn create(&self) -> anyhow::Result<()> {
         let up = self.up();
-        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&up);
-        made.with_context(|| format!("cannot make {}", up.display()))
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&up);
+        created.with_context(|| format!("cannot create {}", up.display()))
     }
 
-    /// What `up` keeps: the daemons' log, the key of the first server, the request that made it.
+    /// The directory for the files of `up`: the daemons' log, the first server's key, and the id of the request that
+    /// created it.
     pub fn up(&self) -> PathBuf {
         self.dir.join("up")
     }

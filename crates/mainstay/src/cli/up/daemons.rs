@@ -1,4 +1,4 @@
-//! The cell's daemons: started in the background, found again, stopped.
+//! Starts the cell's daemons in the background, finds them and stops them.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -16,20 +16,21 @@ use super::cell_dir::CellDir;
 use crate::cli::this_program;
 use crate::process::tiny_image;
 
-/// A new cell is ready within seconds; a large one that is opened again, too.
-const READY_WITHIN: Duration = Duration::from_secs(90);
-/// How long an orderly end may take.
-const END_WITHIN: Duration = Duration::from_secs(30);
+/// A cell is ready within seconds, whether it is new or large and reopened.
+const READY_TIMEOUT: Duration = Duration::from_secs(90);
+/// Timeout for a graceful shutdown.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of the log is shown when the daemon does not come up.
 const LOG_SHOWN_LINES: usize = 30;
 
-/// Starts the cell in the background unless it runs, and waits for its `ready` line. `image` is what its first guests start from.
+/// Starts the cell in the background unless it is running, and waits for its `ready` line. `image` is the image for its
+/// first guests.
 pub fn start(cell: &CellDir, image: &Path) -> anyhow::Result<()> {
     if let Some(pid) = daemons(cell)?.first() {
         println!("the cell in {} is running, process {}", cell.dir().display(), pid.as_raw_nonzero());
         return Ok(());
     }
-    cell.make()?;
+    cell.create()?;
     let log_path = cell.up().join("log");
     let mut log = fs::File::options().create(true).append(true).read(true).open(&log_path)?;
     let before = log.metadata()?.len();
@@ -40,17 +41,17 @@ pub fn start(cell: &CellDir, image: &Path) -> anyhow::Result<()> {
     daemon.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?);
     let mut child = daemon.spawn().context("cannot start the cell")?;
     println!("process {}, log in {}", child.id(), log_path.display());
-    match wait_for("the cell's `ready` line", READY_WITHIN, || said_ready(&mut log, before, &mut child)) {
+    match wait_for("the cell's `ready` line", READY_TIMEOUT, || ready_line(&mut log, before, &mut child)) {
         Ok(line) => println!("{line}"),
         Err(error) => {
-            show_end_of(&log_path);
+            print_log_tail(&log_path);
             return Err(error);
         }
     }
     Ok(())
 }
 
-fn show_end_of(log: &Path) {
+fn print_log_tail(log: &Path) {
     let text = fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     for line in &lines[lines.len().saturating_sub(LOG_SHOWN_LINES)..] {
@@ -58,7 +59,7 @@ fn show_end_of(log: &Path) {
     }
 }
 
-fn said_ready(log: &mut fs::File, from: u64, child: &mut Child) -> anyhow::Result<Result<String, String>> {
+fn ready_line(log: &mut fs::File, from: u64, child: &mut Child) -> anyhow::Result<Result<String, String>> {
     let ended = child.try_wait()?;
     log.seek(SeekFrom::Start(from))?;
     let mut bytes = Vec::new();
@@ -68,12 +69,12 @@ fn said_ready(log: &mut fs::File, from: u64, child: &mut Child) -> anyhow::Resul
         return Ok(Ok(line.to_owned()));
     }
     if let Some(status) = ended {
-        bail!("the cell ended with {status} before it was ready");
+        bail!("the cell exited with {status} before it was ready");
     }
     Ok(Err(text.lines().last().unwrap_or("nothing yet").to_owned()))
 }
 
-/// Asks the daemons to end, and after a while no longer asks: the cell bears that as it bears a power cut.
+/// Sends SIGTERM to the daemons, and SIGKILL after a timeout. The cell survives that as it survives a power cut.
 pub fn stop(cell: &CellDir) -> anyhow::Result<()> {
     let running = daemons(cell)?;
     if running.is_empty() {
@@ -82,11 +83,11 @@ pub fn stop(cell: &CellDir) -> anyhow::Result<()> {
     }
     println!("stopping:");
     signal(&running, Signal::TERM);
-    let gone = || Ok(if daemons(cell)?.is_empty() { Ok(()) } else { Err("not all of them have ended".to_owned()) });
-    if wait_for("the daemons' orderly end", END_WITHIN, gone).is_err() {
-        println!("some still run after {} s: killing them", END_WITHIN.as_secs());
+    let gone = || Ok(if daemons(cell)?.is_empty() { Ok(()) } else { Err("not all of them have exited".to_owned()) });
+    if wait_for("the daemons' graceful shutdown", STOP_TIMEOUT, gone).is_err() {
+        println!("some still run after {} s: killing them", STOP_TIMEOUT.as_secs());
         signal(&daemons(cell)?, Signal::KILL);
-        wait_for("the daemons' end", END_WITHIN, gone)?;
+        wait_for("the daemons to exit", STOP_TIMEOUT, gone)?;
     }
     Ok(())
 }
@@ -94,23 +95,23 @@ pub fn stop(cell: &CellDir) -> anyhow::Result<()> {
 fn signal(processes: &[Pid], signal: Signal) {
     for pid in processes {
         println!("process {}", pid.as_raw_nonzero());
-        // Who has ended by itself in the meantime needs no signal, and whether any is left is looked at afterwards.
+        // A process may have exited meanwhile; the caller checks afterwards whether any is left.
         let _ended = kill_process(*pid, signal);
     }
 }
 
-/// Ends the agents that the cell starts again, so that they look anew at what this machine has. Guests run on.
+/// Stops the agents, which the cell restarts, so that they rescan this machine. Guests keep running.
 pub fn restart_agents(cell: &CellDir) -> anyhow::Result<()> {
     println!("restarting agents:");
     let old = processes(cell, is_agent_of)?;
     signal(&old, Signal::TERM);
-    wait_for("the agents' orderly end", END_WITHIN, || {
+    wait_for("the agents' graceful shutdown", STOP_TIMEOUT, || {
         let still = processes(cell, is_agent_of)?.iter().any(|pid| old.contains(pid));
-        Ok(if still { Err("not all of them have ended".to_owned()) } else { Ok(()) })
+        Ok(if still { Err("not all of them have exited".to_owned()) } else { Ok(()) })
     })
 }
 
-/// Removes the cell's directory, if that is what it is.
+/// Removes the directory, if it looks like a cell's.
 pub fn purge(cell: &CellDir) -> anyhow::Result<()> {
     let looks_like_a_cell = cell.openrc().exists() || cell.up().exists();
     if !looks_like_a_cell {
@@ -125,17 +126,17 @@ fn daemons(cell: &CellDir) -> anyhow::Result<Vec<Pid>> {
     processes(cell, is_daemon_of)
 }
 
-/// The processes whose command line, with the cell's home, `is_meant`.
-fn processes(cell: &CellDir, is_meant: fn(&[u8], &Path) -> bool) -> anyhow::Result<Vec<Pid>> {
+/// The processes for which `matches` accepts the command line and the cell's home.
+fn processes(cell: &CellDir, matches: fn(&[u8], &Path) -> bool) -> anyhow::Result<Vec<Pid>> {
     let Ok(home) = cell.dir().canonicalize() else { return Ok(Vec::new()) };
     let mut found = Vec::new();
-    for entry in fs::read_dir("/proc").context("cannot look at processes")? {
+    for entry in fs::read_dir("/proc").context("cannot list processes")? {
         let entry = entry?;
         let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
         let Some(pid) = number.and_then(Pid::from_raw) else { continue };
-        // A process that has just ended has no command line any more.
+        // A process that has just exited has no command line.
         let command = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        if is_meant(&command, &home) {
+        if matches(&command, &home) {
             found.push(pid);
         }
     }
@@ -144,12 +145,13 @@ fn processes(cell: &CellDir, is_meant: fn(&[u8], &Path) -> bool) -> anyhow::Resu
 
 fn is_daemon_of(command: &[u8], home: &Path) -> bool {
     let mut words = command.split(|byte| *byte == 0).map(|word| Path::new(OsStr::from_bytes(word)));
-    let called_so = words.next().and_then(Path::file_name) == Some(OsStr::new("mainstay"));
-    let runs_on = words.next().is_some_and(|verb| ["dev", "serve", "agent"].iter().any(|name| verb == Path::new(name)));
-    called_so && runs_on && words.any(|word| word == home)
+    let is_mainstay = words.next().and_then(Path::file_name) == Some(OsStr::new("mainstay"));
+    let is_daemon =
+        words.next().is_some_and(|verb| ["dev", "serve", "agent"].iter().any(|name| verb == Path::new(name)));
+    is_mainstay && is_daemon && words.any(|word| word == home)
 }
 
-/// Whether it is an agent that `mainstay dev` has started: only those are started again.
+/// Whether this is an agent started by `mainstay dev`; only those are restarted.
 fn is_agent_of(command: &[u8], home: &Path) -> bool {
     is_daemon_of(command, home) && command.split(|byte| *byte == 0).any(|word| word == b"--until-input-ends")
 }

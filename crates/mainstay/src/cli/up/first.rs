@@ -1,4 +1,5 @@
-//! The first server: what it needs, its creation, and the wait until its guest speaks. Each step takes what is there.
+//! The first server: its prerequisites, its creation, and the wait for its guest to boot. Each step reuses existing
+//! resources.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use ureq::http::Method;
 use super::api::{Api, Service, text_at};
 use super::cell_dir::CellDir;
 
-/// What the server, its key and its floating IP are called.
+/// The name of the server, its key pair and its floating IP.
 pub const NAME: &str = "first";
 /// The network that every new cell has, and that this machine reaches.
 pub const NETWORK: &str = "private";
@@ -24,15 +25,15 @@ const ACTIVE_WITHIN: Duration = Duration::from_secs(120);
 /// Emulated, on two busy cores, a guest boots within half a minute.
 const PROMPT_WITHIN: Duration = Duration::from_secs(180);
 
-/// Makes a key pair here, and gives its public half to the cell. Returns the private half's file.
+/// Creates a key pair locally and imports the public key. Returns the path of the private key.
 pub fn key_pair(api: &Api, cell: &CellDir) -> anyhow::Result<PathBuf> {
     let key = cell.up().join("id_ed25519");
-    cell.make()?;
+    cell.create()?;
     if !key.exists() {
         let mut keygen = Command::new("ssh-keygen");
         keygen.args(["-q", "-t", "ed25519", "-N", "", "-C", "mainstay", "-f"]).arg(&key).stdin(Stdio::null());
-        let made = keygen.status().context("cannot run ssh-keygen")?;
-        ensure!(made.success(), "ssh-keygen ended with {made}");
+        let status = keygen.status().context("cannot run ssh-keygen")?;
+        ensure!(status.success(), "ssh-keygen exited with {status}");
     }
     let public = fs::read_to_string(key.with_extension("pub"))?;
     let body = json!({ "keypair": { "name": NAME, "public_key": public.trim() } });
@@ -40,7 +41,7 @@ pub fn key_pair(api: &Api, cell: &CellDir) -> anyhow::Result<PathBuf> {
     Ok(key)
 }
 
-/// Lets SSH and ping in: a project's default group lets nothing in but its own members.
+/// Allows SSH and ping: a project's default group allows ingress only from its own members.
 pub fn open_security_group(api: &Api) -> anyhow::Result<()> {
     let groups = api.get(Service::Network, &format!("/security-groups?name=default&project_id={}", api.project))?;
     let group = text_at(&groups, "/security_groups/0/id").context("the project has no default security group")?;
@@ -62,14 +63,14 @@ fn accept_or_exists(api: &Api, service: Service, path: &str, body: &Value) -> an
     }
 }
 
-/// The id of the first server, which is created unless it is there. One that failed before makes room for a new one.
+/// The id of the first server, which is created unless it exists. A server in ERROR is replaced.
 pub fn server(api: &Api, cell: &CellDir) -> anyhow::Result<String> {
     let found = api.get(Service::Compute, &format!("/servers/detail?name=%5E{NAME}%24"))?;
     for server in found["servers"].as_array().into_iter().flatten() {
         let id = text_at(server, "/id")?;
         match text_at(server, "/status")?.as_str() {
             "ERROR" => {
-                println!("{NAME} ({id}) failed before: {}; making a new one", fault(server));
+                println!("{NAME} ({id}) failed before: {}; creating a new one", fault(server));
                 api.delete(Service::Compute, &format!("/servers/{id}"))?;
             }
             "SHUTOFF" => {
@@ -78,7 +79,7 @@ pub fn server(api: &Api, cell: &CellDir) -> anyhow::Result<String> {
                 return Ok(id);
             }
             status => {
-                println!("{NAME} ({id}) is there: {status}");
+                println!("{NAME} ({id}) exists: {status}");
                 return Ok(id);
             }
         }
@@ -110,7 +111,7 @@ fn create(api: &Api, cell: &CellDir) -> anyhow::Result<String> {
     Ok(id)
 }
 
-/// The request that created the first server, as the cell named it.
+/// The id of the request that created the first server.
 pub fn request_id(cell: &CellDir) -> Option<String> {
     fs::read_to_string(request_file(cell)).ok().map(|id| id.trim().to_owned())
 }
@@ -134,14 +135,14 @@ fn fault(server: &Value) -> &str {
     server.pointer("/fault/message").and_then(Value::as_str).unwrap_or("no reason was given")
 }
 
-/// The guest's own sign of life: the prompt on its console.
+/// Waits for the login prompt on the console, which shows that the guest has booted.
 pub fn wait_for_login_prompt(api: &Api, id: &str) -> anyhow::Result<()> {
     let body = json!({ "os-getConsoleOutput": { "length": 50 } });
     wait_for("a login prompt on the console", PROMPT_WITHIN, || {
         let answer = api.post(Service::Compute, &format!("/servers/{id}/action"), &body)?;
         let console = answer["output"].as_str().unwrap_or_default();
-        let shown = console.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("an empty console");
-        Ok(if console.contains(" login:") { Ok(()) } else { Err(shown.to_owned()) })
+        let last_line = console.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("an empty console");
+        Ok(if console.contains(" login:") { Ok(()) } else { Err(last_line.to_owned()) })
     })
 }
 

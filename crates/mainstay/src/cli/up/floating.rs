@@ -1,4 +1,4 @@
-//! The first server's floating IP, and the router that leads it from the external network to the server's own.
+//! The first server's floating IP, and the router that connects the server's network to the external one.
 
 use anyhow::Context;
 use serde_json::{Value, json};
@@ -6,20 +6,19 @@ use serde_json::{Value, json};
 use super::api::{Api, Service, text_at};
 use super::first::{NAME, NETWORK};
 
-/// What the router is called.
+/// The name of the router.
 const ROUTER: &str = "router";
 
-/// Has a router lead the shared network to the external one. A router that answers for the shared network's gateway already is
-/// that one.
+/// Connects the shared network to the external one. Reuses the router that already has the shared network's gateway
+/// address, if any.
 pub fn router(api: &Api, external: &str) -> anyhow::Result<()> {
     let network = first_of(api, "networks", &format!("name={NETWORK}"))?;
     let network = text_at(&network.with_context(|| format!("the cell has no network {NETWORK}"))?, "/id")?;
     let subnet = first_of(api, "subnets", &format!("network_id={network}&ip_version=4"))?;
     let subnet = subnet.with_context(|| format!("the network {NETWORK} has no IPv4 subnet"))?;
     let gateway = text_at(&subnet, "/gateway_ip")?;
-    let answers =
-        format!("network_id={network}&device_owner=network:router_interface&fixed_ips=ip_address%3D{gateway}");
-    let router = match first_of(api, "ports", &answers)? {
+    let query = format!("network_id={network}&device_owner=network:router_interface&fixed_ips=ip_address%3D{gateway}");
+    let router = match first_of(api, "ports", &query)? {
         Some(port) => text_at(&port, "/device_id")?,
         None => {
             let router = own_router(api)?;
@@ -36,18 +35,18 @@ pub fn router(api: &Api, external: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The project's router of that name, which is made unless it is there.
+/// The project's router named `ROUTER`, which is created unless it exists.
 fn own_router(api: &Api) -> anyhow::Result<String> {
     match first_of(api, "routers", &format!("name={ROUTER}&project_id={}", api.project))? {
         Some(router) => text_at(&router, "/id"),
         None => {
-            let made = api.post(Service::Network, "/routers", &json!({ "router": { "name": ROUTER } }))?;
-            text_at(&made, "/router/id")
+            let created = api.post(Service::Network, "/routers", &json!({ "router": { "name": ROUTER } }))?;
+            text_at(&created, "/router/id")
         }
     }
 }
 
-/// The server's floating IP: the one that it has, else one that an earlier first server has left, else a new one.
+/// The server's floating IP: its current one, else an unassociated one from an earlier first server, else a new one.
 pub fn address(api: &Api, external: &str, server: &str) -> anyhow::Result<String> {
     let port = first_of(api, "ports", &format!("device_id={server}"))?.context("the server has no port")?;
     let port = text_at(&port, "/id")?;
@@ -56,11 +55,12 @@ pub fn address(api: &Api, external: &str, server: &str) -> anyhow::Result<String
     }
     let ours = format!("/floatingips?floating_network_id={external}&description={NAME}&project_id={}", api.project);
     let ours = api.get(Service::Network, &ours)?;
-    let left = ours["floatingips"].as_array().into_iter().flatten().find(|floating| floating["port_id"].is_null());
-    let answer = match left {
+    let unassociated =
+        ours["floatingips"].as_array().into_iter().flatten().find(|floating| floating["port_id"].is_null());
+    let answer = match unassociated {
         Some(floating) => {
-            let leads = json!({ "floatingip": { "port_id": port } });
-            api.put(Service::Network, &format!("/floatingips/{}", text_at(floating, "/id")?), &leads)?
+            let association = json!({ "floatingip": { "port_id": port } });
+            api.put(Service::Network, &format!("/floatingips/{}", text_at(floating, "/id")?), &association)?
         }
         None => {
             let new = json!({ "floatingip": {
@@ -72,7 +72,7 @@ pub fn address(api: &Api, external: &str, server: &str) -> anyhow::Result<String
     text_at(&answer, "/floatingip/floating_ip_address")
 }
 
-/// The first resource of a kind that the query finds.
+/// The first resource of a kind that matches the query.
 fn first_of(api: &Api, kind: &str, query: &str) -> anyhow::Result<Option<Value>> {
     let found = api.get(Service::Network, &format!("/{kind}?{query}"))?;
     Ok(found[kind].get(0).cloned())

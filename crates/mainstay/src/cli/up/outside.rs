@@ -1,7 +1,7 @@
-//! The external network `public`, whose floating IPs this machine reaches: a bridge of the machine, the configuration that
-//! names it to the nodes, and the network itself with a range that the machine does not use.
+//! The external network `public`, with floating IPs that this machine can reach: a local bridge, the configuration that
+//! maps it on the nodes, and the network itself, with a range that the machine does not use.
 //!
-//! The records remember the range. A cell that has external networks of its own is left as it is.
+//! The range is stored with the subnet. A cell that already has other external networks is left unchanged.
 
 use std::time::Duration;
 
@@ -20,15 +20,15 @@ use crate::cli::ask;
 use crate::cli::question::{ConfigQuestion, Question};
 use crate::home::Home;
 
-/// What it is called.
+/// The name of the network.
 const NAME: &str = "public";
-/// Size of its range: some 250 floating IPs.
+/// The prefix length of its subnet: about 250 floating IPs.
 const PREFIX: u8 = 24;
-/// An agent attends within a second of its start.
+/// An agent connects within a second of its start.
 const NODES_WITHIN: Duration = Duration::from_secs(60);
 
-/// The id of the external network that ends at this machine, which is made unless it is there. `None`: this cell has others, or
-/// its nodes are elsewhere.
+/// The id of the external network on this machine's bridge, which is created unless it exists. `None` if the cell has
+/// other external networks, or no local nodes.
 pub fn network(api: &Api, cell: &CellDir) -> anyhow::Result<Option<String>> {
     let home = Home::open(cell.dir())?;
     let bridge = Bridge::of(&home.cell.tag);
@@ -51,32 +51,33 @@ pub fn network(api: &Api, cell: &CellDir) -> anyhow::Result<Option<String>> {
         Some(network) => text_at(network, "/id")?,
         None => create(api, bridge.name())?,
     };
-    bridge.answer_at(gateway(api, &id, &home.cell.tag)?)?;
+    bridge.set_address(gateway(api, &id, &home.cell.tag)?)?;
     if own.is_some() && bridge.is_unused() {
-        // Agents that run may have routers on a bridge that is no more. Where they have none, this costs a second.
+        // Running agents may have routers on a bridge that no longer exists. If they have none, the restart costs a
+        // second.
         daemons::restart_agents(cell)?;
         wait_for_nodes(&home, &nodes)?;
     }
     Ok(Some(id))
 }
 
-/// Waits until these nodes take orders.
+/// Waits until these nodes accept commands.
 fn wait_for_nodes(home: &Home, names: &[String]) -> anyhow::Result<()> {
     wait_for("the cell's nodes", NODES_WITHIN, || {
         let all = ask::value(home, Question::Nodes)?;
         let is_up = |name: &&String| {
             all.as_array().into_iter().flatten().any(|node| node["name"] == ***name && node["up"] == true)
         };
-        Ok(names.iter().find(|name| !is_up(name)).map_or(Ok(()), |name| Err(format!("{name} is away"))))
+        Ok(names.iter().find(|name| !is_up(name)).map_or(Ok(()), |name| Err(format!("{name} is unreachable"))))
     })
 }
 
-/// Names the bridge to the nodes, at the scope where each of them finds its physical networks now.
+/// Adds the bridge to each node's physical networks, in the scope that currently supplies them.
 fn configure(home: &Home, nodes: &[String], bridge: &str) -> anyhow::Result<()> {
     let key = PHYSNETS.spec().name;
     for node in nodes {
-        let asked = wire::ExplainConfigRequest { key: key.into(), node: node.clone(), ..Default::default() };
-        let explained = ask::value(home, Question::Config(ConfigQuestion::Explain(asked)))?;
+        let request = wire::ExplainConfigRequest { key: key.into(), node: node.clone(), ..Default::default() };
+        let explained = ask::value(home, Question::Config(ConfigQuestion::Explain(request)))?;
         let Some(value) = with_bridge(&text_at(&explained, "/value")?, bridge) else { continue };
         let winner = text_at(&explained, "/winner")?;
         let scope = if winner.is_empty() { config::Scope::Cell.to_string() } else { winner };
@@ -87,7 +88,7 @@ fn configure(home: &Home, nodes: &[String], bridge: &str) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Physical networks with the one behind `bridge`; `None`: it is among them.
+/// Returns `physnets` with the mapping for `bridge` added, or `None` if it is already present.
 fn with_bridge(physnets: &str, bridge: &str) -> Option<String> {
     let own = format!("{bridge}:{bridge}");
     let mut all: Vec<&str> = physnets.split(',').map(str::trim).filter(|physnet| !physnet.is_empty()).collect();
@@ -105,7 +106,7 @@ fn create(api: &Api, physical: &str) -> anyhow::Result<String> {
     text_at(&api.post(Service::Network, "/networks", &body)?, "/network/id")
 }
 
-/// The address of the network's gateway with the length of its range, which is chosen unless it has one.
+/// The network's gateway address with its prefix length. Creates the subnet if there is none.
 fn gateway(api: &Api, network: &str, tag: &str) -> anyhow::Result<Ipv4Net> {
     let all = api.get(Service::Network, "/subnets")?;
     let all = all["subnets"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -115,8 +116,8 @@ fn gateway(api: &Api, network: &str, tag: &str) -> anyhow::Result<Ipv4Net> {
         None => {
             let mut taken = node_net::reached_by_host()?;
             taken.extend(all.iter().filter_map(|subnet| subnet["cidr"].as_str()?.parse::<IpNet>().ok()));
-            let range = choose(&taken, tag).context("this machine reaches every private range by ways of its own")?;
-            println!("floating IPs are of {range}");
+            let range = choose(&taken, tag).context("this machine already has routes to every private range")?;
+            println!("floating IPs are in {range}");
             create_subnet(api, network, range)?
         }
     };
@@ -131,8 +132,8 @@ fn create_subnet(api: &Api, network: &str, range: Ipv4Net) -> anyhow::Result<Val
     Ok(api.post(Service::Network, "/subnets", &body)?["subnet"].take())
 }
 
-/// A free private range. The tag was drawn at random, so cells on one machine hardly choose the same one, even if the bridge of
-/// one is not there while the other chooses.
+/// A free private range. The tag is random, so cells on one machine are unlikely to choose the same range, even if
+/// one's bridge is absent while the other chooses.
 fn choose(taken: &[IpNet], tag: &str) -> Option<Ipv4Net> {
     let free = networks::free_ranges(PREFIX, taken);
     let drawn = tag.bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(251).wrapping_add(usize::from(byte)));
@@ -153,10 +154,10 @@ mod tests {
     }
 
     #[test]
-    fn floating_ips_are_of_a_range_that_nothing_uses() {
+    fn floating_ip_range_avoids_used_ranges() {
         let first = choose(&[], "e1cc").unwrap();
         assert_eq!(first.prefix_len(), PREFIX);
-        assert_ne!(choose(&[], "e1cd"), Some(first), "another cell has another one");
+        assert_ne!(choose(&[], "e1cd"), Some(first), "another cell gets another range");
         let taken: Vec<IpNet> = ["10.0.0.0/9", "10.128.0.0/10", "10.192.0.0/11"].map(|net| net.parse().unwrap()).into();
         let beside = choose(&taken, "e1cc").unwrap();
         assert!(beside.network().octets()[1] >= 224, "{beside}");

@@ -1,4 +1,5 @@
-//! What every control process has, whatever its roles: an address, a session, names, settings, and answers about itself.
+//! The parts that every control process has regardless of its roles: an RPC listener, a liveness session, the name
+//! directory, settings, and health and telemetry services.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use config::{Settings, keys};
 use liveness::Instance;
-use liveness::core::Wanted;
+use liveness::core::WatchFilter;
 use names::Listing;
 use pki::Role;
 use rpc::tls::{Listener, TcpProber, TlsPeers};
@@ -19,15 +20,15 @@ use tonic::service::Routes;
 use world::World;
 
 use super::Plan;
-use crate::process::join::{self, Reception};
-use crate::process::membership::{self, Joining, Membership};
+use crate::process::join::{self, JoinServer};
+use crate::process::membership::{self, JoinOptions, Membership};
 use crate::process::{RELEASE, format, metrics, otlp, renew};
 
-/// A control process that has joined the cell and does nothing yet.
+/// A control process that has joined the cell but has not started its roles.
 pub(super) struct Base {
     pub(super) world: World,
     pub(super) plan: Plan,
-    /// Where it answers.
+    /// Its RPC address.
     pub(super) target: Target,
     pub(super) ring: Arc<Ring>,
     pub(super) metrics: Metrics,
@@ -38,18 +39,18 @@ pub(super) struct Base {
     pub(super) instance: Option<Arc<Instance>>,
     pub(super) membership: Membership,
     pub(super) server: Server,
-    /// What it answers already.
+    /// The services that it already serves.
     pub(super) routes: Routes,
     tls: Arc<TlsPeers>,
-    /// The certificate that it shows.
+    /// Its TLS credentials.
     pub(super) credentials: rpc::tls::Credentials,
     metrics_at: String,
 }
 
 impl Base {
-    /// Listens, joins, and finds the others.
+    /// Listens, joins the cell, and discovers the other processes.
     pub(super) async fn start(world: &World, plan: Plan) -> anyhow::Result<Base> {
-        let role = plan.certified();
+        let role = plan.certificate_role();
         let credentials = plan.home.credentials(world, role, &plan.name)?;
         let joined = plan.home.is_member(role, &plan.name) && !plan.home.holds_authority();
         if !joined {
@@ -63,11 +64,11 @@ impl Base {
         outbox.iter().for_each(|outbox| ring.export(outbox.clone()));
         let tls = TlsPeers::new(world, own.clone(), &credentials)?;
 
-        // Who asks how it is, or who is there, gets an answer before there is anything else to answer.
+        // Health and liveness requests are served before any other service is ready.
         let health = Health::new(world, RELEASE, plan.parts().map(|role| role.to_string()).collect());
         let metrics_at = metrics::serve(world, &metrics, plan.telemetry.metrics_listen).await?.to_string();
         health.metrics_at(metrics_at.clone());
-        let settings = Settings::new(plan.place());
+        let settings = Settings::new(plan.config_scopes());
         plan.logs.follow(world, &settings);
         metrics::describe_release(&metrics, &settings);
         join::refuse_removed(world, &settings, &credentials);
@@ -83,7 +84,7 @@ impl Base {
         if instance.is_some() {
             tls.serve_here(Role::Liveness, &server);
         }
-        let membership = membership::join(Joining {
+        let membership = membership::join(JoinOptions {
             world,
             ring: &ring,
             own,
@@ -93,14 +94,14 @@ impl Base {
             machine: membership::machine(),
             tls: &tls,
             bootstrap: plan.bootstrap.clone(),
-            watch: Wanted::All,
+            watch: WatchFilter::All,
             settings: &settings,
         });
         format::follow(world, &settings, &server, &membership, (!plan.uses_store()).then(|| plan.home.clone()));
         if instance.is_none() {
             membership.found().await?;
         }
-        membership::tell_load(world, &membership, &server);
+        membership::report_load(world, &membership, &server);
         membership::remember_instances(world, &plan.home, &membership, address);
         if joined {
             join::keep_fresh(world, &plan.home, (role, &plan.name), &ring, &membership, &credentials);
@@ -127,7 +128,7 @@ impl Base {
         Ok(base)
     }
 
-    /// Answers names over DNS, where that was asked for.
+    /// Starts the DNS server for the cell's names, if configured.
     async fn start_dns(&self) -> anyhow::Result<()> {
         let at = if self.plan.has(Role::Names) { self.plan.dns_listen.as_slice() } else { &[] };
         for address in at {
@@ -140,28 +141,28 @@ impl Base {
         Ok(())
     }
 
-    /// From now on calls to the roles of this process stay within it.
+    /// Routes calls to this process's own roles in-process.
     pub(super) fn serve_here(&self) {
         for served in Role::ALL.into_iter().filter(|served| self.plan.has(*served)) {
             self.tls.serve_here(served, &self.server);
         }
     }
 
-    /// From now on those are received at `listen` who want to join.
-    pub(super) async fn receive(&self, listen: SocketAddr, reception: &Reception) -> anyhow::Result<()> {
+    /// Starts accepting join requests at `listen`.
+    pub(super) async fn accept_joins(&self, listen: SocketAddr, reception: &JoinServer) -> anyhow::Result<()> {
         let home = &self.plan.home;
         let at = join::start(&self.world, home, listen, reception, (&self.ring, &self.metrics), &self.settings).await?;
-        tracing::info!(%at, "hosts that want to join are received");
+        tracing::info!(%at, "accepting join requests");
         if !at.ip().is_loopback() && self.plan.rpc_listen.ip().is_loopback() {
             tracing::warn!(
                 at = %self.target.endpoint,
-                "this process answers the others on loopback, where hosts that join do not reach it: give --rpc-listen"
+                "this process listens for RPC on loopback, where hosts that join do not reach it: set --rpc-listen"
             );
         }
         Ok(())
     }
 
-    /// From now on the others may call this process; `api`: under this URL it answers tenants.
+    /// Advertises that this process accepts calls. `api` is the URL of its public API, if any.
     pub(super) fn announce(&self, api: Option<&str>) -> anyhow::Result<()> {
         self.plan.home.note_process(&self.target)?;
         self.health.serving();
@@ -192,10 +193,10 @@ fn start_instance(
         bootstrap: plan.bootstrap.clone(),
     };
     let instance = Instance::start(world, options);
-    let patient = Arc::clone(&instance);
+    let updated = Arc::clone(&instance);
     settings.follow(world, move |settings| {
         let grace = settings.get(&keys::LIVENESS_GRACE);
-        patient.set(liveness::core::Settings { grace, ..patient.settings() });
+        updated.set(liveness::core::Settings { grace, ..updated.settings() });
     });
     instance
 }

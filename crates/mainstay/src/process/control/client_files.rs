@@ -1,12 +1,12 @@
-//! The home's files for clients, which follow from what the cell has: `clouds.yaml` depends on whether there are floating IPs.
+//! The client configuration files in the home. `clouds.yaml` depends on whether the cell has floating IPs.
 
 use networks::keys::{EXTERNAL, NETWORKS};
 use store::View;
 
 use super::Process;
 
-/// Writes them, and again when the cell gets its first external network or loses its last one.
-pub(super) fn keep(process: &Process, url: String) -> anyhow::Result<()> {
+/// Writes the files, and rewrites them when the cell gains its first external network or loses its last.
+pub(super) fn maintain(process: &Process, url: String) -> anyhow::Result<()> {
     let (view, home) = (process.view.clone(), process.base.plan.home.clone());
     let mut seen = view.revision();
     let mut written = has_floating_ips(&view);

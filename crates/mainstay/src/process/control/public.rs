@@ -1,4 +1,4 @@
-//! The public API of a process: HTTPS, the families, and what they share.
+//! The public API of a process: HTTPS, the OpenStack services, and their shared state.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::process::request_metrics::Observer;
 /// Threads that hash passwords.
 const PASSWORD_THREADS: usize = 2;
 
-/// It, as it is served.
+/// The running public API.
 pub(super) struct Public {
     /// Its URL.
     pub(super) url: String,
@@ -33,7 +33,7 @@ pub(super) struct Public {
     pub(super) images: Arc<Images>,
     /// Completes when it has ended.
     pub(super) ended: tokio::sync::oneshot::Receiver<()>,
-    /// Who may do what.
+    /// The identity service, for authentication and authorization.
     pub(super) identity: Arc<Identity>,
 }
 
@@ -44,10 +44,10 @@ impl Public {
         serve(process, images, stop).await
     }
 
-    /// Sees to what every cell has, once the view is loaded.
-    pub(super) async fn settle(&self, process: &Process) -> anyhow::Result<()> {
+    /// Creates the cell's default resources and client files, once the view is loaded.
+    pub(super) async fn seed_defaults(&self, process: &Process) -> anyhow::Result<()> {
         seed::seed(process, &self.identity, &process.networks, &self.images).await?;
-        client_files::keep(process, self.url.clone())
+        client_files::maintain(process, self.url.clone())
     }
 }
 
@@ -59,14 +59,14 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         format!("cannot listen on {listen}: is another cell running? (--listen ADDRESS:PORT chooses another address)")
     })?;
     let listens = listener.local_addr()?;
-    let address = reached_at(listens, plan.rpc_listen.ip());
+    let address = advertised_address(listens, plan.rpc_listen.ip());
     let public_url = plan.public_url.clone().unwrap_or_else(|| format!("https://{address}"));
     let passwords = Passwords::start(PASSWORD_THREADS)?;
-    let hanging_on_users = &[servers::keypair::remove_of_user as identity::HangingOnUser];
+    let hanging_on_users = &[servers::keypair::remove_of_user as identity::UserCleanup];
     let signer = Signer::new(membership.own.to_string(), plan.home.token_key(world, &membership.own));
     let home = plan.home.clone();
-    let sealing = (signer, Vault::new(move || home.credentials_key()));
-    let identity = Identity::with(world, Arc::clone(view), passwords, sealing, hanging_on_users, settings);
+    let secrets = (signer, Vault::new(move || home.credentials_key()));
+    let identity = Identity::with(world, Arc::clone(view), passwords, secrets, hanging_on_users, settings);
     let identity = identity.with_ledgers(&[&servers::ComputeQuotas, &networks::NetworkQuotas]);
     let platform = Platform {
         world: world.clone(),
@@ -120,7 +120,8 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         site: router,
         cell: plan.home.cell.name.clone(),
         public_url: public_url.clone(),
-        authority: std::fs::read_to_string(plan.home.path("pki/authority.crt")).context("cannot read the authority")?,
+        authority: std::fs::read_to_string(plan.home.path("pki/authority.crt"))
+            .context("cannot read the CA certificate")?,
         identity: Arc::clone(&identity),
         servers: process.servers(),
         peers: Arc::clone(&membership.peers),
@@ -144,17 +145,17 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
     Ok(Public { url: public_url, images, ended: api_ended, identity })
 }
 
-/// How the public API shows itself: with a certificate that is renewed while it runs.
+/// The TLS configuration of the public API, with a certificate that is renewed while it runs.
 fn public_tls(process: &Process, hosts: Vec<String>) -> anyhow::Result<tokio_rustls::rustls::ServerConfig> {
     let (world, home) = (process.base.world.clone(), process.base.plan.home.clone());
     let issued = move || home.public_certificate(&world, &hosts);
-    // Its clients show no certificate: nobody is verified.
+    // Clients present no certificate, so no CA is needed.
     let credentials = rpc::tls::Credentials::new(&issued()?, "")?;
     renew::keep_fresh(&process.base.world, "public API".to_owned(), &credentials, issued);
     Ok(credentials.public_server_config()?)
 }
 
-/// What clients of the public API may hold: never so many connections that nothing is left to open files with.
+/// Limits for clients of the public API. Connections are capped so that file descriptors remain for other uses.
 fn limits(world: &World, settings: &Arc<Settings>) -> api::serve::Limits {
     let limits = api::serve::Limits::default();
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -165,21 +166,21 @@ fn limits(world: &World, settings: &Arc<Settings>) -> api::serve::Limits {
     limits
 }
 
-/// Where clients on other hosts reach a listener: one on all addresses is named by one of them, which is the one that the cell's
-/// processes use, `rpc`, unless they stay on this host.
-fn reached_at(listens: SocketAddr, rpc: IpAddr) -> SocketAddr {
+/// The address at which remote clients reach a listener. A wildcard listener is advertised under `rpc`, the address
+/// that the cell's processes use, unless that is loopback.
+fn advertised_address(listens: SocketAddr, rpc: IpAddr) -> SocketAddr {
     if !listens.ip().is_unspecified() {
         return listens;
     }
-    // One on all IPv6 addresses hears IPv4 too, and not the other way round.
-    let heard = !rpc.is_loopback() && (listens.is_ipv6() || rpc.is_ipv4());
-    let own = if heard { Some(rpc) } else { leaves_from(listens.ip()) };
+    // An IPv6 wildcard listener also accepts IPv4, but not vice versa.
+    let is_reachable = !rpc.is_loopback() && (listens.is_ipv6() || rpc.is_ipv4());
+    let own = if is_reachable { Some(rpc) } else { default_source_address(listens.ip()) };
     SocketAddr::new(own.unwrap_or(Ipv4Addr::LOCALHOST.into()), listens.port())
 }
 
-/// The address from which this host reaches far ones; nothing is sent. `any`: of that kind.
-fn leaves_from(any: IpAddr) -> Option<IpAddr> {
-    // Addresses of documentation: nobody has them, so only a default route leads there.
+/// The source address of this host's default route, for the address family of `any`. No packet is sent.
+fn default_source_address(any: IpAddr) -> Option<IpAddr> {
+    // Documentation addresses are unassigned, so only a default route matches them.
     let far: IpAddr = match any {
         IpAddr::V4(_) => Ipv4Addr::new(192, 0, 2, 1).into(),
         IpAddr::V6(_) => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
@@ -194,7 +195,7 @@ fn hosts(addresses: [SocketAddr; 2], public_url: &str) -> Vec<String> {
     let mut hosts = addresses.map(|address| address.ip().to_string()).to_vec();
     let url: Option<http::Uri> = public_url.parse().ok();
     hosts.extend(url.and_then(|url| url.host().map(|host| host.trim_matches(['[', ']']).to_owned())));
-    // Tools on this host use these, wherever else it listens.
+    // Local tools use these, regardless of the listen address.
     hosts.extend(["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()]);
     hosts.sort();
     hosts.dedup();
@@ -206,12 +207,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_on_all_addresses_is_named_by_one() {
-        let named = |listens: &str, rpc: &str| reached_at(listens.parse().unwrap(), rpc.parse().unwrap()).to_string();
+    fn wildcard_listener_advertises_one_address() {
+        let named =
+            |listens: &str, rpc: &str| advertised_address(listens.parse().unwrap(), rpc.parse().unwrap()).to_string();
         assert_eq!(named("0.0.0.0:8774", "10.0.0.1"), "10.0.0.1:8774");
         assert_eq!(named("10.0.0.2:443", "10.0.0.1"), "10.0.0.2:443");
         assert_eq!(named("[::]:8774", "10.0.0.1"), "10.0.0.1:8774");
-        assert!(!named("0.0.0.0:8774", "fd00::1").contains("fd00"), "nobody listens there");
+        assert!(!named("0.0.0.0:8774", "fd00::1").contains("fd00"), "an IPv4 listener does not accept IPv6");
         assert!(!named("0.0.0.0:8774", "127.0.0.1").starts_with("0.0.0.0"));
     }
 }

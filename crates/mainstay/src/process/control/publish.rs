@@ -1,19 +1,19 @@
-//! Where this process publishes what it commits.
+//! The event bus on which this process publishes its commits.
 
 use std::sync::Arc;
 
 use bus::nats::Nats;
-use bus::{Bus, Here, Nothing, Signer};
+use bus::{Bus, LocalBus, NullBus, Signer};
 use store::View;
 
 use super::base::Base;
 use crate::process::options::BusKind;
 
-/// The bus of this process, which is told of every commit through `view`.
+/// Starts this process's bus, which is notified of every commit through `view`.
 pub(super) fn start(base: &Base, view: &Arc<View>) -> anyhow::Result<Arc<dyn Bus>> {
     let Base { world, plan, metrics, membership, credentials, .. } = base;
     let bus: Arc<dyn Bus> = match plan.events.bus {
-        BusKind::Drop => Arc::new(Nothing),
+        BusKind::Drop => Arc::new(NullBus),
         BusKind::On => {
             let bare = |server: &String| server.strip_prefix("nats://").unwrap_or(server).to_owned();
             let servers: Vec<String> = plan.events.nats.iter().map(bare).collect();
@@ -22,9 +22,9 @@ pub(super) fn start(base: &Base, view: &Arc<View>) -> anyhow::Result<Arc<dyn Bus
             } else {
                 Some(Nats::start(world, &plan.home.cell.name, servers, credentials)?)
             };
-            Here::start(world, metrics, Signer::new(membership.own.clone(), credentials), nats)
+            LocalBus::start(world, metrics, Signer::new(membership.own.clone(), credentials), nats)
         }
     };
-    event_source::Herald::start(world, view, &bus);
+    event_source::Publisher::start(world, view, &bus);
     Ok(bus)
 }

@@ -1,5 +1,5 @@
-//! What a new cell begins with: people and roles, flavors, a shared network, the image `tiny`. Every part is made if it
-//! is missing, so that a start that was cut short is completed by the next one.
+//! The initial resources of a new cell: users and roles, flavors, a shared network and the image `tiny`. Each is
+//! created if missing, so the next start completes an interrupted one.
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -20,10 +20,10 @@ use crate::process::tiny_image;
 
 /// The image that every cell has.
 const IMAGE: &str = "tiny";
-/// How long a start waits for another process that is making it.
+/// How long a start waits for another process that is uploading the image.
 const SEEDED_BY_ANOTHER_MAX: Duration = Duration::from_secs(120);
 /// Bytes that are read from the guest image at a time.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 pub(super) async fn seed(
     process: &Process,
@@ -46,26 +46,28 @@ pub(super) async fn seed(
 
 async fn admin_project(identity: &Arc<Identity>) -> anyhow::Result<ProjectId> {
     let projects = identity.all::<identity::record::Project>().await?;
-    // Whoever manages another domain may call a project so as well.
-    let admin = projects.into_iter().find(|project| identity::beyond::is_clouds_own(&project.domain, &project.name));
+    // The manager of another domain may create a project with the same name.
+    let admin =
+        projects.into_iter().find(|project| identity::privilege::is_bootstrap_name(&project.domain, &project.name));
     Ok(admin.context("the project admin was removed")?.id)
 }
 
-/// The network's ranges are drawn once, at the cell's first start, beside all that this machine reaches then.
+/// The network's ranges are chosen once, at the cell's first start, avoiding all ranges that this machine has routes
+/// to.
 async fn shared_network(process: &Process, networks: &Networks, project: &ProjectId) -> anyhow::Result<()> {
     if networks.has_shared_network().await? {
         return Ok(());
     }
     let elsewhere = match process.base.plan.home.cell.driver {
-        // This blocks for milliseconds, once in the cell's life and before it answers anybody.
+        // Blocks for milliseconds, once per cell and before it serves requests.
         DriverKind::Qemu => node_net::reached_by_host()?,
-        // Its guests have addresses and no packets.
+        // Fake guests have addresses but send no packets.
         DriverKind::Fake => Vec::new(),
     };
     Ok(networks.bootstrap(project, &elsewhere).await?)
 }
 
-/// The id of the image is derived from the cell, so that a start that was cut short finds what it had begun.
+/// The image id is derived from the cell, so the next start finds the image of an interrupted one.
 async fn image(process: &Process, images: &Arc<Images>, owner: &ProjectId) -> anyhow::Result<()> {
     let cell = &process.base.plan.home.cell;
     let mut bits = [0x5a; 16];
@@ -87,7 +89,7 @@ async fn image(process: &Process, images: &Arc<Images>, owner: &ProjectId) -> an
     loop {
         let seen = process.view.revision();
         match images.get(&Viewer::CLOUD, id).await.map(|image| image.status) {
-            Ok(Status::Staged(_) | Status::Active(_) | Status::Deactivated(_)) => return Ok(()),
+            Ok(Status::StagedData(_) | Status::Active(_) | Status::Deactivated(_)) => return Ok(()),
             // It was deleted, and its id cannot be used again.
             Err(ImageError::NotFound) if has_created => return Ok(()),
             Err(_) => {
@@ -98,9 +100,9 @@ async fn image(process: &Process, images: &Arc<Images>, owner: &ProjectId) -> an
                 Ok(_) | Err(IngestError::NotQueued { .. }) => {}
                 Err(error) => return Err(error.into()),
             },
-            // Another process of the cell starts too, and does this. If it ends, somebody puts the image back.
+            // Another process of the cell is uploading it. If that process exits, the image is queued again.
             Ok(Status::Saving(_)) if world.timeout_at(until, process.view.advanced(seen)).await.is_err() => {
-                tracing::warn!("the image tiny is still being made by another process");
+                tracing::warn!("the image tiny is still being uploaded by another process");
                 return Ok(());
             }
             Ok(Status::Saving(_)) => {}
@@ -116,7 +118,7 @@ async fn create(images: &Images, owner: &ProjectId, id: ImageId, format: DiskFor
         Change::ContainerFormat(Some(ContainerFormat::Bare)),
     ];
     match images.create(&Viewer::CLOUD, Project::new(owner.as_str()), Some(id), changes).await {
-        // Another was quicker.
+        // Another process created it first.
         Ok(_) | Err(ImageError::Exists) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -128,7 +130,7 @@ async fn fill(images: &Arc<Images>, id: ImageId, content: &Content) -> Result<Im
             let body = stream::iter([Ok::<_, std::io::Error>(Bytes::from_static(&[0; 4096]))]);
             images.ingest(&Viewer::CLOUD, id, None, body).await
         }
-        Content::File(path) => images.ingest(&Viewer::CLOUD, id, None, pieces(path)).await,
+        Content::File(path) => images.ingest(&Viewer::CLOUD, id, None, chunks(path)).await,
     }
 }
 
@@ -137,8 +139,8 @@ enum Content {
     File(std::path::PathBuf),
 }
 
-/// What the file holds; an upload of one that cannot be opened breaks off.
-fn pieces(path: &Path) -> impl futures_util::Stream<Item = Result<Bytes, std::io::Error>> + use<> {
+/// Streams the file in chunks. If it cannot be opened, the upload fails.
+fn chunks(path: &Path) -> impl futures_util::Stream<Item = Result<Bytes, std::io::Error>> + use<> {
     let opened = std::fs::File::open(path)
         .map_err(|error| std::io::Error::new(error.kind(), format!("cannot open {}: {error}", path.display())));
     stream::unfold(opened, |file| async move {
@@ -146,12 +148,12 @@ fn pieces(path: &Path) -> impl futures_util::Stream<Item = Result<Bytes, std::io
             Ok(file) => file,
             Err(error) => return Some((Err(error), Err(std::io::Error::other("it was not opened")))),
         };
-        let mut piece = vec![0; PIECE_BYTES];
-        match std::io::Read::read(&mut file, &mut piece) {
+        let mut chunk = vec![0; CHUNK_BYTES];
+        match std::io::Read::read(&mut file, &mut chunk) {
             Ok(0) => None,
             Ok(length) => {
-                piece.truncate(length);
-                Some((Ok(Bytes::from(piece)), Ok(file)))
+                chunk.truncate(length);
+                Some((Ok(Bytes::from(chunk)), Ok(file)))
             }
             Err(error) => Some((Err(error), Ok(file))),
         }

@@ -9,13 +9,13 @@ use telemetry::metrics::{Metrics, table};
 /// Records that a report names.
 const NAMED_MAX: usize = 5;
 
-/// Reports them as long as the process runs. `view` is loaded.
+/// Reports undecodable records for as long as the process runs. `view` must be loaded.
 pub(super) fn report(view: &Arc<View>, health: &Health, metrics: &Metrics) {
     if let Some(problem) = view.peek(problem) {
         tracing::error!("{problem}");
     }
     let (reported, counted) = (Arc::clone(view), Arc::clone(view));
-    health.troubles(move || Vec::from_iter(reported.peek(problem)));
+    health.add_problem_source(move || Vec::from_iter(reported.peek(problem)));
     metrics.read(&table::UNREADABLE_RECORDS, move || {
         vec![(Vec::new(), counted.peek(|reader| reader.unreadable().len()) as f64)]
     });

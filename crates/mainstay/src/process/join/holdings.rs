@@ -1,4 +1,4 @@
-//! What the removal of a member would lose.
+//! The resources that removing a member would lose.
 
 use audit::content::{describe_volume, users_of};
 use members::Holdings;
@@ -21,10 +21,11 @@ pub(super) fn of_node(reader: &Reader<'_>, node: &str) -> Holdings {
     }
 }
 
-/// The images and backups whose only reachable replica is on the process `who`.
-pub(super) fn of_image_service(reader: &Reader<'_>, directory: &Directory, who: &str) -> Holdings {
-    let company = images::Company { there: images::exchange::there(directory), ..images::Company::default() };
-    let users = users_of(reader, &images::copies::only_on(reader, &company, who));
+/// The images and backups whose only reachable replica is on `process`.
+pub(super) fn of_image_service(reader: &Reader<'_>, directory: &Directory, process: &str) -> Holdings {
+    let company =
+        images::Membership { reachable: images::exchange::reachable(directory), ..images::Membership::default() };
+    let users = users_of(reader, &images::replication::only_on(reader, &company, process));
     let users: std::collections::BTreeSet<String> = users.into_values().flatten().collect();
     Holdings { servers: Vec::new(), only_copies: users.into_iter().collect() }
 }

@@ -1,11 +1,11 @@
-//! Answers strangers who bring a token, members who need a certificate, and operators who decide about both.
+//! Serves unauthenticated peers with a join token, members that renew a certificate, and operators managing both.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use members::{Desk, Error, Invite, Join, JoinToken, Member, Removal};
+use members::{Error, Invite, Join, JoinToken, Member, MemberRegistry, Removal};
 use names::Directory;
 use pki::{CertificateRequest, Identity, KeyHash, LEAF_VALID, Role};
 use proto::join::v1 as wire;
@@ -13,7 +13,7 @@ use proto::join::v1::join_service_server::{JoinService, JoinServiceServer};
 use proto::join::v1::members_service_server::{MembersService, MembersServiceServer};
 use release::Format;
 use rpc::tls::{Credentials, Listener};
-use rpc::{Server, Stranger, Target, peer_of};
+use rpc::{Server, Target, UnauthenticatedPeer, peer_of};
 use store::{Reader, View};
 use telemetry::Ring;
 use telemetry::metrics::Metrics;
@@ -25,30 +25,30 @@ use super::holdings;
 use crate::home::{EtcdUser, Home};
 use crate::process::{etcd_users, renew};
 
-/// Calls of strangers at a time; each is a signature and a commit.
-const STRANGERS_MAX: usize = 16;
+/// The limit on concurrent unauthenticated calls; each costs a signature and a commit.
+const UNAUTHENTICATED_CALLS_MAX: usize = 16;
 
-/// Answers. Cloning shares it.
+/// The join and members services. Clones share state.
 #[derive(Clone)]
-pub struct Reception(Arc<Inner>);
+pub struct JoinServer(Arc<Inner>);
 
 struct Inner {
     world: World,
     home: Home,
-    desk: Desk,
+    desk: MemberRegistry,
     view: Arc<View>,
     directory: Arc<Directory>,
-    /// Where this process answers members.
+    /// The RPC address at which this process serves members.
     own: Target,
 }
 
-fn no(error: impl std::fmt::Display) -> Status {
+fn rejected(error: impl std::fmt::Display) -> Status {
     Status::failed_precondition(error.to_string())
 }
 
 fn status(error: Error) -> Status {
     match error {
-        Error::Refused(refusal) => no(refusal),
+        Error::Refused(refusal) => rejected(refusal),
         Error::Read(_) | Error::Damaged(_) | Error::Undecided(_) => rpc::Error::not_now(error).into(),
     }
 }
@@ -57,26 +57,26 @@ fn failed(error: impl Into<anyhow::Error>) -> Status {
     rpc::Error::not_now(format!("{:#}", error.into())).into()
 }
 
-impl Reception {
-    /// Answers as the process `own` of `home`.
-    pub fn new(world: &World, home: &Home, view: &Arc<View>, directory: &Arc<Directory>, own: &Target) -> Reception {
-        let (desk, view) = (Desk::new(world, view), Arc::clone(view));
+impl JoinServer {
+    /// Creates the services for the process `own` of `home`.
+    pub fn new(world: &World, home: &Home, view: &Arc<View>, directory: &Arc<Directory>, own: &Target) -> JoinServer {
+        let (desk, view) = (MemberRegistry::new(world, view), Arc::clone(view));
         let (world, home, directory, own) = (world.clone(), home.clone(), Arc::clone(directory), own.clone());
-        Reception(Arc::new(Inner { world, home, desk, view, directory, own }))
+        JoinServer(Arc::new(Inner { world, home, desk, view, directory, own }))
     }
 
-    /// What members and operators ask.
-    pub fn service(&self) -> MembersServiceServer<Reception> {
+    /// The gRPC service for members and operators.
+    pub fn service(&self) -> MembersServiceServer<JoinServer> {
         MembersServiceServer::new(self.clone())
     }
 }
 
-/// Receives strangers at `listen`, a port that is theirs alone.
+/// Serves unauthenticated peers at `listen`, a dedicated port.
 pub async fn start(
     world: &World,
     home: &Home,
     listen: SocketAddr,
-    reception: &Reception,
+    join_server: &JoinServer,
     (ring, metrics): (&Arc<Ring>, &Metrics),
     settings: &Arc<config::Settings>,
 ) -> anyhow::Result<SocketAddr> {
@@ -87,15 +87,15 @@ pub async fn start(
     }
     let issued = home.join_certificate(world)?;
     let credentials = Credentials::new(&issued, &home.read_pki("authority.crt")?)?;
-    let (own, kept) = (world.clone(), home.clone());
-    renew::keep_fresh(world, "joining".to_owned(), &credentials, move || kept.join_certificate(&own));
-    let routes = Routes::new(JoinServiceServer::new(reception.clone())).prepare();
-    let server = Server::new(ring, metrics, rpc::Limits { calls: STRANGERS_MAX }, routes);
+    let (own, renewal_home) = (world.clone(), home.clone());
+    renew::keep_fresh(world, "joining".to_owned(), &credentials, move || renewal_home.join_certificate(&own));
+    let routes = Routes::new(JoinServiceServer::new(join_server.clone())).prepare();
+    let server = Server::new(ring, metrics, rpc::Limits { calls: UNAUTHENTICATED_CALLS_MAX }, routes);
     let refusing = server.clone();
     settings.follow(world, move |settings| refusing.require_format(settings.format()));
-    let listener = Listener::bind(listen).await.context("cannot receive those who join")?;
+    let listener = Listener::bind(listen).await.context("cannot listen for join requests")?;
     let address = listener.address();
-    listener.serve_strangers(world, server, &credentials)?;
+    listener.serve_unauthenticated(world, server, &credentials)?;
     Ok(address)
 }
 
@@ -107,7 +107,7 @@ impl Inner {
         self.home.authority().map_err(failed)
     }
 
-    /// The certificate of the quorum's authority, for a role that uses a store on etcd; else nothing.
+    /// The etcd CA certificate, for a role that uses a store on etcd; otherwise empty.
     fn quorum_authority(&self, role: Role) -> Result<String, Status> {
         if self.home.cell.store.is_embedded() || !etcd_users::is_used_by(role) {
             return Ok(String::new());
@@ -115,7 +115,7 @@ impl Inner {
         Ok(self.home.quorum_authority(&self.world).map_err(failed)?.certificate_pem)
     }
 
-    /// What such a role shows to etcd, on the key of `request`; a control host makes its own.
+    /// The etcd client certificate of such a role, for the key in `request`. A control host issues its own.
     fn quorum_certificate(&self, role: Role, format: Format, request: &CertificateRequest) -> Result<String, Status> {
         if self.home.cell.store.is_embedded() || !etcd_users::is_used_by(role) || role == Role::Control {
             return Ok(String::new());
@@ -128,18 +128,18 @@ impl Inner {
         self.home.identity(role, name)
     }
 
-    /// Whether a process of that role and name is there now, or may be.
-    fn is_there(&self, role: Role, name: &str) -> bool {
-        let there = self.directory.get(role, name).is_some_and(|listing| !listing.status.is_final());
-        there || (role, name) == (self.own.role, self.own.name.as_str())
+    /// Whether a process with that role and name is, or may be, running.
+    fn is_running(&self, role: Role, name: &str) -> bool {
+        let is_listed = self.directory.get(role, name).is_some_and(|listing| !listing.status.is_final());
+        is_listed || (role, name) == (self.own.role, self.own.name.as_str())
     }
 
     /// Liveness instances that others may reach.
     fn liveness(&self) -> Vec<String> {
         let listed = self.directory.of(Role::Liveness);
-        let there = listed.iter().filter(|listing| !listing.status.is_final()).filter_map(|listing| listing.target());
+        let live = listed.iter().filter(|listing| !listing.status.is_final()).filter_map(|listing| listing.target());
         let noted = self.home.bootstrap().unwrap_or_default().liveness;
-        let mut all: Vec<String> = there.map(|target| target.endpoint).chain(noted).collect();
+        let mut all: Vec<String> = live.map(|target| target.endpoint).chain(noted).collect();
         all.sort();
         all.dedup();
         all
@@ -147,19 +147,20 @@ impl Inner {
 }
 
 #[async_trait::async_trait]
-impl JoinService for Reception {
+impl JoinService for JoinServer {
     async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<wire::JoinResponse>, Status> {
-        let from = request.extensions().get::<Stranger>().map_or_else(String::new, |stranger| stranger.0.to_string());
-        let asked = request.into_inner();
+        let from =
+            request.extensions().get::<UnauthenticatedPeer>().map_or_else(String::new, |peer| peer.0.to_string());
+        let params = request.into_inner();
         let authority = self.0.authority()?;
-        let role: Role = asked.role.parse().map_err(Status::invalid_argument)?;
-        // What a stranger says is logged below.
-        members::decide::check(role, &asked.name).map_err(no)?;
-        let certificate_request = CertificateRequest::read(&asked.certificate_request);
+        let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
+        // Validate first: this unauthenticated input is logged below.
+        members::decide::check(role, &params.name).map_err(rejected)?;
+        let certificate_request = CertificateRequest::read(&params.certificate_request);
         let certificate_request = certificate_request.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let token = members::TokenHash::of(&asked.secret);
-        let join = Join { token, role, name: asked.name, key: certificate_request.key_hash() };
-        let present = self.0.is_there(role, &join.name);
+        let token = members::TokenHash::of(&params.secret);
+        let join = Join { token, role, name: params.name, key: certificate_request.key_hash() };
+        let present = self.0.is_running(role, &join.name);
         let member = self.0.desk.join(&join, present).await.map_err(|error| {
             tracing::warn!(%from, role = %join.role, name = join.name, token = token.id(), %error, "a join was refused");
             status(error)
@@ -186,7 +187,7 @@ impl JoinService for Reception {
 }
 
 #[async_trait::async_trait]
-impl MembersService for Reception {
+impl MembersService for JoinServer {
     async fn renew(&self, request: Request<wire::RenewRequest>) -> Result<Response<wire::RenewResponse>, Status> {
         let peer = peer_of(&request)?;
         let read = CertificateRequest::read(&request.into_inner().certificate_request);
@@ -212,7 +213,7 @@ impl MembersService for Reception {
             true => String::new(),
             false => self.0.home.quorum_authority(&self.0.world).map_err(failed)?.key_pem,
         };
-        tracing::warn!(who = %peer, "a control host was given the authority's key");
+        tracing::warn!(who = %peer, "the CA key was sent to a control host");
         Ok(Response::new(wire::FetchKeysResponse { authority_key: authority.key_pem, admin_password, quorum_key }))
     }
 
@@ -221,15 +222,15 @@ impl MembersService for Reception {
         request: Request<wire::CreateTokenRequest>,
     ) -> Result<Response<wire::CreateTokenResponse>, Status> {
         let by = by(&peer_of(&request)?);
-        let asked = request.into_inner();
-        let role: Role = asked.role.parse().map_err(Status::invalid_argument)?;
-        let name = Some(asked.name).filter(|name| !name.is_empty());
+        let params = request.into_inner();
+        let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
+        let name = Some(params.name).filter(|name| !name.is_empty());
         let authority = self.0.home.read_pki("authority.crt").map_err(failed)?;
         let cell = (self.0.home.cell.name.as_str(), pki::fingerprint(&authority).map_err(failed)?);
-        let span = Duration::from_secs(asked.ttl_secs);
-        let made = self.0.desk.create_token(cell, (role, name), span, &by).await;
-        let (invite, token): (Invite, JoinToken) = made.map_err(status)?;
-        tracing::info!(token = token.hash.id(), %role, name = token.name, by, "a join token was made");
+        let span = Duration::from_secs(params.ttl_secs);
+        let created = self.0.desk.create_token(cell, (role, name), span, &by).await;
+        let (invite, token): (Invite, JoinToken) = created.map_err(status)?;
+        tracing::info!(token = token.hash.id(), %role, name = token.name, by, "a join token was created");
         Ok(Response::new(wire::CreateTokenResponse {
             token: invite.to_string(),
             id: token.hash.id(),
@@ -247,8 +248,8 @@ impl MembersService for Reception {
             used_by: token.used.map(|used| Member::id_of(token.role, &used.name)).unwrap_or_default(),
             role: token.role.to_string(),
             name: token.name.unwrap_or_default(),
-            made_by: token.made_by,
-            made_us: token.made.as_micros(),
+            created_by: token.created_by,
+            created_us: token.created.as_micros(),
             expires_us: token.expires.as_micros(),
         };
         Ok(Response::new(wire::ListTokensResponse { tokens: tokens.into_iter().map(token).collect() }))
@@ -275,9 +276,9 @@ impl MembersService for Reception {
             joined_us,
             removed_us,
         };
-        let there = members.into_iter().map(|one| (one.role, one.name, one.key, one.joined.as_micros(), 0));
+        let live = members.into_iter().map(|one| (one.role, one.name, one.key, one.joined.as_micros(), 0));
         let gone = removed.into_iter().map(|one| (one.role, one.name, one.key, 0, one.removed.as_micros()));
-        Ok(Response::new(wire::ListMembersResponse { members: there.chain(gone).map(member).collect() }))
+        Ok(Response::new(wire::ListMembersResponse { members: live.chain(gone).map(member).collect() }))
     }
 
     async fn remove_member(
@@ -285,17 +286,17 @@ impl MembersService for Reception {
         request: Request<wire::RemoveMemberRequest>,
     ) -> Result<Response<wire::RemoveMemberResponse>, Status> {
         let by = by(&peer_of(&request)?);
-        let asked = request.into_inner();
-        let role: Role = asked.role.parse().map_err(Status::invalid_argument)?;
-        let removal = Removal { role, name: asked.name, by, force: asked.force };
+        let params = request.into_inner();
+        let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
+        let removal = Removal { role, name: params.name, by, force: params.force };
         let who = self.0.identity(role, &removal.name).to_string();
         let holdings = |reader: &Reader<'_>| match role == Role::Agent {
             true => holdings::of_node(reader, &removal.name),
             false => holdings::of_image_service(reader, &self.0.directory, &who),
         };
         let key = self.0.desk.remove(&removal, holdings).await.map_err(status)?;
-        // A crash in between leaves tokens good that it signed, and a node that an audit misses; the same command, given again,
-        // comes here again.
+        // A crash in between leaves the member's tokens valid, and a node that audits miss. Repeating the command
+        // reaches this point again.
         identity::keys::forget(&self.0.world, &self.0.view, &who).await.map_err(failed)?;
         if role == Role::Agent {
             nodes::retire(&self.0.view, &removal.name).await.map_err(rpc::Error::not_now)?;

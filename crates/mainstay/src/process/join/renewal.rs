@@ -1,14 +1,14 @@
-//! Certificates of members, renewed by asking who holds the authority's key.
+//! Renews members' certificates through a process that holds the CA key.
 //!
-//! A certificate is due when a third of its life is left: a month of trying. Who reaches nobody keeps what it has, and says so
-//! each time.
+//! Renewal is due when a third of the validity is left, which leaves a month for retries. After each failure the member
+//! logs an error and keeps its certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use names::Directory;
-use pki::{Issued, Role};
+use pki::{IssuedCertificate, Role};
 use proto::join::v1::members_service_client::MembersServiceClient;
 use proto::join::v1::{RenewRequest, RenewResponse};
 use release::Format;
@@ -21,19 +21,19 @@ use super::AUTHORITY;
 use crate::home::{EtcdUser, Home};
 use crate::process::membership::Membership;
 
-/// The wall clock may be set at any time, so it is looked at now and then, whatever it said before.
-const LOOK_EVERY: Duration = Duration::from_secs(12 * 3600);
-/// Between two tries to renew what is due.
-const TRY_EVERY: Duration = Duration::from_secs(600);
-/// The first try comes so soon after the start: those who could answer may not have been heard of yet.
+/// The wall clock may jump at any time, so it is checked periodically.
+const CHECK_INTERVAL: Duration = Duration::from_secs(12 * 3600);
+/// Retry interval for a renewal that is due.
+const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+/// Quick retries after the start, when the processes with the CA key may not be in the directory yet.
 const FIRST_TRIES: u32 = 20;
 const FIRST_TRY_EVERY: Duration = Duration::from_millis(500);
 /// Between two requests for the certificate of this release's etcd user, at most.
 const LACKING_TRY_EVERY: Duration = Duration::from_secs(30);
-/// How long an answer is waited for.
+/// Timeout for a response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Keeps the certificate of the member of `home` fresh, which is `role`/`name`, as long as the process runs.
+/// Renews the certificate of `role`/`name`, the member of `home`, for as long as the process runs.
 pub fn keep_fresh(
     world: &World,
     home: &Home,
@@ -42,7 +42,7 @@ pub fn keep_fresh(
     membership: &Membership,
     credentials: &Credentials,
 ) {
-    let asking = Asking {
+    let renewer = Renewer {
         world: world.clone(),
         home: home.clone(),
         role,
@@ -52,10 +52,10 @@ pub fn keep_fresh(
         directory: Arc::clone(&membership.directory),
         credentials: credentials.clone(),
     };
-    world.spawn("certificate of a member", asking.run());
+    world.spawn("certificate of a member", renewer.run());
 }
 
-struct Asking {
+struct Renewer {
     world: World,
     home: Home,
     role: Role,
@@ -66,7 +66,7 @@ struct Asking {
     credentials: Credentials,
 }
 
-impl Asking {
+impl Renewer {
     async fn run(self) {
         let (mut tries, who) = (0, format!("{}/{}", self.role, self.name));
         loop {
@@ -81,7 +81,7 @@ impl Asking {
                     if renewed {
                         tracing::info!(who, "a certificate was renewed");
                     }
-                    LOOK_EVERY
+                    CHECK_INTERVAL
                 }
                 Err(_) if tries < FIRST_TRIES => {
                     tries += 1;
@@ -89,7 +89,7 @@ impl Asking {
                 }
                 Err(error) => {
                     tracing::error!(who, error = format!("{error:#}"), "a certificate is due and cannot be renewed");
-                    TRY_EVERY
+                    RETRY_INTERVAL
                 }
             };
             self.world.sleep(pause).await;
@@ -97,17 +97,17 @@ impl Asking {
     }
 
     async fn renew_if_due(&self) -> anyhow::Result<bool> {
-        let fresh = match self.home.due(&self.world, self.role, &self.name)? {
-            Some(request) => self.ask(request).await?,
-            // Somebody may have joined again here, after it had ended.
+        let fresh = match self.home.renewal_request(&self.world, self.role, &self.name)? {
+            Some(request) => self.request_renewal(request).await?,
+            // The home may have joined again after its certificate expired.
             None => self.home.member(self.role, &self.name)?,
         };
         Ok(self.credentials.replace(&fresh)?)
     }
 
-    /// Asks one after the other until somebody answers.
-    async fn ask(&self, certificate_request: String) -> anyhow::Result<Issued> {
-        let mut said = Vec::new();
+    /// Tries each process with the CA key until one responds.
+    async fn request_renewal(&self, certificate_request: String) -> anyhow::Result<IssuedCertificate> {
+        let mut errors = Vec::new();
         for target in self.authorities() {
             let cx = Cx::root(&self.ring, None, self.world.now() + ANSWER_WAIT_MAX);
             let mut client = MembersServiceClient::new(self.peers.channel(&target, &cx));
@@ -119,18 +119,18 @@ impl Asking {
                     let for_quorum =
                         [(Format::PREVIOUS, &*quorum_certificate), (Format::CURRENT, &*format_3_quorum_certificate)];
                     let who = (self.role, self.name.as_str());
-                    match self.home.renewed(&self.world, who, certificate, for_quorum) {
+                    match self.home.store_renewed(&self.world, who, certificate, for_quorum) {
                         Ok(fresh) => return Ok(fresh),
-                        Err(error) => said.push(format!("{target}: {error:#}")),
+                        Err(error) => errors.push(format!("{target}: {error:#}")),
                     }
                 }
-                Err(status) => said.push(format!("{target}: {}", rpc::Error::from(status).reason)),
+                Err(status) => errors.push(format!("{target}: {}", rpc::Error::from(status).reason)),
             }
         }
-        if said.is_empty() {
+        if errors.is_empty() {
             bail!("no known process holds the key of the certificate authority");
         }
-        Err(anyhow::anyhow!("{}", said.join("; "))).context("no control host has renewed the certificate")
+        Err(anyhow::anyhow!("{}", errors.join("; "))).context("no control host has renewed the certificate")
     }
 
     fn authorities(&self) -> Vec<Target> {

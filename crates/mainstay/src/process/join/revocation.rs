@@ -1,4 +1,4 @@
-//! Refuses whom the cell has removed, as soon as this process hears of it.
+//! Rejects removed members as soon as this process learns of their removal.
 
 use std::sync::Arc;
 
@@ -6,8 +6,8 @@ use config::Settings;
 use rpc::tls::Credentials;
 use world::World;
 
-/// From now on connections with `credentials` are refused to, and ended with, everybody who was removed. What is known of that
-/// comes with the configuration, which reaches every process.
+/// Makes `credentials` reject new connections with removed members and close existing ones. The revocation list is
+/// distributed to every process with the configuration.
 pub fn refuse_removed(world: &World, settings: &Arc<Settings>, credentials: &Credentials) {
     let revoked = Arc::clone(credentials.revoked());
     settings.follow(world, move |settings| revoked.set(settings.refused()));

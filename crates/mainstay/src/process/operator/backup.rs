@@ -17,30 +17,30 @@ use crate::process::RELEASE;
 /// Bytes of records after which a page is sent; one more record may still be in it.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// The answer, piece by piece.
-pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<wire::BackupResponse, Status>> + Send>>;
+/// The response stream of chunks.
+pub(super) type Chunks = Pin<Box<dyn Stream<Item = Result<wire::BackupResponse, Status>> + Send>>;
 
-/// Begins a backup. The store keeps the state for as long as the stream is read.
-pub(super) async fn stream(inner: &Inner) -> Result<Pieces, Status> {
+/// Starts a backup. The store retains the snapshot for as long as the stream is read.
+pub(super) async fn stream(inner: &Inner) -> Result<Chunks, Status> {
     let snapshot = inner.view.store().snapshot().await.map_err(unavailable)?;
     let (cell, revision, at) = (inner.cell.clone(), snapshot.revision(), inner.ring.world().wall());
     tracing::info!(%revision, "a backup is being read");
     // Read after the snapshot has begun, so that the level is never lower than that of its records.
     let (cell_format, _) = inner.view.read(store_format::mark::level).await.map_err(unavailable)?;
     let (writer, begin) = Writer::begin(&Header { cell, revision, at, release: RELEASE.to_owned(), cell_format });
-    let writing = Writing { snapshot, writer: Some(writer), ready: VecDeque::from([begin]) };
-    Ok(Box::pin(stream::unfold(writing, Writing::next)))
+    let state = BackupStreamState { snapshot, writer: Some(writer), ready: VecDeque::from([begin]) };
+    Ok(Box::pin(stream::unfold(state, BackupStreamState::next)))
 }
 
-struct Writing {
+struct BackupStreamState {
     snapshot: Box<dyn Snapshot>,
-    /// Gone once the end is written.
+    /// `None` once the trailer is written.
     writer: Option<Writer>,
     ready: VecDeque<Bytes>,
 }
 
-impl Writing {
-    async fn next(mut self) -> Option<(Result<wire::BackupResponse, Status>, Writing)> {
+impl BackupStreamState {
+    async fn next(mut self) -> Option<(Result<wire::BackupResponse, Status>, BackupStreamState)> {
         if self.ready.is_empty() {
             let mut writer = self.writer.take()?;
             match self.snapshot.next().await {
@@ -49,16 +49,16 @@ impl Writing {
                     self.ready.extend(pages(page).iter().map(|page| writer.page(page)));
                     self.writer = Some(writer);
                 }
-                // Without the writer nothing follows: the file never gets its end.
+                // The writer is dropped, so the stream ends without a trailer.
                 Err(error) => return Some((Err(unavailable(error)), self)),
             }
         }
-        let piece = self.ready.pop_front()?;
-        Some((Ok(wire::BackupResponse { piece }), self))
+        let chunk = self.ready.pop_front()?;
+        Some((Ok(wire::BackupResponse { piece: chunk }), self))
     }
 }
 
-/// `all` in pages that fit into a message.
+/// Splits `all` into pages that fit into a message.
 fn pages(all: Vec<(Key, Entry)>) -> Vec<Vec<(Key, Entry)>> {
     let (mut pages, mut page, mut bytes) = (Vec::new(), Vec::new(), 0);
     for (key, entry) in all {

@@ -1,13 +1,13 @@
-//! The configuration, as operators see and change it.
+//! The operator RPCs that read and change the configuration.
 
 use config::change::Error;
 use config::document::understand;
 use config::explain::Explanation;
 use config::stored::{Change, Line};
-use config::{Changed, Document, Place, Scope, Slot, Spec, Wish, keys, plan, source};
+use config::{ChangeOutcome, ChangeRequest, ConfigLocation, Document, Scope, Slot, Spec, keys, plan, source};
 use pki::Identity;
 use proto::operator::v1 as wire;
-use store::{Reader, Undecided};
+use store::{DecideError, Reader};
 use tonic::Status;
 
 use super::{Inner, unavailable};
@@ -20,8 +20,9 @@ fn failed(error: Error) -> Status {
     match error {
         Error::Refused(refusal) => refused(&refusal),
         Error::Damaged(error) => Status::failed_precondition(format!("the configuration cannot be changed: {error}")),
-        Error::Undecided(Undecided::Unknown(reason)) => {
-            rpc::Error::unknown(format!("whether the change was made is not known ({reason}); ask for it again")).into()
+        Error::Undecided(DecideError::Unknown(reason)) => {
+            rpc::Error::unknown(format!("whether the change was made is not known ({reason}); repeat the request"))
+                .into()
         }
         Error::Undecided(error) => unavailable(error),
     }
@@ -31,35 +32,35 @@ fn slot(key: String, scope: &str) -> Slot {
     Slot { key, scope: Scope::from_text(scope) }
 }
 
-/// What is set, and with `all` also what is not.
-pub(super) async fn get(inner: &Inner, asked: &wire::GetConfigRequest) -> Result<wire::GetConfigResponse, Status> {
+/// The values that are set, and with `all` also the defaults.
+pub(super) async fn get(inner: &Inner, request: &wire::GetConfigRequest) -> Result<wire::GetConfigResponse, Status> {
     let document = inner.view.read(source::document).await.map_err(unavailable)?;
-    let only = |key: &str| asked.key.is_empty() || asked.key == key;
+    let only = |key: &str| request.key.is_empty() || request.key == key;
     let mut values: Vec<_> =
-        document.values.iter().filter(|(slot, _)| only(&slot.key)).map(|(slot, held)| value(slot, held)).collect();
-    // What another release has set can be looked at; any other name must be one that is known.
-    if values.is_empty() && !asked.key.is_empty() {
-        plan::known(&asked.key).map_err(|refusal| refused(&refusal))?;
+        document.values.iter().filter(|(slot, _)| only(&slot.key)).map(|(slot, stored)| value(slot, stored)).collect();
+    // A key set by another release can be shown; any other key must be known.
+    if values.is_empty() && !request.key.is_empty() {
+        plan::known(&request.key).map_err(|refusal| refused(&refusal))?;
     }
-    let nothing_for_the_cell = |spec: &&&Spec| {
+    let has_no_cell_value = |spec: &&&Spec| {
         let of_cell = Slot { key: spec.name.to_owned(), scope: Scope::Cell };
-        only(spec.name) && document.values.get(&of_cell).is_none_or(|held| understand(&of_cell, held).is_err())
+        only(spec.name) && document.values.get(&of_cell).is_none_or(|stored| understand(&of_cell, stored).is_err())
     };
-    if asked.all || !asked.key.is_empty() {
-        values.extend(keys::TABLE.iter().filter(nothing_for_the_cell).map(|spec| default(spec)));
+    if request.all || !request.key.is_empty() {
+        values.extend(keys::TABLE.iter().filter(has_no_cell_value).map(|spec| default(spec)));
     }
     values.sort_by(|one, two| (&one.key, Scope::from_text(&one.scope)).cmp(&(&two.key, Scope::from_text(&two.scope))));
     Ok(wire::GetConfigResponse { revision: document.revision, values })
 }
 
-fn value(slot: &Slot, held: &config::Held) -> wire::ConfigValue {
+fn value(slot: &Slot, stored: &config::StoredValue) -> wire::ConfigValue {
     wire::ConfigValue {
         key: slot.key.clone(),
         scope: slot.scope.to_string(),
-        value: held.text.clone(),
+        value: stored.text.clone(),
         unit: keys::find(&slot.key).map(|spec| spec.kind.unit().to_owned()).unwrap_or_default(),
-        schema: held.schema,
-        unapplied: understand(slot, held).err().map(|why| why.to_string()).unwrap_or_default(),
+        schema: stored.schema,
+        unapplied: understand(slot, stored).err().map(|why| why.to_string()).unwrap_or_default(),
     }
 }
 
@@ -77,16 +78,16 @@ fn default(spec: &Spec) -> wire::ConfigValue {
 pub(super) async fn set(
     inner: &Inner,
     who: &Identity,
-    asked: wire::SetConfigRequest,
+    request: wire::SetConfigRequest,
 ) -> Result<wire::SetConfigResponse, Status> {
-    let slot = slot(asked.key, &asked.scope);
-    let changed = change(inner, who, &Wish::Set(slot.clone(), asked.value)).await?;
-    let (changes, revision) = told(inner, who, changed, None);
+    let slot = slot(request.key, &request.scope);
+    let changed = change(inner, who, &ChangeRequest::Set(slot.clone(), request.value)).await?;
+    let (changes, revision) = describe_changes(inner, who, changed, None);
     let note = inner.view.peek(|reader| note(reader, &slot.scope)).unwrap_or_default();
     Ok(wire::SetConfigResponse { revision, changes, note })
 }
 
-/// A name that nothing has yet may be a slip, or be ahead of what is to come.
+/// Warns of a node or zone that does not exist: it may be a typo, or be configured in advance.
 fn note(reader: &Reader<'_>, scope: &Scope) -> Option<String> {
     let mut nodes = reader.all::<placement::Node>().filter_map(Result::ok).map(|(node, _)| node);
     match scope {
@@ -99,45 +100,57 @@ fn note(reader: &Reader<'_>, scope: &Scope) -> Option<String> {
 pub(super) async fn unset(
     inner: &Inner,
     who: &Identity,
-    asked: wire::UnsetConfigRequest,
+    request: wire::UnsetConfigRequest,
 ) -> Result<wire::UnsetConfigResponse, Status> {
-    let changed = change(inner, who, &Wish::Unset(slot(asked.key, &asked.scope))).await?;
-    let (changes, revision) = told(inner, who, changed, None);
+    let changed = change(inner, who, &ChangeRequest::Unset(slot(request.key, &request.scope))).await?;
+    let (changes, revision) = describe_changes(inner, who, changed, None);
     Ok(wire::UnsetConfigResponse { revision, changes })
 }
 
 pub(super) async fn roll_back(inner: &Inner, who: &Identity, to: u64) -> Result<wire::RollbackConfigResponse, Status> {
-    let changed = change(inner, who, &Wish::RollBack(to)).await?;
-    let (changes, revision) = told(inner, who, changed, Some(to));
+    let changed = change(inner, who, &ChangeRequest::RollBack(to)).await?;
+    let (changes, revision) = describe_changes(inner, who, changed, Some(to));
     Ok(wire::RollbackConfigResponse { revision, changes })
 }
 
-async fn change(inner: &Inner, who: &Identity, wish: &Wish) -> Result<Changed, Status> {
-    let changed = config::change(inner.ring.world(), &inner.view, &who.to_string(), wish).await.map_err(failed)?;
+async fn change(inner: &Inner, who: &Identity, edit: &ChangeRequest) -> Result<ChangeOutcome, Status> {
+    let changed = config::change(inner.ring.world(), &inner.view, &who.to_string(), edit).await.map_err(failed)?;
     for line in &changed.lines {
-        let text = |held: &Option<config::Held>| held.as_ref().map_or("-".to_owned(), |held| held.text.clone());
+        let text =
+            |stored: &Option<config::StoredValue>| stored.as_ref().map_or("-".to_owned(), |stored| stored.text.clone());
         let (slot, old, new) = (&line.slot, text(&line.old), text(&line.new));
         tracing::info!(%slot, old, new, %who, revision = changed.revision, "the configuration was changed");
     }
     Ok(changed)
 }
 
-fn told(inner: &Inner, who: &Identity, changed: Changed, back_to: Option<u64>) -> (Vec<wire::ConfigChange>, u64) {
+fn describe_changes(
+    inner: &Inner,
+    who: &Identity,
+    changed: ChangeOutcome,
+    back_to: Option<u64>,
+) -> (Vec<wire::ConfigChange>, u64) {
     let at = inner.ring.world().wall().as_micros();
     let (who, revision) = (who.to_string(), changed.revision);
-    let lines = changed.lines.into_iter().map(|line| described(line, revision, at, &who, back_to));
+    let lines = changed.lines.into_iter().map(|line| describe_change(line, revision, at, &who, back_to));
     (lines.collect(), revision)
 }
 
-fn described(line: Line, revision: u64, at_us: u64, who: &str, rolled_back_to: Option<u64>) -> wire::ConfigChange {
+fn describe_change(
+    line: Line,
+    revision: u64,
+    at_us: u64,
+    who: &str,
+    rolled_back_to: Option<u64>,
+) -> wire::ConfigChange {
     wire::ConfigChange {
         revision,
         at_us,
         who: who.to_owned(),
         key: line.slot.key,
         scope: line.slot.scope.to_string(),
-        old: line.old.map(|held| held.text),
-        new: line.new.map(|held| held.text),
+        old: line.old.map(|stored| stored.text),
+        new: line.new.map(|stored| stored.text),
         rolled_back_to,
     }
 }
@@ -147,12 +160,12 @@ pub(super) async fn history(inner: &Inner, key: &str) -> Result<wire::ConfigHist
     let read = inner.view.read(read).await.map_err(unavailable)?;
     let (history, reaches) = read.map_err(|error| Status::failed_precondition(error.to_string()))?;
     let lines = history.into_iter().rev().flat_map(|(change, revision)| {
-        let Change { at, who, lines, rolled_back_to, .. } = change;
+        let Change { at, author: who, lines, rolled_back_to, .. } = change;
         let revision = revision.as_u64();
-        lines.into_iter().map(move |line| described(line, revision, at.as_micros(), &who, rolled_back_to))
+        lines.into_iter().map(move |line| describe_change(line, revision, at.as_micros(), &who, rolled_back_to))
     });
     let changes: Vec<_> = lines.filter(|line| key.is_empty() || line.key == key).collect();
-    // A key of another release may stand in the history; any other name must be one that is known.
+    // The history may contain keys of another release; any other key must be known.
     if changes.is_empty() && !key.is_empty() {
         plan::known(key).map_err(|refusal| refused(&refusal))?;
     }
@@ -161,25 +174,25 @@ pub(super) async fn history(inner: &Inner, key: &str) -> Result<wire::ConfigHist
 
 pub(super) async fn explain(
     inner: &Inner,
-    asked: &wire::ExplainConfigRequest,
+    request: &wire::ExplainConfigRequest,
 ) -> Result<wire::ExplainConfigResponse, Status> {
-    let spec = plan::known(&asked.key).map_err(|refusal| refused(&refusal))?;
-    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    let role = given(&asked.role).map(|role| role.parse()).transpose().map_err(Status::invalid_argument)?;
+    let spec = plan::known(&request.key).map_err(|refusal| refused(&refusal))?;
+    let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let role = non_empty(&request.role).map(|role| role.parse()).transpose().map_err(Status::invalid_argument)?;
     let read = |reader: &Reader<'_>| {
-        let zone = || reader.get::<placement::Node>(&asked.node).ok().flatten().map(|(node, _)| node.zone);
-        (source::document(reader), given(&asked.zone).or_else(zone))
+        let zone = || reader.get::<placement::Node>(&request.node).ok().flatten().map(|(node, _)| node.zone);
+        (source::document(reader), non_empty(&request.zone).or_else(zone))
     };
     let (document, zone) = inner.view.read(read).await.map_err(unavailable)?;
-    let place = Place { zone, roles: role.into_iter().collect(), node: given(&asked.node) };
-    Ok(explained(&document, spec, place))
+    let scopes = ConfigLocation { zone, roles: role.into_iter().collect(), node: non_empty(&request.node) };
+    Ok(explained(&document, spec, scopes))
 }
 
-fn explained(document: &Document, spec: &Spec, place: Place) -> wire::ExplainConfigResponse {
-    let Explanation { value, winner, layers } = config::explain::explain(document, spec, &place);
+fn explained(document: &Document, spec: &Spec, scopes: ConfigLocation) -> wire::ExplainConfigResponse {
+    let Explanation { value, winner, layers } = config::explain::explain(document, spec, &scopes);
     let layer = |layer: config::explain::Layer| wire::ConfigLayer {
         scope: layer.scope.to_string(),
-        value: layer.held.text,
+        value: layer.configured.text,
         reaches: layer.reaches,
         unapplied: layer.unapplied.unwrap_or_default(),
     };
@@ -195,6 +208,6 @@ fn explained(document: &Document, spec: &Spec, place: Place) -> wire::ExplainCon
         layers: layers.into_iter().map(layer).collect(),
         value,
         winner: winner.map(|scope| scope.to_string()).unwrap_or_default(),
-        zone: place.zone.unwrap_or_default(),
+        zone: scopes.zone.unwrap_or_default(),
     }
 }

@@ -1,4 +1,4 @@
-//! Operators who want to log in to the console.
+//! Console login for operators.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 
 use super::unavailable;
 
-/// Answers for the API process at `public_url`.
+/// Creates the service for the API process at `public_url`.
 pub fn service(identity: &Arc<Identity>, public_url: &str) -> ConsoleServiceServer<impl ConsoleService + use<>> {
     ConsoleServiceServer::new(Service { identity: Arc::clone(identity), public_url: public_url.to_owned() })
 }
@@ -28,12 +28,12 @@ impl ConsoleService for Service {
         request: Request<wire::CreateLoginRequest>,
     ) -> Result<Response<wire::CreateLoginResponse>, Status> {
         let who = rpc::peer_of(&request)?;
-        // Control processes may call whatever operators may, and none has a browser.
+        // Control processes may call every operator RPC, but have no use for a browser login.
         if who.role != Role::Operator {
             return Err(Status::permission_denied("only operators log in to the console"));
         }
         let ticket = self.identity.operator_ticket(&who.name).await.map_err(unavailable)?;
-        tracing::info!(operator = %who, "an address was made that logs an operator in to the console");
+        tracing::info!(operator = %who, "created a console login URL for an operator");
         let (url, seconds) = (api_console::login_address(&self.public_url, &ticket), TICKET_SPAN.as_secs());
         Ok(Response::new(wire::CreateLoginResponse { url, seconds: u32::try_from(seconds).unwrap_or(u32::MAX) }))
     }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use audit::content::{findings, users_of};
-use audit::{Finding, Kind};
+use audit::{Finding, FindingKind};
 use futures_util::future::join_all;
 use images::verify::{self, Health};
-use images::{Lack, Sha256};
+use images::{Sha256, UnderReplicatedBlob};
 use pki::Role;
 use proto::operator::v1 as wire;
 use store::Reader;
@@ -21,14 +21,14 @@ use super::{Inner, unavailable};
 const NAMED_MAX: usize = 10;
 
 /// The blobs with too few replicas, as far as this process can see.
-fn lacking(inner: &Inner, reader: &Reader<'_>) -> Vec<Lack> {
+fn lacking(inner: &Inner, reader: &Reader<'_>) -> Vec<UnderReplicatedBlob> {
     let settings = config::Settings::defaults();
     settings.take(config::source::document(reader));
-    let company = images::Company {
-        there: images::exchange::there(&inner.directory),
+    let company = images::Membership {
+        reachable: images::exchange::reachable(&inner.directory),
         copies: usize::try_from(settings.get(&config::keys::IMAGE_COPIES)).unwrap_or(usize::MAX),
         bucket: settings.get(&config::keys::IMAGE_BUCKET).map(|bucket| bucket.to_string()),
-        ..images::Company::default()
+        ..images::Membership::default()
     };
     images::lacking(reader, &company)
 }
@@ -46,7 +46,7 @@ pub(super) fn status(inner: &Inner) -> (Vec<wire::LackingImage>, Vec<String>) {
         let mut problems: Vec<String> = lost.chain(missing).collect();
         let more = problems.len().saturating_sub(NAMED_MAX);
         problems.truncate(NAMED_MAX);
-        problems.iter_mut().for_each(|problem| *problem = format!("{problem}; {}", Kind::NoContent.next()));
+        problems.iter_mut().for_each(|problem| *problem = format!("{problem}; {}", FindingKind::NoContent.next()));
         problems
             .extend((more > 0).then(|| format!("{more} more resources lack their data: `mainstay audit` names them")));
         let mut users = users_of(reader, &lacking.iter().map(|lack| lack.hash).collect());
@@ -54,7 +54,7 @@ pub(super) fn status(inner: &Inner) -> (Vec<wire::LackingImage>, Vec<String>) {
             sha256: lack.hash.to_string(),
             used_by: users.remove(&lack.hash).unwrap_or_default().into_iter().take(NAMED_MAX).collect(),
             holders: lack.holders.into_iter().collect(),
-            there: count(lack.there),
+            there: count(lack.reachable),
             wanted: count(lack.wanted),
         });
         (shown.collect(), problems)

@@ -1,4 +1,4 @@
-//! What this process publishes, for an operator who looks on.
+//! Streams this process's events to an operator.
 
 use std::pin::Pin;
 
@@ -8,24 +8,24 @@ use proto::operator::v1::WatchEventsResponse;
 use tokio::sync::broadcast::error::RecvError;
 use tonic::Status;
 
-type Watched = Pin<Box<dyn Stream<Item = Result<WatchEventsResponse, Status>> + Send>>;
+type EventStream = Pin<Box<dyn Stream<Item = Result<WatchEventsResponse, Status>> + Send>>;
 
-/// Events from now on whose type begins with `prefix`.
-pub(super) fn watch(bus: &dyn Bus, prefix: String) -> Result<Watched, Status> {
+/// Streams new events whose type begins with `prefix`.
+pub(super) fn watch(bus: &dyn Bus, prefix: String) -> Result<EventStream, Status> {
     let events = bus
         .subscribe()
         .ok_or_else(|| Status::failed_precondition("this process drops its events: it was started with --bus drop"))?;
-    let told = stream::unfold((events, prefix), |(mut events, prefix)| async move {
+    let responses = stream::unfold((events, prefix), |(mut events, prefix)| async move {
         loop {
             match events.recv().await {
                 Ok(event) if event.kind().starts_with(&prefix) => {
                     return Some((Ok(WatchEventsResponse { json: event.json() }), (events, prefix)));
                 }
-                // What was lost is lost: it goes on with what there is.
+                // A lagging subscriber skips the lost events and continues.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return None,
             }
         }
     });
-    Ok(Box::pin(told))
+    Ok(Box::pin(responses))
 }

@@ -1,6 +1,6 @@
-//! Finds what an operator names: by its id, or by its name if nothing else has that.
+//! Resolves a resource that an operator refers to by id, or by a unique name.
 //!
-//! A text that is an id is never taken for a name. If several things have a name, the error lists them.
+//! Text in the form of an id is never treated as a name. If several resources share a name, the error lists them.
 
 use identity::record::Project;
 use images::Image;
@@ -10,81 +10,89 @@ use store::{DecodeError, Reader, Record};
 use tonic::Status;
 use volumes::Volume;
 
-/// Things with the same name that an error lists.
+/// The maximum number of same-named resources that an error lists.
 const LISTED_MAX: usize = 20;
 
-/// What operators know a thing by.
-pub(super) struct Named {
+/// The id, name and project by which operators identify a resource.
+pub(super) struct NamedResource {
     pub(super) id: String,
     pub(super) name: String,
-    /// The id of the project that owns it; empty: none does.
+    /// The id of the owning project; empty if there is none.
     pub(super) project: String,
 }
 
-impl From<Server> for Named {
-    fn from(server: Server) -> Named {
-        Named { id: server.id.to_string(), name: server.name, project: server.project.to_string() }
+impl From<Server> for NamedResource {
+    fn from(server: Server) -> NamedResource {
+        NamedResource { id: server.id.to_string(), name: server.name, project: server.project.to_string() }
     }
 }
 
-impl From<Reservation> for Named {
-    fn from(held: Reservation) -> Named {
-        Named { id: held.id.to_string(), name: held.name, project: held.project.to_string() }
+impl From<Reservation> for NamedResource {
+    fn from(reservation: Reservation) -> NamedResource {
+        NamedResource {
+            id: reservation.id.to_string(),
+            name: reservation.name,
+            project: reservation.project.to_string(),
+        }
     }
 }
 
-impl From<Image> for Named {
-    fn from(image: Image) -> Named {
-        Named { id: image.id.to_string(), name: image.name.unwrap_or_default(), project: image.owner.to_string() }
+impl From<Image> for NamedResource {
+    fn from(image: Image) -> NamedResource {
+        NamedResource {
+            id: image.id.to_string(),
+            name: image.name.unwrap_or_default(),
+            project: image.owner.to_string(),
+        }
     }
 }
 
-impl From<Project> for Named {
-    fn from(project: Project) -> Named {
-        Named { id: project.id.to_string(), name: project.name, project: String::new() }
+impl From<Project> for NamedResource {
+    fn from(project: Project) -> NamedResource {
+        NamedResource { id: project.id.to_string(), name: project.name, project: String::new() }
     }
 }
 
-impl From<Volume> for Named {
-    fn from(volume: Volume) -> Named {
-        Named { id: volume.id.to_string(), name: volume.name, project: volume.project.to_string() }
+impl From<Volume> for NamedResource {
+    fn from(volume: Volume) -> NamedResource {
+        NamedResource { id: volume.id.to_string(), name: volume.name, project: volume.project.to_string() }
     }
 }
 
-impl From<Flavor> for Named {
-    fn from(flavor: Flavor) -> Named {
-        Named { id: flavor.id, name: flavor.name, project: String::new() }
+impl From<Flavor> for NamedResource {
+    fn from(flavor: Flavor) -> NamedResource {
+        NamedResource { id: flavor.id, name: flavor.name, project: String::new() }
     }
 }
 
-/// Whether a text has the form of an id. Those of flavors may look otherwise.
+/// Whether a text has the form of an id. Flavor ids may have other forms.
 pub(super) fn is_id(text: &str) -> bool {
     text.parse::<ServerId>().is_ok()
 }
 
 /// The id of the record with this id, or else of the only one with this name. For tables with few records.
-pub(super) fn named<R: Record + Into<Named>>(reader: &Reader<'_>, wanted: &str) -> Result<String, Status> {
+pub(super) fn named<R: Record + Into<NamedResource>>(reader: &Reader<'_>, name_or_id: &str) -> Result<String, Status> {
     let mut found = Vec::new();
     for record in reader.all::<R>() {
-        let one: Named = record.map_err(damaged)?.0.into();
-        if one.id == wanted {
+        let one: NamedResource = record.map_err(damaged)?.0.into();
+        if one.id == name_or_id {
             return Ok(one.id);
         }
         // Some have no name.
-        if one.name == wanted && !wanted.is_empty() && !is_id(wanted) {
+        if one.name == name_or_id && !name_or_id.is_empty() && !is_id(name_or_id) {
             found.push(one);
         }
     }
     let kind = R::ABOUT.name;
-    only(reader, kind, wanted, found)?.ok_or_else(|| missing(kind, wanted))
+    only(reader, kind, name_or_id, found)?.ok_or_else(|| missing(kind, name_or_id))
 }
 
 /// The server with this id, or else the only one with this name.
-pub(super) fn server(reader: &Reader<'_>, wanted: &str) -> Result<Server, Status> {
-    let none = || missing("server", wanted);
-    let id = match wanted.parse::<ServerId>() {
+pub(super) fn server(reader: &Reader<'_>, name_or_id: &str) -> Result<Server, Status> {
+    let none = || missing("server", name_or_id);
+    let id = match name_or_id.parse::<ServerId>() {
         Ok(id) => id.to_string(),
-        Err(_) => server_named(reader, wanted)?.ok_or_else(none)?,
+        Err(_) => server_named(reader, name_or_id)?.ok_or_else(none)?,
     };
     reader.get::<Server>(&id).map_err(damaged)?.map(|(server, _)| server).ok_or_else(none)
 }
@@ -93,23 +101,23 @@ pub(super) fn server(reader: &Reader<'_>, wanted: &str) -> Result<Server, Status
 pub(super) fn server_named(reader: &Reader<'_>, name: &str) -> Result<Option<String>, Status> {
     let mut found = Vec::new();
     for server in newest_first(reader, None, None, move |other| other == name).take(LISTED_MAX + 1) {
-        found.push(Named::from(server.map_err(damaged)?));
+        found.push(NamedResource::from(server.map_err(damaged)?));
     }
     only(reader, "server", name, found)
 }
 
-/// The id of what was found, if that is one thing or nothing.
-fn only(reader: &Reader<'_>, kind: &str, name: &str, mut found: Vec<Named>) -> Result<Option<String>, Status> {
+/// The id of the only match, `None` if there is no match, or an error if there are several.
+fn only(reader: &Reader<'_>, kind: &str, name: &str, mut found: Vec<NamedResource>) -> Result<Option<String>, Status> {
     if found.len() < 2 {
         return Ok(found.pop().map(|one| one.id));
     }
-    let shown: Vec<String> = found.iter().take(LISTED_MAX).map(|one| shown(reader, one)).collect();
+    let labels: Vec<String> = found.iter().take(LISTED_MAX).map(|one| label(reader, one)).collect();
     let more = if found.len() > LISTED_MAX { ", …" } else { "" };
-    let text = format!("several {kind}s are named {name:?}; give the id of one: {}{more}", shown.join(", "));
+    let text = format!("several {kind}s are named {name:?}; specify the id of one: {}{more}", labels.join(", "));
     Err(Status::invalid_argument(text))
 }
 
-fn shown(reader: &Reader<'_>, one: &Named) -> String {
+fn label(reader: &Reader<'_>, one: &NamedResource) -> String {
     if one.project.is_empty() {
         return one.id.clone();
     }
@@ -117,12 +125,12 @@ fn shown(reader: &Reader<'_>, one: &Named) -> String {
     format!("{} of project {}", one.id, project.as_ref().unwrap_or(&one.project))
 }
 
-/// Nothing has this id or name.
-pub(super) fn missing(kind: &str, wanted: &str) -> Status {
-    Status::not_found(format!("there is no {kind} {wanted:?}"))
+/// The error for an id or name that matches nothing.
+pub(super) fn missing(kind: &str, name_or_id: &str) -> Status {
+    Status::not_found(format!("there is no {kind} {name_or_id:?}"))
 }
 
-/// A record cannot be read.
+/// The error for an unreadable record.
 pub(super) fn damaged(error: DecodeError) -> Status {
     Status::failed_precondition(error.to_string())
 }

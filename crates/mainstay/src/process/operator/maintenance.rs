@@ -1,4 +1,4 @@
-//! Nodes that operators drain or fence.
+//! The maintenance service: drains and fences nodes.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use placement::Node;
 use proto::maintenance::v1 as wire;
 use proto::maintenance::v1::maintenance_service_server::{MaintenanceService, MaintenanceServiceServer};
 use servers::drain::{self, VolumePlan};
-use servers::emptying::{Fate, Reason, plan};
+use servers::node_plan::{Reason, ServerPlan, plan};
 use servers::operation::{NODE_DRAIN, NODE_FENCE, on_node};
 use servers::{Fence, Server, Servers};
 use store::{DecodeError, Reader};
@@ -20,10 +20,10 @@ use super::reservations::refused;
 use super::unavailable;
 use crate::process::fencing::FencePrograms;
 
-/// The most servers of one node that move at a time.
+/// The maximum number of concurrent migrations from one node.
 const AT_ONCE_MAX: u32 = 64;
 
-/// Answers for `servers`.
+/// Creates the service for `servers`.
 pub fn service(
     servers: Servers,
     directory: &Arc<Directory>,
@@ -38,13 +38,13 @@ struct Service {
     programs: FencePrograms,
 }
 
-fn planned(server: Server, fate: Fate) -> wire::Planned {
+fn planned(server: Server, fate: ServerPlan) -> wire::PlannedServer {
     let (fate, why) = match fate {
-        Fate::Moves(way) => (way.word(), String::new()),
-        Fate::Busy(why) => ("busy", why),
-        Fate::Stays(why) => ("stays", why),
+        ServerPlan::Migrates(migration_type) => (migration_type.as_str(), String::new()),
+        ServerPlan::Busy(why) => ("busy", why),
+        ServerPlan::Stays(why) => ("stays", why),
     };
-    wire::Planned { server: server.id.to_string(), name: server.name, fate: fate.to_owned(), why }
+    wire::PlannedServer { server: server.id.to_string(), name: server.name, fate: fate.to_owned(), why }
 }
 
 fn planned_volume(volume: Volume, plan: VolumePlan) -> wire::PlannedVolume {
@@ -54,65 +54,65 @@ fn planned_volume(volume: Volume, plan: VolumePlan) -> wire::PlannedVolume {
         VolumePlan::Busy(why) => ("busy", why),
         VolumePlan::Stays(why) => ("stays", why),
     };
-    let kind = volume.shelf().noun().to_owned();
+    let kind = volume.resource_kind().noun().to_owned();
     wire::PlannedVolume { id: volume.id.to_string(), name: volume.name, kind, plan: plan.to_owned(), why }
 }
 
-fn shown(reader: &Reader<'_>, asked: &wire::PlanRequest) -> Result<Option<wire::PlanResponse>, DecodeError> {
-    if reader.get::<Node>(&asked.node)?.is_none() {
+fn plan_response(reader: &Reader<'_>, params: &wire::PlanRequest) -> Result<Option<wire::PlanResponse>, DecodeError> {
+    if reader.get::<Node>(&params.node)?.is_none() {
         return Ok(None);
     }
-    let (kind, reason) = match asked.reason() {
+    let (kind, reason) = match params.reason() {
         wire::Reason::Unspecified | wire::Reason::Drain => (NODE_DRAIN, Reason::Drain),
         wire::Reason::Return => (NODE_DRAIN, Reason::Return),
-        wire::Reason::Fence => (NODE_FENCE, Reason::Fence { anew: false }),
-        wire::Reason::FenceAnew => (NODE_FENCE, Reason::Fence { anew: true }),
+        wire::Reason::Fence => (NODE_FENCE, Reason::Fence { rebuild: false }),
+        wire::Reason::FenceRebuild => (NODE_FENCE, Reason::Fence { rebuild: true }),
     };
     let revision = reader.revision().as_u64();
-    let since = if asked.since == 0 { revision } else { asked.since };
-    let all = plan(reader, &asked.node, reason, since)?;
-    let volumes = if reason == Reason::Drain { drain::plan(reader, &asked.node, since)? } else { Vec::new() };
-    let is_under_way = running(reader, &on_node(kind, &asked.node)).is_some();
-    let waits = is_under_way && kind == NODE_FENCE && Fence::of(reader, &asked.node)?.is_none();
+    let since = if params.since == 0 { revision } else { params.since };
+    let all = plan(reader, &params.node, reason, since)?;
+    let volumes = if reason == Reason::Drain { drain::plan(reader, &params.node, since)? } else { Vec::new() };
+    let is_under_way = running(reader, &on_node(kind, &params.node)).is_some();
+    let waits = is_under_way && kind == NODE_FENCE && Fence::of(reader, &params.node)?.is_none();
     Ok(Some(wire::PlanResponse {
         servers: all.into_iter().map(|(server, _, fate)| planned(server, fate)).collect(),
         volumes: volumes.into_iter().map(|(volume, _, plan)| planned_volume(volume, plan)).collect(),
         revision,
         is_under_way,
-        waits_for: if waits { "the fence program; `mainstay work list` shows what it says" } else { "" }.to_owned(),
+        waits_for: if waits { "the fence program; `mainstay work list` shows its output" } else { "" }.to_owned(),
     }))
 }
 
-fn checked(at_once: u32) -> Result<u32, Status> {
-    let wrong = || Status::invalid_argument(format!("1 to {AT_ONCE_MAX} servers move at a time"));
+fn check_concurrency(at_once: u32) -> Result<u32, Status> {
+    let wrong = || Status::invalid_argument(format!("the number of concurrent migrations must be 1 to {AT_ONCE_MAX}"));
     Some(at_once).filter(|at_once| (1..=AT_ONCE_MAX).contains(at_once)).ok_or_else(wrong)
 }
 
 #[async_trait::async_trait]
 impl MaintenanceService for Service {
     async fn plan(&self, request: Request<wire::PlanRequest>) -> Result<Response<wire::PlanResponse>, Status> {
-        let asked = request.into_inner();
-        let found = self.servers.view().read(|reader| shown(reader, &asked)).await.map_err(unavailable)?;
+        let params = request.into_inner();
+        let found = self.servers.view().read(|reader| plan_response(reader, &params)).await.map_err(unavailable)?;
         let found = found.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        found.map(Response::new).ok_or_else(|| Status::not_found(format!("there is no node {}", asked.node)))
+        found.map(Response::new).ok_or_else(|| Status::not_found(format!("there is no node {}", params.node)))
     }
 
     async fn drain(&self, request: Request<wire::DrainRequest>) -> Result<Response<wire::DrainResponse>, Status> {
-        let (cx, asked) = (rpc::cx_of(&request)?, request.into_inner());
-        self.servers.drain(&cx, &asked.node, checked(asked.at_once)?).await.map_err(refused)?;
+        let (cx, params) = (rpc::cx_of(&request)?, request.into_inner());
+        self.servers.drain(&cx, &params.node, check_concurrency(params.at_once)?).await.map_err(refused)?;
         Ok(Response::new(wire::DrainResponse {}))
     }
 
     async fn undrain(&self, request: Request<wire::UndrainRequest>) -> Result<Response<wire::UndrainResponse>, Status> {
-        let (cx, asked) = (rpc::cx_of(&request)?, request.into_inner());
-        let back = (asked.back_at_once > 0).then(|| checked(asked.back_at_once)).transpose()?;
-        self.servers.undrain(&cx, &asked.node, back).await.map_err(refused)?;
+        let (cx, params) = (rpc::cx_of(&request)?, request.into_inner());
+        let back = (params.back_at_once > 0).then(|| check_concurrency(params.back_at_once)).transpose()?;
+        self.servers.undrain(&cx, &params.node, back).await.map_err(refused)?;
         Ok(Response::new(wire::UndrainResponse {}))
     }
 
     async fn fence(&self, request: Request<wire::FenceRequest>) -> Result<Response<wire::FenceResponse>, Status> {
-        let (cx, asked) = (rpc::cx_of(&request)?, request.into_inner());
-        let (node, by) = (&asked.node, Some(asked.by.as_str()).filter(|by| !by.is_empty()));
+        let (cx, params) = (rpc::cx_of(&request)?, request.into_inner());
+        let (node, by) = (&params.node, Some(params.by.as_str()).filter(|by| !by.is_empty()));
         let is_alive = self.directory.get(Role::Agent, node).is_some_and(|it| it.status == names::Status::Alive);
         if by.is_some() && is_alive {
             return Err(Status::failed_precondition(format!("{node} is not off: its agent answers")));
@@ -124,7 +124,10 @@ impl MaintenanceService for Service {
                 format!("{node} has no fence program in {}: switch it off yourself, and add --is-off", file.display());
             return Err(Status::failed_precondition(text));
         }
-        self.servers.fence(&cx, node, by, (asked.anew, checked(asked.at_once)?)).await.map_err(refused)?;
+        self.servers
+            .fence(&cx, node, by, (params.rebuild, check_concurrency(params.at_once)?))
+            .await
+            .map_err(refused)?;
         Ok(Response::new(wire::FenceResponse {}))
     }
 }

@@ -16,8 +16,8 @@ pub(super) fn all(inner: &Inner, reader: &Reader<'_>) -> Vec<wire::Node> {
     nodes.map(|(node, _)| describe(inner, reader, node)).collect()
 }
 
-/// A guest that the cell does not know, with what its node knows of it.
-pub(super) fn shown(guest: &UnknownGuest) -> String {
+/// Describes a guest that the cell has no record of, as its node reports it.
+pub(super) fn describe_unknown_guest(guest: &UnknownGuest) -> String {
     let name = if guest.name.is_empty() { String::new() } else { format!(" {}", guest.name) };
     format!("{} {}{name}", guest.guest, guest.state)
 }
@@ -33,7 +33,7 @@ fn describe(inner: &Inner, reader: &Reader<'_>, node: Node) -> wire::Node {
         provider.inventories.iter().map(amount).collect()
     });
     let servers = reader.keys_by(servers::BY_NODE, &node.name).count();
-    let unknown = inner.attendance.unknown_guests(&node.name);
+    let unknown = inner.sessions.unknown_guests(&node.name);
     let listing = inner.directory.get(Role::Agent, &node.name);
     let status = listing.as_ref().map(|listing| &listing.status);
     let endpoint = listing.as_ref().and_then(|listing| listing.endpoints.get(Listing::RPC).cloned());
@@ -43,15 +43,15 @@ fn describe(inner: &Inner, reader: &Reader<'_>, node: Node) -> wire::Node {
         evidence: status.map(names::Status::evidence).unwrap_or_default(),
         since_us: status.and_then(names::Status::since).map_or(0, |since| since.as_micros()),
         machine: listing.as_ref().map(|listing| listing.machine.clone()).unwrap_or_default(),
-        // Where it was when it last said what it has, unless it is known where it is.
+        // The current endpoint if known, else the one from the node's last inventory report.
         endpoint: endpoint.unwrap_or(node.endpoint),
         hypervisor: node.hypervisor,
         zone: node.zone,
         disabled: node.disabled.unwrap_or_default(),
         servers: u32::try_from(servers).unwrap_or(u32::MAX),
         amounts: amounts.unwrap_or_default(),
-        unknown_guests: unknown.into_iter().map(|guest| shown(&guest)).collect(),
-        refused: inner.attendance.refusal(&node.name).unwrap_or_default(),
+        unknown_guests: unknown.into_iter().map(|guest| describe_unknown_guest(&guest)).collect(),
+        refused: inner.sessions.refusal(&node.name).unwrap_or_default(),
         release: node.release,
         name: node.name,
     }

@@ -1,9 +1,9 @@
-//! Works, as operators see them.
+//! Operations, as operators see them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::record::{Event, busy_key, id_in, next_key};
-use coordinator::{JournalEntry, Work, WorkId};
+use coordinator::{JournalEntry, Operation, OperationId};
 use futures_util::future::join_all;
 use pki::Role;
 use proto::operator::v1 as wire;
@@ -20,92 +20,100 @@ use super::trace::ANSWER_WAIT_MAX;
 
 const LIST_BYTES_MAX: usize = 64 << 20;
 
-/// All works, oldest first.
-pub(super) fn all(inner: &Inner, reader: &Reader<'_>) -> Vec<wire::Work> {
-    let mut works: Vec<Work> = reader.all::<Work>().filter_map(Result::ok).map(|(work, _)| work).collect();
-    works.sort_by_key(|work| work.accepted);
-    works.iter().map(|work| describe(inner, reader, work)).collect()
+/// All operations, oldest first.
+pub(super) fn all(inner: &Inner, reader: &Reader<'_>) -> Vec<wire::Operation> {
+    let mut operations: Vec<Operation> =
+        reader.all::<Operation>().filter_map(Result::ok).map(|(operation, _)| operation).collect();
+    operations.sort_by_key(|operation| operation.accepted);
+    operations.iter().map(|operation| describe(inner, reader, operation)).collect()
 }
 
 /// A client of the coordinator with this name, unless that is this one or is not alive.
 pub(super) fn other_owner(inner: &Inner, name: &str) -> Option<OperatorServiceClient<Channel>> {
-    let listing = inner.directory.of(Role::Coordinator).into_iter().find(|it| it.who.name == name)?;
-    let target = listing.target().filter(|_| listing.who != inner.own && listing.status == names::Status::Alive)?;
+    let listing = inner.directory.of(Role::Coordinator).into_iter().find(|it| it.identity.name == name)?;
+    let target =
+        listing.target().filter(|_| listing.identity != inner.own && listing.status == names::Status::Alive)?;
     let cx = Cx::root(&inner.ring, None, inner.ring.world().now() + ANSWER_WAIT_MAX);
     Some(OperatorServiceClient::new(inner.peers.channel(&target, &cx)).max_decoding_message_size(LIST_BYTES_MAX))
 }
 
-/// Adds the step and the failures to the works of other coordinators: only an owner knows them. One that does not answer adds nothing.
-pub(super) async fn ask_owners(inner: &Inner, works: &mut [wire::Work]) {
-    let owners: BTreeSet<&str> = works.iter().map(|work| work.owner.as_str()).collect();
-    let asked = owners.into_iter().map(async |owner| {
-        let told = other_owner(inner, owner)?.list_work(wire::ListWorkRequest { own: true }).await.ok()?;
-        // An earlier release tells of all.
-        Some(told.into_inner().works.into_iter().filter(|work| work.owner == owner).collect::<Vec<_>>())
+/// Adds the step and the failures to other coordinators' operations, which only their owners know. An owner that does
+/// not respond adds nothing.
+pub(super) async fn ask_owners(inner: &Inner, operations: &mut [wire::Operation]) {
+    let owners: BTreeSet<&str> = operations.iter().map(|operation| operation.owner.as_str()).collect();
+    let requests = owners.into_iter().map(async |owner| {
+        let reported = other_owner(inner, owner)?.list_work(wire::ListWorkRequest { own: true }).await.ok()?;
+        // An earlier release returns all operations.
+        Some(reported.into_inner().works.into_iter().filter(|operation| operation.owner == owner).collect::<Vec<_>>())
     });
-    let told = join_all(asked.collect::<Vec<_>>()).await.into_iter().flatten().flatten();
-    let mut told: BTreeMap<String, wire::Work> = told.map(|work| (work.id.clone(), work)).collect();
-    for work in works {
-        if let Some(known) = told.remove(&work.id) {
-            *work = known;
+    let reported = join_all(requests.collect::<Vec<_>>()).await.into_iter().flatten().flatten();
+    let mut reported: BTreeMap<String, wire::Operation> =
+        reported.map(|operation| (operation.id.clone(), operation)).collect();
+    for operation in operations {
+        if let Some(known) = reported.remove(&operation.id) {
+            *operation = known;
         }
     }
 }
 
-fn describe(inner: &Inner, reader: &Reader<'_>, work: &Work) -> wire::Work {
-    let attempt = inner.coordinator.get().and_then(|coordinator| coordinator.attempt(work.id)).unwrap_or_default();
-    let runs = reader.entry(&busy_key(&work.subject)).and_then(id_in) == Some(work.id);
-    wire::Work {
-        id: work.id.to_string(),
-        kind: work.kind.clone(),
-        subject: work.subject.clone(),
-        owner: work.owner.clone(),
-        epoch: work.epoch.as_u64(),
-        accepted_us: work.accepted.as_micros(),
-        request_id: work.request_id.clone(),
+fn describe(inner: &Inner, reader: &Reader<'_>, operation: &Operation) -> wire::Operation {
+    let attempt = inner.coordinator.get().and_then(|coordinator| coordinator.attempt(operation.id)).unwrap_or_default();
+    let runs = reader.entry(&busy_key(&operation.subject)).and_then(id_in) == Some(operation.id);
+    wire::Operation {
+        id: operation.id.to_string(),
+        kind: operation.kind.clone(),
+        subject: operation.subject.clone(),
+        owner: operation.owner.clone(),
+        epoch: operation.epoch.as_u64(),
+        accepted_us: operation.accepted.as_micros(),
+        request_id: operation.request_id.clone(),
         step: attempt.step.to_owned(),
         undoing: attempt.undoing,
         failures: attempt.failures,
         error: attempt.error.unwrap_or_default(),
-        abort: work.abort.clone().unwrap_or_default(),
+        abort: operation.abort.clone().unwrap_or_default(),
         waiting: !runs,
-        taken_from: work.taken_from.clone().unwrap_or_default(),
+        taken_from: operation.taken_from.clone().unwrap_or_default(),
     }
 }
 
 /// The operation with this id, or the only one in progress for the server with this id or name.
-pub(super) fn find(reader: &Reader<'_>, wanted: &str) -> Result<Work, Status> {
-    let get = |id: &WorkId| Ok::<_, Status>(reader.get::<Work>(id).map_err(damaged)?.map(|(work, _)| work));
-    if let Ok(id) = wanted.parse::<WorkId>()
-        && let Some(work) = get(&id)?
+pub(super) fn find(reader: &Reader<'_>, name_or_id: &str) -> Result<Operation, Status> {
+    let get = |id: &OperationId| {
+        Ok::<_, Status>(reader.get::<Operation>(id).map_err(damaged)?.map(|(operation, _)| operation))
+    };
+    if let Ok(id) = name_or_id.parse::<OperationId>()
+        && let Some(operation) = get(&id)?
     {
-        return Ok(work);
+        return Ok(operation);
     }
-    let server = match wanted.parse::<ServerId>() {
+    let server = match name_or_id.parse::<ServerId>() {
         // Its record may be gone already while it is being deleted.
         Ok(id) => id.to_string(),
-        Err(_) => server_named(reader, wanted)?.ok_or_else(|| missing("operation or server", wanted))?,
+        Err(_) => server_named(reader, name_or_id)?.ok_or_else(|| missing("operation or server", name_or_id))?,
     };
     let keys = [busy_key(&server), next_key(&server)];
-    let ids: Vec<WorkId> = keys.iter().filter_map(|key| reader.entry(key).and_then(id_in)).collect();
-    let none = || Status::not_found(format!("there is no operation {wanted} in progress"));
+    let ids: Vec<OperationId> = keys.iter().filter_map(|key| reader.entry(key).and_then(id_in)).collect();
+    let none = || Status::not_found(format!("there is no operation {name_or_id} in progress"));
     match ids.as_slice() {
         [] => Err(none()),
         [id] => get(id)?.ok_or_else(none),
         [..] => {
-            let ids: Vec<String> = ids.iter().map(WorkId::to_string).collect();
-            let text =
-                format!("several operations are for the server {wanted}; give the id of one: {}", ids.join(", "));
+            let ids: Vec<String> = ids.iter().map(OperationId::to_string).collect();
+            let text = format!(
+                "several operations are for the server {name_or_id}; specify the id of one: {}",
+                ids.join(", ")
+            );
             Err(Status::invalid_argument(text))
         }
     }
 }
 
-/// One work with its journal.
-pub(super) fn show(inner: &Inner, reader: &Reader<'_>, wanted: &str) -> Result<wire::ShowWorkResponse, Status> {
-    let work = find(reader, wanted)?;
-    let names = inner.coordinator.get().map(|coordinator| coordinator.step_names(&work)).unwrap_or_default();
-    let entries = reader.range(JournalEntry::of(work.id)).enumerate();
+/// One operation with its journal.
+pub(super) fn show(inner: &Inner, reader: &Reader<'_>, name_or_id: &str) -> Result<wire::ShowWorkResponse, Status> {
+    let operation = find(reader, name_or_id)?;
+    let names = inner.coordinator.get().map(|coordinator| coordinator.step_names(&operation)).unwrap_or_default();
+    let entries = reader.range(JournalEntry::of(operation.id)).enumerate();
     let lines = entries.filter_map(|(number, (_, entry))| {
         let (entry, _) = JournalEntry::decode_entry(entry).ok()?;
         let (event, reason) = match entry.event {
@@ -124,5 +132,5 @@ pub(super) fn show(inner: &Inner, reader: &Reader<'_>, wanted: &str) -> Result<w
             step_name: names.get(entry.step).copied().unwrap_or_default().to_owned(),
         })
     });
-    Ok(wire::ShowWorkResponse { journal: lines.collect(), work: Some(describe(inner, reader, &work)) })
+    Ok(wire::ShowWorkResponse { journal: lines.collect(), work: Some(describe(inner, reader, &operation)) })
 }

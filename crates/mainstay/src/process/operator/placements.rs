@@ -1,4 +1,4 @@
-//! Where servers are, why, and where they would be: what the records say, and what the schedulers do.
+//! Explains and simulates placement, from the records and from the schedulers.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -23,14 +23,14 @@ use tonic::{Request, Response, Status};
 use world::{BoxFuture, World};
 
 use super::lookup::{damaged, named, server};
-use super::trace::{ANSWER_WAIT_MAX, ASKED_AT_ONCE_MAX};
+use super::trace::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX};
 use super::{Inner, Operator, unavailable, volumes};
 
-/// Hosts that are shown beside one that was asked about.
+/// How many alternative hosts are shown beside the requested one.
 const BETTER_SHOWN: u32 = 4;
 
 impl Operator {
-    /// The gRPC service for questions about where servers are.
+    /// The gRPC service for placement queries.
     pub fn placements(&self) -> PlacementsServiceServer<impl PlacementsService + use<>> {
         PlacementsServiceServer::new(self.clone())
     }
@@ -47,20 +47,20 @@ impl PlacementsService for Operator {
         let wanted = request.into_inner().server;
         let read = self.0.view.read(|reader| {
             let server = server(reader, &wanted)?;
-            let reservation = server.held_before.as_ref().and_then(|id| id.parse::<ReservationId>().ok());
+            let reservation = server.capacity_reservation.as_ref().and_then(|id| id.parse::<ReservationId>().ok());
             let chosen_for = reservation.as_ref().map_or(server.id.as_uuid(), ReservationId::as_uuid);
             let subject = Bytes::copy_from_slice(chosen_for.as_bytes());
-            Ok::<_, Status>((subject, held(reader, &server).map_err(damaged)?))
+            Ok::<_, Status>((subject, recorded_placement(reader, &server).map_err(damaged)?))
         });
-        let (subject, held) = read.await.map_err(unavailable)??;
-        let (said, silent) = schedulers(&self.0, |mut client: Client| {
+        let (subject, placement) = read.await.map_err(unavailable)??;
+        let (responses, silent) = schedulers(&self.0, |mut client: Client| {
             let request = scheduler::ListDecisionsRequest { subject: subject.clone() };
             Box::pin(async move { Ok(client.list_decisions(request).await?.into_inner().decisions) })
         })
         .await;
-        let mut decisions: Vec<_> = said.into_values().flatten().collect();
+        let mut decisions: Vec<_> = responses.into_values().flatten().collect();
         decisions.sort_by_key(|decision| decision.at_us);
-        Ok(Response::new(wire::ExplainPlacementResponse { decisions, silent, ..held }))
+        Ok(Response::new(wire::ExplainPlacementResponse { decisions, silent, ..placement }))
     }
 
     async fn explain_volume(
@@ -111,15 +111,16 @@ impl PlacementsService for Operator {
         &self,
         _: Request<wire::ListPoliciesRequest>,
     ) -> Result<Response<wire::ListPoliciesResponse>, Status> {
-        let (said, silent) = schedulers(&self.0, |mut client: Client| {
+        let (responses, silent) = schedulers(&self.0, |mut client: Client| {
             Box::pin(async move { Ok(client.get_policy(scheduler::GetPolicyRequest {}).await?.into_inner()) })
         })
         .await;
-        let said = said.into_iter().map(|(process, policy)| wire::SchedulerPolicy { process, policy: Some(policy) });
-        Ok(Response::new(wire::ListPoliciesResponse { schedulers: said.collect(), silent }))
+        let responses =
+            responses.into_iter().map(|(process, policy)| wire::SchedulerPolicy { process, policy: Some(policy) });
+        Ok(Response::new(wire::ListPoliciesResponse { schedulers: responses.collect(), silent }))
     }
 
-    type WatchPlacementsStream = Watched;
+    type WatchPlacementsStream = PlacementStream;
 
     async fn watch_placements(
         &self,
@@ -135,44 +136,44 @@ fn any_scheduler(inner: &Inner) -> Client {
     ReasonsServiceClient::new(inner.peers.channel(&Target::any(Role::Scheduler), &cx))
 }
 
-/// What each scheduler says, by the name of its process; and those that say nothing.
+/// Calls every scheduler. Returns the responses by process name, and the processes that did not respond.
 async fn schedulers<T: Send + 'static>(
     inner: &Inner,
     ask: impl Fn(Client) -> BoxFuture<'static, Result<T, Status>>,
 ) -> (BTreeMap<String, T>, Vec<String>) {
     let listed = inner.directory.of(Role::Scheduler).into_iter().filter(|listing| !listing.status.is_final());
     let asked = listed.filter_map(|listing| {
-        let is_own = listing.who == inner.own;
+        let is_own = listing.identity == inner.own;
         let target = if is_own { Target::any(Role::Scheduler) } else { listing.target()? };
         let cx = Cx::root(&inner.ring, None, inner.ring.world().now() + ANSWER_WAIT_MAX);
         let answer = ask(ReasonsServiceClient::new(inner.peers.channel(&target, &cx)));
-        let who = listing.who.to_string();
+        let who = listing.identity.to_string();
         Some(async move { (who, answer.await) })
     });
     let asked: Vec<_> = asked.collect();
-    let mut answers = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE_MAX);
-    let (mut said, mut silent) = (BTreeMap::new(), Vec::new());
+    let mut answers = stream::iter(asked).buffer_unordered(CONCURRENT_QUERIES_MAX);
+    let (mut responses, mut silent) = (BTreeMap::new(), Vec::new());
     while let Some((who, answer)) = answers.next().await {
         match answer {
-            Ok(answer) => drop(said.insert(who, answer)),
+            Ok(answer) => drop(responses.insert(who, answer)),
             Err(_) => silent.push(who),
         }
     }
     silent.sort();
-    (said, silent)
+    (responses, silent)
 }
 
-/// What is held of each provider.
-pub(super) fn taken(reader: &Reader<'_>, claim: Option<&Claim>) -> Result<Vec<wire::Taken>, DecodeError> {
-    let all = claim.into_iter().flat_map(|claim| &claim.takes).map(|(provider, amounts)| {
+/// The allocations of a claim, by provider.
+pub(super) fn taken(reader: &Reader<'_>, claim: Option<&Claim>) -> Result<Vec<wire::Allocation>, DecodeError> {
+    let all = claim.into_iter().flat_map(|claim| &claim.allocations).map(|(provider, amounts)| {
         let name = reader.get::<Provider>(provider)?.map_or_else(|| provider.to_string(), |(one, _)| one.name);
-        Ok(wire::Taken { provider: name, amounts: amounts.clone() })
+        Ok(wire::Allocation { provider: name, amounts: amounts.clone() })
     });
     all.collect()
 }
 
-/// What the records say of a server's place.
-fn held(reader: &Reader<'_>, server: &Server) -> Result<wire::ExplainPlacementResponse, DecodeError> {
+/// A server's placement according to the records.
+fn recorded_placement(reader: &Reader<'_>, server: &Server) -> Result<wire::ExplainPlacementResponse, DecodeError> {
     let claim = reader.get::<Claim>(&server.id.consumer())?.map(|(claim, _)| claim);
     let taken = taken(reader, claim.as_ref())?;
     let node = match &claim {
@@ -180,11 +181,11 @@ fn held(reader: &Reader<'_>, server: &Server) -> Result<wire::ExplainPlacementRe
         None => None,
     };
     let holder = claim.as_ref().map(|claim| match claim.holder {
-        Holder::Work(work) => format!("work {work}"),
+        Holder::Operation(operation) => format!("work {operation}"),
         Holder::Consumer => "the server".to_owned(),
     });
-    // A port that cannot be read is for an audit to find.
-    let ports = servers::ports_of(reader, server).unwrap_or_default().into_iter().map(|port| wire::HeldPort {
+    // Unreadable ports are left for an audit to report.
+    let ports = servers::ports_of(reader, server).unwrap_or_default().into_iter().map(|port| wire::ServerPort {
         id: port.id.to_string(),
         mac: port.mac.to_string(),
         addresses: port.fixed_ips.iter().map(|ip| ip.address.to_string()).collect(),
@@ -205,19 +206,19 @@ fn held(reader: &Reader<'_>, server: &Server) -> Result<wire::ExplainPlacementRe
         required_traits: required.into_iter().collect(),
         forbidden_traits: forbidden.into_iter().collect(),
         hints: group.into_iter().chain(server.hints.lines()).collect(),
-        reservation: server.held_before.clone().unwrap_or_default(),
+        reservation: server.capacity_reservation.clone().unwrap_or_default(),
         fault: server.fault.as_ref().map(|fault| fault.message.clone()).unwrap_or_default(),
         ..wire::ExplainPlacementResponse::default()
     })
 }
 
-/// What its group says of a server's host.
+/// Describes the placement policy of a server's group.
 fn in_group(group: &ServerGroup) -> String {
     let most = group.max_per_host.map(|most| format!(", at most {most} on a host")).unwrap_or_default();
     format!("group {} ({}): {}{most}", group.name, group.id, group.policy)
 }
 
-/// What a server of that kind would ask of a scheduler.
+/// The scheduler request for a server of the simulated kind.
 fn wanted(reader: &Reader<'_>, asked: &wire::SimulatePlacementRequest) -> Result<scheduler::SelectRequest, Status> {
     let flavor = named::<Flavor>(reader, &asked.flavor)?;
     let flavor = reader.get::<Flavor>(&flavor).map_err(damaged)?.map(|(flavor, _)| flavor).unwrap_or_default();
@@ -233,7 +234,7 @@ fn wanted(reader: &Reader<'_>, asked: &wire::SimulatePlacementRequest) -> Result
         }
     };
     if !asked.group_policy.is_empty() && !POLICIES.contains(&asked.group_policy.as_str()) {
-        let text = format!("{} is no policy of server groups: they are {}", asked.group_policy, POLICIES.join(", "));
+        let text = format!("{} is not a server group policy: use one of {}", asked.group_policy, POLICIES.join(", "));
         return Err(Status::invalid_argument(text));
     }
     let traits = image.as_ref().map(|image| needs::traits_by(&image.properties)).unwrap_or_default();
@@ -247,22 +248,22 @@ fn wanted(reader: &Reader<'_>, asked: &wire::SimulatePlacementRequest) -> Result
     })
 }
 
-type Watched = Pin<Box<dyn Stream<Item = Result<wire::WatchPlacementsResponse, Status>> + Send>>;
+type PlacementStream = Pin<Box<dyn Stream<Item = Result<wire::WatchPlacementsResponse, Status>> + Send>>;
 
-/// The servers that hold something now, and then each that comes or goes.
-async fn watch(world: &World, view: &Arc<View>) -> Result<Watched, Status> {
-    let there = view.read(|reader| {
+/// Streams the servers that currently have a claim, then each one that is added or removed.
+async fn watch(world: &World, view: &Arc<View>) -> Result<PlacementStream, Status> {
+    let current = view.read(|reader| {
         let claims = reader.all::<Claim>().filter_map(Result::ok).map(|(claim, _)| claim);
         (reader.revision(), claims.filter_map(|claim| placed(reader, &claim)).collect())
     });
-    let (revision, came) = there.await.map_err(unavailable)?;
-    let told = |error: WatchError| unavailable(error);
-    let claims = view.store().watch(&Claim::all(), revision).await.map_err(told)?;
-    let first = wire::WatchPlacementsResponse { at_us: world.wall().as_micros(), came, went: Vec::new() };
+    let (revision, added) = current.await.map_err(unavailable)?;
+    let watch_result = |error: WatchError| unavailable(error);
+    let claims = view.store().watch(&Claim::all(), revision).await.map_err(watch_result)?;
+    let first = wire::WatchPlacementsResponse { at_us: world.wall().as_micros(), came: added, went: Vec::new() };
     let state = (world.clone(), Arc::clone(view), claims);
     let later = stream::unfold(state, |(world, view, mut claims): (World, Arc<View>, Box<dyn Watch>)| async move {
-        let told = claims.next().await.ok()?;
-        let change = view.peek(|reader| changes(reader, &told));
+        let watch_result = claims.next().await.ok()?;
+        let change = view.peek(|reader| changes(reader, &watch_result));
         Some((Ok(wire::WatchPlacementsResponse { at_us: world.wall().as_micros(), ..change }), (world, view, claims)))
     });
     Ok(Box::pin(stream::iter([Ok(first)]).chain(later)))
@@ -280,7 +281,7 @@ fn changes(reader: &Reader<'_>, batches: &[Arc<Batch>]) -> wire::WatchPlacements
     change
 }
 
-/// A server by its claim; what other consumers hold is not told of.
+/// The server of a claim; `None` for other consumers.
 fn placed(reader: &Reader<'_>, claim: &Claim) -> Option<wire::PlacedServer> {
     let id = claim.consumer.to_string();
     let server = reader.get::<Server>(&id).ok().flatten().map(|(server, _)| server)?;

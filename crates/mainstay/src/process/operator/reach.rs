@@ -1,12 +1,12 @@
-//! Who reaches whom: the oracle of networks, asked for two servers and answered in words; and whether their hosts have what that
-//! takes.
+//! Explains whether one server can reach another: queries the reachability model, and checks the actual state on their
+//! hosts.
 
 mod hosts;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use networks::reach::{self, End, Obstacle, Permit, Reach, Traffic, Way};
+use networks::reach::{self, End, Obstacle, Permit, Reach, Traffic, TrafficPath};
 use networks::{NetError, Port, Router, SecurityGroup};
 use proto::operator::v1 as wire;
 use proto::operator::v1::reach_service_server::{ReachService, ReachServiceServer};
@@ -14,12 +14,12 @@ use servers::Server;
 use store::Reader;
 use tonic::{Request, Response, Status};
 
-use self::hosts::Stand;
+use self::hosts::PortLocation;
 use super::lookup::server;
 use super::{Operator, unavailable};
 
 impl Operator {
-    /// The gRPC service for questions about who reaches whom.
+    /// The gRPC service for reachability queries.
     pub fn reach(&self) -> ReachServiceServer<impl ReachService + use<>> {
         ReachServiceServer::new(self.clone())
     }
@@ -31,17 +31,17 @@ impl ReachService for Operator {
         &self,
         request: Request<wire::ExplainReachRequest>,
     ) -> Result<Response<wire::ExplainReachResponse>, Status> {
-        let asked = request.into_inner();
-        let port = u16::try_from(asked.port).map_err(|_| Status::invalid_argument("ports end at 65535"))?;
-        let traffic = match (port, asked.udp) {
+        let params = request.into_inner();
+        let port = u16::try_from(params.port).map_err(|_| Status::invalid_argument("ports end at 65535"))?;
+        let traffic = match (port, params.udp) {
             (0, false) => None,
-            (0, true) => return Err(Status::invalid_argument("datagrams are sent to a port: name one")),
+            (0, true) => return Err(Status::invalid_argument("UDP needs a destination port: specify one")),
             (port, false) => Some(Traffic::Tcp(port)),
             (port, true) => Some(Traffic::Udp(port)),
         };
         let read = self.0.view.read(|reader| {
-            let (from, to) = (server(reader, &asked.from)?, server(reader, &asked.to)?);
-            // A record of a node that cannot be read says nothing against the way.
+            let (from, to) = (server(reader, &params.from)?, server(reader, &params.to)?);
+            // An unreadable node record is not treated as an obstacle.
             let apart = |here: &str, there: &str| {
                 nodes::underlay::apart(reader, &self.0.settings, (here, there)).ok().flatten()
             };
@@ -66,18 +66,18 @@ fn end(server: &Server) -> wire::ReachEnd {
     }
 }
 
-/// What becomes of packets to each address of `to`, from whichever card of `from` gets furthest; those that should arrive are
-/// added to `pairs`.
+/// The result for each address of `to`, from the NIC of `from` that gets furthest. Port pairs that should be able to
+/// communicate are added to `pairs`.
 fn tries(
     reader: &Reader<'_>,
     from: &Server,
     to: &Server,
     traffic: Option<Traffic>,
     apart: &impl Fn(&str, &str) -> Option<String>,
-    pairs: &mut BTreeSet<(Stand, Stand)>,
+    pairs: &mut BTreeSet<(PortLocation, PortLocation)>,
 ) -> Result<Vec<wire::Reach>, NetError> {
-    let cards = |server: &Server| networks::ports_of(reader, server.id.guest());
-    let (senders, receivers) = (cards(from)?, cards(to)?);
+    let nics = |server: &Server| networks::ports_of(reader, server.id.guest());
+    let (senders, receivers) = (nics(from)?, nics(to)?);
     let mut tries = Vec::new();
     for (port, _) in &receivers {
         for target in port.shown_ips().iter().map(|fixed| fixed.address) {
@@ -91,14 +91,14 @@ fn tries(
                 }
             }
             if let Some((_, sender, Reach::Yes { .. })) = &best {
-                pairs.extend(Stand::of(sender).zip(Stand::of(port)));
+                pairs.extend(PortLocation::of(sender).zip(PortLocation::of(port)));
             }
             tries.push(match best {
                 Some((source, sender, found)) => wire::Reach {
                     source: source.to_string(),
                     target: target.to_string(),
                     reached: matches!(found, Reach::Yes { .. }),
-                    because: words(reader, (sender, source), (port, target), &found)?,
+                    because: explain(reader, (sender, source), (port, target), &found)?,
                     stopped_by_tenants: !matches!(found, Reach::Yes { .. } | Reach::No(Obstacle::OtherHost(_))),
                 },
                 None => wire::Reach {
@@ -116,17 +116,17 @@ fn tries(
 /// How far packets get.
 fn progress(reach: &Reach) -> u8 {
     match reach {
-        Reach::No(Obstacle::NoServer(_) | Obstacle::Off(End::From)) => 0,
+        Reach::No(Obstacle::NoServer(_) | Obstacle::AdminDown(End::From)) => 0,
         Reach::No(Obstacle::NoRule(End::From)) => 1,
         Reach::No(Obstacle::NoRoute(_)) => 2,
         Reach::No(Obstacle::OtherHost(..)) => 3,
-        Reach::No(Obstacle::Off(End::To)) => 4,
+        Reach::No(Obstacle::AdminDown(End::To)) => 4,
         Reach::No(Obstacle::NoRule(End::To)) => 5,
         Reach::Yes { .. } => 6,
     }
 }
 
-fn words(
+fn explain(
     reader: &Reader<'_>,
     (from, source): (&Port, IpAddr),
     (to, target): (&Port, IpAddr),
@@ -137,46 +137,46 @@ fn words(
         End::To => to.id,
     };
     Ok(match reach {
-        Reach::Yes { out, way, into } => {
+        Reach::Yes { out, path, into } => {
             let router = |id| Ok::<_, NetError>(named(reader.get::<Router>(&id)?.map(|(it, _)| it.standard.name), &id));
-            let way = match way {
-                Way::Direct => "they share a network".to_owned(),
-                Way::Routed { there, back } if there == back => {
+            let path = match path {
+                TrafficPath::Direct => "they share a network".to_owned(),
+                TrafficPath::Routed { there, back } if there == back => {
                     format!("the router {} joins their networks", router(*there)?)
                 }
-                Way::Routed { there, back } => {
-                    format!("the router {} leads there, {} leads back", router(*there)?, router(*back)?)
+                TrafficPath::Routed { there, back } => {
+                    format!("the router {} routes the requests, {} the replies", router(*there)?, router(*back)?)
                 }
             };
-            vec![permit(reader, out, "out")?, way, permit(reader, into, "in")?]
+            vec![permit(reader, out, "out")?, path, permit(reader, into, "in")?]
         }
         Reach::No(obstacle) => vec![match obstacle {
             Obstacle::NoServer(end) => format!("the server of port {} is on no host yet", port(end)),
-            Obstacle::Off(end) => format!("port {} or its network is switched off (admin_state_up)", port(end)),
+            Obstacle::AdminDown(end) => format!("port {} or its network is switched off (admin_state_up)", port(end)),
             Obstacle::NoRule(End::From) => format!("no rule of the groups of port {} lets it out to {target}", from.id),
             Obstacle::NoRule(End::To) => format!("no rule of the groups of port {} lets it in from {source}", to.id),
             Obstacle::NoRoute(End::From) => {
-                format!("no router that is on leads from the subnet of {source} to {target}")
+                format!("no enabled router connects the subnet of {source} to {target}")
             }
             Obstacle::NoRoute(End::To) => {
-                format!("no router that is on leads back, from the subnet of {target} to {source}")
+                format!("no enabled router routes the replies, from the subnet of {target} to {source}")
             }
             Obstacle::OtherHost(why) => why.clone(),
         }],
     })
 }
 
-fn permit(reader: &Reader<'_>, permit: &Permit, way: &str) -> Result<String, NetError> {
+fn permit(reader: &Reader<'_>, permit: &Permit, direction: &str) -> Result<String, NetError> {
     Ok(match permit {
-        Permit::Unsecured => format!("{way}: the port has no port security"),
+        Permit::Unsecured => format!("{direction}: the port has no port security"),
         Permit::Rule(group, rule) => {
             let group = named(reader.get::<SecurityGroup>(group)?.map(|(it, _)| it.standard.name), group);
-            format!("{way}: by the rule {rule} of the group {group}")
+            format!("{direction}: by the rule {rule} of the group {group}")
         }
     })
 }
 
-/// A thing's name, or its id if it has none.
+/// A resource's name, or its id if it has none.
 fn named(name: Option<String>, id: &impl std::fmt::Display) -> String {
     name.filter(|name| !name.is_empty()).unwrap_or_else(|| id.to_string())
 }

@@ -1,4 +1,4 @@
-//! Reservations, as operators make and see them.
+//! The operator service for reservations.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use placement::{Claim, Node};
 use proto::reservation::v1 as wire;
 use proto::reservation::v1::reservations_service_server::{ReservationsService, ReservationsServiceServer};
 use servers::bounds::Bounds;
-use servers::{AcceptError, Flavor, Hold, Reservation, Servers};
+use servers::{AcceptError, Flavor, NewReservation, Reservation, Servers};
 use store::Reader;
 use tonic::{Request, Response, Status};
 
 use super::lookup::{is_id, named};
 use super::unavailable;
 
-/// Answers for `servers`.
+/// Creates the service for `servers`.
 pub fn service(servers: Servers) -> ReservationsServiceServer<impl ReservationsService> {
     ReservationsServiceServer::new(Service(servers))
 }
@@ -35,32 +35,32 @@ pub(super) fn refused(error: AcceptError) -> Status {
     }
 }
 
-fn shown(reader: &Reader<'_>, held: &Reservation) -> wire::Reservation {
-    let host = |place| {
-        let (claim, _) = reader.get::<Claim>(&place).ok().flatten()?;
+fn to_wire(reader: &Reader<'_>, reservation: &Reservation) -> wire::Reservation {
+    let host = |slot| {
+        let (claim, _) = reader.get::<Claim>(&slot).ok().flatten()?;
         claim.node(reader).ok().flatten().map(|node: Node| node.name)
     };
     wire::Reservation {
-        id: held.id.to_string(),
-        project: held.project.to_string(),
-        name: held.name.clone(),
-        flavor: held.flavor.clone(),
-        expires_us: held.expires.as_micros(),
-        hosts: held.places.iter().map(|place| host(*place).unwrap_or_default()).collect(),
+        id: reservation.id.to_string(),
+        project: reservation.project.to_string(),
+        name: reservation.name.clone(),
+        flavor: reservation.flavor.clone(),
+        expires_us: reservation.expires.as_micros(),
+        hosts: reservation.slots.iter().map(|slot| host(*slot).unwrap_or_default()).collect(),
     }
 }
 
 impl Service {
     /// The id of the reservation with this id or name.
-    async fn find(&self, wanted: String) -> Result<String, Status> {
-        if is_id(&wanted) {
-            return Ok(wanted);
+    async fn find(&self, name_or_id: String) -> Result<String, Status> {
+        if is_id(&name_or_id) {
+            return Ok(name_or_id);
         }
-        self.0.view().read(|reader| named::<Reservation>(reader, &wanted)).await.map_err(unavailable)?
+        self.0.view().read(|reader| named::<Reservation>(reader, &name_or_id)).await.map_err(unavailable)?
     }
 
-    async fn show(&self, held: &Reservation) -> Result<Option<wire::Reservation>, Status> {
-        self.0.view().read(|reader| Some(shown(reader, held))).await.map_err(unavailable)
+    async fn show(&self, reservation: &Reservation) -> Result<Option<wire::Reservation>, Status> {
+        self.0.view().read(|reader| Some(to_wire(reader, reservation))).await.map_err(unavailable)
     }
 }
 
@@ -68,33 +68,33 @@ impl Service {
 impl ReservationsService for Service {
     async fn create(&self, request: Request<wire::CreateRequest>) -> Result<Response<wire::CreateResponse>, Status> {
         let cx = rpc::cx_of(&request)?;
-        let asked = request.into_inner();
+        let params = request.into_inner();
         let named = self.0.view().read(|reader| {
-            let project = named::<Project>(reader, &asked.project)?;
-            Ok::<_, Status>((project, named::<Flavor>(reader, &asked.flavor)?))
+            let project = named::<Project>(reader, &params.project)?;
+            Ok::<_, Status>((project, named::<Flavor>(reader, &params.flavor)?))
         });
         let (project, flavor) = named.await.map_err(unavailable)??;
-        let given = |text: &String| (!text.is_empty()).then(|| text.clone());
-        let hold = Hold {
+        let non_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
+        let hold = NewReservation {
             project: project.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?,
-            name: asked.name,
+            name: params.name,
             flavor,
-            count: asked.count,
+            count: params.count,
             traits: Vec::new(),
-            zone: given(&asked.availability_zone),
-            host: given(&asked.host),
+            zone: non_empty(&params.availability_zone),
+            host: non_empty(&params.host),
             group: None,
             bounds: Bounds::default(),
-            span: Duration::from_secs(asked.seconds),
+            duration: Duration::from_secs(params.seconds),
         };
-        let held = self.0.reserve(&cx, &hold).await.map_err(refused)?;
-        Ok(Response::new(wire::CreateResponse { reservation: self.show(&held).await? }))
+        let reservation = self.0.reserve(&cx, &hold).await.map_err(refused)?;
+        Ok(Response::new(wire::CreateResponse { reservation: self.show(&reservation).await? }))
     }
 
     async fn list(&self, _: Request<wire::ListRequest>) -> Result<Response<wire::ListResponse>, Status> {
         let all = self.0.view().read(|reader| {
-            let held = reader.all::<Reservation>().filter_map(Result::ok);
-            held.map(|(held, _)| shown(reader, &held)).collect()
+            let reservation = reader.all::<Reservation>().filter_map(Result::ok);
+            reservation.map(|(reservation, _)| to_wire(reader, &reservation)).collect()
         });
         Ok(Response::new(wire::ListResponse { reservations: all.await.map_err(unavailable)? }))
     }
@@ -104,8 +104,8 @@ impl ReservationsService for Service {
         let wire::ExtendRequest { id, seconds } = request.into_inner();
         let id = self.find(id).await?;
         let until = cx.world().wall() + Duration::from_secs(seconds);
-        let held = self.0.extend_reservation(&cx, &id, until).await.map_err(refused)?;
-        Ok(Response::new(wire::ExtendResponse { reservation: self.show(&held).await? }))
+        let reservation = self.0.extend_reservation(&cx, &id, until).await.map_err(refused)?;
+        Ok(Response::new(wire::ExtendResponse { reservation: self.show(&reservation).await? }))
     }
 
     async fn release(&self, request: Request<wire::ReleaseRequest>) -> Result<Response<wire::ReleaseResponse>, Status> {

@@ -1,4 +1,4 @@
-//! How the cell is: what its store holds, and what each of its processes says of itself.
+//! The cell's status: counts from the store, and each process's health report.
 
 use futures_util::future::join3;
 use futures_util::{StreamExt, stream};
@@ -8,71 +8,72 @@ use proto::health::v1 as health;
 use proto::health::v1::health_service_client::HealthServiceClient;
 use proto::operator::v1 as wire;
 use rpc::Target;
-use store::{Record, Stale};
+use store::{Record, Staleness};
 use telemetry::Cx;
 
-use super::trace::{ANSWER_WAIT_MAX, ASKED_AT_ONCE_MAX};
+use super::trace::{ANSWER_WAIT_MAX, CONCURRENT_QUERIES_MAX};
 use super::{Inner, content, operations};
 use crate::process::RELEASE;
 
-/// Asks every process at the same time: one that is silent delays the answer by its deadline, not by one for each.
+/// Queries all processes concurrently, so unresponsive ones delay the response by one timeout in total.
 pub(super) async fn of(inner: &Inner) -> wire::GetStatusResponse {
     let counted = inner.view.read_or_peek(|reader| {
         let servers = reader.range(servers::Server::all()).count();
         let nodes = reader.range(placement::Node::all()).count();
         (reader.revision().as_u64(), servers, nodes, operations::all(inner, reader))
     });
-    let ((revision, servers, node_count, mut works), stale) = counted.await;
+    let ((revision, servers, node_count, mut operations), stale) = counted.await;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let listed = inner.directory.all();
-    let asked = listed.into_iter().map(|listing| async move {
+    let checks = listed.into_iter().map(|listing| async move {
         let answer = match listing.target() {
-            _ if listing.who == inner.own => Some(Ok(inner.health.answer())),
+            _ if listing.identity == inner.own => Some(Ok(inner.health.answer())),
             Some(target) if !listing.status.is_final() => Some(check(inner, &target).await),
             Some(_) | None => None,
         };
         process(inner, &listing, answer)
     });
-    let asked = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE_MAX).collect();
-    let (mut processes, room, ()): (Vec<wire::Process>, _, _) =
-        join3(asked, room(inner), operations::ask_owners(inner, &mut works)).await;
+    let checks = stream::iter(checks).buffer_unordered(CONCURRENT_QUERIES_MAX).collect();
+    let (mut processes, etcd_warning, ()): (Vec<wire::Process>, _, _) =
+        join3(checks, etcd_space_warning(inner), operations::ask_owners(inner, &mut operations)).await;
     let own = inner.own.to_string();
     processes.sort_by_key(|process| (process.identity != own, process.identity.clone()));
     let agents = inner.directory.of(Role::Agent);
     let up = agents.iter().filter(|listing| listing.status == names::Status::Alive).count();
-    let mut troubles = troubles(stale.as_ref(), &processes, works.iter().filter(|work| work.failures > 0).count());
-    troubles.extend(room);
-    troubles.extend(inner.view.peek(|reader| nodes::underlay::concerns(reader, &inner.settings)));
-    troubles.extend(concerns(inner));
+    let mut problems =
+        problems(stale.as_ref(), &processes, operations.iter().filter(|operation| operation.failures > 0).count());
+    problems.extend(etcd_warning);
+    problems.extend(inner.view.peek(|reader| nodes::underlay::concerns(reader, &inner.settings)));
+    problems.extend(concerns(inner));
     let (images_lacking, lost) = content::status(inner);
-    troubles.extend(lost);
+    problems.extend(lost);
     wire::GetStatusResponse {
         cell: inner.cell.clone(),
         release: RELEASE.to_owned(),
         revision,
         processes,
-        works: count(works.len()),
-        works_failing: count(works.iter().filter(|work| work.failures > 0).count()),
+        works: count(operations.len()),
+        works_failing: count(operations.iter().filter(|operation| operation.failures > 0).count()),
         servers: count(servers),
         nodes_up: count(up),
         config: inner.view.peek(config::source::document).revision,
         nodes: count(node_count),
         generation: inner.view.revision().generation().as_u64(),
         as_of_us: as_of_us(stale.as_ref()),
-        troubles,
+        troubles: problems,
         images_lacking,
         format: inner.view.peek(store_format::mark::level).0.number(),
         last_audit: inner.last_audit.lock().clone(),
     }
 }
 
-/// Since when an answer may be out of date; 0: it is not.
-pub(super) fn as_of_us(stale: Option<&Stale>) -> u64 {
+/// The time from which a response may be stale; 0 if it is current.
+pub(super) fn as_of_us(stale: Option<&Staleness>) -> u64 {
     stale.map_or(0, |stale| stale.as_of.as_micros())
 }
 
-/// What is wrong, and what an operator can do about it.
-fn troubles(stale: Option<&Stale>, processes: &[wire::Process], failing: usize) -> Vec<String> {
+/// The cell's problems, each with a suggested fix.
+fn problems(stale: Option<&Staleness>, processes: &[wire::Process], failing: usize) -> Vec<String> {
     let store = stale.map(|stale| {
         format!(
             "the store does not answer ({}): nothing can be changed, but guests and their networks keep running; check that most \
@@ -84,37 +85,43 @@ fn troubles(stale: Option<&Stale>, processes: &[wire::Process], failing: usize) 
         let why = if process.evidence.is_empty() { &process.error } else { &process.evidence };
         format!("{} does not answer ({why}): check its host, and start it again there or elsewhere", process.identity)
     });
-    let said = processes
+    let reported = processes
         .iter()
-        .flat_map(|process| process.troubles.iter().map(|trouble| format!("{}: {trouble}", process.identity)));
-    let works = (failing > 0).then(|| {
+        .flat_map(|process| process.troubles.iter().map(|problem| format!("{}: {problem}", process.identity)));
+    let operations = (failing > 0).then(|| {
         format!("{failing} operations fail and are retried: `mainstay work list` names them, `work show ID` says why")
     });
-    store.into_iter().chain(gone).chain(said).chain(works).collect()
+    store.into_iter().chain(gone).chain(reported).chain(operations).collect()
 }
 
-/// Whether etcd runs out of room.
-async fn room(inner: &Inner) -> Option<String> {
-    let asked = inner.ring.world().timeout(ANSWER_WAIT_MAX, inner.etcd.get()?.concern());
-    let concern = asked.await.ok()??;
+/// A warning if etcd is running out of space.
+async fn etcd_space_warning(inner: &Inner) -> Option<String> {
+    let response = inner.ring.world().timeout(ANSWER_WAIT_MAX, inner.etcd.get()?.space_warning());
+    let concern = response.await.ok()??;
     Some(format!("{concern}; `mainstay quorum etcdctl` runs etcdctl with the rights for that"))
 }
 
-/// What a person should look at.
+/// Node conditions that need an operator's attention.
 fn concerns(inner: &Inner) -> Vec<String> {
-    let refused = inner.attendance.all_refused().into_iter();
+    let refused = inner.sessions.all_refused().into_iter();
     let mut lines: Vec<_> = refused.map(|(node, reason)| format!("{node} was refused: {reason}")).collect();
     let unmet = inner.view.peek(servers::needs::unmet).unwrap_or_default().into_iter();
     lines.extend(unmet.map(|((node, lost), count)| {
-        format!("{node} does not have {lost} any more, and {count} servers there rely on it: they keep running; move or rebuild them")
+        format!(
+            "{node} does not have {lost} any more, and {count} servers there rely on it: they keep running; \
+         migrate or rebuild them"
+        )
     }));
     lines.extend(inner.view.peek(servers::reports::stalled).into_iter().map(|((node, why), waiting)| {
         format!("{} servers on {node} wait, such as {}: {why}", waiting.len(), waiting[0])
     }));
-    for node in inner.attendance.all() {
-        let unknown = inner.attendance.unknown_guests(&node).into_iter();
+    for node in inner.sessions.all() {
+        let unknown = inner.sessions.unknown_guests(&node).into_iter();
         lines.extend(unknown.map(|guest| {
-            format!("{node} has the guest {}, which the cell does not know; it is kept", super::nodes::shown(&guest))
+            format!(
+                "{node} has the guest {}, which the cell does not know; it is kept",
+                super::nodes::describe_unknown_guest(&guest)
+            )
         }));
     }
     lines
@@ -126,16 +133,16 @@ async fn check(inner: &Inner, target: &Target) -> Result<health::CheckResponse, 
     Ok(client.check(health::CheckRequest {}).await.map_err(rpc::Error::from)?.into_inner())
 }
 
-/// One row: what is known of a process, and what it says, or why it says nothing.
+/// One row: a process's listing, with its health report or the error.
 fn process(
     inner: &Inner,
     listing: &Listing,
     answer: Option<Result<health::CheckResponse, rpc::Error>>,
 ) -> wire::Process {
     let known = wire::Process {
-        identity: listing.who.to_string(),
+        identity: listing.identity.to_string(),
         roles: listing.roles.iter().map(Role::to_string).collect(),
-        endpoint: match listing.who == inner.own {
+        endpoint: match listing.identity == inner.own {
             true => String::new(),
             false => listing.endpoints.get(Listing::RPC).cloned().unwrap_or_default(),
         },
@@ -150,17 +157,17 @@ fn process(
         ..wire::Process::default()
     };
     match answer {
-        Some(Ok(said)) => wire::Process {
+        Some(Ok(reported)) => wire::Process {
             up: true,
-            serving: said.status() == health::ServingStatus::Serving,
-            roles: said.roles,
-            release: said.release,
-            uptime_us: said.uptime_us,
-            views_loaded: said.views_loaded,
-            revision: said.revision,
-            view_entries: said.view_entries,
-            metrics: said.metrics,
-            troubles: said.troubles,
+            serving: reported.status() == health::ServingStatus::Serving,
+            roles: reported.roles,
+            release: reported.release,
+            uptime_us: reported.uptime_us,
+            views_loaded: reported.views_loaded,
+            revision: reported.revision,
+            view_entries: reported.view_entries,
+            metrics: reported.metrics,
+            troubles: reported.problems,
             ..known
         },
         Some(Err(error)) => wire::Process { error: error.reason, ..known },

@@ -1,4 +1,5 @@
-//! The path of a request through every process: what their rings still hold, joined with the durable record.
+//! Traces a request through all processes: the spans still in their ring buffers, joined with the durable action
+//! records.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,13 +15,13 @@ use telemetry::{Cx, Query, TraceId};
 use tonic::Status;
 
 use super::lookup::{is_id, server_named};
-use super::{Inner, remembers, unavailable};
+use super::{Inner, holds_spans, unavailable};
 
-/// A process that does not answer in time is named as silent.
+/// A process that does not respond in time is reported as silent.
 pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Processes that are asked at the same time.
-pub(super) const ASKED_AT_ONCE_MAX: usize = 64;
+/// The limit on processes that are queried concurrently.
+pub(super) const CONCURRENT_QUERIES_MAX: usize = 64;
 
 /// Everything that is known of a request, by its id, or of a server, by its id or name.
 pub(super) async fn gather(inner: &Inner, wanted: &str) -> Result<wire::GetTraceResponse, Status> {
@@ -43,15 +44,15 @@ pub(super) async fn gather(inner: &Inner, wanted: &str) -> Result<wire::GetTrace
         let found = inner.ring.find(&Query { trace: Some(*trace), ..Query::default() });
         spans.extend(found.into_iter().map(telemetry::service::to_wire));
     }
-    let others = inner.others().into_iter().filter(|target| remembers(target.role));
-    let asked = others.map(|target| {
+    let others = inner.others().into_iter().filter(|target| holds_spans(target.role));
+    let queries = others.map(|target| {
         let traces = &traces;
         async move {
             let found = spans_of(inner, &target, subject, traces).await;
             (target, found)
         }
     });
-    let mut answers = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE_MAX);
+    let mut answers = stream::iter(queries).buffer_unordered(CONCURRENT_QUERIES_MAX);
     while let Some((target, found)) = answers.next().await {
         match found {
             Ok(found) => spans.extend(found),
@@ -92,7 +93,7 @@ fn action_to_wire(action: Action) -> wire::Action {
     }
 }
 
-/// What another process has of `subject` or of `traces`.
+/// Another process's spans for `subject` or `traces`.
 async fn spans_of(
     inner: &Inner,
     target: &Target,
@@ -107,12 +108,12 @@ async fn spans_of(
     let wanted: Vec<Option<&TraceId>> = if traces.is_empty() { vec![None] } else { traces.iter().map(Some).collect() };
     let mut spans = Vec::new();
     for trace in wanted {
-        spans.extend(ask(inner, target, request(trace)).await?);
+        spans.extend(find_spans(inner, target, request(trace)).await?);
     }
     Ok(spans)
 }
 
-async fn ask(inner: &Inner, target: &Target, request: FindSpansRequest) -> Result<Vec<Span>, rpc::Error> {
+async fn find_spans(inner: &Inner, target: &Target, request: FindSpansRequest) -> Result<Vec<Span>, rpc::Error> {
     let cx = Cx::root(&inner.ring, None, inner.ring.world().now() + ANSWER_WAIT_MAX);
     let mut client = TelemetryServiceClient::new(inner.peers.channel(target, &cx));
     Ok(client.find_spans(request).await.map_err(rpc::Error::from)?.into_inner().spans)

@@ -1,4 +1,4 @@
-//! Connections of real sockets: what is heard on them, when they end, and how a process leaves.
+//! Tests on real sockets: keepalives, connection lifetime and graceful shutdown.
 
 use std::time::Duration;
 
@@ -14,26 +14,26 @@ use telemetry::{Cx, Ring};
 use tokio::sync::Semaphore;
 use tonic::service::Routes;
 use world::os::OsHost;
-use world_sim::hurry::Hurry;
+use world_sim::hurry::FastClock;
 
 use super::*;
 use crate::tls::TlsPeers;
 use crate::{Limits, Peers, Target, link_of};
 
-/// Long enough for a machine that stands still for some seconds; a test that passes does not wait for it.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The validity of a certificate that a test sees expire: long enough to be used before, on any machine.
-const BRIEFLY: Duration = Duration::from_secs(600);
+/// Long enough for a machine that stalls for some seconds; a passing test does not wait for it.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The validity of a certificate that expires during a test: long enough to be used first, on any machine.
+const SHORT_VALIDITY: Duration = Duration::from_secs(600);
 
 /// A service that remembers the connection of its last call, and answers when it has a permit.
 #[derive(Clone)]
-struct Remembers {
+struct RecordingService {
     link: Arc<Mutex<Option<Link>>>,
     may_answer: Arc<Semaphore>,
 }
 
 #[tonic::async_trait]
-impl HealthService for Remembers {
+impl HealthService for RecordingService {
     async fn check(
         &self,
         request: tonic::Request<CheckRequest>,
@@ -45,39 +45,39 @@ impl HealthService for Remembers {
 }
 
 /// Two processes on this machine.
-struct Two {
+struct Fixture {
     world: World,
-    hurry: Hurry,
+    hurry: FastClock,
     ring: Arc<telemetry::Ring>,
     authority: Authority,
     server: Server,
     /// The certificate of the server.
-    shown: pki::Issued,
+    certificate: pki::IssuedCertificate,
     credentials: Credentials,
-    remembers: Remembers,
+    service: RecordingService,
     target: Target,
 }
 
-impl Two {
-    async fn new() -> Two {
+impl Fixture {
+    async fn new() -> Fixture {
         let real = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
-        let (hurry, world) = Hurry::new(real);
+        let (hurry, world) = FastClock::new(real);
         let authority = Authority::create(&world, "c.mainstay").unwrap();
         let ring = Ring::new(&world, "s");
-        let remembers = Remembers { link: Arc::default(), may_answer: Arc::new(Semaphore::new(1)) };
-        let routes = Routes::new(HealthServiceServer::new(remembers.clone()));
+        let service = RecordingService { link: Arc::default(), may_answer: Arc::new(Semaphore::new(1)) };
+        let routes = Routes::new(HealthServiceServer::new(service.clone()));
         let server = Server::new(&ring, &Metrics::default(), Limits::default(), routes);
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let target = Target { role: Role::Scheduler, name: "s".into(), endpoint: listener.address().to_string() };
-        let issued = authority.issue(&world, &who(Role::Scheduler, "s")).unwrap();
+        let issued = authority.issue(&world, &identity(Role::Scheduler, "s")).unwrap();
         let credentials = Credentials::new(&issued, &authority.certificate_pem).unwrap();
         listener.serve(&world, server.clone(), &credentials).unwrap();
-        Two { world, hurry, ring, authority, server, credentials, shown: issued, remembers, target }
+        Fixture { world, hurry, ring, authority, server, credentials, certificate: issued, service, target }
     }
 
-    fn client(&self, issued: &pki::Issued) -> Arc<TlsPeers> {
+    fn client(&self, issued: &pki::IssuedCertificate) -> Arc<TlsPeers> {
         let own = Credentials::new(issued, &self.authority.certificate_pem).unwrap();
-        TlsPeers::new(&self.world, who(Role::Operator, "admin"), &own).unwrap()
+        TlsPeers::new(&self.world, identity(Role::Operator, "admin"), &own).unwrap()
     }
 
     /// Waits until a connection has ended.
@@ -87,7 +87,7 @@ impl Two {
                 self.world.sleep(Duration::from_millis(10)).await;
             }
         };
-        self.world.timeout(PATIENCE, ended).await.unwrap();
+        self.world.timeout(TIMEOUT, ended).await.unwrap();
     }
 
     /// Advances the clock until a connection has ended.
@@ -101,79 +101,80 @@ impl Two {
     }
 
     fn admin(&self) -> Arc<TlsPeers> {
-        self.client(&self.authority.issue(&self.world, &who(Role::Operator, "admin")).unwrap())
+        self.client(&self.authority.issue(&self.world, &identity(Role::Operator, "admin")).unwrap())
     }
 
     async fn call(&self, peers: &TlsPeers) -> Result<Link, tonic::Status> {
-        let cx = Cx::root(&self.ring, None, self.world.now() + PATIENCE);
+        let cx = Cx::root(&self.ring, None, self.world.now() + TIMEOUT);
         HealthServiceClient::new(peers.channel(&self.target, &cx)).check(CheckRequest {}).await?;
-        Ok(self.remembers.link.lock().clone().unwrap())
+        Ok(self.service.link.lock().clone().unwrap())
     }
 }
 
-fn who(role: Role, name: &str) -> Identity {
+fn identity(role: Role, name: &str) -> Identity {
     Identity { cell: "c.mainstay".into(), role, name: name.into() }
 }
 
 #[tokio::test]
 async fn idle_connection_knows_when_its_host_last_answered() {
-    let two = Two::new().await;
-    let peers = two.admin();
-    let link = two.call(&peers).await.unwrap();
+    let fixture = Fixture::new().await;
+    let peers = fixture.admin();
+    let link = fixture.call(&peers).await.unwrap();
     // No process sends anything: the kernels alone exchange probes, each second unless the machine is paused.
     let regularly = async {
         loop {
-            let mut told = Vec::new();
+            let mut results = Vec::new();
             for _ in 0..60 {
-                two.world.sleep(Duration::from_millis(50)).await;
-                told.push(link.heard().unwrap());
+                fixture.world.sleep(Duration::from_millis(50)).await;
+                results.push(link.heard().unwrap());
             }
-            let again = told.windows(2).any(|pair| pair[1] < pair[0]);
-            if again && told.iter().all(|ago| *ago < Duration::from_millis(1300)) {
+            let again = results.windows(2).any(|pair| pair[1] < pair[0]);
+            if again && results.iter().all(|ago| *ago < Duration::from_millis(1300)) {
                 return;
             }
         }
     };
-    two.world.timeout(PATIENCE, regularly).await.expect("it is heard each second");
+    fixture.world.timeout(TIMEOUT, regularly).await.expect("the peer is heard each second");
     drop(peers);
-    two.ended(&link).await;
+    fixture.ended(&link).await;
 }
 
 #[tokio::test]
 async fn connection_ends_with_its_certificate() {
-    let two = Two::new().await;
-    let caller = who(Role::Operator, "admin");
-    let issued = two.authority.issue_for(&two.world, &caller, BRIEFLY).unwrap();
-    let credentials = Credentials::new(&issued, &two.authority.certificate_pem).unwrap();
-    let peers = TlsPeers::new(&two.world, caller.clone(), &credentials).unwrap();
-    let link = two.call(&peers).await.unwrap();
-    two.expired(&link).await;
-    two.call(&peers).await.unwrap_err();
+    let fixture = Fixture::new().await;
+    let caller = identity(Role::Operator, "admin");
+    let issued = fixture.authority.issue_for(&fixture.world, &caller, SHORT_VALIDITY).unwrap();
+    let credentials = Credentials::new(&issued, &fixture.authority.certificate_pem).unwrap();
+    let peers = TlsPeers::new(&fixture.world, caller.clone(), &credentials).unwrap();
+    let link = fixture.call(&peers).await.unwrap();
+    fixture.expired(&link).await;
+    fixture.call(&peers).await.unwrap_err();
     // The next connection presents a newer one.
-    credentials.replace(&two.authority.issue(&two.world, &caller).unwrap()).unwrap();
-    two.call(&peers).await.unwrap();
+    credentials.replace(&fixture.authority.issue(&fixture.world, &caller).unwrap()).unwrap();
+    fixture.call(&peers).await.unwrap();
 }
 
 #[tokio::test]
-async fn nor_the_certificate_of_the_server() {
-    let two = Two::new().await;
-    let own = who(Role::Scheduler, "s");
-    let show = |span| two.credentials.replace(&two.authority.issue_for(&two.world, &own, span).unwrap()).unwrap();
-    show(BRIEFLY);
-    let peers = two.admin();
-    let link = two.call(&peers).await.unwrap();
+async fn connection_ends_with_the_server_certificate() {
+    let fixture = Fixture::new().await;
+    let own = identity(Role::Scheduler, "s");
+    let show =
+        |span| fixture.credentials.replace(&fixture.authority.issue_for(&fixture.world, &own, span).unwrap()).unwrap();
+    show(SHORT_VALIDITY);
+    let peers = fixture.admin();
+    let link = fixture.call(&peers).await.unwrap();
     show(Duration::from_secs(24 * 3600));
-    two.expired(&link).await;
-    two.call(&peers).await.unwrap();
+    fixture.expired(&link).await;
+    fixture.call(&peers).await.unwrap();
 }
 
 #[tokio::test]
 async fn bare_address_reaches_only_the_expected_role() {
-    let two = Two::new().await;
-    let peers = two.admin();
+    let fixture = Fixture::new().await;
+    let peers = fixture.admin();
     let call = async |role| {
-        let cx = Cx::root(&two.ring, None, two.world.now() + PATIENCE);
-        let target = Target { endpoint: two.target.endpoint.clone(), ..Target::any(role) };
+        let cx = Cx::root(&fixture.ring, None, fixture.world.now() + TIMEOUT);
+        let target = Target { endpoint: fixture.target.endpoint.clone(), ..Target::any(role) };
         HealthServiceClient::new(peers.channel(&target, &cx)).check(CheckRequest {}).await.map_err(crate::Error::from)
     };
     call(Role::Scheduler).await.unwrap();
@@ -183,120 +184,121 @@ async fn bare_address_reaches_only_the_expected_role() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_server_drains_calls_without_errors() {
-    let two = Arc::new(Two::new().await);
-    let peers = two.admin();
-    let held = two.remembers.may_answer.acquire().await.unwrap();
-    let (under_way, caller) = (Arc::clone(&two), Arc::clone(&peers));
-    let (tell, told) = tokio::sync::oneshot::channel();
-    two.world.spawn("a call", async move { drop(tell.send(under_way.call(&caller).await)) });
+    let fixture = Arc::new(Fixture::new().await);
+    let peers = fixture.admin();
+    let held = fixture.service.may_answer.acquire().await.unwrap();
+    let (under_way, caller) = (Arc::clone(&fixture), Arc::clone(&peers));
+    let (sender, results) = tokio::sync::oneshot::channel();
+    fixture.world.spawn("a call", async move { drop(sender.send(under_way.call(&caller).await)) });
     let link = loop {
-        match two.remembers.link.lock().clone() {
+        match fixture.service.link.lock().clone() {
             Some(link) => break link,
             None => std::thread::yield_now(),
         }
     };
-    two.server.leave();
+    fixture.server.begin_shutdown();
     let soon = Duration::from_millis(100);
-    assert!(two.world.timeout(soon, two.server.drained()).await.is_err(), "a call is under way");
+    assert!(fixture.world.timeout(soon, fixture.server.drained()).await.is_err(), "a call is in progress");
 
-    // New calls, over the old connection or another, are told to go elsewhere.
-    for peers in [&peers, &two.admin()] {
-        let cx = Cx::root(&two.ring, None, two.world.now() + PATIENCE);
-        let mut operator = OperatorServiceClient::new(peers.channel(&two.target, &cx));
+    // New calls, on the old connection or a new one, are asked to fail over.
+    for peers in [&peers, &fixture.admin()] {
+        let cx = Cx::root(&fixture.ring, None, fixture.world.now() + TIMEOUT);
+        let mut operator = OperatorServiceClient::new(peers.channel(&fixture.target, &cx));
         let refused = operator.get_status(GetStatusRequest {}).await.unwrap_err();
-        assert!(crate::may_go_elsewhere(refused.metadata().as_ref()), "{refused:?}");
+        assert!(crate::may_fail_over(refused.metadata().as_ref()), "{refused:?}");
         assert_eq!(crate::Error::from(refused).verdict, crate::Verdict::NotNow);
     }
     drop(held);
-    told.await.unwrap().unwrap();
-    two.world.timeout(PATIENCE, two.server.drained()).await.unwrap();
-    two.ended(&link).await;
+    results.await.unwrap().unwrap();
+    fixture.world.timeout(TIMEOUT, fixture.server.drained()).await.unwrap();
+    fixture.ended(&link).await;
 }
 
 #[tokio::test]
-async fn every_answer_tells_what_the_server_stamps_on_it() {
-    let two = Two::new().await;
-    two.server.stamp(|headers| drop(headers.insert("mainstay-config", http::HeaderValue::from(7))));
+async fn every_response_has_the_stamped_headers() {
+    let fixture = Fixture::new().await;
+    fixture.server.stamp(|headers| drop(headers.insert("mainstay-config", http::HeaderValue::from(7))));
     let seen: Arc<Mutex<Vec<http::HeaderValue>>> = Arc::default();
-    let told = Arc::clone(&seen);
-    let see: crate::See = Arc::new(move |headers| told.lock().extend(headers.get("mainstay-config").cloned()));
-    let peers = crate::Seen::new(two.admin(), see);
-    let cx = Cx::root(&two.ring, None, two.world.now() + PATIENCE);
-    HealthServiceClient::new(peers.channel(&two.target, &cx)).check(CheckRequest {}).await.unwrap();
+    let results = Arc::clone(&seen);
+    let observer: crate::HeaderObserver =
+        Arc::new(move |headers| results.lock().extend(headers.get("mainstay-config").cloned()));
+    let peers = crate::ObservedPeers::new(fixture.admin(), observer);
+    let cx = Cx::root(&fixture.ring, None, fixture.world.now() + TIMEOUT);
+    HealthServiceClient::new(peers.channel(&fixture.target, &cx)).check(CheckRequest {}).await.unwrap();
     // A refusal carries the headers as well.
-    OperatorServiceClient::new(peers.channel(&two.target, &cx)).get_status(GetStatusRequest {}).await.unwrap_err();
+    OperatorServiceClient::new(peers.channel(&fixture.target, &cx)).get_status(GetStatusRequest {}).await.unwrap_err();
     assert_eq!(*seen.lock(), ["7", "7"]);
 }
 
 #[tokio::test]
-async fn a_removed_key_loses_its_connection_at_once_and_gets_no_other() {
-    let two = Two::new().await;
-    let issued = two.authority.issue(&two.world, &who(Role::Operator, "admin")).unwrap();
+async fn revoked_client_is_disconnected_and_refused() {
+    let fixture = Fixture::new().await;
+    let issued = fixture.authority.issue(&fixture.world, &identity(Role::Operator, "admin")).unwrap();
     let der = x509_key(&issued);
-    let (removed, other) = (two.client(&issued), two.admin());
-    let (link, stays) = (two.call(&removed).await.unwrap(), two.call(&other).await.unwrap());
-    two.credentials.revoked().set([der].into());
-    two.ended(&link).await;
+    let (removed, other) = (fixture.client(&issued), fixture.admin());
+    let (link, stays) = (fixture.call(&removed).await.unwrap(), fixture.call(&other).await.unwrap());
+    fixture.credentials.revoked().set([der].into());
+    fixture.ended(&link).await;
     assert!(link.is_refused() && !stays.is_refused() && stays.heard().is_some());
-    let refused = two.call(&removed).await.unwrap_err();
+    let refused = fixture.call(&removed).await.unwrap_err();
     assert!(refused.message().to_lowercase().contains("revoked"), "{refused}");
-    two.call(&other).await.unwrap();
-    // A name may come back with another key, and so may a key that was taken off the list.
-    two.credentials.revoked().set(Default::default());
-    two.call(&removed).await.unwrap();
+    fixture.call(&other).await.unwrap();
+    // A name may return with another key, and a key may be removed from the list.
+    fixture.credentials.revoked().set(Default::default());
+    fixture.call(&removed).await.unwrap();
 }
 
 #[tokio::test]
-async fn nor_does_anybody_call_a_server_whose_key_was_removed() {
-    let two = Two::new().await;
-    let issued = two.authority.issue(&two.world, &who(Role::Operator, "admin")).unwrap();
-    let own = Credentials::new(&issued, &two.authority.certificate_pem).unwrap();
-    let peers = TlsPeers::new(&two.world, who(Role::Operator, "admin"), &own).unwrap();
-    let link = two.call(&peers).await.unwrap();
-    own.revoked().set([x509_key(&two.shown)].into());
-    two.ended(&link).await;
-    let refused = two.call(&peers).await.unwrap_err();
+async fn revoked_server_is_not_called() {
+    let fixture = Fixture::new().await;
+    let issued = fixture.authority.issue(&fixture.world, &identity(Role::Operator, "admin")).unwrap();
+    let own = Credentials::new(&issued, &fixture.authority.certificate_pem).unwrap();
+    let peers = TlsPeers::new(&fixture.world, identity(Role::Operator, "admin"), &own).unwrap();
+    let link = fixture.call(&peers).await.unwrap();
+    own.revoked().set([x509_key(&fixture.certificate)].into());
+    fixture.ended(&link).await;
+    let refused = fixture.call(&peers).await.unwrap_err();
     assert!(refused.message().contains("Revoked"), "{refused}");
 }
 
 #[tokio::test]
-async fn strangers_reach_only_the_open_port() {
-    let two = Two::new().await;
+async fn unauthenticated_peers_reach_only_the_open_port() {
+    let fixture = Fixture::new().await;
     let name = "join.c.mainstay";
-    let mut shown = two.authority.issue_public(&two.world, &[name.to_owned()]).unwrap();
-    shown.certificate_pem.push_str(&two.authority.certificate_pem);
-    let credentials = Credentials::new(&shown, &two.authority.certificate_pem).unwrap();
+    let mut certificate = fixture.authority.issue_public(&fixture.world, &[name.to_owned()]).unwrap();
+    certificate.certificate_pem.push_str(&fixture.authority.certificate_pem);
+    let credentials = Credentials::new(&certificate, &fixture.authority.certificate_pem).unwrap();
     let listener = Listener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let at = listener.address().to_string();
-    listener.serve_strangers(&two.world, two.server.clone(), &credentials).unwrap();
-    let authority = pki::fingerprint(&two.authority.certificate_pem).unwrap();
-    let cx = || Cx::root(&two.ring, None, two.world.now() + PATIENCE);
+    listener.serve_unauthenticated(&fixture.world, fixture.server.clone(), &credentials).unwrap();
+    let authority = pki::fingerprint(&fixture.authority.certificate_pem).unwrap();
+    let cx = || Cx::root(&fixture.ring, None, fixture.world.now() + TIMEOUT);
     let call = async |name: &str, authority| {
-        let wire = crate::tls::pinned(&two.world, &at, name, authority).unwrap();
+        let wire = crate::tls::pinned(&fixture.world, &at, name, authority).unwrap();
         HealthServiceClient::new(wire.channel(&cx())).check(CheckRequest {}).await.map(drop)
     };
     // The server behind the port has this method, but callers without a certificate may not call it.
     let refused = call(name, authority).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unauthenticated, "{refused}");
-    // A caller that sends nothing begins no call, and takes no place away.
+    // A caller that sends nothing begins no call and occupies no slot.
     let silence = futures_util::stream::pending::<Result<http_body::Frame<bytes::Bytes>, std::convert::Infallible>>();
     let silence = tonic::body::Body::new(http_body_util::StreamBody::new(silence));
     let request = http::Request::post("/mainstay.join.v1.JoinService/Join").body(silence).unwrap();
-    let mut channel = crate::tls::pinned(&two.world, &at, name, authority).unwrap().channel(&cx());
+    let mut channel = crate::tls::pinned(&fixture.world, &at, name, authority).unwrap().channel(&cx());
     let answer = tower_service::Service::call(&mut channel, request).await.unwrap();
-    let said = tonic::Status::from_header_map(answer.headers()).unwrap();
-    assert_eq!(said.code(), tonic::Code::InvalidArgument, "{said}");
+    let status = tonic::Status::from_header_map(answer.headers()).unwrap();
+    assert_eq!(status.code(), tonic::Code::InvalidArgument, "{status}");
     let other = call(name, [7; 32]).await.unwrap_err();
     assert!(other.message().contains("somebody else answers"), "{other}");
-    // A member's certificate is from the authority, but not that of a process that may take tokens.
+    // A member's certificate is from the same CA, but does not name a process that may receive join tokens.
     let wrong = call("n1.agent.c.mainstay", authority).await.unwrap_err();
     assert!(wrong.message().contains("certificate"), "{wrong}");
     // The other port accepts no callers without a certificate either.
-    let wire = crate::tls::pinned(&two.world, &two.target.endpoint, name, authority).unwrap();
+    let wire = crate::tls::pinned(&fixture.world, &fixture.target.endpoint, name, authority).unwrap();
     HealthServiceClient::new(wire.channel(&cx())).check(CheckRequest {}).await.unwrap_err();
 }
 
-fn x509_key(issued: &pki::Issued) -> KeyHash {
+fn x509_key(issued: &pki::IssuedCertificate) -> KeyHash {
     use rustls::pki_types::pem::PemObject;
     let der = rustls::pki_types::CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap();
     KeyHash::of_certificate(&der).unwrap()

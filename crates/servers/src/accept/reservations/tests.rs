@@ -1,11 +1,11 @@
-//! Reservations over a store in memory: what is held, what a create gets of it, and its end.
+//! Tests reservations on an in-memory store: reserving, consuming slots, and expiry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use placement::provider::{VCPU, used_key};
-use placement::{Claim, Inventory, Node, Provider, ProviderId, TakerId};
+use placement::{Claim, HolderId, Inventory, Node, Provider, ProviderId};
 use store::{Reader, Record, Txn, View};
 use telemetry::{Cx, Ring};
 use world::World;
@@ -24,12 +24,12 @@ struct Cell {
     cx: Cx,
 }
 
-/// Two nodes with room for 4 processors each.
+/// Two nodes with 4 vCPUs each.
 async fn cell() -> Cell {
     cell_of(&[("n1", 4), ("n2", 4)]).await
 }
 
-/// Nodes with room for so many processors, a flavor that takes 1, and one that takes nothing.
+/// Nodes with the given vCPU counts, a flavor with 1 vCPU, and a flavor without resources.
 async fn cell_of(nodes: &[(&str, u64)]) -> Cell {
     let world = world_sim::world();
     let indexes = [crate::indexes(), placement::indexes()].concat();
@@ -52,10 +52,10 @@ async fn cell_of(nodes: &[(&str, u64)]) -> Cell {
     Cell { servers: Servers::new(&view, &owners), owners, world, view, cx }
 }
 
-fn hold(count: u32, span: Duration) -> Hold {
+fn new_reservation(count: u32, span: Duration) -> NewReservation {
     let project = "p".parse().unwrap();
     let (name, flavor) = (String::new(), "f".to_owned());
-    Hold {
+    NewReservation {
         project,
         name,
         flavor,
@@ -65,18 +65,18 @@ fn hold(count: u32, span: Duration) -> Hold {
         host: None,
         group: None,
         bounds: Bounds::default(),
-        span,
+        duration: span,
     }
 }
 
-/// A group without members, of which anti-affinity puts so many on a host.
-fn group(policy: &str, max_per_host: u32) -> Option<Neighbours> {
-    Some(Neighbours { policy: policy.to_owned(), members: BTreeMap::new(), max_per_host })
+/// An empty group, with the given per-host limit for anti-affinity.
+fn group(policy: &str, max_per_host: u32) -> Option<GroupPlacement> {
+    Some(GroupPlacement { policy: policy.to_owned(), members: BTreeMap::new(), max_per_host })
 }
 
 impl Cell {
-    /// Processors that are taken, of both nodes.
-    async fn taken(&self) -> u64 {
+    /// vCPUs in use on all nodes.
+    async fn used_vcpus(&self) -> u64 {
         let used = |reader: &Reader<'_>| {
             let all = reader.all::<Provider>().map(|found| found.unwrap().0);
             all.map(|provider| reader.counter(&used_key(provider.id, VCPU))).sum()
@@ -84,28 +84,28 @@ impl Cell {
         self.view.read(used).await.unwrap()
     }
 
-    async fn of(&self, place: ConsumerId) -> Option<Claim> {
-        self.view.read(|reader| reader.get::<Claim>(&place).unwrap().map(|(claim, _)| claim)).await.unwrap()
+    async fn claim_of(&self, slot: ConsumerId) -> Option<Claim> {
+        self.view.read(|reader| reader.get::<Claim>(&slot).unwrap().map(|(claim, _)| claim)).await.unwrap()
     }
 }
 
 #[test]
-fn all_is_held_or_nothing_and_a_server_takes_a_place_of_it() {
+fn reservation_is_atomic_and_servers_consume_slots() {
     world_sim::run(async {
         let cell = cell().await;
-        let held = cell.servers.reserve(&cell.cx, &hold(6, ENOUGH)).await.unwrap();
-        assert_eq!((held.places.len(), cell.taken().await), (6, 6));
-        let refused = cell.servers.reserve(&cell.cx, &hold(3, ENOUGH)).await.unwrap_err();
+        let reservation = cell.servers.reserve(&cell.cx, &new_reservation(6, ENOUGH)).await.unwrap();
+        assert_eq!((reservation.slots.len(), cell.used_vcpus().await), (6, 6));
+        let refused = cell.servers.reserve(&cell.cx, &new_reservation(3, ENOUGH)).await.unwrap_err();
         assert!(matches!(&refused, AcceptError::Conflict(text) if text.contains("3 servers together")), "{refused}");
-        assert_eq!(cell.taken().await, 6, "and nothing of it is taken");
-        let apart = Hold { group: group("anti-affinity", 1), ..hold(2, ENOUGH) };
+        assert_eq!(cell.used_vcpus().await, 6, "a rejected reservation claims nothing");
+        let apart = NewReservation { group: group("anti-affinity", 1), ..new_reservation(2, ENOUGH) };
         let apart = cell.servers.reserve(&cell.cx, &apart).await.unwrap();
-        let (one, other) = (cell.of(apart.places[0]).await.unwrap(), cell.of(apart.places[1]).await.unwrap());
-        assert_ne!(one.takes, other.takes);
-        let too_many = cell.servers.reserve(&cell.cx, &hold(PLACES_MAX + 1, ENOUGH)).await.unwrap_err();
+        let (one, other) = (cell.claim_of(apart.slots[0]).await.unwrap(), cell.claim_of(apart.slots[1]).await.unwrap());
+        assert_ne!(one.allocations, other.allocations);
+        let too_many = cell.servers.reserve(&cell.cx, &new_reservation(SLOTS_MAX + 1, ENOUGH)).await.unwrap_err();
         assert!(matches!(too_many, AcceptError::Invalid(_)));
 
-        // Two servers are accepted with it; no counter moves.
+        // Two servers consume slots; no usage counter changes.
         let server = |number| {
             let mut stored =
                 proto::compute::state::v1::Server { project: "p".into(), user: "u".into(), ..Default::default() };
@@ -113,25 +113,28 @@ fn all_is_held_or_nothing_and_a_server_takes_a_place_of_it() {
             stored.set_state(proto::compute::state::v1::VmState::Building);
             Server { flavor: Flavor::plain("f", "one", 1, 0, 0), ..Server::from_stored(stored).unwrap() }
         };
-        let id = held.id.to_string();
+        let id = reservation.id.to_string();
         for number in [1, 2] {
-            let (server, work) = (server(number), TakerId::random(&cell.world));
+            let (server, operation) = (server(number), HolderId::random(&cell.world));
             let planned = cell.view.read(|reader| {
                 let mut txn = Txn::new();
-                fill(reader, &id, &server, work, cell.world.wall(), &mut txn).map(|()| txn)
+                consume_slot(reader, &id, &server, operation, cell.world.wall(), &mut txn).map(|()| txn)
             });
             cell.view.store().commit(planned.await.unwrap().unwrap()).await.unwrap();
-            let claim = cell.of(server.id.consumer()).await.unwrap();
-            assert_eq!((claim.holder, claim.total()), (placement::Holder::Work(work), server.resources()));
+            let claim = cell.claim_of(server.id.consumer()).await.unwrap();
+            assert_eq!((claim.holder, claim.total()), (placement::Holder::Operation(operation), server.resources()));
         }
-        assert_eq!(cell.taken().await, 8);
+        assert_eq!(cell.used_vcpus().await, 8);
         let large = Server { flavor: Flavor::plain("g", "two", 2, 0, 0), ..server(3) };
-        let work = TakerId::random(&cell.world);
-        let other =
-            cell.view.read(|reader| fill(reader, &id, &large, work, cell.world.wall(), &mut Txn::new())).await.unwrap();
+        let operation = HolderId::random(&cell.world);
+        let other = cell
+            .view
+            .read(|reader| consume_slot(reader, &id, &large, operation, cell.world.wall(), &mut Txn::new()))
+            .await
+            .unwrap();
         assert!(matches!(&other, Err(AcceptError::Invalid(text)) if text.contains("flavor f")), "{other:?}");
         cell.servers.release_reservation(&cell.cx, &id).await.unwrap();
-        assert_eq!(cell.taken().await, 4, "what was left went back, and the servers keep theirs");
+        assert_eq!(cell.used_vcpus().await, 4, "unused slots were released, and the servers retain their claims");
         assert!(cell.servers.release_reservation(&cell.cx, &id).await.is_err());
     });
 }
@@ -142,53 +145,59 @@ fn reservation_follows_its_group_within_a_transaction() {
         let cell = cell_of(&[("n1", 2), ("n2", 200)]).await;
         for (policy, hosts) in [("affinity", 1), ("soft-affinity", 2), ("soft-anti-affinity", 2), ("anti-affinity", 2)]
         {
-            let held =
-                cell.servers.reserve(&cell.cx, &Hold { group: group(policy, 2), ..hold(4, ENOUGH) }).await.unwrap();
+            let reservation = cell
+                .servers
+                .reserve(&cell.cx, &NewReservation { group: group(policy, 2), ..new_reservation(4, ENOUGH) })
+                .await
+                .unwrap();
             let mut on = std::collections::BTreeSet::new();
-            for place in &held.places {
-                on.extend(cell.of(*place).await.unwrap().takes.into_keys());
+            for slot in &reservation.slots {
+                on.extend(cell.claim_of(*slot).await.unwrap().allocations.into_keys());
             }
             assert_eq!(on.len(), hosts, "{policy}");
-            cell.servers.release_reservation(&cell.cx, &held.id.to_string()).await.unwrap();
+            cell.servers.release_reservation(&cell.cx, &reservation.id.to_string()).await.unwrap();
         }
-        // One of the group is there already, so three fit and four do not.
+        // One member is already placed, so three fit and four do not.
         let mut met = group("anti-affinity", 2);
         met.as_mut().unwrap().members.insert("n2".into(), 1);
-        let met = |count| Hold { group: met.clone(), ..hold(count, ENOUGH) };
+        let met = |count| NewReservation { group: met.clone(), ..new_reservation(count, ENOUGH) };
         assert!(cell.servers.reserve(&cell.cx, &met(4)).await.is_err());
-        let held = cell.servers.reserve(&cell.cx, &met(3)).await.unwrap();
-        cell.servers.release_reservation(&cell.cx, &held.id.to_string()).await.unwrap();
-        let many = cell.servers.reserve(&cell.cx, &hold(85, ENOUGH)).await.unwrap();
-        assert_eq!(cell.taken().await, 85);
+        let reservation = cell.servers.reserve(&cell.cx, &met(3)).await.unwrap();
+        cell.servers.release_reservation(&cell.cx, &reservation.id.to_string()).await.unwrap();
+        let many = cell.servers.reserve(&cell.cx, &new_reservation(85, ENOUGH)).await.unwrap();
+        assert_eq!(cell.used_vcpus().await, 85);
         cell.servers.release_reservation(&cell.cx, &many.id.to_string()).await.unwrap();
-        assert_eq!(cell.taken().await, 0, "and it all goes back in one as well");
-        let nothing =
-            cell.servers.reserve(&cell.cx, &Hold { flavor: "none".into(), ..hold(1, ENOUGH) }).await.unwrap_err();
+        assert_eq!(cell.used_vcpus().await, 0, "all slots are released in one transaction too");
+        let nothing = cell
+            .servers
+            .reserve(&cell.cx, &NewReservation { flavor: "none".into(), ..new_reservation(1, ENOUGH) })
+            .await
+            .unwrap_err();
         assert!(nothing.to_string().contains("takes nothing"), "{nothing}");
     });
 }
 
 #[test]
-fn reservation_ends_on_time_without_its_coordinator() {
+fn reservation_expires_without_its_coordinator() {
     world_sim::run(async {
         let cell = cell().await;
         let span = Duration::from_secs(2);
-        let held = cell.servers.reserve(&cell.cx, &hold(2, span)).await.unwrap();
-        let kept = cell.servers.reserve(&cell.cx, &hold(1, span)).await.unwrap();
-        cell.servers.extend_reservation(&cell.cx, &kept.id.to_string(), cell.world.wall() + ENOUGH).await.unwrap();
-        // The coordinator that it is for, whichever that is, does nothing.
+        let reservation = cell.servers.reserve(&cell.cx, &new_reservation(2, span)).await.unwrap();
+        let extended = cell.servers.reserve(&cell.cx, &new_reservation(1, span)).await.unwrap();
+        cell.servers.extend_reservation(&cell.cx, &extended.id.to_string(), cell.world.wall() + ENOUGH).await.unwrap();
+        // One of the two coordinators does nothing, and it may be ranked first.
         let owners: Owners = Arc::new(|| vec!["c".to_owned(), "silent".to_owned()]);
-        keep(&cell.world, &cell.view, "c", &owners);
+        spawn_expiry(&cell.world, &cell.view, "c", &owners);
         let ends = async {
-            while cell.taken().await != 1 {
+            while cell.used_vcpus().await != 1 {
                 cell.view.advanced(cell.view.revision()).await;
             }
         };
-        cell.world.timeout(ENOUGH, ends).await.expect("it goes back");
-        assert!(cell.world.wall() >= held.expires, "not before its time");
+        cell.world.timeout(ENOUGH, ends).await.expect("the capacity is released");
+        assert!(cell.world.wall() >= reservation.expires, "it does not expire early");
         let now = cell.world.wall();
-        let late = cell.view.read(|reader| required(reader, &held.id.to_string(), now).is_err()).await.unwrap();
-        assert!(late, "nothing is given out of it any more");
+        let late = cell.view.read(|reader| required(reader, &reservation.id.to_string(), now).is_err()).await.unwrap();
+        assert!(late, "an expired reservation hands out no slots");
         assert_eq!((cell.owners)(), ["c"]);
     });
 }

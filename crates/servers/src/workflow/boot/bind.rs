@@ -1,5 +1,5 @@
-//! What binds a server to certain hosts, held against the node of its claim in the commit that claims it: the choice was made
-//! on an earlier state, and others may have come first.
+//! Rechecks a server's placement constraints against its node in the commit that claims it: the scheduler decided on an
+//! earlier state, and other servers may have been placed since.
 
 use std::collections::BTreeSet;
 
@@ -7,66 +7,66 @@ use coordinator::StepError;
 use placement::{Node, Provider};
 use store::{DecodeError, Reader, Record, Txn};
 
-use super::Shortage;
+use super::PlacementError;
 use crate::group::ServerGroup;
-use crate::location::Neighbours;
+use crate::location::GroupPlacement;
 use crate::server::Server;
 
-/// Adds to `txn` what must still be true of `node` for `server`, and refuses the node if something is not.
+/// Rejects `node` if it violates a constraint of `server`, and adds the constraints to `txn` as preconditions.
 pub(in crate::workflow) fn bind(
     reader: &Reader<'_>,
     server: &Server,
     node: &Node,
     txn: &mut Txn,
-) -> Result<(), Shortage> {
-    to_group(reader, server, &node.name, txn)?;
-    to_hints(reader, server, node)?;
-    to_traits(reader, server, node, txn)
+) -> Result<(), PlacementError> {
+    check_group(reader, server, &node.name, txn)?;
+    check_hints(reader, server, node)?;
+    check_traits(reader, server, node, txn)
 }
 
-fn damaged(error: DecodeError) -> Shortage {
-    Shortage::Final(StepError::refused(error))
+fn damaged(error: DecodeError) -> PlacementError {
+    PlacementError::Final(StepError::refused(error))
 }
 
-/// Holds the server to its group's policy, if that binds: members that boot at the same time choose at the same time. The group's
-/// record, written anew with each manifest, lets one of them through at a time.
-fn to_group(reader: &Reader<'_>, server: &Server, host: &str, txn: &mut Txn) -> Result<(), Shortage> {
+/// Enforces a hard group policy. Members that boot concurrently are also scheduled concurrently; rewriting the group's
+/// record with each manifest serializes them.
+fn check_group(reader: &Reader<'_>, server: &Server, host: &str, txn: &mut Txn) -> Result<(), PlacementError> {
     let Some(group) = &server.group else { return Ok(()) };
     let Some((group, revision)) = reader.get::<ServerGroup>(group).map_err(damaged)? else { return Ok(()) };
     // A soft policy is a preference.
     if group.policy.starts_with("soft-") {
         return Ok(());
     }
-    if Neighbours::of_server(reader, server).room(host) == 0 {
-        return Err(Shortage::Group);
+    if GroupPlacement::of_server(reader, server).free_slots(host) == 0 {
+        return Err(PlacementError::Group);
     }
     let group = ServerGroup { home: host.to_owned(), ..group };
     txn.replace(group.key(), revision, group.encode());
     Ok(())
 }
 
-/// Holds the server to its hints. The commit needs no condition: the servers that these name are free to move afterwards.
-fn to_hints(reader: &Reader<'_>, server: &Server, node: &Node) -> Result<(), Shortage> {
+/// Enforces the server's hints. The commit needs no precondition: the named servers may migrate afterwards anyway.
+fn check_hints(reader: &Reader<'_>, server: &Server, node: &Node) -> Result<(), PlacementError> {
     let bounds = server.hints.bounds(reader).map_err(damaged)?;
-    bounds.against(node).map_or(Ok(()), |reason| Err(Shortage::Ability(reason)))
+    bounds.violation(node).map_or(Ok(()), |reason| Err(PlacementError::Unsuitable(reason)))
 }
 
-/// Holds the node to what the server asks of it: it may have changed since the node was chosen.
-fn to_traits(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), Shortage> {
+/// Enforces required and forbidden traits, which may have changed since the node was chosen.
+fn check_traits(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), PlacementError> {
     let needs = server.needs();
     if needs.required.is_empty() && needs.forbidden.is_empty() {
         return Ok(());
     }
     let own = reader.get::<Provider>(&node.provider).map_err(damaged)?;
-    let parts = placement::tree::below(reader, node.provider).map_err(damaged)?;
+    let parts = placement::tree::descendants(reader, node.provider).map_err(damaged)?;
     let mut has = BTreeSet::new();
     for (provider, revision) in own.into_iter().chain(parts) {
         txn.unchanged(provider.key(), revision);
         has.extend(provider.traits);
     }
-    let lacking = needs.required.difference(&has).next().map(|name| format!("{} does not have {name}", node.name));
+    let missing = needs.required.difference(&has).next().map(|name| format!("{} does not have {name}", node.name));
     let unwanted = needs.forbidden.intersection(&has).next().map(|name| format!("{} has {name}", node.name));
-    lacking.or(unwanted).map_or(Ok(()), |reason| Err(Shortage::Ability(reason)))
+    missing.or(unwanted).map_or(Ok(()), |reason| Err(PlacementError::Unsuitable(reason)))
 }
 
 #[cfg(test)]
@@ -81,7 +81,7 @@ mod tests {
 
     use super::*;
     use crate::ServerGroupId;
-    use crate::migration::{Migration, Stage, Way};
+    use crate::migration::{Migration, MigrationStage, MigrationType};
     use crate::server::{Hints, ServerId, Task, VmState};
 
     struct Cell {
@@ -117,7 +117,7 @@ mod tests {
             group.id.to_string()
         }
 
-        /// A server that looks for a host.
+        /// A server that is not placed yet.
         async fn server(&self, group: Option<&String>, hints: Hints) -> Server {
             let mut server = stored::Server { project: "p".into(), user: "u".into(), ..stored::Server::default() };
             server.id = ServerId::random(&self.world).as_uuid().as_bytes().to_vec().into();
@@ -127,8 +127,8 @@ mod tests {
             server
         }
 
-        /// What binds `server` to `node` at this moment, with the commit that gives it the node.
-        async fn plan(&self, server: &Server, node: &Node) -> Result<Txn, Shortage> {
+        /// The transaction that places `server` on `node`, with the preconditions as of now.
+        async fn plan(&self, server: &Server, node: &Node) -> Result<Txn, PlacementError> {
             let plan = |reader: &Reader<'_>| {
                 let mut txn = Txn::new();
                 bind(reader, server, node, &mut txn)?;
@@ -148,9 +148,9 @@ mod tests {
         /// Why `server` cannot be on `node`.
         async fn refusal(&self, server: &Server, node: &Node) -> String {
             match self.plan(server, node).await {
-                Err(Shortage::Group) => "group".into(),
-                Err(Shortage::Ability(reason)) => reason,
-                Err(Shortage::Capacity(_) | Shortage::Final(_)) | Ok(_) => {
+                Err(PlacementError::Group) => "group".into(),
+                Err(PlacementError::Unsuitable(reason)) => reason,
+                Err(PlacementError::Capacity(_) | PlacementError::Final(_)) | Ok(_) => {
                     panic!("{} can be on {}", server.id, node.name)
                 }
             }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn racing_members_keep_to_what_a_host_may_have() {
+    fn racing_members_respect_max_per_host() {
         world_sim::run(async {
             let cell = Cell::new().await;
             let (one, two) = (cell.node("n1", ""), cell.node("n2", ""));
@@ -172,17 +172,17 @@ mod tests {
                 members.push(cell.server(Some(&group), Hints::default()).await);
             }
             cell.place(&members[0], &one).await;
-            // Both may have the second place, and one gets it.
+            // Both plan to use the second slot, and one gets it.
             let (Ok(first), Ok(second)) = (cell.plan(&members[1], &one).await, cell.plan(&members[2], &one).await)
             else {
-                panic!("there is one place")
+                panic!("one slot is free")
             };
             cell.view.store().commit(first).await.unwrap();
             assert!(matches!(cell.view.store().commit(second).await, Err(CommitError::Conflict { .. })));
             assert_eq!(cell.refusal(&members[2], &one).await, "group");
             cell.place(&members[2], &two).await;
-            let asked = cell.view.read(|reader| members[3].request(reader)).await.unwrap();
-            assert_eq!((&*asked.group_policy, asked.group_hosts), ("anti-affinity", vec!["n1".to_owned()]));
+            let request = cell.view.read(|reader| members[3].request(reader)).await.unwrap();
+            assert_eq!((&*request.group_policy, request.group_hosts), ("anti-affinity", vec!["n1".to_owned()]));
             let affinity = cell.group("affinity", None).await;
             let (first, second) = (
                 cell.server(Some(&affinity), Hints::default()).await,
@@ -204,11 +204,12 @@ mod tests {
             let ids = |servers: &[&Server]| servers.iter().map(|server| server.id).collect::<Vec<_>>();
             let apart = cell.server(None, Hints { apart_from: ids(&[&other]), ..Hints::default() }).await;
             let beside = cell.server(None, Hints { beside: ids(&[&late, &other]), ..Hints::default() }).await;
-            let awaited =
-                async |server: &Server| cell.view.read(|reader| server.hints.awaited(reader)).await.unwrap().unwrap();
+            let awaited = async |server: &Server| {
+                cell.view.read(|reader| server.hints.pending_server(reader)).await.unwrap().unwrap()
+            };
             assert_eq!((awaited(&apart).await, awaited(&beside).await), (Some(other.id), Some(late.id)));
             cell.place(&other, &one).await;
-            // One of them is enough to be beside it.
+            // One placed server is enough for `same_host`.
             assert_eq!((awaited(&apart).await, awaited(&beside).await), (None, None));
             assert!(cell.refusal(&apart, &one).await.contains("different_host"));
             assert!(cell.refusal(&beside, &two).await.contains("same_host"));
@@ -217,32 +218,32 @@ mod tests {
             let near = cell.server(None, Hints { near: "10.0.2.0/24".parse().ok(), ..Hints::default() }).await;
             assert!(cell.refusal(&near, &one).await.contains("build_near_host_ip"));
             cell.place(&near, &two).await;
-            let asked = cell.view.read(|reader| (apart.request(reader), beside.request(reader))).await.unwrap();
-            assert_eq!((asked.0.apart_hosts, asked.0.beside_hosts), (vec!["n1".to_owned()], None));
-            assert_eq!(asked.1.beside_hosts.unwrap().names, ["n1"]);
+            let request = cell.view.read(|reader| (apart.request(reader), beside.request(reader))).await.unwrap();
+            assert_eq!((request.0.apart_hosts, request.0.beside_hosts), (vec!["n1".to_owned()], None));
+            assert_eq!(request.1.beside_hosts.unwrap().names, ["n1"]);
         });
     }
 
     #[test]
-    fn server_that_moves_is_avoided_at_both_ends() {
+    fn migrating_server_is_avoided_at_both_ends() {
         world_sim::run(async {
             let cell = Cell::new().await;
             let building = cell.server(None, Hints::default()).await;
             let (id, node) = (ServerId::random(&cell.world), Some("n1".to_owned()));
-            let moving = Server { id, node, state: VmState::Active, task: Some(Task::Migrating), ..building };
+            let migrating = Server { id, node, state: VmState::Active, task: Some(Task::Migrating), ..building };
             let id = crate::fields::bytes(id.as_uuid());
             let migration = stored::Migration {
                 id: id.clone(),
                 server: id,
                 project: "p".into(),
-                kind: Way::Live.word().into(),
-                status: Stage::Running.word().into(),
+                kind: MigrationType::Live.as_str().into(),
+                status: MigrationStage::Running.as_str().into(),
                 destination: "n2".into(),
                 ..stored::Migration::default()
             };
-            cell.put(&moving).await;
+            cell.put(&migrating).await;
             cell.put(&Migration::from_stored(migration).unwrap()).await;
-            let apart = cell.server(None, Hints { apart_from: vec![moving.id], ..Hints::default() }).await;
+            let apart = cell.server(None, Hints { apart_from: vec![migrating.id], ..Hints::default() }).await;
             for end in ["n1", "n2"] {
                 assert!(cell.refusal(&apart, &cell.node(end, "")).await.contains("different_host"));
             }

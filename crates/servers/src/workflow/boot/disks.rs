@@ -1,4 +1,4 @@
-//! The volumes that come with a server: placed with it, handed over with it, and free again if it comes to nothing.
+//! The volumes of a new server: allocated with it, attached with it, and released if the boot fails.
 
 use coordinator::{StepCx, StepError};
 use placement::Node;
@@ -9,87 +9,90 @@ use volumes::{Attachment, Phase, Volume};
 
 use crate::accept::volumes::refund;
 use crate::fields::bytes;
-use crate::guest::turn;
+use crate::guest::attachment_epoch;
 use crate::server::ServerId;
 use crate::workflow::Context;
 use crate::workflow::common::attached;
-use crate::workflow::volume::place::{self, Keys, Misplaced};
-use crate::workflow::volume::{forget, lend};
+use crate::workflow::volume::allocation::{self, AllocationError, KeySource};
+use crate::workflow::volume::{export, forget};
 
-/// Adds to `txn` and to `room` that the server's volumes without a place get theirs on `node`. Returns whether there are such.
-pub(super) fn place(
-    (keys, reader): (&Keys<'_>, &Reader<'_>),
+/// Allocates the server's unallocated volumes on `node`, in `txn` and `manifest`. Returns whether there were any.
+pub(super) fn allocate(
+    (keys, reader): (&KeySource<'_>, &Reader<'_>),
     id: ServerId,
     node: &Node,
-    room: &mut Manifest<'_>,
+    manifest: &mut Manifest<'_>,
     txn: &mut Txn,
-) -> Result<bool, Misplaced> {
+) -> Result<bool, AllocationError> {
     let mut any = false;
     for attachment in attached(reader, id)? {
-        any |= place::give((keys, reader), attachment, node, room, txn)?;
+        any |= allocation::allocate((keys, reader), attachment, node, manifest, txn)?;
     }
     Ok(any)
 }
 
-/// Takes the places back that [`place`] gave; nothing if there are none.
-pub(in crate::workflow) fn displace(reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, DecodeError> {
+/// Reverses [`allocate`]; `None` if nothing was allocated.
+pub(in crate::workflow) fn deallocate(reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, DecodeError> {
     let mut txn = Txn::new();
     for attachment in attached(reader, id)? {
-        place::take_back(reader, attachment, &mut txn)?;
+        allocation::deallocate(reader, attachment, &mut txn)?;
     }
     Ok((txn.operations() > 0).then_some(txn))
 }
 
-/// The server's volumes that other nodes lend, each with the number of its attachment.
-async fn borrowed(cx: &StepCx, id: ServerId) -> Result<Vec<(u64, Volume, Attachment)>, StepError> {
-    let borrowed = cx.view.read(|reader| {
-        let mut borrowed = Vec::new();
-        for (attachment, _) in attached(reader, id)?.into_iter().filter(|(attachment, _)| attachment.loan.is_some()) {
+/// The server's volumes that other nodes export, each with its attachment epoch.
+async fn remote_volumes(cx: &StepCx, id: ServerId) -> Result<Vec<(u64, Volume, Attachment)>, StepError> {
+    let remote_volumes = cx.view.read(|reader| {
+        let mut remote_volumes = Vec::new();
+        for (attachment, _) in attached(reader, id)?.into_iter().filter(|(attachment, _)| attachment.export.is_some()) {
             let volume = reader.get::<Volume>(&attachment.volume)?;
-            borrowed.extend(volume.map(|(volume, _)| (turn(reader, volume.id), volume, attachment)));
+            remote_volumes.extend(volume.map(|(volume, _)| (attachment_epoch(reader, volume.id), volume, attachment)));
         }
-        Ok::<_, DecodeError>(borrowed)
+        Ok::<_, DecodeError>(remote_volumes)
     });
-    Ok(borrowed.await??)
+    Ok(remote_volumes.await??)
 }
 
-/// Has the next of them lent, but for the first, which [`borrow`] sees to. Returns whether there was one: then the step has to journal
-/// `lent` and run again, since a node takes two orders with one number for the same.
-pub(in crate::workflow) async fn lend_ahead(
+/// Exports the next remote volume, except the first, which [`add_exports`] handles. Returns whether there was one: the
+/// step must then journal `exported` and run again, because a node treats two commands with the same number as
+/// duplicates.
+pub(in crate::workflow) async fn export_next(
     context: &Context,
     cx: &StepCx,
     id: ServerId,
-    lent: &mut u32,
+    exported: &mut u32,
 ) -> Result<bool, StepError> {
-    let Some((turn, volume, attachment)) = borrowed(cx, id).await?.into_iter().nth(*lent as usize + 1) else {
+    let Some((attachment_epoch, volume, attachment)) =
+        remote_volumes(cx, id).await?.into_iter().nth(*exported as usize + 1)
+    else {
         return Ok(false);
     };
-    lend::lend(context, cx, (&volume, &attachment), turn).await?;
-    *lent += 1;
+    export::export_volume(context, cx, (&volume, &attachment), attachment_epoch).await?;
+    *exported += 1;
     Ok(true)
 }
 
-/// Has other nodes lend those of the server's volumes that are on their disks, and says so in the order to build it.
-pub(in crate::workflow) async fn borrow(
+/// Exports the server's volumes that are on other nodes' disks, and adds the exports to the build command.
+pub(in crate::workflow) async fn add_exports(
     context: &Context,
     cx: &StepCx,
     (id, node): (ServerId, &str),
-    order: &mut Build,
+    command: &mut Build,
 ) -> Result<(), StepError> {
-    // A server that is moving may come to where a volume is.
-    let elsewhere = borrowed(cx, id).await?.into_iter().filter(|(_, volume, _)| volume.host() != Some(node));
-    for (turn, volume, attachment) in elsewhere {
-        let lender = lend::lend(context, cx, (&volume, &attachment), turn).await?;
+    // A migrating server may arrive on a volume's host.
+    let elsewhere = remote_volumes(cx, id).await?.into_iter().filter(|(_, volume, _)| volume.host() != Some(node));
+    for (attachment_epoch, volume, attachment) in elsewhere {
+        let exporter = export::export_volume(context, cx, (&volume, &attachment), attachment_epoch).await?;
         let named = bytes(volume.id.as_uuid());
-        let all = order.spec.iter_mut().flat_map(|spec| &mut spec.volumes);
-        all.filter(|disk| disk.id == named).for_each(|disk| disk.lender = lender.as_ref().map(Into::into));
+        let all = command.spec.iter_mut().flat_map(|spec| &mut spec.volumes);
+        all.filter(|disk| disk.id == named).for_each(|disk| disk.exporter = exporter.as_ref().map(Into::into));
     }
     Ok(())
 }
 
-/// The host that has the data of the server's volumes: that of the one that it boots from, or another. Any host will do, and this one needs
-/// nobody to lend them.
-pub(super) fn near(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>, DecodeError> {
+/// The host with the data of the server's boot volume, or else of another volume. Any host works, but this one needs no
+/// export.
+pub(super) fn preferred_host(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>, DecodeError> {
     let mut all = attached(reader, id)?;
     all.sort_by_key(|(attachment, _)| !attachment.is_root);
     for (attachment, _) in all {
@@ -101,22 +104,24 @@ pub(super) fn near(reader: &Reader<'_>, id: ServerId) -> Result<Option<String>, 
     Ok(None)
 }
 
-/// Adds to `txn` that the server has its volumes.
-pub(super) fn hand_over(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<(), DecodeError> {
+/// Marks the server's volumes as attached in `txn`.
+pub(super) fn mark_attached(reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<(), DecodeError> {
     for (attachment, revision) in attached(reader, id)? {
-        let next = Attachment { phase: Phase::There, is_fresh: false, ..attachment };
+        let next = Attachment { phase: Phase::Attached, is_fresh: false, ..attachment };
         txn.replace(next.key(), revision, next.encode());
     }
     Ok(())
 }
 
-/// Adds to `txn` that other servers can have them. Those that were made for this one alone go.
+/// Releases the server's volumes in `txn`, and deletes those created only for it.
 pub(super) fn free(cx: &StepCx, reader: &Reader<'_>, id: ServerId, txn: &mut Txn) -> Result<(), StepError> {
     for (attachment, revision) in attached(reader, id)? {
         txn.remove(attachment.key(), revision);
         txn.merge(forget::ended(cx, reader, &attachment)?);
-        // One that should have got the data of a snapshot is nothing without it.
-        let is_own = |volume: &Volume| attachment.is_new && (attachment.goes_with_server || volume.awaits.is_some());
+        // A volume that was to be populated from a snapshot is useless without that data.
+        let is_own = |volume: &Volume| {
+            attachment.is_new && (attachment.delete_on_termination || volume.pending_snapshot.is_some())
+        };
         let found = reader.get::<Volume>(&attachment.volume)?;
         let volume = found.filter(|(volume, _)| is_own(volume) && volume.node.is_none());
         if let Some((volume, revision)) = volume {

@@ -1,14 +1,15 @@
-//! Brings a network card to a server. The port has been the server's since the request was accepted.
+//! Attaches a NIC to a server. The port has belonged to the server since the request was accepted.
 //!
-//! `Plug` (call): the node makes the port's network if it is not there, and plugs the card in. `HandOver` (store): the guest is told of
-//! it behind its other cards. Undone, the port is free again, or gone if it was made for the server.
+//! `Plug` (call): the node creates the port's network if needed, and hot-plugs the NIC. `UpdateMetadata` (store): the
+//! metadata served on the other NICs includes the new one. Undo frees the port, or deletes it if it was created for the
+//! server.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
-use proto::agent::v1::{Unplug, perform_request::Act};
+use proto::agent::v1::{Unplug, perform_request::Action};
 use store::{Record, Txn};
 
-use super::{held, release, subject};
+use super::{bound_port, release, subject};
 use crate::Task;
 use crate::fields::bytes;
 use crate::guest;
@@ -18,7 +19,7 @@ use crate::workflow::Context;
 use crate::workflow::common;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Plug(context.clone())), Box::new(HandOver)];
+    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Plug(context.clone())), Box::new(UpdateMetadata)];
     Workflow::new(PORT_ATTACH, VERSION, 2, steps, AttachConclusion)
 }
 
@@ -27,7 +28,7 @@ struct Plug(Context);
 #[async_trait]
 impl Step<()> for Plug {
     fn name(&self) -> &'static str {
-        "plug it in"
+        "attach interface"
     }
 
     fn effect(&self) -> Effect {
@@ -36,29 +37,32 @@ impl Step<()> for Plug {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (_, server) = subject(cx)?;
-        let (port, node) = held(cx).await?.ok_or_else(|| StepError::refused("the port was taken away"))?;
-        let order = cx.view.read(|reader| guest::plug(reader, &port)).await?.map_err(StepError::fatal)?;
-        common::order_about(&self.0, cx, &node, server.as_uuid(), Act::Plug(order)).await?.tried(cx)?;
+        let (port, node) =
+            bound_port(cx).await?.ok_or_else(|| StepError::refused("the port no longer belongs to the server"))?;
+        let command = cx.view.read(|reader| guest::plug(reader, &port)).await?.map_err(StepError::fatal)?;
+        common::send_command_for(&self.0, cx, &node, server.as_uuid(), Action::Plug(command))
+            .await?
+            .done_or_fail(cx)?;
         Ok(Advance::nothing())
     }
 
     async fn undo(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (_, server) = subject(cx)?;
-        // What has gone with the server has gone from its node.
-        let Some((port, node)) = held(cx).await? else { return Ok(Advance::nothing()) };
+        // A port that was released with its server is gone from the node too.
+        let Some((port, node)) = bound_port(cx).await? else { return Ok(Advance::nothing()) };
         let (port, network) = (bytes(port.id.as_uuid()), bytes(port.network.as_uuid()));
-        let order = Act::Unplug(Unplug { port, network, grace_ms: 0 });
-        common::order_about(&self.0, cx, &node, server.as_uuid(), order).await?.insisted()?;
+        let command = Action::Unplug(Unplug { port, network, grace_ms: 0 });
+        common::send_command_for(&self.0, cx, &node, server.as_uuid(), command).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
 }
 
-struct HandOver;
+struct UpdateMetadata;
 
 #[async_trait]
-impl Step<()> for HandOver {
+impl Step<()> for UpdateMetadata {
     fn name(&self) -> &'static str {
-        "hand over"
+        "update metadata"
     }
 
     fn effect(&self) -> Effect {
@@ -67,19 +71,19 @@ impl Step<()> for HandOver {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let ((port, id), now) = (subject(cx)?, cx.cx.world().wall());
-        let told = cx.view.read(|reader| {
-            // Who is being deleted returns all that it has.
+        let updated = cx.view.read(|reader| {
+            // The server's deletion releases all of its ports.
             let server = reader.get::<Server>(&id)?.filter(|(server, _)| server.task != Some(Task::Deleting));
             let (server, revision) = server.ok_or_else(|| StepError::fatal("the server is being deleted"))?;
-            let mut txn = networks::renew_others(reader, id.guest(), port, now).map_err(StepError::fatal)?;
+            let mut txn = networks::touch_other_ports(reader, id.guest(), port, now).map_err(StepError::fatal)?;
             txn.unchanged(server.key(), revision);
             Ok::<_, StepError>(txn)
         });
-        Ok(Advance::Done(told.await??))
+        Ok(Advance::Done(updated.await??))
     }
 
     async fn undo(&self, _cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        // It is the last step: its own commit ends the work.
+        // This is the last step: its commit ends the operation.
         Ok(Advance::nothing())
     }
 }

@@ -1,35 +1,35 @@
-//! Has a server let go of a network card.
+//! Detaches a NIC from a server.
 //!
-//! `Ask` (call): the guest's system is asked, and has some time. If it does not let go, the server keeps the card and the action says
-//! why. `Free` (store): the port is free, or gone if it was made for the server.
+//! `HotUnplug` (call): the guest gets a grace period to release the NIC. If it does not, the NIC stays attached and the
+//! action records why. `ReleasePort` (store): frees the port, or deletes it if it was created for the server.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
-use proto::agent::v1::{Unplug, perform_request::Act};
+use proto::agent::v1::{Unplug, perform_request::Action};
 use store::Txn;
 
-use super::{held, release, subject};
+use super::{bound_port, release, subject};
 use crate::fields::bytes;
 use crate::operation::{PORT_DETACH, VERSION};
 use crate::workflow::Context;
 use crate::workflow::common;
 
-/// How long a guest's system may take to let go of a card.
+/// How long a guest may take to release a NIC.
 const GRACE: Duration = Duration::from_secs(20);
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Ask(context.clone())), Box::new(Free)];
+    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(HotUnplug(context.clone())), Box::new(ReleasePort)];
     Workflow::new(PORT_DETACH, VERSION, 1, steps, DetachConclusion)
 }
 
-struct Ask(Context);
+struct HotUnplug(Context);
 
 #[async_trait]
-impl Step<()> for Ask {
+impl Step<()> for HotUnplug {
     fn name(&self) -> &'static str {
-        "ask the guest"
+        "detach interface"
     }
 
     fn effect(&self) -> Effect {
@@ -38,27 +38,27 @@ impl Step<()> for Ask {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let (_, server) = subject(cx)?;
-        // It may have gone with the server.
-        let Some((port, node)) = held(cx).await? else { return Ok(Advance::nothing()) };
+        // The port may have been released with the server.
+        let Some((port, node)) = bound_port(cx).await? else { return Ok(Advance::nothing()) };
         let (port, network) = (bytes(port.id.as_uuid()), bytes(port.network.as_uuid()));
         let grace_ms = u32::try_from(GRACE.as_millis()).unwrap_or(u32::MAX);
-        let order = Act::Unplug(Unplug { port, network, grace_ms });
-        common::order_about(&self.0, cx, &node, server.as_uuid(), order).await?.tried(cx)?;
+        let command = Action::Unplug(Unplug { port, network, grace_ms });
+        common::send_command_for(&self.0, cx, &node, server.as_uuid(), command).await?.done_or_fail(cx)?;
         Ok(Advance::nothing())
     }
 
     async fn undo(&self, _cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        // A guest that was asked and has not let go still has it.
+        // A guest that has not released the NIC still has it.
         Ok(Advance::nothing())
     }
 }
 
-struct Free;
+struct ReleasePort;
 
 #[async_trait]
-impl Step<()> for Free {
+impl Step<()> for ReleasePort {
     fn name(&self) -> &'static str {
-        "free it"
+        "release port"
     }
 
     fn effect(&self) -> Effect {

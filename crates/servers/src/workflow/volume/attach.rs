@@ -1,41 +1,42 @@
-//! Brings a volume to a server.
+//! Attaches a volume to a server.
 //!
-//! `Place` (store): a volume without data gets its place on the server's node; one whose data is on another is lent by that. `Plug` (call):
-//! the node makes the data where there is none yet, and plugs it in. `HandOver` (store): the server has it. Undone, the volume is as it was: without a place if it had none.
+//! `Allocate` (store): a volume without data is allocated on the server's node; one with data on another node is
+//! exported from there. `Plug` (call): the node creates the data if needed, and hot-plugs the volume. `MarkAttached`
+//! (store). Undo restores the volume, and deallocates it if it was unallocated before.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use placement::Node;
 use placement::claim::Manifest;
-use proto::agent::v1::{Attach, Detach, perform_request::Act};
+use proto::agent::v1::{Attach, Detach, perform_request::Action};
 use store::{DecodeError, Record, Revision, Txn};
 use volumes::{Attachment, Phase, Volume, qos};
 
-use super::{forget, lend, place};
+use super::{allocation, export, forget};
 use crate::fields::bytes;
-use crate::guest::{disk, turn};
+use crate::guest::{attachment_epoch, disk};
 use crate::operation::{VERSION, VOLUME_ATTACH};
 use crate::server::Server;
 use crate::workflow::Context;
-use crate::workflow::common::{self, OrderOutcome};
+use crate::workflow::common::{self, CommandOutcome};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     let steps: Vec<Box<dyn Step<()>>> =
-        vec![Box::new(Place(context.clone())), Box::new(Plug(context.clone())), Box::new(HandOver)];
+        vec![Box::new(Allocate(context.clone())), Box::new(Plug(context.clone())), Box::new(MarkAttached)];
     Workflow::new(VOLUME_ATTACH, VERSION, 3, steps, AttachConclusion)
 }
 
-/// The server's hold on the volume. It stays until this work has ended.
-async fn hold(cx: &StepCx) -> Result<(Attachment, Revision), StepError> {
-    super::attachment(cx).await?.ok_or_else(|| StepError::refused("the volume was taken away"))
+/// The volume's attachment to the server. It exists until this operation has ended.
+async fn own_attachment(cx: &StepCx) -> Result<(Attachment, Revision), StepError> {
+    super::attachment(cx).await?.ok_or_else(|| StepError::refused("the volume's attachment no longer exists"))
 }
 
-struct Place(Context);
+struct Allocate(Context);
 
 #[async_trait]
-impl Step<()> for Place {
+impl Step<()> for Allocate {
     fn name(&self) -> &'static str {
-        "give it a place"
+        "allocate storage"
     }
 
     fn effect(&self) -> Effect {
@@ -43,25 +44,26 @@ impl Step<()> for Place {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (server, hold) = (super::server(cx)?, hold(cx).await?);
-        let keys = place::Keys { world: cx.cx.world(), vault: &self.0.vault };
+        let (server, own_attachment) = (super::server(cx)?, own_attachment(cx).await?);
+        let keys = allocation::KeySource { world: cx.cx.world(), vault: &self.0.vault };
         let placed = cx.view.read(|reader| {
             let server = reader.get::<Server>(&server)?.map(|(server, _)| server);
             let node = server.and_then(|server| server.node).map(|node| reader.get::<Node>(&node)).transpose()?;
             let (node, _) = node.flatten().ok_or_else(|| StepError::refused("the server is on no node any more"))?;
-            let (mut room, mut txn) = (Manifest::new(reader), Txn::new());
-            place::give((&keys, reader), hold.clone(), &node, &mut room, &mut txn).map_err(StepError::refused)?;
-            txn.merge(room.finish());
+            let (mut manifest, mut txn) = (Manifest::new(reader), Txn::new());
+            allocation::allocate((&keys, reader), own_attachment.clone(), &node, &mut manifest, &mut txn)
+                .map_err(StepError::refused)?;
+            txn.merge(manifest.finish());
             Ok::<_, StepError>(txn)
         });
         Ok(Advance::Done(placed.await??))
     }
 
     async fn undo(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let Some(hold) = super::attachment(cx).await? else { return Ok(Advance::nothing()) };
+        let Some(own_attachment) = super::attachment(cx).await? else { return Ok(Advance::nothing()) };
         let back = cx.view.read(|reader| {
             let mut txn = Txn::new();
-            place::take_back(reader, hold.clone(), &mut txn).map(|()| txn)
+            allocation::deallocate(reader, own_attachment.clone(), &mut txn).map(|()| txn)
         });
         Ok(Advance::Done(back.await??))
     }
@@ -70,22 +72,22 @@ impl Step<()> for Place {
 struct Plug(Context);
 
 impl Plug {
-    /// Gives the order to the node of the server.
-    async fn order(
+    /// Sends the command to the server's node.
+    async fn send_command(
         &self,
         cx: &StepCx,
-        (volume, hold): (&Volume, &Attachment),
-        act: Act,
-    ) -> Result<OrderOutcome, StepError> {
-        let node = volume.node_by(hold).unwrap_or_default();
-        common::order_about(&self.0, cx, node, super::server(cx)?.as_uuid(), act).await
+        (volume, own_attachment): (&Volume, &Attachment),
+        action: Action,
+    ) -> Result<CommandOutcome, StepError> {
+        let node = volume.server_node(own_attachment).unwrap_or_default();
+        common::send_command_for(&self.0, cx, node, super::server(cx)?.as_uuid(), action).await
     }
 }
 
 #[async_trait]
 impl Step<()> for Plug {
     fn name(&self) -> &'static str {
-        "plug it in"
+        "attach volume"
     }
 
     fn effect(&self) -> Effect {
@@ -93,31 +95,38 @@ impl Step<()> for Plug {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let ((volume, _), (hold, _)) = (super::own(cx).await?, hold(cx).await?);
-        let read =
-            cx.view.read(|reader| Ok::<_, DecodeError>((qos::limits_of(reader, &volume)?, turn(reader, volume.id))));
-        let (limits, turn) = read.await??;
-        let lender = lend::lend(&self.0, cx, (&volume, &hold), turn).await?;
-        let disk = node_spec::Volume { lender, ..disk(&volume, limits, hold.is_fresh, (false, turn)) };
-        let order = Act::Attach(Attach { volume: Some((&disk).into()) });
-        self.order(cx, (&volume, &hold), order).await?.tried(cx)?;
+        let ((volume, _), (own_attachment, _)) = (super::required_volume(cx).await?, own_attachment(cx).await?);
+        let read = cx.view.read(|reader| {
+            Ok::<_, DecodeError>((qos::limits_of(reader, &volume)?, attachment_epoch(reader, volume.id)))
+        });
+        let (limits, attachment_epoch) = read.await??;
+        let exporter = export::export_volume(&self.0, cx, (&volume, &own_attachment), attachment_epoch).await?;
+        let disk =
+            node_spec::Volume { exporter, ..disk(&volume, limits, own_attachment.is_fresh, (false, attachment_epoch)) };
+        let command = Action::Attach(Attach { volume: Some((&disk).into()) });
+        self.send_command(cx, (&volume, &own_attachment), command).await?.done_or_fail(cx)?;
         Ok(Advance::nothing())
     }
 
     async fn undo(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let ((volume, _), (hold, _)) = (super::own(cx).await?, hold(cx).await?);
-        let order = Detach { volume: bytes(volume.id.as_uuid()), grace_ms: 0, erase: hold.is_fresh, turn: 0 };
-        self.order(cx, (&volume, &hold), Act::Detach(order)).await?.insisted()?;
+        let ((volume, _), (own_attachment, _)) = (super::required_volume(cx).await?, own_attachment(cx).await?);
+        let command = Detach {
+            volume: bytes(volume.id.as_uuid()),
+            grace_ms: 0,
+            erase: own_attachment.is_fresh,
+            attachment_epoch: 0,
+        };
+        self.send_command(cx, (&volume, &own_attachment), Action::Detach(command)).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
 }
 
-struct HandOver;
+struct MarkAttached;
 
 #[async_trait]
-impl Step<()> for HandOver {
+impl Step<()> for MarkAttached {
     fn name(&self) -> &'static str {
-        "hand over"
+        "mark volume attached"
     }
 
     fn effect(&self) -> Effect {
@@ -127,27 +136,27 @@ impl Step<()> for HandOver {
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let server = super::server(cx)?;
         let found = cx.view.read(|reader| reader.get::<Server>(&server)).await??;
-        // Who is being deleted lets go of what it has; this one came too late for that.
+        // The server's deletion releases its attached volumes; this one would be too late for that.
         let server = found.filter(|(server, _)| server.task != Some(crate::Task::Deleting));
         let (Some((server, server_revision)), Some((mut attachment, revision))) =
             (server, super::attachment(cx).await?)
         else {
             return Err(StepError::fatal("the server is being deleted"));
         };
-        (attachment.phase, attachment.is_fresh) = (Phase::There, false);
+        (attachment.phase, attachment.is_fresh) = (Phase::Attached, false);
         let mut txn = Txn::new();
         txn.unchanged(server.key(), server_revision);
         txn.replace(attachment.key(), revision, attachment.encode());
-        let (volume, revision) = super::own(cx).await?;
+        let (volume, revision) = super::required_volume(cx).await?;
         if volume.fault.is_some() {
-            // Whatever had failed, it is in use.
+            // The volume is in use, so an earlier fault no longer applies.
             txn.replace(volume.key(), revision, Volume { fault: None, ..volume }.encode());
         }
         Ok(Advance::Done(txn))
     }
 
     async fn undo(&self, _cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        // It is the last step: its own commit ends the work.
+        // This is the last step: its commit ends the operation.
         Ok(Advance::nothing())
     }
 }
@@ -164,7 +173,7 @@ impl Conclusion<()> for AttachConclusion {
         let mut txn = common::finish_action_on(cx, super::server(cx)?, outcome, times).await?;
         match outcome {
             Outcome::Succeeded => {}
-            // From now on another server can have it.
+            // The volume becomes available to other servers.
             Outcome::Failed(_) => {
                 if let Some((attachment, revision)) = super::attachment(cx).await? {
                     txn.remove(attachment.key(), revision);

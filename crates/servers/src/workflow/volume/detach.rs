@@ -1,17 +1,19 @@
-//! Has a server let go of a volume.
+//! Detaches a volume from a server.
 //!
-//! `Ask` (call): the guest's system is asked, and has some time. If it does not let go, the server keeps the volume and the action
-//! says why. With force it is not asked, and has a disk that fails. `Free` (store): another server can have it.
+//! `HotUnplug` (call): the guest gets a grace period to release the volume. If it does not, the volume stays attached
+//! and the action records why. A forced detach does not wait, and leaves the guest with a failing disk. `ReleaseVolume`
+//! (store): the volume becomes available.
 //!
-//! Nobody can be asked if the node is away. A volume on its disk waits for it. One in a pool, or on the disk of another node, is free after a
-//! while: whoever has it next takes it from the guest, which may still run, and its node is told when it is back.
+//! If the node is unreachable, a volume on its disk waits for it. A volume in a pool, or on another node's disk, is
+//! released after a timeout: the next attachment fences the guest, which may still run, and its node is notified when
+//! it reconnects.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coordinator::record::Work;
+use coordinator::record::Operation;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
-use proto::agent::v1::{Detach, perform_request::Act};
+use proto::agent::v1::{Detach, perform_request::Action};
 use store::{Record, Txn};
 use volumes::{Attachment, Phase, Volume};
 
@@ -19,24 +21,24 @@ use super::forget;
 use crate::fields::bytes;
 use crate::operation::{VERSION, VOLUME_DETACH};
 use crate::workflow::Context;
-use crate::workflow::common::{self, OrderOutcome};
+use crate::workflow::common::{self, CommandOutcome};
 
-/// How long a guest's system may take to let go of a volume.
+/// How long a guest may take to release a volume.
 const GRACE: Duration = Duration::from_secs(20);
-/// How long a node may be away before a volume that is elsewhere is free without it: an agent that is just being started again is waited for.
-const AWAY_MIN: Duration = Duration::from_secs(30);
+/// How long a node may be unreachable before a remote volume is released without it. This covers an agent restart.
+const UNREACHABLE_MIN: Duration = Duration::from_secs(30);
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Ask(context.clone())), Box::new(Free)];
+    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(HotUnplug(context.clone())), Box::new(ReleaseVolume)];
     Workflow::new(VOLUME_DETACH, VERSION, 1, steps, DetachConclusion)
 }
 
-struct Ask(Context);
+struct HotUnplug(Context);
 
 #[async_trait]
-impl Step<()> for Ask {
+impl Step<()> for HotUnplug {
     fn name(&self) -> &'static str {
-        "ask the guest"
+        "detach volume"
     }
 
     fn effect(&self) -> Effect {
@@ -44,36 +46,40 @@ impl Step<()> for Ask {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        // It may have gone with the server.
+        // The volume may have been deleted with the server.
         let Some((volume, _)) = super::volume(cx).await? else { return Ok(Advance::nothing()) };
         let attachment = super::attachment(cx).await?.map(|(attachment, _)| attachment);
-        let node = attachment.as_ref().map_or(volume.node.as_deref(), |attachment| volume.node_by(attachment));
+        let node = attachment.as_ref().map_or(volume.node.as_deref(), |attachment| volume.server_node(attachment));
         let Some(node) = node else { return Ok(Advance::nothing()) };
-        let grace_ms = if super::asked(cx)?.force { 0 } else { u32::try_from(GRACE.as_millis()).unwrap_or(u32::MAX) };
-        let order = Act::Detach(Detach { volume: bytes(volume.id.as_uuid()), grace_ms, erase: false, turn: 0 });
-        let ordered = common::order_about(&self.0, cx, node, super::server(cx)?.as_uuid(), order).await?;
-        let is_elsewhere = volume.pool.is_some() || attachment.is_some_and(|attachment| attachment.loan.is_some());
-        if let OrderOutcome::Away(reason) = &ordered
+        let grace_ms = if super::input(cx)?.force { 0 } else { u32::try_from(GRACE.as_millis()).unwrap_or(u32::MAX) };
+        let command =
+            Action::Detach(Detach { volume: bytes(volume.id.as_uuid()), grace_ms, erase: false, attachment_epoch: 0 });
+        let outcome = common::send_command_for(&self.0, cx, node, super::server(cx)?.as_uuid(), command).await?;
+        let is_elsewhere = volume.pool.is_some() || attachment.is_some_and(|attachment| attachment.export.is_some());
+        if let CommandOutcome::Unreachable(reason) = &outcome
             && is_elsewhere
         {
-            return leave_behind(cx, &volume, reason).await;
+            return detach_without_node(cx, &volume, reason).await;
         }
-        ordered.tried(cx)?;
+        outcome.done_or_fail(cx)?;
         Ok(Advance::nothing())
     }
 
     async fn undo(&self, _cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        // A guest that was asked and has not let go still has it.
+        // A guest that has not released the volume still has it.
         Ok(Advance::nothing())
     }
 }
 
-/// Frees a volume whose data is not on the node of its server, once that has been away for long enough.
-async fn leave_behind(cx: &StepCx, volume: &Volume, reason: &str) -> Result<Advance, StepError> {
+/// Releases a volume whose data is not on its server's node, once that node has been unreachable for long enough.
+async fn detach_without_node(cx: &StepCx, volume: &Volume, reason: &str) -> Result<Advance, StepError> {
     let now = cx.cx.world().wall();
     let decided = cx.view.read(|reader| {
-        let (work, _) = reader.get::<Work>(&cx.work)?.ok_or_else(|| StepError::fatal("the work is gone"))?;
-        if now.as_micros().saturating_sub(work.accepted.as_micros()) < u64::try_from(AWAY_MIN.as_micros()).unwrap_or(0)
+        let (operation, _) = reader
+            .get::<Operation>(&cx.operation)?
+            .ok_or_else(|| StepError::fatal("the operation no longer exists"))?;
+        if now.as_micros().saturating_sub(operation.accepted.as_micros())
+            < u64::try_from(UNREACHABLE_MIN.as_micros()).unwrap_or(0)
         {
             return Err(StepError::Retry { reason: reason.to_owned(), unknown: false });
         }
@@ -87,12 +93,12 @@ async fn leave_behind(cx: &StepCx, volume: &Volume, reason: &str) -> Result<Adva
     decided.await?
 }
 
-struct Free;
+struct ReleaseVolume;
 
 #[async_trait]
-impl Step<()> for Free {
+impl Step<()> for ReleaseVolume {
     fn name(&self) -> &'static str {
-        "free it"
+        "release volume"
     }
 
     fn effect(&self) -> Effect {
@@ -101,7 +107,7 @@ impl Step<()> for Free {
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         let mut txn = Txn::new();
-        // It may have gone with the server.
+        // The attachment may have been deleted with the server.
         if let Some((attachment, revision)) = super::attachment(cx).await? {
             txn.remove(attachment.key(), revision);
             txn.merge(cx.view.read(|reader| forget::ended(cx, reader, &attachment)).await??);
@@ -121,7 +127,7 @@ impl Conclusion<()> for DetachConclusion {
     async fn failing(&self, cx: &StepCx, _state: &mut (), _reason: &str) -> Result<Txn, StepError> {
         let mut txn = Txn::new();
         if let Some((mut attachment, revision)) = super::attachment(cx).await? {
-            attachment.phase = Phase::There;
+            attachment.phase = Phase::Attached;
             txn.replace(attachment.key(), revision, attachment.encode());
         }
         Ok(txn)

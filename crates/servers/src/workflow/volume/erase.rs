@@ -1,8 +1,9 @@
-//! Deletes a volume. Starts behind its point of no return: it only goes forward, and its owner sees it until its data is gone.
+//! Deletes a volume. It starts past its point of no return and is never undone; the volume stays visible until its data
+//! is erased.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
-use proto::agent::v1::{Erase as EraseOrder, perform_request::Act};
+use proto::agent::v1::{Erase as EraseOrder, perform_request::Action};
 use store::{Record, Txn};
 
 use crate::accept::volumes::refund;
@@ -11,17 +12,17 @@ use crate::workflow::Context;
 use crate::workflow::common;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Erase(context.clone())), Box::new(Return)];
+    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Erase(context.clone())), Box::new(Release)];
     Workflow::new(VOLUME_DELETE, VERSION, 0, steps, DeleteConclusion)
 }
 
-/// The node removes the data of the volume, if it has any.
+/// The node erases the volume's data, if it has any.
 pub(super) struct Erase(pub(super) Context);
 
 #[async_trait]
 impl Step<()> for Erase {
     fn name(&self) -> &'static str {
-        "remove its data"
+        "erase volume data"
     }
 
     fn effect(&self) -> Effect {
@@ -29,16 +30,16 @@ impl Step<()> for Erase {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (volume, revision) = super::own(cx).await?;
-        if let Some(moved) = super::moved(&self.0, cx, (&volume, revision), true).await? {
-            return Ok(moved);
+        let (volume, revision) = super::required_volume(cx).await?;
+        if let Some(reassigned) = super::reassign_node(&self.0, cx, (&volume, revision), true).await? {
+            return Ok(reassigned);
         }
         let Some(node) = volume.node else { return Ok(Advance::nothing()) };
-        if volume.pool.is_none() && !super::forget::is_there(cx, &node).await? {
+        if volume.pool.is_none() && !super::forget::is_member(cx, &node).await? {
             return Ok(Advance::nothing());
         }
-        let order = Act::Erase(EraseOrder { pool: volume.pool.unwrap_or_default() });
-        common::order_about(&self.0, cx, &node, volume.id.as_uuid(), order).await?.insisted()?;
+        let command = Action::Erase(EraseOrder { pool: volume.pool.unwrap_or_default() });
+        common::send_command_for(&self.0, cx, &node, volume.id.as_uuid(), command).await?.done_or_retry()?;
         Ok(Advance::nothing())
     }
 
@@ -47,12 +48,12 @@ impl Step<()> for Erase {
     }
 }
 
-struct Return;
+struct Release;
 
 #[async_trait]
-impl Step<()> for Return {
+impl Step<()> for Release {
     fn name(&self) -> &'static str {
-        "return its room"
+        "release capacity"
     }
 
     fn effect(&self) -> Effect {
@@ -60,7 +61,7 @@ impl Step<()> for Return {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (volume, revision) = super::own(cx).await?;
+        let (volume, revision) = super::required_volume(cx).await?;
         let mut txn = Txn::new();
         let freed = cx.view.read(|reader| {
             let mut txn = Txn::new();
@@ -77,7 +78,7 @@ impl Step<()> for Return {
     }
 }
 
-/// Of works that only go forward.
+/// The conclusion of operations that have no undo.
 pub(super) struct DeleteConclusion;
 
 #[async_trait]

@@ -1,13 +1,14 @@
-//! Makes a volume larger. Its record has had the new size since the request was accepted; undone, it has the old one.
+//! Extends a volume. Its record has had the new size since the request was accepted; undo restores the old one.
 //!
-//! `Room` (store): more of the node's disk. `Grow` (call): the data grows, and the guest that has it is told. `HandOver` (store): its
-//! owner can use all of it. A volume that goes with its server may be gone at any moment, and takes all that it had with it.
+//! `ClaimCapacity` (store): claims more of the node's disk. `Grow` (call): extends the data, and notifies the attached
+//! guest. `MarkExtended` (store): the new size becomes usable. A volume with `delete_on_termination` may be deleted at
+//! any moment, which releases all of its resources.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
 use placement::provider::DISK_GB;
 use placement::quota;
-use proto::agent::v1::{Grow as GrowOrder, perform_request::Act};
+use proto::agent::v1::{Grow as GrowOrder, perform_request::Action};
 use store::{Record, Txn};
 use volumes::{Attachment, Volume};
 
@@ -17,13 +18,14 @@ use crate::workflow::Context;
 use crate::workflow::common;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Room), Box::new(Grow(context.clone())), Box::new(HandOver)];
+    let steps: Vec<Box<dyn Step<()>>> =
+        vec![Box::new(ClaimCapacity), Box::new(Grow(context.clone())), Box::new(MarkExtended)];
     Workflow::new(VOLUME_EXTEND, VERSION, 3, steps, GrowConclusion)
 }
 
-struct Room;
+struct ClaimCapacity;
 
-impl Room {
+impl ClaimCapacity {
     async fn resized(cx: &StepCx, volume: &Volume, gib: u64) -> Result<Advance, StepError> {
         if volume.pool.is_some() {
             return Ok(Advance::nothing());
@@ -37,9 +39,9 @@ impl Room {
 }
 
 #[async_trait]
-impl Step<()> for Room {
+impl Step<()> for ClaimCapacity {
     fn name(&self) -> &'static str {
-        "take room"
+        "claim capacity"
     }
 
     fn effect(&self) -> Effect {
@@ -47,13 +49,13 @@ impl Step<()> for Room {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (volume, _) = super::own(cx).await?;
-        Room::resized(cx, &volume, volume.gib).await
+        let (volume, _) = super::required_volume(cx).await?;
+        ClaimCapacity::resized(cx, &volume, volume.gib).await
     }
 
     async fn undo(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
         match super::volume(cx).await? {
-            Some((volume, _)) => Room::resized(cx, &volume, super::asked(cx)?.gib).await,
+            Some((volume, _)) => ClaimCapacity::resized(cx, &volume, super::input(cx)?.gib).await,
             None => Ok(Advance::nothing()),
         }
     }
@@ -64,7 +66,7 @@ struct Grow(Context);
 #[async_trait]
 impl Step<()> for Grow {
     fn name(&self) -> &'static str {
-        "make it larger"
+        "extend volume"
     }
 
     fn effect(&self) -> Effect {
@@ -72,38 +74,40 @@ impl Step<()> for Grow {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (volume, revision) = super::own(cx).await?;
-        if let Some(moved) = super::moved(&self.0, cx, (&volume, revision), true).await? {
-            return Ok(moved);
+        let (volume, revision) = super::required_volume(cx).await?;
+        if let Some(reassigned) = super::reassign_node(&self.0, cx, (&volume, revision), true).await? {
+            return Ok(reassigned);
         }
         let Some(node) = &volume.node else { return Ok(Advance::nothing()) };
-        let holder = super::holder(cx, &volume).await?;
-        let order = Act::Grow(GrowOrder {
+        let holder = super::command_subject(cx, &volume).await?;
+        let command = Action::Grow(GrowOrder {
             volume: bytes(volume.id.as_uuid()),
             gib: volume.gib,
             pool: volume.pool.clone().unwrap_or_default(),
         });
-        common::order_about(&self.0, cx, node, &holder, order.clone()).await?.tried(cx)?;
-        let held = cx.view.read(|reader| reader.get::<Attachment>(&volume.id)).await??;
-        if let Some((Attachment { loan: Some(loan), server, .. }, _)) = held {
-            // Who has borrowed it has to be told.
-            common::order_about(&self.0, cx, &loan.by, server.as_uuid(), order).await?.tried(cx)?;
+        common::send_command_for(&self.0, cx, node, &holder, command.clone()).await?.done_or_fail(cx)?;
+        let attachment = cx.view.read(|reader| reader.get::<Attachment>(&volume.id)).await??;
+        if let Some((Attachment { export: Some(export), server, .. }, _)) = attachment {
+            // The node that uses the export must be notified too.
+            common::send_command_for(&self.0, cx, &export.importer, server.as_uuid(), command)
+                .await?
+                .done_or_fail(cx)?;
         }
         Ok(Advance::nothing())
     }
 
     async fn undo(&self, _cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        // What has grown is never made smaller: nobody uses the rest.
+        // The data is never shrunk: the extra space stays unused.
         Ok(Advance::nothing())
     }
 }
 
-struct HandOver;
+struct MarkExtended;
 
 #[async_trait]
-impl Step<()> for HandOver {
+impl Step<()> for MarkExtended {
     fn name(&self) -> &'static str {
-        "hand over"
+        "mark volume extended"
     }
 
     fn effect(&self) -> Effect {
@@ -111,14 +115,14 @@ impl Step<()> for HandOver {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (volume, revision) = super::own(cx).await?;
+        let (volume, revision) = super::required_volume(cx).await?;
         let mut txn = Txn::new();
         txn.replace(volume.key(), revision, Volume { fault: None, updated: cx.cx.world().wall(), ..volume }.encode());
         Ok(Advance::Done(txn))
     }
 
     async fn undo(&self, _cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        // It is the last step: its own commit ends the work.
+        // This is the last step: its commit ends the operation.
         Ok(Advance::nothing())
     }
 }
@@ -137,8 +141,8 @@ impl Conclusion<()> for GrowConclusion {
             Outcome::Succeeded => {}
             Outcome::Failed(reason) => {
                 let Some((mut volume, revision)) = super::volume(cx).await? else { return Ok(txn) };
-                let before = super::asked(cx)?.gib;
-                for resource in volume.sized() {
+                let before = super::input(cx)?.gib;
+                for resource in volume.size_quotas() {
                     quota::refund(volume.project.as_str(), &resource, volume.gib - before, &mut txn);
                 }
                 (volume.gib, volume.fault) = (before, Some(reason.clone()));

@@ -1,8 +1,8 @@
-//! Replaces the data of a volume by that of a backup.
+//! Replaces the data of a volume with that of a backup.
 //!
-//! `Verify` (call): every blob of the backup has a replica with the right checksum; otherwise the volume stays as it is. `Erase`
-//! (call): the node removes the data. `Begin` (store): the volume has no host any more, and starts from the backup at its next
-//! attachment. Version 1, which release 0.1.0 runs, lacks `Verify`.
+//! `Verify` (call): every blob of the backup has a replica with the right checksum; otherwise the volume is unchanged.
+//! `Erase` (call): the node erases the data. `ResetToBackup` (store): the volume has no host, and is populated from the
+//! backup at its next attachment. Version 1, which release 0.1.0 runs, lacks `Verify`.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
@@ -19,12 +19,13 @@ use crate::operation::{RESTORE_VERIFIED, VERSION, VOLUME_RESTORE};
 use crate::workflow::Context;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Verify), Box::new(Erase(context.clone())), Box::new(Begin)];
+    let steps: Vec<Box<dyn Step<()>>> =
+        vec![Box::new(Verify), Box::new(Erase(context.clone())), Box::new(ResetToBackup)];
     Workflow::new(VOLUME_RESTORE, RESTORE_VERIFIED, 1, steps, UploadConclusion)
 }
 
 pub(super) fn first_version(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Erase(context.clone())), Box::new(Begin)];
+    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Erase(context.clone())), Box::new(ResetToBackup)];
     Workflow::new(VOLUME_RESTORE, VERSION, 0, steps, DeleteConclusion)
 }
 
@@ -41,7 +42,7 @@ impl Step<()> for Verify {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let backup = VolumeId::from_uuid(uuid(&super::asked(cx)?.source).map_err(StepError::refused)?);
+        let backup = VolumeId::from_uuid(uuid(&super::input(cx)?.source).map_err(StepError::refused)?);
         let refused = |why: &str| {
             StepError::refused(format!("backup {backup} was not restored, and the volume is unchanged: {why}"))
         };
@@ -56,7 +57,7 @@ impl Step<()> for Verify {
         });
         for blob in blobs.await?? {
             let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
-            // A verification leaves nothing to undo, whatever became of the call.
+            // A verification leaves nothing to undo, regardless of the call's outcome.
             let replicas = replicas.map_err(|error| StepError::Retry { reason: error.reason, unknown: false })?;
             if !verify::has_good_replica(&replicas) && !planted::is(Bug::RestoresUnverified) {
                 return Err(refused("its content is missing, damaged or unreachable"));
@@ -70,12 +71,12 @@ impl Step<()> for Verify {
     }
 }
 
-struct Begin;
+struct ResetToBackup;
 
 #[async_trait]
-impl Step<()> for Begin {
+impl Step<()> for ResetToBackup {
     fn name(&self) -> &'static str {
-        "begin anew"
+        "reset volume to backup"
     }
 
     fn effect(&self) -> Effect {
@@ -83,20 +84,20 @@ impl Step<()> for Begin {
     }
 
     async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
-        let (volume, revision) = super::own(cx).await?;
-        let backup = VolumeId::from_uuid(uuid(&super::asked(cx)?.source).map_err(StepError::fatal)?);
+        let (volume, revision) = super::required_volume(cx).await?;
+        let backup = VolumeId::from_uuid(uuid(&super::input(cx)?.source).map_err(StepError::fatal)?);
         let now = cx.cx.world().wall();
         let decided = cx.view.read(|reader| {
             let mut txn = Txn::new();
             placement::claim::release(reader, volume.consumer(), &mut txn)?;
             let next = match reader.get::<Volume>(&backup)? {
-                Some((backup, seen)) => {
-                    txn.unchanged(backup.key(), seen);
+                Some((backup, backup_revision)) => {
+                    txn.unchanged(backup.key(), backup_revision);
                     restored(&volume, &backup, now)
                 }
                 None => {
                     let fault = Some("the backup was deleted before the volume had its data".to_owned());
-                    Volume { image: None, node: None, is_void: true, fault, updated: now, ..volume.clone() }
+                    Volume { image: None, node: None, is_failed_copy: true, fault, updated: now, ..volume.clone() }
                 }
             };
             txn.replace(next.key(), revision, next.encode());

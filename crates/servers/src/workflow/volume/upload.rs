@@ -1,14 +1,15 @@
-//! Uploads a volume as an image, whose record is there and queued since the request was accepted.
+//! Uploads a volume as an image, whose record has been queued since the request was accepted.
 //!
-//! `Upload` (call): the node exports the data as it is at one moment, and sends it. `Free` (store): the volume can be used otherwise
-//! again. Of a volume without data, any node makes the image, from what the volume starts from. If it comes to nothing the image stays queued, and the volume says why until something else is done to it.
+//! `Upload` (call): the node uploads a point-in-time copy of the data. `ReleaseVolume` (store): the volume is available
+//! for other operations again. For a volume without data, any node creates the image from the volume's source. On
+//! failure the image stays queued, and the volume records the reason until its next operation.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow, rendezvous};
 use images::DiskFormat;
-use node_spec::orders::Level;
-use proto::agent::v1::{Upload as UploadOrder, perform_request::Act};
-use proto::volume::state::v1::VolumeWork;
+use node_spec::commands::Level;
+use proto::agent::v1::{Upload as UploadOrder, perform_request::Action};
+use proto::volume::state::v1::VolumeOperation;
 use store::{Record, Txn};
 use volumes::Volume;
 
@@ -19,86 +20,89 @@ use crate::workflow::Context;
 use crate::workflow::common;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
-    let steps: Vec<Box<dyn Step<VolumeWork>>> = vec![Box::new(Upload(context.clone())), Box::new(Free)];
+    let steps: Vec<Box<dyn Step<VolumeOperation>>> = vec![Box::new(Upload(context.clone())), Box::new(ReleaseVolume)];
     Workflow::new(VOLUME_UPLOAD, VERSION, 2, steps, UploadConclusion)
 }
 
 struct Upload(Context);
 
 #[async_trait]
-impl Step<VolumeWork> for Upload {
+impl Step<VolumeOperation> for Upload {
     fn name(&self) -> &'static str {
-        "upload it"
+        "upload volume"
     }
 
     fn effect(&self) -> Effect {
         Effect::Call
     }
 
-    async fn run(&self, cx: &StepCx, state: &mut VolumeWork) -> Result<Advance, StepError> {
-        let ((volume, revision), asked) = (super::own(cx).await?, super::asked(cx)?);
-        if let Some(moved) = super::moved(&self.0, cx, (&volume, revision), false).await? {
-            return Ok(moved);
+    async fn run(&self, cx: &StepCx, state: &mut VolumeOperation) -> Result<Advance, StepError> {
+        let ((volume, revision), input) = (super::required_volume(cx).await?, super::input(cx)?);
+        if let Some(reassigned) = super::reassign_node(&self.0, cx, (&volume, revision), false).await? {
+            return Ok(reassigned);
         }
         if volume.node.is_some() {
-            return send(&self.0, cx, &volume, asked).await.map(|()| Advance::nothing());
+            return send(&self.0, cx, &volume, input).await.map(|()| Advance::nothing());
         }
         if state.node.is_empty() {
-            // On record first: only that node may fetch what the volume starts from, and upload the image.
-            let able = cx.view.read(|reader| {
-                let there = self.0.attendance.all().into_iter();
+            // Journal the choice first: only that node may fetch the volume's source and upload the image.
+            let chosen = cx.view.read(|reader| {
+                let connected = self.0.sessions.all().into_iter();
                 rendezvous::choice(
-                    cx.work,
-                    there.filter(|node| reach::understands(reader, node, Level::Volumes).is_ok()),
+                    cx.operation,
+                    connected.filter(|node| reach::require_level(reader, node, Level::Volumes).is_ok()),
                 )
             });
-            let none = || StepError::Retry { reason: "no host is there to make the image".to_owned(), unknown: false };
-            state.node = able.await?.ok_or_else(none)?;
+            let none =
+                || StepError::Retry { reason: "no host is available to create the image".to_owned(), unknown: false };
+            state.node = chosen.await?.ok_or_else(none)?;
             return Ok(Advance::Again(Txn::new()));
         }
-        let unmade = Some((&disk(&volume, <_>::default(), true, (false, 0))).into());
-        let order = Act::Upload(UploadOrder { unmade, ..order(&volume, asked)? });
-        common::order_about(&self.0, cx, &state.node, volume.id.as_uuid(), order).await?.tried(cx)?;
+        let unallocated = Some((&disk(&volume, <_>::default(), true, (false, 0))).into());
+        let command = Action::Upload(UploadOrder { unallocated, ..command(&volume, input)? });
+        common::send_command_for(&self.0, cx, &state.node, volume.id.as_uuid(), command).await?.done_or_fail(cx)?;
         Ok(Advance::nothing())
     }
 
-    async fn undo(&self, _cx: &StepCx, _state: &mut VolumeWork) -> Result<Advance, StepError> {
-        // An image that is finished stays its owner's.
+    async fn undo(&self, _cx: &StepCx, _state: &mut VolumeOperation) -> Result<Advance, StepError> {
+        // Its owner retains a finished image.
         Ok(Advance::nothing())
     }
 }
 
-/// The node that has the data of `volume` sends it to the image that was asked for.
+/// Commands the node with the data of `volume` to upload it to the requested image.
 pub(in crate::workflow) async fn send(
     context: &Context,
     cx: &StepCx,
     volume: &Volume,
-    asked: VolumeWork,
+    input: VolumeOperation,
 ) -> Result<(), StepError> {
     let Some(node) = &volume.node else { return Err(StepError::refused("the volume has no data")) };
-    let about = super::reading(cx, volume).await?;
-    common::order_about(context, cx, node, &about, Act::Upload(order(volume, asked)?)).await?.tried(cx)?;
+    let about = super::read_subject(cx, volume).await?;
+    common::send_command_for(context, cx, node, &about, Action::Upload(command(volume, input)?))
+        .await?
+        .done_or_fail(cx)?;
     Ok(())
 }
 
-fn order(volume: &Volume, asked: VolumeWork) -> Result<UploadOrder, StepError> {
-    let format = DiskFormat::from_name(&asked.format).ok_or_else(|| StepError::fatal("no such format"))?;
+fn command(volume: &Volume, input: VolumeOperation) -> Result<UploadOrder, StepError> {
+    let format = DiskFormat::from_name(&input.format).ok_or_else(|| StepError::fatal("no such format"))?;
     Ok(UploadOrder {
         volume: crate::fields::bytes(volume.id.as_uuid()),
-        image: asked.image,
+        image: input.image,
         format: format_on_node(format).into(),
         pool: volume.pool.clone().unwrap_or_default(),
-        unmade: None,
+        unallocated: None,
     })
 }
 
-/// The volume can be used otherwise again.
-pub(super) struct Free;
+/// Makes the volume available for other operations again.
+pub(super) struct ReleaseVolume;
 
 #[async_trait]
-impl<S: Send> Step<S> for Free {
+impl<S: Send> Step<S> for ReleaseVolume {
     fn name(&self) -> &'static str {
-        "free the volume"
+        "release volume"
     }
 
     fn effect(&self) -> Effect {
@@ -107,7 +111,7 @@ impl<S: Send> Step<S> for Free {
 
     async fn run(&self, cx: &StepCx, _state: &mut S) -> Result<Advance, StepError> {
         let mut txn = Txn::new();
-        // It may have gone with its server.
+        // The volume may have been deleted with its server.
         if let Some((volume, revision)) = super::volume(cx).await? {
             txn.replace(volume.key(), revision, Volume { fault: None, ..volume }.encode());
         }
@@ -119,7 +123,7 @@ impl<S: Send> Step<S> for Free {
     }
 }
 
-/// A failure leaves the volume as it was, and is noted there.
+/// A failure leaves the volume's data unchanged, and is recorded as its fault.
 pub(super) struct UploadConclusion;
 
 #[async_trait]

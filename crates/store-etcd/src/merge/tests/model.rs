@@ -1,4 +1,4 @@
-//! An etcd of a few lines: it takes the very messages that are sent to the real one.
+//! A minimal model of etcd, which accepts the same messages as the real one.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::keys::{self, Keys};
-use crate::merge::{Next, Plan, Reply};
+use crate::merge::{NextRequest, Plan, Reply};
 use crate::wire::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::wire::pb::request_op::Request;
 use crate::wire::pb::response_op::Response;
-use crate::wire::{self, Question, mvccpb, pb};
+use crate::wire::{self, EtcdTxn, mvccpb, pb};
 
 /// The state of an etcd.
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub(super) struct Model {
     pub(super) revision: u64,
     pub(super) largest_list: usize,
     pub(super) largest_bytes: usize,
-    lives: BTreeMap<&'static str, u64>,
+    incarnations: BTreeMap<&'static str, u64>,
 }
 
 fn cell() -> Keys {
@@ -27,33 +27,33 @@ fn cell() -> Keys {
 }
 
 impl Model {
-    /// What `next` sends.
-    pub(super) fn prepared(&self, name: &'static str, next: &Next, plan: &Plan) -> Question {
-        let life = self.lives.get(name).copied().unwrap_or(0);
-        wire::question(next, plan, &cell(), &cell().fence(name, life)).unwrap()
+    /// The request that `next` sends.
+    pub(super) fn prepared(&self, name: &'static str, next: &NextRequest, plan: &Plan) -> EtcdTxn {
+        let incarnation = self.incarnations.get(name).copied().unwrap_or(0);
+        wire::question(next, plan, &cell(), &cell().fence(name, incarnation)).unwrap()
     }
 
-    /// A question arrives, and its answer.
-    pub(super) fn act(&mut self, name: &'static str, next: &Next, plan: &Plan) -> Reply {
+    /// Applies the request for `next`, and returns the reply.
+    pub(super) fn apply(&mut self, name: &'static str, next: &NextRequest, plan: &Plan) -> Reply {
         let question = self.prepared(name, next, plan);
         self.arrives(&question)
     }
 
-    pub(super) fn arrives(&mut self, question: &Question) -> Reply {
+    pub(super) fn arrives(&mut self, question: &EtcdTxn) -> Reply {
         let response = self.txn(&question.request);
         wire::reply(question, response).unwrap()
     }
 
-    /// Every committer finds its fence gone, and takes its next.
+    /// Removes all fences; the committer continues with its next one.
     pub(super) fn clear_fences(&mut self) {
         let (start, end) = cell().fences();
         self.state.retain(|key, _| *key < start || *key >= end);
-        *self.lives.entry("one").or_default() += 1;
+        *self.incarnations.entry("one").or_default() += 1;
     }
 
     pub(super) fn counter(&self, name: &str) -> u64 {
-        let there = &self.state[&cell().data(&store::Key::from(name))];
-        match keys::value(&there.key, &there.value).unwrap() {
+        let kv = &self.state[&cell().data(&store::Key::from(name))];
+        match keys::value(&kv.key, &kv.value).unwrap() {
             store::Value::Counter(number) => number,
             store::Value::Record(_) => panic!("{name} is a record"),
         }
@@ -75,15 +75,13 @@ impl Model {
     }
 
     fn holds(&self, compare: &pb::Compare) -> bool {
-        let there = self.state.get(&compare.key);
+        let kv = self.state.get(&compare.key);
         let ordering = match (compare.target(), compare.target_union.as_ref().unwrap()) {
-            (CompareTarget::Version, TargetUnion::Version(0)) => i64::from(there.is_some()).cmp(&0),
-            (CompareTarget::Mod, TargetUnion::ModRevision(wanted)) => {
-                there.map_or(0, |there| there.mod_revision).cmp(wanted)
-            }
+            (CompareTarget::Version, TargetUnion::Version(0)) => i64::from(kv.is_some()).cmp(&0),
+            (CompareTarget::Mod, TargetUnion::ModRevision(wanted)) => kv.map_or(0, |kv| kv.mod_revision).cmp(wanted),
             (CompareTarget::Value, TargetUnion::Value(wanted)) => {
-                let Some(there) = there else { return false };
-                there.value.cmp(wanted)
+                let Some(kv) = kv else { return false };
+                kv.value.cmp(wanted)
             }
             other => panic!("nothing compares {other:?}"),
         };
@@ -101,15 +99,15 @@ impl Model {
             Request::RequestRange(range) => {
                 let mut kvs: Vec<_> = self.state.get(&range.key).cloned().into_iter().collect();
                 if range.keys_only {
-                    kvs.iter_mut().for_each(|there| there.value = Bytes::new());
+                    kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
                 }
                 Response::ResponseRange(pb::RangeResponse { kvs, ..pb::RangeResponse::default() })
             }
             Request::RequestPut(put) => {
-                let create_revision = self.state.get(&put.key).map_or(now, |there| there.create_revision);
+                let create_revision = self.state.get(&put.key).map_or(now, |kv| kv.create_revision);
                 let (key, value) = (put.key.clone(), put.value);
-                let there = mvccpb::KeyValue { key, create_revision, mod_revision: now, value };
-                self.state.insert(put.key, there);
+                let kv = mvccpb::KeyValue { key, create_revision, mod_revision: now, value };
+                self.state.insert(put.key, kv);
                 Response::ResponsePut(pb::PutResponse {})
             }
             Request::RequestDeleteRange(delete) => {

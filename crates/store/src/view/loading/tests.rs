@@ -19,33 +19,33 @@ fn world() -> World {
     world::os::OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"))
 }
 
-/// A store that can be listed only when the test permits it, whose first watches find their history gone, and in which tokens
-/// are moved while an answer is on its way.
-struct Slow {
+/// A store that can be listed only when the test permits it, whose first watches are compacted, and in which tokens
+/// move while a response is in transit.
+struct SlowStore {
     store: Engine,
     listings: Semaphore,
     without_history: AtomicUsize,
-    /// The next move, once they have begun.
+    /// The number of the next token move, once moves have begun.
     moves: Mutex<Option<usize>>,
 }
 
-/// Tokens that are moved from place to place, each in one commit: every state has all of them, each once.
-const PLACES: usize = 12;
+/// Tokens move between slots, each in one commit: every state has each token exactly once.
+const SLOTS: usize = 12;
 const TOKENS: usize = 3;
 
-fn place(number: usize) -> Key {
-    Key::from(format!("place/{:02}", number % PLACES))
+fn slot(number: usize) -> Key {
+    Key::from(format!("place/{:02}", number % SLOTS))
 }
 
-impl Slow {
-    /// Moves a token, if they are moved at all; the number of the move.
+impl SlowStore {
+    /// Moves a token, if moves have begun. Returns the number of the move.
     async fn move_one(&self) -> usize {
         let mut moves = self.moves.lock().await;
         let Some(number) = *moves else { return 0 };
-        let from = self.store.get(&place(number)).await.unwrap().unwrap();
+        let from = self.store.get(&slot(number)).await.unwrap().unwrap();
         let mut txn = Txn::new();
-        txn.remove(place(number), from.modified);
-        txn.create(place(number + TOKENS), from.record().unwrap().clone());
+        txn.remove(slot(number), from.modified);
+        txn.create(slot(number + TOKENS), from.record().unwrap().clone());
         self.store.commit(txn).await.unwrap();
         *moves = Some(number + 1);
         number
@@ -53,7 +53,7 @@ impl Slow {
 }
 
 #[async_trait]
-impl crate::double::Double for Slow {
+impl crate::double::Double for SlowStore {
     fn real(&self) -> &dyn Store {
         &self.store
     }
@@ -76,15 +76,15 @@ impl crate::double::Double for Slow {
     }
     async fn snapshot(&self) -> Result<Box<dyn Snapshot>, ReadError> {
         let snapshot = self.store.snapshot().await;
-        // The answer is as old as the request by the time its entries arrive.
+        // The snapshot is as old as the request by the time its entries arrive.
         self.listings.acquire().await.unwrap().forget();
         snapshot
     }
 }
 
 /// The store, and a view of it that is not loaded until the test says so.
-fn opening(world: &World, without_history: usize) -> (Arc<Slow>, Arc<View>) {
-    let store = Slow {
+fn opening(world: &World, without_history: usize) -> (Arc<SlowStore>, Arc<View>) {
+    let store = SlowStore {
         store: memory::open(world),
         listings: Semaphore::new(0),
         without_history: without_history.into(),
@@ -117,7 +117,7 @@ fn text(reader: &Reader<'_>, name: &str) -> Option<String> {
     entry.record().map(|bytes| String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// What the record `name` says, then what the record says that it names, and so on.
+/// Follows the references from the record `name`, and returns each value.
 fn chain(reader: &Reader<'_>, name: &str) -> Vec<String> {
     std::iter::successors(text(reader, name), |next| text(reader, next)).collect()
 }
@@ -127,7 +127,7 @@ fn tagged(reader: &Reader<'_>, tag: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_is_asked_for_is_fetched_and_stays_up_to_date() {
+async fn fetched_keys_stay_up_to_date() {
     let world = world();
     let (store, view) = opening(&world, 0);
     for (name, value) in [("a", "b"), ("b", "c"), ("c", "end"), ("pet/rex", "dog"), ("pet/tom", "cat")] {
@@ -150,18 +150,22 @@ async fn what_is_asked_for_is_fetched_and_stays_up_to_date() {
     assert_eq!(
         view.peek(|reader| (text(reader, "a"), reader.revision())),
         (None, Revision::ZERO),
-        "no part is a state"
+        "a partial state is not visible to a peek"
     );
     store.listings.add_permits(1);
     view.complete().await;
-    assert_eq!(view.peek(|reader| chain(reader, "a")), ["b", "d", "new"], "it has what came after its listing began");
+    assert_eq!(
+        view.peek(|reader| chain(reader, "a")),
+        ["b", "d", "new"],
+        "it includes the commits made after its listing began"
+    );
     assert_eq!(view.peek(|reader| tagged(reader, "dog")), ["pet/rex", "pet/tom"]);
     put(&*store, "d", "newer").await;
     assert_eq!(view.read(|reader| text(reader, "d")).await.unwrap().as_deref(), Some("newer"));
 }
 
 #[tokio::test]
-async fn a_read_of_much_waits_for_the_load() {
+async fn large_read_waits_for_the_load() {
     let world = world();
     let (store, view) = opening(&world, 0);
     for number in 0..=RANGE_ENTRIES_MAX {
@@ -189,26 +193,26 @@ async fn a_view_whose_history_is_gone_while_it_loads_lists_again() {
 }
 
 #[tokio::test]
-async fn parts_that_were_fetched_at_different_times_belong_together() {
+async fn separately_fetched_ranges_are_consistent() {
     let world = world();
     let (store, _) = opening(&world, 0);
     for token in 0..TOKENS {
-        put(&*store, &place(token).to_text(), &format!("token {token}")).await;
+        put(&*store, &slot(token).to_text(), &format!("token {token}")).await;
     }
     *store.moves.lock().await = Some(0);
-    let one_by_one = |reader: &Reader<'_>| (0..PLACES).filter(|number| reader.entry(&place(*number)).is_some()).count();
+    let one_by_one = |reader: &Reader<'_>| (0..SLOTS).filter(|number| reader.entry(&slot(*number)).is_some()).count();
     let together = |reader: &Reader<'_>| reader.range(KeyRange::prefix(b"place/")).count();
     for round in 0..100 {
         // A new view each time, because a view does not fetch known ranges again.
         let view = View::opening(&world, Arc::clone(&store) as Arc<dyn Store>, indexes());
-        let floor = store.head().await.unwrap();
-        // Reads one place first, so that the others come from another state.
-        view.read(|reader| reader.entry(&place(round)).is_some()).await.unwrap();
+        let min_revision = store.head().await.unwrap();
+        // Reads one slot first, so that the others come from another state.
+        view.read(|reader| reader.entry(&slot(round)).is_some()).await.unwrap();
         let (found, at) = view.read(|reader| (one_by_one(reader), reader.revision())).await.unwrap();
-        assert!(found == TOKENS && at >= floor, "{found} of {TOKENS} at {at}, asked at {floor}");
+        assert!(found == TOKENS && at >= min_revision, "{found} of {TOKENS} at {at}, asked at {min_revision}");
         assert_eq!(view.read(|reader| (together(reader), one_by_one(reader))).await.unwrap(), (TOKENS, TOKENS));
         store.listings.add_permits(1);
         view.complete().await;
-        assert_eq!(view.peek(together), TOKENS, "the listing joins up with what was followed");
+        assert_eq!(view.peek(together), TOKENS, "the listing is consistent with the watch");
     }
 }

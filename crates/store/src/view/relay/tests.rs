@@ -16,11 +16,11 @@ fn world() -> World {
 }
 
 /// A store that counts its watches.
-struct Counting(Arc<dyn Store>, AtomicUsize);
+struct CountingStore(Arc<dyn Store>, AtomicUsize);
 
-impl Counting {
-    fn new() -> Arc<Counting> {
-        Arc::new(Counting(Arc::new(memory::open(&world())), AtomicUsize::new(0)))
+impl CountingStore {
+    fn new() -> Arc<CountingStore> {
+        Arc::new(CountingStore(Arc::new(memory::open(&world())), AtomicUsize::new(0)))
     }
 
     fn watches(&self) -> usize {
@@ -29,7 +29,7 @@ impl Counting {
 }
 
 #[async_trait]
-impl crate::double::Double for Counting {
+impl crate::double::Double for CountingStore {
     fn real(&self) -> &dyn Store {
         &*self.0
     }
@@ -48,13 +48,13 @@ async fn create(store: &dyn Store, keys: &[&str]) -> Revision {
     store.commit(txn).await.unwrap()
 }
 
-fn told(batches: &[Arc<Batch>]) -> Vec<String> {
+fn keys_of(batches: &[Arc<Batch>]) -> Vec<String> {
     batches.iter().flat_map(|batch| &batch.events).map(|event| event.key.to_text().into_owned()).collect()
 }
 
 #[tokio::test]
 async fn watches_of_a_process_share_one_and_match_the_view() {
-    let store = Counting::new();
+    let store = CountingStore::new();
     let view = View::open(&world(), store.clone(), Vec::new()).await.unwrap();
     let start = view.revision();
     let (a, b) = (KeyRange::prefix(b"a/"), KeyRange::prefix(b"b/"));
@@ -64,24 +64,24 @@ async fn watches_of_a_process_share_one_and_match_the_view() {
     let first = create(view.store().as_ref(), &["a/1", "b/1"]).await;
     create(view.store().as_ref(), &["b/2"]).await;
 
-    assert_eq!(told(&of_a.next().await.unwrap()), ["a/1"]);
+    assert_eq!(keys_of(&of_a.next().await.unwrap()), ["a/1"]);
     assert!(view.peek(|reader| reader.entry(&Key::from("a/1")).is_some()), "the view has it");
-    assert!(of_a.next().now_or_never().is_none(), "nothing else is of this range");
+    assert!(of_a.next().now_or_never().is_none(), "nothing else is in this range");
     let mut all = Vec::new();
     while all.len() < 3 {
-        all.extend(told(&of_all.next().await.unwrap()));
+        all.extend(keys_of(&of_all.next().await.unwrap()));
     }
     assert_eq!(all, ["a/1", "b/1", "b/2"]);
-    assert_eq!(told(&of_b.next().await.unwrap()), ["b/1", "b/2"]);
-    // A watch that begins a little in the past gets what it has not seen.
+    assert_eq!(keys_of(&of_b.next().await.unwrap()), ["b/1", "b/2"]);
+    // A watch that begins slightly in the past gets the batches that it missed.
     let mut late = view.store().watch(&KeyRange::all(), first).await.unwrap();
-    assert_eq!(told(&late.next().await.unwrap()), ["b/2"]);
+    assert_eq!(keys_of(&late.next().await.unwrap()), ["b/2"]);
     assert_eq!(store.watches(), 1);
 }
 
 #[tokio::test]
 async fn late_watcher_uses_its_own_watch_to_catch_up() {
-    let store = Counting::new();
+    let store = CountingStore::new();
     let view = View::open(&world(), store.clone(), Vec::new()).await.unwrap();
     let start = view.revision();
     let mut slow = view.store().watch(&KeyRange::all(), start).await.unwrap();
@@ -92,33 +92,33 @@ async fn late_watcher_uses_its_own_watch_to_catch_up() {
     assert_eq!(store.watches(), 1);
     let mut all = Vec::new();
     while all.len() <= BATCHES_MAX {
-        all.extend(told(&slow.next().await.unwrap()));
+        all.extend(keys_of(&slow.next().await.unwrap()));
     }
     let expected: Vec<String> = (0..=BATCHES_MAX).map(|number| format!("a/{number}")).collect();
     assert_eq!(all, expected, "each once and in order");
     assert_eq!(store.watches(), 2);
     create(view.store().as_ref(), &["b"]).await;
-    assert_eq!(told(&slow.next().await.unwrap()), ["b"], "also once it shares");
+    assert_eq!(keys_of(&slow.next().await.unwrap()), ["b"], "also after it has rejoined the shared watch");
 }
 
 #[tokio::test]
 async fn watches_outlive_the_view_and_go_on_without_it() {
-    let store = Counting::new();
+    let store = CountingStore::new();
     let view = View::open(&world(), store.clone(), Vec::new()).await.unwrap();
     let (start, shared) = (view.revision(), Arc::clone(view.store()));
     let mut watch = shared.watch(&KeyRange::all(), start).await.unwrap();
     drop(view);
     assert!(watch.next().now_or_never().is_none());
     create(shared.as_ref(), &["a"]).await;
-    assert_eq!(told(&watch.next().await.unwrap()), ["a"]);
+    assert_eq!(keys_of(&watch.next().await.unwrap()), ["a"]);
 }
 
 /// The store as it is seen through a view. The views live as long as it does.
 #[derive(Default)]
-struct Behind(Mutex<Vec<Arc<View>>>);
+struct ViewSubject(Mutex<Vec<Arc<View>>>);
 
 #[async_trait]
-impl Subject for Behind {
+impl Subject for ViewSubject {
     fn world(&self) -> World {
         world()
     }
@@ -146,5 +146,5 @@ impl Subject for Behind {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_behind_a_view_is_the_same_store() {
-    conformance::run(&Behind::default()).await;
+    conformance::run(&ViewSubject::default()).await;
 }

@@ -1,4 +1,4 @@
-//! Lists read what is at their sources, from any place on and in both directions; and the indexes that they need for that.
+//! Lists read their sources from any marker and in both directions, and the indexes that they need.
 
 use std::cell::Cell;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Source;
 use crate::port::{Batch, Entry, Event, Key, Revision, Value};
 use crate::table::Record;
-use crate::view::{Index, Joined, State};
+use crate::view::{Index, IndexJoin, State};
 use crate::{About, WrittenBy};
 
 thread_local! {
@@ -15,7 +15,7 @@ thread_local! {
     static DECODED: Cell<usize> = const { Cell::new(0) };
 }
 
-/// A pet: its name and what there is to say of it, in words.
+/// A pet: its name, followed by descriptive words.
 struct Pet(String);
 
 crate::tables! {
@@ -71,7 +71,7 @@ fn sources_are_merged_in_both_directions() {
         (vec![Source::All], Some("c"), "de", "ba"),
         (vec![term("red")], Some("c"), "e", "a"),
         (vec![term("red"), term("big"), term("no")], None, "acde", "edca"),
-        // What a marker names may be gone, and need not be at any source.
+        // A marker's record may be deleted, and need not be in any source.
         (vec![term("red"), term("big")], Some("b"), "cde", "a"),
         (vec![term("red"), one("b"), one("a"), one("x"), Source::One(None)], None, "abce", "ecba"),
         (vec![one("b")], Some("b"), "", ""),
@@ -88,7 +88,7 @@ fn sources_are_merged_in_both_directions() {
 }
 
 #[test]
-fn only_what_is_reached_is_decoded() {
+fn records_are_decoded_lazily() {
     let mut state = State::new(vec![Index::new("word", Pet::TABLE, |_, pet| words(pet))]);
     for number in 0..1000 {
         let pet = Pet(format!("{number:04} {}", ["red", "big"][number % 2]));
@@ -108,7 +108,7 @@ fn joined_terms_follow_both_records() {
     let terms = |_: &Bytes, house: Option<&Bytes>| {
         house.map(|house| String::from_utf8_lossy(house).into_owned()).into_iter().collect()
     };
-    let index = Index::joined("colour", Pet::TABLE, Joined { table: "house/", key: house, terms });
+    let index = Index::joined("colour", Pet::TABLE, IndexJoin { table: "house/", key: house, terms });
     let mut state = State::new(vec![index]);
     let mut check = |key: &str, value: Option<&str>, red: &[&str], of_first: &[&str]| {
         let value = value.map(|text| match key.strip_prefix(Pet::TABLE) {
@@ -134,7 +134,7 @@ fn numbered_index_is_read_from_any_number() {
     let index = Index::new("word", Pet::TABLE, |_, pet| words(pet)).numbered();
     let mut state = State::new(vec![index]);
     let key = |number: usize| Pet::key_of(&format!("{number:04}"));
-    // Every number once, in disorder.
+    // Every number once, shuffled.
     for number in (0..2000).map(|step| step * 7 % 2000) {
         let words = if number % 2 == 0 { "p all" } else { "p all odd" };
         set(&mut state, key(number), Some(Pet(words.to_owned()).encode()));

@@ -1,4 +1,4 @@
-//! What the hosts of two ports say: records tell what is to be, hosts what is there.
+//! Compares the desired state of two ports with the actual state on their hosts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,55 +8,55 @@ use networks::{NetworkId, Port, PortId};
 use proto::agent::v1::{FindPortRequest, FindPortResponse};
 
 use super::super::Inner;
-use super::super::trace::ASKED_AT_ONCE_MAX;
+use super::super::trace::CONCURRENT_QUERIES_MAX;
 
 /// A port on a host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Stand {
+pub(super) struct PortLocation {
     host: Arc<str>,
     network: NetworkId,
     port: PortId,
 }
 
-impl Stand {
-    /// Where `port` is; `None`: nowhere yet.
-    pub(super) fn of(port: &Port) -> Option<Stand> {
-        Some(Stand { host: port.node()?.into(), network: port.network, port: port.id })
+impl PortLocation {
+    /// The location of `port`; `None` if it is not bound to a host yet.
+    pub(super) fn of(port: &Port) -> Option<PortLocation> {
+        Some(PortLocation { host: port.node()?.into(), network: port.network, port: port.id })
     }
 }
 
-/// What hosts have otherwise than they should, for packets between these pairs of ports.
-pub(super) async fn differences(inner: &Inner, pairs: &BTreeSet<(Stand, Stand)>) -> Vec<String> {
-    // Each end's host has that port, and knows where the other is.
+/// Differences between desired and actual host state that affect traffic between these pairs of ports.
+pub(super) async fn differences(inner: &Inner, pairs: &BTreeSet<(PortLocation, PortLocation)>) -> Vec<String> {
+    // Each end's host must have its own port, and know the location of the other.
     let questions = pairs.iter().flat_map(|(from, to)| [(from, from), (to, to), (from, to), (to, from)]);
-    let questions: BTreeSet<(Arc<str>, Stand)> =
+    let questions: BTreeSet<(Arc<str>, PortLocation)> =
         questions.map(|(asked, about)| (Arc::clone(&asked.host), about.clone())).collect();
     let asked = questions.into_iter().map(|(host, about)| async move {
         match find(inner, &host, &about).await {
-            Ok(found) => wrong(&host, &about, &found),
-            Err(reason) => Some(format!("{host} cannot be asked: {reason}")),
+            Ok(found) => mismatch(&host, &about, &found),
+            Err(reason) => Some(format!("{host} cannot be queried: {reason}")),
         }
     });
-    let mut said: Vec<String> =
-        stream::iter(asked).buffered(ASKED_AT_ONCE_MAX).filter_map(std::future::ready).collect().await;
-    // A host that cannot be asked says so to each question.
-    said.dedup();
-    said
+    let mut messages: Vec<String> =
+        stream::iter(asked).buffered(CONCURRENT_QUERIES_MAX).filter_map(std::future::ready).collect().await;
+    // An unreachable host yields the same message for each query.
+    messages.dedup();
+    messages
 }
 
-fn wrong(host: &str, about: &Stand, found: &FindPortResponse) -> Option<String> {
-    let Stand { host: home, port, .. } = about;
+fn mismatch(host: &str, about: &PortLocation, found: &FindPortResponse) -> Option<String> {
+    let PortLocation { host: home, port, .. } = about;
     if host == &**home {
         return (!found.has_device).then(|| format!("{host} has no device for port {port}: its server is not running"));
     }
     match &*found.node {
         node if node == &**home => None,
-        "" => Some(format!("{host} has not been told yet that port {port} is on {home}")),
-        node => Some(format!("{host} still takes port {port} to be on {node}; it is on {home}")),
+        "" => Some(format!("{host} has not learned yet that port {port} is on {home}")),
+        node => Some(format!("{host} still expects port {port} on {node}; it is on {home}")),
     }
 }
 
-async fn find(inner: &Inner, host: &str, about: &Stand) -> Result<FindPortResponse, String> {
+async fn find(inner: &Inner, host: &str, about: &PortLocation) -> Result<FindPortResponse, String> {
     let bytes = |id: &ids::uuid::Uuid| bytes::Bytes::copy_from_slice(id.as_bytes());
     let question = FindPortRequest { network: bytes(about.network.as_uuid()), port: bytes(about.port.as_uuid()) };
     let answer = inner.agent(host)?.find_port(question).await.map_err(|status| rpc::Error::from(status).reason)?;

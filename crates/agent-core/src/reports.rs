@@ -1,0 +1,71 @@
+//! Guest events that no command caused, and their reporting until the cell acknowledges them.
+
+use driver::{GuestId, ObservedState, Run, StopCause};
+
+use crate::command::{PowerState, StatusReport};
+use crate::core::{Continuation, Core, Effect};
+use crate::entry::Entry;
+
+impl Core {
+    /// A run has ended by itself. Reported after any running action, and only if still true then.
+    pub(crate) fn ended(&mut self, guest: GuestId, run: Run, cause: &StopCause, out: &mut Vec<Effect>) {
+        if let Some(running) = self.actions.get_mut(&guest) {
+            if running.pending_end.as_ref().is_none_or(|(earlier, _)| *earlier <= run) {
+                running.pending_end = Some((run, cause.clone()));
+            }
+            return;
+        }
+        if let Some(unknown) = self.unknown_guests.get_mut(&guest) {
+            *unknown = ObservedState::Stopped;
+        }
+        let Some(known) = self.state.guests.get(&guest) else { return };
+        if known.run != run || !known.power_state.is_up() {
+            return;
+        }
+        let cause = match cause {
+            StopCause::PoweredOff => "the guest powered itself off".to_owned(),
+            StopCause::Died(how) => how.clone(),
+        };
+        self.append(vec![Entry::RunEnded { guest, run, cause }], Continuation::RunEnded(guest), out);
+    }
+
+    pub(crate) fn end_recorded(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
+        self.report_end(guest, out);
+    }
+
+    /// Reports the unacknowledged end of a run of `guest`, if any.
+    pub(crate) fn report_end(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
+        let Some(known) = self.state.guests.get(&guest) else { return };
+        if let Some((run, cause)) = known.unreported_end.clone() {
+            let (stalled, name) = (String::new(), known.spec.name.clone());
+            out.push(Effect::Report(StatusReport {
+                guest,
+                power_state: PowerState::Stopped,
+                run,
+                cause,
+                stalled,
+                known: true,
+                name,
+            }));
+        }
+    }
+
+    /// A guest has stalled or resumed. A pending report of its end takes precedence.
+    pub(crate) fn stalled(&mut self, guest: GuestId, run: Run, why: Option<String>, out: &mut Vec<Effect>) {
+        match why {
+            Some(why) => drop(self.stalled.insert(guest, (run, why))),
+            None => drop(self.stalled.remove(&guest)),
+        }
+        if let Some(known) = self.state.guests.get(&guest).filter(|known| known.power_state == PowerState::Running) {
+            out.push(Effect::Report(self.report_of(guest, known)));
+        }
+    }
+
+    /// The cell has acknowledged the end of `run`.
+    pub(crate) fn reported(&mut self, guest: GuestId, run: Run, out: &mut Vec<Effect>) {
+        let unreported_end = self.state.guests.get(&guest).and_then(|guest| guest.unreported_end.as_ref());
+        if unreported_end.is_some_and(|(ended_run, _)| *ended_run <= run) {
+            self.append(vec![Entry::Reported { guest, run }], Continuation::Nothing, out);
+        }
+    }
+}

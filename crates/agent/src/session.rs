@@ -1,0 +1,312 @@
+//! Sessions with the coordinators: connects to each, and reports guest events to them.
+//!
+//! A broken stream is reopened with jittered exponential backoff; guests are unaffected. A report is sent to one
+//! coordinator after another until one acknowledges it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use agent_core::{Generation, Input, StatusReport};
+use bytes::Bytes;
+use driver::{GuestId, PostOutcome};
+use node_spec::commands;
+use parking_lot::Mutex;
+use pki::Role;
+use proto::coordinator::v1::nodes_service_client::NodesServiceClient;
+use proto::coordinator::v1::{AttendRequest, KeepPasswordRequest, OfferRequest, ReportRequest};
+use rpc::{Target, Verdict};
+use telemetry::Cx;
+use tokio::sync::{Notify, oneshot};
+use world::World;
+
+use crate::node::Node;
+use crate::wire;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The timeout of a call to a coordinator.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The maximum number of guests in one report.
+const REPORT_GUESTS_MAX: usize = 500;
+
+/// Reports that no coordinator has acknowledged yet.
+#[derive(Default)]
+pub(crate) struct Outbox {
+    reports: Mutex<BTreeMap<GuestId, StatusReport>>,
+    wake: Notify,
+}
+
+impl Outbox {
+    /// Replaces any pending report on the guest.
+    pub(crate) fn put(&self, report: StatusReport) {
+        self.reports.lock().insert(report.guest, report);
+        self.wake.notify_one();
+    }
+
+    fn next(&self) -> Vec<StatusReport> {
+        self.reports.lock().values().take(REPORT_GUESTS_MAX).cloned().collect()
+    }
+
+    fn acknowledge(&self, sent: &StatusReport) {
+        let mut reports = self.reports.lock();
+        if reports.get(&sent.guest) == Some(sent) {
+            reports.remove(&sent.guest);
+        }
+    }
+}
+
+/// Exponential backoff with a cap; each sleep is between half and all of the current delay.
+struct Backoff {
+    next: Duration,
+}
+
+impl Backoff {
+    fn new() -> Backoff {
+        Backoff { next: BACKOFF_MIN }
+    }
+
+    /// A backoff whose next delay is negligible.
+    fn immediate() -> Backoff {
+        Backoff { next: Duration::from_millis(2) }
+    }
+
+    async fn wait(&mut self, world: &World) {
+        let half = self.next / 2;
+        let more = world.random_below(u64::try_from(half.as_micros()).unwrap_or(u64::MAX).max(1));
+        self.next = (self.next * 2).min(BACKOFF_MAX);
+        world.sleep(half + Duration::from_micros(more)).await;
+    }
+}
+
+impl Node {
+    /// Starts sessions with all current and future coordinators, and starts reporting.
+    pub(crate) fn connect(self: &Arc<Self>) {
+        self.world.spawn("agent coordinators", Arc::clone(self).connect_all());
+        self.world.spawn("agent report", Arc::clone(self).report());
+        self.world.spawn("agent offer", Arc::clone(self).publish_offers());
+    }
+
+    async fn connect_all(self: Arc<Self>) {
+        (self.config.named)().await;
+        let connected: Arc<Mutex<BTreeSet<String>>> = Arc::default();
+        let mut seen = 0;
+        loop {
+            for target in self.coordinators() {
+                if connected.lock().insert(target.name.clone()) {
+                    let (node, connected) = (Arc::clone(&self), Arc::clone(&connected));
+                    self.world.spawn("agent session", async move {
+                        let named = || node.coordinators().iter().any(|other| other.name == target.name);
+                        loop {
+                            node.stay_connected(&target.name).await;
+                            connected.lock().remove(&target.name);
+                            // It may have been listed again in the same moment.
+                            if !named() || !connected.lock().insert(target.name.clone()) {
+                                return;
+                            }
+                        }
+                    });
+                }
+            }
+            seen = self.config.directory.changed(seen).await;
+        }
+    }
+
+    /// The current coordinators: all except those that will not return.
+    fn coordinators(&self) -> Vec<Target> {
+        let listed = self.config.directory.of(Role::Coordinator);
+        let lasting = listed.iter().filter(|listing| !listing.status.is_final());
+        lasting.filter_map(|listing| listing.target()).collect()
+    }
+
+    /// Keeps a session with the coordinator `name`, at its current endpoint, until it is no longer listed.
+    async fn stay_connected(self: &Arc<Self>, name: &str) {
+        let mut backoff = Backoff::new();
+        while let Some(target) = self.coordinators().into_iter().find(|target| target.name == *name) {
+            match self.run_session(&target, &mut backoff).await {
+                Ok(()) => tracing::info!(node = self.name(), %target, "the coordinator has closed the session"),
+                Err(error) if rpc::Error::from(error.clone()).verdict == Verdict::No => {
+                    tracing::warn!(node = self.name(), %target, error = error.message(), "no session with this coordinator");
+                }
+                Err(error) => tracing::debug!(node = self.name(), %target, %error, "not connected"),
+            }
+            backoff.wait(&self.world).await;
+        }
+    }
+
+    /// Runs one session until its stream ends.
+    async fn run_session(self: &Arc<Self>, target: &Target, backoff: &mut Backoff) -> Result<(), tonic::Status> {
+        let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
+        let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
+        let mut stream = client.attend(self.connect_request()).await?.into_inner();
+        while let Some(welcome) = stream.message().await? {
+            self.accept_generation(welcome.generation)?;
+            if let Some(known) = welcome.known_incarnation {
+                // The session was not accepted: the node requested its last incarnation, or an earlier process of this
+                // node had a later one than this process knew.
+                self.raise_incarnation(known);
+                *backoff = Backoff::immediate();
+                continue;
+            }
+            *backoff = Backoff::new();
+            self.feed(Input::PlacedElsewhere(
+                welcome.elsewhere.iter().filter_map(|guest| wire::guest(guest).ok()).collect(),
+            ));
+            tracing::info!(node = self.name(), coordinator = welcome.coordinator, "attending");
+        }
+        Ok(())
+    }
+
+    /// Records the generation of the cell that accepted this node. If that generation is stale, the node executes none
+    /// of its commands and drops the session.
+    fn accept_generation(self: &Arc<Self>, generation: u64) -> Result<(), tonic::Status> {
+        let served = self.generation().0;
+        if generation < served {
+            let reason = format!(
+                "this node has served generation {served} of the cell; this control plane is of generation {generation}, \
+                 which the cell has left"
+            );
+            return Err(rpc::Error::no(reason).into());
+        }
+        self.feed(Input::Served(Generation(generation)));
+        Ok(())
+    }
+
+    fn connect_request(&self) -> AttendRequest {
+        let guests = self.reports().iter().map(wire::report).collect();
+        AttendRequest { guests, ..self.offered() }
+    }
+
+    /// The node's self-description, without its guests.
+    fn offered(&self) -> AttendRequest {
+        let (offer, capacity) = self.offer.current(|| self.config.driver.capacity());
+        AttendRequest {
+            endpoint: self.config.endpoint.clone(),
+            boot_id: self.config.boot_id.clone(),
+            vcpus: capacity.vcpus,
+            memory_mib: capacity.memory_mib,
+            disk_gib: capacity.disk_gib,
+            hypervisor: capacity.hypervisor,
+            hypervisor_version: capacity.hypervisor_version,
+            facts: capacity.facts.into_iter().chain(commands::own_facts()).collect(),
+            guests: Vec::new(),
+            release: self.config.release.clone(),
+            incarnation: Some(self.incarnation.load(Ordering::Relaxed)),
+            generation: self.generation().0,
+            traits: capacity.traits.into_iter().collect(),
+            offer,
+            parts: capacity.parts.into_iter().map(wire::part).collect(),
+        }
+    }
+
+    /// Sends the cell each change of the node's capacity or traits. A new session includes them anyway.
+    async fn publish_offers(self: Arc<Self>) {
+        let (mut sent, mut attempt, mut named) = (0, 0, 0);
+        let mut backoff = Backoff::new();
+        loop {
+            self.offer.changed(sent).await;
+            let coordinators = self.coordinators();
+            let Some(target) = coordinators.get(attempt % coordinators.len().max(1)) else {
+                named = self.config.directory.changed(named).await;
+                continue;
+            };
+            let node = self.offered();
+            let number = node.offer;
+            let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
+            let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
+            match client.offer(OfferRequest { node: Some(node) }).await.map_err(rpc::Error::from) {
+                Ok(_) => (sent, backoff) = (number, Backoff::new()),
+                Err(error) => {
+                    tracing::debug!(node = self.name(), %target, %error, "the node's offer was not accepted");
+                    attempt += 1;
+                    backoff.wait(&self.world).await;
+                }
+            }
+        }
+    }
+
+    /// The cell knows the incarnation `known` of this node; this process must use a later one.
+    fn raise_incarnation(&self, known: u64) {
+        let later = |incarnation: u64| (incarnation == 0 || incarnation < known).then_some(known + 1);
+        let _unless_it_is_so_already = self.incarnation.fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
+    }
+
+    async fn report(self: Arc<Self>) {
+        let mut backoff = Backoff::new();
+        let (mut attempt, mut named) = (0, 0);
+        loop {
+            let reports = self.outbox.next();
+            if reports.is_empty() {
+                self.outbox.wake.notified().await;
+                continue;
+            }
+            let coordinators = self.coordinators();
+            let Some(target) = coordinators.get(attempt % coordinators.len().max(1)) else {
+                named = self.config.directory.changed(named).await;
+                continue;
+            };
+            match self.report_once(target, &reports).await {
+                Ok(()) => backoff = Backoff::new(),
+                Err(error) if error.verdict == Verdict::No => {
+                    tracing::warn!(node = self.name(), %target, %error, "a report was refused, and is not sent again");
+                }
+                Err(error) => {
+                    tracing::debug!(node = self.name(), %target, %error, "a report was not accepted");
+                    attempt += 1;
+                    backoff.wait(&self.world).await;
+                    continue;
+                }
+            }
+            for report in reports {
+                self.outbox.acknowledge(&report);
+                if !report.power_state.is_up() {
+                    self.feed(Input::Reported(report.guest, report.run));
+                }
+            }
+        }
+    }
+
+    /// Has a coordinator store the password that a guest has posted. Nothing is stored here: the guest waits, and
+    /// retries if it gets no answer.
+    pub(crate) async fn store_password(self: Arc<Self>, guest: GuestId, password: String) -> PostOutcome {
+        let (answer, answered) = oneshot::channel();
+        // Use this process's own runtime: connections are tied to the runtime that opened them.
+        self.world.clone().spawn("agent password", async move {
+            let _guest_has_gone = answer.send(self.try_store_password(guest, password).await);
+        });
+        answered.await.unwrap_or(PostOutcome::Retry)
+    }
+
+    async fn try_store_password(&self, guest: GuestId, password: String) -> PostOutcome {
+        let guest = Bytes::copy_from_slice(guest.as_uuid().as_bytes());
+        for target in self.coordinators() {
+            let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
+            let mut client = NodesServiceClient::new(self.config.peers.channel(&target, &cx));
+            let (guest, password) = (guest.clone(), password.clone());
+            let request = KeepPasswordRequest { guest, password, generation: self.generation().0 };
+            match client.keep_password(request).await.map_err(rpc::Error::from) {
+                Ok(response) if response.get_ref().taken => return PostOutcome::Conflict,
+                Ok(_) => return PostOutcome::Stored,
+                Err(error) if error.verdict == Verdict::No => {
+                    tracing::warn!(node = self.name(), %target, %error, "a guest's password was not stored");
+                    return PostOutcome::Refused;
+                }
+                // Another coordinator may be tried even if this one stored it: storing is idempotent.
+                Err(error) => {
+                    tracing::debug!(node = self.name(), %target, %error, "a guest's password is not stored yet")
+                }
+            }
+        }
+        PostOutcome::Retry
+    }
+
+    async fn report_once(&self, target: &Target, reports: &[StatusReport]) -> Result<(), rpc::Error> {
+        let cx = Cx::root(&self.config.ring, None, self.world.now() + ANSWER_WAIT_MAX);
+        let (cx, mut span) = cx.span("agent.report");
+        let mut client = NodesServiceClient::new(self.config.peers.channel(target, &cx));
+        let guests = reports.iter().map(wire::report).collect();
+        let request = ReportRequest { guests, generation: self.generation().0 };
+        span.note(client.report(request).await.map(|_| ()).map_err(rpc::Error::from))
+    }
+}

@@ -1,0 +1,105 @@
+//! Change notifications for pages: the kinds of resources to refetch, and the corresponding events.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bus::Draft;
+use serde::Serialize;
+use serde_json::{Value, json};
+use servers::{Action, DeletedServer, Server};
+use store::{Batch, Entry, Event, Reader, Record, Table};
+
+use crate::audience::Audience;
+
+/// With more servers than this in one message, every server counts as changed.
+const SERVERS_MAX: usize = 100;
+/// The maximum events per message; the newest are retained.
+const EVENTS_MAX: usize = 50;
+
+/// The prefixes of the event types that tenants receive for their project, and the data fields that they see.
+const TENANTS_EVENTS: [&str; 9] =
+    ["compute.", "volume.", "image.", "network.", "subnet.", "port.", "router.", "floatingip.", "security_group."];
+const TENANTS_FIELDS: [&str; 3] = ["name", "state", "request_id"];
+
+/// One message.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Notification {
+    /// Names of tables, and `server/ID` or `server/*`.
+    changed: BTreeSet<String>,
+    events: VecDeque<Value>,
+    /// The number of dropped events.
+    missed: u64,
+}
+
+impl Notification {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.changed.is_empty() && self.events.is_empty()
+    }
+
+    pub(crate) fn of(name: &str) -> Notification {
+        Notification { changed: [name.to_owned()].into(), ..Notification::default() }
+    }
+
+    pub(crate) fn add_changes(&mut self, audience: &Audience, reader: &Reader<'_>, batch: &Batch) {
+        for event in &batch.events {
+            self.add_change(audience, reader, event);
+        }
+    }
+
+    pub(crate) fn add_events(&mut self, audience: &Audience, events: Vec<Draft>) {
+        self.events.extend(events.into_iter().filter_map(|draft| visible_event(audience, draft)));
+        let too_many = self.events.len().saturating_sub(EVENTS_MAX);
+        self.missed += self.events.drain(..too_many).count() as u64;
+    }
+
+    fn add_change(&mut self, audience: &Audience, reader: &Reader<'_>, event @ Event { key, entry }: &Event) {
+        let Some(table) = records::table_of(key.as_bytes()) else { return };
+        if [Server::TABLE, DeletedServer::TABLE, Action::TABLE].contains(&table.prefix) {
+            let project = entry.as_ref().and_then(|entry| project_of_server(table, entry));
+            if project.is_some_and(|project| audience.sees_project(&project)) {
+                let text = key.to_text();
+                let id = text[table.prefix.len()..].split('/').next().filter(|_| self.changed.len() < SERVERS_MAX);
+                self.changed.extend(["server".to_owned(), format!("server/{}", id.unwrap_or("*"))]);
+            }
+        } else if audience.sees_change(reader, table, event) {
+            self.changed.insert(table.name.to_owned());
+        }
+    }
+}
+
+fn project_of_server(table: &Table, entry: &Entry) -> Option<String> {
+    Some(match table.prefix {
+        Server::TABLE => Server::decode_entry(entry).ok()?.0.project.to_string(),
+        Action::TABLE => Action::decode_entry(entry).ok()?.0.project,
+        _ => DeletedServer::decode_entry(entry).ok()?.0.0.project.to_string(),
+    })
+}
+
+fn visible_event(audience: &Audience, Draft { kind, subject, at, mut data }: Draft) -> Option<Value> {
+    if *audience != Audience::Operator {
+        let is_own = audience.sees_project(data.get("project_id")?.as_str()?);
+        (is_own && TENANTS_EVENTS.iter().any(|start| kind.starts_with(start))).then_some(())?;
+        data.retain(|name, _| TENANTS_FIELDS.contains(&name.as_str()));
+    }
+    Some(json!({ "type": kind, "subject": subject, "at_us": at.as_micros(), "data": data }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_keeps_the_newest_events_and_counts_the_rest() {
+        let draft = |at| Draft {
+            kind: "x".into(),
+            subject: String::new(),
+            at: world::Wall::from_micros(at),
+            data: <_>::default(),
+        };
+        let mut notification = Notification::default();
+        notification.add_events(&Audience::Operator, (0..500).map(draft).collect());
+        assert_eq!(
+            (notification.events.len(), notification.missed, &notification.events[0]["at_us"]),
+            (EVENTS_MAX, 450, &json!(450))
+        );
+    }
+}

@@ -1,0 +1,71 @@
+//! Unsupported resources: their lists are empty, so that dashboards work, and creating one is rejected with a specific
+//! error.
+
+use std::sync::Arc;
+
+use api::{Dialect, Fault, Json, Repeat, Routes};
+use serde_json::{Value, json};
+
+use crate::common::ScopedCaller;
+use crate::{BlockStorage, fault};
+
+/// The paths of the lists, and their keys in the responses.
+const LISTS: [(&str, &str); 9] = [
+    ("/groups", "groups"),
+    ("/groups/detail", "groups"),
+    ("/group_snapshots", "group_snapshots"),
+    ("/group_snapshots/detail", "group_snapshots"),
+    ("/group_types", "group_types"),
+    ("/consistencygroups", "consistencygroups"),
+    ("/consistencygroups/detail", "consistencygroups"),
+    ("/messages", "messages"),
+    ("/clusters", "clusters"),
+];
+
+/// The create paths, and the unsupported feature of each.
+pub(crate) const UNSUPPORTED: [(&str, &str); 5] = [
+    ("/groups", "put volumes in groups"),
+    ("/group_snapshots", "put volumes in groups"),
+    ("/group_types", "put volumes in groups"),
+    ("/consistencygroups", "put volumes in groups"),
+    ("/attachments", "attach volumes through the volume API. Use `openstack server add volume`"),
+];
+
+/// Alias and name of the fully implemented extensions.
+const EXTENSIONS: [(&str, &str); 14] = [
+    ("backups", "Backups"),
+    ("os-availability-zone", "AvailabilityZones"),
+    ("os-extended-snapshot-attributes", "ExtendedSnapshotAttributes"),
+    ("os-quota-class-sets", "QuotaClasses"),
+    ("os-quota-sets", "Quotas"),
+    ("os-types-extra-specs", "TypesExtraSpecs"),
+    ("os-types-manage", "TypesManage"),
+    ("os-used-limits", "UsedLimits"),
+    ("os-vol-host-attr", "VolumeHostAttribute"),
+    ("os-vol-image-meta", "VolumeImageMetadata"),
+    ("os-vol-tenant-attr", "VolumeTenantAttribute"),
+    ("os-volume-transfer", "VolumeTransfer"),
+    ("os-volume-type-access", "VolumeTypeAccess"),
+    ("qos-specs", "Qos_specs_manage"),
+];
+
+pub(crate) fn routes(at: &str) -> Routes<Arc<BlockStorage>> {
+    let mut routes = Routes::new(Dialect::Cinder).get(&format!("{at}/extensions"), extensions);
+    for (path, name) in LISTS {
+        let list = move |_caller: ScopedCaller| std::future::ready(Json(json!({ name: [] })));
+        routes = routes.get(&format!("{at}{path}"), list);
+    }
+    for (path, feature) in UNSUPPORTED {
+        let refuse = move |_caller: ScopedCaller| std::future::ready(Err::<(), Fault>(fault::not_yet(feature)));
+        routes = routes.post(&format!("{at}{path}"), refuse, Repeat::harmless());
+    }
+    routes
+}
+
+/// `GET /extensions`
+async fn extensions(_caller: ScopedCaller) -> Json<Value> {
+    let shown = EXTENSIONS.map(|(alias, name)| {
+        json!({ "alias": alias, "name": name, "description": name, "links": [], "updated": "2011-06-09T00:00:00+00:00" })
+    });
+    Json(json!({ "extensions": shown }))
+}

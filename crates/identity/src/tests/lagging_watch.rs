@@ -1,0 +1,64 @@
+//! A process whose watch lags behind the store.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use store::double::Double;
+use store::{Batch, KeyRange, ReadError, Revision, Store, View, Watch, WatchError};
+use tokio::sync::watch;
+
+use super::{Cloud, cloud, os_world};
+use crate::{Identity, Passwords};
+
+/// A store that delays watch events while `paused` is true, until the newest revision is requested.
+struct LaggingStore {
+    inner: Arc<dyn Store>,
+    paused: watch::Sender<bool>,
+}
+
+struct LaggingWatch {
+    inner: Box<dyn Watch>,
+    paused: watch::Receiver<bool>,
+}
+
+#[async_trait]
+impl Double for LaggingStore {
+    fn real(&self) -> &dyn Store {
+        &*self.inner
+    }
+
+    async fn watch(&self, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
+        let inner = self.inner.watch(range, after).await?;
+        Ok(Box::new(LaggingWatch { inner, paused: self.paused.subscribe() }))
+    }
+
+    async fn head(&self) -> Result<Revision, ReadError> {
+        self.paused.send_replace(false);
+        self.inner.head().await
+    }
+}
+
+#[async_trait]
+impl Watch for LaggingWatch {
+    async fn next(&mut self) -> Result<Vec<Arc<Batch>>, WatchError> {
+        let batches = self.inner.next().await;
+        let _gone = self.paused.wait_for(|paused| !paused).await;
+        batches
+    }
+}
+
+#[tokio::test]
+async fn revocation_applies_despite_lagging_watch() {
+    let cloud = cloud().await;
+    let (_, _, grant, token) = cloud.member("member").await;
+    let paused = watch::Sender::new(false);
+    let late = LaggingStore { inner: Arc::clone(cloud.identity.view.store()), paused: paused.clone() };
+    let view = View::open(&os_world(), Arc::new(late), crate::indexes()).await.unwrap();
+    let other = Cloud { identity: Identity::new(&os_world(), view, Passwords::start(1).unwrap()) };
+    assert_eq!(other.roles(&token).await.unwrap(), "member reader");
+    paused.send_replace(true);
+    cloud.identity.revoke_grant(&grant).await.unwrap();
+    // Simulate that the last synchronization was long ago.
+    *other.identity.compared.lock() = None;
+    other.assert_rejected(&token, "the role was revoked").await;
+}

@@ -1,0 +1,122 @@
+//! Carries out the decisions of the rules. A repeated request always gets the same answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pki::{KeyHash, Role};
+use store::{DecideError, DecodeError, ReadError, Reader, View};
+use world::World;
+
+use crate::decide::{self, DecisionResult, Join, Refusal, Removal};
+use crate::invite::Invite;
+use crate::record::{JoinToken, Member, RemovedMember, TokenHash};
+
+/// The longest validity of a join token.
+pub(crate) const TOKEN_SPAN_MAX: Duration = Duration::from_secs(30 * 86_400);
+
+/// Nothing was decided, or the outcome is unknown.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum Error {
+    /// The rules do not permit it.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The records cannot be read now.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A record cannot be understood.
+    #[error(transparent)]
+    Damaged(#[from] DecodeError),
+    /// It was not done, or the outcome is unknown.
+    #[error(transparent)]
+    Undecided(#[from] DecideError),
+}
+
+/// Manages tokens and members. Cloning shares it.
+#[derive(Clone)]
+pub struct MemberRegistry {
+    world: World,
+    view: Arc<View>,
+}
+
+impl MemberRegistry {
+    /// Over `view`.
+    pub fn new(world: &World, view: &Arc<View>) -> MemberRegistry {
+        MemberRegistry { world: world.clone(), view: Arc::clone(view) }
+    }
+
+    async fn change<T>(&self, decide: impl Fn(&Reader<'_>) -> DecisionResult<T>) -> Result<T, Error> {
+        let decided = self.view.decide(|reader, txn| {
+            let decided = decide(reader)??;
+            *txn = decided.txn;
+            Ok::<_, Error>(decided.outcome)
+        });
+        let decided = decided.await?;
+        if let Some(revision) = decided.revision {
+            // The change is committed even if the view lags.
+            let _late = self.view.reach(revision).await;
+        }
+        Ok(decided.value)
+    }
+
+    /// Creates a token for `cell`, whose authority's certificate has the hash `authority`. It is valid once and for `span` (at
+    /// most thirty days), to join as `role` under `name` or, without one, any name.
+    pub async fn create_token(
+        &self,
+        (cell, authority): (&str, [u8; 32]),
+        (role, name): (Role, Option<String>),
+        span: Duration,
+        by: &str,
+    ) -> Result<(Invite, JoinToken), Error> {
+        let invite = Invite { authority, secret: self.world.random(), role, cell: cell.to_owned() };
+        let created = self.world.wall();
+        let expires = created + span.min(TOKEN_SPAN_MAX);
+        let token =
+            JoinToken { hash: invite.hash(), role, name, expires, created_by: by.to_owned(), created, used: None };
+        self.change(|reader| decide::create(reader, &token, created)).await?;
+        Ok((invite, token))
+    }
+
+    /// Tokens, the oldest first.
+    pub async fn tokens(&self) -> Result<Vec<JoinToken>, Error> {
+        let read = |reader: &Reader<'_>| reader.all::<JoinToken>().collect::<Result<Vec<_>, _>>();
+        let mut tokens: Vec<JoinToken> = self.view.read(read).await??.into_iter().map(|(token, _)| token).collect();
+        tokens.sort_by_key(|token| (token.created, token.hash));
+        Ok(tokens)
+    }
+
+    /// Revokes the token whose id begins with `id`.
+    pub async fn revoke_token(&self, id: &str) -> Result<TokenHash, Error> {
+        self.change(|reader| decide::revoke(reader, id)).await
+    }
+
+    /// Admits a process, or repeats its earlier answer; `present`: whether a process with that role and name is running
+    /// now.
+    pub async fn join(&self, join: &Join, present: bool) -> Result<Member, Error> {
+        self.change(|reader| decide::join(reader, join, present, self.world.wall())).await
+    }
+
+    /// Whether the member `role`/`name` with this `key` may have another certificate.
+    pub async fn renew(&self, role: Role, name: &str, key: KeyHash) -> Result<(), Error> {
+        Ok(self.view.read(|reader| decide::renew(reader, role, name, key)).await???)
+    }
+
+    /// Removes a member; `holdings` returns the resources that this would lose. Returns the revoked key.
+    pub async fn remove(
+        &self,
+        removal: &Removal,
+        holdings: impl Fn(&Reader<'_>) -> decide::Holdings,
+    ) -> Result<KeyHash, Error> {
+        self.change(|reader| decide::remove(reader, removal, holdings(reader), self.world.wall())).await
+    }
+
+    /// Members, by role and name, and removals that are still remembered.
+    pub async fn members(&self) -> Result<(Vec<Member>, Vec<RemovedMember>), Error> {
+        let read = |reader: &Reader<'_>| {
+            let members = reader.all::<Member>().map(|found| found.map(|(one, _)| one)).collect::<Result<_, _>>()?;
+            let removed =
+                reader.all::<RemovedMember>().map(|found| found.map(|(one, _)| one)).collect::<Result<_, _>>()?;
+            Ok::<_, DecodeError>((members, removed))
+        };
+        Ok(self.view.read(read).await??)
+    }
+}

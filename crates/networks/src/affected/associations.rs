@@ -1,0 +1,32 @@
+//! Floating IP associations, indexed in both directions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::name::{FloatingIpId, PortId, RouterId};
+
+#[derive(Debug, Default)]
+pub(super) struct Associations {
+    targets: BTreeMap<FloatingIpId, (PortId, RouterId)>,
+    to: BTreeMap<PortId, BTreeSet<FloatingIpId>>,
+}
+
+impl Associations {
+    /// Records a floating IP's port and router. Returns the previous association.
+    pub(super) fn note(&mut self, id: FloatingIpId, now: Option<(PortId, RouterId)>) -> Option<(PortId, RouterId)> {
+        let before = self.targets.remove(&id);
+        if let Some((port, _)) = before {
+            super::remove(&mut self.to, &port, &id);
+        }
+        if let Some((port, router)) = now {
+            self.targets.insert(id, (port, router));
+            self.to.entry(port).or_default().insert(id);
+        }
+        before
+    }
+
+    /// The routers of the floating IPs associated with a port.
+    pub(super) fn routers_to(&self, port: PortId) -> impl Iterator<Item = RouterId> {
+        let ids = self.to.get(&port).into_iter().flatten();
+        ids.filter_map(|id| self.targets.get(id)).map(|(_, router)| *router)
+    }
+}

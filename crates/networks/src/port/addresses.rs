@@ -1,0 +1,220 @@
+//! Allocation of a port's addresses: as requested, or one of each IP version that the network has.
+
+use std::net::IpAddr;
+
+use store::Revision;
+
+use crate::address;
+use crate::error::NetError;
+use crate::keys;
+use crate::name::{Mac, SubnetId};
+use crate::network::Network;
+use crate::plan::Plan;
+use crate::port::{FixedIp, ROUTER_INTERFACE};
+use crate::subnet::Subnet;
+
+/// Maximum addresses per port. Each is one operation in the transaction that creates the port.
+pub const FIXED_IPS_MAX: usize = 8;
+
+/// A requested address of a port: by subnet, by address, or both.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IpRequest {
+    /// The subnet to allocate from.
+    pub subnet: Option<SubnetId>,
+    /// The exact address.
+    pub address: Option<IpAddr>,
+}
+
+/// The context for allocating a port's addresses.
+pub(super) struct AddressAllocator<'a> {
+    pub(super) network: &'a Network,
+    pub(super) subnets: &'a [(Subnet, Revision)],
+    pub(super) mac: Mac,
+    pub(super) router: bool,
+    /// The port's device owner.
+    pub(super) device_owner: &'a str,
+    /// The addresses that the port already has and may keep.
+    pub(super) existing: &'a [FixedIp],
+}
+
+impl<'a> AddressAllocator<'a> {
+    /// Whether the port may have addresses of a subnet. A router interface always may, since it serves the other ports.
+    fn may_use(&self, subnet: &Subnet) -> bool {
+        self.device_owner == ROUTER_INTERFACE
+            || subnet.is_for(self.device_owner)
+            || self.existing.iter().any(|existing| existing.subnet == subnet.id)
+    }
+
+    /// The subnets for addresses that the port does not specify. Those with a matching service type come first.
+    fn candidates(&self) -> Vec<&'a Subnet> {
+        let usable = self.subnets.iter().map(|(subnet, _)| subnet).filter(|subnet| self.may_use(subnet));
+        let (special, general): (Vec<_>, Vec<_>) = usable.partition(|subnet| !subnet.service_types.is_empty());
+        [special, general].concat()
+    }
+
+    /// One IPv4 address, one allocated IPv6 address, and one address in each SLAAC subnet.
+    pub(super) fn by_default(&mut self, plan: &mut Plan<'_>) -> Result<Vec<FixedIp>, NetError> {
+        let mut found = Vec::new();
+        let candidates = self.candidates();
+        if candidates.is_empty() && !self.subnets.is_empty() {
+            return Err(NetError::NoSubnetFor { network: self.network.id, device_owner: self.device_owner.to_owned() });
+        }
+        for version in [4, 6] {
+            let is_eligible = |subnet: &&Subnet| subnet.ip_version() == version && !subnet.derives_addresses();
+            let of_version: Vec<&Subnet> = candidates.iter().copied().filter(is_eligible).collect();
+            if of_version.is_empty() {
+                continue;
+            }
+            let chosen = of_version.iter().find_map(|subnet| {
+                choose(plan, self.network, subnet).map(|address| FixedIp { subnet: subnet.id, address })
+            });
+            found.push(chosen.ok_or_else(|| NetError::NoAddress(format!("network {}", self.network.id)))?);
+        }
+        self.add_derived(&mut found)?;
+        Ok(found)
+    }
+
+    fn add_derived(&self, found: &mut Vec<FixedIp>) -> Result<(), NetError> {
+        if !self.router {
+            found.extend(derived(self.candidates(), self.mac, found));
+        }
+        check_count(found.len())
+    }
+
+    /// The addresses in `list`, plus the SLAAC addresses, which the guest forms regardless of its port. An empty list
+    /// means no addresses.
+    pub(super) fn all(&mut self, plan: &mut Plan<'_>, list: &[IpRequest]) -> Result<Vec<FixedIp>, NetError> {
+        check_count(list.len())?;
+        let mut found: Vec<FixedIp> = Vec::new();
+        // Explicit addresses are reserved before any are chosen automatically.
+        for wanted in list.iter().filter(|wanted| wanted.address.is_some()) {
+            let fixed = self.named(plan, wanted)?;
+            add(&mut found, fixed)?;
+        }
+        for wanted in list.iter().filter(|wanted| wanted.address.is_none()) {
+            let Some(id) = wanted.subnet else {
+                return Err(NetError::Invalid("fixed_ips: an entry needs subnet_id or ip_address.".into()));
+            };
+            let subnet = self.subnet(&id)?;
+            let existing = self.existing.iter().find(|existing| existing.subnet == id && !found.contains(existing));
+            let address = match existing {
+                Some(existing) => Some(existing.address),
+                None if subnet.derives_addresses() => address::derived(&subnet.cidr, self.mac),
+                None => choose(plan, self.network, subnet),
+            };
+            let address = address.ok_or_else(|| NetError::NoAddress(format!("subnet {id}")))?;
+            add(&mut found, FixedIp { subnet: id, address })?;
+        }
+        if !found.is_empty() {
+            self.add_derived(&mut found)?;
+        }
+        Ok(found)
+    }
+
+    fn named(&self, plan: &mut Plan<'_>, wanted: &IpRequest) -> Result<FixedIp, NetError> {
+        let address = wanted.address.ok_or_else(|| NetError::Invalid("fixed_ips: an ip_address is missing.".into()))?;
+        let subnet = match &wanted.subnet {
+            Some(id) => self.subnet(id)?,
+            None => {
+                let containing = self.subnets.iter().map(|(subnet, _)| subnet).find(|s| s.cidr.contains(&address));
+                let containing = containing.ok_or_else(|| {
+                    NetError::Invalid(format!(
+                        "IP address {address} is not a valid IP for any of the subnets on the network {}.",
+                        self.network.id
+                    ))
+                })?;
+                self.check_use(containing)?;
+                containing
+            }
+        };
+        let fixed = FixedIp { subnet: subnet.id, address };
+        if self.existing.contains(&fixed) {
+            return Ok(fixed);
+        }
+        if !address::is_host(&subnet.cidr, address) {
+            let text = format!("IP address {address} is not a valid IP for the specified subnet {}.", subnet.cidr);
+            return Err(NetError::Invalid(text));
+        }
+        if subnet.derives_addresses() && !self.router {
+            if address::derived(&subnet.cidr, self.mac) == Some(address) {
+                return Ok(fixed);
+            }
+            let text = format!(
+                "IPv6 address {address} can not be directly assigned to a port on subnet {}: its addresses are \
+                 derived from MAC addresses.",
+                subnet.id
+            );
+            return Err(NetError::Invalid(text));
+        }
+        let is_moved_to_router = self.router && subnet.gateway == Some(address);
+        if self.network.is_of_node(subnet, address) && !is_moved_to_router {
+            return Err(NetError::AddressInUse(address));
+        }
+        let key = keys::address(subnet.id, address);
+        if plan.reader.entry(&key).is_some() || !plan.picked.reserve(&key) {
+            return Err(NetError::AddressInUse(address));
+        }
+        Ok(fixed)
+    }
+
+    fn subnet(&self, id: &SubnetId) -> Result<&Subnet, NetError> {
+        let found = self.subnets.iter().map(|(subnet, _)| subnet).find(|subnet| subnet.id == *id);
+        let found = found.ok_or_else(|| {
+            NetError::Invalid(format!("the subnet {id} is not on the network {} of the port", self.network.id))
+        })?;
+        self.check_use(found)?;
+        Ok(found)
+    }
+
+    fn check_use(&self, subnet: &Subnet) -> Result<(), NetError> {
+        if self.may_use(subnet) {
+            return Ok(());
+        }
+        let (id, kinds, own) = (subnet.id, subnet.service_types.join(", "), self.device_owner);
+        let text = format!("the subnet {id} has addresses only for ports whose device_owner is {kinds}, not '{own}'");
+        Err(NetError::Invalid(text))
+    }
+}
+
+/// The port's SLAAC addresses in those `subnets` in which it has no address yet.
+pub(super) fn derived<'a>(
+    subnets: impl IntoIterator<Item = &'a Subnet>,
+    mac: Mac,
+    current: &[FixedIp],
+) -> Vec<FixedIp> {
+    let lacks = |subnet: &&Subnet| subnet.derives_addresses() && !current.iter().any(|fixed| fixed.subnet == subnet.id);
+    let formed = |subnet: &Subnet| Some(FixedIp { subnet: subnet.id, address: address::derived(&subnet.cidr, mac)? });
+    subnets.into_iter().filter(lacks).filter_map(formed).collect()
+}
+
+/// Adds an address that the port does not have yet.
+fn add(found: &mut Vec<FixedIp>, fixed: FixedIp) -> Result<(), NetError> {
+    if found.contains(&fixed) {
+        let text = format!("Invalid input for fixed_ips. Reason: Duplicate IP address '{}'.", fixed.address);
+        return Err(NetError::Invalid(text));
+    }
+    found.push(fixed);
+    Ok(())
+}
+
+fn check_count(count: usize) -> Result<(), NetError> {
+    if count > FIXED_IPS_MAX {
+        Err(NetError::Invalid(format!("Exceeded maximum amount of fixed ips per port: {FIXED_IPS_MAX}.")))
+    } else {
+        Ok(())
+    }
+}
+
+/// Chooses a free address from the subnet's pools, and reserves it.
+fn choose(plan: &mut Plan<'_>, network: &Network, subnet: &Subnet) -> Option<IpAddr> {
+    let (reader, world, picked) = (plan.reader, plan.world, &mut plan.picked);
+    let host = network.host_address.map(IpAddr::V4);
+    address::choose(
+        &subnet.pools,
+        |below| world.random_below(below),
+        |address| {
+            let key = keys::address(subnet.id, address);
+            Some(address) != host && reader.entry(&key).is_none() && picked.reserve(&key)
+        },
+    )
+}

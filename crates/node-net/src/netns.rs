@@ -1,0 +1,88 @@
+//! Named network namespaces: create, configure, list and remove.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::error::NetError;
+use crate::sys::{has_ipv6, in_namespace};
+use crate::{programs, tools};
+
+const DIRECTORY: &str = "/run/netns";
+
+/// The namespace's bind-mount file.
+pub(crate) fn path(name: &str) -> PathBuf {
+    Path::new(DIRECTORY).join(name)
+}
+
+/// The names of all namespaces on the machine.
+pub(crate) fn list() -> Result<Vec<String>, NetError> {
+    let failed = || NetError::io(format!("list {DIRECTORY}"));
+    let entries = match std::fs::read_dir(DIRECTORY) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(failed()(error)),
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        names.extend(entry.map_err(failed())?.file_name().into_string());
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Ensures that the namespace exists. Returns true if it was just created.
+pub(crate) fn ensure(name: &str) -> Result<bool, NetError> {
+    if path(name).exists() {
+        // A crash during creation can leave the file without a namespace behind it.
+        if in_namespace(&path(name), || Ok(())).is_ok() {
+            return Ok(false);
+        }
+        tools::ip(&["netns", "delete", name])?;
+    }
+    tools::ip(&["netns", "add", name])?;
+    Ok(true)
+}
+
+/// Writes sysctls inside the namespace: (path below `/proc/sys/net`, value). IPv6 settings are skipped if the kernel
+/// has no IPv6.
+pub(crate) fn settings(name: &str, values: &[(String, &str)]) -> Result<(), NetError> {
+    let ipv6 = has_ipv6();
+    let write = || {
+        for (setting, value) in values.iter().filter(|(setting, _)| ipv6 || !setting.starts_with("ipv6/")) {
+            std::fs::write(Path::new("/proc/sys/net").join(setting), value)
+                .map_err(|error| io::Error::new(error.kind(), format!("net/{setting}: {error}")))?;
+        }
+        Ok(())
+    };
+    in_namespace(&path(name), write).map_err(NetError::io(format!("set up the namespace {name}")))
+}
+
+/// Removes the namespace and all its devices. A guest may still hold a tap's descriptor, which stops working.
+pub(crate) fn remove(name: &str) -> Result<(), NetError> {
+    if !path(name).exists() {
+        return Ok(());
+    }
+    // The kernel keeps a namespace and its devices as long as any descriptor refers to it. Deleting the devices by name
+    // avoids waiting for that.
+    if let Ok(links) = tools::links(Some(name)) {
+        let devices = links.into_keys().filter(|device| device != "lo");
+        let lines: String = devices.map(|device| format!("link delete dev {device}\n")).collect();
+        // A device may already have been deleted with its veth peer; continue with the next.
+        let _gone = programs::run(Some(name), "ip", &["-force", "-batch", "-"], &lines);
+    }
+    tools::ip(&["netns", "delete", name]).map(drop)
+}
+
+/// Ensures that netfilter can see bridged packets, loading the kernel module if necessary.
+pub(crate) fn prepare_bridge_filter() -> Result<(), NetError> {
+    let ours = Path::new("/proc/sys/net/bridge");
+    if ours.exists() {
+        return Ok(());
+    }
+    tools::modprobe("br_netfilter")?;
+    // Loading it also enables filtering on the host's own bridges, which did not have it before.
+    for setting in ["bridge-nf-call-iptables", "bridge-nf-call-ip6tables", "bridge-nf-call-arptables"] {
+        std::fs::write(ours.join(setting), "0").map_err(NetError::io(format!("set net/bridge/{setting}")))?;
+    }
+    Ok(())
+}

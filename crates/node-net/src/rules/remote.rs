@@ -1,0 +1,72 @@
+//! Rules for traffic between the network's bridge and other nodes.
+//!
+//! Each node serves its own guests: DHCP, DNS, router advertisements and the gateway's MAC address. Requests for these
+//! do not cross the overlay, and neither do frames that spoof a local MAC address.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::{braces, discovery, line, mark_of};
+use crate::names::{Mac, OVERLAY};
+use crate::plan::{INTERFACES, Plan, REMOTE};
+
+/// The verdict map element for frames from the VXLAN device.
+pub(super) fn ingress_element(plan: &Plan<'_>) -> Option<String> {
+    plan.spec.segment.map(|_| format!("{OVERLAY} : goto from_afar"))
+}
+
+/// The verdict map element for frames to the VXLAN device.
+pub(super) fn egress_element(plan: &Plan<'_>) -> Option<String> {
+    plan.spec.segment.map(|_| format!("{OVERLAY} : goto to_afar"))
+}
+
+pub(super) fn from_remote(text: &mut String, plan: &Plan<'_>) {
+    if plan.spec.segment.is_none() {
+        return;
+    }
+    let pairs = plan.ports.iter().flat_map(|port| &port.state.allowed_pairs);
+    let virtual_macs: BTreeSet<Mac> = pairs.filter_map(|pair| Mac::parse(pair.mac.as_deref()?)).collect();
+    let ports = plan.ports.iter().map(|port| port.mac);
+    let interfaces = plan.interfaces.iter().map(|interface| interface.mac);
+    let local: BTreeSet<Mac> =
+        ports.chain(interfaces).chain([plan.bridge_mac]).filter(|mac| !virtual_macs.contains(mac)).collect();
+    line(text, format_args!("  chain from_afar {{"));
+    line(text, format_args!("    meta mark set {:#010x}", mark_of(REMOTE)));
+    line(text, format_args!("    ether saddr {} drop", braces(local)));
+    discovery::readdress(text, plan);
+    line(text, format_args!("    accept"));
+    line(text, format_args!("  }}"));
+}
+
+pub(super) fn to_remote(text: &mut String, plan: &Plan<'_>) {
+    if plan.spec.segment.is_none() {
+        return;
+    }
+    let answered = plan.local_addresses();
+    let v4: Vec<&IpAddr> = answered.iter().filter(|address| address.is_ipv4()).collect();
+    line(text, format_args!("  chain to_afar {{"));
+    if !plan.interfaces.is_empty() {
+        line(text, format_args!("    meta mark & 0xffff0000 == {:#010x} goto leg_to_afar", mark_of(INTERFACES)));
+    }
+    line(text, format_args!("    arp operation request arp daddr ip {} drop", braces(v4)));
+    for address in &answered {
+        if let IpAddr::V6(address) = address {
+            // The target address is at offset 8 in the message.
+            line(text, format_args!("    icmpv6 type nd-neighbor-solicit @th,64,128 {:#x} drop", address.to_bits()));
+        }
+    }
+    let serves =
+        |ipv6: bool| plan.spec.subnets.iter().any(|subnet| subnet.dhcp && matches!(subnet.cidr, IpNet::V6(_)) == ipv6);
+    if serves(false) {
+        line(text, format_args!("    udp dport 67 drop"));
+    }
+    if serves(true) {
+        line(text, format_args!("    udp dport 547 drop"));
+        line(text, format_args!("    icmpv6 type nd-router-solicit drop"));
+    }
+    line(text, format_args!("    meta mark set meta mark & 0xffff0000 | {REMOTE:#010x}"));
+    line(text, format_args!("    accept"));
+    line(text, format_args!("  }}"));
+}

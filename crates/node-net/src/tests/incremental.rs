@@ -1,0 +1,115 @@
+//! Incremental updates of remote ports.
+
+use std::sync::Arc;
+
+use driver::{Direction, Protocol, Rule};
+
+use super::WITHOUT_PROGRAMS;
+use super::hosts::{Hosts, reaches};
+use super::joined::Joined;
+use super::lab::await_that;
+use super::physical::{Physical, gateway};
+use super::samples;
+use crate::names::{OVERLAY, ROUTER_OVERLAY, Tag};
+use crate::{programs, tools};
+
+const TAG: &str = "qx";
+
+/// The first host's kernel state as sorted text: rules and their sets, FDB entries and routes.
+fn kernel_state(hosts: &Hosts, joined: &Joined) -> Vec<String> {
+    let tag = Tag::parse(TAG, None).unwrap();
+    let networks = joined.networks.iter().map(|(network, _)| (tag.network(network.spec.id), OVERLAY));
+    let all = networks.chain([(tag.router(&joined.router.id), ROUTER_OVERLAY), (hosts.host(0), "eth0")]);
+    let mut found = Vec::new();
+    for (namespace, device) in all {
+        let run = |words: &[&str]| programs::run(Some(&namespace), words[0], &words[1..], "").unwrap();
+        let rules = run(&["nft", "list", "ruleset"]);
+        found.extend(rules.split(['\n', ',', '{', '}']).map(|part| format!("{namespace}: {}", part.trim())));
+        let mut lines = run(&["bridge", "fdb", "show", "dev", device]);
+        // The device's own MAC address differs each time.
+        lines = lines.lines().filter(|line| !line.contains("master br0 permanent")).collect::<Vec<_>>().join("\n");
+        for family in ["-4", "-6"] {
+            lines += &run(&["ip", family, "route", "show", "table", "all", "proto", "static"]);
+        }
+        found.extend(lines.lines().map(|line| format!("{namespace}: {line}")));
+    }
+    found.sort_unstable();
+    found
+}
+
+/// Updates the first host, which must not run any program to do so.
+fn update_incrementally(hosts: &Hosts, joined: &Joined) {
+    hosts.on(0, |lab| {
+        WITHOUT_PROGRAMS.set(true);
+        joined.on(0).iter().for_each(|state| lab.net.ensure(state).unwrap());
+    });
+}
+
+/// Makes a port of the first host accept traffic from all ports of its network.
+fn admit_members(joined: &mut Joined) {
+    let network = &mut joined.networks[0].0;
+    let members = network.ports.iter().flat_map(|port| &port.addresses).map(|address| address.addr().to_string());
+    let members: Vec<String> =
+        members.map(|address| format!("{address}/{}", if address.contains(':') { 128 } else { 32 })).collect();
+    let remote = samples::group(network, 1, &members.iter().map(String::as_str).collect::<Vec<_>>());
+    let rule = |ipv6| Rule { remote, ..samples::rule(Direction::Ingress, ipv6, Protocol::Any) };
+    samples::edit(network, 0).rules =
+        vec![rule(false), rule(true), samples::rule(Direction::Egress, false, Protocol::Any)];
+}
+
+#[test]
+fn incremental_updates_match_full_sync() {
+    let mut hosts = Hosts::new(TAG, &["node-2", "node-3"]);
+    let _world = Physical::new(&hosts, &[0]);
+    let mut joined = Joined::new(120, &[&[0, 1, 2, 1], &[0, 1, 2]], 3);
+    gateway(&mut joined, "10", 0);
+    admit_members(&mut joined);
+    joined.ensure(&hosts);
+    let first = kernel_state(&hosts, &joined);
+
+    // One port is added, one migrates, and one is removed.
+    for network in 0..2 {
+        let number = 120 + u16::try_from(network).unwrap();
+        joined.networks[network].0.ports.push(Arc::new(samples::port(number, 99)));
+        joined.networks[network].1.push(1);
+        admit_members(&mut joined);
+        update_incrementally(&hosts, &joined);
+        joined.networks[network].1[1] = 2;
+        update_incrementally(&hosts, &joined);
+        joined.networks[network].0.ports.remove(2);
+        joined.networks[network].1.remove(2);
+        admit_members(&mut joined);
+        update_incrementally(&hosts, &joined);
+    }
+    let updated = kernel_state(&hosts, &joined);
+    assert_ne!(updated, first);
+
+    // A new process changes nothing, and builds the same state from scratch.
+    hosts.first.restart();
+    joined.ensure(&hosts);
+    assert_eq!(kernel_state(&hosts, &joined), updated);
+    for (network, _) in &joined.networks {
+        hosts.on(0, |lab| lab.net.remove(network.spec.id)).unwrap();
+    }
+    hosts.first.restart();
+    joined.ensure(&hosts);
+    assert_eq!(kernel_state(&hosts, &joined), updated);
+}
+
+#[test]
+fn failed_incremental_update_triggers_full_sync() {
+    let hosts = Hosts::new("qy", &["node-2"]);
+    let mut joined = Joined::new(124, &[&[0, 1]], 2);
+    joined.ensure(&hosts);
+    let (a, b) = (joined.guest(&hosts, 0, 0), joined.guest(&hosts, 0, 1));
+    b.echo(7);
+    assert!(reaches(&a, b.v4()));
+
+    // The device that the update must change was deleted externally.
+    let namespace = Tag::parse("qy", None).unwrap().network(joined.networks[0].0.spec.id);
+    tools::ip(&["-n", &namespace, "link", "delete", "dev", OVERLAY]).unwrap();
+    joined.networks[0].0.ports.push(Arc::new(samples::port(124, 99)));
+    joined.networks[0].1.push(1);
+    joined.ensure(&hosts);
+    await_that("the other host is reached again", || reaches(&a, b.v4()));
+}

@@ -1,0 +1,335 @@
+//! Migration of a guest between nodes, and which node may run it.
+//!
+//! A guest has a placement epoch: the revision at which the cell placed it on its node. The destination receives the
+//! guest paused. The source sends it and then logs that it has departed; after that the source never runs it, unless it
+//! is informed that the destination never will. The destination runs it only after that log record.
+
+use proto::agent::v1 as message;
+
+use crate::message::{DecodeError, Result, bytes, decode_error, id, to_u16};
+use crate::network::NetworkId;
+use crate::volume::VolumeId;
+
+/// A guest's migration state on a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum MigrationState {
+    /// It belongs to this node.
+    #[default]
+    Resident,
+    /// It is being received, and must not run.
+    Incoming(Box<IncomingMigration>),
+    /// It was sent, and must not run.
+    Departed(Box<OutgoingMigration>),
+}
+
+/// A guest's power state during and after a migration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Power {
+    /// Stopped: it migrates without its memory.
+    Off,
+    /// Running.
+    Running,
+    /// Paused.
+    Paused,
+}
+
+/// A migration as seen by the destination.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IncomingMigration {
+    /// The key shared with the source, hexadecimal; empty: nothing is transferred, and the disk is rebuilt from the
+    /// image.
+    pub key: String,
+    /// Its target power state.
+    pub power: Power,
+    /// Its hardware, as described by the source's driver.
+    pub hardware: String,
+    /// The volumes whose data is transferred with it.
+    pub volumes: Vec<VolumeId>,
+}
+
+/// The ports at which a destination receives a guest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MigrationPorts {
+    /// The port for disks.
+    pub disks: u16,
+    /// The port for memory.
+    pub memory: u16,
+}
+
+/// A migration as seen by the source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutgoingMigration {
+    /// The guest's placement epoch on the destination.
+    pub placement_epoch: u64,
+    /// The key shared with the destination, hexadecimal.
+    pub key: String,
+    /// The guest's power state.
+    pub power: Power,
+    /// The destination.
+    pub node: String,
+    /// The destination agent's endpoint, as address:port.
+    pub endpoint: String,
+    /// The destination's address, without the port.
+    pub host: String,
+    /// The ports at which the destination receives the guest.
+    pub ports: MigrationPorts,
+    /// The volumes whose data is transferred with the guest.
+    pub volumes: Vec<VolumeId>,
+    /// Whether the disk is sent together with its base image.
+    pub includes_base_image: bool,
+    /// Whether the retained pre-resize disk is sent instead of the current one.
+    pub sends_pre_resize_disk: bool,
+}
+
+/// A step of a migration. The first step is a build of the guest as incoming.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MigrationStep {
+    /// On the source: send the guest. On completion it has departed.
+    Send(Box<OutgoingMigration>),
+    /// On the destination: take ownership of the guest. Refused only if that can never succeed.
+    Activate {
+        /// The placement epoch of the migration.
+        placement_epoch: u64,
+        /// The target power state.
+        power: Power,
+    },
+    /// On the source: keep the guest, because the destination will never activate it.
+    RollBack {
+        /// The placement epoch of the migration.
+        placement_epoch: u64,
+        /// The target power state.
+        power: Power,
+    },
+    /// Remove a stale copy of the guest, and no other copy.
+    Clear {
+        /// Only a copy with a lower placement epoch than this.
+        below: u64,
+        /// Only an incoming copy that was not activated.
+        only_incoming: bool,
+        /// Networks to remove as well, unless another guest uses them.
+        networks: Vec<NetworkId>,
+        /// Volumes whose data is deleted with it.
+        volumes: Vec<VolumeId>,
+    },
+    /// Confirm a resize: delete the retained pre-resize disk.
+    Confirm,
+}
+
+/// Requests to an outgoing migration in progress.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MigrationControl {
+    /// Abort, unless the guest has already departed.
+    pub abort: bool,
+    /// Force completion: pause the guest until everything is sent.
+    pub force: bool,
+}
+
+/// The progress of an outgoing migration, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Total size of the disks.
+    pub disk_total: u64,
+    /// Disk data sent.
+    pub disk_sent: u64,
+    /// Total size of the memory.
+    pub memory_total: u64,
+    /// Memory sent; dirtied pages are sent again.
+    pub memory_sent: u64,
+    /// Memory remaining.
+    pub memory_remaining: u64,
+    /// Downtime in milliseconds: expected if the guest were paused at this moment, or actual.
+    pub downtime_ms: u64,
+}
+
+fn volumes(ids: &[bytes::Bytes]) -> Result<Vec<VolumeId>> {
+    ids.iter().map(|volume| Ok(VolumeId::from_uuid(id(volume)?))).collect()
+}
+
+fn encode_volume_ids(volumes: &[VolumeId]) -> Vec<bytes::Bytes> {
+    volumes.iter().map(|volume| bytes(volume.as_uuid())).collect()
+}
+
+impl From<Power> for message::Power {
+    fn from(power: Power) -> message::Power {
+        match power {
+            Power::Off => message::Power::Unspecified,
+            Power::Running => message::Power::Running,
+            Power::Paused => message::Power::Paused,
+        }
+    }
+}
+
+impl From<message::Power> for Power {
+    fn from(power: message::Power) -> Power {
+        match power {
+            message::Power::Unspecified => Power::Off,
+            message::Power::Running => Power::Running,
+            message::Power::Paused => Power::Paused,
+        }
+    }
+}
+
+impl From<&MigrationState> for Option<message::guest_spec::MigrationState> {
+    fn from(migration_state: &MigrationState) -> Option<message::guest_spec::MigrationState> {
+        match migration_state {
+            MigrationState::Resident => None,
+            MigrationState::Incoming(arrival) => {
+                Some(message::guest_spec::MigrationState::Incoming(message::IncomingMigration {
+                    key: arrival.key.clone(),
+                    power: message::Power::from(arrival.power).into(),
+                    hardware: arrival.hardware.clone(),
+                    volumes: encode_volume_ids(&arrival.volumes),
+                }))
+            }
+            MigrationState::Departed(departure) => {
+                Some(message::guest_spec::MigrationState::Departed((&**departure).into()))
+            }
+        }
+    }
+}
+
+impl TryFrom<message::guest_spec::MigrationState> for MigrationState {
+    type Error = DecodeError;
+    fn try_from(migration_state: message::guest_spec::MigrationState) -> Result<MigrationState> {
+        Ok(match migration_state {
+            message::guest_spec::MigrationState::Incoming(arrival) => {
+                MigrationState::Incoming(Box::new(IncomingMigration {
+                    power: arrival.power().into(),
+                    volumes: volumes(&arrival.volumes)?,
+                    key: arrival.key,
+                    hardware: arrival.hardware,
+                }))
+            }
+            message::guest_spec::MigrationState::Departed(departure) => {
+                MigrationState::Departed(Box::new(departure.try_into()?))
+            }
+        })
+    }
+}
+
+impl From<MigrationPorts> for message::MigrationPorts {
+    fn from(reception: MigrationPorts) -> message::MigrationPorts {
+        message::MigrationPorts { disks: reception.disks.into(), memory: reception.memory.into() }
+    }
+}
+
+impl TryFrom<message::MigrationPorts> for MigrationPorts {
+    type Error = DecodeError;
+    fn try_from(reception: message::MigrationPorts) -> Result<MigrationPorts> {
+        Ok(MigrationPorts { disks: to_u16(reception.disks)?, memory: to_u16(reception.memory)? })
+    }
+}
+
+impl From<&OutgoingMigration> for message::OutgoingMigration {
+    fn from(departure: &OutgoingMigration) -> message::OutgoingMigration {
+        let OutgoingMigration {
+            placement_epoch,
+            key,
+            power,
+            node,
+            endpoint,
+            host,
+            ports: reception,
+            volumes,
+            includes_base_image,
+            sends_pre_resize_disk,
+        } = departure.clone();
+        let (power, reception) = (message::Power::from(power).into(), Some(reception.into()));
+        let volumes = encode_volume_ids(&volumes);
+        message::OutgoingMigration {
+            placement_epoch,
+            key,
+            power,
+            node,
+            endpoint,
+            host,
+            ports: reception,
+            volumes,
+            includes_base_image,
+            sends_pre_resize_disk,
+        }
+    }
+}
+
+impl TryFrom<message::OutgoingMigration> for OutgoingMigration {
+    type Error = DecodeError;
+    fn try_from(departure: message::OutgoingMigration) -> Result<OutgoingMigration> {
+        let (power, volumes) = (departure.power().into(), volumes(&departure.volumes)?);
+        let reception = departure.ports.unwrap_or_default().try_into()?;
+        let message::OutgoingMigration {
+            placement_epoch,
+            key,
+            node,
+            endpoint,
+            host,
+            includes_base_image,
+            sends_pre_resize_disk,
+            ..
+        } = departure;
+        Ok(OutgoingMigration {
+            placement_epoch,
+            key,
+            power,
+            node,
+            endpoint,
+            host,
+            ports: reception,
+            volumes,
+            includes_base_image,
+            sends_pre_resize_disk,
+        })
+    }
+}
+
+impl From<&MigrationStep> for message::MigrationStep {
+    fn from(step: &MigrationStep) -> message::MigrationStep {
+        use message::migration_step::Step;
+        let claim = |placement_epoch: &u64, power: &Power| message::Claim {
+            placement_epoch: *placement_epoch,
+            power: message::Power::from(*power).into(),
+        };
+        let step = match step {
+            MigrationStep::Send(departure) => Step::Send((&**departure).into()),
+            MigrationStep::Activate { placement_epoch, power } => Step::Activate(claim(placement_epoch, power)),
+            MigrationStep::RollBack { placement_epoch, power } => Step::RollBack(claim(placement_epoch, power)),
+            MigrationStep::Clear { below, only_incoming, networks, volumes } => Step::Clear(message::Clear {
+                below: *below,
+                only_incoming: *only_incoming,
+                networks: networks.iter().map(|network| bytes(network.as_uuid())).collect(),
+                volumes: encode_volume_ids(volumes),
+            }),
+            MigrationStep::Confirm => Step::Confirm(message::Confirm {}),
+        };
+        message::MigrationStep { step: Some(step) }
+    }
+}
+
+impl TryFrom<message::MigrationStep> for MigrationStep {
+    type Error = DecodeError;
+    fn try_from(step: message::MigrationStep) -> Result<MigrationStep> {
+        use message::migration_step::Step;
+        Ok(match step.step.ok_or_else(|| decode_error("a migration step unknown to this release"))? {
+            Step::Send(departure) => MigrationStep::Send(Box::new(departure.try_into()?)),
+            Step::Activate(claim) => {
+                MigrationStep::Activate { placement_epoch: claim.placement_epoch, power: claim.power().into() }
+            }
+            Step::RollBack(claim) => {
+                MigrationStep::RollBack { placement_epoch: claim.placement_epoch, power: claim.power().into() }
+            }
+            Step::Clear(clear) => MigrationStep::Clear {
+                below: clear.below,
+                only_incoming: clear.only_incoming,
+                networks: clear.networks.iter().map(|it| Ok(NetworkId::from_uuid(id(it)?))).collect::<Result<_>>()?,
+                volumes: volumes(&clear.volumes)?,
+            },
+            Step::Confirm(message::Confirm {}) => MigrationStep::Confirm,
+        })
+    }
+}
+
+impl From<Progress> for message::SteerMoveResponse {
+    fn from(progress: Progress) -> message::SteerMoveResponse {
+        let Progress { disk_total, disk_sent, memory_total, memory_sent, memory_remaining, downtime_ms } = progress;
+        message::SteerMoveResponse { disk_total, disk_sent, memory_total, memory_sent, memory_remaining, downtime_ms }
+    }
+}

@@ -1,0 +1,189 @@
+//! The nodes connected to this process: their open streams and agent endpoints. In memory only.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use node_spec::GuestId;
+use parking_lot::Mutex;
+use pki::Role;
+use rpc::Target;
+use tokio::sync::Notify;
+
+use crate::guests::UnknownGuest;
+
+/// The nodes connected to this process.
+#[derive(Default)]
+pub struct NodeSessions {
+    nodes: Mutex<Nodes>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct Nodes {
+    /// All open streams per node, by connection number. A call from a previous agent incarnation may be served after
+    /// one from the current incarnation, and end later: neither must hide the other.
+    connected: BTreeMap<String, BTreeMap<u64, AgentStream>>,
+    /// Nodes that were rejected, and why. Those accepted later are in `connected`.
+    refused: BTreeMap<String, String>,
+    /// The number of connects and disconnects so far.
+    changes: u64,
+}
+
+impl Nodes {
+    /// The newest of the streams of `node`.
+    fn newest(&self, node: &str) -> Option<&AgentStream> {
+        self.connected.get(node)?.last_key_value().map(|(_, stream)| stream)
+    }
+}
+
+/// Identifies one connection of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionId {
+    /// Changes with every reconnect.
+    number: u64,
+    /// The agent's incarnation, if it reports one.
+    pub(crate) incarnation: Option<u64>,
+}
+
+/// The stream of a connected agent.
+#[derive(Clone, Debug)]
+struct AgentStream {
+    endpoint: String,
+    incarnation: Option<u64>,
+    guests: InitialGuests,
+}
+
+/// The guests that a node reported when it connected.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct InitialGuests {
+    pub(crate) all: BTreeSet<GuestId>,
+    pub(crate) unknown: Vec<UnknownGuest>,
+}
+
+impl NodeSessions {
+    /// Starts with no connected nodes.
+    pub fn new() -> Arc<NodeSessions> {
+        Arc::new(NodeSessions::default())
+    }
+
+    /// The endpoint of the agent of `node`, if it is connected.
+    pub fn target(&self, node: &str) -> Option<Target> {
+        let nodes = self.nodes.lock();
+        let stream = nodes.newest(node)?;
+        Some(Target { role: Role::Agent, name: node.to_owned(), endpoint: stream.endpoint.clone() })
+    }
+
+    /// Waits until `node` is connected. The caller must apply its own timeout.
+    pub async fn arrival(&self, node: &str) -> Target {
+        let mut seen = 0;
+        loop {
+            if let Some(target) = self.target(node) {
+                return target;
+            }
+            seen = self.changed(seen).await;
+        }
+    }
+
+    /// All connected nodes.
+    pub fn all(&self) -> Vec<String> {
+        self.nodes.lock().connected.keys().cloned().collect()
+    }
+
+    /// All connected nodes, with their current connections.
+    pub fn arrivals(&self) -> BTreeMap<String, SessionId> {
+        let nodes = self.nodes.lock();
+        let newest = |(node, streams): (&String, &BTreeMap<u64, AgentStream>)| {
+            let (number, stream) = streams.last_key_value()?;
+            Some((node.clone(), SessionId { number: *number, incarnation: stream.incarnation }))
+        };
+        nodes.connected.iter().filter_map(newest).collect()
+    }
+
+    /// Guests on `node` that the cell does not know.
+    pub fn unknown_guests(&self, node: &str) -> Vec<UnknownGuest> {
+        self.nodes.lock().newest(node).map(|stream| stream.guests.unknown.clone()).unwrap_or_default()
+    }
+
+    /// Removes the guests that match `is_known` from the unknown guests of `node`.
+    pub fn recognize(&self, node: &str, is_known: impl Fn(&str) -> bool) {
+        for stream in self.nodes.lock().connected.get_mut(node).into_iter().flat_map(BTreeMap::values_mut) {
+            stream.guests.unknown.retain(|unknown| !is_known(&unknown.guest));
+        }
+    }
+
+    /// The connected nodes that reported `guest` when they connected. It may have left them since.
+    pub fn nodes_reporting(&self, guest: GuestId) -> Vec<String> {
+        let nodes = self.nodes.lock();
+        let had = |node: &&String| nodes.newest(node).is_some_and(|stream| stream.guests.all.contains(&guest));
+        nodes.connected.keys().filter(had).cloned().collect()
+    }
+
+    /// Why `node` was rejected at its last connection attempt, if it was.
+    pub fn refusal(&self, node: &str) -> Option<String> {
+        self.nodes.lock().refused.get(node).cloned()
+    }
+
+    /// All nodes that were rejected at their last connection attempt.
+    pub fn all_refused(&self) -> BTreeMap<String, String> {
+        self.nodes.lock().refused.clone()
+    }
+
+    /// Waits until there have been more than `seen` connects and disconnects, and returns their number.
+    pub async fn changed(&self, seen: u64) -> u64 {
+        loop {
+            let mut changed = std::pin::pin!(self.changed.notified());
+            changed.as_mut().enable();
+            let changes = self.nodes.lock().changes;
+            if changes > seen {
+                return changes;
+            }
+            changed.await;
+        }
+    }
+
+    pub(crate) fn refused(&self, node: &str, reason: String) {
+        self.nodes.lock().refused.insert(node.to_owned(), reason);
+    }
+
+    pub(crate) fn arrived(&self, node: &str, endpoint: &str, incarnation: Option<u64>, guests: InitialGuests) -> u64 {
+        let mut nodes = self.nodes.lock();
+        nodes.refused.remove(node);
+        nodes.changes += 1;
+        let number = nodes.changes;
+        let stream = AgentStream { endpoint: endpoint.to_owned(), incarnation, guests };
+        nodes.connected.entry(node.to_owned()).or_default().insert(number, stream);
+        drop(nodes);
+        self.changed.notify_waiters();
+        number
+    }
+
+    pub(crate) fn left(&self, node: &str, number: u64) {
+        let mut nodes = self.nodes.lock();
+        let Some(streams) = nodes.connected.get_mut(node) else { return };
+        if streams.remove(&number).is_none() {
+            return;
+        }
+        if streams.is_empty() {
+            nodes.connected.remove(node);
+        }
+        nodes.changes += 1;
+        drop(nodes);
+        self.changed.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stale_stream_ending_keeps_current_session() {
+        let sessions = NodeSessions::new();
+        let present = sessions.arrived("n1", "present:1", Some(2), InitialGuests::default());
+        let late = sessions.arrived("n1", "earlier:1", Some(1), InitialGuests::default());
+        sessions.left("n1", late);
+        assert_eq!(sessions.target("n1").map(|target| target.endpoint), Some("present:1".into()));
+        sessions.left("n1", present);
+        assert_eq!(sessions.all(), Vec::<String>::new());
+    }
+}
