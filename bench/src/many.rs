@@ -7,13 +7,13 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context, anyhow};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ids::uuid::Uuid;
 use networks::{Holder, Mac, Port, PortId, keys};
 use placement::{Claim, ConsumerId};
 use servers::{Action, Server, ServerId};
 use store::{Record, Store, Txn};
 use store_etcd::{EtcdStore, Settings};
 use world::Wall;
+use world::ids::uuid::Uuid;
 
 use crate::cell::Cell;
 use crate::serve::world;

@@ -12,9 +12,9 @@ use std::path::Path;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::HeaderValue;
-use ids::uuid::Uuid;
 use placement::{Inventory, Provider, ProviderId};
 use store::{Record, Store, Txn};
+use world::ids::uuid::Uuid;
 
 use crate::Settings;
 use crate::api::Admin;

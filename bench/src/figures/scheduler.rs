@@ -10,7 +10,7 @@ mod shadow;
 
 use std::time::Instant;
 
-use replay::{Cell, TraceSpec, generate, plot};
+use scheduler_core::replay::{Cell, TraceSpec, generate, plot};
 use scheduler_core::{Policy, Weigher};
 
 use crate::Settings;
@@ -40,7 +40,7 @@ fn month() -> Row {
     let trace = generate(&MONTH, &cell);
     let begun = Instant::now();
     let mut policy = Policy::weighing(&[(Weigher::Pack, 1.0), (Weigher::Balance, 0.5)]);
-    let outcome = replay::run(&trace, &cell, &mut policy, &|| begun.elapsed().as_nanos() as u64);
+    let outcome = scheduler_core::replay::run(&trace, &cell, &mut policy, &|| begun.elapsed().as_nanos() as u64);
     let how = format!(
         "{} servers on {HOSTS} hosts, one thread; {:.1} % of the vCPUs refused; a decision took {:.1} µs, p99 \
          {:.1} µs",

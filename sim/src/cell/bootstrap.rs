@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use identity::{Caller, ProjectScope};
+use auth::{Caller, ProjectScope};
 use images::{ContainerFormat, Content, DiskFormat, Image, ImageId, Layout, Project, Sha256, Status, Visibility};
 use networks::Networks;
 use placement::quota::Limits;

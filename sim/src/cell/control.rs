@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use coordinator::{Coordinator, Options};
-use identity::Vault;
 use images::exchange::RpcPeers;
 use images::{Change, ContainerFormat, DiskFormat, ImageError, ImageId, Images, Project, ServiceContext, Viewer};
 use liveness::core::WatchFilter;
@@ -15,6 +14,7 @@ use parking_lot::Mutex;
 use pki::{Role, UnlockKey};
 use rpc::{Server, Target};
 use scheduler::Scheduler;
+use secrets::Vault;
 use servers::accept::ServerAction;
 use servers::reports::GuestRecords;
 use servers::{AcceptError, Servers, workflow};

@@ -459,7 +459,7 @@ pub fn workflows() -> Vec<coordinator::Workflow> {
         sessions,
         scheduler,
         picks: networks::Picks::default(),
-        vault: identity::Vault::new(|| Err("nothing is run here".to_owned())),
+        vault: secrets::Vault::new(|| Err("nothing is run here".to_owned())),
         fencer: Arc::new(crate::cell::NoFencer),
     })
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use release::Format;
+use proto::release::Format;
 use serde_json::{Value, json};
 use store_copy::backup::Reader;
 

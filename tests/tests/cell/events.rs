@@ -1,6 +1,6 @@
 //! Events of a server's lifecycle over a real NATS that is killed and restarted, and a cell that drops all events.
 
-#[path = "../../../crates/bus/tests/server/mod.rs"]
+#[path = "../../../crates/foundation/bus/tests/server/mod.rs"]
 mod server;
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use cell_tests::{Cell, authority, free_port, until};
 use pki::IssuedCertificate;
 use rpc::tls::Credentials;
 use serde_json::json;
-use server::{Subscriber, Server};
+use server::{Server, Subscriber};
 use world::World;
 use world::os::OsHost;
 

@@ -36,7 +36,7 @@ pub(super) fn all() -> anyhow::Result<String> {
         let names = names.into_iter().collect::<Vec<_>>().join(", ");
         text += &format!("\n{}\n{names}:\n\n{content}\n", "-".repeat(72));
     }
-    let scripts = fs::read_to_string(paths::root().join("crates/api-console/assets/licences.txt"))?;
+    let scripts = fs::read_to_string(paths::root().join("crates/openstack/api-console/assets/licences.txt"))?;
     Ok(format!("{text}\n{}\nThe console's pages contain these packages:\n\n{scripts}", "-".repeat(72)))
 }
 

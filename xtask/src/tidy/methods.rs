@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::sources::Sources;
 
 /// The file with the table.
-const TABLE: &str = "crates/rpc/src/authz.rs";
+const TABLE: &str = "crates/foundation/rpc/src/authz.rs";
 
 pub(super) fn check(sources: &Sources) -> Vec<String> {
     let Some(table) = sources.get(TABLE) else {

@@ -8,7 +8,7 @@ const TEST_NAME_CHARS_MAX: usize = 60;
 /// Decision records. New ones follow the style rules, and old ones are left unchanged.
 const HISTORY: &str = "docs/decisions/";
 /// The command line's help.
-const HELP: [&str; 2] = ["crates/mainstay/src/cli/args", "crates/mainstay/src/process/options.rs"];
+const HELP: [&str; 2] = ["crates/app/mainstay/src/cli/args", "crates/app/mainstay/src/process/options.rs"];
 
 pub(super) fn check(sources: &Sources) -> Vec<String> {
     let pages = sources.ending(".md").filter(|file| !file.path.starts_with(HISTORY));

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use api::{Authenticator, NoopObserver, Platform, Replays, Site};
 use async_trait::async_trait;
+use auth::{AuthError, Caller, ProjectScope};
 use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use http_body_util::BodyExt;
-use identity::{AuthError, BootstrapParams, Caller, Identity, Passwords, ProjectScope};
+use identity::{BootstrapParams, Identity, Passwords};
 use images::Images;
 use networks::Networks;
 use nodes::Hosts;

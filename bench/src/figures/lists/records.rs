@@ -10,10 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
+use auth::{BadName, DomainId, ProjectId, UserId};
 use bytes::Bytes;
 use identity::record::{self, Actor, Grant, NameClaim, NameOf, Role, Target};
-use identity::{BadName, DomainId, ProjectId, UserId};
-use ids::uuid::Uuid;
 use images::{ContainerFormat, DiskFormat, Image, ImageId, Sha256, Status, Visibility};
 use networks::address::Pool;
 use networks::{
@@ -25,6 +24,7 @@ use placement::{Inventory, Node, Provider, ProviderId};
 use servers::{Access, Content, Flavor, Hints, KeyPair, Nic, Server, ServerGroup, ServerGroupId, ServerId, VmState};
 use store::{Key, Record};
 use world::Wall;
+use world::ids::uuid::Uuid;
 
 /// The creation time of the first record, in microseconds.
 const BEGUN: u64 = 1_700_000_000_000_000;

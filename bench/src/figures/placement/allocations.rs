@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use ids::uuid::Uuid;
 use serde_json::json;
+use world::ids::uuid::Uuid;
 
 use super::{connect, id};
 use crate::Settings;

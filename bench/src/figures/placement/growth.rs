@@ -8,7 +8,7 @@ use std::time::Instant;
 use candidates::{CandidateRequest, Forest, Group, Progress};
 use placement::provider::used_key;
 use placement::{Inventory, Provider};
-use replay::plot::{self, Plot};
+use scheduler_core::replay::plot::{self, Plot};
 use store::{Derived, Entry, Record, Revision, Value};
 
 use super::{TRAITS, id, provider};

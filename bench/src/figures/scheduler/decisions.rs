@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use replay::plot::Plot;
+use scheduler_core::replay::plot::Plot;
 use scheduler_core::{
     Amounts, ClassInventory, Group, GroupPolicy, Hosts, Id, Node, Policy, Provider, Request, Server, Weigher, decide,
 };

@@ -1,7 +1,7 @@
 //! How often concurrent schedulers conflict in a nearly full cell.
 
-use replay::plot::Plot;
-use replay::{Cell, Race, race};
+use scheduler_core::replay::plot::Plot;
+use scheduler_core::replay::{Cell, Race, race};
 use scheduler_core::{Policy, Request};
 
 use crate::table::Row;
@@ -42,7 +42,7 @@ pub(super) fn measure() -> (Vec<Row>, Plot) {
     (rows, plot)
 }
 
-fn collide(schedulers: usize, of: u64) -> replay::race::Collisions {
+fn collide(schedulers: usize, of: u64) -> scheduler_core::replay::race::Collisions {
     let mut truth = Cell::common(HOSTS).hosts();
     let resources = [("VCPU".to_owned(), 4), ("MEMORY_MB".to_owned(), 8192), ("DISK_GB".to_owned(), 40)].into();
     let request = Request { resources, ..Request::default() };

@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use super::cell::{self, Cell};
 use crate::{packages, paths, python, run};
 
-const WEB: &str = "crates/api-console/web";
+const WEB: &str = "crates/openstack/api-console/web";
 
 /// The suite. `MAINSTAY_PARTS` selects some of its parts.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {

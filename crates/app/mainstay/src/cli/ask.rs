@@ -1,0 +1,252 @@
+//! Operator commands: sent over RPC with the operator's certificate, printed as tables or JSON.
+
+mod config;
+mod maintenance;
+mod members;
+mod placements;
+mod reach;
+mod reservations;
+mod verify;
+mod waterfall;
+
+use std::time::Duration;
+
+use anyhow::bail;
+use proto::operator::v1 as wire;
+use proto::operator::v1::operator_service_client::OperatorServiceClient;
+use serde_json::{Value, json};
+use world::os::OsHost;
+
+use super::args::{Audit, ClientArgs, Output};
+use super::client::{Operator, call_error, coordinator};
+use super::colours::Colours;
+use super::question::Question;
+use super::stdout;
+use super::table;
+use crate::home::{self, Home};
+
+/// Timeout for a response.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Sends the request and prints the response.
+pub fn run(ask: &ClientArgs, question: Question) -> anyhow::Result<()> {
+    send_and_print(ask, ask.output, question).map(drop)
+}
+
+/// Runs an audit and prints its findings. Returns `true` if there are none and every node was compared.
+pub fn audit(args: &Audit) -> anyhow::Result<bool> {
+    let output = if args.json { Output::Json } else { args.ask.output };
+    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
+    let verified = args.verify_data.then(|| verify::run(&home, args.rate, output)).transpose()?;
+    let (text, mut value) = exchange(&home, Question::Audit)?;
+    let is_intact = verified.as_ref().is_none_or(verify::VerifyReport::is_intact);
+    if let Some(verified) = verified {
+        value["verified"] = verified.to_json();
+    }
+    stdout::write(&match output {
+        Output::Table if is_intact => text,
+        Output::Table => text.replace(table::NO_PROBLEMS, ""),
+        Output::Json => serde_json::to_string_pretty(&value)? + "\n",
+    })?;
+    let empty = |field: &str| value[field].as_array().is_some_and(Vec::is_empty);
+    Ok(is_intact && empty("findings") && empty("silent"))
+}
+
+/// Sends the request to this home's cell and returns the response as JSON, without printing.
+pub fn value(home: &Home, question: Question) -> anyhow::Result<Value> {
+    exchange(home, question).map(|(_, value)| value)
+}
+
+/// Sends the request, prints the response and returns it as JSON.
+fn send_and_print(ask: &ClientArgs, output: Output, question: Question) -> anyhow::Result<Value> {
+    let home = Home::open(&home::which(ask.home.as_deref())?)?;
+    let (text, value) = exchange(&home, question)?;
+    let text = match output {
+        Output::Table => text,
+        Output::Json => serde_json::to_string_pretty(&value)? + "\n",
+    };
+    stdout::write(&text)?;
+    Ok(value)
+}
+
+/// Sends the request and returns the response as text and as JSON.
+pub(super) fn exchange(home: &Home, question: Question) -> anyhow::Result<(String, Value)> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(answer(home, question, Colours::of_stdout()))
+}
+
+async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Result<(String, Value)> {
+    let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
+    let operator = Operator::of(&world, home)?;
+    let target = coordinator(&world, home).await?;
+    let mut client =
+        OperatorServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX)).max_decoding_message_size(64 << 20);
+    let failed = |status: tonic::Status| call_error(&target, status);
+    Ok(match question {
+        Question::Status => {
+            let status = client.get_status(wire::GetStatusRequest {}).await.map_err(failed)?.into_inner();
+            (table::status(&status, world.wall(), colours), status_json(&status))
+        }
+        Question::Operations => {
+            let wire::ListWorkResponse { works: operations, as_of_us } =
+                client.list_work(wire::ListWorkRequest::default()).await.map_err(failed)?.into_inner();
+            (
+                table::as_of(as_of_us, world.wall()) + &table::operations(&operations, colours),
+                Value::Array(operations.iter().map(operation_json).collect()),
+            )
+        }
+        Question::Operation(id) => {
+            let shown = client.show_work(wire::ShowWorkRequest { id }).await.map_err(failed)?.into_inner();
+            (table::operation(&shown), operation_detail_json(&shown))
+        }
+        Question::Retry(name_or_id) => {
+            // The operation may be identified by its server.
+            let shown = client.show_work(wire::ShowWorkRequest { id: name_or_id }).await.map_err(failed)?.into_inner();
+            let id = shown.work.unwrap_or_default().id;
+            client.retry_work(wire::RetryWorkRequest { id: id.clone(), own: false }).await.map_err(failed)?;
+            (format!("retrying operation {id}\n"), json!({ "id": id }))
+        }
+        Question::Nodes => {
+            let wire::ListNodesResponse { nodes, as_of_us } =
+                client.list_nodes(wire::ListNodesRequest {}).await.map_err(failed)?.into_inner();
+            (
+                table::as_of(as_of_us, world.wall()) + &table::nodes(&nodes, world.wall(), colours),
+                Value::Array(nodes.iter().map(node_json).collect()),
+            )
+        }
+        Question::Audit => {
+            let found = client.audit(wire::AuditRequest {}).await.map_err(failed)?.into_inner();
+            (table::audit(&found), audit_json(&found))
+        }
+        Question::RotateKeys { void_tokens } => {
+            let request = wire::RotateTokenKeysRequest { void_tokens };
+            let rotated = client.rotate_token_keys(request).await.map_err(failed)?.into_inner();
+            (table::rotated(&rotated), rotated_json(&rotated))
+        }
+        Question::Members(question) => {
+            let channel = operator.channel(&target, ANSWER_WAIT_MAX);
+            members::ask(channel, question, world.wall(), colours).await.map_err(failed)?
+        }
+        Question::Maintenance(question) => {
+            maintenance::ask(operator.channel(&target, ANSWER_WAIT_MAX), question).await.map_err(failed)?
+        }
+        Question::Reservations(question) => {
+            let channel = operator.channel(&target, ANSWER_WAIT_MAX);
+            reservations::ask(channel, question, world.wall()).await.map_err(failed)?
+        }
+        Question::Placements(question) => {
+            let channel = operator.channel(&target, ANSWER_WAIT_MAX);
+            placements::ask(channel, question, world.wall()).await.map_err(failed)?
+        }
+        Question::Reach(question) => {
+            reach::ask(operator.channel(&target, ANSWER_WAIT_MAX), question).await.map_err(failed)?
+        }
+        Question::Config(question) => config::ask(&mut client, question).await.map_err(failed)?,
+        Question::Trace(subject) => {
+            let request = wire::GetTraceRequest { subject: subject.clone() };
+            let trace = client.get_trace(request).await.map_err(failed)?.into_inner();
+            if trace.spans.is_empty() && trace.actions.is_empty() {
+                bail!(
+                    "no record or recent span refers to {subject}; specify the name or id of a server, or a \
+                     request id from the header X-Openstack-Request-Id"
+                );
+            }
+            (waterfall::draw(&trace), trace_json(&trace))
+        }
+    })
+}
+
+fn status_json(status: &wire::GetStatusResponse) -> Value {
+    let process = |process: &wire::Process| {
+        json!({ "identity": process.identity, "roles": process.roles, "up": process.up, "release": process.release,
+                "endpoint": process.endpoint, "uptime_us": process.uptime_us, "serving": process.serving,
+                "views_loaded": process.views_loaded, "revision": process.revision, "view_entries": process.view_entries,
+                "metrics": process.metrics,
+                "error": process.error, "status": process.status, "evidence": process.evidence,
+                "since_us": process.since_us, "config": process.config, "behind": process.config < status.config,
+                "zone": process.zone, "machine": process.machine, "load": process.load })
+    };
+    let lacking = |image: &wire::LackingImage| {
+        json!({ "sha256": image.sha256, "holders": image.holders, "there": image.there, "wanted": image.wanted,
+                "used_by": image.used_by })
+    };
+    json!({
+        "images_lacking": status.images_lacking.iter().map(lacking).collect::<Vec<_>>(),
+        "cell": status.cell, "release": status.release, "revision": status.revision, "works": status.works,
+        "works_failing": status.works_failing, "servers": status.servers, "nodes": status.nodes,
+        "nodes_up": status.nodes_up, "config": status.config, "generation": status.generation,
+        "format": proto::release::Format::new(status.format).number(), "as_of_us": status.as_of_us, "troubles": status.troubles,
+        "processes": status.processes.iter().map(process).collect::<Vec<_>>(),
+    })
+}
+
+fn operation_json(operation: &wire::Operation) -> Value {
+    json!({
+        "id": operation.id, "kind": operation.kind, "subject": operation.subject, "owner": operation.owner, "epoch": operation.epoch,
+        "accepted_us": operation.accepted_us, "request_id": operation.request_id, "step": operation.step, "undoing": operation.undoing,
+        "failures": operation.failures, "error": operation.error, "abort": operation.abort, "waiting": operation.waiting,
+        "taken_from": operation.taken_from,
+    })
+}
+
+fn operation_detail_json(shown: &wire::ShowWorkResponse) -> Value {
+    let line = |line: &wire::JournalLine| {
+        json!({ "number": line.number, "event": line.event, "step": line.step, "at_us": line.at_us,
+                "epoch": line.epoch, "reason": line.reason })
+    };
+    let journal: Vec<Value> = shown.journal.iter().map(line).collect();
+    json!({ "work": shown.work.as_ref().map(operation_json), "journal": journal })
+}
+
+fn audit_json(found: &wire::AuditResponse) -> Value {
+    let finding = |finding: &wire::Finding| {
+        json!({ "kind": finding.kind, "about": finding.about, "text": finding.text, "behind": finding.behind,
+                "next": finding.next })
+    };
+    let silent = |silent: &wire::SilentNode| json!({ "node": silent.node, "reason": silent.reason });
+    json!({
+        "revision": found.revision, "accounts": found.accounts, "entries": found.entries, "compared": found.compared,
+        "silent": found.silent.iter().map(silent).collect::<Vec<_>>(),
+        "findings": found.findings.iter().map(finding).collect::<Vec<_>>(), "under_way": found.under_way,
+    })
+}
+
+fn rotated_json(rotated: &wire::RotateTokenKeysResponse) -> Value {
+    json!({ "kept": rotated.kept, "removed": rotated.removed })
+}
+
+fn node_json(node: &wire::Node) -> Value {
+    let amount =
+        |amount: &wire::Amount| json!({ "class": amount.class, "used": amount.used, "capacity": amount.capacity });
+    json!({
+        "name": node.name, "up": node.up, "endpoint": node.endpoint, "hypervisor": node.hypervisor, "zone": node.zone,
+        "disabled": node.disabled, "servers": node.servers, "release": node.release,
+        "status": node.status, "evidence": node.evidence, "since_us": node.since_us, "machine": node.machine,
+        "unknown_guests": node.unknown_guests, "refused": node.refused, "amounts": node.amounts.iter().map(amount).collect::<Vec<_>>(),
+    })
+}
+
+fn trace_json(trace: &wire::GetTraceResponse) -> Value {
+    let span = |span: &proto::telemetry::v1::Span| {
+        json!({
+            "trace": hex::encode(&span.trace), "id": format!("{:016x}", span.id), "parent": format!("{:016x}", span.parent),
+            "name": span.name, "process": span.process, "start_us": span.start_us, "took_us": span.took_us,
+            "request_id": span.request_id, "subject": span.subject, "work": span.work, "error": span.error,
+        })
+    };
+    let step = |step: &wire::Step| {
+        json!({ "name": step.name, "start_us": step.start_us, "took_us": step.took_us, "error": step.error,
+                "undo": step.undo })
+    };
+    let action = |action: &wire::Action| {
+        json!({
+            "request_id": action.request_id, "server": action.server, "action": action.action,
+            "start_us": action.start_us, "finish_us": action.finish_us, "message": action.message,
+            "steps": action.steps.iter().map(step).collect::<Vec<_>>(),
+        })
+    };
+    json!({
+        "spans": trace.spans.iter().map(span).collect::<Vec<_>>(),
+        "actions": trace.actions.iter().map(action).collect::<Vec<_>>(), "silent": trace.silent,
+    })
+}

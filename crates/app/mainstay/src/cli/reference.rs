@@ -1,0 +1,151 @@
+//! The manual's reference pages, generated from their sources: the command line, the routes, the package's systemd
+//! units, and the tables of configuration keys, events and metrics.
+
+mod api;
+mod ports;
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use anyhow::Context;
+use clap::CommandFactory;
+
+use super::args::Args;
+
+/// Options common to all operator commands, which the page documents once.
+const COMMON: [&str; 4] = ["help", "home", "output", "unlock_key"];
+const NOTE: &str = "<!-- Made by `cargo xtask docs`. -->\n\n";
+
+/// Writes the pages into a directory.
+pub fn write(to: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
+    for (name, text) in pages() {
+        let file = to.join(name);
+        std::fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    Ok(())
+}
+
+fn pages() -> [(&'static str, String); 6] {
+    [
+        ("api.md", api::page()),
+        ("commands.md", commands()),
+        ("configuration.md", configuration()),
+        ("events.md", events()),
+        ("metrics.md", metrics()),
+        ("ports.md", ports::page()),
+    ]
+}
+
+fn commands() -> String {
+    let mut page = format!(
+        "# Commands\n\n{NOTE}`--home` names the cell's home directory, also as `MAINSTAY_HOME`. Commands that ask a running cell find \
+         it by themselves, and print JSON with `--output json`. `--unlock-key` names the file that opens the cell's keys.\n"
+    );
+    let mut all = Args::command();
+    all.build();
+    for command in all.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help") {
+        describe(&mut page, "mainstay", command);
+    }
+    page
+}
+
+fn describe(page: &mut String, before: &str, command: &clap::Command) {
+    let name = format!("{before} {}", command.get_name());
+    let about = command.get_long_about().or_else(|| command.get_about()).map(ToString::to_string).unwrap_or_default();
+    let parts: Vec<_> = command.get_subcommands().filter(|part| part.get_name() != "help").collect();
+    let positional: String = command.get_positionals().map(|arg| format!(" {arg}")).collect();
+    if parts.is_empty() || command.get_arguments().any(|arg| !is_common(arg)) {
+        let _infallible = write!(page, "\n## {name}{positional}\n\n{}\n", sentence(&about));
+        let rows: String = command.get_arguments().filter(|arg| !is_common(arg)).map(row).collect();
+        if !rows.is_empty() {
+            let _infallible = write!(page, "\n| option | |\n| --- | --- |\n{rows}");
+        }
+    }
+    parts.into_iter().for_each(|part| describe(page, &name, part));
+}
+
+fn is_common(arg: &clap::Arg) -> bool {
+    arg.is_hide_set() || COMMON.contains(&arg.get_id().as_str())
+}
+
+fn row(arg: &clap::Arg) -> String {
+    let mut text = help(arg);
+    let defaults: Vec<_> = arg.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
+    if !defaults.join("").is_empty() {
+        let _infallible = write!(text, " Default: `{}`.", defaults.join("`, `"));
+    }
+    if let Some(variable) = arg.get_env() {
+        let _infallible = write!(text, " Also as `{}`.", variable.to_string_lossy());
+    }
+    format!("| `{}` | {} |\n", escaped(&arg.to_string()), escaped(&text))
+}
+
+fn help(arg: &clap::Arg) -> String {
+    sentence(&arg.get_long_help().or_else(|| arg.get_help()).map(ToString::to_string).unwrap_or_default())
+}
+
+/// Help texts end without a full stop.
+fn sentence(text: &str) -> String {
+    let text = text.trim().replace('\n', " ");
+    if text.is_empty() || text.ends_with(['.', ']']) { text } else { text + "." }
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('|', "\\|")
+}
+
+fn configuration() -> String {
+    let mut page = format!(
+        "# Configuration\n\n{NOTE}`mainstay config set KEY VALUE` changes the running cell, without restarts. A value may be set for the \
+         whole cell, a zone, a role or a node, as the last column says; the most specific one applies.\n\n\
+         | key | default | allowed | for | |\n| --- | --- | --- | --- | --- |\n"
+    );
+    for spec in config::keys::TABLE {
+        let levels: Vec<_> = spec.levels.iter().map(|level| format!("{level:?}").to_lowercase()).collect();
+        let default = match spec.kind.write(&spec.default()) {
+            none if none.is_empty() => String::new(),
+            value => format!("`{value}`"),
+        };
+        let (allowed, doc) = (escaped(&spec.kind.allowed()), escaped(spec.doc.trim()));
+        let _infallible = writeln!(page, "| `{}` | {default} | {allowed} | {} | {doc} |", spec.name, levels.join(", "));
+    }
+    page
+}
+
+fn events() -> String {
+    let mut page = format!(
+        "# Types of events\n\n{NOTE}[events.md](../events.md) says how to receive events, and what they look like. `data` has these \
+         members; one that the resource lacks is null.\n\n| type | when | `data` |\n| --- | --- | --- |\n"
+    );
+    for event_source::EventType { name, when, data } in event_source::types() {
+        let _infallible = writeln!(page, "| `{name}` | {when} | {} |", data.join(", "));
+    }
+    page
+}
+
+fn metrics() -> String {
+    let mut page = format!(
+        "# Metrics\n\n{NOTE}Each process serves its metrics to Prometheus on loopback, at the [address](ports.md) of its \
+         `--metrics-listen`, which `mainstay status` shows.\n\n| metric | kind | labels | |\n| --- | --- | --- | --- |\n"
+    );
+    for metric in telemetry::metrics::table::TABLE {
+        let (kind, labels, help) = (metric.kind.type_name(), metric.labels.join(", "), escaped(metric.help()));
+        let _infallible = writeln!(page, "| `{}` | {kind} | {labels} | {help} |", metric.name);
+    }
+    page
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reference_pages_are_current() {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference");
+        for (name, text) in pages() {
+            let on_disk = std::fs::read_to_string(dir.join(name)).unwrap_or_default();
+            assert!(on_disk == text, "docs/reference/{name} is stale: run `cargo xtask docs`");
+        }
+    }
+}

@@ -1,0 +1,339 @@
+//! Human-readable tables for responses.
+
+use std::fmt::Write;
+
+use proto::operator::v1 as wire;
+use store::{Generation, Revision};
+use world::Wall;
+
+use super::colours::Colours;
+
+/// The maximum number of agents that `status` lists individually.
+const AGENTS_SHOWN_MAX: usize = 16;
+
+/// Columns as wide as their widest cell; no lines, so that a table can be cut with ordinary tools.
+pub(super) fn columns(head: &[&str], rows: &[Vec<String>]) -> String {
+    columns_in(Colours::Off, head, rows)
+}
+
+/// Like `columns`, with the STATE or STATUS column coloured.
+pub(super) fn columns_in(colours: Colours, head: &[&str], rows: &[Vec<String>]) -> String {
+    let states = head.iter().position(|name| ["STATE", "STATUS"].contains(name));
+    let cells = |row: &[String], at: usize| row.get(at).map_or(0, |cell| cell.chars().count());
+    let widths: Vec<usize> = head
+        .iter()
+        .enumerate()
+        .map(|(at, name)| rows.iter().map(|row| cells(row, at)).chain([name.len()]).max().unwrap_or(0))
+        .collect();
+    let mut out = String::new();
+    let mut line = |row: &[String]| {
+        let cells = row.iter().zip(&widths).enumerate().map(|(at, (cell, width))| {
+            let padded = format!("{cell:<width$}");
+            // Colour escapes have no width, so they are added after padding.
+            if states == Some(at) { colours.paint(cell) + &padded[cell.len()..] } else { padded }
+        });
+        let text: Vec<String> = cells.collect();
+        out.push_str(text.join("  ").trim_end());
+        out.push('\n');
+    };
+    line(&head.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
+    rows.iter().for_each(|row| line(row));
+    out
+}
+
+/// The last line of an audit without findings.
+pub(super) const NO_PROBLEMS: &str = "no problems found\n";
+
+/// The findings of an audit.
+pub(super) fn audit(response: &wire::AuditResponse) -> String {
+    let mut out = format!(
+        "revision {}  accounts {}  entries {}  nodes compared {}\n",
+        response.revision,
+        response.accounts,
+        response.entries,
+        response.compared.len()
+    );
+    for silent in &response.silent {
+        let _infallible = writeln!(out, "{} was not compared: {}", silent.node, silent.reason);
+    }
+    for text in &response.under_way {
+        let _infallible = writeln!(out, "in progress: {text}");
+    }
+    for finding in &response.findings {
+        let _infallible = writeln!(out, "\n{}: {}: {}", finding.kind, finding.about, finding.text);
+        finding.behind.iter().for_each(|behind| {
+            let _infallible = writeln!(out, "    held by: {behind}");
+        });
+        let _infallible = writeln!(out, "    next: {}", finding.next);
+    }
+    if response.findings.is_empty() {
+        out.push_str(NO_PROBLEMS);
+    }
+    out
+}
+
+/// A warning to print above a possibly stale response; empty for a current one.
+pub(super) fn as_of(as_of_us: u64, now: Wall) -> String {
+    if as_of_us == 0 {
+        return String::new();
+    }
+    let age = now.as_secs().saturating_sub(Wall::from_micros(as_of_us).as_secs());
+    format!("this answer is {age} s old and may be out of date\n\n")
+}
+
+/// The cell's state.
+pub(super) fn status(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
+    let mut out = format!(
+        "cell {}  release {}  format {}  generation {}  revision {}  configuration {}\nservers {}  nodes {} of {} up  operations in progress {} ({} failing)\n\n",
+        status.cell,
+        status.release,
+        proto::release::Format::new(status.format),
+        status.generation,
+        status.revision,
+        status.config,
+        status.servers,
+        status.nodes_up,
+        status.nodes,
+        status.works,
+        status.works_failing
+    );
+    out.push_str(&as_of(status.as_of_us, now));
+    for problem in &status.troubles {
+        let _infallible = writeln!(out, "trouble: {problem}");
+    }
+    if !status.troubles.is_empty() {
+        out.push('\n');
+    }
+    // In a large cell, healthy agents are summarized in one line; `node list` shows them all.
+    let is_healthy = |process: &wire::Process| {
+        process.up && process.serving && process.release == status.release && process.config == status.config
+    };
+    let (agents, control): (Vec<_>, Vec<_>) =
+        status.processes.iter().partition(|process| process.identity.starts_with("agent/"));
+    let shown_agents: Vec<_> = match agents.len() {
+        0..=AGENTS_SHOWN_MAX => agents.clone(),
+        _ => agents.iter().copied().filter(|process| !is_healthy(process)).collect(),
+    };
+    let hidden = agents.len() - shown_agents.len();
+    let rows: Vec<_> = control.into_iter().chain(shown_agents).map(|one| process_row(one, status.config)).collect();
+    let head = ["PROCESS", "ROLES", "STATE", "RELEASE", "UP FOR", "VIEW", "CONFIG", "ENDPOINT", "METRICS"];
+    out.push_str(&columns_in(colours, &head, &rows));
+    if hidden > 0 {
+        let _infallible = writeln!(out, "and {hidden} more agents, all up, with this release and configuration");
+    }
+    for process in status.processes.iter().filter(|process| !process.evidence.is_empty()) {
+        let why = evidence(&process.evidence, process.since_us, now);
+        let _infallible = writeln!(out, "{} is {}: {why}", process.identity, process.status);
+    }
+    for process in status.processes.iter().filter(|process| !process.error.is_empty()) {
+        let _infallible = writeln!(out, "{} does not answer: {}", process.identity, process.error);
+    }
+    for image in &status.images_lacking {
+        let holders = if image.holders.is_empty() { "no host".to_owned() } else { image.holders.join(", ") };
+        let wire::LackingImage { sha256, there, wanted, used_by, .. } = image;
+        let users = if used_by.is_empty() { format!("blob {sha256}") } else { used_by.join(", ") };
+        let _infallible = writeln!(out, "the content of {users} has {there} of {wanted} replicas, on {holders}");
+    }
+    out
+}
+
+fn process_row(process: &wire::Process, config: u64) -> Vec<String> {
+    let state = match (process.up, process.serving) {
+        (true, true) => "up",
+        (true, false) => "starting",
+        (false, _) if process.error.is_empty() => process.status.as_str(),
+        (false, _) => "no answer",
+    };
+    let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
+    vec![
+        process.identity.clone(),
+        process.roles.join(","),
+        state.to_owned(),
+        or_dash(&process.release),
+        if process.up { span(process.uptime_us / 1_000_000) } else { "-".to_owned() },
+        match (process.views_loaded, process.revision) {
+            (true, revision) => revision.to_string(),
+            (false, 0) => "-".to_owned(),
+            (false, _) => format!("loading, {} so far", process.view_entries),
+        },
+        if process.config < config { format!("{} (behind)", process.config) } else { process.config.to_string() },
+        or_dash(&process.endpoint),
+        or_dash(&process.metrics),
+    ]
+}
+
+/// Formats seconds as a human-readable duration.
+pub(super) fn span(secs: u64) -> String {
+    match secs {
+        0..60 => format!("{secs} s"),
+        60..3600 => format!("{} min", secs / 60),
+        3600..86_400 => format!("{} h {} min", secs / 3600, secs / 60 % 60),
+        _ => format!("{} d {} h", secs / 86_400, secs / 3600 % 24),
+    }
+}
+
+/// The result of rotating the token signing keys.
+pub(super) fn rotated(rotated: &wire::RotateTokenKeysResponse) -> String {
+    let kept = match rotated.kept {
+        0 => "all earlier tokens are revoked".to_owned(),
+        kept => format!("tokens of {kept} earlier keys stay valid until they expire"),
+    };
+    format!("each API process signs with a new key from its next login on; {kept}; keys removed: {}\n", rotated.removed)
+}
+
+/// Operations in progress.
+pub(super) fn operations(operations: &[wire::Operation], colours: Colours) -> String {
+    if operations.is_empty() {
+        return "no operations in progress\n".to_owned();
+    }
+    let row = |operation: &wire::Operation| {
+        vec![
+            operation.id.clone(),
+            operation.kind.clone(),
+            operation.subject.clone(),
+            owner(operation),
+            epoch(operation.epoch),
+            state(operation),
+            operation.error.clone(),
+        ]
+    };
+    let rows: Vec<_> = operations.iter().map(row).collect();
+    columns_in(colours, &["OPERATION", "KIND", "SUBJECT", "OWNER", "EPOCH", "STATE", "LAST ERROR"], &rows)
+}
+
+/// The current owner, and the previous one after a takeover.
+fn owner(operation: &wire::Operation) -> String {
+    match operation.taken_from.as_str() {
+        "" => operation.owner.clone(),
+        from => format!("{}, taken over from {from}", operation.owner),
+    }
+}
+
+/// Formats an epoch: its number, prefixed with the cell's generation unless that is the first.
+fn epoch(epoch: u64) -> String {
+    let generation = Revision::from_u64(epoch).generation();
+    let number = epoch - Revision::first_of(generation).as_u64();
+    if generation == Generation::FIRST { number.to_string() } else { format!("{generation}.{number}") }
+}
+
+fn state(operation: &wire::Operation) -> String {
+    if operation.waiting {
+        return "waits for another operation".to_owned();
+    }
+    let step = if operation.step.is_empty() { "in progress" } else { &operation.step };
+    let undoing = if operation.undoing { "undoing " } else { "" };
+    let failed = if operation.failures > 0 { format!(", failed {} times", operation.failures) } else { String::new() };
+    format!("{undoing}{step}{failed}")
+}
+
+/// One operation.
+pub(super) fn operation(response: &wire::ShowWorkResponse) -> String {
+    let mut out = String::new();
+    if let Some(operation) = &response.work {
+        let _infallible = writeln!(
+            out,
+            "id       {}\nkind     {}\nsubject  {}\nowner    {} (epoch {})\nrequest  {}\nstate    {}",
+            operation.id,
+            operation.kind,
+            operation.subject,
+            owner(operation),
+            epoch(operation.epoch),
+            operation.request_id,
+            state(operation)
+        );
+        for (name, text) in [("error", &operation.error), ("abort", &operation.abort)] {
+            if !text.is_empty() {
+                let _infallible = writeln!(out, "{name:<9}{text}");
+            }
+        }
+        out.push('\n');
+    }
+    let row = |line: &wire::JournalLine| {
+        let values = [line.number.to_string(), line.event.clone(), line.step.to_string(), epoch(line.epoch)];
+        values.into_iter().chain([line.reason.clone()]).collect::<Vec<_>>()
+    };
+    let rows: Vec<_> = response.journal.iter().map(row).collect();
+    out.push_str(&columns(&["ENTRY", "EVENT", "STEP", "EPOCH", "REASON"], &rows));
+    out
+}
+
+/// Nodes.
+pub(super) fn nodes(nodes: &[wire::Node], now: Wall, colours: Colours) -> String {
+    let row = |node: &wire::Node| {
+        let state = match (node.up, node.disabled.is_empty()) {
+            (true, true) => "up".to_owned(),
+            (true, false) => format!("up, disabled: {}", node.disabled),
+            (false, _) if node.status.is_empty() => "not seen yet".to_owned(),
+            (false, _) => node.status.clone(),
+        };
+        let amounts: Vec<String> =
+            node.amounts.iter().map(|amount| format!("{} {}/{}", amount.class, amount.used, amount.capacity)).collect();
+        vec![
+            node.name.clone(),
+            state,
+            node.machine.clone(),
+            node.hypervisor.clone(),
+            node.zone.clone(),
+            node.servers.to_string(),
+            amounts.join("  "),
+            node.unknown_guests.len().to_string(),
+            evidence(&node.evidence, node.since_us, now),
+        ]
+    };
+    let rows: Vec<_> = nodes.iter().map(row).collect();
+    let head = ["NODE", "STATE", "MACHINE", "HYPERVISOR", "ZONE", "SERVERS", "CLAIMED", "UNKNOWN GUESTS", "EVIDENCE"];
+    let mut out = columns_in(colours, &head, &rows);
+    for node in nodes {
+        if !node.refused.is_empty() {
+            let _infallible = writeln!(out, "{} was refused: {}", node.name, node.refused);
+        }
+        for guest in &node.unknown_guests {
+            let _infallible =
+                writeln!(out, "{} has the guest {guest}, which the cell does not know; it is kept", node.name);
+        }
+    }
+    out
+}
+
+/// The evidence for a status, and its duration.
+pub(super) fn evidence(text: &str, since_us: u64, now: Wall) -> String {
+    match since_us {
+        0 => text.to_owned(),
+        since => format!("{text}, for {}", span(now.as_micros().saturating_sub(since) / 1_000_000)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_operation_says_where_and_why() {
+        let operation = wire::Operation {
+            id: "w".into(),
+            kind: "server.delete".into(),
+            subject: "s".into(),
+            owner: "c1".into(),
+            taken_from: "c2".into(),
+            epoch: 2,
+            step: "destroy on node".into(),
+            failures: 3,
+            error: "the node n1 is away".into(),
+            ..wire::Operation::default()
+        };
+        let want = "OPERATION  KIND           SUBJECT  OWNER                   EPOCH  STATE                            LAST ERROR\n\
+                    w          server.delete  s        c1, taken over from c2  2      destroy on node, failed 3 times  the node n1 is away\n";
+        assert_eq!(operations(&[operation], Colours::Off), want);
+    }
+
+    #[test]
+    fn only_states_are_coloured_and_columns_stay_aligned() {
+        let rows = [["up", "up", "z"], ["n1", "dead", "z"], ["n2", "left", "z"]];
+        let rows = rows.map(|row| row.map(str::to_owned).to_vec());
+        let table = |colours| columns_in(colours, &["NODE", "STATE", "ZONE"], &rows);
+        assert_eq!(table(Colours::Off), "NODE  STATE  ZONE\nup    up     z\nn1    dead   z\nn2    left   z\n");
+        let coloured =
+            "NODE  STATE  ZONE\nup    \x1b[32mup\x1b[0m     z\nn1    \x1b[31mdead\x1b[0m   z\nn2    left   z\n";
+        assert_eq!(table(Colours::On), coloured);
+    }
+}

@@ -1,0 +1,669 @@
+//! The cell's home: all files of a cell, in one directory.
+//!
+//! ```text
+//! cell.json            name, listen address, driver, nodes: written once, when the cell is made
+//! unlock.key           opens what is encrypted in pki/, unless what does lies elsewhere (0600)
+//! bootstrap.json       where to find the cell, if it is not on this machine alone: {"liveness": ["address:port"]}
+//! pki/                 the authority, its key encrypted; key and certificate of every process and of the operator (0600);
+//!                      encrypted, what each api process signs tokens with
+//! admin-password       (0600)        clouds.yaml, openrc    for clients (0600)
+//! store/cell.db        the store
+//! images/              image content of a process with the API; images/2 and so on of further ones of this home
+//! generation           the highest generation of the cell that was seen here
+//! agents/NAME/         an agent process: its log and its guests
+//! run/                 what is running now: rebuilt at every start
+//! ```
+//!
+//! A new cell's directory is complete once `cell.json` exists: it is written last, and anything from before a crash is
+//! recreated. A joined home (`mainstay join`) has only cell.json, bootstrap.json and its own part of pki/, plus the CA
+//! key on a control host.
+
+mod cell;
+mod credentials_key;
+mod etcd_user;
+mod joined;
+mod stored_at;
+mod token_key;
+pub mod unlock;
+
+use std::fs;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, lchown};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use pki::{Authority, Identity, IssuedCertificate, Role};
+use serde::{Deserialize, Serialize};
+use store::Generation;
+use world::World;
+
+pub use cell::{Cell, DriverKind};
+pub use etcd_user::EtcdUser;
+pub use joined::{JoinGrant, JoinedIdentity, Keys, QuorumCertificates, key_for};
+pub use stored_at::StoredAt;
+
+/// The home of an installed cell, which the package's systemd units use.
+pub const INSTALLED: &str = "/var/lib/mainstay";
+/// The directory in a user's home that holds a cell started by `mainstay up`.
+pub const USER_DIR: &str = ".mainstay";
+/// The default listen address of the public API.
+pub const DEFAULT_LISTEN: &str = "127.0.0.1:8774";
+/// The region's name.
+pub use identity::bootstrap::REGION;
+
+/// A cell's home.
+#[derive(Clone, Debug)]
+pub struct Home {
+    dir: PathBuf,
+    /// The settings chosen at creation.
+    pub cell: Cell,
+}
+
+/// Options for creating a home.
+#[derive(Debug, Default)]
+pub struct HomeOptions {
+    pub name: Option<String>,
+    pub listen: Option<SocketAddr>,
+    pub driver: Option<DriverKind>,
+    pub nodes: Option<u32>,
+    pub store: Option<StoredAt>,
+    pub resume_guests_after_boot: Option<bool>,
+}
+
+impl Home {
+    /// Opens the existing home in `dir`.
+    pub fn open(dir: &Path) -> anyhow::Result<Home> {
+        let none = |error: std::io::Error| {
+            let path = dir.display();
+            if error.kind() == std::io::ErrorKind::PermissionDenied {
+                return anyhow!(
+                    "you may not read the cell in {path}: only its owner may, so run this as the user that runs the cell"
+                );
+            }
+            anyhow!(
+                "there is no cell in {path} ({error}); specify its home with --home, create a cell there with \
+                 mainstay init, or add this host to one with mainstay join"
+            )
+        };
+        let dir = fs::canonicalize(dir).map_err(none)?;
+        let file = dir.join("cell.json");
+        let text = fs::read_to_string(&file).map_err(none)?;
+        let cell = serde_json::from_str(&text).with_context(|| format!("{} is damaged", file.display()))?;
+        Ok(Home { dir, cell })
+    }
+
+    /// Opens the home in `dir`, or creates it. Existing settings are fixed, except for the listen address, the number
+    /// of nodes and whether guests resume after a boot, which may change at each start.
+    pub fn open_or_create(world: &World, dir: &Path, options: &HomeOptions) -> anyhow::Result<Home> {
+        if dir.join("cell.json").exists() {
+            let mut home = Home::open(dir)?;
+            if let Some(driver) = options.driver.filter(|driver| *driver != home.cell.driver) {
+                bail!(
+                    "this cell was created with the driver {:?}; {driver:?} needs a home of its own",
+                    home.cell.driver
+                );
+            }
+            if let Some(store) = options.store.as_ref().filter(|store| **store != home.cell.store) {
+                bail!(
+                    "the store of this cell is {}, not {store}: `mainstay store copy` moves a cell to another store",
+                    home.cell.store
+                );
+            }
+            let before = home.cell.clone();
+            home.cell.listen = options.listen.unwrap_or(home.cell.listen);
+            home.cell.nodes = options.nodes.unwrap_or(home.cell.nodes);
+            home.cell.resume_guests_after_boot =
+                options.resume_guests_after_boot.unwrap_or(home.cell.resume_guests_after_boot);
+            if before != home.cell {
+                home.save()?;
+            }
+            return Ok(home);
+        }
+        make_dir(dir)?;
+        let dir = fs::canonicalize(dir).context("the home cannot be found after it was created")?;
+        let tag = hex::encode(world.random::<2>());
+        let listen = options.listen.map_or_else(|| DEFAULT_LISTEN.parse(), Ok).context("the default address")?;
+        let cell = Cell {
+            name: options.name.clone().unwrap_or_else(|| format!("{tag}.mainstay.internal")),
+            tag,
+            listen,
+            driver: options.driver.unwrap_or(DriverKind::Qemu),
+            nodes: options.nodes.unwrap_or(1),
+            store: options.store.clone().unwrap_or_default(),
+            resume_guests_after_boot: options.resume_guests_after_boot.unwrap_or(false),
+            joined: None,
+        };
+        let home = Home { dir, cell };
+        home.initialize(world)?;
+        home.save()?;
+        Ok(home)
+    }
+
+    fn initialize(&self, world: &World) -> anyhow::Result<()> {
+        make_dir(&self.dir.join("pki"))?;
+        self.prepare()?;
+        // A certificate left by a crash was issued by another CA.
+        let of_operator = self.path("pki/operator-admin.crt");
+        if of_operator.exists() {
+            fs::remove_file(&of_operator).with_context(|| format!("cannot remove {}", of_operator.display()))?;
+        }
+        let authority = Authority::create(world, &self.cell.name)?;
+        write_private(&self.dir.join("pki/authority.crt"), authority.certificate_pem.as_bytes())?;
+        self.write_encrypted(world, unlock::AUTHORITY, &authority.key_pem)?;
+        write_private(&self.dir.join("admin-password"), hex::encode(world.random::<12>()).as_bytes())?;
+        self.credentials(world, Role::Operator, "admin")?;
+        Ok(())
+    }
+
+    fn save(&self) -> anyhow::Result<()> {
+        write_private(&self.dir.join("cell.json"), serde_json::to_string_pretty(&self.cell)?.as_bytes())
+    }
+
+    /// Records the new location of the cell's store.
+    pub fn set_store_location(&mut self, store: StoredAt) -> anyhow::Result<()> {
+        self.cell.store = store;
+        self.save()
+    }
+
+    /// A path in the home.
+    pub fn path(&self, sub: impl AsRef<Path>) -> PathBuf {
+        self.dir.join(sub)
+    }
+
+    /// The password of the user `admin` at the cell's first start.
+    pub fn admin_password(&self) -> anyhow::Result<String> {
+        let file = self.dir.join("admin-password");
+        Ok(fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?.trim().to_owned())
+    }
+
+    /// The highest generation of the cell recorded in this home, or the first if none is recorded.
+    pub fn generation(&self) -> anyhow::Result<Generation> {
+        Ok(self.noted_generation()?.unwrap_or(Generation::FIRST))
+    }
+
+    /// The highest generation recorded in this home, or `None` if none is recorded yet.
+    pub fn noted_generation(&self) -> anyhow::Result<Option<Generation>> {
+        let file = self.dir.join("generation");
+        let text = match fs::read_to_string(&file) {
+            Ok(text) => text,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
+        };
+        let noted = text.trim().parse().ok().and_then(Generation::new);
+        noted.map(Some).with_context(|| format!("{} does not contain a valid generation", file.display()))
+    }
+
+    /// Records the cell's generation. The recorded value never decreases, even when a backup is restored twice.
+    pub fn note_generation(&self, generation: Generation) -> anyhow::Result<()> {
+        if self.noted_generation()?.is_none_or(|noted| generation > noted) {
+            write_private(&self.dir.join("generation"), generation.to_string().as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Fails for a joined home, where no process would open an embedded store.
+    pub fn may_hold_store(&self) -> anyhow::Result<()> {
+        let Some(joined) = &self.cell.joined else { return Ok(()) };
+        let path = self.dir.display();
+        bail!(
+            "{path} has joined the cell as {joined}, and cannot hold its store. Make a backup, and restore that into a home of \
+             its own: mainstay restore --home DIR --keys-from {path} --from FILE"
+        );
+    }
+
+    /// Opens the home in `dir`, or creates it with this home's keys: the same cell, without a store. `cell.json` is
+    /// written last, so a crash is repaired by repeating the call. The new home never counts as joined, so it may hold
+    /// the store.
+    pub fn open_or_create_with_same_keys(&self, dir: &Path) -> anyhow::Result<Home> {
+        if dir.join("cell.json").exists() {
+            return Home::open(dir);
+        }
+        make_dir(dir)?;
+        let dir = fs::canonicalize(dir).context("the home cannot be found after it was created")?;
+        let home = Home { dir, cell: Cell { store: StoredAt::Embedded, joined: None, ..self.cell.clone() } };
+        make_dir(&home.path("pki"))?;
+        home.prepare()?;
+        let keys = fs::read_dir(self.path("pki")).context("cannot list the keys")?;
+        let keys = keys.map(|key| Ok(Path::new("pki").join(key?.file_name()))).collect::<std::io::Result<Vec<_>>>()?;
+        let own_unlock = self.path(unlock::OWN).exists().then(|| PathBuf::from(unlock::OWN));
+        for file in keys.into_iter().chain(["admin-password".into()]).chain(own_unlock) {
+            let content = fs::read(self.path(&file)).with_context(|| format!("cannot read {}", file.display()))?;
+            write_private(&home.path(&file), &content)?;
+        }
+        home.note_generation(self.generation()?)?;
+        home.save()?;
+        Ok(home)
+    }
+
+    /// The cell's CA, if this home has its key.
+    pub fn authority(&self) -> anyhow::Result<Authority> {
+        let (certificate, key) = (self.read_pki("authority.crt")?, self.read_encrypted(unlock::AUTHORITY)?);
+        Ok(Authority::load(&self.cell.name, &certificate, &key)?)
+    }
+
+    pub fn read_pki(&self, name: &str) -> anyhow::Result<String> {
+        let file = self.dir.join("pki").join(name);
+        fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))
+    }
+
+    /// The identity of a process of this cell.
+    pub fn identity(&self, role: Role, name: &str) -> Identity {
+        Identity { cell: self.cell.name.clone(), role, name: name.to_owned() }
+    }
+
+    /// The key and certificate of a process, issued at its first start and again once renewal is overdue by `grace`.
+    pub fn issued(&self, world: &World, role: Role, name: &str, grace: Duration) -> anyhow::Result<IssuedCertificate> {
+        // The CA key is read only to issue a certificate: a process that already has one never sees it.
+        let identity = self.identity(role, name);
+        let issue = || match self.is_member(role, name) {
+            true => self.certify_member(world, role, name),
+            false => Ok(self.issuer(role, name)?.issue(world, &identity)?),
+        };
+        self.load_or_issue(world, &format!("{role}-{name}"), grace, |existing| existing.names(&identity), issue)
+    }
+
+    /// The TLS credentials of a process: its certificate and the CA to verify peers with.
+    pub fn credentials(&self, world: &World, role: Role, name: &str) -> anyhow::Result<rpc::tls::Credentials> {
+        let own = self.issued(world, role, name, Duration::ZERO)?;
+        Ok(rpc::tls::Credentials::new(&own, &self.read_pki("authority.crt")?)?)
+    }
+
+    /// The CA for etcd members and users. It is created on first use, in the home that holds the cell's CA key.
+    pub fn quorum_authority(&self, world: &World) -> anyhow::Result<Authority> {
+        let name = quorum_name(&self.cell.name);
+        if !self.path("pki/quorum.crt").exists() {
+            if !self.holds_authority() || self.cell.joined.is_some() {
+                bail!(
+                    "this home cannot issue etcd certificates: only the home of a control host of a cell on \
+                     etcd can"
+                );
+            }
+            let quorum = Authority::create(world, &name)?;
+            // The certificate is written last: until it exists, the CA is recreated.
+            self.write_encrypted(world, unlock::QUORUM, &quorum.key_pem)?;
+            write_private(&self.path("pki/quorum.crt"), quorum.certificate_pem.as_bytes())?;
+        }
+        let (certificate, key) = (self.read_pki("quorum.crt")?, self.read_encrypted(unlock::QUORUM)?);
+        Ok(Authority::load(&name, &certificate, &key)?)
+    }
+
+    /// The certificate of the etcd CA.
+    pub fn quorum_certificate(&self) -> anyhow::Result<String> {
+        self.read_pki("quorum.crt")
+    }
+
+    /// Key and certificate of an etcd user.
+    pub fn quorum_client(&self, world: &World, user: EtcdUser) -> anyhow::Result<IssuedCertificate> {
+        let name = format!("quorum-{user}");
+        if let Some(provided) = self.received_quorum_client(user)? {
+            return Ok(provided);
+        }
+        let issue = || Ok(self.quorum_authority(world)?.issue_named(world, &user.to_string(), &[])?);
+        self.load_or_issue(world, &name, Duration::ZERO, |_| Ok(true), issue)
+    }
+
+    /// The key and certificate of the public API for `hosts`, reissued when these change or renewal is due.
+    pub fn public_certificate(&self, world: &World, hosts: &[String]) -> anyhow::Result<IssuedCertificate> {
+        let name = format!("api-{}", hex::encode(hosts.join(",").as_bytes()));
+        // Truncate to fit a file name; the certificate itself shows whether it covers the hosts.
+        let name: String = name.chars().take(100).collect();
+        let issue = || Ok(self.authority()?.issue_public(world, hosts)?);
+        self.load_or_issue(world, &name, Duration::ZERO, |existing| existing.names_hosts(hosts), issue)
+    }
+
+    /// The key and certificate of the join endpoint, for hosts that have no certificate yet. It has a name that only
+    /// the CA issues, and includes the CA certificate, which clients pin by its hash.
+    pub fn join_certificate(&self, world: &World) -> anyhow::Result<IssuedCertificate> {
+        let hosts = [self.join_name()];
+        let issue = || Ok(self.authority()?.issue_public(world, &hosts)?);
+        let mut issued = self.load_or_issue(world, "join", Duration::ZERO, |_| Ok(true), issue)?;
+        issued.certificate_pem.push_str(&self.read_pki("authority.crt")?);
+        Ok(issued)
+    }
+
+    /// The TLS server name of the join endpoint.
+    pub fn join_name(&self) -> String {
+        join_name(&self.cell.name)
+    }
+
+    fn load_or_issue(
+        &self,
+        world: &World,
+        name: &str,
+        grace: Duration,
+        complete: impl FnOnce(&IssuedCertificate) -> Result<bool, pki::PkiError>,
+        issue: impl FnOnce() -> anyhow::Result<IssuedCertificate>,
+    ) -> anyhow::Result<IssuedCertificate> {
+        let file = |extension: &str| self.dir.join("pki").join(format!("{name}.{extension}"));
+        if let (Ok(certificate_pem), Ok(key_pem)) = (fs::read_to_string(file("crt")), fs::read_to_string(file("key"))) {
+            let existing = IssuedCertificate { certificate_pem, key_pem };
+            // A certificate from an earlier release may be incomplete. A process that leaves renewal to others also
+            // leaves this to them.
+            let is_complete =
+                !grace.is_zero() || (existing.names_its_authority() && complete(&existing).unwrap_or(false));
+            let now = world.wall();
+            match existing.validity() {
+                // A certificate that is not valid yet was issued with a clock that was ahead; peers would reject it.
+                Ok(validity) if is_complete && validity.start <= now && now < validity.renew + grace => {
+                    return Ok(existing);
+                }
+                // Without the CA key, keep using a certificate that has not expired.
+                Ok(validity) if now < validity.end && self.authority().is_err() => return Ok(existing),
+                Ok(_) => {}
+                // A crash between the two writes below leaves a mismatched key and certificate.
+                Err(error) => tracing::info!(name, %error, "reissuing a certificate"),
+            }
+        }
+        let issued = issue()?;
+        write_private(&file("key"), issued.key_pem.as_bytes())?;
+        write_private(&file("crt"), issued.certificate_pem.as_bytes())?;
+        Ok(issued)
+    }
+
+    /// Writes `clouds.yaml` and `openrc` for clients of the API at `public_url`.
+    ///
+    /// In a cell that has no floating IPs, `private` tells openstacksdk to reach servers by their own addresses: otherwise it
+    /// looks for an external network at each wait for a server, and fails over routers that have no gateway.
+    pub fn write_client_files(&self, public_url: &str, has_floating_ips: bool) -> anyhow::Result<()> {
+        let password = self.admin_password()?;
+        let cacert = self.dir.join("pki/authority.crt");
+        let cacert = cacert.display();
+        let private = if has_floating_ips { "" } else { "    private: true\n" };
+        let yaml = format!(
+            "clouds:\n  mainstay:\n    auth:\n      auth_url: {public_url}/identity/v3\n      username: admin\n      \
+             password: {password}\n      project_name: admin\n      user_domain_name: Default\n      \
+             project_domain_name: Default\n    region_name: {REGION}\n    identity_api_version: 3\n    interface: public\n\
+             {private}    cacert: {cacert}\n"
+        );
+        write_private(&self.dir.join("clouds.yaml"), yaml.as_bytes())?;
+        let openrc = format!(
+            "export OS_AUTH_URL={public_url}/identity/v3\nexport OS_USERNAME=admin\nexport OS_PASSWORD={password}\n\
+             export OS_PROJECT_NAME=admin\nexport OS_USER_DOMAIN_NAME=Default\nexport OS_PROJECT_DOMAIN_NAME=Default\n\
+             export OS_REGION_NAME={REGION}\nexport OS_IDENTITY_API_VERSION=3\nexport OS_INTERFACE=public\n\
+             export OS_CACERT={cacert}\n"
+        );
+        write_private(&self.dir.join("openrc"), openrc.as_bytes())
+    }
+}
+
+/// Selects the home: the named one, or else the first that exists of the package's and that of `mainstay up`.
+pub fn which(named: Option<&Path>) -> anyhow::Result<PathBuf> {
+    let of_user = std::env::var_os("HOME").map(|dir| Path::new(&dir).join(USER_DIR));
+    let usual = || [PathBuf::from(INSTALLED)].into_iter().chain(of_user).find(|dir| dir.exists());
+    named.map(Path::to_owned).or_else(usual).context("which cell? pass --home DIR or set MAINSTAY_HOME")
+}
+
+/// The name of a cell's etcd CA.
+fn quorum_name(cell: &str) -> String {
+    format!("quorum of {cell}")
+}
+
+/// The TLS server name of a cell's join endpoint.
+pub fn join_name(cell: &str) -> String {
+    format!("join.{cell}")
+}
+
+/// The data that a process needs to find the cell, besides its certificate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Bootstrap {
+    /// Addresses of liveness instances, as address:port. One reachable address is enough.
+    #[serde(default)]
+    pub liveness: Vec<String>,
+    /// The format level of the cell, in homes without a store or an agent's log that would record it. Older releases refuse a
+    /// file with this field, and so do not start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minimum_format: Option<u32>,
+}
+
+impl Home {
+    /// Reads `bootstrap.json`; empty if the file does not exist.
+    pub fn bootstrap(&self) -> anyhow::Result<Bootstrap> {
+        let file = self.dir.join("bootstrap.json");
+        let text = match fs::read_to_string(&file) {
+            Ok(text) => text,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Bootstrap::default()),
+            Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
+        };
+        let bootstrap: Bootstrap = serde_json::from_str(&text)
+            .with_context(|| format!("{} is not of the form {{\"liveness\": [\"address:port\"]}}", file.display()))?;
+        if let Some(format) =
+            bootstrap.minimum_format.filter(|format| *format > proto::release::Format::CURRENT.number())
+        {
+            bail!("the cell has format {format}, which this release does not support: install a newer release");
+        }
+        for address in &bootstrap.liveness {
+            let _address: SocketAddr = address
+                .parse()
+                .with_context(|| format!("{address:?} in {} is not of the form address:port", file.display()))?;
+        }
+        Ok(bootstrap)
+    }
+
+    /// Records the current addresses of the liveness instances, if a bootstrap file exists or some instances are
+    /// `elsewhere`. Restarted processes use them, and so do operators on a host without a local instance.
+    pub fn note_instances(&self, addresses: &[String], elsewhere: bool) -> anyhow::Result<()> {
+        let file = self.dir.join("bootstrap.json");
+        let known = self.bootstrap()?;
+        let fresh = Bootstrap { liveness: addresses.to_vec(), ..known };
+        if addresses.is_empty() || !(elsewhere || file.exists()) || known == fresh {
+            return Ok(());
+        }
+        write_private(&file, serde_json::to_string_pretty(&fresh)?.as_bytes())
+    }
+
+    /// Records the format level of the cell in the bootstrap file, if it has risen.
+    pub fn note_format(&self, format: proto::release::Format) -> anyhow::Result<()> {
+        let known = self.bootstrap()?;
+        if format <= proto::release::Format::new(known.minimum_format.unwrap_or_default()) {
+            return Ok(());
+        }
+        let raised = Bootstrap { minimum_format: Some(format.number()), ..known };
+        write_private(&self.dir.join("bootstrap.json"), serde_json::to_string_pretty(&raised)?.as_bytes())
+    }
+
+    /// Records the endpoint of a control process, for operator commands.
+    pub fn note_process(&self, process: &rpc::Target) -> anyhow::Result<()> {
+        let note = ProcessFile { endpoint: process.endpoint.clone(), pid: std::process::id() };
+        let file = self.dir.join("run").join(format!("{}-{}.json", process.role, process.name));
+        write_private(&file, serde_json::to_string(&note)?.as_bytes())
+    }
+
+    /// Records the public API's routes, for operators and tests: lines of `METHOD PATH DIALECT`.
+    pub fn note_routes(&self, routes: &[api::Route]) -> anyhow::Result<()> {
+        let lines = routes.iter().map(|route| format!("{} {} {:?}\n", route.method, route.path, route.dialect));
+        let file = self.dir.join("run/routes");
+        fs::write(&file, lines.collect::<String>()).with_context(|| format!("cannot write {}", file.display()))
+    }
+
+    /// Records the pid of an agent process, for operators and tests.
+    pub fn note_agent(&self, first_node: &str, pid: u32) -> anyhow::Result<()> {
+        let note = ProcessFile { endpoint: String::new(), pid };
+        let file = self.dir.join("run").join(format!("agent-{first_node}.json"));
+        write_private(&file, serde_json::to_string(&note)?.as_bytes())
+    }
+
+    /// The running control processes.
+    pub fn processes(&self) -> anyhow::Result<Vec<rpc::Target>> {
+        let mut found = Vec::new();
+        let run = self.dir.join("run");
+        let entries = fs::read_dir(&run).with_context(|| format!("nothing has run yet: no {}", run.display()))?;
+        for entry in entries {
+            let path = entry?.path();
+            let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
+            let Some((role, name)) = stem.split_once('-') else { continue };
+            let Ok(role) = role.parse::<Role>() else { continue };
+            let Ok(note) = serde_json::from_slice::<ProcessFile>(&fs::read(&path)?) else { continue };
+            // A killed process leaves its file behind.
+            if role != Role::Agent && Path::new("/proc").join(note.pid.to_string()).exists() {
+                found.push(rpc::Target { role, name: name.to_owned(), endpoint: note.endpoint });
+            }
+        }
+        found.sort();
+        Ok(found)
+    }
+}
+
+/// The file in `run/` that describes a running process.
+#[derive(Serialize, Deserialize)]
+struct ProcessFile {
+    endpoint: String,
+    pid: u32,
+}
+
+/// Creates a directory that only its owner may enter. Missing parents are created with default permissions.
+pub fn make_dir(dir: &Path) -> anyhow::Result<()> {
+    let make = || -> std::io::Result<()> {
+        if dir.exists() {
+            return Ok(());
+        }
+        dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        chown_to_parent_owner(dir)
+    };
+    make().with_context(|| format!("cannot create the directory {}", dir.display()))
+}
+
+/// Replaces a file atomically; only its owner may read it.
+pub fn write_private(file: &Path, content: &[u8]) -> anyhow::Result<()> {
+    let fresh = file.with_extension("new");
+    let write = || -> std::io::Result<()> {
+        let mut out = fs::OpenOptions::new();
+        // Root also writes here, and the directory's owner could have planted a symlink to any file.
+        out.write(true).create(true).truncate(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+        let mut out = out.open(&fresh)?;
+        out.write_all(content)?;
+        chown_to_parent_owner(&fresh)?;
+        out.sync_all()?;
+        fs::rename(&fresh, file)?;
+        file.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
+    };
+    write().with_context(|| format!("cannot write {}", file.display()))
+}
+
+/// Assigns a file that root created in another user's directory to that user, because the cell's processes read the
+/// files that operator commands write.
+fn chown_to_parent_owner(path: &Path) -> std::io::Result<()> {
+    let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) else { return Ok(()) };
+    let owner = fs::metadata(parent)?;
+    match rustix::process::geteuid().is_root() && owner.uid() != 0 {
+        true => lchown(path, Some(owner.uid()), Some(owner.gid())),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use world::os::OsHost;
+
+    use super::*;
+
+    /// The real world, with a wall clock that the test can shift by days.
+    struct ShiftedClock(World, AtomicU64);
+
+    impl world::Host for ShiftedClock {
+        fn spawn(&self, name: &'static str, task: world::BoxFuture<'static, ()>) {
+            self.0.spawn(name, task);
+        }
+        fn now(&self) -> world::Mono {
+            self.0.now()
+        }
+        fn wall(&self) -> world::Wall {
+            self.0.wall() + Duration::from_secs(86_400 * self.1.load(Ordering::Relaxed))
+        }
+        fn sleep_until(&self, when: world::Mono) -> world::BoxFuture<'static, ()> {
+            self.0.sleep_until(when)
+        }
+        fn fill_random(&self, bytes: &mut [u8]) {
+            bytes.iter_mut().for_each(|byte| *byte = self.0.random::<1>()[0]);
+        }
+        fn disk(&self) -> Arc<dyn world::Disk> {
+            self.0.disk()
+        }
+    }
+
+    #[tokio::test]
+    async fn incomplete_home_is_recreated_after_a_crash() {
+        let dir = tempfile::tempdir().unwrap();
+        let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
+        let options = HomeOptions { name: Some("one.cloud.example".into()), ..HomeOptions::default() };
+        let make = || Home::open_or_create(&world, &dir.path().join("home"), &options).unwrap();
+        let operator = |home: Home| home.read_pki("operator-admin.crt").unwrap();
+        let first = make();
+        fs::remove_file(first.path("cell.json")).unwrap();
+        assert_ne!(operator(first), operator(make()), "the CA was recreated");
+    }
+
+    #[tokio::test]
+    async fn sdk_uses_private_addresses_without_floating_ips() {
+        let dir = tempfile::tempdir().unwrap();
+        let world = OsHost::world(tokio::runtime::Handle::current(), dir.path());
+        let home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
+        let clouds = |has_floating_ips| {
+            home.write_client_files("https://cloud:8774", has_floating_ips).unwrap();
+            fs::read_to_string(home.path("clouds.yaml")).unwrap()
+        };
+        let (without, with) = (clouds(false), clouds(true));
+        let position = without.lines().position(|line| line == "    private: true");
+        assert!(position > without.lines().position(|line| line == "  mainstay:"), "{without}");
+        assert_eq!(with, without.replace("    private: true\n", ""));
+    }
+
+    #[tokio::test]
+    async fn certificates_renew_early_and_only_owners_read_keys() {
+        let dir = tempfile::tempdir().unwrap();
+        let clock =
+            Arc::new(ShiftedClock(OsHost::world(tokio::runtime::Handle::current(), dir.path()), AtomicU64::new(0)));
+        let world = World::new(Arc::clone(&clock) as Arc<dyn world::Host>);
+        let home = Home::open_or_create(&world, &dir.path().join("home"), &HomeOptions::default()).unwrap();
+        let agent = |grace| home.issued(&world, Role::Agent, "node-1", grace).unwrap().certificate_pem;
+        let day = Duration::from_secs(86_400);
+        let days = |days| clock.1.store(days, Ordering::Relaxed);
+
+        days(5);
+        let early = agent(Duration::ZERO);
+        days(0);
+        let first = agent(Duration::ZERO);
+        assert_ne!(first, early, "the clock was ahead");
+        days(58);
+        assert_eq!(agent(Duration::ZERO), first, "it is valid for another month");
+        days(61);
+        assert_eq!(agent(day * 2), first, "a process with a grace period waits");
+        let second = agent(Duration::ZERO);
+        assert_ne!(second, first);
+        assert_eq!(agent(day * 2), second, "and then finds the renewed certificate");
+
+        // A crash between the two writes of a renewal.
+        let other = home.issued(&world, Role::Agent, "node-2", Duration::ZERO).unwrap();
+        write_private(&home.path("pki/agent-node-1.key"), other.key_pem.as_bytes()).unwrap();
+        assert_ne!(agent(Duration::ZERO), second);
+
+        // A certificate that lacks a name, as from an earlier release: a process with a grace period keeps using it.
+        let old = home.authority().unwrap().issue_public(&world, &["node-3".into()]).unwrap();
+        write_private(&home.path("pki/agent-node-3.key"), old.key_pem.as_bytes()).unwrap();
+        write_private(&home.path("pki/agent-node-3.crt"), old.certificate_pem.as_bytes()).unwrap();
+        let third = |grace| home.issued(&world, Role::Agent, "node-3", grace).unwrap().certificate_pem;
+        assert_eq!(third(day), old.certificate_pem);
+        assert_ne!(third(Duration::ZERO), old.certificate_pem);
+
+        // Without the CA key, a certificate is used until it expires, and no longer.
+        fs::remove_file(home.path("pki/authority.key")).unwrap();
+        days(61 + 80);
+        let last = agent(Duration::ZERO);
+        days(61 + 91);
+        assert!(home.issued(&world, Role::Agent, "node-1", Duration::ZERO).is_err(), "{last}");
+
+        for entry in fs::read_dir(home.path("pki")).unwrap().chain(fs::read_dir(home.path("")).unwrap()) {
+            let entry = entry.unwrap();
+            let mode = entry.metadata().unwrap().permissions().mode() & 0o777;
+            let want = if entry.file_type().unwrap().is_dir() { 0o700 } else { 0o600 };
+            assert_eq!(mode, want, "{}", entry.path().display());
+        }
+    }
+}

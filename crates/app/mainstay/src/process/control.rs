@@ -1,0 +1,425 @@
+//! Starts control roles in this process: for `mainstay serve`, and the control half of `mainstay dev`.
+
+mod base;
+mod client_files;
+mod public;
+mod publish;
+mod seed;
+mod storage;
+mod unreadable;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use config::{ConfigLocation, Settings, Source, keys};
+use coordinator::{Coordinator, Options};
+use images::exchange::RpcPeers;
+use images::web::client::{SystemResolver, WebClient};
+use images::{Blobs, Images, ServiceContext};
+use liveness::{ConfigDocument, Instance};
+use networks::Networks;
+use nodes::router_nodes::CellMembers;
+use nodes::{NodeSessions, NodesContext};
+use pki::Role;
+use rpc::{Target, Views};
+use scheduler::Scheduler;
+use secrets::Vault;
+use servers::console::{self, ConsoleContext};
+use servers::reports::GuestRecords;
+use servers::{Servers, workflow};
+use store::{KeyRange, Record, View};
+use tonic::service::Routes;
+use world::World;
+
+use super::fencing::FencePrograms;
+use super::join::JoinServer;
+use super::logs::Logs;
+use super::membership::{self, Membership};
+use super::operator::{self, Operator};
+use super::options::{EventOptions, TelemetryOptions};
+use super::{metrics, otlp, store_check};
+use crate::home::Home;
+
+use base::Base;
+use public::Public;
+
+/// How long a stopping process waits for calls in progress.
+const DRAIN_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The configuration of this control process.
+pub struct Plan {
+    pub home: Home,
+    pub roles: BTreeSet<Role>,
+    pub name: String,
+    pub rpc_listen: SocketAddr,
+    /// Liveness instances, in addition to this process's own, if any.
+    pub bootstrap: Vec<Target>,
+    pub zone: String,
+    /// The URL at which clients reach the public API, if it differs from the listen address.
+    pub public_url: Option<String>,
+    /// The addresses of the DNS server for the cell's names.
+    pub dns_listen: Vec<SocketAddr>,
+    /// The address at which hosts join.
+    pub join_listen: Option<SocketAddr>,
+    pub telemetry: TelemetryOptions,
+    pub events: EventOptions,
+    pub logs: Logs,
+}
+
+impl Plan {
+    fn has(&self, role: Role) -> bool {
+        // On etcd, every process uses the store directly, and none serves it to others.
+        let played = role != Role::Store || self.home.cell.store.is_embedded();
+        played && (self.roles.contains(&role) || self.roles.contains(&Role::Control))
+    }
+
+    fn uses_store(&self) -> bool {
+        STORE_ROLES.iter().any(|role| self.has(*role))
+    }
+
+    /// The role in its certificate.
+    fn certificate_role(&self) -> Role {
+        match self.roles.iter().collect::<Vec<_>>().as_slice() {
+            [one] => **one,
+            _ => Role::Control,
+        }
+    }
+
+    /// The scopes of the configuration that apply to this process.
+    fn config_scopes(&self) -> ConfigLocation {
+        ConfigLocation {
+            zone: (!self.zone.is_empty()).then(|| self.zone.clone()),
+            roles: self.roles.iter().copied().chain(self.parts()).collect(),
+            node: None,
+        }
+    }
+
+    /// The roles of this process, with the role control expanded into its parts.
+    fn parts(&self) -> impl Iterator<Item = Role> {
+        Role::PARTS.into_iter().filter(|role| self.has(*role))
+    }
+}
+
+/// A handle to the running control roles.
+pub struct RunningControl {
+    base: Base,
+    /// The public API, if it is served here.
+    pub api: Option<String>,
+    view: Option<Arc<View>>,
+    engine: Option<store::engine::Engine>,
+    stop: Arc<tokio::sync::Notify>,
+    api_ended: Option<tokio::sync::oneshot::Receiver<()>>,
+}
+
+impl RunningControl {
+    /// The RPC address of this process.
+    pub fn rpc(&self) -> &Target {
+        &self.base.target
+    }
+
+    /// Completes when at least `count` nodes are registered, so that servers can be placed on them.
+    pub async fn wait_for_nodes(&self, count: usize) {
+        let Some(view) = &self.view else { return };
+        loop {
+            let seen = view.revision();
+            let nodes = KeyRange::prefix(placement::Node::TABLE.as_bytes());
+            let known = view.read(|reader| reader.range(nodes.clone()).count()).await;
+            if known.is_ok_and(|known| known >= count) {
+                return;
+            }
+            view.advanced(seen).await;
+        }
+    }
+
+    /// Stops advertising this process, drains running requests, closes the store, and flushes the remaining spans.
+    pub async fn stop(self) {
+        let Base { world, server, membership, outbox, .. } = self.base;
+        membership.stop_serving(&world).await;
+        server.begin_shutdown();
+        self.stop.notify_one();
+        if let Some(ended) = self.api_ended {
+            let _gone_is_ended_too = ended.await;
+        }
+        let _what_does_not_end_is_cut_off = world.timeout(DRAIN_WAIT_MAX, server.drained()).await;
+        membership.leave().await;
+        if let Some(engine) = self.engine {
+            engine.close().await;
+        }
+        if let Some(outbox) = outbox {
+            outbox.flush(otlp::FLUSH_WAIT_MAX).await;
+        }
+    }
+}
+
+/// State shared by the roles that use the store.
+struct Process {
+    base: Base,
+    view: Arc<View>,
+    networks: Networks,
+}
+
+impl Process {
+    /// The service that accepts server requests.
+    fn servers(&self) -> Servers {
+        let peers = Arc::clone(&self.base.membership.peers);
+        let scheduler = servers::accept::Scheduler { peers, target: Target::any(Role::Scheduler) };
+        Servers::new(&self.view, &self.owners()).scheduled_by(scheduler)
+    }
+
+    /// The live coordinators.
+    fn owners(&self) -> servers::Owners {
+        let Base { membership, plan, .. } = &self.base;
+        let directory = Arc::clone(&membership.directory);
+        let own = plan.has(Role::Coordinator).then(|| plan.name.clone());
+        Arc::new(move || {
+            let known = directory.owners(Role::Coordinator);
+            // Its own listing may not be in the directory yet.
+            let own = own.iter().filter(|own| !known.contains(own)).cloned().collect::<Vec<_>>();
+            known.into_iter().chain(own).collect()
+        })
+    }
+}
+
+/// Starts all roles in `plan`. Roles in one process call each other without a socket.
+pub async fn start(world: &World, plan: Plan) -> anyhow::Result<RunningControl> {
+    let base = Base::start(world, plan).await?;
+    if base.plan.uses_store() {
+        return start_with_store(base).await;
+    }
+    if base.plan.join_listen.is_some() {
+        anyhow::bail!(
+            "hosts can only join at a process with the role api, coordinator, scheduler or store: leave out --join-listen here"
+        );
+    }
+    base.server.started(base.routes.clone().prepare());
+    base.announce(None)?;
+    Ok(RunningControl { base, api: None, view: None, engine: None, stop: Arc::default(), api_ended: None })
+}
+
+/// The roles that use the store.
+const STORE_ROLES: [Role; 4] = [Role::Store, Role::Api, Role::Coordinator, Role::Scheduler];
+
+async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
+    let world = &base.world;
+    let storage::OpenStore { store, engine, etcd, publishes } = storage::open(&base).await?;
+    store_check::admit(&base.plan.home, &*store).await?;
+    // If several processes start on an empty store, each writer writes the mark first.
+    if engine.is_some() || (etcd.is_some() && (base.plan.has(Role::Api) || base.plan.has(Role::Coordinator))) {
+        store_check::mark_if_new(world, &*store).await?;
+    }
+    let guarded = store_format::Guard::new(Arc::clone(&store), records::required_format);
+    let view = View::opening(world, Arc::new(guarded), records::indexes());
+    let bus = publish::start(&base, &view)?;
+    metrics::count_view(&base.metrics, &view);
+    let shown = Arc::clone(&view);
+    base.health.views(move || Views {
+        loaded: shown.is_complete(),
+        revision: shown.revision().as_u64(),
+        entries: shown.loaded_entries() as u64,
+    });
+    let settings = Arc::clone(&base.settings);
+    let networks = Networks::new(world, Arc::clone(&view)).with_mtu(move || nodes::underlay::mtu(&settings));
+    let process = Process { base, view, networks };
+    let Process { base: Base { world, ring, membership, plan, health, server, .. }, view, .. } = &process;
+    // The configuration is only a few records, which load immediately.
+    process.base.settings.take(view.read(config::source::document).await.context("cannot read the configuration")?);
+    let stop = Arc::new(tokio::sync::Notify::new());
+    // The public API is served from here on. Everything else waits for the view, because it acts on the absence of
+    // records.
+    let public = if plan.has(Role::Api) { Some(Public::start(&process, Arc::clone(&stop)).await?) } else { None };
+    view.complete().await;
+    let followed = Arc::clone(view);
+    world.spawn("mark of the store", async move {
+        exit_store_abandoned(&store_format::mark::wait_until_unusable(&followed).await)
+    });
+    unreadable::report(view, health, &process.base.metrics);
+    if publishes {
+        publish_config(world, view, process.base.instance.as_ref(), membership);
+    }
+
+    let mut routes = process.base.routes.clone();
+    if engine.is_some() {
+        routes = routes.add_service(store_remote::service(world, Arc::clone(&store)));
+    }
+    if plan.has(Role::Scheduler) {
+        let scheduler = start_scheduler(&process);
+        routes = routes.add_service(scheduler::service(&scheduler)).add_service(scheduler::reasons(&scheduler));
+    }
+    let sessions = NodeSessions::new();
+    if plan.has(Role::Coordinator) {
+        routes = add_node_services(&process, &sessions, routes);
+    }
+    if let Some(public) = &public {
+        routes = routes.add_service(servers::blobs::service(&public.images, view));
+        routes = routes.add_service(images::exchange::service(&public.images));
+        routes = routes.add_service(images::verify::rpc::service(&public.images));
+        routes = routes.add_service(operator::console::service(&public.identity, &public.url));
+    }
+    let reception = JoinServer::new(world, &plan.home, view, &membership.directory, &process.base.target);
+    routes = routes.add_service(reception.service());
+    let operator =
+        Operator::new(view, ring, membership, (&sessions, &process.base.settings), &plan.home.cell.name, health, &bus);
+    etcd.into_iter().for_each(|etcd| operator.set_etcd(etcd));
+    if plan.has(Role::Coordinator) {
+        routes =
+            routes.add_service(operator.service()).add_service(operator.placements()).add_service(operator.reach());
+        routes = routes.add_service(operator::reservations::service(process.servers()));
+        let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
+        routes = routes.add_service(operator::maintenance::service(process.servers(), directory, programs));
+        routes = routes.add_service(upgrade::service(world, view, directory));
+    }
+
+    server.started(routes.prepare());
+    process.base.serve_here();
+    if plan.has(Role::Coordinator) {
+        // Take over operations only once this process can reach its own roles.
+        let coordinator = start_coordinator(&process, &sessions)?;
+        metrics::count_operations(&process.base.metrics, view, &coordinator);
+        let named = Arc::clone(&coordinator);
+        world.spawn("name of the coordinator", async move {
+            named.lost_its_name().await;
+            exit_superseded();
+        });
+        operator.set_coordinator(coordinator);
+        upgrade::follow(world, view, &membership.directory);
+    }
+    let (api, api_ended) = match public {
+        Some(public) => {
+            public.seed_defaults(&process).await?;
+            (Some(public.url), Some(public.ended))
+        }
+        None => (None, None),
+    };
+    if let Some(listen) = process.base.plan.join_listen {
+        process.base.accept_joins(listen, &reception).await?;
+    }
+    // A new cell exists in its store only from this point.
+    store_check::note(&process.base.plan.home, &*store).await?;
+    process.base.announce(api.as_deref())?;
+    let Process { base, view, .. } = process;
+    Ok(RunningControl { base, api, view: Some(view), engine, stop, api_ended })
+}
+
+/// Opens this process's image service, connected to its peers in the cell.
+async fn open_images(process: &Process) -> anyhow::Result<Arc<Images>> {
+    let Process { base: Base { world, plan, ring, membership, settings, .. }, view, .. } = process;
+    let own = membership.own.clone();
+    let place = images::ImageDirectory::acquire(world, &plan.home.path("images"))
+        .context("cannot open the directory of images")?;
+    let blobs = Blobs::open(place).context("cannot open the directory of images")?;
+    let among = ServiceContext {
+        name: own.to_string(),
+        machine: membership::machine(),
+        peers: RpcPeers::new(own, ring, &membership.peers, &membership.directory),
+        settings: Arc::clone(settings),
+        web: Some(Arc::new(WebClient::new(world, settings, Arc::new(SystemResolver)))),
+        buckets: Some(Arc::new(images::S3::new(world))),
+    };
+    let opened = Images::open_over(world, Arc::clone(view), blobs, images::Limits::default(), among).await;
+    opened.context("cannot open the image service")
+}
+
+/// Publishes the configuration to all processes, from a process that reads the store directly.
+fn publish_config(world: &World, view: &Arc<View>, instance: Option<&Arc<Instance>>, membership: &Membership) {
+    let (instance, session, mut source) = (instance.cloned(), Arc::clone(&membership.session), Source::new(view));
+    world.spawn("configuration source", async move {
+        loop {
+            let document = source.next().await;
+            let update = ConfigDocument { revision: document.revision, document: config::wire::encode(&document) };
+            match &instance {
+                Some(instance) => instance.publish(update),
+                None => session.publish(update),
+            }
+        }
+    });
+}
+
+/// Converts to `usize`, saturating.
+fn count(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+/// Exits because another process with this name has started and this one was declared dead.
+fn exit_superseded() {
+    eprintln!(
+        "mainstay: another coordinator with the same --name is running and has taken over, so this process stops. Give \
+         each coordinator a --name of its own"
+    );
+    std::process::exit(70);
+}
+
+/// Exits because the cell has moved to another store or a newer format, so writes to this store no longer count.
+fn exit_store_abandoned(why: &store_format::NotACell) {
+    eprintln!("mainstay: {why}. This process should have been stopped before, and stops now");
+    std::process::exit(70);
+}
+
+fn add_node_services(process: &Process, sessions: &Arc<NodeSessions>, routes: Routes) -> Routes {
+    let context = NodesContext {
+        world: process.base.world.clone(),
+        view: Arc::clone(&process.view),
+        sessions: Arc::clone(sessions),
+        coordinator: process.base.plan.name.clone(),
+        settings: Arc::clone(&process.base.settings),
+        guests: GuestRecords::new(&process.base.world, &process.view),
+    };
+    nodes::share::follow(&context.world, &context.view, &context.sessions, &context.settings);
+    let consoles = ConsoleContext {
+        view: Arc::clone(&process.view),
+        sessions: Arc::clone(sessions),
+        peers: Arc::clone(&process.base.membership.peers),
+    };
+    routes.add_service(nodes::service(&context)).add_service(console::service(&consoles))
+}
+
+fn start_scheduler(process: &Process) -> Arc<Scheduler> {
+    let Process { base: Base { world, membership, settings, health, .. }, view, .. } = process;
+    let outside = world.clone();
+    let reach: scheduler::ProgramConnector = Arc::new(move |address| Arc::new(rpc::Plain::new(&outside, address)));
+    let scheduler = Scheduler::start(scheduler::Context {
+        world: world.clone(),
+        view: Arc::clone(view),
+        directory: Arc::clone(&membership.directory),
+        settings: Arc::clone(settings),
+        connector: Some(reach),
+    });
+    let (reporter, world) = (Arc::clone(&scheduler), world.clone());
+    health.add_problem_source(move || reporter.problems(&world));
+    scheduler
+}
+
+fn fence_programs(process: &Process) -> FencePrograms {
+    FencePrograms::new(&process.base.world, process.base.plan.home.path("fence"))
+}
+
+fn start_coordinator(process: &Process, sessions: &Arc<NodeSessions>) -> anyhow::Result<Arc<Coordinator>> {
+    let home = process.base.plan.home.clone();
+    let context = workflow::Context {
+        sessions: Arc::clone(sessions),
+        scheduler: Target::any(Role::Scheduler),
+        picks: process.networks.picks().clone(),
+        vault: Vault::new(move || home.credentials_key()),
+        fencer: Arc::new(fence_programs(process)),
+    };
+    let operations_max = |settings: &Settings| count(settings.get(&keys::OPERATIONS_MAX));
+    let options = Options { owner: process.base.plan.name.clone(), concurrent: operations_max(&process.base.settings) };
+    let workflows = workflow::all(&context);
+    let Process { base: Base { world, ring, membership, settings, .. }, view, .. } = process;
+    let Membership { peers, directory, .. } = membership;
+    let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
+    let operations = coordinator.concurrency_limit().clone();
+    settings.follow(world, move |settings| operations.resize(operations_max(settings)));
+    let others = CellMembers {
+        own: process.base.plan.name.clone(),
+        coordinators: process.owners(),
+        directory: Arc::clone(directory),
+    };
+    nodes::push::start(view, ring, peers, sessions, settings, servers::guest::documents_of, others);
+    servers::reconcile::start(view, ring, peers, sessions);
+    servers::accept::reservations::spawn_expiry(world, view, &process.base.plan.name, &process.owners());
+    fence_programs(process).watch(process.servers(), ring, directory, settings);
+    Ok(coordinator)
+}

@@ -1,0 +1,220 @@
+//! The public API of a process: HTTPS, the OpenStack services, and their shared state.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+
+use anyhow::Context;
+use api::{Platform, Site};
+use config::{Settings, keys};
+use identity::{Identity, Passwords, Signer};
+use images::Images;
+use nodes::Hosts;
+use pki::Role;
+use rpc::Target;
+use secrets::Vault;
+use store::Record;
+use tokio::net::TcpListener;
+use volumes::Volumes;
+use world::World;
+
+use super::base::Base;
+use super::{Process, client_files, count, seed};
+use crate::home::REGION;
+use crate::process::renew;
+use crate::process::request_metrics::Observer;
+
+/// Threads that hash passwords.
+const PASSWORD_THREADS: usize = 2;
+
+/// The running public API.
+pub(super) struct Public {
+    /// Its URL.
+    pub(super) url: String,
+    /// The image service behind it.
+    pub(super) images: Arc<Images>,
+    /// Completes when it has ended.
+    pub(super) ended: tokio::sync::oneshot::Receiver<()>,
+    /// The identity service, for authentication and authorization.
+    pub(super) identity: Arc<Identity>,
+}
+
+impl Public {
+    /// Serves it until `stop`, also while the view is still being loaded.
+    pub(super) async fn start(process: &Process, stop: Arc<tokio::sync::Notify>) -> anyhow::Result<Public> {
+        let images = super::open_images(process).await?;
+        serve(process, images, stop).await
+    }
+
+    /// Creates the cell's default resources and client files, once the view is loaded.
+    pub(super) async fn seed_defaults(&self, process: &Process) -> anyhow::Result<()> {
+        seed::seed(process, &self.identity, &process.networks, &self.images).await?;
+        client_files::maintain(process, self.url.clone())
+    }
+}
+
+async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::Notify>) -> anyhow::Result<Public> {
+    let Process { base, view, networks } = process;
+    let Base { world, plan, ring, membership, metrics, settings, .. } = base;
+    let listen = plan.home.cell.listen;
+    let listener = TcpListener::bind(listen).await.with_context(|| {
+        format!("cannot listen on {listen}: is another cell running? (--listen ADDRESS:PORT chooses another address)")
+    })?;
+    let listens = listener.local_addr()?;
+    let address = advertised_address(listens, plan.rpc_listen.ip());
+    let public_url = plan.public_url.clone().unwrap_or_else(|| format!("https://{address}"));
+    let passwords = Passwords::start(PASSWORD_THREADS)?;
+    let hanging_on_users = &[servers::keypair::remove_of_user as identity::UserCleanup];
+    let signer = Signer::new(membership.own.to_string(), plan.home.token_key(world, &membership.own));
+    let home = plan.home.clone();
+    let secrets = (signer, Vault::new(move || home.credentials_key()));
+    let identity = Identity::with(world, Arc::clone(view), passwords, secrets, hanging_on_users, settings);
+    let identity = identity.with_ledgers(&[&servers::ComputeQuotas, &networks::NetworkQuotas]);
+    let platform = Platform {
+        world: world.clone(),
+        auth: Arc::clone(&identity) as Arc<dyn api::Authenticator>,
+        observer: Observer::new(metrics),
+        region: REGION.into(),
+        public_url: public_url.clone(),
+        replays: api::Replays::new(world, view),
+    };
+    let compute = Arc::new(api_compute::Compute {
+        servers: process.servers(),
+        hosts: Hosts::new(view, servers::location::has_servers),
+        images: Arc::clone(&images),
+        networks: networks.clone(),
+        volumes: Volumes::new(world, view),
+        view: Arc::clone(view),
+        world: world.clone(),
+        ring: Arc::clone(ring),
+        peers: Arc::clone(&membership.peers),
+        coordinator: Target::any(Role::Coordinator),
+        directory: Arc::clone(&membership.directory),
+        identity: Arc::clone(&identity),
+    });
+    let storage = Arc::new(api_volume::BlockStorage {
+        volumes: Volumes::new(world, view),
+        servers: process.servers(),
+        images: Arc::clone(&images),
+        directory: Arc::clone(&membership.directory),
+        ring: Arc::clone(ring),
+    });
+    let directory = Arc::clone(&membership.directory);
+    let networking = api_network::Networking { networks: networks.clone(), directory };
+    let origins = api::Origins::default();
+    let named = origins.clone();
+    settings.follow(world, move |settings| named.replace(&settings.get(&keys::API_ORIGINS)));
+    let (router, table) = Site::new(&platform)
+        .open_to(&origins)
+        .nest("/identity", api_identity::discovery(), Arc::clone(&identity))
+        .nest("/identity/v3", api_identity::routes(), Arc::clone(&identity))
+        .nest("/compute", api_compute::discovery(), Arc::clone(&compute))
+        .nest("/compute/v2.1", api_compute::routes(), compute)
+        .nest("/image", api_image::routes(), Arc::clone(&images))
+        .nest("/network", api_network::routes(), networking)
+        .nest("/volume", api_volume::discovery(), Arc::clone(&storage))
+        .nest("/volume/v3", api_volume::routes(), storage)
+        .nest("/placement", api_placement::routes(), placement::Placement::new(view, &[servers::Server::TABLE]))
+        .build();
+    plan.home.note_routes(&table)?;
+    let (stopped, stopping) = tokio::sync::watch::channel(());
+    let router = api_console::router(api_console::Console {
+        site: router,
+        cell: plan.home.cell.name.clone(),
+        public_url: public_url.clone(),
+        authority: std::fs::read_to_string(plan.home.path("pki/authority.crt"))
+            .context("cannot read the CA certificate")?,
+        identity: Arc::clone(&identity),
+        servers: process.servers(),
+        peers: Arc::clone(&membership.peers),
+        coordinator: Target::any(Role::Coordinator),
+        directory: Arc::clone(&membership.directory),
+        stopping,
+        ring: Arc::clone(ring),
+        world: world.clone(),
+    });
+    let tls = public_tls(process, hosts([listens, address], &public_url))?;
+    let (ended, api_ended) = tokio::sync::oneshot::channel();
+    let (serving, limits) = (world.clone(), limits(world, settings));
+    world.spawn("public api", async move {
+        let stop = async move {
+            stop.notified().await;
+            drop(stopped);
+        };
+        api::serve(listener, tls, router, serving, limits, stop).await;
+        let _nobody_waits = ended.send(());
+    });
+    Ok(Public { url: public_url, images, ended: api_ended, identity })
+}
+
+/// The TLS configuration of the public API, with a certificate that is renewed while it runs.
+fn public_tls(process: &Process, hosts: Vec<String>) -> anyhow::Result<tokio_rustls::rustls::ServerConfig> {
+    let (world, home) = (process.base.world.clone(), process.base.plan.home.clone());
+    let issued = move || home.public_certificate(&world, &hosts);
+    // Clients present no certificate, so no CA is needed.
+    let credentials = rpc::tls::Credentials::new(&issued()?, "")?;
+    renew::keep_fresh(&process.base.world, "public API".to_owned(), &credentials, issued);
+    Ok(credentials.public_server_config()?)
+}
+
+/// Limits for clients of the public API. Connections are capped so that file descriptors remain for other uses.
+fn limits(world: &World, settings: &Arc<Settings>) -> api::serve::Limits {
+    let limits = api::serve::Limits::default();
+    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
+    let connections = limits.connections.clone();
+    settings.follow(world, move |settings| {
+        connections.resize(count(settings.get(&keys::API_CONNECTIONS_MAX).min(files / 2)));
+    });
+    limits
+}
+
+/// The address at which remote clients reach a listener. A wildcard listener is advertised under `rpc`, the address
+/// that the cell's processes use, unless that is loopback.
+fn advertised_address(listens: SocketAddr, rpc: IpAddr) -> SocketAddr {
+    if !listens.ip().is_unspecified() {
+        return listens;
+    }
+    // An IPv6 wildcard listener also accepts IPv4, but not vice versa.
+    let is_reachable = !rpc.is_loopback() && (listens.is_ipv6() || rpc.is_ipv4());
+    let own = if is_reachable { Some(rpc) } else { default_source_address(listens.ip()) };
+    SocketAddr::new(own.unwrap_or(Ipv4Addr::LOCALHOST.into()), listens.port())
+}
+
+/// The source address of this host's default route, for the address family of `any`. No packet is sent.
+fn default_source_address(any: IpAddr) -> Option<IpAddr> {
+    // Documentation addresses are unassigned, so only a default route matches them.
+    let far: IpAddr = match any {
+        IpAddr::V4(_) => Ipv4Addr::new(192, 0, 2, 1).into(),
+        IpAddr::V6(_) => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
+    };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((far, 9)).ok()?;
+    socket.local_addr().ok().map(|own| own.ip())
+}
+
+/// The names and addresses under which clients may reach the public API.
+fn hosts(addresses: [SocketAddr; 2], public_url: &str) -> Vec<String> {
+    let mut hosts = addresses.map(|address| address.ip().to_string()).to_vec();
+    let url: Option<http::Uri> = public_url.parse().ok();
+    hosts.extend(url.and_then(|url| url.host().map(|host| host.trim_matches(['[', ']']).to_owned())));
+    // Local tools use these, regardless of the listen address.
+    hosts.extend(["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()]);
+    hosts.sort();
+    hosts.dedup();
+    hosts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcard_listener_advertises_one_address() {
+        let named =
+            |listens: &str, rpc: &str| advertised_address(listens.parse().unwrap(), rpc.parse().unwrap()).to_string();
+        assert_eq!(named("0.0.0.0:8774", "10.0.0.1"), "10.0.0.1:8774");
+        assert_eq!(named("10.0.0.2:443", "10.0.0.1"), "10.0.0.2:443");
+        assert_eq!(named("[::]:8774", "10.0.0.1"), "10.0.0.1:8774");
+        assert!(!named("0.0.0.0:8774", "fd00::1").contains("fd00"), "an IPv4 listener does not accept IPv6");
+        assert!(!named("0.0.0.0:8774", "127.0.0.1").starts_with("0.0.0.0"));
+    }
+}

@@ -1,0 +1,98 @@
+//! The store of a cell on etcd: opening it with the right certificates.
+//!
+//! etcd trusts a separate CA, so a certificate of the cell grants no access there: an agent can connect, but is
+//! rejected. The holder of that CA's key issues the certificates of etcd members, for `etcd`'s own flags, and of the
+//! processes that use the store, each under the name of its [`EtcdUser`].
+
+use std::time::Duration;
+
+use anyhow::Context;
+use pki::{IssuedCertificate, Role};
+use proto::release::Format;
+use store::Generation;
+use store_etcd::EtcdStore;
+use world::World;
+
+use super::renew;
+use crate::home::{EtcdUser, Home};
+
+/// How often a member without the authority's key checks whether it has received the certificate for this release's user.
+const CERTIFICATE_POLL: Duration = Duration::from_millis(200);
+
+/// Opens the store for a process of `role`. Its etcd client certificate is renewed while it runs.
+pub async fn open(world: &World, home: &Home, members: &[String], role: Role) -> anyhow::Result<EtcdStore> {
+    let [current, previous] = [Format::CURRENT, Format::PREVIOUS].map(|format| EtcdUser { role, format });
+    let mut settings = settings(home, members, || home.quorum_client(world, previous), Generation::FIRST)?;
+    if let Some(fallback) = settings.tls.take() {
+        let own = if home.lacks_quorum_client(current) { previous } else { current };
+        let tls = tls(home, &home.quorum_client(world, own)?)?;
+        keep_fresh(world, home, current, &tls);
+        keep_fresh(world, home, previous, &fallback);
+        settings.tls = Some(tls.with_fallback(fallback));
+    }
+    let generation =
+        store_etcd::generation(world, settings.clone()).await.context("the store on etcd cannot be read")?;
+    opened(world, store_etcd::Settings { generation: number(generation), ..settings })
+}
+
+/// Loads the certificate of `user` into `tls` as soon as it exists, and again after each renewal.
+fn keep_fresh(world: &World, home: &Home, user: EtcdUser, tls: &store_etcd::Tls) {
+    let (own, home, tls) = (world.clone(), home.clone(), tls.clone());
+    world.spawn("etcd certificate", async move {
+        while home.lacks_quorum_client(user) {
+            own.sleep(CERTIFICATE_POLL).await;
+        }
+        let world = own.clone();
+        let issued = move || home.quorum_client(&world, user);
+        let load = move |issued: &IssuedCertificate| Ok(tls.replace(&issued.certificate_pem, &issued.key_pem)?);
+        if let Err(error) = issued().and_then(|issued| load(&issued)) {
+            tracing::error!(%user, error = format!("{error:#}"), "cannot load the certificate for etcd");
+        }
+        renew::keep_installed(&own, format!("{user}, for the quorum"), issued, load);
+    });
+}
+
+/// Opens the store as the target of a copy. It gets `generation`, unless it already has a later one.
+pub async fn open_to_fill(
+    world: &World,
+    home: &Home,
+    members: &[String],
+    generation: Generation,
+) -> anyhow::Result<(EtcdStore, Generation)> {
+    let settings = settings(home, members, || root(world, home), generation)?;
+    let generation = store_etcd::raise(world, settings.clone())
+        .await
+        .context("the generation of the store on etcd cannot be raised")?;
+    let store = opened(world, store_etcd::Settings { generation: number(generation), ..settings })?;
+    Ok((store, generation))
+}
+
+pub(super) fn opened(world: &World, settings: store_etcd::Settings) -> anyhow::Result<EtcdStore> {
+    store_etcd::open(world, settings).context("the store on etcd cannot be opened")
+}
+
+fn number(generation: Generation) -> u32 {
+    u32::try_from(generation.as_u64()).unwrap_or(u32::MAX)
+}
+
+/// Issues a certificate for etcd's root user.
+pub(super) fn root(world: &World, home: &Home) -> anyhow::Result<IssuedCertificate> {
+    Ok(home.quorum_authority(world)?.issue_named(world, store_etcd::users::ROOT, &[])?)
+}
+
+pub(super) fn settings(
+    home: &Home,
+    members: &[String],
+    own: impl FnOnce() -> anyhow::Result<IssuedCertificate>,
+    generation: Generation,
+) -> anyhow::Result<store_etcd::Settings> {
+    let secure = members.iter().any(|member| member.starts_with("https://"));
+    let tls = secure.then(|| tls(home, &own()?)).transpose()?;
+    let prefix = format!("/mainstay/{}/", home.cell.name);
+    Ok(store_etcd::Settings { endpoints: members.to_vec(), tls, prefix, generation: number(generation), user: None })
+}
+
+/// The TLS client configuration for etcd.
+fn tls(home: &Home, own: &IssuedCertificate) -> anyhow::Result<store_etcd::Tls> {
+    Ok(store_etcd::Tls::new(&home.quorum_certificate()?, &own.certificate_pem, &own.key_pem)?)
+}

@@ -1,0 +1,311 @@
+//! Serves unauthenticated peers with a join token, members that renew a certificate, and operators managing both.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use members::{Error, Invite, Join, JoinToken, Member, MemberRegistry, Removal};
+use names::Directory;
+use pki::{CertificateRequest, Identity, KeyHash, LEAF_VALID, Role};
+use proto::join::v1 as wire;
+use proto::join::v1::join_service_server::{JoinService, JoinServiceServer};
+use proto::join::v1::members_service_server::{MembersService, MembersServiceServer};
+use proto::release::Format;
+use rpc::tls::{Credentials, Listener};
+use rpc::{Server, Target, UnauthenticatedPeer, peer_of};
+use store::{Reader, View};
+use telemetry::Ring;
+use telemetry::metrics::Metrics;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+use world::World;
+
+use super::holdings;
+use crate::home::{EtcdUser, Home};
+use crate::process::{etcd_users, renew};
+
+/// The limit on concurrent unauthenticated calls; each costs a signature and a commit.
+const UNAUTHENTICATED_CALLS_MAX: usize = 16;
+
+/// The join and members services. Clones share state.
+#[derive(Clone)]
+pub struct JoinServer(Arc<Inner>);
+
+struct Inner {
+    world: World,
+    home: Home,
+    desk: MemberRegistry,
+    view: Arc<View>,
+    directory: Arc<Directory>,
+    /// The RPC address at which this process serves members.
+    own: Target,
+}
+
+fn rejected(error: impl std::fmt::Display) -> Status {
+    Status::failed_precondition(error.to_string())
+}
+
+fn status(error: Error) -> Status {
+    match error {
+        Error::Refused(refusal) => rejected(refusal),
+        Error::Read(_) | Error::Damaged(_) | Error::Undecided(_) => rpc::Error::not_now(error).into(),
+    }
+}
+
+fn failed(error: impl Into<anyhow::Error>) -> Status {
+    rpc::Error::not_now(format!("{:#}", error.into())).into()
+}
+
+impl JoinServer {
+    /// Creates the services for the process `own` of `home`.
+    pub fn new(world: &World, home: &Home, view: &Arc<View>, directory: &Arc<Directory>, own: &Target) -> JoinServer {
+        let (desk, view) = (MemberRegistry::new(world, view), Arc::clone(view));
+        let (world, home, directory, own) = (world.clone(), home.clone(), Arc::clone(directory), own.clone());
+        JoinServer(Arc::new(Inner { world, home, desk, view, directory, own }))
+    }
+
+    /// The gRPC service for members and operators.
+    pub fn service(&self) -> MembersServiceServer<JoinServer> {
+        MembersServiceServer::new(self.clone())
+    }
+}
+
+/// Serves unauthenticated peers at `listen`, a dedicated port.
+pub async fn start(
+    world: &World,
+    home: &Home,
+    listen: SocketAddr,
+    join_server: &JoinServer,
+    (ring, metrics): (&Arc<Ring>, &Metrics),
+    settings: &Arc<config::Settings>,
+) -> anyhow::Result<SocketAddr> {
+    if !home.holds_authority() {
+        anyhow::bail!(
+            "only a control host that holds the authority's key can let others join: leave --join-listen out"
+        );
+    }
+    let issued = home.join_certificate(world)?;
+    let credentials = Credentials::new(&issued, &home.read_pki("authority.crt")?)?;
+    let (own, renewal_home) = (world.clone(), home.clone());
+    renew::keep_fresh(world, "joining".to_owned(), &credentials, move || renewal_home.join_certificate(&own));
+    let routes = Routes::new(JoinServiceServer::new(join_server.clone())).prepare();
+    let server = Server::new(ring, metrics, rpc::Limits { calls: UNAUTHENTICATED_CALLS_MAX }, routes);
+    let refusing = server.clone();
+    settings.follow(world, move |settings| refusing.require_format(settings.format()));
+    let listener = Listener::bind(listen).await.context("cannot listen for join requests")?;
+    let address = listener.address();
+    listener.serve_unauthenticated(world, server, &credentials)?;
+    Ok(address)
+}
+
+impl Inner {
+    fn authority(&self) -> Result<pki::Authority, Status> {
+        if !self.home.holds_authority() {
+            return Err(rpc::Error::not_now("this process does not hold the authority's key").into());
+        }
+        self.home.authority().map_err(failed)
+    }
+
+    /// The etcd CA certificate, for a role that uses a store on etcd; otherwise empty.
+    fn quorum_authority(&self, role: Role) -> Result<String, Status> {
+        if self.home.cell.store.is_embedded() || !etcd_users::is_used_by(role) {
+            return Ok(String::new());
+        }
+        Ok(self.home.quorum_authority(&self.world).map_err(failed)?.certificate_pem)
+    }
+
+    /// The etcd client certificate of such a role, for the key in `request`. A control host issues its own.
+    fn quorum_certificate(&self, role: Role, format: Format, request: &CertificateRequest) -> Result<String, Status> {
+        if self.home.cell.store.is_embedded() || !etcd_users::is_used_by(role) || role == Role::Control {
+            return Ok(String::new());
+        }
+        let authority = self.home.quorum_authority(&self.world).map_err(failed)?;
+        authority.certify_named(&self.world, &EtcdUser { role, format }.to_string(), request).map_err(failed)
+    }
+
+    fn identity(&self, role: Role, name: &str) -> Identity {
+        self.home.identity(role, name)
+    }
+
+    /// Whether a process with that role and name is, or may be, running.
+    fn is_running(&self, role: Role, name: &str) -> bool {
+        let is_listed = self.directory.get(role, name).is_some_and(|listing| !listing.status.is_final());
+        is_listed || (role, name) == (self.own.role, self.own.name.as_str())
+    }
+
+    /// Liveness instances that others may reach.
+    fn liveness(&self) -> Vec<String> {
+        let listed = self.directory.of(Role::Liveness);
+        let live = listed.iter().filter(|listing| !listing.status.is_final()).filter_map(|listing| listing.target());
+        let noted = self.home.bootstrap().unwrap_or_default().liveness;
+        let mut all: Vec<String> = live.map(|target| target.endpoint).chain(noted).collect();
+        all.sort();
+        all.dedup();
+        all
+    }
+}
+
+#[async_trait::async_trait]
+impl JoinService for JoinServer {
+    async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<wire::JoinResponse>, Status> {
+        let from =
+            request.extensions().get::<UnauthenticatedPeer>().map_or_else(String::new, |peer| peer.0.to_string());
+        let params = request.into_inner();
+        let authority = self.0.authority()?;
+        let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
+        // Validate first: this unauthenticated input is logged below.
+        members::decide::check(role, &params.name).map_err(rejected)?;
+        let certificate_request = CertificateRequest::read(&params.certificate_request);
+        let certificate_request = certificate_request.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let token = members::TokenHash::of(&params.secret);
+        let join = Join { token, role, name: params.name, key: certificate_request.key_hash() };
+        let present = self.0.is_running(role, &join.name);
+        let member = self.0.desk.join(&join, present).await.map_err(|error| {
+            tracing::warn!(%from, role = %join.role, name = join.name, token = token.id(), %error, "a join was refused");
+            status(error)
+        })?;
+        let identity = self.0.identity(member.role, &member.name);
+        let issued = authority.certify(&self.0.world, &identity, &certificate_request, LEAF_VALID);
+        tracing::info!(%from, who = %identity, token = token.id(), key = %member.key, "a process has joined the cell");
+        let cell = &self.0.home.cell;
+        Ok(Response::new(wire::JoinResponse {
+            certificate: issued.map_err(failed)?,
+            authority: authority.certificate_pem.clone(),
+            cell: cell.name.clone(),
+            liveness: self.0.liveness(),
+            tag: cell.tag.clone(),
+            driver: cell.driver.as_str().to_owned(),
+            store: cell.store.to_string(),
+            quorum_authority: self.0.quorum_authority(member.role)?,
+            quorum_certificate: self.0.quorum_certificate(member.role, Format::PREVIOUS, &certificate_request)?,
+            server: format!("{}/{}", self.0.own.role, self.0.own.name),
+            endpoint: self.0.own.endpoint.clone(),
+            now_us: self.0.world.wall().as_micros(),
+        }))
+    }
+}
+
+#[async_trait::async_trait]
+impl MembersService for JoinServer {
+    async fn renew(&self, request: Request<wire::RenewRequest>) -> Result<Response<wire::RenewResponse>, Status> {
+        let peer = peer_of(&request)?;
+        let read = CertificateRequest::read(&request.into_inner().certificate_request);
+        let read = read.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let authority = self.0.authority()?;
+        self.0.desk.renew(peer.role, &peer.name, read.key_hash()).await.map_err(status)?;
+        let identity = self.0.identity(peer.role, &peer.name);
+        let certificate = authority.certify(&self.0.world, &identity, &read, LEAF_VALID).map_err(failed)?;
+        let quorum_certificate = self.0.quorum_certificate(peer.role, Format::PREVIOUS, &read)?;
+        let format_3_quorum_certificate = self.0.quorum_certificate(peer.role, Format::CURRENT, &read)?;
+        tracing::info!(who = %identity, "a member's certificate was renewed");
+        Ok(Response::new(wire::RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate }))
+    }
+
+    async fn fetch_keys(
+        &self,
+        request: Request<wire::FetchKeysRequest>,
+    ) -> Result<Response<wire::FetchKeysResponse>, Status> {
+        let peer = peer_of(&request)?;
+        let authority = self.0.authority()?;
+        let admin_password = self.0.home.admin_password().map_err(failed)?;
+        let quorum_key = match self.0.home.cell.store.is_embedded() {
+            true => String::new(),
+            false => self.0.home.quorum_authority(&self.0.world).map_err(failed)?.key_pem,
+        };
+        tracing::warn!(who = %peer, "the CA key was sent to a control host");
+        Ok(Response::new(wire::FetchKeysResponse { authority_key: authority.key_pem, admin_password, quorum_key }))
+    }
+
+    async fn create_token(
+        &self,
+        request: Request<wire::CreateTokenRequest>,
+    ) -> Result<Response<wire::CreateTokenResponse>, Status> {
+        let by = by(&peer_of(&request)?);
+        let params = request.into_inner();
+        let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
+        let name = Some(params.name).filter(|name| !name.is_empty());
+        let authority = self.0.home.read_pki("authority.crt").map_err(failed)?;
+        let cell = (self.0.home.cell.name.as_str(), pki::fingerprint(&authority).map_err(failed)?);
+        let span = Duration::from_secs(params.ttl_secs);
+        let created = self.0.desk.create_token(cell, (role, name), span, &by).await;
+        let (invite, token): (Invite, JoinToken) = created.map_err(status)?;
+        tracing::info!(token = token.hash.id(), %role, name = token.name, by, "a join token was created");
+        Ok(Response::new(wire::CreateTokenResponse {
+            token: invite.to_string(),
+            id: token.hash.id(),
+            expires_us: token.expires.as_micros(),
+        }))
+    }
+
+    async fn list_tokens(
+        &self,
+        _: Request<wire::ListTokensRequest>,
+    ) -> Result<Response<wire::ListTokensResponse>, Status> {
+        let tokens = self.0.desk.tokens().await.map_err(status)?;
+        let token = |token: JoinToken| wire::Token {
+            id: token.hash.id(),
+            used_by: token.used.map(|used| Member::id_of(token.role, &used.name)).unwrap_or_default(),
+            role: token.role.to_string(),
+            name: token.name.unwrap_or_default(),
+            created_by: token.created_by,
+            created_us: token.created.as_micros(),
+            expires_us: token.expires.as_micros(),
+        };
+        Ok(Response::new(wire::ListTokensResponse { tokens: tokens.into_iter().map(token).collect() }))
+    }
+
+    async fn revoke_token(
+        &self,
+        request: Request<wire::RevokeTokenRequest>,
+    ) -> Result<Response<wire::RevokeTokenResponse>, Status> {
+        let hash = self.0.desk.revoke_token(&request.into_inner().id).await.map_err(status)?;
+        tracing::info!(token = hash.id(), "a join token was revoked");
+        Ok(Response::new(wire::RevokeTokenResponse { id: hash.id() }))
+    }
+
+    async fn list_members(
+        &self,
+        _: Request<wire::ListMembersRequest>,
+    ) -> Result<Response<wire::ListMembersResponse>, Status> {
+        let (members, removed) = self.0.desk.members().await.map_err(status)?;
+        let member = |(role, name, key, joined_us, removed_us): (Role, String, KeyHash, u64, u64)| wire::Member {
+            role: role.to_string(),
+            name,
+            key_hash: key.to_string(),
+            joined_us,
+            removed_us,
+        };
+        let live = members.into_iter().map(|one| (one.role, one.name, one.key, one.joined.as_micros(), 0));
+        let gone = removed.into_iter().map(|one| (one.role, one.name, one.key, 0, one.removed.as_micros()));
+        Ok(Response::new(wire::ListMembersResponse { members: live.chain(gone).map(member).collect() }))
+    }
+
+    async fn remove_member(
+        &self,
+        request: Request<wire::RemoveMemberRequest>,
+    ) -> Result<Response<wire::RemoveMemberResponse>, Status> {
+        let by = by(&peer_of(&request)?);
+        let params = request.into_inner();
+        let role: Role = params.role.parse().map_err(Status::invalid_argument)?;
+        let removal = Removal { role, name: params.name, by, force: params.force };
+        let who = self.0.identity(role, &removal.name).to_string();
+        let holdings = |reader: &Reader<'_>| match role == Role::Agent {
+            true => holdings::of_node(reader, &removal.name),
+            false => holdings::of_image_service(reader, &self.0.directory, &who),
+        };
+        let key = self.0.desk.remove(&removal, holdings).await.map_err(status)?;
+        // A crash in between leaves the member's tokens valid, and a node that audits miss. Repeating the command
+        // reaches this point again.
+        identity::keys::forget(&self.0.world, &self.0.view, &who).await.map_err(failed)?;
+        if role == Role::Agent {
+            nodes::retire(&self.0.view, &removal.name).await.map_err(rpc::Error::not_now)?;
+        }
+        tracing::warn!(%role, name = removal.name, %key, by = removal.by, "a member was removed");
+        Ok(Response::new(wire::RemoveMemberResponse { key_hash: key.to_string() }))
+    }
+}
+
+fn by(peer: &Identity) -> String {
+    peer.to_string()
+}

@@ -1,0 +1,144 @@
+//! Renews members' certificates through a process that holds the CA key.
+//!
+//! Renewal is due when a third of the validity is left, which leaves a month for retries. After each failure the member
+//! logs an error and keeps its certificate.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use names::Directory;
+use pki::{IssuedCertificate, Role};
+use proto::join::v1::members_service_client::MembersServiceClient;
+use proto::join::v1::{RenewRequest, RenewResponse};
+use proto::release::Format;
+use rpc::tls::Credentials;
+use rpc::{Peers, Target};
+use telemetry::{Cx, Ring};
+use world::World;
+
+use super::AUTHORITY;
+use crate::home::{EtcdUser, Home};
+use crate::process::membership::Membership;
+
+/// The wall clock may jump at any time, so it is checked periodically.
+const CHECK_INTERVAL: Duration = Duration::from_secs(12 * 3600);
+/// Retry interval for a renewal that is due.
+const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+/// Quick retries after the start, when the processes with the CA key may not be in the directory yet.
+const FIRST_TRIES: u32 = 20;
+const FIRST_TRY_EVERY: Duration = Duration::from_millis(500);
+/// Between two requests for the certificate of this release's etcd user, at most.
+const LACKING_TRY_EVERY: Duration = Duration::from_secs(30);
+/// Timeout for a response.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Renews the certificate of `role`/`name`, the member of `home`, for as long as the process runs.
+pub fn keep_fresh(
+    world: &World,
+    home: &Home,
+    (role, name): (Role, &str),
+    ring: &Arc<Ring>,
+    membership: &Membership,
+    credentials: &Credentials,
+) {
+    let renewer = Renewer {
+        world: world.clone(),
+        home: home.clone(),
+        role,
+        name: name.to_owned(),
+        ring: Arc::clone(ring),
+        peers: Arc::clone(&membership.peers),
+        directory: Arc::clone(&membership.directory),
+        credentials: credentials.clone(),
+    };
+    world.spawn("certificate of a member", renewer.run());
+}
+
+struct Renewer {
+    world: World,
+    home: Home,
+    role: Role,
+    name: String,
+    ring: Arc<Ring>,
+    peers: Arc<dyn Peers>,
+    directory: Arc<Directory>,
+    credentials: Credentials,
+}
+
+impl Renewer {
+    async fn run(self) {
+        let (mut tries, who) = (0, format!("{}/{}", self.role, self.name));
+        loop {
+            let listed = self.directory.changes();
+            let pause = match self.renew_if_due().await {
+                _ if self.home.lacks_quorum_client(EtcdUser { role: self.role, format: Format::CURRENT }) => {
+                    // Only an upgraded control host issues it, and that shows in the directory.
+                    let _either_way = self.world.timeout(LACKING_TRY_EVERY, self.directory.changed(listed)).await;
+                    FIRST_TRY_EVERY
+                }
+                Ok(renewed) => {
+                    if renewed {
+                        tracing::info!(who, "a certificate was renewed");
+                    }
+                    CHECK_INTERVAL
+                }
+                Err(_) if tries < FIRST_TRIES => {
+                    tries += 1;
+                    FIRST_TRY_EVERY
+                }
+                Err(error) => {
+                    tracing::error!(who, error = format!("{error:#}"), "a certificate is due and cannot be renewed");
+                    RETRY_INTERVAL
+                }
+            };
+            self.world.sleep(pause).await;
+        }
+    }
+
+    async fn renew_if_due(&self) -> anyhow::Result<bool> {
+        let fresh = match self.home.renewal_request(&self.world, self.role, &self.name)? {
+            Some(request) => self.request_renewal(request).await?,
+            // The home may have joined again after its certificate expired.
+            None => self.home.member(self.role, &self.name)?,
+        };
+        Ok(self.credentials.replace(&fresh)?)
+    }
+
+    /// Tries each process with the CA key until one responds.
+    async fn request_renewal(&self, certificate_request: String) -> anyhow::Result<IssuedCertificate> {
+        let mut errors = Vec::new();
+        for target in self.authorities() {
+            let cx = Cx::root(&self.ring, None, self.world.now() + ANSWER_WAIT_MAX);
+            let mut client = MembersServiceClient::new(self.peers.channel(&target, &cx));
+            let request = RenewRequest { certificate_request: certificate_request.clone() };
+            match client.renew(request).await {
+                Ok(answer) => {
+                    let RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate } =
+                        answer.into_inner();
+                    let for_quorum =
+                        [(Format::PREVIOUS, &*quorum_certificate), (Format::CURRENT, &*format_3_quorum_certificate)];
+                    let who = (self.role, self.name.as_str());
+                    match self.home.store_renewed(&self.world, who, certificate, for_quorum) {
+                        Ok(fresh) => return Ok(fresh),
+                        Err(error) => errors.push(format!("{target}: {error:#}")),
+                    }
+                }
+                Err(status) => errors.push(format!("{target}: {}", rpc::Error::from(status).reason)),
+            }
+        }
+        if errors.is_empty() {
+            bail!("no known process holds the key of the certificate authority");
+        }
+        Err(anyhow::anyhow!("{}", errors.join("; "))).context("no control host has renewed the certificate")
+    }
+
+    fn authorities(&self) -> Vec<Target> {
+        let all = self.directory.all();
+        let holders = all.iter().filter(|one| one.endpoints.contains_key(AUTHORITY) && !one.status.is_final());
+        let mut holders: Vec<_> = holders.collect();
+        // The newest release first: it issues the certificates of all etcd users.
+        holders.sort_by_key(|one| std::cmp::Reverse(one.speaks.most));
+        holders.into_iter().filter_map(|one| one.target()).collect()
+    }
+}

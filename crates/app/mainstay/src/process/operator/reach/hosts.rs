@@ -1,0 +1,64 @@
+//! Compares the desired state of two ports with the actual state on their hosts.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use networks::{NetworkId, Port, PortId};
+use proto::agent::v1::{FindPortRequest, FindPortResponse};
+
+use super::super::Inner;
+use super::super::trace::CONCURRENT_QUERIES_MAX;
+
+/// A port on a host.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PortLocation {
+    host: Arc<str>,
+    network: NetworkId,
+    port: PortId,
+}
+
+impl PortLocation {
+    /// The location of `port`; `None` if it is not bound to a host yet.
+    pub(super) fn of(port: &Port) -> Option<PortLocation> {
+        Some(PortLocation { host: port.node()?.into(), network: port.network, port: port.id })
+    }
+}
+
+/// Differences between desired and actual host state that affect traffic between these pairs of ports.
+pub(super) async fn differences(inner: &Inner, pairs: &BTreeSet<(PortLocation, PortLocation)>) -> Vec<String> {
+    // Each end's host must have its own port, and know the location of the other.
+    let questions = pairs.iter().flat_map(|(from, to)| [(from, from), (to, to), (from, to), (to, from)]);
+    let questions: BTreeSet<(Arc<str>, PortLocation)> =
+        questions.map(|(asked, about)| (Arc::clone(&asked.host), about.clone())).collect();
+    let asked = questions.into_iter().map(|(host, about)| async move {
+        match find(inner, &host, &about).await {
+            Ok(found) => mismatch(&host, &about, &found),
+            Err(reason) => Some(format!("{host} cannot be queried: {reason}")),
+        }
+    });
+    let mut messages: Vec<String> =
+        stream::iter(asked).buffered(CONCURRENT_QUERIES_MAX).filter_map(std::future::ready).collect().await;
+    // An unreachable host yields the same message for each query.
+    messages.dedup();
+    messages
+}
+
+fn mismatch(host: &str, about: &PortLocation, found: &FindPortResponse) -> Option<String> {
+    let PortLocation { host: home, port, .. } = about;
+    if host == &**home {
+        return (!found.has_device).then(|| format!("{host} has no device for port {port}: its server is not running"));
+    }
+    match &*found.node {
+        node if node == &**home => None,
+        "" => Some(format!("{host} has not learned yet that port {port} is on {home}")),
+        node => Some(format!("{host} still expects port {port} on {node}; it is on {home}")),
+    }
+}
+
+async fn find(inner: &Inner, host: &str, about: &PortLocation) -> Result<FindPortResponse, String> {
+    let bytes = |id: &world::ids::uuid::Uuid| bytes::Bytes::copy_from_slice(id.as_bytes());
+    let question = FindPortRequest { network: bytes(about.network.as_uuid()), port: bytes(about.port.as_uuid()) };
+    let answer = inner.agent(host)?.find_port(question).await.map_err(|status| rpc::Error::from(status).reason)?;
+    Ok(answer.into_inner())
+}

@@ -1,0 +1,136 @@
+//! Two processes of one name: the first is stopped and replaced, and then continues. In [`others`] two names share a store; in
+//! [`wide`] operations need more than one transaction can do.
+
+mod others;
+mod retry;
+mod wide;
+
+use async_trait::async_trait;
+use rpc::{Channel, Target};
+use telemetry::Cx;
+use world::ids::uuid::Uuid;
+
+use store::Store;
+
+use super::*;
+use crate::name;
+use crate::record::NewOperation;
+use crate::workflow::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime};
+
+const NAME: &str = "one";
+const BOUND: Duration = Duration::from_secs(30);
+
+struct NoPeers;
+
+impl Peers for NoPeers {
+    fn channel(&self, target: &Target, _: &Cx) -> Channel {
+        unreachable!("nothing here calls {target:?}")
+    }
+}
+
+/// Records which process ran it.
+struct RecordingStep {
+    by: &'static str,
+    ran: Arc<Mutex<Vec<&'static str>>>,
+}
+
+struct EmptyConclusion;
+
+#[async_trait]
+impl Step<()> for RecordingStep {
+    fn name(&self) -> &'static str {
+        "noted"
+    }
+
+    fn effect(&self) -> Effect {
+        Effect::Store
+    }
+
+    async fn run(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
+        self.ran.lock().push(self.by);
+        Ok(Advance::Done(Txn::new()))
+    }
+
+    async fn undo(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
+        Ok(Advance::nothing())
+    }
+}
+
+#[async_trait]
+impl Conclusion<()> for EmptyConclusion {
+    async fn failing(&self, _: &StepCx, _: &mut (), _: &str) -> Result<Txn, StepError> {
+        Ok(Txn::new())
+    }
+
+    async fn ended(&self, _: &StepCx, _: &(), _: &Outcome, _: &[StepTime]) -> Result<Txn, StepError> {
+        Ok(Txn::new())
+    }
+}
+
+#[test]
+fn only_the_later_incarnation_drives_operations() {
+    world_sim::run(async {
+        let world = world_sim::world();
+        let store: Arc<dyn Store> = Arc::new(store::memory::open(&world));
+        let view = View::open(&world, Arc::clone(&store), Vec::new()).await.unwrap();
+        let (ring, peers) = (Ring::new(&world, "test"), Arc::new(NoPeers) as Arc<dyn Peers>);
+        let ran = Arc::new(Mutex::new(Vec::new()));
+        let start = |by| {
+            let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(RecordingStep { by, ran: Arc::clone(&ran) })];
+            let options = Options { owner: NAME.to_owned(), concurrent: 8 };
+            let workflows = vec![Workflow::new("test", 1, 1, steps, EmptyConclusion)];
+            Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options)
+        };
+        let until = async |expectation: &str, holds: &(dyn Fn(&store::Reader<'_>) -> bool + Sync)| {
+            let holds = async {
+                loop {
+                    let seen = view.revision();
+                    if view.read(|reader| holds(reader)).await.unwrap() {
+                        return;
+                    }
+                    view.advanced(seen).await;
+                }
+            };
+            world.timeout(BOUND, holds).await.expect(expectation);
+        };
+        let accept = async |number: u128, incarnation: Incarnation| {
+            let id = OperationId::from_uuid(Uuid::from_u128(number));
+            let (subject, owner) = (number.to_string(), NAME.to_owned());
+            let (input, generation) = (bytes::Bytes::new(), store::Generation::FIRST);
+            let accept = NewOperation {
+                id,
+                kind: "test",
+                version: 1,
+                subject,
+                input,
+                budget: BOUND,
+                owner,
+                incarnation,
+                generation,
+            };
+            let mut txn = Txn::new();
+            accept.begin(&Cx::root(&ring, None, world.now() + BOUND), &mut txn);
+            store.commit(txn).await.unwrap();
+        };
+        let first = start("first");
+        until("the first takes the name", &|reader| name::present(reader, NAME) != Incarnation::default()).await;
+        let early = view.peek(|reader| name::present(reader, NAME));
+        let runs = |version| view.peek(|reader| name::runs(reader, NAME, "test", version));
+        assert_eq!((runs(1), runs(2)), (true, false), "it lists the workflows that it can run");
+        let second = start("second");
+        until("the second takes it over", &|reader| name::present(reader, NAME) != early).await;
+        let late = view.peek(|reader| name::present(reader, NAME));
+
+        // The first does not know yet that it was replaced: it fails to take operations that were not assigned to it.
+        for number in 1..=20 {
+            accept(number, late).await;
+        }
+        until("all operations end", &|reader| reader.all::<Operation>().count() == 0).await;
+        assert_eq!(*ran.lock(), vec!["second"; 20]);
+        assert_eq!((first.incarnation(), second.incarnation()), (None, Some(late)), "the first has found out");
+        // An operation that the API assigned to an ended incarnation is taken over.
+        accept(21, early).await;
+        until("that one ends too", &|reader| reader.all::<Operation>().count() == 0).await;
+        assert_eq!(ran.lock().last(), Some(&"second"));
+    });
+}

@@ -1,0 +1,65 @@
+//! Identity: domains, projects, users, groups, roles, role assignments and tokens.
+//!
+//! The state is a set of small records in the store. Tokens are signed, and any process verifies them against its own
+//! view of those records, without a remote call. A token carries user, scope and expiry; rights are always read from
+//! the records, so no revocation lists are distributed: tokens lose any right that their user loses.
+//!
+//! - [`Identity`]: the handle; [`ops`]: its operations; [`bootstrap`]: a cloud's initial records.
+//! - [`record`]: stored records. [`index`]: their indexes. [`rights`]: effective roles, pure.
+//! - [`privilege`]: escalation checks for domain managers, pure. [`relevance`]: which users a change affects, pure.
+//! - [`image_limits`]: image quotas, which identity stores.
+//! - [`login`]: authentication and token issuance.
+//! - [`verify`]: from a token to a [`auth::Caller`], all that the rest of the product sees.
+//! - [`signing`]: this process's signing key. [`keys`]: all public keys, and their rotation.
+//! - [`token`]: token encoding, pure. [`password`]: argon2id on dedicated threads.
+//! - [`signature`]: verifies requests signed with stored credentials, pure.
+//!
+//! Deliberately absent: HTTP, JSON, and policy: callers ask [`auth::Caller`] for roles and scope, and decide.
+
+pub mod bootstrap;
+mod cache;
+mod check;
+mod counted;
+mod error;
+mod gather;
+pub mod image_limits;
+pub mod index;
+pub mod keys;
+pub mod login;
+pub mod ops;
+pub mod password;
+pub mod privilege;
+pub mod record;
+pub mod relevance;
+mod remove;
+pub mod rights;
+mod service;
+pub mod signature;
+pub mod signing;
+pub mod token;
+mod totp;
+mod trust;
+pub mod verify;
+
+#[cfg(test)]
+mod tests;
+
+pub use bootstrap::BootstrapParams;
+pub use error::Error;
+pub use index::indexes;
+pub use password::Passwords;
+pub use service::{Identity, TOKEN_SPAN_MAX, UserCleanup};
+pub use signing::{Signer, SigningKey};
+pub use verify::VerifiedToken;
+
+store::tables! {
+    /// All tables of this crate.
+    pub TABLES:
+        record::NameClaim, record::Epoch, record::Region, record::OperatorPass,
+        record::RegisteredLimit, record::Limit, record::DomainConfig, record::Consumer,
+        record::Service, record::Endpoint, record::EndpointGroup, record::ProjectEndpoint,
+        record::Role, record::Implication,
+        record::Grant, record::Membership, record::Domain, record::Project, record::User, record::Group,
+        record::ApplicationCredential, record::UserCredential, record::FailedLogins, record::AccessRules, record::Trust,
+        record::TokenKey, record::TokenKeySet, record::RevokedToken
+}

@@ -1,0 +1,242 @@
+//! Token issuance and revocation.
+//!
+//! A login presents proofs of identity ([`proofs`], [`signed`]). If they satisfy the user's MFA rules ([`rules`]), a
+//! token is issued for the requested scope ([`issue`]). Otherwise an auth receipt is returned, which serves as a proof
+//! in the next attempt.
+
+mod find;
+mod issue;
+pub(crate) mod lockout;
+mod operator;
+mod proofs;
+mod rules;
+mod signed;
+
+use std::sync::Arc;
+
+use store::{DecodeError, ReadError, Record};
+use world::Wall;
+
+use crate::error::Error;
+use crate::password::Busy;
+use crate::record::{ApplicationCredential, RevokedToken, UserCredential};
+use crate::service::{Decision, Identity};
+use crate::token::{Method, TokenScope};
+use crate::verify::VerifiedToken;
+use auth::UserId;
+
+pub use operator::TICKET_SPAN;
+pub use rules::Receipt;
+pub use signed::SignedPayload;
+
+/// A domain reference in a login request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DomainRef {
+    /// By id.
+    Id(String),
+    /// By name.
+    Name(String),
+}
+
+/// A user, project or application credential reference in a login request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ref<Within> {
+    /// By id.
+    Id(String),
+    /// By name, with the scope in which the name is unique.
+    Name(String, Within),
+}
+
+/// A proof of identity.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Proof {
+    /// With a password.
+    Password(Ref<DomainRef>, String),
+    /// With a TOTP passcode.
+    Passcode(Ref<DomainRef>, String),
+    /// With another token.
+    Token(String),
+    /// With an application credential.
+    ApplicationCredential(Ref<Ref<DomainRef>>, String),
+    /// With the auth receipt of an earlier, partial login.
+    Receipt(String),
+}
+
+/// The requested token scope.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScopeRequest {
+    /// The user's default project if it has one and a role there, else unscoped.
+    Default,
+    /// No scope.
+    Unscoped,
+    /// A project.
+    Project(Ref<DomainRef>),
+    /// A domain.
+    Domain(DomainRef),
+    /// The system.
+    System,
+    /// The project and roles that a trust delegates.
+    Trust(String),
+}
+
+/// A login failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LoginError {
+    /// The proof is rejected, or the user has no role in the requested scope. The client is not told which.
+    #[error("the login is refused: {0}")]
+    Refused(&'static str),
+    /// The password is correct, but expired.
+    #[error("The password is expired and needs to be changed for user: {0}.")]
+    PasswordExpired(UserId),
+    /// The user's MFA rules require more methods.
+    #[error("the user has to log in with more methods")]
+    Incomplete(Box<Receipt>),
+    /// No EC2 credential has the access key.
+    #[error("EC2 access key not found.")]
+    NoAccessKey,
+    /// This kind of token may not be used for the request.
+    #[error("{0}")]
+    Forbidden(&'static str),
+    /// Too many logins at once.
+    #[error(transparent)]
+    Busy(#[from] Busy),
+    /// This process has no valid signing key and could not create one.
+    #[error(transparent)]
+    NoKey(Error),
+    /// The use of the trust could not be recorded.
+    #[error(transparent)]
+    TrustUse(Error),
+    /// A write or decryption that this login needs is temporarily unavailable.
+    #[error(transparent)]
+    Unavailable(Error),
+    /// The store is unavailable.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A record cannot be decoded.
+    #[error(transparent)]
+    Damaged(#[from] DecodeError),
+}
+
+impl From<Error> for LoginError {
+    fn from(error: Error) -> LoginError {
+        match error {
+            Error::Busy => LoginError::Busy(Busy),
+            Error::Read(error) => LoginError::Read(error),
+            Error::Damaged(error) => LoginError::Damaged(error),
+            Error::NotFound { .. }
+            | Error::Duplicate { .. }
+            | Error::Invalid(_)
+            | Error::Refused(_)
+            | Error::Signing(_)
+            | Error::Encryption(_)
+            | Error::Undecided(_) => LoginError::Unavailable(error),
+        }
+    }
+}
+
+/// The result of authentication, before the scope is resolved.
+struct Authentication {
+    user: UserId,
+    methods: Vec<Method>,
+    expires: Wall,
+    chain: Option<[u8; 16]>,
+    credential: Option<ApplicationCredential>,
+    /// The EC2 credential that signed.
+    signed_with: Option<UserCredential>,
+    /// The TOTP credentials used, by id. Each is void if its secret became valid after the given time.
+    devices: Vec<(String, Wall)>,
+    default_scope: Option<TokenScope>,
+    /// The authentication is void if the user's `tokens_valid_from` is later, as after a password change. `None`: it
+    /// does not depend on the password.
+    since: Option<Wall>,
+}
+
+impl Identity {
+    /// Issues a token for `proofs`, which must all identify the same user.
+    pub async fn login(
+        &self,
+        proofs: &[Proof],
+        requested: &ScopeRequest,
+    ) -> Result<(String, Arc<VerifiedToken>), LoginError> {
+        // A receipt records earlier proofs, but does not authenticate its bearer.
+        if proofs.iter().all(|proof| matches!(proof, Proof::Receipt(_))) {
+            return Err(LoginError::Refused("it presents no credentials"));
+        }
+        let mut proven: Option<Authentication> = None;
+        for proof in proofs {
+            let next = match proof {
+                Proof::Password(user, password) => self.by_password(user, password).await?,
+                Proof::Passcode(user, passcode) => self.by_passcode(user, passcode).await?,
+                Proof::Token(token) => self.by_token(token, requested).await?,
+                Proof::ApplicationCredential(credential, secret) => self.by_credential(credential, secret).await?,
+                Proof::Receipt(receipt) => self.by_receipt(receipt).await?,
+            };
+            proven = Some(match proven {
+                None => next,
+                Some(first) => first.merge(next)?,
+            });
+        }
+        let proven = proven.ok_or(LoginError::Refused("it presents no credentials"))?;
+        self.issue(proven, requested).await
+    }
+
+    /// Revokes a token before it expires.
+    pub async fn revoke(&self, verified: &VerifiedToken) -> Result<(), Error> {
+        let revoked = RevokedToken { audit_id: verified.claims.audit_id(), expires: verified.claims.expires };
+        self.change(|reader| {
+            if reader.entry(&revoked.key()).is_some() {
+                return Decision::nothing(());
+            }
+            let mut txn = store::Txn::new();
+            txn.create(revoked.key(), revoked.encode());
+            Decision::rights("a token was revoked", txn, ())
+        })
+        .await
+    }
+}
+
+impl Authentication {
+    /// An authentication of the user by a single `method`.
+    fn with_method(user: UserId, method: Method, (expires, since): (Wall, Wall)) -> Authentication {
+        Authentication {
+            user,
+            methods: vec![method],
+            expires,
+            chain: None,
+            credential: None,
+            signed_with: None,
+            devices: Vec::new(),
+            default_scope: None,
+            since: Some(since),
+        }
+    }
+
+    fn merge(self, other: Authentication) -> Result<Authentication, LoginError> {
+        if self.user != other.user || self.credential.is_some() || other.credential.is_some() {
+            return Err(LoginError::Refused("its credentials belong to different users"));
+        }
+        let mut methods = [self.methods, other.methods].concat();
+        methods.sort();
+        methods.dedup();
+        let (expires, chain) = (self.expires.min(other.expires), self.chain.or(other.chain));
+        let mut devices = [self.devices, other.devices].concat();
+        devices.sort();
+        devices.dedup_by(|next, first| next.0 == first.0);
+        Ok(Authentication { methods, expires, chain, devices, since: self.since.min(other.since), ..other })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{cloud, named};
+
+    #[tokio::test]
+    async fn password_change_voids_pending_login() {
+        let identity = cloud().await.identity;
+        let proven = identity.by_password(&named("admin"), "Secret-0").await.unwrap_or_else(|error| panic!("{error}"));
+        assert!(identity.change_password(proven.user.as_str(), "Secret-0", "Secret-2").await.unwrap());
+        let outcome = identity.issue(proven, &ScopeRequest::Unscoped).await.map(drop);
+        assert!(matches!(outcome, Err(LoginError::Refused(_))), "{outcome:?}");
+    }
+}

@@ -1,0 +1,80 @@
+//! Operator login: a single-use ticket is exchanged for a token of the user `admin`, and a pass that records the
+//! operator.
+//!
+//! No role confers operator status. The pass also covers tokens derived from that token, and expires with them.
+
+use std::time::Duration;
+
+use store::{DecodeError, Key, Reader, Record, Revision, Txn};
+use world::Wall;
+
+use super::{Authentication, DomainRef, LoginError, Ref, ScopeRequest, find};
+use crate::cache::digest;
+use crate::error::Error;
+use crate::record::OperatorPass;
+use crate::service::{Decision, Identity};
+use crate::token::Method;
+use auth::Caller;
+
+/// The lifetime of a ticket.
+pub const TICKET_SPAN: Duration = Duration::from_secs(60);
+/// Maximum expired passes deleted with each new ticket.
+const SWEPT: usize = 32;
+
+fn admin() -> Ref<DomainRef> {
+    Ref::Name("admin".to_owned(), DomainRef::Id("default".to_owned()))
+}
+
+fn pass_at(reader: &Reader<'_>, key: &Key, now: Wall) -> Result<Option<(OperatorPass, Revision)>, DecodeError> {
+    Ok(reader.entry(key).map(OperatorPass::decode_entry).transpose()?.filter(|(pass, _)| now < pass.expires))
+}
+
+impl Identity {
+    /// Creates a ticket for `operator`. Only its digest is stored.
+    pub async fn operator_ticket(&self, operator: &str) -> Result<String, Error> {
+        let now = self.world.wall();
+        let expires = now + TICKET_SPAN;
+        let ticket = format!("{}-{}", expires.as_secs(), hex::encode(self.world.random::<24>()));
+        let pass = OperatorPass { name: hex::encode(digest(&ticket)), operator: operator.to_owned(), expires };
+        let created = self.change(|reader| {
+            let mut txn = Txn::new();
+            let first = reader.all::<OperatorPass>().filter_map(Result::ok).take(SWEPT);
+            for (expired, revision) in first.filter(|(it, _)| it.expires <= now) {
+                txn.remove(expired.key(), revision);
+            }
+            txn.create(pass.key(), pass.encode());
+            Decision::plain(txn, ())
+        });
+        created.await.map(|()| ticket)
+    }
+
+    /// Exchanges a ticket for a token. A crash before the commit leaves the ticket valid and the token undelivered.
+    pub async fn login_operator(&self, ticket: &str) -> Result<String, LoginError> {
+        const USED_UP: LoginError = LoginError::Refused("it was used already, or is too old");
+        let second = ticket.split_once('-').and_then(|(second, _)| second.parse().ok()).ok_or(USED_UP)?;
+        let (key, now) = (OperatorPass::key_for(&hex::encode(digest(ticket)), second), self.world.wall());
+        self.view.read(|reader| pass_at(reader, &key, now)).await??.ok_or(USED_UP)?;
+        let user = self.view.read(|reader| find::user(reader, &admin())).await??;
+        let user = user.ok_or(LoginError::Refused("operators act as the user admin, and there is none"))?;
+        let proven =
+            Authentication::with_method(user.id, Method::Token, (now + self.token_span(), user.tokens_valid_from));
+        let (token, verified) = self.issue(proven, &ScopeRequest::Project(admin())).await?;
+        let exchanged = self.change(|reader| {
+            let Some((ticket, revision)) = pass_at(reader, &key, now)? else { return Decision::nothing(false) };
+            let (name, expires) = (verified.claims.audit_id(), verified.claims.expires);
+            let (login, mut txn) = (OperatorPass { name, expires, ..ticket }, Txn::new());
+            txn.remove(key.clone(), revision).create(login.key(), login.encode());
+            Decision::plain(txn, true)
+        });
+        exchanged.await?.then_some(token).ok_or(USED_UP)
+    }
+
+    /// The operator that this token belongs to, if any.
+    pub async fn operator_of(&self, caller: &Caller) -> Result<Option<String>, Error> {
+        let Some(first) = caller.audit_ids.last() else { return Ok(None) };
+        let (key, now) = (OperatorPass::key_for(first, caller.expires.as_secs()), self.world.wall());
+        // Fall back to the cached view: operators need access most when the store is unavailable.
+        let (found, _) = self.view.read_or_peek(|reader| pass_at(reader, &key, now)).await;
+        Ok(found?.map(|(pass, _)| pass.operator))
+    }
+}

@@ -1,0 +1,203 @@
+//! Stored user credentials: EC2 key pairs, TOTP secrets and certificates.
+//!
+//! A credential created with an application credential belongs to that parent: it has no more rights, and is deleted
+//! with it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use store::{Reader, Record, Txn};
+use world::Wall;
+
+use super::{depend_on, set};
+use crate::check;
+use crate::error::Error;
+use crate::index::SECRETS_BY_USER;
+use crate::record::credential::{EC2, TOTP, ec2_id, ec2_text};
+use crate::record::extra::Members;
+use crate::record::{ApplicationCredential, Extra, Project, User, UserCredential};
+use crate::service::{Decision, Identity, require};
+use crate::totp;
+use auth::{ProjectId, UserId};
+
+const KIND: &str = "credential";
+/// Maximum credentials per user.
+const PER_USER_MAX: usize = 1000;
+/// The members with which Keystone records an EC2 credential's dependencies in its blob.
+const DEPENDENCY_FIELDS: [&str; 3] = ["trust_id", "app_cred_id", "access_token_id"];
+
+/// A credential to create.
+#[derive(Clone)]
+pub struct NewUserCredential {
+    /// The owning user.
+    pub user: UserId,
+    /// The project that it will be for.
+    pub project: Option<ProjectId>,
+    /// The credential type.
+    pub kind: String,
+    /// The secret.
+    pub blob: String,
+    /// Extra attributes.
+    pub extra: Members,
+    /// The application credential used to create it.
+    pub parent: Option<String>,
+}
+
+/// Changes to a credential; `None` leaves a field unchanged.
+#[derive(Clone, Default)]
+pub struct UserCredentialPatch {
+    /// The owning user.
+    pub user: Option<UserId>,
+    /// The project that it is for.
+    pub project: Option<Option<ProjectId>>,
+    /// The credential type.
+    pub kind: Option<String>,
+    /// The secret.
+    pub blob: Option<String>,
+    /// Changes to the extra attributes.
+    pub extra: Members,
+}
+
+impl Identity {
+    /// A new credential.
+    pub async fn create_user_credential(&self, new: NewUserCredential) -> Result<UserCredential, Error> {
+        let id = match ec2_text(&new.blob, "access") {
+            Some(access) if new.kind.eq_ignore_ascii_case(EC2) => ec2_id(&access),
+            Some(_) | None => world::ids::random_uuid(&self.world).simple().to_string(),
+        };
+        let credential = UserCredential {
+            encrypted: self.vault.encrypt(&self.world, &id, &new.blob)?,
+            id,
+            user: new.user,
+            project: new.project,
+            kind: new.kind,
+            extra: Extra::new(new.extra),
+            parent: new.parent,
+            valid_from: Wall::default(),
+            used_step: 0,
+            last_use: Bytes::new(),
+        };
+        check(&credential, &new.blob)?;
+        self.change(|reader| {
+            let mut txn = Txn::new();
+            depend_on::<User>(reader, &mut txn, &credential.user)?;
+            if let Some(project) = &credential.project {
+                depend_on::<Project>(reader, &mut txn, project)?;
+            }
+            if let Some(id) = &credential.parent {
+                // Rewrite the parent unchanged, so that a concurrent deletion conflicts and sees this credential.
+                let (parent, revision) = require::<ApplicationCredential>(reader, "application credential", id)?;
+                txn.replace(parent.key(), revision, parent.encode());
+            }
+            if reader.entry(&credential.key()).is_some() {
+                return Err(Error::duplicate(KIND, credential.id.as_str()));
+            }
+            check_credential_limit(reader, &credential.user)?;
+            txn.create(credential.key(), credential.encode());
+            Decision::plain(txn, credential.clone())
+        })
+        .await
+    }
+
+    /// A new EC2 key pair, as [`NewUserCredential::blob`].
+    pub fn new_ec2_pair(&self) -> String {
+        let word = || hex::encode(self.world.random::<16>());
+        json!({ "access": word(), "secret": word() }).to_string()
+    }
+
+    /// Updates a credential. Tokens obtained with it are invalidated if anything that they depend on changes.
+    pub async fn update_user_credential(&self, id: &str, patch: &UserCredentialPatch) -> Result<UserCredential, Error> {
+        let encrypted = patch.blob.as_ref().map(|blob| self.vault.encrypt(&self.world, id, blob)).transpose()?;
+        let now = self.world.wall();
+        self.change(|reader| {
+            let (mut credential, revision) = require::<UserCredential>(reader, KIND, &id)?;
+            let mut txn = Txn::new();
+            if let Some(user) = patch.user.as_ref().filter(|user| **user != credential.user) {
+                depend_on::<User>(reader, &mut txn, user)?;
+                check_credential_limit(reader, user)?;
+            }
+            if let Some(Some(project)) = &patch.project {
+                depend_on::<Project>(reader, &mut txn, project)?;
+            }
+            set(&mut credential.user, &patch.user);
+            set(&mut credential.project, &patch.project);
+            set(&mut credential.kind, &patch.kind);
+            set(&mut credential.encrypted, &encrypted);
+            credential.extra.apply(&patch.extra);
+            // Strictly increasing, even if this clock is behind that of the previous change.
+            credential.valid_from = now.max(credential.valid_from + Duration::from_micros(1));
+            let blob = match &patch.blob {
+                Some(blob) => blob.clone(),
+                None => self.vault.decrypt(id, &credential.encrypted)?,
+            };
+            check(&credential, &blob)?;
+            txn.replace(credential.key(), revision, credential.encode());
+            Decision::rights("a credential was changed", txn, credential)
+        })
+        .await
+    }
+
+    /// Deletes a credential, which invalidates the tokens obtained with it.
+    pub async fn delete_user_credential(&self, id: &str) -> Result<(), Error> {
+        self.change(|reader| {
+            let (credential, revision) = require::<UserCredential>(reader, KIND, &id)?;
+            let mut txn = Txn::new();
+            txn.remove(credential.key(), revision);
+            Decision::rights("a credential was removed", txn, ())
+        })
+        .await
+    }
+
+    /// The credentials of a user, in the order of their ids.
+    pub async fn user_credentials_of(&self, user: &str) -> Result<Vec<UserCredential>, Error> {
+        self.query(|reader| {
+            let found = reader.by::<UserCredential>(SECRETS_BY_USER, user);
+            Ok(found.map(|found| Ok(found?.0)).collect::<Result<_, store::DecodeError>>()?)
+        })
+        .await
+    }
+
+    /// Decrypts a credential's blob.
+    pub fn decrypt_user_credential(&self, credential: &UserCredential) -> Result<String, Error> {
+        Ok(self.vault.decrypt(&credential.id, &credential.encrypted)?)
+    }
+}
+
+fn check_credential_limit(reader: &Reader<'_>, user: &UserId) -> Result<(), Error> {
+    if reader.keys_by(SECRETS_BY_USER, user.as_str()).count() < PER_USER_MAX {
+        return Ok(());
+    }
+    let text = format!("Unable to create additional credentials, maximum of {PER_USER_MAX} already exceeded for user.");
+    Err(Error::Refused(text))
+}
+
+fn check(credential: &UserCredential, blob: &str) -> Result<(), Error> {
+    let invalid = |field: &str, why: &str| Err(Error::Invalid(format!("Invalid input for field '{field}': {why}")));
+    if credential.kind.is_empty() || credential.kind.chars().count() > check::LONG_NAME_CHARS_MAX {
+        return invalid("type", "it has 1 to 255 characters");
+    }
+    check::text("blob", blob)?;
+    credential.extra.check()?;
+    if credential.is(TOTP) && totp::secret(blob).is_none() {
+        return invalid("blob", "a TOTP secret must be base32");
+    }
+    if credential.is(TOTP) && credential.parent.is_some() {
+        return invalid("type", "a TOTP credential cannot belong to an application credential");
+    }
+    if !credential.is(EC2) {
+        return Ok(());
+    }
+    if credential.project.is_none() {
+        return invalid("project_id", "an EC2 credential is for a project");
+    }
+    if ec2_text(blob, "access").is_none() {
+        return invalid("blob", "an EC2 credential is the text of a JSON object with 'access' and 'secret'");
+    }
+    let blob = serde_json::from_str::<Value>(blob).unwrap_or_default();
+    let is_foreign = |name: &str| !blob[name].is_null() && blob[name].as_str() != credential.parent.as_deref();
+    match DEPENDENCY_FIELDS.iter().find(|name| is_foreign(name)) {
+        Some(name) => invalid("blob", &format!("{name} cannot be chosen")),
+        None => Ok(()),
+    }
+}

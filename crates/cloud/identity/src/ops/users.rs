@@ -1,0 +1,175 @@
+//! Users.
+
+use store::{KeyRange, Reader, Record, Txn};
+use world::Wall;
+
+use super::passwords::SetBy;
+use super::{claim, depend_on, rename, set};
+use crate::check;
+use crate::error::Error;
+use crate::index::{CREDENTIALS_BY_USER, SECRETS_BY_USER, TRUSTS, TrustTerm};
+use crate::record::extra::Members;
+use crate::record::options::OptionsPatch;
+use crate::record::{
+    AccessRules, Actor, ApplicationCredential, Domain, Extra, FailedLogins, Membership, NameOf, User, UserOptions,
+};
+use crate::service::{CHANGE_OPERATIONS_MAX, Decision, Identity, UserCleanup, require};
+use auth::{DomainId, ProjectId, UserId};
+
+const KIND: (NameOf, &str) = (NameOf::User, "user");
+
+/// A user to create.
+#[derive(Clone, Default)]
+pub struct NewUser {
+    /// The name.
+    pub name: String,
+    /// The description.
+    pub description: String,
+    /// The email address.
+    pub email: String,
+    /// Whether it can log in.
+    pub enabled: bool,
+    /// The project for logins that request no scope.
+    pub default_project: Option<ProjectId>,
+    /// The password, if it gets one.
+    pub password: Option<String>,
+    /// Extra attributes.
+    pub extra: Members,
+    /// Its options.
+    pub options: OptionsPatch,
+}
+
+/// Changes to a user; `None` leaves a field unchanged.
+#[derive(Clone, Default)]
+pub struct UserPatch {
+    /// The name.
+    pub name: Option<String>,
+    /// The description.
+    pub description: Option<String>,
+    /// The email address.
+    pub email: Option<String>,
+    /// Whether it can log in.
+    pub enabled: Option<bool>,
+    /// The project for logins that request no scope.
+    pub default_project: Option<Option<ProjectId>>,
+    /// The password. Setting it invalidates existing tokens.
+    pub password: Option<String>,
+    /// Changes to the extra attributes.
+    pub extra: Members,
+    /// Changes to its options.
+    pub options: OptionsPatch,
+}
+
+impl Identity {
+    /// A new user in `domain`.
+    pub async fn create_user(&self, domain: &DomainId, new: NewUser) -> Result<User, Error> {
+        let (now, hash) = (self.world.wall(), self.hash(new.password.as_deref()).await?);
+        let mut user = User {
+            id: UserId::random(&self.world),
+            domain: domain.clone(),
+            password_hash: None,
+            name: new.name,
+            description: new.description,
+            email: new.email,
+            enabled: new.enabled,
+            deleting: false,
+            default_project: new.default_project,
+            password_set: now,
+            chose_password: false,
+            password_expires: None,
+            earlier_hashes: Vec::new(),
+            tokens_valid_from: Wall::default(),
+            extra: Extra::new(new.extra),
+            options: UserOptions::default(),
+        };
+        user.options.apply(&new.options);
+        if let Some(hash) = hash {
+            self.password_rules().set(&mut user, hash, SetBy::Administrator, now);
+        }
+        check_user(&user)?;
+        self.change(|reader| {
+            let mut txn = Txn::new();
+            depend_on::<Domain>(reader, &mut txn, domain)?;
+            claim(reader, &mut txn, KIND, (user.domain.as_str(), &user.name), user.id.as_str())?;
+            txn.create(user.key(), user.encode());
+            Decision::plain(txn, user.clone())
+        })
+        .await
+    }
+
+    /// Changes a user.
+    pub async fn update_user(&self, id: &str, patch: &UserPatch) -> Result<User, Error> {
+        let hash = self.hash(patch.password.as_deref()).await?;
+        let (now, rules) = (self.world.wall(), self.password_rules());
+        self.change(|reader| {
+            let (mut user, revision) = require::<User>(reader, "user", &id)?;
+            let old = user.clone();
+            set(&mut user.name, &patch.name);
+            set(&mut user.description, &patch.description);
+            set(&mut user.email, &patch.email);
+            set(&mut user.enabled, &patch.enabled);
+            set(&mut user.default_project, &patch.default_project);
+            user.extra.apply(&patch.extra);
+            user.options.apply(&patch.options);
+            if let Some(hash) = &hash {
+                rules.set(&mut user, hash.clone(), SetBy::Administrator, now);
+            }
+            if hash.is_some() || (old.enabled && !user.enabled) {
+                user.tokens_valid_from = now;
+            }
+            check_user(&user)?;
+            let mut txn = Txn::new();
+            rename(reader, &mut txn, KIND, user.domain.as_str(), (&old.name, &user.name), id)?;
+            let failed = FailedLogins::key_of(&user.id);
+            if patch.enabled == Some(true) && reader.entry(&failed).is_some() {
+                txn.delete(failed);
+            }
+            txn.replace(user.key(), revision, user.encode());
+            Decision::rights("a user was changed", txn, user)
+        })
+        .await
+    }
+
+    /// Deletes a user with its assignments, memberships, credentials and trusts, and other services' records for it.
+    pub async fn delete_user(&self, id: &str) -> Result<(), Error> {
+        let dependents = |reader: &Reader<'_>, user: &User| {
+            let grants = reader.range(Actor::User(user.id.clone()).grants());
+            let mut keys: Vec<_> = grants.map(|(key, _)| key.clone()).collect();
+            keys.extend(reader.range(Membership::of(&user.id)).map(|(key, _)| key.clone()));
+            for found in reader.by::<ApplicationCredential>(CREDENTIALS_BY_USER, user.id.as_str()) {
+                keys.extend(super::credentials::keys_of(&found?.0));
+            }
+            keys.extend(reader.range(KeyRange::one(&AccessRules::key_of(&user.id))).map(|(key, _)| key.clone()));
+            keys.extend(reader.keys_by(TRUSTS, &TrustTerm::User(&user.id).text()).cloned());
+            keys.extend(reader.keys_by(SECRETS_BY_USER, user.id.as_str()).cloned());
+            Ok(keys)
+        };
+        let names =
+            |user: &User| vec![NameOf::User.key(user.domain.as_str(), &user.name), FailedLogins::key_of(&user.id)];
+        self.begin_deletion::<User>(id, |_, _| Ok(())).await?;
+        for remove in self.user_cleanups {
+            let user = id.parse().map_err(|_| Error::not_found("user", id))?;
+            self.run_user_cleanup(&user, *remove).await?;
+        }
+        self.finish_deletion::<User>(id, dependents, names).await
+    }
+
+    /// Deletes another service's records for a user. This precedes deletion of the user, which can be found by name
+    /// until then.
+    async fn run_user_cleanup(&self, user: &UserId, remove: UserCleanup) -> Result<(), Error> {
+        let step = |reader: &Reader<'_>| match remove(reader, user, CHANGE_OPERATIONS_MAX) {
+            Some(txn) => Decision::plain(txn, true),
+            None => Decision::nothing(false),
+        };
+        while self.change(step).await? {}
+        Ok(())
+    }
+}
+
+fn check_user(user: &User) -> Result<(), Error> {
+    check::name(&user.name, check::LONG_NAME_CHARS_MAX)?;
+    check::text("description", &user.description)?;
+    user.extra.check()?;
+    user.options.check()?;
+    check::text("email", &user.email)
+}

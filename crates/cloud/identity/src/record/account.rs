@@ -1,0 +1,283 @@
+//! Domains, projects, users and groups.
+
+use proto::identity::state::v1 as stored;
+use store::{About, Record, WrittenBy};
+
+use super::keystone_events;
+use world::Wall;
+
+use super::options::IGNORE_EXPIRY;
+use super::{Extra, UserOptions, id, optional, text_of};
+use auth::{DomainId, GroupId, ProjectId, UserId};
+
+/// A namespace of users, groups and projects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Domain {
+    /// Its id.
+    pub id: DomainId,
+    /// Unique among domains.
+    pub name: String,
+    /// The description.
+    pub description: String,
+    /// Whether logins to it are allowed.
+    pub enabled: bool,
+    /// Its deletion has begun.
+    pub deleting: bool,
+    /// User-defined tags.
+    pub tags: Vec<String>,
+    /// Extra attributes.
+    pub extra: Extra,
+    /// The `immutable` option, if set: it blocks updates and deletion.
+    pub immutable: Option<bool>,
+}
+
+impl Record for Domain {
+    const TABLE: &'static str = "domain/";
+    const ABOUT: About<Domain> = About::new("domain", WrittenBy::Api)
+        .with_events(keystone_events("identity.domain", &[("name", |it| Some(it.name.clone()))]));
+    type Stored = stored::Domain;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+    fn to_stored(&self) -> stored::Domain {
+        let Domain { id, name, description, enabled, deleting, tags, extra, immutable } = self.clone();
+        let (id, extra_json) = (id.to_string(), extra.to_stored());
+        stored::Domain { id, name, description, enabled, deleting, tags, extra_json, immutable }
+    }
+    fn from_stored(stored: stored::Domain) -> Result<Domain, String> {
+        let stored::Domain { id: text, name, description, enabled, deleting, tags, extra_json, immutable } = stored;
+        let extra = Extra::from_stored(extra_json);
+        Ok(Domain { id: id(&text)?, name, description, enabled, deleting, tags, extra, immutable })
+    }
+}
+
+/// The owner of resources.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Project {
+    /// Its id.
+    pub id: ProjectId,
+    /// The domain that it is in.
+    pub domain: DomainId,
+    /// Unique within the domain.
+    pub name: String,
+    /// The description.
+    pub description: String,
+    /// Whether tokens can be scoped to it.
+    pub enabled: bool,
+    /// Its deletion has begun.
+    pub deleting: bool,
+    /// The parent project; `None`: it is directly under its domain.
+    pub parent: Option<ProjectId>,
+    /// User-defined tags.
+    pub tags: Vec<String>,
+    /// Extra attributes.
+    pub extra: Extra,
+    /// The `immutable` option, if set: it blocks updates and deletion.
+    pub immutable: Option<bool>,
+}
+
+impl Project {
+    /// The id of its parent: another project, or its domain.
+    pub fn parent_id(&self) -> &str {
+        self.parent.as_ref().map_or(self.domain.as_str(), ProjectId::as_str)
+    }
+}
+
+impl Record for Project {
+    const TABLE: &'static str = "project/";
+    const ABOUT: About<Project> = About::new("project", WrittenBy::Api).with_events(keystone_events(
+        "identity.project",
+        &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
+    ));
+    type Stored = stored::Project;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+    fn to_stored(&self) -> stored::Project {
+        let Project { id, domain, name, description, enabled, deleting, parent, tags, extra, immutable } = self.clone();
+        let (id, domain_id, parent_id) = (id.to_string(), domain.to_string(), text_of(&parent));
+        let extra_json = extra.to_stored();
+        stored::Project { id, domain_id, name, description, enabled, deleting, parent_id, tags, extra_json, immutable }
+    }
+    fn from_stored(stored: stored::Project) -> Result<Project, String> {
+        let (id, domain) = (id(&stored.id)?, id(&stored.domain_id)?);
+        let (parent, extra) = (optional(&stored.parent_id)?, Extra::from_stored(stored.extra_json));
+        let stored::Project { name, description, enabled, deleting, tags, immutable, .. } = stored;
+        Ok(Project { id, domain, name, description, enabled, deleting, parent, tags, extra, immutable })
+    }
+}
+
+/// A person or program that can log in.
+#[derive(Clone, PartialEq, Eq)]
+pub struct User {
+    /// Its id.
+    pub id: UserId,
+    /// The domain that it is in.
+    pub domain: DomainId,
+    /// Unique within the domain.
+    pub name: String,
+    /// The description.
+    pub description: String,
+    /// The email address.
+    pub email: String,
+    /// Whether it can log in.
+    pub enabled: bool,
+    /// Its deletion has begun.
+    pub deleting: bool,
+    /// The project for logins that request no scope.
+    pub default_project: Option<ProjectId>,
+    /// A PHC string; `None`: password login is impossible.
+    pub password_hash: Option<String>,
+    /// When the password was set.
+    pub password_set: Wall,
+    /// Whether the user set the password itself.
+    pub chose_password: bool,
+    /// When it expires; `None`: never.
+    pub password_expires: Option<Wall>,
+    /// The hashes of previous passwords that may not be reused yet, latest first.
+    pub earlier_hashes: Vec<String>,
+    /// Tokens issued before this time are invalid.
+    pub tokens_valid_from: Wall,
+    /// Extra attributes.
+    pub extra: Extra,
+    /// Password policy exemptions and MFA rules.
+    pub options: UserOptions,
+}
+
+impl User {
+    /// Whether the password must be changed before the user can log in.
+    pub fn password_has_expired(&self, now: Wall) -> bool {
+        self.password_expires.is_some_and(|end| end <= now) && !self.options.is_on(IGNORE_EXPIRY)
+    }
+}
+
+impl std::fmt::Debug for User {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "User({} {:?} in {})", self.id, self.name, self.domain)
+    }
+}
+
+impl Record for User {
+    const TABLE: &'static str = "user/";
+    const ABOUT: About<User> = About::new("user", WrittenBy::Api).with_events(keystone_events(
+        "identity.user",
+        &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
+    ));
+    const VERSION: u8 = 2;
+    type Stored = stored::User;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+    fn to_stored(&self) -> stored::User {
+        stored::User {
+            id: self.id.to_string(),
+            domain_id: self.domain.to_string(),
+            name: self.name.clone(),
+            description: self.description.clone(),
+            email: self.email.clone(),
+            enabled: self.enabled,
+            deleting: self.deleting,
+            default_project_id: text_of(&self.default_project),
+            password_hash: text_of(&self.password_hash),
+            password_set_micros: self.password_set.as_micros(),
+            tokens_valid_from_micros: self.tokens_valid_from.as_micros(),
+            extra_json: self.extra.to_stored(),
+            chose_password: self.chose_password,
+            password_expires_micros: self.password_expires.map_or(0, Wall::as_micros),
+            earlier_password_hashes: self.earlier_hashes.clone(),
+            options: self.options.to_stored(),
+        }
+    }
+    fn from_stored(stored: stored::User) -> Result<User, String> {
+        Ok(User {
+            id: id(&stored.id)?,
+            domain: id(&stored.domain_id)?,
+            name: stored.name,
+            description: stored.description,
+            email: stored.email,
+            enabled: stored.enabled,
+            deleting: stored.deleting,
+            default_project: optional(&stored.default_project_id)?,
+            password_hash: Some(stored.password_hash).filter(|hash| !hash.is_empty()),
+            password_set: Wall::from_micros(stored.password_set_micros),
+            tokens_valid_from: Wall::from_micros(stored.tokens_valid_from_micros),
+            chose_password: stored.chose_password,
+            password_expires: (stored.password_expires_micros > 0)
+                .then(|| Wall::from_micros(stored.password_expires_micros)),
+            earlier_hashes: stored.earlier_password_hashes,
+            extra: Extra::from_stored(stored.extra_json),
+            options: UserOptions::from_stored(stored.options),
+        })
+    }
+
+    /// The first release would admit the user without its second factor or with an expired password, and would drop
+    /// both on a write. `chose_password` only affects the minimum password age, so losing it is acceptable.
+    fn version(&self) -> u8 {
+        let has_rules = self.options != UserOptions::default() || self.password_expires.is_some();
+        if has_rules || !self.earlier_hashes.is_empty() { 2 } else { 1 }
+    }
+}
+
+/// A set of users.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    /// Its id.
+    pub id: GroupId,
+    /// The domain that it is in.
+    pub domain: DomainId,
+    /// Unique within the domain.
+    pub name: String,
+    /// The description.
+    pub description: String,
+    /// Its deletion has begun.
+    pub deleting: bool,
+    /// Extra attributes.
+    pub extra: Extra,
+}
+
+impl Record for Group {
+    const TABLE: &'static str = "group/";
+    const ABOUT: About<Group> = About::new("group", WrittenBy::Api).with_events(keystone_events(
+        "identity.group",
+        &[("name", |it| Some(it.name.clone())), ("domain_id", |it| Some(it.domain.to_string()))],
+    ));
+    type Stored = stored::Group;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+    fn to_stored(&self) -> stored::Group {
+        let Group { id, domain, name, description, deleting, extra } = self.clone();
+        let (id, domain_id, extra_json) = (id.to_string(), domain.to_string(), extra.to_stored());
+        stored::Group { id, domain_id, name, description, deleting, extra_json }
+    }
+    fn from_stored(stored: stored::Group) -> Result<Group, String> {
+        let stored::Group { id: text, domain_id, name, description, deleting, extra_json } = stored;
+        let (id, domain, extra) = (id(&text)?, id(&domain_id)?, Extra::from_stored(extra_json));
+        Ok(Group { id, domain, name, description, deleting, extra })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_with_auth_rules_uses_format_2() {
+        let stored = stored::User { id: "u".into(), domain_id: "d".into(), ..stored::User::default() };
+        let plain = User { chose_password: true, ..User::from_stored(stored).unwrap() };
+        assert_eq!((plain.encode()[0], User::decode(&plain.encode())), (1, Ok(plain.clone())));
+        let rules = Some(vec![vec!["password".into(), "totp".into()]]);
+        let options = UserOptions { rules, ..UserOptions::default() };
+        for user in [
+            User { options, ..plain.clone() },
+            User { password_expires: Some(Wall::from_micros(1)), ..plain.clone() },
+            User { earlier_hashes: vec!["hash".into()], ..plain },
+        ] {
+            assert_eq!((user.encode()[0], User::decode(&user.encode())), (2, Ok(user.clone())));
+        }
+    }
+}

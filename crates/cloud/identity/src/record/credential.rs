@@ -1,0 +1,133 @@
+//! Stored user credentials, and counts of failed logins.
+
+use bytes::Bytes;
+use proto::identity::state::v1 as stored;
+use store::{About, Record, WrittenBy};
+use world::Wall;
+
+use super::{Extra, id, optional, text_of};
+use auth::{ProjectId, UserId};
+
+/// The type of a key pair that signs EC2 and S3 requests. The blob is a JSON object with `access` and `secret`.
+pub const EC2: &str = "ec2";
+/// The type of a TOTP secret, in base32.
+pub const TOTP: &str = "totp";
+
+/// The id of the EC2 credential with this access key.
+pub fn ec2_id(access: &str) -> String {
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, access.as_bytes()))
+}
+
+/// A string member of an EC2 credential's JSON blob.
+pub fn ec2_text(blob: &str, name: &str) -> Option<String> {
+    let blob = serde_json::from_str::<serde_json::Value>(blob).ok()?;
+    blob.get(name)?.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
+}
+
+/// A stored user secret: an EC2 key pair, a TOTP secret or a certificate.
+///
+/// It is deleted with its user, and with its project if it has one.
+#[derive(Clone, PartialEq, Eq)]
+pub struct UserCredential {
+    /// Its id. That of an EC2 credential is the SHA-256 of its first access key.
+    pub id: String,
+    /// The owning user.
+    pub user: UserId,
+    /// The project that it is for.
+    pub project: Option<ProjectId>,
+    /// The type: `ec2`, `totp`, `cert`, or any client-defined string.
+    pub kind: String,
+    /// The secret, encrypted by [`crate::vault`].
+    pub encrypted: String,
+    /// Extra attributes.
+    pub extra: Extra,
+    /// The application credential used to create it, which bounds its rights.
+    pub parent: Option<String>,
+    /// Tokens obtained with it before this time are invalid.
+    pub valid_from: Wall,
+    /// The last TOTP time step whose passcode was used; 0: none.
+    pub used_step: u64,
+    /// A nonce of the login that used the passcode. Without it, two logins with one passcode would write identical
+    /// values, and each could mistake the other's commit for its own.
+    pub last_use: Bytes,
+}
+
+impl UserCredential {
+    /// Whether it is of this kind.
+    pub fn is(&self, kind: &str) -> bool {
+        self.kind.eq_ignore_ascii_case(kind)
+    }
+}
+
+impl std::fmt::Debug for UserCredential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "UserCredential({} {} of {})", self.kind, self.id, self.user)
+    }
+}
+
+impl Record for UserCredential {
+    const TABLE: &'static str = "user-credential/";
+    const ABOUT: About<UserCredential> = About::new("credential", WrittenBy::Api);
+    type Stored = stored::UserCredential;
+
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+    fn to_stored(&self) -> stored::UserCredential {
+        stored::UserCredential {
+            id: self.id.clone(),
+            user_id: self.user.to_string(),
+            project_id: text_of(&self.project),
+            r#type: self.kind.clone(),
+            encrypted: self.encrypted.clone(),
+            extra_json: self.extra.to_stored(),
+            application_credential_id: self.parent.clone().unwrap_or_default(),
+            valid_from_micros: self.valid_from.as_micros(),
+            used_step: self.used_step,
+            last_use: self.last_use.clone(),
+        }
+    }
+    fn from_stored(stored: stored::UserCredential) -> Result<UserCredential, String> {
+        Ok(UserCredential {
+            id: stored.id,
+            user: id(&stored.user_id)?,
+            project: optional(&stored.project_id)?,
+            kind: stored.r#type,
+            encrypted: stored.encrypted,
+            extra: Extra::from_stored(stored.extra_json),
+            parent: Some(stored.application_credential_id).filter(|id| !id.is_empty()),
+            valid_from: Wall::from_micros(stored.valid_from_micros),
+            used_step: stored.used_step,
+            last_use: stored.last_use,
+        })
+    }
+}
+
+/// A user's failed attempts since the last login. Exists only if lockout is configured, and is deleted by the next
+/// login or with the user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailedLogins {
+    /// The user.
+    pub user: UserId,
+    /// The number of failures.
+    pub count: u64,
+    /// The time of the last failure.
+    pub last: Wall,
+}
+
+impl Record for FailedLogins {
+    const TABLE: &'static str = "failed-logins/";
+    const ABOUT: About<FailedLogins> = About::new("count of failed logins", WrittenBy::Api);
+    type Stored = stored::FailedLogins;
+
+    fn id(&self) -> String {
+        self.user.to_string()
+    }
+    fn to_stored(&self) -> stored::FailedLogins {
+        stored::FailedLogins { user_id: self.user.to_string(), count: self.count, last_micros: self.last.as_micros() }
+    }
+    fn from_stored(stored: stored::FailedLogins) -> Result<FailedLogins, String> {
+        let (count, last) = (stored.count, Wall::from_micros(stored.last_micros));
+        Ok(FailedLogins { user: id(&stored.user_id)?, count, last })
+    }
+}

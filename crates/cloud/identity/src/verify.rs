@@ -1,0 +1,353 @@
+//! Local token verification: from a token to its user and rights.
+//!
+//! The signed claims give user and scope; the user's status, project and roles are read from the view. The result is
+//! cached until the identity epoch changes, which every commit that may revoke a right causes. So a cached token costs
+//! a hash and two lookups, and a revocation applies as soon as the view sees it. If the watch lags, the view is
+//! synchronized with the store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::{DecodeError, Reader, Record, Revision};
+use world::Wall;
+
+use crate::cache::digest;
+use crate::keys;
+use crate::privilege::{ADMIN, MANAGER, administers_cloud};
+use crate::record::credential::{EC2, TOTP};
+use crate::record::{
+    ApplicationCredential, Domain, Project, RevokedToken, Target, TokenKey, Trust, User, UserCredential,
+};
+use crate::rights::{self, Roles};
+use crate::service::Identity;
+use crate::token::{self, Claims, TokenScope};
+use crate::trust::{self, Delegation};
+use auth::{AuthError, Caller, ProjectScope};
+use auth::{DomainId, RoleId, UserId};
+
+/// How long tokens are verified against the view before it is checked against the store's newest state.
+const SYNC_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long after its expiry services may still validate a token.
+pub const ALLOW_EXPIRED_SPAN: Duration = Duration::from_secs(48 * 3600);
+
+/// The cutoff before which expired tokens can no longer be validated.
+pub(crate) fn expired_cutoff(now: Wall) -> Wall {
+    let micros = u64::try_from(ALLOW_EXPIRED_SPAN.as_micros()).unwrap_or(u64::MAX);
+    Wall::from_micros(now.as_micros().saturating_sub(micros))
+}
+
+/// Tokens are cached only if their application credential's texts are at most this large.
+const CACHED_BYTES_MAX: usize = 1024;
+
+/// A valid token with all its details.
+#[derive(Clone, Debug)]
+pub struct VerifiedToken {
+    /// The owner as the rest of the product sees it.
+    pub caller: Arc<Caller>,
+    /// The roles with their ids.
+    pub roles: Vec<(RoleId, String)>,
+    /// The token's claims.
+    pub claims: Claims,
+    /// The application credential that was used, if one was.
+    pub credential: Option<ApplicationCredential>,
+    /// The trust that was used, if one was.
+    pub trust: Option<Trust>,
+    /// When the owner's password expires, if it does.
+    pub password_expires: Option<Wall>,
+    epoch: Option<Revision>,
+}
+
+impl VerifiedToken {
+    /// Whether it may be cached: users control the size of a credential.
+    fn is_small(&self) -> bool {
+        let bytes = |it: &ApplicationCredential| {
+            let rules = it.access_rules.iter().map(|rule| rule.service.len() + rule.path.len());
+            it.description.len() + rules.sum::<usize>()
+        };
+        self.credential.as_ref().is_none_or(|credential| bytes(credential) <= CACHED_BYTES_MAX)
+    }
+}
+
+/// The reason why a token's claims do not hold in a state.
+pub(crate) enum ClaimsError {
+    /// The reason is hidden from the client.
+    Refused(&'static str),
+    /// The reason is shown to the client.
+    Forbidden(&'static str),
+    Damaged(DecodeError),
+}
+
+impl ClaimsError {
+    /// Converts a rejection to one with a reason that may be shown.
+    pub(crate) fn forbidden(self, why: &'static str) -> ClaimsError {
+        match self {
+            ClaimsError::Refused(_) | ClaimsError::Forbidden(_) => ClaimsError::Forbidden(why),
+            damaged @ ClaimsError::Damaged(_) => damaged,
+        }
+    }
+}
+
+impl From<DecodeError> for ClaimsError {
+    fn from(error: DecodeError) -> ClaimsError {
+        ClaimsError::Damaged(error)
+    }
+}
+
+impl Identity {
+    /// The owner of `token`. Reads the local view, and consults the store only before rejecting a plausible token.
+    pub async fn authenticate(&self, token: &str) -> Result<Arc<Caller>, AuthError> {
+        Ok(Arc::clone(&self.inspect(token).await?.caller))
+    }
+
+    /// All details of `token`.
+    pub async fn inspect(&self, token: &str) -> Result<Arc<VerifiedToken>, AuthError> {
+        let digest = digest(token);
+        let now = self.world.wall();
+        // An incomplete view cannot be trusted: the epoch record may still be missing.
+        let loaded = self.view.is_complete();
+        if loaded && token::is_plausible(token) {
+            self.sync_view().await;
+        }
+        if let Some(cached) = self.cache.get(&digest).filter(|_| loaded) {
+            let epoch = self.view.peek(|reader| self.epoch_in(reader));
+            if cached.epoch == epoch && now < cached.caller.expires {
+                return Ok(cached);
+            }
+        }
+        let refused = Err(ClaimsError::Refused("it is not known yet"));
+        let local = if loaded { self.view.peek(|reader| self.verify(reader, token, now)) } else { refused };
+        let verified = match local {
+            Ok(verified) => verified,
+            // The token may be newer than this process's view.
+            Err(ClaimsError::Refused(_) | ClaimsError::Forbidden(_)) if token::is_plausible(token) => {
+                let read = self.view.read(|reader| self.verify(reader, token, now)).await;
+                read.map_err(|error| AuthError::Unavailable(error.to_string()))?.map_err(auth_error)?
+            }
+            Err(error) => return Err(auth_error(error)),
+        };
+        let verified = Arc::new(verified);
+        if verified.is_small() {
+            self.cache.put(digest, Arc::clone(&verified));
+        }
+        Ok(verified)
+    }
+
+    /// Catches up with revocations made elsewhere, even if the process was stalled or its watch is slow. If the store
+    /// is unavailable, tokens are verified against the cached view.
+    async fn sync_view(&self) {
+        let now = self.world.now();
+        let is_due = self.compared.lock().is_none_or(|compared| compared + SYNC_INTERVAL <= now);
+        if is_due {
+            let ((), stale) = self.view.read_or_peek(|_| ()).await;
+            // While the store is unresponsive, avoid making every request wait for it.
+            let compared = if stale.is_some() { self.world.now() } else { now };
+            *self.compared.lock() = Some(compared);
+        }
+    }
+
+    /// As [`Identity::inspect`], but also accepts a token that expired within [`ALLOW_EXPIRED_SPAN`], for services that
+    /// finish a request begun with it. Rights that its user has lost since are still lost.
+    pub async fn inspect_expired(&self, token: &str) -> Result<Arc<VerifiedToken>, AuthError> {
+        if !token::is_plausible(token) {
+            return Err(AuthError::Invalid("it is not a token of this cloud"));
+        }
+        // Verify at an earlier time, at which neither the token nor its credential or trust had expired.
+        let then = expired_cutoff(self.world.wall());
+        let verified = self.view.read(|reader| self.verify(reader, token, then)).await;
+        verified.map_err(|error| AuthError::Unavailable(error.to_string()))?.map(Arc::new).map_err(auth_error)
+    }
+
+    fn verify(&self, reader: &Reader<'_>, token: &str, now: Wall) -> Result<VerifiedToken, ClaimsError> {
+        let claims = signed_claims(reader, now, |find| token::verify(token, now, find))?;
+        if reader.entry(&RevokedToken::key_for(&claims.audit_id(), claims.expires)).is_some() {
+            return Err(ClaimsError::Refused("it was revoked"));
+        }
+        self.resolve_claims(reader, claims, now)
+    }
+
+    fn epoch_in(&self, reader: &Reader<'_>) -> Option<Revision> {
+        reader.entry(&self.epoch).map(|entry| entry.modified)
+    }
+
+    /// Resolves `claims` against the state: names and roles, or the reason why they do not hold.
+    pub(crate) fn resolve_claims(
+        &self,
+        reader: &Reader<'_>,
+        claims: Claims,
+        now: Wall,
+    ) -> Result<VerifiedToken, ClaimsError> {
+        let (user, user_domain) = usable_user(reader, &claims.user, claims.issued)?;
+        let credential = match &claims.credential {
+            Some(id) => Some(live_credential(reader, id, &claims, now)?),
+            None => None,
+        };
+        if let Some(id) = &claims.ec2_credential {
+            check_ec2_credential(reader, id, &claims)?;
+        }
+        for id in &claims.devices {
+            check_device(reader, id, &claims)?;
+        }
+        let (project, domain) = scope(reader, &claims.scope)?;
+        let (user, user_domain, trust, mut roles) = match &claims.trust {
+            None => (user, user_domain, None, own_roles(reader, &claims)?),
+            Some(id) => {
+                let Delegation { trust, user, domain, roles } = trust::delegation(reader, id, &claims, now)?;
+                (user, domain, Some(trust), roles)
+            }
+        };
+        if let Some(credential) = &credential {
+            let allowed = rights::closure(reader, credential.roles.iter().cloned().collect())?;
+            roles.retain(|id, _| allowed.contains(id));
+        }
+        if roles.is_empty() && claims.scope != TokenScope::Unscoped {
+            return Err(ClaimsError::Refused("its user has no role in its scope"));
+        }
+        let roles: Vec<_> = roles.into_values().map(|role| (role.id, role.name)).collect();
+        let mut names: Vec<_> = roles.iter().map(|(_, name)| name.clone()).collect();
+        if domain.is_some() && names.iter().any(|name| name == ADMIN) && !administers_cloud(reader, &user.id)? {
+            names.retain(|name| name != ADMIN && name != MANAGER);
+            names.push(MANAGER.to_owned());
+        }
+        names.sort();
+        let caller = Caller {
+            user_id: user.id,
+            user_name: user.name,
+            user_domain,
+            project,
+            domain,
+            roles: names,
+            issued: claims.issued,
+            expires: claims.expires,
+            audit_ids: claims.audit_ids(),
+            methods: claims.methods.iter().map(|method| method.as_str().to_owned()).collect(),
+            application_credential: claims.credential.clone(),
+            access_rules: credential
+                .as_ref()
+                .map(|credential| Arc::clone(&credential.access_rules))
+                .unwrap_or_default(),
+            trust: claims.trust.clone(),
+        };
+        let (caller, password_expires, epoch) = (Arc::new(caller), user.password_expires, self.epoch_in(reader));
+        Ok(VerifiedToken { caller, roles, claims, credential, trust, password_expires, epoch })
+    }
+}
+
+/// Looks up a public key by its id.
+type FindKey<'a> = &'a mut dyn FnMut([u8; 4]) -> Option<[u8; 32]>;
+
+/// Runs `verify` with a lookup of the unexpired public keys.
+pub(crate) fn signed_claims(
+    reader: &Reader<'_>,
+    now: Wall,
+    verify: impl FnOnce(FindKey<'_>) -> Result<Claims, &'static str>,
+) -> Result<Claims, ClaimsError> {
+    let mut damaged = None;
+    let claims = verify(&mut |id| match reader.get::<TokenKey>(&hex::encode(id)) {
+        Ok(found) => found.filter(|(key, _)| !keys::is_expired(key, now)).map(|(key, _)| key.public),
+        Err(error) => {
+            damaged = Some(error);
+            None
+        }
+    });
+    match damaged {
+        Some(error) => Err(error.into()),
+        None => claims.map_err(ClaimsError::Refused),
+    }
+}
+
+/// The user and its domain, if a token issued at `issued` is still valid for that user.
+pub(crate) fn usable_user(
+    reader: &Reader<'_>,
+    id: &UserId,
+    issued: Wall,
+) -> Result<(User, (DomainId, String)), ClaimsError> {
+    let user = reader.get::<User>(id)?.map(|(user, _)| user);
+    let user = user.filter(|user| user.enabled && !user.deleting);
+    let user = user.ok_or(ClaimsError::Refused("its user is deleted or disabled"))?;
+    if issued < user.tokens_valid_from {
+        return Err(ClaimsError::Refused("its user's password was changed since"));
+    }
+    let domain = enabled_domain(reader, &user.domain)?;
+    Ok((user, domain))
+}
+
+type ResolvedScope = (Option<ProjectScope>, Option<(DomainId, String)>);
+
+fn scope(reader: &Reader<'_>, token_scope: &TokenScope) -> Result<ResolvedScope, ClaimsError> {
+    match token_scope {
+        TokenScope::Unscoped | TokenScope::System => Ok((None, None)),
+        TokenScope::Domain(id) => Ok((None, Some(enabled_domain(reader, id)?))),
+        TokenScope::Project(id) => {
+            let project = reader.get::<Project>(id)?.map(|(project, _)| project);
+            let project = project.filter(|project| project.enabled && !project.deleting);
+            let project = project.ok_or(ClaimsError::Refused("its project is deleted or disabled"))?;
+            let domain = enabled_domain(reader, &project.domain)?;
+            Ok((Some(ProjectScope { id: project.id, name: project.name, domain }), None))
+        }
+    }
+}
+
+/// The user's own roles in the token's scope.
+fn own_roles(reader: &Reader<'_>, claims: &Claims) -> Result<Roles, DecodeError> {
+    let target = match &claims.scope {
+        TokenScope::Unscoped => return Ok(Roles::new()),
+        TokenScope::System => Target::System,
+        TokenScope::Domain(id) => Target::Domain(id.clone()),
+        TokenScope::Project(id) => Target::Project(id.clone()),
+    };
+    rights::roles_at(reader, &claims.user, &target)
+}
+
+fn enabled_domain(reader: &Reader<'_>, id: &DomainId) -> Result<(DomainId, String), ClaimsError> {
+    let domain = reader.get::<Domain>(id)?.map(|(domain, _)| domain);
+    let domain = domain.filter(|domain| domain.enabled && !domain.deleting);
+    let domain = domain.ok_or(ClaimsError::Refused("a domain that it needs is deleted or disabled"))?;
+    Ok((domain.id, domain.name))
+}
+
+fn live_credential(
+    reader: &Reader<'_>,
+    id: &str,
+    claims: &Claims,
+    now: Wall,
+) -> Result<ApplicationCredential, ClaimsError> {
+    let credential = reader.get::<ApplicationCredential>(&id)?.map(|(credential, _)| credential);
+    let credential = credential.filter(|credential| {
+        credential.user == claims.user
+            && credential.expires.is_none_or(|expires| now < expires)
+            && claims.scope == TokenScope::Project(credential.project.clone())
+    });
+    // A credential is invalid without its ancestors, even if their deletion was interrupted.
+    let exists = |id: &String| reader.entry(&ApplicationCredential::key_of(id)).is_some();
+    let credential = credential.filter(|credential| credential.ancestors.iter().all(exists));
+    credential.ok_or(ClaimsError::Refused("its application credential was deleted or has expired"))
+}
+
+/// Checks that the token's EC2 credential is unchanged.
+fn check_ec2_credential(reader: &Reader<'_>, id: &str, claims: &Claims) -> Result<(), ClaimsError> {
+    let credential = reader.get::<UserCredential>(&id)?.map(|(credential, _)| credential);
+    let is_valid = credential.is_some_and(|credential| {
+        credential.is(EC2)
+            && credential.user == claims.user
+            && credential.parent == claims.credential
+            && credential.valid_from <= claims.issued
+            && credential.project.map(TokenScope::Project).as_ref() == Some(&claims.scope)
+    });
+    if is_valid { Ok(()) } else { Err(ClaimsError::Refused("its EC2 credential was changed or removed")) }
+}
+
+/// Checks that the token's TOTP credential is unchanged.
+fn check_device(reader: &Reader<'_>, id: &str, claims: &Claims) -> Result<(), ClaimsError> {
+    let device = reader.get::<UserCredential>(&id)?.map(|(device, _)| device);
+    let is_valid = device
+        .is_some_and(|device| device.is(TOTP) && device.user == claims.user && device.valid_from <= claims.issued);
+    if is_valid { Ok(()) } else { Err(ClaimsError::Refused("its TOTP credential was changed or removed")) }
+}
+
+fn auth_error(error: ClaimsError) -> AuthError {
+    match error {
+        ClaimsError::Refused(why) | ClaimsError::Forbidden(why) => AuthError::Invalid(why),
+        ClaimsError::Damaged(error) => AuthError::Unavailable(error.to_string()),
+    }
+}

@@ -1,0 +1,308 @@
+//! The in-memory model of an image.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+
+use world::Wall;
+
+use crate::import::Import;
+use crate::layout::Layout;
+
+world::uuid_id! {
+    /// An image.
+    pub struct ImageId;
+}
+
+/// A project id from the identity service. This crate only compares it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Project(String);
+
+impl Project {
+    /// The project with this id.
+    pub fn new(id: impl Into<String>) -> Project {
+        Project(id.into())
+    }
+
+    /// The id.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for Project {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The SHA-256 of a blob, which is its name everywhere.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Sha256(pub [u8; 32]);
+
+impl Sha256 {
+    /// Finishes `digest`, which must be a SHA-256 context.
+    pub(crate) fn of(digest: ring::digest::Context) -> Sha256 {
+        Sha256(digest.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes"))
+    }
+}
+
+impl fmt::Display for Sha256 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
+    }
+}
+
+impl fmt::Debug for Sha256 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Sha256({self})")
+    }
+}
+
+/// A string is not a valid SHA-256.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a SHA-256 is written as 64 hexadecimal digits")]
+pub struct BadHash;
+
+impl FromStr for Sha256 {
+    type Err = BadHash;
+    fn from_str(text: &str) -> Result<Sha256, BadHash> {
+        let mut hash = [0; 32];
+        hex::decode_to_slice(text, &mut hash).map_err(|_| BadHash)?;
+        Ok(Sha256(hash))
+    }
+}
+
+/// An image.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Image {
+    /// Its id.
+    pub id: ImageId,
+    /// A display name; need not be unique.
+    pub name: Option<String>,
+    /// The project that owns it.
+    pub owner: Project,
+    /// Its status.
+    pub status: Status,
+    /// Which projects may see it.
+    pub visibility: Visibility,
+    /// The format of its data; must be set before the upload.
+    pub disk_format: Option<DiskFormat>,
+    /// The container around its data; must be set before the upload.
+    pub container_format: Option<ContainerFormat>,
+    /// A server needs at least this root disk.
+    pub min_disk_gib: u32,
+    /// A server needs at least this much memory.
+    pub min_ram_mib: u32,
+    /// Tags.
+    pub tags: BTreeSet<String>,
+    /// Custom properties.
+    pub properties: BTreeMap<String, String>,
+    /// Whether deletion is refused.
+    pub protected: bool,
+    /// Whether lists omit it by default.
+    pub hidden: bool,
+    /// When it was created.
+    pub created: Wall,
+    /// When it was last changed.
+    pub updated: Wall,
+    /// Projects that it is shared with.
+    pub members: BTreeMap<Project, Member>,
+    /// Its imports, oldest first. Only the last can be running.
+    pub imports: Vec<Import>,
+    /// The blobs that store its data.
+    pub layout: Layout,
+}
+
+impl Image {
+    /// Its bytes, if it has any: active or deactivated.
+    pub fn content(&self) -> Option<&Content> {
+        match &self.status {
+            Status::Queued | Status::Saving(_) | Status::StagedData(_) => None,
+            Status::Active(content) | Status::Deactivated(content) => Some(content),
+        }
+    }
+
+    /// Its stored data: active, deactivated or staged.
+    pub fn stored_content(&self) -> Option<&Content> {
+        match &self.status {
+            Status::StagedData(staged) => Some(&staged.content),
+            Status::Queued | Status::Saving(_) | Status::Active(_) | Status::Deactivated(_) => self.content(),
+        }
+    }
+}
+
+/// The status of an image, with the data that belongs to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// A record without bytes.
+    Queued,
+    /// An upload is running, or an import.
+    Saving(Upload),
+    /// Its data was uploaded, and waits to be imported.
+    StagedData(StagedData),
+    /// Its blob is durable; servers may use it.
+    Active(Content),
+    /// As active, but withheld from all but administrators.
+    Deactivated(Content),
+}
+
+impl Status {
+    /// The word that the API uses.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Status::Queued => "queued",
+            Status::Saving(upload) => match upload.purpose {
+                Purpose::Data => "saving",
+                Purpose::Staging => "uploading",
+                Purpose::Import => "importing",
+            },
+            Status::StagedData(_) => "uploading",
+            Status::Active(_) => "active",
+            Status::Deactivated(_) => "deactivated",
+        }
+    }
+}
+
+/// A running upload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Upload {
+    /// A random token for this upload: only its holder may finish it.
+    pub token: String,
+    /// The image service that receives it, by role and name; empty if written by a release with a single service.
+    pub holder: String,
+    /// The run of that service: an upload of an earlier run is dead.
+    pub run: String,
+    /// The purpose of the data.
+    pub purpose: Purpose,
+}
+
+/// The purpose of an upload's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// It activates the image.
+    Data,
+    /// It is staged for an import.
+    Staging,
+    /// The image service downloads it, for the image's latest import.
+    Import,
+}
+
+/// Data that was uploaded and checked, and waits to be imported.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StagedData {
+    /// The data.
+    pub content: Content,
+    /// When it was staged.
+    pub since: Wall,
+}
+
+/// The bytes of an image, as measured while they were received.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Content {
+    /// The size in bytes.
+    pub size_bytes: u64,
+    /// The size of the disk that a guest sees.
+    pub virtual_bytes: u64,
+    /// Whether the disk is compressed or in an archive.
+    pub packed: bool,
+    /// The name of the blob.
+    pub sha256: Sha256,
+    /// For clients.
+    pub sha512: [u8; 64],
+    /// For old clients.
+    pub md5: [u8; 16],
+}
+
+/// A project that an image is shared with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Its membership status.
+    pub status: MemberStatus,
+    /// When it was added.
+    pub created: Wall,
+    /// When its status last changed.
+    pub updated: Wall,
+}
+
+/// Defines an enum with wire names, and the conversions in both directions.
+macro_rules! named {
+    ($(#[$doc:meta])* pub enum $type:ident { $($(#[$variant_doc:meta])* $variant:ident = $name:literal),+ $(,)? }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum $type { $($(#[$variant_doc])* $variant),+ }
+
+        impl $type {
+            /// All of them.
+            pub const ALL: &'static [$type] = &[$($type::$variant),+];
+
+            /// The word that the API uses.
+            pub fn name(self) -> &'static str {
+                match self { $($type::$variant => $name),+ }
+            }
+
+            /// From the word that the API uses.
+            pub fn from_name(name: &str) -> Option<$type> {
+                $type::ALL.iter().copied().find(|value| value.name() == name)
+            }
+        }
+    };
+}
+
+named! {
+    /// Which projects may see an image.
+    pub enum Visibility {
+        /// The owner only.
+        Private = "private",
+        /// The owner and the members.
+        Shared = "shared",
+        /// Everyone, on request.
+        Community = "community",
+        /// Everyone, in every list.
+        Public = "public",
+    }
+}
+
+named! {
+    /// The format of an image's data.
+    pub enum DiskFormat {
+        /// The disk's bytes themselves.
+        Raw = "raw",
+        /// QEMU's copy-on-write format.
+        Qcow2 = "qcow2",
+        /// VMware's.
+        Vmdk = "vmdk",
+        /// Microsoft's older one.
+        Vhd = "vhd",
+        /// Microsoft's newer one.
+        Vhdx = "vhdx",
+        /// VirtualBox's.
+        Vdi = "vdi",
+        /// A CD or DVD, from which a system is installed or run.
+        Iso = "iso",
+    }
+}
+
+named! {
+    /// The container around an image's data.
+    pub enum ContainerFormat {
+        /// Nothing.
+        Bare = "bare",
+        /// Compression.
+        Compressed = "compressed",
+        /// An archive with one disk in it.
+        Ova = "ova",
+    }
+}
+
+named! {
+    /// A project's response to a shared image.
+    pub enum MemberStatus {
+        /// No answer yet.
+        Pending = "pending",
+        /// The image is in its lists.
+        Accepted = "accepted",
+        /// It does not want the image in its lists.
+        Rejected = "rejected",
+    }
+}

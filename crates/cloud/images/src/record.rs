@@ -1,0 +1,435 @@
+//! How images are stored: the table, its message, and both conversions.
+
+mod import;
+mod layout;
+mod metadef;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use proto::image::state::v1 as stored;
+use store::{About, Events, Record, WrittenBy};
+use world::Wall;
+
+pub(crate) use self::layout::{blob_from, blob_to};
+use crate::holders::{Holder, Object, ObjectState, Replica};
+use crate::image::{
+    ContainerFormat, Content, DiskFormat, Image, Member, MemberStatus, Project, Purpose, Sha256, Status, Upload,
+    Visibility,
+};
+
+impl Record for Image {
+    const TABLE: &'static str = "image/";
+    const ABOUT: About<Image> = About::new("image", WrittenBy::Both).with_events(Events {
+        kind: "image",
+        suffixes: ["create", "update", "delete"],
+        data: &[("project_id", |it| Some(it.owner.to_string())), ("name", |it| it.name.clone())],
+    });
+    const VERSION: u8 = 3;
+    type Stored = stored::Image;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn to_stored(&self) -> stored::Image {
+        let (status, content, upload) = status_to(&self.status);
+        let staged = match &self.status {
+            Status::StagedData(staged) => Some(import::staged_to(staged)),
+            Status::Queued | Status::Saving(_) | Status::Active(_) | Status::Deactivated(_) => None,
+        };
+        stored::Image {
+            id: self.id.to_string(),
+            name: self.name.clone(),
+            owner: self.owner.as_str().to_owned(),
+            status: status.into(),
+            visibility: visibility_to(self.visibility).into(),
+            disk_format: disk_format_to(self.disk_format).into(),
+            container_format: container_format_to(self.container_format).into(),
+            min_disk_gib: self.min_disk_gib,
+            min_ram_mib: self.min_ram_mib,
+            content,
+            tags: self.tags.iter().cloned().collect(),
+            properties: self
+                .properties
+                .iter()
+                .map(|(name, value)| stored::Property { name: name.clone(), value: value.clone() })
+                .collect(),
+            protected: self.protected,
+            hidden: self.hidden,
+            created_us: self.created.as_micros(),
+            updated_us: self.updated.as_micros(),
+            members: self.members.iter().map(|(project, member)| member_to(project, member)).collect(),
+            upload,
+            staged,
+            imports: self.imports.iter().map(import::import_to).collect(),
+            layout: layout::layout_to(&self.layout),
+        }
+    }
+
+    fn from_stored(image: stored::Image) -> Result<Image, String> {
+        let (visibility, disk_format) = (image.visibility(), image.disk_format());
+        let (container_format, status) = (image.container_format(), image.status());
+        let status = match (image.staged, status_from(status, image.content, image.upload)?) {
+            (Some(staged), Status::Queued) => Status::StagedData(import::staged_from(staged)?),
+            (Some(_) | None, status) => status,
+        };
+        Ok(Image {
+            id: image.id.parse().map_err(|error: world::ids::BadId| error.to_string())?,
+            name: image.name,
+            owner: Project::new(image.owner),
+            status,
+            visibility: visibility_from(visibility)?,
+            disk_format: disk_format_from(disk_format),
+            container_format: container_format_from(container_format),
+            min_disk_gib: image.min_disk_gib,
+            min_ram_mib: image.min_ram_mib,
+            tags: image.tags.into_iter().collect(),
+            properties: image.properties.into_iter().map(|property| (property.name, property.value)).collect(),
+            protected: image.protected,
+            hidden: image.hidden,
+            created: Wall::from_micros(image.created_us),
+            updated: Wall::from_micros(image.updated_us),
+            members: image.members.into_iter().map(member_from).collect::<Result<_, _>>()?,
+            imports: image.imports.into_iter().map(import::import_from).collect::<Result<_, _>>()?,
+            layout: layout::layout_from(image.layout.unwrap_or_default())?,
+        })
+    }
+
+    /// The first release drops staged data and a running import when it rewrites the image. Finished imports do not
+    /// raise the version, because an image that it cannot read is worse: it would remove the content, which no image
+    /// known to it references.
+    ///
+    /// Releases before version 3 know only the blob with the whole data. They would remove the blobs of chunked data,
+    /// and those that it is being compared with. Data that has not begun to arrive they would store in one blob, which
+    /// is harmless.
+    fn version(&self) -> u8 {
+        if !self.layout.parts.is_empty() || (self.layout.base.is_some() && matches!(self.status, Status::Saving(_))) {
+            return 3;
+        }
+        let is_under_way = match &self.status {
+            Status::StagedData(_) => true,
+            Status::Saving(upload) => upload.purpose != Purpose::Data,
+            Status::Queued | Status::Active(_) | Status::Deactivated(_) => false,
+        };
+        if is_under_way || self.importing().is_some() { 2 } else { 1 }
+    }
+}
+
+impl Record for Holder {
+    const TABLE: &'static str = "image-holder/";
+    const ABOUT: About<Holder> = About::new("holder of images", WrittenBy::Both);
+    type Stored = stored::Holder;
+
+    fn id(&self) -> String {
+        self.name.clone()
+    }
+
+    fn to_stored(&self) -> stored::Holder {
+        stored::Holder { name: self.name.clone(), run: self.run.clone(), disk: self.disk.clone() }
+    }
+
+    fn from_stored(holder: stored::Holder) -> Result<Holder, String> {
+        Ok(Holder { name: holder.name, run: holder.run, disk: holder.disk })
+    }
+}
+
+impl Record for Replica {
+    const TABLE: &'static str = "blob/";
+    const ABOUT: About<Replica> = About::new("image content", WrittenBy::Both);
+    type Stored = stored::Replica;
+
+    fn id(&self) -> String {
+        format!("{}/{}", self.hash, self.holder)
+    }
+
+    fn to_stored(&self) -> stored::Replica {
+        stored::Replica { sha256: Bytes::copy_from_slice(&self.hash.0), holder: self.holder.clone() }
+    }
+
+    fn from_stored(replica: stored::Replica) -> Result<Replica, String> {
+        Ok(Replica { hash: Sha256(hash(&replica.sha256)?), holder: replica.holder })
+    }
+}
+
+impl Record for Object {
+    const TABLE: &'static str = "blob-object/";
+    const ABOUT: About<Object> = About::new("image content in a bucket", WrittenBy::Both);
+    type Stored = stored::BlobObject;
+
+    fn id(&self) -> String {
+        format!("{}/{}", self.hash, self.name)
+    }
+
+    fn to_stored(&self) -> stored::BlobObject {
+        let state = match self.state {
+            ObjectState::Uploading => stored::ObjectState::Uploading,
+            ObjectState::Complete => stored::ObjectState::Complete,
+            ObjectState::Closed => stored::ObjectState::Closed,
+            ObjectState::Deleting => stored::ObjectState::Deleting,
+        };
+        stored::BlobObject {
+            sha256: Bytes::copy_from_slice(&self.hash.0),
+            name: self.name.clone(),
+            bucket: self.bucket.clone(),
+            holder: self.holder.clone(),
+            run: self.run.clone(),
+            state: state.into(),
+        }
+    }
+
+    fn from_stored(object: stored::BlobObject) -> Result<Object, String> {
+        let state = match object.state() {
+            stored::ObjectState::Uploading => ObjectState::Uploading,
+            stored::ObjectState::Complete => ObjectState::Complete,
+            stored::ObjectState::Closed => ObjectState::Closed,
+            stored::ObjectState::Deleting => ObjectState::Deleting,
+            stored::ObjectState::Unspecified => return Err("an object in a bucket has no state".into()),
+        };
+        let hash = Sha256(hash(&object.sha256)?);
+        let stored::BlobObject { name, bucket, holder, run, .. } = object;
+        Ok(Object { hash, name, bucket, holder, run, state })
+    }
+}
+
+fn status_to(status: &Status) -> (stored::Status, Option<stored::Content>, Option<stored::Upload>) {
+    match status {
+        // A release without imports sees an image with staged data as empty.
+        Status::Queued | Status::StagedData(_) => (stored::Status::Queued, None, None),
+        Status::Saving(upload) => {
+            let upload = stored::Upload {
+                token: upload.token.clone(),
+                run: upload.run.clone(),
+                holder: upload.holder.clone(),
+                purpose: import::purpose_to(upload.purpose).into(),
+            };
+            (stored::Status::Saving, None, Some(upload))
+        }
+        Status::Active(content) => (stored::Status::Active, Some(content_to(content)), None),
+        Status::Deactivated(content) => (stored::Status::Deactivated, Some(content_to(content)), None),
+    }
+}
+
+fn status_from(
+    status: stored::Status,
+    content: Option<stored::Content>,
+    upload: Option<stored::Upload>,
+) -> Result<Status, String> {
+    match (status, content, upload) {
+        (stored::Status::Queued, None, None) => Ok(Status::Queued),
+        (stored::Status::Saving, None, Some(upload)) => {
+            let purpose = import::purpose_from(upload.purpose());
+            Ok(Status::Saving(Upload { token: upload.token, holder: upload.holder, run: upload.run, purpose }))
+        }
+        (stored::Status::Active, Some(content), None) => Ok(Status::Active(content_from(content)?)),
+        (stored::Status::Deactivated, Some(content), None) => Ok(Status::Deactivated(content_from(content)?)),
+        (status, content, upload) => Err(format!(
+            "status {} is inconsistent with content {} and upload {}",
+            status.as_str_name(),
+            content.is_some(),
+            upload.is_some()
+        )),
+    }
+}
+
+fn content_to(content: &Content) -> stored::Content {
+    stored::Content {
+        size_bytes: content.size_bytes,
+        virtual_bytes: content.virtual_bytes,
+        sha256: Bytes::copy_from_slice(&content.sha256.0),
+        sha512: Bytes::copy_from_slice(&content.sha512),
+        md5: Bytes::copy_from_slice(&content.md5),
+        packed: content.packed,
+    }
+}
+
+fn content_from(content: stored::Content) -> Result<Content, String> {
+    Ok(Content {
+        size_bytes: content.size_bytes,
+        virtual_bytes: content.virtual_bytes,
+        sha256: Sha256(hash(&content.sha256)?),
+        sha512: hash(&content.sha512)?,
+        md5: hash(&content.md5)?,
+        packed: content.packed,
+    })
+}
+
+fn hash<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
+    bytes.try_into().map_err(|_| format!("a hash has {} bytes instead of {N}", bytes.len()))
+}
+
+fn member_to(project: &Project, member: &Member) -> stored::Member {
+    let status = match member.status {
+        MemberStatus::Pending => stored::MemberStatus::Pending,
+        MemberStatus::Accepted => stored::MemberStatus::Accepted,
+        MemberStatus::Rejected => stored::MemberStatus::Rejected,
+    };
+    stored::Member {
+        project: project.as_str().to_owned(),
+        status: status.into(),
+        created_us: member.created.as_micros(),
+        updated_us: member.updated.as_micros(),
+    }
+}
+
+fn member_from(member: stored::Member) -> Result<(Project, Member), String> {
+    let status = match member.status() {
+        stored::MemberStatus::Pending => MemberStatus::Pending,
+        stored::MemberStatus::Accepted => MemberStatus::Accepted,
+        stored::MemberStatus::Rejected => MemberStatus::Rejected,
+        stored::MemberStatus::Unspecified => return Err("a member has no status".into()),
+    };
+    let (created, updated) = (Wall::from_micros(member.created_us), Wall::from_micros(member.updated_us));
+    Ok((Project::new(member.project), Member { status, created, updated }))
+}
+
+fn visibility_to(visibility: Visibility) -> stored::Visibility {
+    match visibility {
+        Visibility::Private => stored::Visibility::Private,
+        Visibility::Shared => stored::Visibility::Shared,
+        Visibility::Community => stored::Visibility::Community,
+        Visibility::Public => stored::Visibility::Public,
+    }
+}
+
+fn visibility_from(visibility: stored::Visibility) -> Result<Visibility, String> {
+    match visibility {
+        stored::Visibility::Private => Ok(Visibility::Private),
+        stored::Visibility::Shared => Ok(Visibility::Shared),
+        stored::Visibility::Community => Ok(Visibility::Community),
+        stored::Visibility::Public => Ok(Visibility::Public),
+        stored::Visibility::Unspecified => Err("it has no visibility".into()),
+    }
+}
+
+fn disk_format_to(format: Option<DiskFormat>) -> stored::DiskFormat {
+    match format {
+        None => stored::DiskFormat::Unspecified,
+        Some(DiskFormat::Raw) => stored::DiskFormat::Raw,
+        Some(DiskFormat::Qcow2) => stored::DiskFormat::Qcow2,
+        Some(DiskFormat::Vmdk) => stored::DiskFormat::Vmdk,
+        Some(DiskFormat::Vhd) => stored::DiskFormat::Vhd,
+        Some(DiskFormat::Vhdx) => stored::DiskFormat::Vhdx,
+        Some(DiskFormat::Vdi) => stored::DiskFormat::Vdi,
+        Some(DiskFormat::Iso) => stored::DiskFormat::Iso,
+    }
+}
+
+fn disk_format_from(format: stored::DiskFormat) -> Option<DiskFormat> {
+    match format {
+        stored::DiskFormat::Unspecified => None,
+        stored::DiskFormat::Raw => Some(DiskFormat::Raw),
+        stored::DiskFormat::Qcow2 => Some(DiskFormat::Qcow2),
+        stored::DiskFormat::Vmdk => Some(DiskFormat::Vmdk),
+        stored::DiskFormat::Vhd => Some(DiskFormat::Vhd),
+        stored::DiskFormat::Vhdx => Some(DiskFormat::Vhdx),
+        stored::DiskFormat::Vdi => Some(DiskFormat::Vdi),
+        stored::DiskFormat::Iso => Some(DiskFormat::Iso),
+    }
+}
+
+fn container_format_to(format: Option<ContainerFormat>) -> stored::ContainerFormat {
+    match format {
+        None => stored::ContainerFormat::Unspecified,
+        Some(ContainerFormat::Bare) => stored::ContainerFormat::Bare,
+        Some(ContainerFormat::Compressed) => stored::ContainerFormat::Compressed,
+        Some(ContainerFormat::Ova) => stored::ContainerFormat::Ova,
+    }
+}
+
+fn container_format_from(format: stored::ContainerFormat) -> Option<ContainerFormat> {
+    match format {
+        stored::ContainerFormat::Unspecified => None,
+        stored::ContainerFormat::Bare => Some(ContainerFormat::Bare),
+        stored::ContainerFormat::Compressed => Some(ContainerFormat::Compressed),
+        stored::ContainerFormat::Ova => Some(ContainerFormat::Ova),
+    }
+}
+
+/// The terms of the blob index: the hashes of the blobs that a stored image references.
+pub(crate) fn blob_terms(bytes: &Bytes) -> Vec<String> {
+    let blobs = Image::decode(bytes).map(|image| image.blobs()).unwrap_or_default();
+    let hashes: BTreeSet<Sha256> = blobs.into_iter().map(|blob| blob.hash).collect();
+    hashes.iter().map(Sha256::to_string).collect()
+}
+
+/// The terms of the index of chunked data: the hash of the whole data.
+pub(crate) fn in_chunks_terms(bytes: &Bytes) -> Vec<String> {
+    let image = Image::decode(bytes).ok().filter(|image| !image.layout.parts.is_empty());
+    image.as_ref().and_then(Image::stored_content).map(|content| content.sha256.to_string()).into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_release_refuses_images_that_are_being_imported() {
+        let stored = |status: stored::Status| {
+            let mut image = stored::Image { id: world::ids::uuid::Uuid::nil().to_string(), ..stored::Image::default() };
+            image.set_status(status);
+            image.set_visibility(stored::Visibility::Private);
+            image
+        };
+        let content = stored::Content {
+            sha256: vec![1; 32].into(),
+            sha512: vec![1; 64].into(),
+            md5: vec![1; 16].into(),
+            ..stored::Content::default()
+        };
+        let upload = |purpose: stored::Purpose| stored::Upload { purpose: purpose.into(), ..stored::Upload::default() };
+        let import = |status: stored::ImportStatus| stored::Import {
+            id: world::ids::uuid::Uuid::nil().to_string(),
+            status: status.into(),
+            ..stored::Import::default()
+        };
+        let (queued, saving) = (stored(stored::Status::Queued), stored(stored::Status::Saving));
+        let staged = stored::StagedData { content: Some(content.clone()), since_us: 1 };
+        let (ended, running) = (import(stored::ImportStatus::Succeeded), import(stored::ImportStatus::Running));
+        for (image, version) in [
+            (stored::Image { imports: vec![ended.clone()], ..queued.clone() }, 1),
+            (stored::Image { upload: Some(upload(stored::Purpose::Unspecified)), ..saving.clone() }, 1),
+            (stored::Image { content: Some(content), imports: vec![ended], ..stored(stored::Status::Active) }, 1),
+            (stored::Image { staged: Some(staged), ..queued.clone() }, 2),
+            (stored::Image { upload: Some(upload(stored::Purpose::Staging)), ..saving }, 2),
+            (stored::Image { imports: vec![running], ..queued }, 2),
+        ] {
+            stored_as(image, version);
+        }
+    }
+
+    #[track_caller]
+    fn stored_as(image: stored::Image, version: u8) {
+        let image = Image::from_stored(image).unwrap();
+        let bytes = image.encode();
+        assert_eq!((bytes[0], Image::decode(&bytes)), (version, Ok(image)));
+    }
+
+    #[test]
+    fn earlier_release_refuses_images_whose_blobs_it_would_remove() {
+        let blob = |number: u8| stored::BlobRef { sha256: vec![number; 32].into(), size_bytes: number.into() };
+        let content = stored::Content {
+            sha256: vec![1; 32].into(),
+            sha512: vec![1; 64].into(),
+            md5: vec![1; 16].into(),
+            ..stored::Content::default()
+        };
+        let stored = |status: stored::Status, layout: stored::Layout| {
+            let mut image = stored::Image { id: world::ids::uuid::Uuid::nil().to_string(), ..stored::Image::default() };
+            image.set_status(status);
+            image.set_visibility(stored::Visibility::Private);
+            image.content = (status == stored::Status::Active).then(|| content.clone());
+            image.upload = (status == stored::Status::Saving).then(stored::Upload::default);
+            image.layout = Some(layout);
+            image
+        };
+        let base = stored::BaseData { content: Some(blob(2)), table: Some(blob(3)), parts: vec![blob(4)] };
+        let base = stored::Layout { is_incremental: true, base: Some(base), ..stored::Layout::default() };
+        let whole = stored::Layout { table: Some(blob(5)), ..stored::Layout::default() };
+        let in_chunks = stored::Layout { parts: vec![blob(6), blob(7)], ..whole.clone() };
+        stored_as(stored(stored::Status::Queued, base.clone()), 1);
+        stored_as(stored(stored::Status::Saving, base), 3);
+        stored_as(stored(stored::Status::Active, whole), 1);
+        stored_as(stored(stored::Status::Active, in_chunks), 3);
+    }
+}

@@ -1,0 +1,338 @@
+//! The plan for one request: the state that it reads, its caller, and the transaction that it builds.
+//!
+//! A plan may cover several resources in one transaction (a server's ports, a bulk create), so it remembers its earlier
+//! choices. Dropping it releases its picks; see [`crate::picks`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use store::port::LIMITS;
+use store::{DecodeError, Key, Reader, Record, Revision, Txn};
+use world::ids::uuid::Uuid;
+use world::{Wall, World};
+
+use crate::error::{NetError, NetResourceKind};
+use crate::floating::FloatingIp;
+use crate::group;
+use crate::group::SecurityGroup;
+use crate::keys;
+use crate::name::{GroupId, NetworkId, ProjectId};
+use crate::network::Network;
+use crate::picks::{Picks, RequestPicks};
+use crate::policy;
+use crate::pool::SubnetPool;
+use crate::port::Port;
+use crate::quota::Resource;
+use crate::router::Router;
+use crate::scope::AddressScope;
+use crate::standard::Standard;
+use crate::subnet::Subnet;
+
+/// Maximum preconditions and operations for one request. An idempotent request adds a few of its own.
+const BULK_OPERATIONS_MAX: usize = LIMITS.operations - 6;
+/// Maximum tags per resource.
+const TAGS_MAX: usize = 50;
+/// Maximum characters per tag.
+const TAG_CHARS_MAX: usize = 255;
+
+/// The caller of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Requester {
+    /// The project.
+    pub project: ProjectId,
+    /// Whether the caller is an administrator, with access to all projects.
+    pub admin: bool,
+}
+
+impl Requester {
+    /// Whether the caller may change resources of `owner`.
+    pub fn owns(&self, owner: &ProjectId) -> bool {
+        self.admin || self.project == *owner
+    }
+
+    /// The owner of a new resource, if the caller may create it for `requested`.
+    pub(crate) fn owner_of_new(&self, requested: Option<ProjectId>) -> Result<ProjectId, NetError> {
+        match requested {
+            None => Ok(self.project.clone()),
+            Some(project) if self.owns(&project) => Ok(project),
+            Some(_) => {
+                Err(NetError::Forbidden("only an administrator may create resources for another project".into()))
+            }
+        }
+    }
+}
+
+/// A resource with an owner and the standard attributes.
+pub trait OwnedResource: Record {
+    /// Its resource type.
+    const KIND: NetResourceKind;
+    /// Name, owner, times.
+    fn standard(&self) -> &Standard;
+    /// Mutable access to name, owner and times.
+    fn standard_mut(&mut self) -> &mut Standard;
+    /// Whether `project` may see and use it without owning it.
+    fn is_shared_with(&self, _reader: &Reader<'_>, _project: &ProjectId) -> bool {
+        false
+    }
+    /// The owning project.
+    fn owner(&self) -> &ProjectId {
+        &self.standard().project
+    }
+}
+
+macro_rules! owned {
+    ($type:ident, $kind:ident $(, $shared:expr)?) => {
+        impl OwnedResource for $type {
+            const KIND: NetResourceKind = NetResourceKind::$kind;
+            fn standard(&self) -> &Standard {
+                &self.standard
+            }
+            fn standard_mut(&mut self) -> &mut Standard {
+                &mut self.standard
+            }
+            $(fn is_shared_with(&self, reader: &Reader<'_>, project: &ProjectId) -> bool {
+                let is_shared: fn(&Reader<'_>, &$type, &ProjectId) -> bool = $shared;
+                is_shared(reader, self, project)
+            })?
+        }
+    };
+}
+
+owned!(Network, Network, |reader, it, project| it.external || policy::is_network_shared(reader, it, project));
+owned!(Subnet, Subnet);
+owned!(Port, Port);
+owned!(SecurityGroup, SecurityGroup, policy::is_group_shared);
+owned!(Router, Router);
+owned!(FloatingIp, FloatingIp);
+owned!(SubnetPool, SubnetPool, |_, pool, _| pool.shared);
+owned!(AddressScope, AddressScope, |_, scope, _| scope.shared);
+
+/// Replaces a resource's tags.
+pub fn set_tags<R: OwnedResource>(
+    plan: &mut Plan<'_>,
+    id: &impl std::fmt::Display,
+    change: impl FnOnce(&mut BTreeSet<String>),
+) -> Result<R, NetError> {
+    let (mut record, revision) = owned::<R>(plan.reader, plan.requester, id)?;
+    change_tags(&mut record.standard_mut().tags, change)?;
+    record.standard_mut().touch(plan.world.wall());
+    plan.txn.replace(record.key(), revision, record.encode());
+    Ok(record)
+}
+
+pub(crate) fn change_tags(
+    tags: &mut BTreeSet<String>,
+    change: impl FnOnce(&mut BTreeSet<String>),
+) -> Result<(), NetError> {
+    change(tags);
+    if tags.len() > TAGS_MAX || tags.iter().any(|tag| tag.is_empty() || tag.chars().count() > TAG_CHARS_MAX) {
+        let text = format!("At most {TAGS_MAX} tags of 1 to {TAG_CHARS_MAX} characters are possible.");
+        return Err(NetError::Invalid(text));
+    }
+    Ok(())
+}
+
+/// The record with `id`, if `requester` may see it.
+pub fn visible<R: OwnedResource>(
+    reader: &Reader<'_>,
+    requester: &Requester,
+    id: &impl std::fmt::Display,
+) -> Result<(R, Revision), NetError> {
+    match reader.get::<R>(id)? {
+        Some((record, revision))
+            if requester.owns(record.owner()) || record.is_shared_with(reader, &requester.project) =>
+        {
+            Ok((record, revision))
+        }
+        Some(_) | None => Err(NetError::missing(R::KIND, &id.to_string())),
+    }
+}
+
+/// The record with `id`, if `requester` may change it. A visible record of another project yields `Forbidden`.
+pub fn owned<R: OwnedResource>(
+    reader: &Reader<'_>,
+    requester: &Requester,
+    id: &impl std::fmt::Display,
+) -> Result<(R, Revision), NetError> {
+    let (record, revision) = visible::<R>(reader, requester, id)?;
+    if requester.owns(record.owner()) {
+        Ok((record, revision))
+    } else {
+        Err(NetError::Forbidden(format!("the {} {id} belongs to another project", R::KIND)))
+    }
+}
+
+/// Requires that a record keeps the expected `revision`, if one is given, until the plan is committed.
+pub fn expect<R: OwnedResource>(
+    plan: &mut Plan<'_>,
+    id: &impl std::fmt::Display,
+    revision: Option<u64>,
+) -> Result<(), NetError> {
+    let Some(expected) = revision else { return Ok(()) };
+    let (record, stored) = owned::<R>(plan.reader, plan.requester, id)?;
+    let current = record.standard().revision;
+    if current != expected {
+        return Err(NetError::Changed { expected, current });
+    }
+    plan.txn.unchanged(record.key(), stored);
+    Ok(())
+}
+
+/// The plan for one request.
+pub struct Plan<'a> {
+    /// The state that it reads.
+    pub(crate) reader: &'a Reader<'a>,
+    /// The source of randomness and wall time.
+    pub(crate) world: &'a World,
+    /// The caller.
+    pub(crate) requester: &'a Requester,
+    /// Its preconditions and changes.
+    pub(crate) txn: Txn,
+    pub(crate) picked: RequestPicks,
+    defaults: BTreeMap<ProjectId, GroupId>,
+}
+
+impl<'a> Plan<'a> {
+    /// An empty plan.
+    pub fn new(reader: &'a Reader<'a>, world: &'a World, picks: &Picks, requester: &'a Requester) -> Plan<'a> {
+        Plan { reader, world, requester, txn: Txn::new(), picked: picks.begin(), defaults: BTreeMap::new() }
+    }
+
+    /// The transaction, and the picks to keep until its outcome is known.
+    pub fn finish(self) -> (Txn, RequestPicks) {
+        (self.txn, self.picked)
+    }
+
+    /// The state that the plan reads.
+    pub fn reader(&self) -> &'a Reader<'a> {
+        self.reader
+    }
+
+    /// The caller.
+    pub fn requester(&self) -> &'a Requester {
+        self.requester
+    }
+
+    /// Creates each of `all` in one transaction. An error names the failing item, or how many fit.
+    pub fn each<N, T>(
+        &mut self,
+        all: &[N],
+        create: impl Fn(&mut Plan<'a>, &N) -> Result<T, NetError>,
+    ) -> Result<Vec<T>, NetError> {
+        let mut created = Vec::with_capacity(all.len());
+        for (position, new) in all.iter().enumerate() {
+            let one = create(self, new).map_err(|error| error.of_item(position, all.len()))?;
+            if self.txn.operations() > BULK_OPERATIONS_MAX && !created.is_empty() {
+                let (requested, fit) = (all.len(), created.len());
+                let text = format!("{requested} items were requested, but only {fit} fit into one request: split it.");
+                return Err(NetError::Invalid(text));
+            }
+            created.push(one);
+        }
+        Ok(created)
+    }
+
+    /// Whether the transaction has capacity for this many more preconditions and operations.
+    pub(crate) fn has_capacity(&self, more: usize) -> bool {
+        self.txn.operations() + more <= BULK_OPERATIONS_MAX
+    }
+
+    /// Merges a transaction that was planned on the same state.
+    pub fn merge(&mut self, txn: Txn) {
+        self.txn.merge(txn);
+    }
+
+    /// Requires that `key` stays unchanged: absent, or at its current revision.
+    pub(crate) fn require_unchanged(&mut self, key: Key) {
+        match self.reader.entry(&key).map(|entry| entry.modified) {
+            Some(revision) => self.txn.unchanged(key, revision),
+            None => self.txn.absent(key),
+        };
+    }
+
+    pub(crate) fn now(&self) -> Wall {
+        self.world.wall()
+    }
+
+    /// A network on which the caller may create ports, required to stay unchanged until the commit. That includes its
+    /// subnets, since ports get an address from each SLAAC subnet.
+    pub(crate) fn usable_network(&mut self, id: NetworkId) -> Result<Network, NetError> {
+        let (network, revision) = usable(self.reader, self.requester, id)?;
+        self.txn.unchanged(network.key(), revision);
+        Ok(network)
+    }
+
+    /// The subnets of a network, oldest first.
+    pub(crate) fn subnets(&self, network: NetworkId) -> Result<Vec<(Subnet, Revision)>, NetError> {
+        subnets(self.reader, network)
+    }
+
+    /// The default group of `project`, created by this plan if missing.
+    pub fn default_group(&mut self, project: &ProjectId) -> Result<GroupId, NetError> {
+        if let Some(id) = self.defaults.get(project) {
+            return Ok(*id);
+        }
+        let key = keys::default_group(project);
+        let known = self.reader.entry(&key).and_then(store::Entry::record).and_then(|id| Uuid::from_slice(id).ok());
+        let id = match known {
+            Some(id) => {
+                // An administrator may delete it concurrently.
+                let id = GroupId::from_uuid(id);
+                self.txn.exists(SecurityGroup::key_of(&id));
+                id
+            }
+            None => {
+                let created = group::default_of(self.world, project);
+                self.txn.create(created.key(), created.encode());
+                self.txn.create(key, Bytes::copy_from_slice(created.id.as_uuid().as_bytes()));
+                // Every project needs one, so it counts against the quota but is never rejected.
+                self.txn.add(Resource::SecurityGroup.use_key(project), 1, None);
+                let rules = i64::try_from(created.rules.len()).unwrap_or(i64::MAX);
+                self.txn.add(Resource::SecurityRule.use_key(project), rules, None);
+                created.id
+            }
+        };
+        self.defaults.insert(project.clone(), id);
+        Ok(id)
+    }
+}
+
+/// The subnets of a network, oldest first.
+pub fn subnets(reader: &Reader<'_>, network: NetworkId) -> Result<Vec<(Subnet, Revision)>, NetError> {
+    let mut subnets = reader.by::<Subnet>(keys::SUBNETS, &keys::on(network)).collect::<Result<Vec<_>, _>>()?;
+    subnets.sort_by_key(|(subnet, _)| (subnet.standard.created, subnet.id));
+    Ok(subnets)
+}
+
+/// The network with `id`, if `requester` may create ports on it. External networks are visible to all projects, but
+/// usable only through routers.
+pub fn usable(reader: &Reader<'_>, requester: &Requester, id: NetworkId) -> Result<(Network, Revision), NetError> {
+    let (network, revision) = visible::<Network>(reader, requester, &id)?;
+    if !requester.owns(&network.standard.project) && !policy::is_network_shared(reader, &network, &requester.project) {
+        let text =
+            format!("the network {id} is external: connect to it through a router, with a floating IP for each server");
+        return Err(NetError::Forbidden(text));
+    }
+    Ok((network, revision))
+}
+
+/// The networks that a project may use: those that are shared with all or with it, and its own.
+pub fn usable_networks(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Network>, DecodeError> {
+    let listed = [keys::SHARED, project.as_str()].map(|term| reader.by::<Network>(keys::NETWORKS, term));
+    let named = policy::networks_for(reader, project);
+    let named = named.iter().filter_map(|id| reader.get::<Network>(id).transpose());
+    let mut networks: Vec<Network> = Vec::new();
+    let mut known = BTreeSet::new();
+    for found in listed.into_iter().flatten().chain(named) {
+        let (network, _) = found?;
+        if known.insert(network.id) {
+            networks.push(network);
+        }
+    }
+    Ok(networks)
+}
+
+/// Ports indexed under `term`.
+pub fn ports(reader: &Reader<'_>, term: keys::PortTerm<'_>) -> Result<Vec<(Port, Revision)>, NetError> {
+    Ok(reader.by::<Port>(keys::PORTS, &term.text()).collect::<Result<Vec<_>, _>>()?)
+}

@@ -1,0 +1,127 @@
+//! The standard attributes of all resources, and storage helpers: ids as 16 bytes, addresses as text.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use proto::network::state::v1 as pb;
+use store::Events;
+use world::Wall;
+use world::ids::uuid::Uuid;
+
+use crate::name::ProjectId;
+use crate::plan::OwnedResource;
+
+/// The placeholder project of resources without one. No real project has this id.
+const NO_PROJECT: &str = "-";
+
+/// The owner of the cloud's own ports, which only administrators see.
+pub(crate) fn no_project() -> ProjectId {
+    NO_PROJECT.parse().expect("a hyphen is a valid id")
+}
+
+/// The standard attributes of every resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Standard {
+    /// Display name. Need not be unique.
+    pub name: String,
+    /// Description.
+    pub description: String,
+    /// The owning project.
+    pub project: ProjectId,
+    /// Creation time.
+    pub created: Wall,
+    /// Time of the last change.
+    pub updated: Wall,
+    /// Incremented with each change.
+    pub revision: u64,
+    /// Tags.
+    pub tags: BTreeSet<String>,
+}
+
+impl Standard {
+    /// The attributes of a resource created at `now`.
+    pub fn new(name: String, description: String, project: ProjectId, now: Wall) -> Standard {
+        Standard { name, description, project, created: now, updated: now, revision: 1, tags: BTreeSet::new() }
+    }
+
+    /// Its project as clients see it. Empty if it has none.
+    pub fn owner(&self) -> &str {
+        Some(self.project.as_str()).filter(|project| *project != NO_PROJECT).unwrap_or_default()
+    }
+
+    /// Records a change.
+    pub fn touch(&mut self, now: Wall) {
+        self.updated = now;
+        self.revision += 1;
+    }
+}
+
+pub(crate) fn standard_out(standard: &Standard) -> Option<pb::Standard> {
+    Some(pb::Standard {
+        name: standard.name.clone(),
+        description: standard.description.clone(),
+        project: standard.project.to_string(),
+        created_us: standard.created.as_micros(),
+        updated_us: standard.updated.as_micros(),
+        revision: standard.revision,
+        tags: standard.tags.iter().cloned().collect(),
+    })
+}
+
+pub(crate) fn standard_in(stored: Option<pb::Standard>) -> Result<Standard, String> {
+    let stored = stored.ok_or("it has no standard attributes")?;
+    Ok(Standard {
+        name: stored.name,
+        description: stored.description,
+        project: parsed(&stored.project)?,
+        created: Wall::from_micros(stored.created_us),
+        updated: Wall::from_micros(stored.updated_us),
+        revision: stored.revision,
+        tags: stored.tags.into_iter().collect(),
+    })
+}
+
+/// Neutron's notification events for a `kind`.
+pub(crate) const fn events<R: OwnedResource>(kind: &'static str) -> Events<R> {
+    Events {
+        kind,
+        suffixes: ["create.end", "update.end", "delete.end"],
+        data: &[
+            ("project_id", |it| Some(it.standard().owner().to_owned())),
+            ("name", |it| Some(it.standard().name.clone())),
+        ],
+    }
+}
+
+pub(crate) fn bits(id: &Uuid) -> Bytes {
+    Bytes::copy_from_slice(id.as_bytes())
+}
+
+pub(crate) fn uuid(bytes: &[u8]) -> Result<Uuid, String> {
+    Uuid::from_slice(bytes).map_err(|error| error.to_string())
+}
+
+/// An optional id.
+pub(crate) fn optional_id(bytes: &[u8]) -> Result<Option<Uuid>, String> {
+    if bytes.is_empty() { Ok(None) } else { uuid(bytes).map(Some) }
+}
+
+pub(crate) fn parsed<T: FromStr>(text: &str) -> Result<T, String>
+where
+    T::Err: Display,
+{
+    text.parse().map_err(|error: T::Err| format!("{text:?}: {error}"))
+}
+
+pub(crate) fn optional<T: FromStr>(text: &str) -> Result<Option<T>, String>
+where
+    T::Err: Display,
+{
+    if text.is_empty() { Ok(None) } else { parsed(text).map(Some) }
+}
+
+pub(crate) fn text<T: Display>(value: Option<T>) -> String {
+    value.map_or_else(String::new, |value| value.to_string())
+}

@@ -1,0 +1,189 @@
+//! The gRPC service that nodes call.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use config::Settings;
+use futures_util::Stream;
+use node_spec::GuestId;
+use proto::coordinator::v1 as wire;
+use proto::coordinator::v1::nodes_service_server::{NodesService, NodesServiceServer};
+use rpc::peer_of;
+use store::View;
+use tonic::{Request, Response, Status};
+use world::World;
+
+use crate::enrol::{self, Enrolment};
+use crate::guests::{Guests, PasswordOutcome};
+use crate::sessions::{InitialGuests, NodeSessions};
+use crate::share;
+
+/// The dependencies of the service.
+#[derive(Clone)]
+pub struct NodesContext {
+    /// The world of this process.
+    pub world: World,
+    /// The view of the store.
+    pub view: Arc<View>,
+    /// The connected nodes.
+    pub sessions: Arc<NodeSessions>,
+    /// The name of this coordinator.
+    pub coordinator: String,
+    /// The configuration, for allocation ratios.
+    pub settings: Arc<Settings>,
+    /// The store of guest reports.
+    pub guests: Arc<dyn Guests>,
+}
+
+/// The reason to reject a node that has served generation `served`, if that is newer than the control plane's `own`.
+fn generation_mismatch(served: u64, own: u64) -> Option<String> {
+    (served > own).then(|| {
+        format!(
+            "this node has served generation {served} of the cell; this control plane is of generation {own}: \
+             either the cell was restored or copied elsewhere and this is the old copy, or it was restored \
+             with too low a generation (restore again, with --at-least {served})"
+        )
+    })
+}
+
+struct Service(NodesContext);
+
+/// The service.
+pub fn service(context: &NodesContext) -> NodesServiceServer<impl NodesService> {
+    NodesServiceServer::new(Service(context.clone()))
+}
+
+/// Sends one welcome message and then stays open. Dropping it ends the node's session.
+struct SessionStream {
+    welcome: Option<wire::AttendResponse>,
+    sessions: Arc<NodeSessions>,
+    node: String,
+    number: u64,
+}
+
+impl Stream for SessionStream {
+    type Item = Result<wire::AttendResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        match self.welcome.take() {
+            Some(welcome) => Poll::Ready(Some(Ok(welcome))),
+            // No more messages follow: the peer learns of our exit from the transport.
+            None => Poll::Pending,
+        }
+    }
+}
+
+impl Drop for SessionStream {
+    fn drop(&mut self) {
+        tracing::info!(node = self.node, "a node disconnected");
+        self.sessions.left(&self.node, self.number);
+    }
+}
+
+#[async_trait::async_trait]
+impl NodesService for Service {
+    type AttendStream = Pin<Box<dyn Stream<Item = Result<wire::AttendResponse, Status>> + Send>>;
+
+    async fn attend(&self, request: Request<wire::AttendRequest>) -> Result<Response<Self::AttendStream>, Status> {
+        let node = peer_of(&request)?.name;
+        let told = request.into_inner();
+        let NodesContext { world, view, sessions, coordinator, settings, guests } = &self.0;
+        let not_now = |reason: String| Status::from(rpc::Error::not_now(reason));
+        let configured = settings.revision();
+        let generation = view.read(|reader| reader.revision().generation().as_u64()).await;
+        let generation = generation.map_err(|error| not_now(error.to_string()))?;
+        if let Some(reason) = generation_mismatch(told.generation, generation) {
+            tracing::warn!(node, reason, "rejected a node that has served a later generation of the cell");
+            sessions.refused(&node, reason.clone());
+            return Err(rpc::Error::no(reason).into());
+        }
+        if let Enrolment::StaleIncarnation(known) =
+            enrol::enrol(world, view, settings, &node, &told).await.map_err(not_now)?
+        {
+            let (coordinator, elsewhere) = (coordinator.clone(), Vec::new());
+            let response = wire::AttendResponse { coordinator, known_incarnation: Some(known), generation, elsewhere };
+            return Ok(Response::new(Box::pin(futures_util::stream::once(std::future::ready(Ok(response))))));
+        }
+        // After its new incarnation is stored: that ends a fence, so no further server is evacuated from it unnoticed.
+        let elsewhere = guests.running_elsewhere(&node, &told.guests).await.map_err(not_now)?;
+        let elsewhere = elsewhere.iter().map(|guest| guest.as_uuid().as_bytes().to_vec().into()).collect();
+        let unknown = guests.report(&node, &told.guests).await.map_err(not_now)?;
+        for guest in &unknown {
+            tracing::warn!(
+                node,
+                guest = guest.guest,
+                "a node has a guest that the cell does not know; it is left alone"
+            );
+        }
+        let all = told.guests.iter().filter_map(|report| world::ids::uuid::Uuid::from_slice(&report.guest).ok());
+        let initial_guests = InitialGuests { all: all.map(GuestId::from_uuid).collect(), unknown };
+        let number = sessions.arrived(&node, &told.endpoint, told.incarnation, initial_guests);
+        if settings.revision() != configured {
+            // The configuration watcher may have handled the change before this node was connected.
+            share::update_node(world, view, settings, &node).await;
+        }
+        tracing::info!(node, endpoint = told.endpoint, guests = told.guests.len(), "a node connected");
+        let welcome = Some(wire::AttendResponse {
+            coordinator: coordinator.clone(),
+            known_incarnation: None,
+            generation,
+            elsewhere,
+        });
+        let stream = SessionStream { welcome, sessions: Arc::clone(sessions), node, number };
+        Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn offer(&self, request: Request<wire::OfferRequest>) -> Result<Response<wire::OfferResponse>, Status> {
+        let node = peer_of(&request)?.name;
+        let report = request
+            .into_inner()
+            .node
+            .ok_or_else(|| Status::from(rpc::Error::no("the request has no node description")))?;
+        let NodesContext { world, view, settings, .. } = &self.0;
+        let not_now = |reason: String| Status::from(rpc::Error::not_now(reason));
+        if let Some(reason) = generation_mismatch(report.generation, view.revision().generation().as_u64()) {
+            return Err(not_now(reason));
+        }
+        match enrol::enrol(world, view, settings, &node, &report).await.map_err(not_now)? {
+            Enrolment::Yes => Ok(Response::new(wire::OfferResponse {})),
+            Enrolment::StaleIncarnation(_) => Err(not_now("the node must connect first".into())),
+        }
+    }
+
+    async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
+        let node = peer_of(&request)?.name;
+        let wire::ReportRequest { guests: reports, generation } = request.into_inner();
+        let NodesContext { view, guests, .. } = &self.0;
+        if let Some(reason) = generation_mismatch(generation, view.revision().generation().as_u64()) {
+            // A retryable error: after a final one the node would not report to another coordinator.
+            return Err(rpc::Error::not_now(reason).into());
+        }
+        let recorded = guests.report(&node, &reports).await;
+        recorded.map_err(|reason| Status::from(rpc::Error::not_now(reason)))?;
+        Ok(Response::new(wire::ReportResponse {}))
+    }
+
+    async fn keep_password(
+        &self,
+        request: Request<wire::KeepPasswordRequest>,
+    ) -> Result<Response<wire::KeepPasswordResponse>, Status> {
+        let node = peer_of(&request)?.name;
+        let wire::KeepPasswordRequest { guest, password, generation } = request.into_inner();
+        let NodesContext { view, guests, .. } = &self.0;
+        if let Some(reason) = generation_mismatch(generation, view.revision().generation().as_u64()) {
+            return Err(rpc::Error::not_now(reason).into());
+        }
+        let no = |reason: String| Status::from(rpc::Error::no(reason));
+        let id = world::ids::uuid::Uuid::from_slice(&guest).map_err(|error| no(error.to_string()))?;
+        let outcome = guests.store_password(&node, GuestId::from_uuid(id), &password).await;
+        let taken = match outcome.map_err(|reason| Status::from(rpc::Error::not_now(reason)))? {
+            PasswordOutcome::Stored => false,
+            PasswordOutcome::Taken => true,
+            PasswordOutcome::Refused => {
+                return Err(no("this node has no such server, or the password is invalid".into()));
+            }
+        };
+        Ok(Response::new(wire::KeepPasswordResponse { taken }))
+    }
+}

@@ -1,0 +1,148 @@
+//! Nodes: the machines behind providers.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use proto::placement::state::v1 as stored;
+use store::{About, Record, WrittenBy};
+use world::Wall;
+use world::ids::uuid::Uuid;
+
+use crate::provider::{ProviderId, bytes, uuid};
+
+/// A machine that runs guests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    /// Its name.
+    pub name: String,
+    /// Its id as hypervisor and compute service.
+    pub id: Uuid,
+    /// Its provider.
+    pub provider: ProviderId,
+    /// Its agent's RPC endpoint; empty once the node was removed from the cell.
+    pub endpoint: String,
+    /// The boot of its machine.
+    pub boot_id: String,
+    /// The hypervisor type.
+    pub hypervisor: String,
+    /// The hypervisor's version as Nova encodes it.
+    pub hypervisor_version: u64,
+    /// Further facts.
+    pub facts: BTreeMap<String, String>,
+    /// The release of its agent.
+    pub release: String,
+    /// The reason why scheduling to it is disabled, if it is.
+    pub disabled: Option<String>,
+    /// Its availability zone.
+    pub zone: String,
+    /// The highest incarnation of its agent that has connected.
+    pub incarnation: u64,
+    /// The sequence number of the agent's latest offer in that incarnation.
+    pub offer: u64,
+    /// The traits that it last reported. Its provider may have more, set by clients.
+    pub traits: Vec<String>,
+    /// When it first connected, if recorded.
+    pub created: Option<Wall>,
+    /// When its agent first connected in the current incarnation, if recorded.
+    pub started: Option<Wall>,
+}
+
+impl Node {
+    /// The default availability zone.
+    pub const DEFAULT_ZONE: &str = "nova";
+
+    /// A node with only a name and a provider.
+    pub fn new(name: impl Into<String>, provider: ProviderId) -> Node {
+        Node {
+            name: name.into(),
+            id: Uuid::nil(),
+            provider,
+            endpoint: String::new(),
+            boot_id: String::new(),
+            hypervisor: String::new(),
+            hypervisor_version: 0,
+            facts: BTreeMap::new(),
+            release: String::new(),
+            disabled: None,
+            zone: String::new(),
+            incarnation: 0,
+            offer: 0,
+            traits: Vec::new(),
+            created: None,
+            started: None,
+        }
+    }
+
+    /// The IP address of its agent's endpoint, if that is a network address.
+    pub fn address(&self) -> Option<IpAddr> {
+        self.endpoint.parse::<SocketAddr>().ok().map(|endpoint| endpoint.ip())
+    }
+
+    /// When its host booted, if reported.
+    pub fn booted(&self) -> Option<Wall> {
+        let seconds: u64 = self.facts.get("booted")?.parse().ok()?;
+        Some(Wall::from_micros(seconds.checked_mul(1_000_000)?))
+    }
+
+    /// Whether it was removed from the cell, and no other node has joined under its name.
+    pub fn is_retired(&self) -> bool {
+        self.endpoint.is_empty()
+    }
+}
+
+impl Record for Node {
+    const TABLE: &'static str = "p/node/";
+    const ABOUT: About<Node> = About::new("node", WrittenBy::Both);
+    type Stored = stored::Node;
+
+    fn id(&self) -> String {
+        self.name.clone()
+    }
+
+    fn to_stored(&self) -> stored::Node {
+        stored::Node {
+            name: self.name.clone(),
+            id: bytes(&self.id),
+            provider: bytes(self.provider.as_uuid()),
+            endpoint: self.endpoint.clone(),
+            boot_id: self.boot_id.clone(),
+            hypervisor: self.hypervisor.clone(),
+            hypervisor_version: self.hypervisor_version,
+            facts: self.facts.clone(),
+            release: self.release.clone(),
+            disabled: self.disabled.is_some(),
+            disabled_reason: self.disabled.clone().unwrap_or_default(),
+            zone: self.zone.clone(),
+            incarnation: self.incarnation,
+            offer: self.offer,
+            traits: self.traits.clone(),
+            created_us: self.created.map_or(0, Wall::as_micros),
+            started_us: self.started.map_or(0, Wall::as_micros),
+        }
+    }
+
+    fn from_stored(stored: stored::Node) -> Result<Node, String> {
+        Ok(Node {
+            id: uuid(&stored.id)?,
+            provider: ProviderId::from_uuid(uuid(&stored.provider)?),
+            name: stored.name,
+            endpoint: stored.endpoint,
+            boot_id: stored.boot_id,
+            hypervisor: stored.hypervisor,
+            hypervisor_version: stored.hypervisor_version,
+            facts: stored.facts,
+            release: stored.release,
+            disabled: stored.disabled.then_some(stored.disabled_reason),
+            zone: stored.zone,
+            incarnation: stored.incarnation,
+            offer: stored.offer,
+            traits: stored.traits,
+            created: time(stored.created_us),
+            started: time(stored.started_us),
+        })
+    }
+}
+
+fn time(micros: u64) -> Option<Wall> {
+    (micros > 0).then(|| Wall::from_micros(micros))
+}

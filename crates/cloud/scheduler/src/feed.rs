@@ -1,0 +1,88 @@
+//! Converts store records into table changes: the only module that knows both.
+
+use nodes::Aggregate;
+use placement::provider::USED;
+use placement::{Inventory, Node, Provider, ProviderId};
+use scheduler_core::hosts::Changes;
+use scheduler_core::{ClassInventory, input};
+use servers::{Server, ServerId};
+use store::{Entry, Key, Record};
+use world::ids::uuid::Uuid;
+
+/// The key prefixes of the relevant records.
+pub(crate) const TABLES: [&str; 5] = [Node::TABLE, Provider::TABLE, USED, Aggregate::TABLE, Server::TABLE];
+
+/// Applies one change of the store to the table; unrelated keys are ignored. A record that cannot be read counts as removed.
+pub(crate) fn apply(changes: &mut Changes<'_>, key: &Key, entry: Option<&Entry>) {
+    let Some(table) = TABLES.iter().find(|table| key.as_bytes().starts_with(table.as_bytes())) else { return };
+    let text = key.to_text();
+    let rest = &text[table.len()..];
+    match *table {
+        Node::TABLE => changes.node(rest, read(entry, node)),
+        Provider::TABLE => {
+            if let Ok(provider) = rest.parse::<ProviderId>() {
+                changes.provider(id(provider.as_uuid()), read(entry, self::provider));
+            }
+        }
+        USED => {
+            let Some((provider, class)) = rest.split_once('/') else { return };
+            if let Ok(provider) = provider.parse::<ProviderId>() {
+                changes.used(id(provider.as_uuid()), class, entry.map_or(0, Entry::counter));
+            }
+        }
+        Aggregate::TABLE => {
+            if let Ok(number) = rest.parse() {
+                changes.aggregate(number, read(entry, aggregate));
+            }
+        }
+        _ => {
+            if let Ok(server) = rest.parse::<ServerId>() {
+                changes.server(id(server.as_uuid()), read(entry, self::server).flatten().as_ref());
+            }
+        }
+    }
+}
+
+fn read<R: Record, T>(entry: Option<&Entry>, to: fn(R) -> T) -> Option<T> {
+    entry.and_then(|entry| R::decode_entry(entry).ok()).map(|(record, _)| to(record))
+}
+
+fn node(node: Node) -> input::Node {
+    let address = node.address();
+    input::Node { provider: id(node.provider.as_uuid()), zone: node.zone, disabled: node.disabled, address }
+}
+
+fn provider(provider: Provider) -> input::Provider {
+    let convert = |inventory: &Inventory| ClassInventory {
+        capacity: inventory.capacity(),
+        used: 0,
+        min_unit: inventory.min_unit,
+        max_unit: inventory.max_unit,
+        step_size: inventory.step_size,
+    };
+    input::Provider {
+        parent: provider.parent.map(|parent| id(parent.as_uuid())),
+        inventories: provider
+            .inventories
+            .iter()
+            .map(|(class, inventory)| (class.clone(), convert(inventory)))
+            .collect(),
+        traits: provider.traits,
+        aggregates: provider.aggregates.iter().map(id).collect(),
+    }
+}
+
+fn aggregate(aggregate: Aggregate) -> input::Aggregate {
+    input::Aggregate { id: id(&aggregate.uuid), hosts: aggregate.hosts, metadata: aggregate.metadata }
+}
+
+/// A server's placement; it has no node before it is built.
+fn server(server: Server) -> Option<input::Server> {
+    let Server { node, project, content, .. } = server;
+    node.map(|node| input::Server { node, project: project.to_string(), image: content.sha256 })
+}
+
+/// The bits of a UUID.
+fn id(uuid: &Uuid) -> scheduler_core::Id {
+    *uuid.as_bytes()
+}

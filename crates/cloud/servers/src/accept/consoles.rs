@@ -1,0 +1,71 @@
+//! Console tickets: issued to callers that may change a server, and redeemed once by their bearer.
+
+use std::time::Duration;
+
+use auth::Caller;
+use store::Record;
+use telemetry::Cx;
+use world::Wall;
+
+use super::{AcceptError, Servers, access, visible};
+use crate::ticket::{ConsoleTicket, ConsoleType, digest};
+
+/// How long a ticket is valid.
+const TICKET_LIFETIME: Duration = Duration::from_secs(600);
+/// Maximum expired tickets deleted when a new one is issued.
+const SWEEP_MAX: usize = 16;
+
+impl Servers {
+    /// Issues a ticket for a server's console. Returns its secret, which only the caller receives.
+    pub async fn console_ticket(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        id: &str,
+        console_type: ConsoleType,
+    ) -> Result<String, AcceptError> {
+        let secret = hex::encode(cx.world().random::<32>());
+        let now = cx.world().wall();
+        let issued = self.decide(cx, |reader, txn| {
+            let (server, _) = visible(reader, caller, id)?;
+            access::permit(caller, &server)?;
+            if server.node.is_none() {
+                return Err(AcceptError::Conflict(format!("Instance {id} is not ready")));
+            }
+            let old = reader.all::<ConsoleTicket>().filter_map(Result::ok);
+            for (old, revision) in old.filter(|(old, _)| old.expires <= now).take(SWEEP_MAX) {
+                txn.remove(old.key(), revision);
+            }
+            let ticket = ConsoleTicket {
+                digest: digest(&secret),
+                server: server.id,
+                console_type,
+                expires: now + TICKET_LIFETIME,
+            };
+            txn.create(ticket.key(), ticket.encode());
+            Ok(())
+        });
+        issued.await?;
+        Ok(secret)
+    }
+
+    /// The console type of a ticket, without consuming it. `None` if it is invalid or expired.
+    pub async fn ticket_console_type(&self, secret: &str, now: Wall) -> Result<Option<ConsoleType>, AcceptError> {
+        let digest = digest(secret);
+        let found = self.view().read(|reader| reader.get::<ConsoleTicket>(&digest)).await??;
+        Ok(found.filter(|(ticket, _)| ticket.expires > now).map(|(ticket, _)| ticket.console_type))
+    }
+
+    /// Consumes a ticket. `None` if it is invalid or expired.
+    pub async fn use_console_ticket(&self, secret: &str, now: Wall) -> Result<Option<ConsoleTicket>, AcceptError> {
+        let digest = digest(secret);
+        let used = self.view.decide(|reader, txn| {
+            let found = reader.get::<ConsoleTicket>(&digest)?.filter(|(ticket, _)| ticket.expires > now);
+            Ok::<_, AcceptError>(found.map(|(ticket, revision)| {
+                txn.remove(ticket.key(), revision);
+                ticket
+            }))
+        });
+        Ok(used.await?.value)
+    }
+}

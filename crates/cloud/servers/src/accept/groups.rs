@@ -1,0 +1,67 @@
+//! Creating and deleting server groups.
+
+use auth::Caller;
+use placement::quota;
+use store::{Reader, Record, Revision};
+use telemetry::Cx;
+
+use super::access::{permit_in, project_of};
+use super::{AcceptError, Servers};
+use crate::group::{POLICIES, SERVER_GROUPS, ServerGroup, ServerGroupId};
+
+/// A server group that the caller may see.
+pub fn visible(reader: &Reader<'_>, caller: &Caller, id: &str) -> Result<(ServerGroup, Revision), AcceptError> {
+    let missing = || AcceptError::NotFound { kind: "Instance group", id: id.to_owned() };
+    let parsed: ServerGroupId = id.parse().map_err(|_| missing())?;
+    let found = reader.get::<ServerGroup>(&parsed)?;
+    found.filter(|(group, _)| caller.may_see(&group.project)).ok_or_else(missing)
+}
+
+impl Servers {
+    /// Creates a server group in the caller's project. Only anti-affinity supports `max_per_host`.
+    pub async fn create_group(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        name: &str,
+        policy: &str,
+        max_per_host: Option<u32>,
+    ) -> Result<ServerGroup, AcceptError> {
+        let project = project_of(caller)?;
+        permit_in(caller, &project)?;
+        if !POLICIES.contains(&policy) {
+            return Err(AcceptError::Invalid(format!("the policy {policy} is not known")));
+        }
+        if max_per_host.is_some() && policy != "anti-affinity" {
+            return Err(AcceptError::Invalid("Only anti-affinity policy supports rules.".into()));
+        }
+        let group = ServerGroup {
+            id: ServerGroupId::random(cx.world()),
+            project,
+            user: caller.user_id.clone(),
+            name: name.to_owned(),
+            policy: policy.to_owned(),
+            max_per_host,
+            home: String::new(),
+        };
+        self.decide(cx, |reader, txn| {
+            quota::effective_limits(reader, group.project.as_str())?.charge(SERVER_GROUPS, 1, txn);
+            txn.create(group.key(), group.encode());
+            Ok(())
+        })
+        .await?;
+        Ok(group)
+    }
+
+    /// Deletes a server group. Its members are not affected.
+    pub async fn delete_group(&self, cx: &Cx, caller: &Caller, id: &str) -> Result<(), AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let (group, revision) = visible(reader, caller, id)?;
+            permit_in(caller, &group.project)?;
+            txn.remove(group.key(), revision);
+            quota::refund(group.project.as_str(), SERVER_GROUPS, 1, txn);
+            Ok(())
+        })
+        .await
+    }
+}

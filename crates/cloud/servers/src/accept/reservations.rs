@@ -1,0 +1,323 @@
+//! Reserving capacity for future servers.
+//!
+//! One manifest atomically claims a *slot* for each server, on nodes that the scheduler proposes. A create request that
+//! names the reservation consumes a slot in the commit that accepts it; no usage counter changes. Unused slots are
+//! released when the reservation expires.
+//!
+//! Expiry is exact and needs no polling ([`spawn_expiry()`]): no slot is handed out after the deadline, even with no
+//! coordinator running, and each coordinator has one timer, for the next expiry.
+//!
+//! Quota is not reserved: the create request that consumes a slot charges it.
+
+mod expiry;
+mod slots;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::{Caller, ProjectId};
+use placement::{Allocations, Claim, ConsumerId, HolderId, Node};
+use proto::scheduler::v1::scheduler_service_client::SchedulerServiceClient;
+use proto::scheduler::v1::{SelectRequest, SelectResponse};
+use rpc::{Peers, Target};
+use store::{DecodeError, Reader, Record, Revision, Txn, TxnError};
+use telemetry::Cx;
+use world::Wall;
+
+pub use expiry::spawn_expiry;
+use slots::{FillOrder, SlotsError};
+
+use super::{AcceptError, Servers, flavors};
+use crate::bounds::Bounds;
+use crate::fields::bytes;
+use crate::location::GroupPlacement;
+use crate::needs::Needs;
+use crate::reservation::{Reservation, ReservationId};
+use crate::server::Server;
+
+/// Maximum total duration of a reservation: a year.
+pub const DURATION_MAX: Duration = Duration::from_secs(366 * 86_400);
+/// Maximum slots per reservation, even if a transaction could fit more.
+pub const SLOTS_MAX: u32 = 100;
+/// Candidate nodes per scheduler call.
+const CANDIDATES: u32 = 16;
+/// Maximum number of scheduler calls for more candidates.
+const SCHEDULER_CALLS_MAX: usize = 8;
+
+/// A request to reserve capacity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewReservation {
+    /// The project whose servers may use it.
+    pub project: ProjectId,
+    /// A human-readable name.
+    pub name: String,
+    /// The flavor's id.
+    pub flavor: String,
+    /// The number of servers.
+    pub count: u32,
+    /// The host traits that the servers' image requires.
+    pub traits: Vec<String>,
+    /// Only in this availability zone.
+    pub zone: Option<String>,
+    /// Only on this host.
+    pub host: Option<String>,
+    /// The server group that the servers will be in.
+    pub group: Option<GroupPlacement>,
+    /// Placement constraints from scheduler hints.
+    pub bounds: Bounds,
+    /// How long the reservation lasts.
+    pub duration: Duration,
+}
+
+/// The scheduler of the cell.
+#[derive(Clone)]
+pub struct Scheduler {
+    /// The RPC transport.
+    pub peers: Arc<dyn Peers>,
+    /// Its address.
+    pub target: Target,
+}
+
+impl Scheduler {
+    /// Nodes that can satisfy `request`, best first. Read-only.
+    async fn propose(&self, cx: &Cx, request: SelectRequest) -> Result<SelectResponse, rpc::Error> {
+        let mut client = SchedulerServiceClient::new(self.peers.channel(&self.target, cx));
+        Ok(client.select(request).await.map_err(rpc::Error::from)?.into_inner())
+    }
+}
+
+impl Servers {
+    /// Reserves capacity for all of the requested servers, or for none.
+    ///
+    /// # Errors
+    /// If the request is invalid, capacity is insufficient, or it does not fit in one transaction.
+    pub async fn reserve(&self, cx: &Cx, new: &NewReservation) -> Result<Reservation, AcceptError> {
+        if new.count == 0 || new.count > SLOTS_MAX {
+            return Err(AcceptError::Invalid(format!("a reservation is for 1 to {SLOTS_MAX} servers")));
+        }
+        if new.duration.is_zero() || new.duration > DURATION_MAX {
+            let days = DURATION_MAX.as_secs() / 86_400;
+            return Err(AcceptError::Invalid(format!(
+                "a reservation must have a positive duration of {days} days at most"
+            )));
+        }
+        let (flavor, _) = self.view().read(|reader| flavors::required(reader, &new.flavor)).await??;
+        let needs = Needs::of(&flavor, &new.traits);
+        let resources = needs.resources.clone();
+        if resources.is_empty() {
+            let text = format!(
+                "the flavor {} takes nothing of a host's resources, so no capacity can be reserved for it",
+                flavor.name
+            );
+            return Err(AcceptError::Invalid(text));
+        }
+        let created = cx.world().wall();
+        let reservation = Reservation {
+            id: ReservationId::random(cx.world()),
+            project: new.project.clone(),
+            name: new.name.clone(),
+            flavor: new.flavor.clone(),
+            expires: created + new.duration,
+            created,
+            slots: (0..new.count).map(|_| ConsumerId::random(cx.world())).collect(),
+        };
+        let group = new.group.clone().unwrap_or_default();
+        let request = new.bounds.clone().bind(SelectRequest {
+            availability_zone: new.zone.clone().unwrap_or_default(),
+            host: new.host.clone().unwrap_or_default(),
+            group_policy: group.policy.clone(),
+            group_hosts: group.hosts(),
+            limit: CANDIDATES,
+            subject: bytes(reservation.id.as_uuid()),
+            project: new.project.to_string(),
+            ..needs.request()
+        });
+        let (mut hosts, mut shortfall) = (Vec::new(), String::new());
+        for _ in 0..SCHEDULER_CALLS_MAX {
+            let more = self.proposals(cx, SelectRequest { excluded: hosts.clone(), ..request.clone() }).await?;
+            if more.hosts.is_empty() {
+                let refusals = more.refusals.iter().map(|refusal| format!("{} × {}", refusal.count, refusal.reason));
+                shortfall = [shortfall]
+                    .into_iter()
+                    .filter(|text| !text.is_empty())
+                    .chain(refusals)
+                    .collect::<Vec<_>>()
+                    .join(", ");
+                break;
+            }
+            hosts.extend(more.hosts);
+            let taken = self.decide(cx, |reader, txn| {
+                let mut refusal = None;
+                for order in [FillOrder::RoundRobin, FillOrder::Pack] {
+                    let mut candidate = txn.clone();
+                    candidate.create(reservation.key(), reservation.encode());
+                    match slots::allocate(reader, &reservation, &group, &resources, &hosts, order) {
+                        Ok(manifest) => drop(candidate.merge(manifest)),
+                        Err(SlotsError::NoCapacity(reason)) => return Ok(Some(reason)),
+                        Err(SlotsError::Damaged(error)) => return Err(error.into()),
+                    }
+                    match candidate.check() {
+                        Ok(()) => {
+                            *txn = candidate;
+                            return Ok(None);
+                        }
+                        Err(error) => refusal = Some(txn_too_large(error)),
+                    }
+                }
+                refusal.map_or(Ok(None), Err)
+            });
+            match taken.await? {
+                None => return Ok(reservation),
+                Some(reason) => shortfall = reason,
+            }
+        }
+        let count = new.count;
+        Err(AcceptError::Conflict(format!(
+            "No valid host was found for {count} servers together. No capacity was reserved: {shortfall}"
+        )))
+    }
+
+    async fn proposals(&self, cx: &Cx, request: SelectRequest) -> Result<SelectResponse, AcceptError> {
+        if let Some(scheduler) = &self.scheduler {
+            return scheduler.propose(cx, request).await.map_err(|error| {
+                tracing::warn!(%error, "the scheduler call failed");
+                AcceptError::Busy("The scheduler is unavailable. Nothing was changed: try again in a moment.".into())
+            });
+        }
+        // Without a scheduler, enabled nodes are used in store order.
+        let hosts = self.view().read(|reader| {
+            let nodes = reader.all::<Node>().filter_map(Result::ok).map(|(node, _)| node);
+            let eligible = nodes.filter(|node| node.disabled.is_none() && !request.excluded.contains(&node.name));
+            eligible.map(|node| node.name).collect()
+        });
+        Ok(SelectResponse { hosts: hosts.await?, ..SelectResponse::default() })
+    }
+
+    /// The reservations that `caller` may see, by id.
+    pub async fn reservations(&self, caller: &Caller) -> Result<Vec<Reservation>, AcceptError> {
+        let all = self.view().read(|reader| reader.all::<Reservation>().collect::<Result<Vec<_>, _>>()).await??;
+        let visible = all
+            .into_iter()
+            .map(|(reservation, _)| reservation)
+            .filter(|reservation| caller.may_see(&reservation.project));
+        Ok(visible.collect())
+    }
+
+    /// The number of unused slots in a reservation.
+    pub(crate) async fn slots_left(&self, cx: &Cx, id: &str) -> Result<u32, AcceptError> {
+        let (reservation, _) = self.view().read(|reader| required(reader, id, cx.world().wall())).await??;
+        Ok(u32::try_from(reservation.slots.len()).unwrap_or(u32::MAX))
+    }
+
+    /// Sets the reservation's expiry to `expires`. Idempotent.
+    ///
+    /// # Errors
+    /// If the reservation does not exist, or would last too long.
+    pub async fn extend_reservation(&self, cx: &Cx, id: &str, expires: Wall) -> Result<Reservation, AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let now = cx.world().wall();
+            let (reservation, revision) = required(reader, id, now)?;
+            if expires <= now || expires > reservation.created + DURATION_MAX {
+                let days = DURATION_MAX.as_secs() / 86_400;
+                let text =
+                    format!("a reservation must expire in the future, and at most {days} days after it was created");
+                return Err(AcceptError::Invalid(text));
+            }
+            let changed = Reservation { expires, ..reservation };
+            txn.replace(changed.key(), revision, changed.encode());
+            Ok(changed)
+        })
+        .await
+    }
+
+    /// Releases a reservation's unused slots.
+    ///
+    /// # Errors
+    /// If the reservation does not exist.
+    pub async fn release_reservation(&self, cx: &Cx, id: &str) -> Result<(), AcceptError> {
+        self.decide(cx, |reader, txn| {
+            let (reservation, revision) = required(reader, id, Wall::default())?;
+            txn.merge(release_txn(reader, &reservation, revision)?);
+            Ok(())
+        })
+        .await
+    }
+}
+
+/// A reservation that has not expired at `now`.
+fn required(reader: &Reader<'_>, id: &str, now: Wall) -> Result<(Reservation, Revision), AcceptError> {
+    let missing = || AcceptError::NotFound { kind: "Reservation", id: id.to_owned() };
+    let parsed: ReservationId = id.parse().map_err(|_| missing())?;
+    reader.get::<Reservation>(&parsed)?.filter(|(reservation, _)| reservation.expires > now).ok_or_else(missing)
+}
+
+fn txn_too_large(error: TxnError) -> AcceptError {
+    AcceptError::Invalid(format!(
+        "So many servers cannot be placed together: they do not fit in one transaction ({error}). Request \
+         fewer at a time, or set min_count below max_count to place them one by one"
+    ))
+}
+
+/// Adds to `txn` the transfer of a slot of reservation `id` to the operation that builds the new server.
+pub(crate) fn consume_slot(
+    reader: &Reader<'_>,
+    id: &str,
+    server: &Server,
+    operation: HolderId,
+    now: Wall,
+    txn: &mut Txn,
+) -> Result<(), AcceptError> {
+    let (mut reservation, revision) = required(reader, id, now)?;
+    if reservation.project != server.project {
+        return Err(AcceptError::NotFound { kind: "Reservation", id: id.to_owned() });
+    }
+    let mut at = None;
+    for (number, slot) in reservation.slots.iter().enumerate() {
+        if slot_matches(reader, *slot, server)? {
+            at = Some(number);
+        }
+    }
+    let slot = at.map(|at| reservation.slots.remove(at)).ok_or_else(|| {
+        AcceptError::Conflict(format!(
+            "The reservation {id} has no capacity in the requested availability zone or on the requested host."
+        ))
+    })?;
+    let (project, user) = (server.project.to_string(), server.user.to_string());
+    let own = Claim::of_operation(server.id.consumer(), operation, Allocations::new(), project, user);
+    let taken = placement::claim::transfer(reader, slot, &own, txn)?;
+    if taken.is_none_or(|claim| claim.total() != server.resources()) {
+        let text =
+            format!("The reservation {id} is for servers of the size that the flavor {} had.", reservation.flavor);
+        return Err(AcceptError::Invalid(text));
+    }
+    match reservation.slots.is_empty() {
+        true => txn.remove(reservation.key(), revision),
+        false => txn.replace(reservation.key(), revision, reservation.encode()),
+    };
+    Ok(())
+}
+
+/// Whether the slot is in the requested zone and on the requested host.
+fn slot_matches(reader: &Reader<'_>, slot: ConsumerId, server: &Server) -> Result<bool, DecodeError> {
+    if server.zone.is_none() && server.requested_host.is_none() {
+        return Ok(true);
+    }
+    let claim = reader.get::<Claim>(&slot)?;
+    let node = claim.map(|(claim, _)| claim.node(reader)).transpose()?.flatten();
+    Ok(node.is_some_and(|node| {
+        server.zone.as_ref().is_none_or(|zone| node.zone == *zone)
+            && server.requested_host.as_ref().is_none_or(|host| node.name == *host)
+    }))
+}
+
+/// A transaction that deletes a reservation and releases its unused slots.
+fn release_txn(reader: &Reader<'_>, reservation: &Reservation, revision: Revision) -> Result<Txn, DecodeError> {
+    let mut txn = Txn::new();
+    txn.remove(reservation.key(), revision);
+    for slot in &reservation.slots {
+        placement::claim::release_guarded(reader, *slot, &mut txn)?;
+    }
+    Ok(txn)
+}

@@ -1,0 +1,97 @@
+//! Server groups: affinity and anti-affinity between servers.
+
+use auth::{ProjectId, UserId};
+use placement::quota;
+use proto::compute::state::v1 as stored;
+use store::{About, Record, WrittenBy};
+
+use crate::fields::{bytes, parsed, uuid};
+
+world::uuid_id! {
+    /// A server group.
+    pub struct ServerGroupId;
+}
+
+/// A server group. Its members are the servers that name it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerGroup {
+    /// Its id.
+    pub id: ServerGroupId,
+    /// The project.
+    pub project: ProjectId,
+    /// The user that created it.
+    pub user: UserId,
+    /// Its name.
+    pub name: String,
+    /// `affinity`, `anti-affinity`, `soft-affinity` or `soft-anti-affinity`.
+    pub policy: String,
+    /// For anti-affinity: the maximum number of members per node. Defaults to one.
+    pub max_per_host: Option<u32>,
+    /// For affinity: the node of the last placed member. It is binding while a member is there. Members with reserved
+    /// capacity may have claims on several nodes; this decides which one counts.
+    pub home: String,
+}
+
+impl Record for ServerGroup {
+    const TABLE: &'static str = "srv/group/";
+    const ABOUT: About<ServerGroup> = About::new("server group", WrittenBy::Both)
+        .counted(|it| vec![(quota::used_key(it.project.as_str(), SERVER_GROUPS), 1)]);
+    const VERSION: u8 = 2;
+    type Stored = stored::ServerGroup;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn to_stored(&self) -> stored::ServerGroup {
+        stored::ServerGroup {
+            id: bytes(self.id.as_uuid()),
+            project: self.project.to_string(),
+            user: self.user.to_string(),
+            name: self.name.clone(),
+            policy: self.policy.clone(),
+            home: self.home.clone(),
+            max_server_per_host: self.max_per_host.unwrap_or_default(),
+        }
+    }
+
+    fn from_stored(stored: stored::ServerGroup) -> Result<ServerGroup, String> {
+        Ok(ServerGroup {
+            id: ServerGroupId::from_uuid(uuid(&stored.id)?),
+            project: parsed(&stored.project)?,
+            user: parsed(&stored.user)?,
+            name: stored.name,
+            policy: stored.policy,
+            home: stored.home,
+            max_per_host: Some(stored.max_server_per_host).filter(|most| *most > 0),
+        })
+    }
+
+    /// The first release rewrites the group for each member that it places, and would drop the rule.
+    fn version(&self) -> u8 {
+        if self.max_per_host.is_some() { 2 } else { 1 }
+    }
+}
+
+/// Finds server groups by project, and under [`ALL`](crate::list::ALL) those of all; by number too.
+pub const BY_PROJECT: &str = "server group by project";
+/// The quota of server groups, of a project.
+pub const SERVER_GROUPS: &str = "server_groups";
+/// Policies that the scheduler knows.
+pub const POLICIES: [&str; 4] = ["affinity", "anti-affinity", "soft-affinity", "soft-anti-affinity"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_release_refuses_groups_whose_rule_it_would_drop() {
+        let stored = stored::ServerGroup { id: vec![1; 16].into(), ..stored::ServerGroup::default() };
+        let stored = stored::ServerGroup { project: "p".into(), user: "u".into(), ..stored };
+        for (max_per_host, version) in [(None, 1), (Some(2), 2)] {
+            let group = ServerGroup { max_per_host, ..ServerGroup::from_stored(stored.clone()).unwrap() };
+            let bytes = group.encode();
+            assert_eq!((bytes[0], ServerGroup::decode(&bytes)), (version, Ok(group)));
+        }
+    }
+}

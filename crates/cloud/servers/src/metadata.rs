@@ -1,0 +1,220 @@
+//! The documents that a guest reads about itself, from its config drive or the metadata service.
+//!
+//! OpenStack's `meta_data.json` and `network_data.json`, and the EC2 paths that older images know.
+
+mod network;
+
+use std::borrow::Cow;
+
+use networks::Port;
+use node_spec::hardware::Bus;
+use node_spec::{Documents, Hardware, content_path};
+use serde_json::{Value, json};
+
+pub use network::{GuestNetworks, network_data};
+
+use crate::keypair::KeyKind;
+use crate::server::Server;
+use crate::user_data::{File, UserData};
+
+/// The document `vendor_data.json`, which is empty.
+const VENDOR_DATA: &str = "{}";
+/// The same for `vendor_data2.json`, which has a section per source.
+const VENDOR_DATA_2: &str = r#"{"static": {}}"#;
+
+/// The metadata documents of a server's guest.
+pub struct GuestMetadata {
+    /// The document `meta_data.json`.
+    pub meta_data: String,
+    /// The document `network_data.json`.
+    pub network_data: String,
+}
+
+impl GuestMetadata {
+    /// The metadata of `server` with these ports and files.
+    pub fn of(server: &Server, ports: &[Port], files: &[File], surroundings: &GuestNetworks) -> GuestMetadata {
+        GuestMetadata {
+            meta_data: meta_data(server, ports, files).to_string(),
+            network_data: network_data(ports, surroundings).to_string(),
+        }
+    }
+}
+
+/// The documents that the metadata service serves.
+pub fn documents(server: &Server, ports: &[Port], data: &GuestMetadata, user_data: &UserData) -> Documents {
+    let contents: Vec<String> = (0..user_data.files.len()).map(|at| format!("openstack{}", content_path(at))).collect();
+    let mut out: Vec<(&str, Cow<'_, [u8]>)> = vec![
+        ("openstack/latest/meta_data.json", data.meta_data.as_bytes().into()),
+        ("openstack/latest/network_data.json", data.network_data.as_bytes().into()),
+        ("openstack/latest/vendor_data.json", VENDOR_DATA.as_bytes().into()),
+        ("openstack/latest/vendor_data2.json", VENDOR_DATA_2.as_bytes().into()),
+        // Empty until the guest has posted one.
+        ("openstack/latest/password", server.password.as_bytes().into()),
+        ("latest/meta-data/instance-id", ec2_id(server).into_bytes().into()),
+        ("latest/meta-data/hostname", server.host_name.as_bytes().into()),
+        ("latest/meta-data/local-hostname", server.host_name.as_bytes().into()),
+        ("latest/meta-data/instance-type", server.flavor.name.as_bytes().into()),
+    ];
+    if server.has_user_data {
+        out.extend(["openstack/latest/user_data", "latest/user-data"].map(|path| (path, (&*user_data.content).into())));
+    }
+    out.extend(contents.iter().zip(&user_data.files).map(|(path, file)| (&**path, (&*file.content).into())));
+    let zone = server.zone.as_deref().unwrap_or(nodes::DEFAULT_ZONE);
+    out.push(("latest/meta-data/placement/availability-zone", zone.as_bytes().into()));
+    let v4 = ports.iter().flat_map(|port| &port.fixed_ips).find(|fixed| fixed.address.is_ipv4());
+    if let Some(fixed) = v4 {
+        out.push(("latest/meta-data/local-ipv4", fixed.address.to_string().into_bytes().into()));
+    }
+    if let Some((name, key)) = &server.key {
+        out.push(("latest/meta-data/public-keys/", format!("0={name}").into_bytes().into()));
+        out.push(("latest/meta-data/public-keys/0/openssh-key", key.trim_end().as_bytes().into()));
+    }
+    out.into_iter().collect()
+}
+
+fn ec2_id(server: &Server) -> String {
+    let bits = server.id.as_uuid().as_u128();
+    format!("i-{:08x}", bits >> 96)
+}
+
+/// The config drive's `meta_data.json`, derived from the metadata service's. Only this one contains the administrator's
+/// password, if there is one.
+pub fn drive_data(mut data: Value, admin_password: &str) -> Value {
+    if !admin_password.is_empty() {
+        data["admin_pass"] = json!(admin_password);
+    }
+    data
+}
+
+/// The document `meta_data.json`.
+pub fn meta_data(server: &Server, ports: &[Port], files: &[File]) -> Value {
+    let mut out = json!({
+        "uuid": server.id.to_string(),
+        "name": server.name,
+        "hostname": server.host_name,
+        "launch_index": server.launch_index,
+        "project_id": server.project.to_string(),
+        "availability_zone": server.zone.clone().unwrap_or_else(|| nodes::DEFAULT_ZONE.to_owned()),
+        "meta": server.metadata,
+        "devices": devices(server, ports),
+    });
+    if !files.is_empty() {
+        let file = |(at, file): (usize, &File)| json!({ "path": file.path, "content_path": content_path(at) });
+        out["files"] = files.iter().enumerate().map(file).collect();
+    }
+    if let Some((name, key)) = &server.key {
+        out["public_keys"] = json!({ name.as_str(): key });
+        out["keys"] = json!([{ "name": name, "type": KeyKind::of(key).as_str(), "data": key }]);
+    }
+    out
+}
+
+/// The server's tagged devices. Bus addresses are known only on the node and are omitted: a NIC is identified by its
+/// MAC address, and there is one disk.
+fn devices(server: &Server, ports: &[Port]) -> Vec<Value> {
+    let nic = |(at, port): (usize, &Port)| {
+        let tag = server.tag_of(at, port)?;
+        Some(json!({ "type": "nic", "bus": "pci", "mac": port.mac.to_string(), "vf_trusted": false, "tags": [tag] }))
+    };
+    let nics = ports.iter().enumerate().filter_map(nic);
+    let disk = server.disk_tag.as_ref().map(|tag| {
+        let bus = Hardware::from_properties(&server.content.hardware).unwrap_or_default().disk_bus;
+        // Nova's bus names; it has none for SATA.
+        let bus = match bus {
+            Bus::Virtio => "pci",
+            Bus::Scsi => "scsi",
+            Bus::Ide => "ide",
+            Bus::Usb => "usb",
+            Bus::Sata => "none",
+        };
+        json!({ "type": "disk", "bus": bus, "tags": [tag] })
+    });
+    nics.chain(disk).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use networks::{Holder, Standard, port::Dhcp};
+    use proto::compute::state::v1 as stored;
+    use store::Record;
+    use world::Wall;
+
+    use super::*;
+
+    fn server(change: impl FnOnce(&mut stored::Server)) -> Server {
+        let mut server = stored::Server { project: "p".into(), user: "u".into(), ..stored::Server::default() };
+        server.id = vec![1; 16].into();
+        server.set_state(stored::VmState::Active);
+        change(&mut server);
+        Server::from_stored(server).unwrap()
+    }
+
+    fn port(number: u8) -> Port {
+        let id =
+            |kind: u8| world::ids::uuid::Uuid::from_bytes([kind, number, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+        Port {
+            id: networks::PortId::from_uuid(id(1)),
+            standard: Standard::new(String::new(), String::new(), "p".parse().unwrap(), Wall::from_micros(0)),
+            network: networks::NetworkId::from_uuid(id(2)),
+            admin_state_up: true,
+            mac: format!("fa:16:3e:00:00:0{number}").parse().unwrap(),
+            fixed_ips: Vec::new(),
+            groups: Vec::new(),
+            allowed_pairs: Vec::new(),
+            port_security: true,
+            dhcp: Dhcp::default(),
+            requested_node: String::new(),
+            binding_profile: String::new(),
+            holder: Holder::Free { device_id: String::new(), device_owner: String::new() },
+        }
+    }
+
+    #[test]
+    fn config_drive_has_the_admin_password() {
+        let data = || meta_data(&server(|_| {}), &[], &[]);
+        assert_eq!(drive_data(data(), "secret")["admin_pass"], "secret");
+        assert_eq!(drive_data(data(), ""), data());
+    }
+
+    #[test]
+    fn tagged_devices_are_listed_with_their_tags() {
+        let nic = |tag: &str| stored::Nic { port: vec![7; 16].into(), tag: tag.into(), ..stored::Nic::default() };
+        let tagged = |ports: Vec<Port>| {
+            let server = server(|server| {
+                server.nics = vec![nic(""), nic("dmz")];
+                server.ports = ports.iter().map(|port| port.id.as_uuid().as_bytes().to_vec().into()).collect();
+                server.disk_tag = "root".into();
+                let hardware = [("hw_disk_bus".to_owned(), "scsi".to_owned())].into();
+                server.content = Some(stored::Content { hardware, ..stored::Content::default() });
+            });
+            meta_data(&server, &[port(1), port(2)], &[])["devices"].clone()
+        };
+        let nic = |mac: &str| json!({ "type": "nic", "bus": "pci", "mac": mac, "vf_trusted": false, "tags": ["dmz"] });
+        let disk = json!({ "type": "disk", "bus": "scsi", "tags": ["root"] });
+        // Before its ports are recorded, after that, and after the first one is detached.
+        assert_eq!(tagged(Vec::new()), json!([nic("fa:16:3e:00:00:02"), disk]));
+        assert_eq!(tagged(vec![port(1), port(2)]), json!([nic("fa:16:3e:00:00:02"), disk]));
+        assert_eq!(tagged(vec![port(3), port(1)]), json!([nic("fa:16:3e:00:00:01"), disk]));
+        assert_eq!(meta_data(&server(|_| {}), &[port(1)], &[])["devices"], json!([]));
+    }
+
+    #[test]
+    fn files_are_served_at_their_content_paths() {
+        let file = |path: &str, content: &'static [u8]| File { path: path.into(), content: content.into() };
+        let server = server(|server| server.has_files = true);
+        let files = vec![file("/etc/motd", b"hello"), file("/etc/none", b"")];
+        let data = GuestMetadata::of(&server, &[], &files, &GuestNetworks::default());
+        let user_data = UserData { server: server.id, content: Vec::new().into(), files };
+        let documents = documents(&server, &[], &data, &user_data);
+        let document: Value = serde_json::from_str(&data.meta_data).unwrap();
+        let listed = json!([
+            { "path": "/etc/motd", "content_path": "/content/0000" },
+            { "path": "/etc/none", "content_path": "/content/0001" },
+        ]);
+        assert_eq!(document["files"], listed);
+        let found = |path: &str| documents.iter().find(|(name, _)| *name == path).map(|(_, content)| content.to_vec());
+        assert_eq!(found("openstack/content/0000"), Some(b"hello".to_vec()));
+        assert_eq!(found("openstack/content/0001"), Some(Vec::new()));
+        assert_eq!(found("openstack/latest/user_data"), None);
+    }
+}

@@ -1,0 +1,218 @@
+//! The document `network_data.json`: the NIC configuration for a guest.
+//!
+//! It matches Nova's for the same ports (`cases.json` has Nova's output), with one exception. If a guest learns its
+//! IPv6 default route from router advertisements, no static one is listed: guests persist it, and would still use it
+//! after the gateway has changed.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use networks::{Ipv6Mode, NetError, Network, NetworkId, Port, Subnet};
+use serde_json::{Value, json};
+use store::Reader;
+
+/// The networks of a guest's ports.
+#[derive(Clone, Debug, Default)]
+pub struct GuestNetworks {
+    /// MTU and subnets of each network.
+    pub networks: BTreeMap<NetworkId, (u16, Vec<Subnet>)>,
+}
+
+impl GuestNetworks {
+    /// The networks of `ports`.
+    pub fn of(reader: &Reader<'_>, ports: &[Port]) -> Result<GuestNetworks, NetError> {
+        let mut networks = BTreeMap::new();
+        for port in ports {
+            let Entry::Vacant(entry) = networks.entry(port.network) else { continue };
+            let network = reader.get::<Network>(&port.network)?;
+            let mtu = network.map_or(networks::network::MTU_DEFAULT, |(network, _)| network.mtu);
+            let subnets = networks::plan::subnets(reader, port.network)?.into_iter().map(|(subnet, _)| subnet);
+            entry.insert((mtu, subnets.collect()));
+        }
+        Ok(GuestNetworks { networks })
+    }
+
+    /// The subnets in which `port` has addresses, with the first address in each.
+    fn used_by<'a>(&'a self, port: &'a Port) -> impl Iterator<Item = (&'a Subnet, std::net::IpAddr)> {
+        let subnets = self.networks.get(&port.network).map_or(&[][..], |(_, subnets)| subnets);
+        subnets.iter().filter_map(|subnet| {
+            let first = port.fixed_ips.iter().find(|fixed| fixed.subnet == subnet.id)?;
+            Some((subnet, first.address))
+        })
+    }
+
+    /// Whether a guest with these ports reaches the metadata service without prior configuration: it has an IPv4
+    /// address from DHCP. Other guests get a config drive. Few clients try the service's IPv6 address, so that does not
+    /// count.
+    pub fn reaches_metadata_service(&self, ports: &[Port]) -> bool {
+        ports.iter().flat_map(|port| self.used_by(port)).any(|(subnet, _)| subnet.dhcp && subnet.cidr.addr().is_ipv4())
+    }
+}
+
+/// The document `network_data.json`.
+pub fn network_data(ports: &[Port], guest_networks: &GuestNetworks) -> Value {
+    let (mut links, mut networks, mut services) = (Vec::new(), Vec::new(), Vec::new());
+    for port in ports {
+        let used: Vec<_> = guest_networks.used_by(port).collect();
+        if used.is_empty() {
+            continue;
+        }
+        let link = format!("tap{}", &port.id.to_string()[..11]);
+        // DHCP and router advertisements supply the MTU.
+        let has_dhcp = used.iter().any(|(subnet, _)| subnet.dhcp);
+        let mtu = guest_networks.networks.get(&port.network).map(|(mtu, _)| *mtu).filter(|_| !has_dhcp);
+        links.push(json!({
+            "id": link, "vif_id": port.id.to_string(), "type": "bridge", "mtu": mtu,
+            "ethernet_mac_address": port.mac.to_string(),
+        }));
+        // Only the first address of each IP version: some clients cannot handle two default routes on a NIC.
+        for v4 in [true, false] {
+            let Some((subnet, address)) = used.iter().find(|(_, address)| address.is_ipv4() == v4) else { continue };
+            let dns = name_servers(subnet);
+            let mut network = json!({
+                "id": format!("network{}", networks.len()), "type": kind(subnet), "link": link,
+                "network_id": port.network.to_string(),
+            });
+            if !(v4 && subnet.dhcp) {
+                network["ip_address"] = json!(address.to_string());
+                network["netmask"] = json!(subnet.cidr.netmask().to_string());
+                network["routes"] = routes(subnet);
+                network["services"] = json!(dns);
+            }
+            networks.push(network);
+            services.extend(dns.into_iter().filter(|server| !services.contains(server)).collect::<Vec<_>>());
+        }
+    }
+    json!({ "links": links, "networks": networks, "services": services })
+}
+
+fn kind(subnet: &Subnet) -> &'static str {
+    match (subnet.cidr.addr().is_ipv4(), subnet.dhcp, subnet.address_mode) {
+        (true, true, _) => "ipv4_dhcp",
+        (true, false, _) => "ipv4",
+        (false, _, Some(Ipv6Mode::Slaac)) => "ipv6_slaac",
+        (false, _, Some(Ipv6Mode::DhcpStateless)) => "ipv6_dhcpv6-stateless",
+        (false, _, Some(Ipv6Mode::DhcpStateful)) => "ipv6_dhcpv6-stateful",
+        // No service hands out such an address, regardless of `enable_dhcp`, so it is configured statically.
+        (false, _, None) => "ipv6",
+    }
+}
+
+fn routes(subnet: &Subnet) -> Value {
+    let any = if subnet.cidr.addr().is_ipv4() { "0.0.0.0" } else { "::" };
+    let advertised = subnet.address_mode.is_some();
+    let default = subnet.on_link_gateway().filter(|_| !advertised);
+    let default = default.map(|gateway| json!({ "network": any, "netmask": any, "gateway": gateway.to_string() }));
+    let further = subnet.routes.iter().map(|(to, hop)| {
+        let (network, netmask) = (to.network().to_string(), to.netmask().to_string());
+        json!({ "network": network, "netmask": netmask, "gateway": hop.to_string() })
+    });
+    default.into_iter().chain(further).collect()
+}
+
+fn name_servers(subnet: &Subnet) -> Vec<Value> {
+    subnet.name_servers.iter().map(|server| json!({ "type": "dns", "address": server.to_string() })).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use networks::{FixedIp, Holder, Standard};
+    use world::Wall;
+
+    use super::*;
+
+    fn text<'a>(value: &'a Value, name: &str) -> &'a str {
+        value[name].as_str().unwrap_or_else(|| panic!("no {name} in {value}"))
+    }
+
+    fn standard() -> Standard {
+        Standard::new(String::new(), String::new(), "p".parse().unwrap(), Wall::from_micros(0))
+    }
+
+    fn subnet(case: &Value) -> Subnet {
+        let mode = case["ipv6_address_mode"].as_str().map(|mode| match mode {
+            "slaac" => Ipv6Mode::Slaac,
+            "dhcpv6-stateless" => Ipv6Mode::DhcpStateless,
+            "dhcpv6-stateful" => Ipv6Mode::DhcpStateful,
+            other => panic!("{other}"),
+        });
+        let route =
+            |route: &Value| (text(route, "destination").parse().unwrap(), text(route, "nexthop").parse().unwrap());
+        Subnet {
+            id: text(case, "id").parse().unwrap(),
+            standard: standard(),
+            network: NetworkId::from_uuid(world::ids::uuid::Uuid::nil()),
+            cidr: text(case, "cidr").parse().unwrap(),
+            gateway: case["gateway_ip"].as_str().map(|gateway| gateway.parse().unwrap()),
+            dhcp: case["enable_dhcp"] == true,
+            pools: Vec::new(),
+            name_servers: case["dns_nameservers"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|a| a.as_str().unwrap().parse().unwrap())
+                .collect(),
+            routes: case["host_routes"].as_array().unwrap().iter().map(route).collect(),
+            ra_mode: mode,
+            address_mode: mode,
+            subnet_pool: None,
+            service_types: Vec::new(),
+        }
+    }
+
+    fn port(case: &Value) -> Port {
+        let fixed = |ip: &Value| FixedIp {
+            subnet: text(ip, "subnet").parse().unwrap(),
+            address: text(ip, "address").parse().unwrap(),
+        };
+        Port {
+            id: text(case, "id").parse().unwrap(),
+            standard: standard(),
+            network: text(case, "network").parse().unwrap(),
+            admin_state_up: true,
+            mac: text(case, "mac").parse().unwrap(),
+            fixed_ips: case["fixed_ips"].as_array().unwrap().iter().map(fixed).collect(),
+            groups: Vec::new(),
+            allowed_pairs: Vec::new(),
+            port_security: true,
+            dhcp: networks::port::Dhcp::default(),
+            requested_node: String::new(),
+            binding_profile: String::new(),
+            holder: Holder::Free { device_id: String::new(), device_owner: String::new() },
+        }
+    }
+
+    #[test]
+    fn only_ipv4_dhcp_reaches_the_metadata_service() {
+        let cases: Value = serde_json::from_str(include_str!("cases.json")).unwrap();
+        let mut subnet = subnet(&cases[0]["subnets"][0]);
+        let mut port = port(&cases[0]["ports"][0]);
+        let mut finds = |cidr: &str, address: &str, dhcp: bool| {
+            (subnet.cidr, subnet.dhcp) = (cidr.parse().unwrap(), dhcp);
+            port.fixed_ips = vec![FixedIp { subnet: subnet.id, address: address.parse().unwrap() }];
+            let networks = [(port.network, (1450, vec![subnet.clone()]))].into_iter().collect();
+            GuestNetworks { networks }.reaches_metadata_service(std::slice::from_ref(&port))
+        };
+        assert!(finds("10.0.0.0/24", "10.0.0.5", true));
+        assert!(!finds("10.0.0.0/24", "10.0.0.5", false));
+        assert!(!finds("fd00::/64", "fd00::5", true));
+    }
+
+    /// `record.py` regenerates the cases from Nova.
+    #[test]
+    fn network_data_agrees_with_nova() {
+        let cases: Value = serde_json::from_str(include_str!("cases.json")).unwrap();
+        for case in cases.as_array().unwrap() {
+            let subnets: Vec<Subnet> = case["subnets"].as_array().unwrap().iter().map(subnet).collect();
+            let ports: Vec<Port> = case["ports"].as_array().unwrap().iter().map(port).collect();
+            let networks = ports.iter().map(|port| (port.network, (1450, subnets.clone()))).collect();
+            let mut nova = case["nova"].clone();
+            for network in nova["networks"].as_array_mut().unwrap() {
+                if text(network, "type").starts_with("ipv6_") {
+                    network["routes"].as_array_mut().unwrap().retain(|route| route["network"] != "::");
+                }
+            }
+            assert_eq!(network_data(&ports, &GuestNetworks { networks }), nova, "{}", case["case"]);
+        }
+    }
+}

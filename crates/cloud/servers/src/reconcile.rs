@@ -1,0 +1,170 @@
+//! Compares the inventory of a node that has connected with the records, and corrects two kinds of difference.
+//!
+//! - A volume whose data is missing on its host gets a fault, so that its owner sees `error`. The fault ends if the data returns.
+//! - In a cell that was restored from a backup, the records follow servers and volumes that migrated after that backup. The
+//!   evidence is that one node has the guest or the data, and the node on record does not.
+//!
+//! Records are read before the inventories, and each commit requires them to be unchanged and without an operation. So a
+//! difference that an operation causes is never corrected. No data is removed here, and every coordinator may do the same.
+
+mod follow;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::record::busy_key;
+use futures_util::StreamExt;
+use nodes::{NodeSessions, SessionId};
+use proto::agent::v1::agent_service_client::AgentServiceClient;
+use proto::agent::v1::{InventoryGuest, TakeStockRequest};
+use rpc::Peers;
+use store::{Generation, Reader, Record, Revision, Txn, View};
+use telemetry::{Cx, Ring};
+use volumes::volume::BY_HOST;
+use volumes::{Attachment, Volume};
+use world::ids::uuid::Uuid;
+
+use crate::content::NOT_ON_HOST;
+
+/// The backoff before an unfinished comparison is retried. It doubles up to the maximum.
+const RETRY_MIN: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
+const INVENTORY_BYTES_MAX: usize = 64 << 20;
+const CONCURRENT_NODES: usize = 8;
+
+struct Reconciler {
+    view: Arc<View>,
+    ring: Arc<Ring>,
+    peers: Arc<dyn Peers>,
+    sessions: Arc<NodeSessions>,
+}
+
+/// Why a comparison has to be retried. All errors are handled this way.
+struct DeferReason(String);
+
+impl<E: std::error::Error> From<E> for DeferReason {
+    fn from(error: E) -> DeferReason {
+        DeferReason(error.to_string())
+    }
+}
+
+/// The guests and the volume data on a node.
+struct Inventory {
+    guests: BTreeMap<Uuid, InventoryGuest>,
+    volumes: BTreeSet<Uuid>,
+}
+
+/// Starts the reconciler of a coordinator.
+pub fn start(view: &Arc<View>, ring: &Arc<Ring>, peers: &Arc<dyn Peers>, sessions: &Arc<NodeSessions>) {
+    let (view, peers, sessions) = (Arc::clone(view), Arc::clone(peers), Arc::clone(sessions));
+    ring.world().spawn("inventory reconciler", Reconciler { view, ring: Arc::clone(ring), peers, sessions }.run());
+}
+
+impl Reconciler {
+    async fn run(self) {
+        self.view.complete().await;
+        let mut compared: BTreeMap<String, SessionId> = BTreeMap::new();
+        let (mut seen, mut pause) = (self.sessions.changed(0).await, RETRY_MIN);
+        loop {
+            let mut arrivals = self.sessions.arrivals();
+            compared.retain(|node, arrival| arrivals.get(node) == Some(arrival));
+            arrivals.retain(|node, _| !compared.contains_key(node));
+            let (this, count) = (&self, arrivals.len());
+            let results = futures_util::stream::iter(arrivals).map(|(node, arrival)| async move {
+                let result = this.compare(&node).await;
+                let noted = |DeferReason(reason): &DeferReason| {
+                    tracing::info!(node, reason, "cannot reconcile a node's inventory yet")
+                };
+                result.inspect_err(noted).ok().map(|()| (node, arrival))
+            });
+            let done: Vec<_> = results.buffered(CONCURRENT_NODES).collect().await;
+            let before = compared.len();
+            compared.extend(done.into_iter().flatten());
+            if compared.len() - before == count {
+                (seen, pause) = (self.sessions.changed(seen).await, RETRY_MIN);
+            } else {
+                seen = self.ring.world().timeout(pause, self.sessions.changed(seen)).await.unwrap_or(seen);
+                pause = (pause * 2).min(RETRY_MAX);
+            }
+        }
+    }
+
+    async fn compare(&self, node: &str) -> Result<(), DeferReason> {
+        let is_restored = self.view.revision().generation() > Generation::FIRST;
+        let followed = if is_restored { self.follow(node).await } else { Ok(()) };
+        self.mark_missing_volumes(node).await.and(followed)
+    }
+
+    async fn mark_missing_volumes(&self, node: &str) -> Result<(), DeferReason> {
+        if self.view.peek(|reader| reader.keys_by(BY_HOST, node).next().is_none()) {
+            return Ok(());
+        }
+        let hosted = self.view.read_skipping_unreadable(|reader| {
+            let volumes = reader.by::<Volume>(BY_HOST, node).flatten();
+            volumes.map(|found| (is_busy(reader, &found.0), found)).collect::<Vec<_>>()
+        });
+        let hosted = hosted.await?;
+        let inventory = self.inventory(node).await?;
+        let mut is_complete = true;
+        for (was_busy, (volume, revision)) in hosted {
+            let is_missing = !inventory.volumes.contains(volume.id.as_uuid());
+            if is_missing == (volume.fault.as_deref() == Some(NOT_ON_HOST)) {
+                continue;
+            }
+            let marked = Volume { fault: is_missing.then(|| NOT_ON_HOST.to_owned()), ..volume };
+            let commit = self.commit(|reader, txn| {
+                require_idle(reader, (&marked, revision), txn)?;
+                txn.replace(marked.key(), revision, marked.encode());
+                Ok(())
+            });
+            is_complete &= !was_busy && commit.await.is_ok();
+        }
+        if is_complete { Ok(()) } else { Err(DeferReason("a volume differs from its record, and is busy".into())) }
+    }
+
+    async fn inventory(&self, node: &str) -> Result<Inventory, DeferReason> {
+        let target = self.sessions.target(node).ok_or_else(|| DeferReason(format!("node {node} is not connected")))?;
+        let cx = Cx::root(&self.ring, None, self.ring.world().now() + ANSWER_WAIT_MAX);
+        let client = AgentServiceClient::new(self.peers.channel(&target, &cx));
+        let mut client = client.max_decoding_message_size(INVENTORY_BYTES_MAX);
+        let response = client.take_stock(TakeStockRequest::default()).await.map_err(rpc::Error::from)?.into_inner();
+        let guests = response.guests.into_iter().filter_map(|it| Some((Uuid::from_slice(&it.guest).ok()?, it)));
+        let volumes = response.volumes.iter().filter_map(|id| Uuid::from_slice(id).ok());
+        Ok(Inventory { guests: guests.collect(), volumes: volumes.collect() })
+    }
+
+    async fn commit(
+        &self,
+        decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<(), DeferReason>,
+    ) -> Result<(), DeferReason> {
+        self.view.decide(decide).await.map(drop)
+    }
+}
+
+/// The subjects of the operations that can create, migrate or erase the data of `volume`.
+fn subjects(reader: &Reader<'_>, volume: &Volume) -> Vec<String> {
+    let server = reader.get::<Attachment>(&volume.id).ok().flatten().map(|(it, _)| it.server.to_string());
+    [volume.id.to_string()].into_iter().chain(server).collect()
+}
+
+fn is_busy(reader: &Reader<'_>, volume: &Volume) -> bool {
+    subjects(reader, volume).iter().any(|subject| reader.entry(&busy_key(subject)).is_some())
+}
+
+/// Fails if `volume` has changed since `revision` or is busy, and makes the same a precondition of `txn`.
+fn require_idle(
+    reader: &Reader<'_>,
+    (volume, revision): (&Volume, Revision),
+    txn: &mut Txn,
+) -> Result<(), DeferReason> {
+    let is_unchanged = reader.entry(&volume.key()).is_some_and(|entry| entry.modified == revision);
+    if !is_unchanged || is_busy(reader, volume) {
+        return Err(DeferReason(format!("volume {} is busy", volume.id)));
+    }
+    for subject in subjects(reader, volume) {
+        txn.absent(busy_key(&subject));
+    }
+    Ok(())
+}

@@ -1,0 +1,363 @@
+//! Applies nodes' guest reports to server records.
+//!
+//! A report changes a server's record only if it is about the latest run; a report that changes nothing writes nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use coordinator::record::busy_key;
+use node_spec::GuestId;
+use nodes::{Guests, PasswordOutcome, UnknownGuest};
+use proto::agent::v1::{GuestReport, GuestState};
+use store::{Reader, Record, Revision, View};
+use telemetry::TraceId;
+use world::{Wall, World};
+
+use crate::action::Action;
+use crate::fence::Fence;
+use crate::migration::{BY_STALE_COPY, Migration};
+use crate::server::{Server, ServerId, Stall, VmState};
+use crate::{location, password};
+
+/// Finds stalled servers by reason.
+pub(crate) const BY_STALL: &str = "server by stall";
+
+/// The servers that should be running but are stalled, by node and reason.
+pub fn stalled(reader: &Reader<'_>) -> BTreeMap<(String, String), Vec<ServerId>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let entries = reader.terms_under(BY_STALL, "", (None, None)).filter_map(|(_, key)| reader.entry(key));
+    for (server, _) in entries.filter_map(|entry| Server::decode_entry(entry).ok()) {
+        let why = server.stall().unwrap_or_default().to_owned();
+        all.entry((server.node.unwrap_or_default(), why)).or_default().push(server.id);
+    }
+    all
+}
+
+/// Stores nodes' guest reports in the server records.
+pub struct GuestRecords {
+    world: World,
+    view: Arc<View>,
+}
+
+impl GuestRecords {
+    /// Records in `view`.
+    pub fn new(world: &World, view: &Arc<View>) -> Arc<GuestRecords> {
+        Arc::new(GuestRecords { world: world.clone(), view: Arc::clone(view) })
+    }
+}
+
+#[async_trait]
+impl Guests for GuestRecords {
+    async fn report(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<UnknownGuest>, String> {
+        record(&self.world, &self.view, node, reports).await
+    }
+
+    async fn running_elsewhere(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<GuestId>, String> {
+        let unfenced = self.view.decide(|reader, txn| {
+            // The node is back: lift the fence, so that no more servers are evacuated from it.
+            if let Some(entry) = reader.entry(&Fence::key_of(&node)) {
+                txn.remove(Fence::key_of(&node), entry.modified);
+            }
+            Ok::<_, String>(())
+        });
+        unfenced.await?;
+        // A separate read: an evacuation does not write the fence, so the commit above cannot detect one that committed
+        // first.
+        let found = self.view.read(|reader| {
+            let left = reader.by::<Migration>(BY_STALE_COPY, node).map(|found| found.map(|(it, _)| it.server.guest()));
+            left.collect::<Result<Vec<_>, _>>()
+        });
+        let mut left = found.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        left.retain(|guest| reports.iter().any(|report| report.guest == guest.as_uuid().as_bytes().as_slice()));
+        Ok(left)
+    }
+
+    async fn store_password(&self, node: &str, guest: GuestId, password: &str) -> Result<PasswordOutcome, String> {
+        password::store_password(&self.view, node, ServerId::from_uuid(*guest.as_uuid()), password).await
+    }
+}
+
+async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport]) -> Result<Vec<UnknownGuest>, String> {
+    let mut unknown = Vec::new();
+    for report in reports {
+        let id = world::ids::uuid::Uuid::from_slice(&report.guest).map_err(|error| error.to_string())?;
+        let id = ServerId::from_uuid(id);
+        if !record_one(world, view, node, id, report).await? {
+            unknown.push(UnknownGuest {
+                guest: id.to_string(),
+                state: report.state().as_str_name().to_owned(),
+                name: report.name.clone(),
+            });
+        }
+    }
+    Ok(unknown)
+}
+
+/// Returns `false` if the cell has no record that belongs to this guest.
+async fn record_one(
+    world: &World,
+    view: &View,
+    node: &str,
+    id: ServerId,
+    report: &GuestReport,
+) -> Result<bool, String> {
+    let recorded = view.decide(|reader, txn| {
+        let Ok((server, has_claim)) = known(reader, id) else {
+            // The node's other guests do not depend on this record. The node reports again when it reconnects.
+            reader.skip_unreadable();
+            return Ok(true);
+        };
+        let Some((server, revision, placed)) = server else { return Ok(has_claim) };
+
+        if placed.as_deref() != Some(node) {
+            let open_migration = Migration::open(reader, id).map_err(|error| error.to_string())?;
+            if let Some((migration, revision)) = open_migration.filter(|(it, _)| it.other_node() == Some(node))
+                && !report.cause.is_empty()
+                && report.run > migration.ended_run
+            {
+                // The record is about to name this node, and must not show the server as running then.
+                let ended = Migration { ended_run: report.run, ..migration };
+                txn.replace(ended.key(), revision, ended.encode());
+            }
+            // Ignore reports from a node that the server is not placed on. An unexpected guest is shown to the
+            // operator: after a restore, the cell may not know that it was built here.
+            return Ok(has_claim || report.state() == GuestState::Absent);
+        }
+        let Some(changed) = changed(&server, report, world.wall()) else { return Ok(true) };
+        txn.replace(changed.key(), revision, changed.encode());
+        let action = match (changed.state, changed.stall(), server.stall()) {
+            (VmState::Stopped, ..) if !report.cause.is_empty() => Some(("stop", Some(&*report.cause))),
+            (_, Some(reason), None) => Some(("pause", Some(reason))),
+            (VmState::Active, None, Some(_)) => Some(("unpause", None)),
+            _ => None,
+        };
+        if let Some((name, message)) = action {
+            let action = unrequested_action(world, &changed, name, message);
+            txn.create(action.key(), action.encode());
+        }
+        Ok::<_, String>(true)
+    });
+    let recorded = recorded.await?;
+    if recorded.revision.is_some() {
+        tracing::info!(server = %id, node, state = report.state().as_str_name(), run = report.run, "a guest changed state by itself");
+    }
+    Ok(recorded.value)
+}
+
+type ServerAndClaim = (Option<(Server, Revision, Option<String>)>, bool);
+
+/// The server with the node that it is placed on (by its claim while it is being built), and whether anything is still
+/// claimed for it (a server that its tenant no longer sees is still known).
+fn known(reader: &Reader<'_>, id: ServerId) -> Result<ServerAndClaim, store::DecodeError> {
+    // A running operation is responsible for its server.
+    let is_busy = reader.entry(&busy_key(&id.to_string())).is_some();
+    let has_left_a_copy =
+        || Ok::<_, store::DecodeError>(Migration::of(reader, id)?.iter().any(|(it, _)| it.stale_copy.is_some()));
+    let claimed = is_busy || has_left_a_copy()? || reader.entry(&placement::Claim::key_of(&id.consumer())).is_some();
+    let server = reader.get::<Server>(&id)?.map(|(server, revision)| {
+        let placed = location::node_of(reader, &server);
+        (server, revision, placed)
+    });
+    Ok((server, claimed))
+}
+
+/// Records an unrequested state change as an action, so that the tenant can see the cause. It gets its own request id.
+fn unrequested_action(world: &World, server: &Server, action: &str, message: Option<&str>) -> Action {
+    let now = world.wall();
+    Action {
+        server: server.id,
+        request_id: format!("req-{}", world::ids::random_uuid(world)),
+        action: action.to_owned(),
+        user: String::new(),
+        project: server.project.to_string(),
+        start: now,
+        finish: Some(now),
+        message: message.map(str::to_owned),
+        steps: Vec::new(),
+        trace: TraceId(u128::from_le_bytes(world.random())),
+    }
+}
+
+/// The server after applying the report; `None` if the report changes nothing or is about an older run.
+fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
+    if report.run < server.run {
+        return None;
+    }
+    let state = match report.state() {
+        GuestState::Running => VmState::Active,
+        GuestState::Paused => VmState::Paused,
+        GuestState::Stopped => VmState::Stopped,
+        GuestState::Absent | GuestState::Unspecified => return None,
+    };
+    // A stopped guest without a cause has not ended: its next run is about to begin. Such a report may arrive long
+    // after that run has begun and its command was answered.
+    if state == VmState::Stopped && report.cause.is_empty() && server.state != VmState::Error {
+        return None;
+    }
+    if state == VmState::Active && report.run == server.run && server.state == VmState::Active {
+        let stalled = (!report.stalled.is_empty()).then(|| Stall { run: report.run, reason: report.stalled.clone() });
+        let same = server.stall() == stalled.as_ref().map(|stalled| &*stalled.reason);
+        return (!same).then(|| Server { stalled, updated: now, ..server.clone() });
+    }
+    // Otherwise only the end of a run is new information: an ended run never resumes, and only commands pause a guest,
+    // which their responses report. Any other report about this run is stale.
+    if state != VmState::Stopped && report.run == server.run && server.state != VmState::Error {
+        return None;
+    }
+    let mut changed = server.clone();
+    match server.state {
+        // The boot operation records when the server runs; a guest that ended by itself is still recorded here.
+        VmState::Building => {
+            if state != VmState::Stopped || report.run == 0 {
+                return None;
+            }
+            (changed.run, changed.state) = (report.run, VmState::Stopped);
+        }
+        VmState::Error if server.node.is_none() => return None,
+        VmState::Shelved => return None,
+        // Its memory is saved on disk, unless it has resumed from there.
+        VmState::Suspended if state == VmState::Stopped && report.run == server.run => return None,
+        VmState::Resized | VmState::Rescued => (changed.run, changed.is_off) = (report.run, state == VmState::Stopped),
+        VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error | VmState::Suspended => {
+            (changed.run, changed.state) = (report.run, state);
+            // A server that is not in error has no fault; the cause of a stop is recorded as an action.
+            changed.fault = None;
+        }
+    }
+    let same = (changed.run, changed.state, changed.is_off) == (server.run, server.state, server.is_off);
+    changed.updated = now;
+    (!same).then_some(changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use placement::{Claim, HolderId, Node, Provider, ProviderId};
+    use proto::compute::state::v1 as stored;
+    use store::Txn;
+
+    use super::*;
+    use crate::migration::{MigrationStage, MigrationType};
+
+    #[test]
+    fn returning_node_learns_of_a_racing_evacuation() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
+            let fence = Fence { node: "n1".into(), incarnation: 1, by: "a person".into(), at: Wall::default() };
+            let mut fences = Txn::new();
+            fences.create(fence.key(), fence.encode());
+            let fenced = view.store().commit(fences).await.unwrap();
+            let id = bytes::Bytes::from(vec![1; 16]);
+            let evacuation = Migration::from_stored(stored::Migration {
+                id: id.clone(),
+                server: id.clone(),
+                project: "p".into(),
+                kind: MigrationType::Evacuation.as_str().into(),
+                status: MigrationStage::Running.as_str().into(),
+                stale_copy: Some(stored::StaleCopy { node: "n1".into(), ..stored::StaleCopy::default() }),
+                ..stored::Migration::default()
+            })
+            .unwrap();
+            let mut leaves = Txn::new();
+            leaves.unchanged(fence.key(), fenced).create(evacuation.key(), evacuation.encode());
+            let (records, has) = (GuestRecords::new(&world, &view), [GuestReport { guest: id, ..<_>::default() }]);
+            // The evacuation's commit is in flight when the node reconnects.
+            let (left, reported) =
+                futures_util::future::join(view.store().commit(leaves), records.running_elsewhere("n1", &has)).await;
+            assert_eq!((left.is_ok(), reported), (true, Ok(vec![evacuation.server.guest()])));
+        });
+    }
+
+    #[test]
+    fn stale_report_does_not_end_the_current_run() {
+        let stopped_report = |run, cause: &str| GuestReport {
+            guest: bytes::Bytes::new(),
+            state: GuestState::Stopped.into(),
+            run,
+            cause: cause.into(),
+            known: true,
+            name: String::new(),
+            stalled: String::new(),
+        };
+        let mut active = stored::Server { project: "p".into(), user: "u".into(), run: 2, ..stored::Server::default() };
+        active.id = vec![1; 16].into();
+        active.set_state(stored::VmState::Active);
+        let active = Server::from_stored(active).unwrap();
+        for report in [stopped_report(1, "killed"), stopped_report(2, ""), stopped_report(3, "")] {
+            assert_eq!(changed(&active, &report, Wall::default()), None, "{report:?}");
+        }
+        let ended = changed(&active, &stopped_report(2, "killed"), Wall::default());
+        assert_eq!(ended.map(|server| server.state), Some(VmState::Stopped));
+    }
+
+    #[test]
+    fn stalled_server_shows_as_active_and_paused() {
+        let report = |run, stalled: &str| GuestReport {
+            state: GuestState::Running.into(),
+            run,
+            stalled: stalled.into(),
+            ..GuestReport::default()
+        };
+        let mut active = stored::Server { project: "p".into(), user: "u".into(), run: 2, ..stored::Server::default() };
+        active.id = vec![1; 16].into();
+        active.set_state(stored::VmState::Active);
+        let active = Server::from_stored(active).unwrap();
+        assert_eq!(changed(&active, &report(2, ""), Wall::default()), None);
+        let stalled_server = changed(&active, &report(2, "no room"), Wall::default()).unwrap();
+        assert_eq!(
+            (stalled_server.status(), stalled_server.power_state(), stalled_server.stall()),
+            ("ACTIVE", 3, Some("no room"))
+        );
+        assert_eq!(changed(&stalled_server, &report(2, "no room"), Wall::default()), None);
+        let on = changed(&stalled_server, &report(2, ""), Wall::default()).unwrap();
+        assert_eq!((on.power_state(), on.stall()), (1, None));
+        let again = Server { run: 3, ..stalled_server };
+        assert_eq!(again.power_state(), 1, "the stall belongs to the previous run");
+    }
+
+    #[test]
+    fn reports_from_other_nodes_are_ignored() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let store = Arc::new(store::memory::open(&world));
+            let view = View::open(&world, store, [crate::indexes(), placement::indexes()].concat()).await.unwrap();
+            let id = ServerId::random(&world);
+            let mut building = stored::Server { project: "p".into(), user: "u".into(), ..stored::Server::default() };
+            building.id = id.as_uuid().as_bytes().to_vec().into();
+            building.set_state(stored::VmState::Building);
+            let server = Server::from_stored(building).unwrap();
+            let node = ProviderId::random(&world);
+            let takes = placement::Allocations::from([(node, BTreeMap::new())]);
+            let claim = Claim::of_operation(id.consumer(), HolderId::random(&world), takes, "p".into(), "u".into());
+            let (provider, node) = (Provider::new(node, "n1"), Node::new("n1", node));
+            let mut txn = Txn::new();
+            txn.create(server.key(), server.encode());
+            txn.create(provider.key(), provider.encode()).create(node.key(), node.encode());
+            txn.create(claim.key(), claim.encode());
+            view.store().commit(txn).await.unwrap();
+
+            let died = GuestReport {
+                guest: id.as_uuid().as_bytes().to_vec().into(),
+                state: GuestState::Stopped.into(),
+                run: 1,
+                cause: "killed".into(),
+                known: true,
+                name: String::new(),
+                stalled: String::new(),
+            };
+            for (from, want) in [("n2", VmState::Building), ("n1", VmState::Stopped)] {
+                assert_eq!(record(&world, &view, from, std::slice::from_ref(&died)).await, Ok(Vec::new()));
+                let shown = view.read(|reader| reader.get::<Server>(&id)).await.unwrap().unwrap().unwrap().0;
+                assert_eq!(shown.state, want, "after a report of {from}");
+            }
+            // A repeated report changes nothing, and the cause of the stop is recorded.
+            assert_eq!(record(&world, &view, "n1", std::slice::from_ref(&died)).await, Ok(Vec::new()));
+            let reported = view.read(|reader| {
+                let all = reader.range(Action::of(id)).filter_map(|(_, entry)| Action::decode_entry(entry).ok());
+                all.map(|(action, _)| (action.action, action.message)).collect::<Vec<_>>()
+            });
+            assert_eq!(reported.await, Ok(vec![("stop".to_owned(), Some("killed".to_owned()))]));
+        });
+    }
+}

@@ -1,0 +1,72 @@
+//! Reservations: capacity reserved for future servers.
+
+use auth::ProjectId;
+use bytes::Bytes;
+use placement::ConsumerId;
+use proto::compute::state::v1 as stored;
+use store::{About, Record, WrittenBy};
+use world::Wall;
+
+use crate::fields::{bytes, parsed, uuid};
+
+world::uuid_id! {
+    /// A reservation.
+    pub struct ReservationId;
+}
+
+/// The consumer type of a slot in the placement API.
+pub const CONSUMER: &str = "RESERVATION";
+
+/// Capacity reserved for future servers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reservation {
+    /// Its id.
+    pub id: ReservationId,
+    /// The project whose servers may use it.
+    pub project: ProjectId,
+    /// A human-readable name.
+    pub name: String,
+    /// The id of the flavor that it was created for.
+    pub flavor: String,
+    /// When it expires.
+    pub expires: Wall,
+    /// When it was created.
+    pub created: Wall,
+    /// One slot for each server that has not been created yet.
+    pub slots: Vec<ConsumerId>,
+}
+
+impl Record for Reservation {
+    const TABLE: &'static str = "srv/reservation/";
+    const ABOUT: About<Reservation> = About::new("reservation", WrittenBy::Both);
+    type Stored = stored::Reservation;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn to_stored(&self) -> stored::Reservation {
+        stored::Reservation {
+            id: bytes(self.id.as_uuid()),
+            project: self.project.to_string(),
+            name: self.name.clone(),
+            flavor: self.flavor.clone(),
+            expires_us: self.expires.as_micros(),
+            created_us: self.created.as_micros(),
+            slots: self.slots.iter().map(|slot| bytes(slot.as_uuid())).collect(),
+        }
+    }
+
+    fn from_stored(stored: stored::Reservation) -> Result<Reservation, String> {
+        let slot = |bytes: &Bytes| uuid(bytes).map(ConsumerId::from_uuid);
+        Ok(Reservation {
+            id: ReservationId::from_uuid(uuid(&stored.id)?),
+            project: parsed(&stored.project)?,
+            name: stored.name,
+            flavor: stored.flavor,
+            expires: Wall::from_micros(stored.expires_us),
+            created: Wall::from_micros(stored.created_us),
+            slots: stored.slots.iter().map(slot).collect::<Result<_, _>>()?,
+        })
+    }
+}

@@ -1,0 +1,132 @@
+//! Attachments of volumes to servers.
+
+use ::bytes::Bytes;
+use node_spec::{GuestId, VolumeId};
+use proto::volume::state::v1 as stored;
+use store::{About, Key, Record, WrittenBy};
+use world::Wall;
+
+use crate::fields::{bytes, non_empty, uuid};
+
+world::uuid_id! {
+    /// An attachment.
+    pub struct AttachmentId;
+}
+
+/// Finds attachments by the server's id.
+pub const BY_SERVER: &str = "attachment by server";
+
+/// The state of an attachment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// The volume is being attached.
+    Attaching,
+    /// The volume is attached.
+    Attached,
+    /// The volume is being detached.
+    Detaching,
+}
+
+/// The one server that may write to a volume. It is keyed by the volume, so there cannot be a second one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Attachment {
+    /// The volume.
+    pub volume: VolumeId,
+    /// Its own id.
+    pub id: AttachmentId,
+    /// The server.
+    pub server: GuestId,
+    /// Its state.
+    pub phase: Phase,
+    /// Whether the volume is deleted with the server.
+    pub delete_on_termination: bool,
+    /// The device tag by which the guest identifies the volume.
+    pub tag: Option<String>,
+    /// The device name that the API shows, such as `/dev/vdb`.
+    pub device: String,
+    /// Whether the server boots from it.
+    pub is_root: bool,
+    /// When it was created.
+    pub since: Wall,
+    /// Whether the volume was created by the server's create request.
+    pub is_new: bool,
+    /// Whether the volume was allocated for this attachment, which is not complete yet: it has no earlier data.
+    pub is_fresh: bool,
+    /// The export through which the server uses a volume on another node's disk.
+    pub export: Option<VolumeExport>,
+    /// The attachment epoch, if the server has started on another node since the attachment was created. If 0, the
+    /// epoch is the record's creation revision.
+    pub attachment_epoch: u64,
+}
+
+/// The NBD export of a volume to its server's node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeExport {
+    /// The server's node.
+    pub importer: String,
+    /// The export's key, hexadecimal. The exporter accepts writes only with this key.
+    pub key: String,
+}
+
+impl Record for Attachment {
+    const TABLE: &'static str = "vol/attachment/";
+    const ABOUT: About<Attachment> = About::new("attachment of a volume", WrittenBy::Both);
+    type Stored = stored::Attachment;
+
+    fn id(&self) -> String {
+        self.volume.to_string()
+    }
+
+    fn to_stored(&self) -> stored::Attachment {
+        let mut stored = stored::Attachment {
+            volume: bytes(self.volume.as_uuid()),
+            id: bytes(self.id.as_uuid()),
+            server: bytes(self.server.as_uuid()),
+            delete_on_termination: self.delete_on_termination,
+            tag: self.tag.clone().unwrap_or_default(),
+            device: self.device.clone(),
+            is_root: self.is_root,
+            since_us: self.since.as_micros(),
+            is_new: self.is_new,
+            is_fresh: self.is_fresh,
+            attachment_epoch: self.attachment_epoch,
+            importer: self.export.as_ref().map(|export| export.importer.clone()).unwrap_or_default(),
+            key: self.export.as_ref().map(|export| export.key.clone()).unwrap_or_default(),
+            ..stored::Attachment::default()
+        };
+        stored.set_phase(match self.phase {
+            Phase::Attaching => stored::Phase::Attaching,
+            Phase::Attached => stored::Phase::Attached,
+            Phase::Detaching => stored::Phase::Detaching,
+        });
+        stored
+    }
+
+    fn from_stored(stored: stored::Attachment) -> Result<Attachment, String> {
+        let phase = match stored.phase() {
+            stored::Phase::Attaching => Phase::Attaching,
+            stored::Phase::Attached => Phase::Attached,
+            stored::Phase::Detaching => Phase::Detaching,
+            stored::Phase::Unspecified => return Err("an attachment without a phase".to_owned()),
+        };
+        Ok(Attachment {
+            volume: VolumeId::from_uuid(uuid(&stored.volume)?),
+            id: AttachmentId::from_uuid(uuid(&stored.id)?),
+            server: GuestId::from_uuid(uuid(&stored.server)?),
+            phase,
+            delete_on_termination: stored.delete_on_termination,
+            tag: non_empty(stored.tag),
+            device: stored.device,
+            is_root: stored.is_root,
+            since: Wall::from_micros(stored.since_us),
+            is_new: stored.is_new,
+            is_fresh: stored.is_fresh,
+            attachment_epoch: stored.attachment_epoch,
+            export: non_empty(stored.importer).map(|by| VolumeExport { importer: by, key: stored.key }),
+        })
+    }
+}
+
+pub(crate) fn servers(_: &Key, bytes: &Bytes) -> Vec<String> {
+    Attachment::decode(bytes).map_or_else(|_| Vec::new(), |attachment| vec![attachment.server.to_string()])
+}

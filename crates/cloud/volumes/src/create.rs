@@ -1,0 +1,201 @@
+//! Creating a volume: one commit of its record and its quota charges. It has no data until it is first attached.
+
+use std::collections::BTreeMap;
+
+use auth::{Caller, ProjectId};
+use config::pools;
+use images::{Image, Status, Viewer};
+use node_spec::VolumeId;
+use placement::{Node, quota};
+use store::{Reader, Record, Revision, Txn};
+use world::Wall;
+
+use crate::access::permit;
+use crate::change::check_metadata;
+use crate::error::VolumeError;
+use crate::volume::{GIB_MAX, Origin, PER_VOLUME, ResourceKind, Volume};
+use crate::volume_type::{self, VolumeTypeId};
+
+const GIB: u64 = 1 << 30;
+
+/// A request for a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NewVolume {
+    /// Its name.
+    pub name: String,
+    /// Its description.
+    pub description: Option<String>,
+    /// Its size in GiB.
+    pub gib: u64,
+    /// The id of the source image; `None` for an empty volume.
+    pub image: Option<String>,
+    /// The availability zone; `None` for the default one.
+    pub zone: Option<String>,
+    /// The id or name of its type; `None` for the built-in type.
+    pub volume_type: Option<String>,
+    /// Metadata.
+    pub metadata: BTreeMap<String, String>,
+}
+
+/// Adds to `txn` a volume with this id, in the project that the caller's token is scoped to.
+pub fn new_volume(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    caller: &Caller,
+    new: &NewVolume,
+    (id, now): (VolumeId, Wall),
+) -> Result<Volume, VolumeError> {
+    let project = caller.project().map_err(|error| VolumeError::Forbidden(error.to_string()))?.clone();
+    permit(caller, &project)?;
+    if !(1..=GIB_MAX).contains(&new.gib) {
+        return Err(VolumeError::Invalid(format!("A volume has 1 to {GIB_MAX} GiB.")));
+    }
+    check_metadata(&new.metadata)?;
+    if let Some(zone) = &new.zone {
+        let known = reader.all::<Node>().filter_map(Result::ok).any(|(node, _)| node.zone == *zone);
+        if !known {
+            return Err(VolumeError::Invalid(format!("There is no availability zone {zone}.")));
+        }
+    }
+    let image = match &new.image {
+        Some(image) => {
+            let (image, revision) = usable(reader, caller, &project, image)?;
+            images::needed::need(&image, revision, txn);
+            Some(origin(&image, new.gib)?)
+        }
+        None => None,
+    };
+    let Storage { volume_type, pool } = storage(reader, txn, caller, new.volume_type.as_deref())?;
+    let volume = Volume {
+        id,
+        project,
+        user: caller.user_id.clone(),
+        name: new.name.clone(),
+        description: new.description.clone(),
+        gib: new.gib,
+        bootable: image.is_some(),
+        image,
+        node: None,
+        pool,
+        zone: Some(new.zone.clone().unwrap_or_else(|| crate::zone::for_new_volume(reader))),
+        metadata: new.metadata.clone(),
+        fault: None,
+        snapshot_of: None,
+        backup_of: None,
+        source_metadata: BTreeMap::new(),
+        copy_of: None,
+        pending_snapshot: None,
+        is_failed_copy: false,
+        volume_type,
+        encryption: None,
+        is_read_only: None,
+        properties: None,
+        failed_migration: None,
+        created: now,
+        updated: now,
+    };
+    insert(reader, txn, &volume)?;
+    Ok(volume)
+}
+
+/// Adds to `txn` the record of a volume or a snapshot, and its quota charges.
+pub fn insert(reader: &Reader<'_>, txn: &mut Txn, volume: &Volume) -> Result<(), VolumeError> {
+    let limits = quota::effective_limits(reader, volume.project.as_str())?;
+    if volume.resource_kind() == ResourceKind::Volumes {
+        check_size(&limits, volume.gib)?;
+    }
+    for (resource, amount) in volume.charges() {
+        limits.charge(&resource, amount, txn);
+    }
+    txn.create(volume.key(), volume.encode());
+    Ok(())
+}
+
+/// A volume's type and backend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Storage {
+    /// The type; `None` for the built-in type.
+    pub volume_type: Option<VolumeTypeId>,
+    /// The pool; `None` for the hosts' local disks.
+    pub pool: Option<String>,
+}
+
+/// Resolves the type that the caller named for a new volume, or else the built-in type, to a backend.
+pub fn storage(
+    reader: &Reader<'_>,
+    txn: &mut Txn,
+    caller: &Caller,
+    named: Option<&str>,
+) -> Result<Storage, VolumeError> {
+    let Some(named) = named else { return Ok(Storage { volume_type: None, pool: pools::default_pool(reader) }) };
+    let found = volume_type::find(reader, named)?.filter(|(volume_type, _)| volume_type.usable_by(caller));
+    let missing = || VolumeError::Missing { resource: "Volume type", id: named.chars().take(64).collect() };
+    let (volume_type, revision) = found.ok_or_else(missing)?;
+    let pool = volume_type.storage(pools::default_pool(reader), pools::known(reader)).map_err(|unmet| {
+        VolumeError::Invalid(format!(
+            "Volume type {} requires {unmet}, which no backend supports. Choose another type.",
+            volume_type.name
+        ))
+    })?;
+    let Some(revision) = revision else { return Ok(Storage { volume_type: None, pool }) };
+    txn.unchanged(volume_type.key(), revision);
+    Ok(Storage { volume_type: Some(volume_type.id), pool })
+}
+
+/// Rejects a volume that exceeds the per-volume size quota.
+pub fn check_size(limits: &quota::EffectiveLimits, gib: u64) -> Result<(), VolumeError> {
+    match limits.limit(PER_VOLUME).filter(|limit| gib > *limit) {
+        Some(limit) => Err(VolumeError::OverQuota { resource: PER_VOLUME.to_owned(), wanted: gib, used: 0, limit }),
+        None => Ok(()),
+    }
+}
+
+/// An image whose data the caller may use.
+fn usable(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    project: &ProjectId,
+    id: &str,
+) -> Result<(Image, Revision), VolumeError> {
+    let missing = || VolumeError::Invalid(format!("Image {id} could not be found."));
+    let image: images::ImageId = id.parse().map_err(|_| missing())?;
+    let project = images::Project::new(project.as_str());
+    let viewer = Viewer { project: Some(project), admin: caller.is_admin(), writes: false };
+    let found = reader.get::<Image>(&image)?.filter(|(image, _)| viewer.sees(image));
+    found.ok_or_else(missing)
+}
+
+/// The stored reference to the source image of a volume of `gib` GiB.
+fn origin(image: &Image, gib: u64) -> Result<Origin, VolumeError> {
+    let id = image.id;
+    let content = match &image.status {
+        Status::Active(content) => content,
+        Status::Queued | Status::Saving(_) | Status::StagedData(_) | Status::Deactivated(_) => {
+            return Err(VolumeError::Invalid(format!("Image {id} is not active.")));
+        }
+    };
+    let format = image.disk_format.ok_or_else(|| VolumeError::Invalid(format!("Image {id} has no disk format.")))?;
+    let needed = content.virtual_bytes.div_ceil(GIB).max(u64::from(image.min_disk_gib));
+    if gib < needed {
+        return Err(VolumeError::Invalid(format!("Image {id} needs a volume of at least {needed} GiB, not {gib}.")));
+    }
+    Ok(Origin::of(id, format, content, image_metadata(image, content)))
+}
+
+/// The image's attributes as Cinder's volume image metadata, under Cinder's names.
+fn image_metadata(image: &Image, content: &images::Content) -> BTreeMap<String, String> {
+    let container = image.container_format.map_or("", images::ContainerFormat::name);
+    let own = [
+        ("image_id", image.id.to_string()),
+        ("image_name", image.name.clone().unwrap_or_default()),
+        ("checksum", hex::encode(content.md5)),
+        ("container_format", container.to_owned()),
+        ("disk_format", image.disk_format.map_or("", images::DiskFormat::name).to_owned()),
+        ("min_disk", image.min_disk_gib.to_string()),
+        ("min_ram", image.min_ram_mib.to_string()),
+        ("size", content.size_bytes.to_string()),
+    ];
+    // The image's attributes override properties of the same name.
+    let properties = image.properties.iter().map(|(name, value)| (name.clone(), value.clone()));
+    properties.chain(own.map(|(name, value)| (name.to_owned(), value))).collect()
+}

@@ -1,0 +1,57 @@
+//! Listing volumes by age, separately from snapshots. A page decodes only its own entries.
+
+use ::bytes::Bytes;
+use auth::ProjectId;
+use node_spec::VolumeId;
+use store::{DecodeError, Key, Reader, Record};
+
+use crate::volume::{ResourceKind, Volume};
+
+/// Indexes the [position](position_of) of each volume, per project and overall.
+pub(crate) const BY_AGE: &str = "volume by age";
+/// Digits of the time in a position.
+const TIME_DIGITS: usize = 16;
+
+/// A volume's position in lists: unique, and sorted by age.
+pub fn position_of(volume: &Volume) -> String {
+    format!("{:0TIME_DIGITS$x}{}", volume.created.as_micros(), volume.id)
+}
+
+/// The id of the volume at `position`, if that is valid.
+pub fn id_at(position: &str) -> Option<VolumeId> {
+    position.get(TIME_DIGITS..)?.parse().ok()
+}
+
+/// The term prefix of a project's volumes or snapshots; `None` for all projects.
+fn term_prefix(resource_kind: ResourceKind, project: Option<&ProjectId>) -> String {
+    let scope = project.map_or_else(|| "all ".to_owned(), |project| format!("of {project} "));
+    match resource_kind {
+        ResourceKind::Volumes => scope,
+        ResourceKind::Snapshots => format!("snapshots {scope}"),
+        ResourceKind::Backups => format!("backups {scope}"),
+    }
+}
+
+pub(crate) fn terms(_: &Key, bytes: &Bytes) -> Vec<String> {
+    let Ok(volume) = Volume::decode(bytes) else { return Vec::new() };
+    [None, Some(&volume.project)]
+        .map(|project| term_prefix(volume.resource_kind(), project) + &position_of(&volume))
+        .into()
+}
+
+/// The volumes or snapshots of a project, or of all, oldest first, starting after the position `from`; with `reverse`,
+/// newest first.
+pub fn in_order<'r, 'a>(
+    reader: &'r Reader<'a>,
+    resource_kind: ResourceKind,
+    project: Option<&ProjectId>,
+    from: Option<&str>,
+    reverse: bool,
+) -> impl Iterator<Item = Result<Volume, DecodeError>> + use<'r, 'a> {
+    let term_prefix = term_prefix(resource_kind, project);
+    let from = from.map(|position| format!("{term_prefix}{position}"));
+    let bounds = if reverse { (None, from.as_deref()) } else { (from.as_deref(), None) };
+    let mut terms = reader.terms_under(BY_AGE, &term_prefix, bounds);
+    let keys = std::iter::from_fn(move || if reverse { terms.next_back() } else { terms.next() });
+    keys.filter_map(|(_, key)| reader.entry(key)).map(|entry| Ok(Volume::decode_entry(entry)?.0))
+}

@@ -1,0 +1,404 @@
+//! The record of a volume. Snapshots and backups use the same record type.
+
+use std::collections::BTreeMap;
+
+use ::bytes::Bytes;
+use auth::{ProjectId, UserId};
+use images::{Content, DiskFormat, ImageId};
+use node_spec::VolumeId;
+use placement::quota;
+use proto::volume::state::v1 as stored;
+use store::{About, Events, Key, Record, WrittenBy};
+use world::Wall;
+
+use crate::attachment::Attachment;
+use crate::encryption::VolumeEncryption;
+use crate::fields::{bytes, non_empty, optional_uuid, uuid};
+use crate::volume_type::VolumeTypeId;
+
+/// The maximum size of a volume in GiB: the largest that clients can express.
+pub const GIB_MAX: u64 = i32::MAX as u64;
+
+/// The quota on a project's number of volumes.
+pub const VOLUMES: &str = "volumes";
+/// The quota of snapshots.
+pub const SNAPSHOTS: &str = "snapshots";
+/// The quota of backups.
+pub const BACKUPS: &str = "backups";
+/// The quota of the size of all backups together.
+pub const BACKUP_GIGABYTES: &str = "backup_gigabytes";
+/// The quota on the size of a single volume, in GiB.
+pub const PER_VOLUME: &str = "per_volume_gigabytes";
+/// The quota of the size of volumes and snapshots together.
+pub const GIGABYTES: &str = "gigabytes";
+
+/// Finds volumes and snapshots by their type.
+pub(crate) const BY_VOLUME_TYPE: &str = "volume by type";
+/// Finds the snapshots of a volume by its id, and its backups by [`backups_of`] it.
+pub const BY_ORIGINAL: &str = "snapshot by volume";
+
+/// Finds the volumes and snapshots whose data is on the disk of a node.
+pub const BY_HOST: &str = "volume by host";
+
+/// The name of the quota of `resource` for one volume type.
+pub fn type_quota(resource: &str, volume_type: VolumeTypeId) -> String {
+    format!("{resource}_{volume_type}")
+}
+
+/// Whether this is a volume quota, per type or overall.
+pub fn is_quota(resource: &str) -> bool {
+    [VOLUMES, SNAPSHOTS, GIGABYTES, BACKUPS, BACKUP_GIGABYTES]
+        .iter()
+        .any(|plain| resource.strip_prefix(plain).is_some_and(|rest| rest.is_empty() || rest.starts_with('_')))
+}
+
+/// Volumes, snapshots and backups share one record type, but are separate resources in the API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResourceKind {
+    /// Disks that can be attached to servers.
+    Volumes,
+    /// Point-in-time copies of volumes.
+    Snapshots,
+    /// Point-in-time copies that are stored separately, as images.
+    Backups,
+}
+
+/// The source of a copied volume. The copy does not depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyOf {
+    /// Another volume.
+    Volume(VolumeId),
+    /// A snapshot.
+    Snapshot(VolumeId),
+}
+
+/// A volume's source image, identified by its content: later changes to the image do not affect it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The image's id, as the API shows it.
+    pub image: String,
+    /// SHA-256, lower-case hexadecimal.
+    pub sha256: String,
+    /// The file's format.
+    pub format: DiskFormat,
+    /// Whether the disk is packed in the file.
+    pub packed: bool,
+    /// Size of the file in bytes.
+    pub size_bytes: u64,
+    /// Virtual size of the disk in bytes.
+    pub virtual_bytes: u64,
+    /// The image's attributes and properties, as the image API shows them.
+    pub image_metadata: BTreeMap<String, String>,
+}
+
+impl Origin {
+    /// The origin for an image's content, with its metadata.
+    pub fn of(
+        image: ImageId,
+        format: DiskFormat,
+        content: &Content,
+        image_metadata: BTreeMap<String, String>,
+    ) -> Origin {
+        Origin {
+            image: image.to_string(),
+            sha256: content.sha256.to_string(),
+            format,
+            packed: content.packed,
+            size_bytes: content.size_bytes,
+            virtual_bytes: content.virtual_bytes,
+            image_metadata,
+        }
+    }
+
+    /// The origin for an image whose data is not uploaded yet.
+    pub fn pending(image: ImageId, format: DiskFormat, image_metadata: BTreeMap<String, String>) -> Origin {
+        let (image, sha256) = (image.to_string(), String::new());
+        Origin { image, sha256, format, packed: false, size_bytes: 0, virtual_bytes: 0, image_metadata }
+    }
+}
+
+/// A failed attempt to migrate a volume. The volume is intact, so its owner does not see this.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailedMigration {
+    /// The revision at which the attempt began.
+    pub revision: u64,
+    /// Why it failed.
+    pub reason: String,
+}
+
+/// A volume, or a snapshot or a backup of one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Volume {
+    /// Its id.
+    pub id: VolumeId,
+    /// The project that owns it.
+    pub project: ProjectId,
+    /// The user that created it.
+    pub user: UserId,
+    /// Its name.
+    pub name: String,
+    /// Its description.
+    pub description: Option<String>,
+    /// Its size in GiB.
+    pub gib: u64,
+    /// Its source image; `None` if it starts empty.
+    pub image: Option<Origin>,
+    /// The node that has its data; `None` if it was never attached. For a volume in a pool, the node that last used it.
+    pub node: Option<String>,
+    /// The pool that has or will have its data; `None` for its node's disk.
+    pub pool: Option<String>,
+    /// Its availability zone, which never changes. Release 0.1.0 stored it only if the request named it.
+    pub zone: Option<String>,
+    /// Metadata that its owner set.
+    pub metadata: BTreeMap<String, String>,
+    /// Whether servers may boot from it.
+    pub bootable: bool,
+    /// Why its last operation failed.
+    pub fault: Option<String>,
+    /// The volume of which it is a snapshot.
+    pub snapshot_of: Option<VolumeId>,
+    /// The volume of which it is a backup. Its data is that of its image: it is never on a node.
+    pub backup_of: Option<VolumeId>,
+    /// For a backup: the metadata of its volume, which restored volumes get.
+    pub source_metadata: BTreeMap<String, String>,
+    /// The source that it was copied from.
+    pub copy_of: Option<CopyOf>,
+    /// The snapshot that it is populated from when a node creates its data. It was never attached, and is deleted if
+    /// its first server fails to boot.
+    pub pending_snapshot: Option<VolumeId>,
+    /// Whether it is a failed copy: it has no data, and cannot be attached.
+    pub is_failed_copy: bool,
+    /// Its type; `None` for the built-in type.
+    pub volume_type: Option<VolumeTypeId>,
+    /// The encryption of its data; `None` if it is unencrypted or has no data yet.
+    pub encryption: Option<VolumeEncryption>,
+    /// Whether it is read-only; `None` if its owner never set that.
+    pub is_read_only: Option<bool>,
+    /// Image metadata set by its owner, which replaces that of its source image.
+    pub properties: Option<BTreeMap<String, String>>,
+    /// The last attempt to migrate it to another node, if that failed.
+    pub failed_migration: Option<FailedMigration>,
+    /// When it was created.
+    pub created: Wall,
+    /// When it was last changed.
+    pub updated: Wall,
+}
+
+impl ResourceKind {
+    /// The singular noun for this kind of resource.
+    pub fn noun(self) -> &'static str {
+        match self {
+            ResourceKind::Volumes => "volume",
+            ResourceKind::Snapshots => "snapshot",
+            ResourceKind::Backups => "backup",
+        }
+    }
+}
+
+impl Volume {
+    /// The id of the image that is the only copy of its content: that of a backup, or of a volume that no server has used yet.
+    pub fn backing_image(&self) -> Option<&str> {
+        let is_backed = !self.is_failed_copy && self.pending_snapshot.is_none() && self.node.is_none();
+        self.image.as_ref().filter(|_| is_backed).map(|origin| origin.image.as_str())
+    }
+
+    /// Its quota charges: (resource, amount).
+    pub fn charges(&self) -> Vec<(String, u64)> {
+        let counted = match self.resource_kind() {
+            ResourceKind::Volumes => VOLUMES,
+            ResourceKind::Snapshots => SNAPSHOTS,
+            ResourceKind::Backups => BACKUPS,
+        };
+        let per_type = self.volume_type.map(|volume_type| (type_quota(counted, volume_type), 1));
+        let sizes = self.size_quotas().into_iter().map(|resource| (resource, self.gib));
+        [(counted.to_owned(), 1)].into_iter().chain(per_type).chain(sizes).collect()
+    }
+
+    /// The quotas that its size counts against.
+    pub fn size_quotas(&self) -> Vec<String> {
+        let per_type = self.volume_type.map(|volume_type| type_quota(GIGABYTES, volume_type));
+        let whole = if self.resource_kind() == ResourceKind::Backups { BACKUP_GIGABYTES } else { GIGABYTES };
+        [whole.to_owned()].into_iter().chain(per_type).collect()
+    }
+
+    /// Whether it is a volume, a snapshot or a backup.
+    pub fn resource_kind(&self) -> ResourceKind {
+        match (self.snapshot_of, self.backup_of) {
+            (None, None) => ResourceKind::Volumes,
+            (Some(_), _) => ResourceKind::Snapshots,
+            (None, Some(_)) => ResourceKind::Backups,
+        }
+    }
+
+    /// Its effective image metadata.
+    pub fn image_metadata(&self) -> BTreeMap<String, String> {
+        let of_image = self.image.as_ref().map(|image| &image.image_metadata);
+        self.properties.as_ref().or(of_image).cloned().unwrap_or_default()
+    }
+
+    /// The node whose disk its data is on.
+    pub fn host(&self) -> Option<&str> {
+        self.node.as_deref().filter(|_| self.pool.is_none())
+    }
+
+    /// The node of the server in `attachment`.
+    pub fn server_node<'a>(&'a self, attachment: &'a Attachment) -> Option<&'a str> {
+        attachment.export.as_ref().map(|export| export.importer.as_str()).or(self.node.as_deref())
+    }
+
+    /// Its consumer id in placement.
+    pub fn consumer(&self) -> placement::ConsumerId {
+        placement::ConsumerId::from_uuid(*self.id.as_uuid())
+    }
+}
+
+impl Record for Volume {
+    const TABLE: &'static str = "vol/volume/";
+    const ABOUT: About<Volume> = About::<Volume>::new("volume", WrittenBy::Both)
+        .with_events(Events {
+            kind: "volume",
+            suffixes: ["create", "update", "delete"],
+            data: &[
+                ("project_id", |it| Some(it.project.to_string())),
+                ("name", |it| Some(it.name.clone())),
+                ("size", |it| Some(it.gib.to_string())),
+                ("snapshot_of", |it| it.snapshot_of.map(|volume| volume.to_string())),
+                ("backup_of", |it| it.backup_of.map(|volume| volume.to_string())),
+            ],
+        })
+        .counted(|it| {
+            let charges = it.charges().into_iter();
+            charges.map(|(resource, amount)| (quota::used_key(it.project.as_str(), &resource), amount)).collect()
+        });
+    type Stored = stored::Volume;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn to_stored(&self) -> stored::Volume {
+        stored::Volume {
+            id: bytes(self.id.as_uuid()),
+            project: self.project.to_string(),
+            user: self.user.to_string(),
+            name: self.name.clone(),
+            description: self.description.clone().unwrap_or_default(),
+            gib: self.gib,
+            image: self.image.as_ref().map(|image| stored::Origin {
+                image: image.image.clone(),
+                sha256: image.sha256.clone(),
+                format: image.format.name().to_owned(),
+                packed: image.packed,
+                size_bytes: image.size_bytes,
+                virtual_bytes: image.virtual_bytes,
+                image_metadata: image.image_metadata.clone(),
+            }),
+            node: self.node.clone().unwrap_or_default(),
+            zone: self.zone.clone().unwrap_or_default(),
+            metadata: self.metadata.clone(),
+            bootable: self.bootable,
+            fault: self.fault.clone().unwrap_or_default(),
+            created_us: self.created.as_micros(),
+            updated_us: self.updated.as_micros(),
+            snapshot_of: self.snapshot_of.map(|volume| bytes(volume.as_uuid())).unwrap_or_default(),
+            backup_of: self.backup_of.map(|volume| bytes(volume.as_uuid())).unwrap_or_default(),
+            source_metadata: self.source_metadata.clone(),
+            copy_of_volume: match self.copy_of {
+                Some(CopyOf::Volume(volume)) => bytes(volume.as_uuid()),
+                Some(CopyOf::Snapshot(_)) | None => Bytes::new(),
+            },
+            copy_of_snapshot: match self.copy_of {
+                Some(CopyOf::Snapshot(snapshot)) => bytes(snapshot.as_uuid()),
+                Some(CopyOf::Volume(_)) | None => Bytes::new(),
+            },
+            pending_snapshot: self.pending_snapshot.map(|snapshot| bytes(snapshot.as_uuid())).unwrap_or_default(),
+            is_failed_copy: self.is_failed_copy,
+            volume_type: self.volume_type.map(|volume_type| bytes(volume_type.as_uuid())).unwrap_or_default(),
+            pool: self.pool.clone().unwrap_or_default(),
+            encryption: self.encryption.as_ref().map(Into::into),
+            is_read_only: self.is_read_only,
+            properties: self.properties.clone().map(|items| stored::Properties { items }),
+            failed_migration: (self.failed_migration.clone())
+                .map(|FailedMigration { revision, reason }| stored::FailedMigration { revision, reason }),
+        }
+    }
+
+    fn from_stored(stored: stored::Volume) -> Result<Volume, String> {
+        let id = |bytes: &Bytes| Ok::<_, String>(optional_uuid(bytes)?.map(VolumeId::from_uuid));
+        let copied = id(&stored.copy_of_volume)?.map(CopyOf::Volume);
+        Ok(Volume {
+            snapshot_of: id(&stored.snapshot_of)?,
+            backup_of: id(&stored.backup_of)?,
+            source_metadata: stored.source_metadata,
+            copy_of: copied.or(id(&stored.copy_of_snapshot)?.map(CopyOf::Snapshot)),
+            pending_snapshot: id(&stored.pending_snapshot)?,
+            is_failed_copy: stored.is_failed_copy,
+            volume_type: optional_uuid(&stored.volume_type)?.map(VolumeTypeId::from_uuid),
+            encryption: stored.encryption.map(Into::into),
+            is_read_only: stored.is_read_only,
+            properties: stored.properties.map(|properties| properties.items),
+            failed_migration: (stored.failed_migration)
+                .map(|stored::FailedMigration { revision, reason }| FailedMigration { revision, reason }),
+            id: VolumeId::from_uuid(uuid(&stored.id)?),
+            project: stored.project.parse().map_err(|error| format!("its project: {error}"))?,
+            user: stored.user.parse().map_err(|error| format!("its user: {error}"))?,
+            name: stored.name,
+            description: non_empty(stored.description),
+            gib: stored.gib,
+            image: stored.image.map(origin).transpose()?,
+            node: non_empty(stored.node),
+            pool: non_empty(stored.pool),
+            zone: non_empty(stored.zone),
+            metadata: stored.metadata,
+            bootable: stored.bootable,
+            fault: non_empty(stored.fault),
+            created: Wall::from_micros(stored.created_us),
+            updated: Wall::from_micros(stored.updated_us),
+        })
+    }
+}
+
+fn origin(image: stored::Origin) -> Result<Origin, String> {
+    Ok(Origin {
+        format: DiskFormat::from_name(&image.format)
+            .ok_or_else(|| format!("an image of the format {:?}", image.format))?,
+        image: image.image,
+        sha256: image.sha256,
+        packed: image.packed,
+        size_bytes: image.size_bytes,
+        virtual_bytes: image.virtual_bytes,
+        image_metadata: image.image_metadata,
+    })
+}
+
+/// The image whose data it still needs, for [`images::needed`]: there is no other copy until a node has populated the
+/// volume. During that, the volume is allocated and its attachment is fresh.
+pub(crate) fn needed_image(volume: &Bytes, attachment: Option<&Bytes>) -> Vec<String> {
+    let is_fresh = attachment.is_some_and(|bytes| Attachment::decode(bytes).is_ok_and(|it| it.is_fresh));
+    let waits = |volume: &Volume| {
+        !volume.is_failed_copy && volume.pending_snapshot.is_none() && (volume.node.is_none() || is_fresh)
+    };
+    let volume = Volume::decode(volume).ok().filter(waits);
+    volume.and_then(|volume| volume.image).map(|origin| origin.image).into_iter().collect()
+}
+
+pub(crate) fn volume_types(_: &Key, bytes: &Bytes) -> Vec<String> {
+    let volume = Volume::decode(bytes).ok();
+    volume.and_then(|volume| volume.volume_type).map(|volume_type| volume_type.to_string()).into_iter().collect()
+}
+
+pub(crate) fn hosts(_: &Key, bytes: &Bytes) -> Vec<String> {
+    let volume = Volume::decode(bytes).ok();
+    volume.and_then(|volume| volume.host().map(str::to_owned)).into_iter().collect()
+}
+
+pub(crate) fn originals(_: &Key, bytes: &Bytes) -> Vec<String> {
+    let Ok(volume) = Volume::decode(bytes) else { return Vec::new() };
+    let of = volume.snapshot_of.map(|original| original.to_string());
+    of.or_else(|| volume.backup_of.map(backups_of)).into_iter().collect()
+}
+
+/// The term of [`BY_ORIGINAL`] for the backups of a volume.
+pub fn backups_of(volume: VolumeId) -> String {
+    format!("backups of {volume}")
+}

@@ -1,0 +1,234 @@
+//! Volume types: settings that an administrator defines for volumes, and the projects that may use them.
+//!
+//! Every cell has a built-in type that has no record and cannot be changed: [`VolumeType::built_in`]. Extra specs are
+//! stored verbatim, and select the backend ([`VolumeType::storage`]). A volume is rejected if no backend satisfies its
+//! type.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use auth::{Caller, ProjectId};
+use config::pools::LOCAL;
+use node_spec::CEPH;
+use proto::volume::state::v1 as stored;
+use store::{About, DecodeError, Events, Reader, Record, Revision, WrittenBy};
+
+use crate::encryption::VolumeTypeEncryption;
+use crate::fields::{bytes, non_empty, optional_uuid, uuid};
+use crate::qos::QosId;
+
+world::uuid_id! {
+    /// The id of a volume type.
+    pub struct VolumeTypeId;
+}
+
+/// The name of the built-in type, as in Cinder.
+pub const BUILT_IN_NAME: &str = "__DEFAULT__";
+/// Its id, in every cell.
+const BUILT_IN_ID: u128 = 0x6d61_696e_7374_4179_8000_766f_6c75_6d65;
+
+/// The capabilities of a pool, or of the hosts' local disks, under their extra spec names.
+fn capabilities(pool: Option<&str>) -> [(&str, &str); 4] {
+    [
+        ("volume_backend_name", pool.unwrap_or(LOCAL)),
+        ("storage_protocol", if pool.is_some() { CEPH } else { LOCAL }),
+        ("vendor_name", "Mainstay"),
+        ("multiattach", "false"),
+    ]
+}
+/// The scope of backend capabilities. Most other scopes are for a vendor's storage or for other services.
+const CAPABILITY_SCOPE: &str = "capabilities";
+/// Scopes whose specs Cinder enforces, and this cloud does not support.
+const UNSUPPORTED_SCOPES: [&str; 2] = ["provisioning", "RESKEY"];
+
+/// A volume type.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeType {
+    /// Its id.
+    pub id: VolumeTypeId,
+    /// Its name, unique.
+    pub name: String,
+    /// Its description.
+    pub description: Option<String>,
+    /// Whether all projects may use it.
+    pub public: bool,
+    /// Extra specs.
+    pub specs: BTreeMap<String, String>,
+    /// Projects that may use it if it is not public.
+    pub access: BTreeSet<ProjectId>,
+    /// The QoS specs of its volumes.
+    pub qos: Option<QosId>,
+    /// How its volumes are encrypted.
+    pub encryption: Option<VolumeTypeEncryption>,
+}
+
+impl VolumeType {
+    /// The built-in type.
+    pub fn built_in() -> VolumeType {
+        VolumeType {
+            id: VolumeTypeId::from_uuid(world::ids::uuid::Uuid::from_u128(BUILT_IN_ID)),
+            name: BUILT_IN_NAME.to_owned(),
+            description: Some("Volumes on this cloud's default backend".to_owned()),
+            public: true,
+            specs: BTreeMap::new(),
+            access: BTreeSet::new(),
+            qos: None,
+            encryption: None,
+        }
+    }
+
+    /// Whether this is the built-in type.
+    pub fn is_built_in(&self) -> bool {
+        *self.id.as_uuid() == world::ids::uuid::Uuid::from_u128(BUILT_IN_ID)
+    }
+
+    /// Whether the caller may use it.
+    pub fn usable_by(&self, caller: &Caller) -> bool {
+        let has_access = caller.project.as_ref().is_some_and(|scope| self.access.contains(&scope.id));
+        self.public || has_access || caller.is_admin()
+    }
+
+    /// The backend for its volumes: one of `pools`, or `None` for the hosts' local disks. `usual` is the default
+    /// backend. The error is an extra spec that no backend satisfies.
+    pub fn storage(&self, usual: Option<String>, pools: BTreeSet<String>) -> Result<Option<String>, String> {
+        let all = [usual, None].into_iter().chain(pools.into_iter().map(Some));
+        let mut unmet = None;
+        for pool in all {
+            match self.unmet(pool.as_deref()) {
+                Some(spec) => unmet = unmet.or(Some(spec)),
+                None => return Ok(pool),
+            }
+        }
+        Err(unmet.unwrap_or_default())
+    }
+
+    /// An extra spec that this backend does not satisfy, if any.
+    fn unmet(&self, pool: Option<&str>) -> Option<String> {
+        let unmet = self.specs.iter().find(|(name, spec_value)| {
+            let name = match name.split_once(':') {
+                Some((CAPABILITY_SCOPE, name)) => name,
+                Some((scope, _)) => return UNSUPPORTED_SCOPES.contains(&scope),
+                None => name,
+            };
+            let actual = capabilities(pool).into_iter().find(|(known, _)| *known == name).map(|(_, actual)| actual);
+            actual.is_none_or(|actual| !spec_matches(spec_value, actual))
+        });
+        unmet.map(|(name, spec_value)| format!("{name}={spec_value}"))
+    }
+}
+
+/// Whether an extra spec matches this value, with or without one of Cinder's operators.
+fn spec_matches(spec_value: &str, value: &str) -> bool {
+    let spec_value = spec_value.trim();
+    let plain = ["s==", "<is>", "<in>"].iter().find_map(|word| spec_value.strip_prefix(word)).unwrap_or(spec_value);
+    plain.trim().eq_ignore_ascii_case(value)
+}
+
+impl Record for VolumeType {
+    const TABLE: &'static str = "vol/type/";
+    const ABOUT: About<VolumeType> = About::<VolumeType>::new("volume type", WrittenBy::Both).with_events(Events {
+        kind: "volume_type",
+        suffixes: ["create", "update", "delete"],
+        data: &[("name", |it| Some(it.name.clone()))],
+    });
+    type Stored = stored::VolumeType;
+
+    fn id(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn to_stored(&self) -> stored::VolumeType {
+        stored::VolumeType {
+            id: bytes(self.id.as_uuid()),
+            name: self.name.clone(),
+            description: self.description.clone().unwrap_or_default(),
+            public: self.public,
+            specs: self.specs.clone(),
+            access: self.access.iter().map(ToString::to_string).collect(),
+            qos: self.qos.map(|qos| bytes(qos.as_uuid())).unwrap_or_default(),
+            encryption: self.encryption.as_ref().map(Into::into),
+        }
+    }
+
+    fn from_stored(stored: stored::VolumeType) -> Result<VolumeType, String> {
+        let project = |id: &String| id.parse().map_err(|error| format!("a project: {error}"));
+        Ok(VolumeType {
+            id: VolumeTypeId::from_uuid(uuid(&stored.id)?),
+            name: stored.name,
+            description: non_empty(stored.description),
+            public: stored.public,
+            specs: stored.specs,
+            access: stored.access.iter().map(project).collect::<Result<_, String>>()?,
+            qos: optional_uuid(&stored.qos)?.map(QosId::from_uuid),
+            encryption: stored.encryption.map(Into::into),
+        })
+    }
+}
+
+/// All types: the built-in one first, then the others by name.
+pub fn all(reader: &Reader<'_>) -> Result<Vec<VolumeType>, DecodeError> {
+    let mut all = reader.all::<VolumeType>().map(|found| Ok(found?.0)).collect::<Result<Vec<_>, DecodeError>>()?;
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    all.insert(0, VolumeType::built_in());
+    Ok(all)
+}
+
+/// The type with this id or name, with the revision of its record if it has one.
+pub fn find(reader: &Reader<'_>, named: &str) -> Result<Option<(VolumeType, Option<Revision>)>, DecodeError> {
+    let usual = VolumeType::built_in();
+    let id: Option<VolumeTypeId> = named.parse().ok();
+    if named == usual.name || id == Some(usual.id) {
+        return Ok(Some((usual, None)));
+    }
+    let by_id = id.map(|id| reader.get::<VolumeType>(&id)).transpose()?.flatten();
+    let found = match by_id {
+        Some(found) => Some(found),
+        None => reader
+            .all::<VolumeType>()
+            .find(|found| found.as_ref().is_ok_and(|(volume_type, _)| volume_type.name == named))
+            .transpose()?,
+    };
+    Ok(found.map(|(volume_type, revision)| (volume_type, Some(revision))))
+}
+
+/// The type with this id; the built-in type if there is none or it was deleted.
+pub fn of(reader: &Reader<'_>, id: Option<VolumeTypeId>) -> Result<VolumeType, DecodeError> {
+    let found = id.map(|id| reader.get::<VolumeType>(&id)).transpose()?.flatten();
+    Ok(found.map_or_else(VolumeType::built_in, |(volume_type, _)| volume_type))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extra_specs_select_a_backend_or_are_rejected() {
+        let storage = |name: &str, spec_value: &str, usual: Option<&str>| {
+            let volume_type = VolumeType {
+                specs: BTreeMap::from([(name.to_owned(), spec_value.to_owned())]),
+                ..VolumeType::built_in()
+            };
+            volume_type.storage(usual.map(str::to_owned), ["fast".to_owned(), "slow".to_owned()].into())
+        };
+        for (name, spec_value) in [
+            ("volume_backend_name", "local"),
+            ("capabilities:vendor_name", "s== mainstay"),
+            ("multiattach", "<is> False"),
+            ("netapp:thin", "true"),
+        ] {
+            assert_eq!(storage(name, spec_value, None), Ok(None), "{name}");
+        }
+        for (name, spec_value) in [
+            ("volume_backend_name", "ceph"),
+            ("multiattach", "<is> True"),
+            ("fast", "yes"),
+            ("RESKEY:availability_zones", "a"),
+        ] {
+            assert_eq!(storage(name, spec_value, None), Err(format!("{name}={spec_value}")));
+        }
+        let there = |pool: &str| Ok(Some(pool.to_owned()));
+        assert_eq!(storage("volume_backend_name", "slow", Some("fast")), there("slow"));
+        assert_eq!(storage("vendor_name", "Mainstay", Some("slow")), there("slow"));
+        assert_eq!(storage("storage_protocol", "ceph", None), there("fast"));
+        assert_eq!(storage("storage_protocol", "local", Some("slow")), Ok(None));
+    }
+}

@@ -1,0 +1,82 @@
+//! Additions are declared, and found in encoded messages.
+
+use protox::prost_reflect::DescriptorPool;
+
+use super::declared::Additions;
+use super::{Addition, UNDECLARED, uses_addition};
+
+#[test]
+fn every_addition_declares_its_format() {
+    assert!(
+        UNDECLARED.is_empty(),
+        "the previous release lacks {UNDECLARED:?}. Add `Format 3.` to the comment of each, or `Format 2: REASON` if that \
+         release may ignore or drop it without harm"
+    );
+}
+
+fn pool(text: &str) -> DescriptorPool {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("t.proto"), format!("syntax = \"proto3\";\npackage t;\n{text}")).unwrap();
+    DescriptorPool::from_file_descriptor_set(protox::compile(["t.proto"], [dir.path()]).unwrap()).unwrap()
+}
+
+#[test]
+fn additions_are_found_and_need_a_declaration() {
+    let previous = pool(
+        "message Outer { map<string, Inner> inner = 1; }
+         message Inner { State state = 1; }
+         enum State { NONE = 0; }
+         service S { rpc Old(Inner) returns (Inner); }",
+    );
+    let current = pool(
+        "message Outer { map<string, Inner> inner = 1; }
+         message Inner {
+           State state = 1;
+           // Format 3.
+           string new = 2;
+           // Format 2: only shown.
+           string harmless = 3;
+           string forgotten = 4;
+           // Format 2:
+           string no_reason = 5;
+         }
+         enum State { NONE = 0; LOST = 1; }
+         message Table {}
+         service S { rpc Old(Inner) returns (Inner); rpc Added(Inner) returns (Inner); }",
+    );
+    let found = Additions::between(&previous, &current, "");
+    let undeclared = ["t.Inner.forgotten", "t.Inner.no_reason", "t.LOST", "t.S.Added", "t.Table"];
+    assert_eq!(found.undeclared.iter().collect::<Vec<_>>(), undeclared);
+    let of = |message: &str| found.by_message[message].iter().map(String::as_str).collect::<Vec<_>>();
+    assert_eq!(of("t.Inner"), ["Field(2)", "Field(4)", "Field(5)", "Value(1, 1)"]);
+    assert_eq!(of("t.Table"), ["Message"]);
+    assert!(found.to_rust().contains(r#"("t.Outer", Addition::Nested(1, "t.Outer.InnerEntry"))"#));
+    assert!(Additions::between(&current, &current, "").by_message.is_empty());
+    let renamed = pool("message Other { string first = 1; string second = 2; }");
+    let found = Additions::between(&previous, &renamed, "t.Inner t.Other");
+    assert_eq!(found.undeclared.iter().collect::<Vec<_>>(), ["t.Other.second"]);
+}
+
+#[test]
+fn only_messages_that_use_an_addition_need_it() {
+    let all = [
+        ("Inner", Addition::Field(2)),
+        ("Inner", Addition::Value(1, 7)),
+        ("Outer", Addition::Nested(1, "Inner")),
+        ("Table", Addition::Message),
+    ];
+    let cases: [(&str, &[u8], bool); 9] = [
+        ("Inner", &[0x08, 6], false),
+        ("Inner", &[0x08, 7], true),
+        ("Inner", &[0x0a, 2, 6, 7], true),
+        ("Inner", &[0x1a, 2, 0x10, 1], false),
+        ("Outer", &[0x0a, 2, 0x08, 6], false),
+        ("Outer", &[0x10, 1, 0x0a, 2, 0x10, 1], true),
+        ("Outer", &[0x0a, 9], false),
+        ("Table", &[], true),
+        ("Other", &[0x10, 1], false),
+    ];
+    for (message, bytes, expected) in cases {
+        assert_eq!(uses_addition(&all, message, bytes), expected, "{message} {bytes:?}");
+    }
+}

@@ -1,0 +1,326 @@
+//! The server side: the guard (middleware) in front of every service.
+
+use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::{HeaderMap, Request, Response};
+use pki::{Identity, Role};
+use proto::release::Format;
+use telemetry::metrics::{Counter, Gauge, Histogram, Metrics, table};
+use telemetry::{Cx, Ring};
+use tonic::body::Body;
+use tonic::service::Routes;
+use tonic::{Code, Status};
+use tower_service::Service;
+use world::BoxFuture;
+use world::permits::Permits;
+
+use crate::body::{end_with, hold_until_end};
+use crate::channel::Wire;
+use crate::error::{Error, Verdict, elsewhere};
+use crate::shutdown::{Shutdown, Stage};
+use crate::{authz, format, headers};
+
+/// How long connections may take to close after everything on them has been answered.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The deadline of a call that has none.
+const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
+
+/// The verified identity of the peer that sent a request; in the request's extensions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peer(pub Identity);
+
+/// Marks a request from an unauthenticated peer, with its source address; in the request's extensions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnauthenticatedPeer(pub std::net::SocketAddr);
+
+/// Limits of a server.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Calls in progress; more are refused at once with *not now*.
+    pub calls: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits { calls: 4096 }
+    }
+}
+
+/// Services behind one guard. Cloning shares the guard.
+#[derive(Clone)]
+pub struct Server {
+    /// The services that are available while the process is starting.
+    first: Routes,
+    /// All services, once it has started.
+    routes: Arc<OnceLock<Routes>>,
+    ring: Arc<Ring>,
+    permits: Permits,
+    metrics: Arc<ServerMetrics>,
+    shutdown: Shutdown,
+    stamp: Arc<OnceLock<Stamp>>,
+    minimum_format: format::Minimum,
+}
+
+/// Adds headers to every response.
+type Stamp = Box<dyn Fn(&mut HeaderMap) + Send + Sync>;
+
+/// The server's metrics.
+struct ServerMetrics {
+    calls: Histogram,
+    refused: Counter,
+    open: Gauge,
+}
+
+impl ServerMetrics {
+    fn new(metrics: &Metrics) -> ServerMetrics {
+        ServerMetrics {
+            calls: metrics.histogram(&table::RPC_SERVED),
+            refused: metrics.counter(&table::RPC_REFUSED),
+            open: metrics.gauge(&table::RPC_OPEN),
+        }
+    }
+}
+
+impl Server {
+    /// `routes` behind the guard.
+    pub fn new(ring: &Arc<Ring>, metrics: &Metrics, limits: Limits, routes: Routes) -> Server {
+        let server = Server::starting(ring, metrics, limits, Routes::default());
+        server.started(routes);
+        server
+    }
+
+    /// The server of a process that is starting: it serves `first`, and refuses everything else for now.
+    pub fn starting(ring: &Arc<Ring>, metrics: &Metrics, limits: Limits, first: Routes) -> Server {
+        let permits = Permits::new(limits.calls);
+        let metrics = Arc::new(ServerMetrics::new(metrics));
+        Server {
+            first,
+            routes: Arc::default(),
+            ring: Arc::clone(ring),
+            permits,
+            metrics,
+            shutdown: Shutdown::new(),
+            stamp: Arc::default(),
+            minimum_format: format::Minimum::default(),
+        }
+    }
+
+    /// Sets `stamp` to add headers that every caller should see to every response, errors included. Only the first call
+    /// has an effect.
+    pub fn stamp(&self, stamp: impl Fn(&mut HeaderMap) + Send + Sync + 'static) {
+        let _first_wins = self.stamp.set(Box::new(stamp));
+    }
+
+    /// Refuses peers below this format level from now on. A lower level than before changes nothing.
+    pub fn require_format(&self, format: Format) {
+        self.minimum_format.raise(format);
+    }
+
+    /// Begins a graceful shutdown. New calls, except this process's own, are answered *not now*, so that callers fail
+    /// over at once. Calls in progress continue, and connections are closed when their calls have ended.
+    ///
+    /// First announce that this process accepts no more calls, and wait until the others know.
+    pub fn begin_shutdown(&self) {
+        self.shutdown.advance_to(Stage::Draining);
+    }
+
+    /// Completes when a draining process may exit: every response in progress has been sent in full. No connection is
+    /// accepted then, and endless streams, such as watches, have been terminated.
+    pub async fn drained(&self) {
+        self.shutdown.calls().none().await;
+        self.shutdown.advance_to(Stage::Closed);
+        // A response is known to be sent once its connection has closed. Peers that do not close are not waited for.
+        let _all_or_most = self.ring.world().timeout(CLOSE_WAIT_MAX, self.shutdown.connections().none()).await;
+    }
+
+    /// The shutdown state, for listeners.
+    pub(crate) fn shutdown(&self) -> &Shutdown {
+        &self.shutdown
+    }
+
+    /// The limit of calls in progress, which may be changed at any time.
+    pub fn calls(&self) -> &Permits {
+        &self.permits
+    }
+
+    /// Marks the process as started: it serves `routes`, which include the services that were available before.
+    pub fn started(&self, routes: Routes) {
+        // Called once, at process startup.
+        let _first_wins = self.routes.set(routes);
+    }
+
+    /// A wire that calls these services as `caller` without leaving the process.
+    pub fn local(&self, caller: Identity) -> Arc<dyn Wire> {
+        Arc::new(LocalWire { server: self.clone(), caller })
+    }
+
+    /// Answers one request; the peer's identity is in its extensions.
+    pub async fn answer(&self, request: Request<Body>) -> Response<Body> {
+        let mut response = self.dispatch(request).await;
+        if let Some(stamp) = self.stamp.get() {
+            stamp(response.headers_mut());
+        }
+        response
+    }
+
+    async fn dispatch(&self, mut request: Request<Body>) -> Response<Body> {
+        let method = request.uri().path().to_owned();
+        let context = headers::read(request.headers());
+        let world = self.ring.world();
+        let deadline = world.now() + context.timeout.unwrap_or(DEFAULT_DEADLINE);
+        let request_id = context.request.map(Into::into);
+        let mut cx = match context.trace {
+            Some((trace, parent)) => Cx::continued(&self.ring, trace, parent, request_id, deadline),
+            None => Cx::root(&self.ring, request_id, deadline),
+        };
+        if let Some(subject) = context.subject {
+            cx = cx.about(&subject);
+        }
+        if let Some(operation) = context.operation {
+            cx = cx.within(&operation);
+        }
+        if let Err(refusal) = permitted(&request, &method) {
+            self.metrics.refused.count(&["not allowed"]);
+            return refusal.into_http();
+        }
+        let (role, peer_format) =
+            (request.extensions().get::<Peer>().map(|peer| peer.0.role), format::read(request.headers()));
+        if let Some(refusal) = self.minimum_format.refusal(peer_format).filter(|_| role != Some(Role::Operator)) {
+            self.metrics.refused.count(&["old format"]);
+            return refusal.into_http();
+        }
+        let in_flight = (!authz::is_endless(&method)).then(|| self.shutdown.calls().begin());
+        if self.shutdown.is_draining() && request.extensions().get::<InProcess>().is_none() && !is_early(&method) {
+            self.metrics.refused.count(&["leaving"]);
+            return elsewhere("leaving", "this process is shutting down").into_http();
+        }
+        let Some(permit) = self.permits.try_acquire() else {
+            self.metrics.refused.count(&["too many calls"]);
+            return Status::from(Error::not_now("this process has reached its limit of calls in progress")).into_http();
+        };
+        let Some(mut routes) = self.routes_for(&method) else {
+            self.metrics.refused.count(&["starting"]);
+            return elsewhere("starting", "this process is starting").into_http();
+        };
+        let open = self.metrics.open.hold();
+        let (inside, mut span) = cx.span(authz_name(&method));
+        request.extensions_mut().insert(inside);
+        let start = world.now();
+        let response = match world.timeout_at(deadline, routes.call(request)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(never)) => match never {},
+            Err(_) => Status::from(Error::unknown("the deadline passed while the call was served")).into_http(),
+        };
+        let failed = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
+        if let Some(status) = &failed {
+            span.failed(&status.message());
+        }
+        let verdict = failed.as_ref().map_or("ok", |status| Verdict::from(status).as_str());
+        self.metrics.calls.record(&[authz_name(&method), verdict], world.now().since(start));
+        drop((permit, open));
+        match in_flight {
+            Some(in_flight) => response.map(|body| hold_until_end(body, in_flight)),
+            None => {
+                let closed = self.shutdown.clone().reached(Stage::Closed);
+                let end = Box::pin(async move {
+                    closed.await;
+                    elsewhere("leaving", "this process has shut down")
+                });
+                let response = response.map(|body| end_with(body, end));
+                // Older control processes keep their streams: they exit when their watch of the store shows the new level.
+                if role == Some(Role::Agent) && peer_format < Format::CURRENT {
+                    let outdated = Box::pin(self.minimum_format.clone().exceeds(peer_format));
+                    return response.map(|body| end_with(body, outdated));
+                }
+                response
+            }
+        }
+    }
+
+    /// The services that answer `method`: while the process is starting, only those that report its health.
+    fn routes_for(&self, method: &str) -> Option<Routes> {
+        match self.routes.get() {
+            Some(routes) => Some(routes.clone()),
+            None => is_early(method).then(|| self.first.clone()),
+        }
+    }
+}
+
+/// Services that stay available during startup and shutdown.
+const EARLY: [&str; 3] = [
+    "/mainstay.health.v1.HealthService/",
+    "/mainstay.telemetry.v1.TelemetryService/",
+    "/mainstay.liveness.v1.LivenessService/",
+];
+
+fn is_early(method: &str) -> bool {
+    EARLY.iter().any(|service| method.starts_with(service))
+}
+
+fn permitted(request: &Request<Body>, method: &str) -> Result<(), Status> {
+    let Some(Peer(identity)) = request.extensions().get::<Peer>() else {
+        if request.extensions().get::<UnauthenticatedPeer>().is_some() && authz::allows_unauthenticated(method) {
+            return Ok(());
+        }
+        return Err(Status::unauthenticated("the peer has no identity"));
+    };
+    if authz::may(identity.role, method) { Ok(()) } else { Err(format::denial(identity, method)) }
+}
+
+/// The method's name from the table, which is static and one of a limited number.
+fn authz_name(method: &str) -> &'static str {
+    authz::TABLE.iter().find(|rule| rule.method == method).map_or("unknown method", |rule| rule.method)
+}
+
+impl Service<Request<Body>> for Server {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let server = self.clone();
+        Box::pin(async move { Ok(server.answer(request).await) })
+    }
+}
+
+/// Marks a call from within this process.
+#[derive(Clone, Copy)]
+struct InProcess;
+
+struct LocalWire {
+    server: Server,
+    caller: Identity,
+}
+
+impl Wire for LocalWire {
+    fn send(&self, mut request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> {
+        let server = self.server.clone();
+        request.extensions_mut().insert(Peer(self.caller.clone()));
+        request.extensions_mut().insert(InProcess);
+        Box::pin(async move { Ok(server.answer(request).await) })
+    }
+}
+
+/// The context of a call that is being served. Its span is that of the call.
+///
+/// # Errors
+/// If the request did not come through a [`Server`]: a bug in this process.
+pub fn cx_of<T>(request: &tonic::Request<T>) -> Result<Cx, Status> {
+    request.extensions().get::<Cx>().cloned().ok_or_else(|| Status::internal("a service was mounted without its guard"))
+}
+
+/// The identity of the caller.
+///
+/// # Errors
+/// As [`cx_of`].
+pub fn peer_of<T>(request: &tonic::Request<T>) -> Result<Identity, Status> {
+    let peer = request.extensions().get::<Peer>().cloned();
+    peer.map(|peer| peer.0).ok_or_else(|| Status::internal("a service was mounted without its guard"))
+}

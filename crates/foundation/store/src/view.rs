@@ -1,0 +1,320 @@
+//! All records of a process in memory: one watch feeds it, indexes find records by other fields, reads are linearizable.
+//!
+//! A read asks the store for its newest revision and waits until this view has applied it; then it uses only the view.
+//! So a list does not scan the store, and every process sees the writes of the others.
+//!
+//! The view applies whole commits in order, so a reader never sees half a transaction. When the store no longer has the history
+//! that the view needs next, the view lists everything again and replaces its state at once.
+//!
+//! A view can be read before it is loaded: it then fetches the keys that the read needs, and the result is as correct
+//! as any other ([`pages`]). Only reads that would scan a large table wait for the load.
+//!
+//! Data that neither keys nor terms find quickly enough may be kept in a form of its own beside the entries ([`Derived`]).
+//!
+//! All watches through the view share the view's own watch, so a process has only one.
+//!
+//! Values stay in their stored bytes, shared with the engine if it is in this process, and are decoded when read.
+
+mod decide;
+mod loading;
+mod pages;
+mod postings;
+mod relay;
+mod state;
+mod unreadable;
+mod walk;
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use planted::Bug;
+use tokio::sync::Notify;
+use world::{Mono, Wall, World};
+
+use crate::commit_hook::{CommitObserver, ObservedStore};
+use crate::port::{Batch, ReadError, Revision, Store};
+
+pub use decide::{DECIDE_TIMEOUT, DecideError, DecideOutcome, Writer};
+pub(crate) use relay::{Relay, watch};
+pub use state::{Derived, Index, IndexJoin, Reader, State};
+pub use unreadable::TableOf;
+pub use walk::{Source, merged};
+
+/// How long a read waits for the view to catch up before it fails.
+const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// How long a read that accepts an older state waits for the newest.
+const ANY_STATE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The view. Share it in an [`Arc`].
+pub struct View {
+    world: World,
+    store: Arc<dyn Store>,
+    /// The store, for the view's own reads.
+    plain: Arc<dyn Store>,
+    /// The store, for other callers.
+    observed: Arc<ObservedStore>,
+    indexes: Arc<[Index]>,
+    inner: RwLock<State>,
+    relay: Arc<Relay>,
+    advanced: Notify,
+    /// Notified when a caller waits for the load.
+    load_requested: Arc<Notify>,
+    /// Entries loaded so far.
+    loaded_entries: AtomicUsize,
+    /// When a read last fetched something.
+    fetched: Mutex<Option<Mono>>,
+    /// When the view was last known to be current, in microseconds of the wall clock.
+    confirmed: AtomicU64,
+}
+
+/// Why an answer may be outdated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Staleness {
+    /// When its state was last known to be the newest.
+    pub as_of: Wall,
+    /// Why the newest state was not available.
+    pub reason: String,
+}
+
+impl View {
+    /// Lists everything, then follows the store as long as the view is in use. Returns when the view is complete.
+    pub async fn open(world: &World, store: Arc<dyn Store>, indexes: Vec<Index>) -> Result<Arc<View>, ReadError> {
+        let view = View::over(world, store, State::new, indexes);
+        view.list().await?;
+        loading::follow(&view);
+        Ok(view)
+    }
+
+    /// Returns at once, with a view that can be read. It loads as soon as a caller waits for that, with [`View::complete`] or a
+    /// large read; if the store does not answer, it keeps trying.
+    pub fn opening(world: &World, store: Arc<dyn Store>, indexes: Vec<Index>) -> Arc<View> {
+        let unknown = |indexes: Vec<Index>| State::unknown(indexes.into(), Revision::ZERO);
+        let view = View::over(world, store, unknown, indexes);
+        loading::begin(&view);
+        view
+    }
+
+    fn over(
+        world: &World,
+        store: Arc<dyn Store>,
+        state: impl FnOnce(Vec<Index>) -> State,
+        indexes: Vec<Index>,
+    ) -> Arc<View> {
+        let relay = Arc::new(Relay::default());
+        let observed =
+            ObservedStore { store: Arc::clone(&store), relay: Arc::clone(&relay), observer: OnceLock::new() };
+        let observed = Arc::new(observed);
+        Arc::new(View {
+            world: world.clone(),
+            store: Arc::clone(&observed) as Arc<dyn Store>,
+            observed,
+            plain: store,
+            indexes: indexes.clone().into(),
+            inner: RwLock::new(state(indexes)),
+            relay,
+            advanced: Notify::new(),
+            load_requested: Arc::default(),
+            loaded_entries: AtomicUsize::new(0),
+            fetched: Mutex::default(),
+            confirmed: AtomicU64::new(0),
+        })
+    }
+
+    /// Whether everything is loaded.
+    pub fn is_complete(&self) -> bool {
+        self.inner.read().pages().is_none()
+    }
+
+    /// How many entries have been loaded so far. (The total is known only at the end.)
+    pub fn loaded_entries(&self) -> usize {
+        self.loaded_entries.load(Ordering::Relaxed)
+    }
+
+    /// Completes when everything is loaded.
+    pub async fn complete(&self) {
+        self.load_requested.notify_one();
+        loop {
+            let mut advanced = std::pin::pin!(self.advanced.notified());
+            advanced.as_mut().enable();
+            if self.is_complete() {
+                return;
+            }
+            advanced.await;
+        }
+    }
+
+    /// Runs `read` on a state that is at least as new as this call.
+    ///
+    /// Before the view is loaded, `read` may run several times on states that lack keys it needs; those results are
+    /// dropped. A read that needs too much waits some seconds for the load, and then fails with that reason.
+    ///
+    /// It also fails if `read` has met a record that this process cannot decode, unless it calls [`Reader::skip_unreadable`].
+    pub async fn read<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
+        self.reach_head().await?;
+        let found = self.read_fetching(&read).await?;
+        self.confirm();
+        Ok(found)
+    }
+
+    /// Boxed, so that it is compiled once and not into each of the callers of [`View::read`].
+    fn reach_head(&self) -> world::BoxFuture<'_, Result<(), ReadError>> {
+        Box::pin(async {
+            let head = self.head().await?;
+            if planted::is(Bug::ReadsDoNotWait) { Ok(()) } else { self.reach(head).await }
+        })
+    }
+
+    /// [`View::read`] with [`Reader::skip_unreadable`].
+    pub async fn read_skipping_unreadable<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
+        self.read(skipping_unreadable(read)).await
+    }
+
+    /// As [`View::read_skipping_unreadable`]. If the store does not answer within a second, it runs on the state that the view has, and returns how
+    /// old that may be. For code that must continue without the store, and can report old data as such. (Before it is loaded, a
+    /// view has the state before the first commit.)
+    pub async fn read_or_peek<T>(&self, read: impl Fn(&Reader<'_>) -> T + Sync) -> (T, Option<Staleness>) {
+        let newest = async {
+            let head = self.head().await?;
+            self.reach(head).await?;
+            self.read_fetching(&skipping_unreadable(&read)).await
+        };
+        let reason = match self.world.timeout(ANY_STATE_WAIT_MAX, newest).await {
+            Ok(Ok(found)) => {
+                self.confirm();
+                return (found, None);
+            }
+            Ok(Err(ReadError { reason })) => reason,
+            Err(_) => format!("the store has not answered within {} s", ANY_STATE_WAIT_MAX.as_secs()),
+        };
+        let as_of = Wall::from_micros(self.confirmed.load(Ordering::Relaxed));
+        (self.peek(read), Some(Staleness { as_of, reason }))
+    }
+
+    fn confirm(&self) {
+        self.confirmed.store(self.world.wall().as_micros(), Ordering::Relaxed);
+    }
+
+    /// Runs `read` on the view's current state (before it is loaded, the one before the first commit): for decisions
+    /// that a commit checks again.
+    ///
+    /// `read` runs under the view's lock, here and in [`View::read`]. It must be short, and must use the view only through its
+    /// [`Reader`], or it may deadlock.
+    pub fn peek<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> T {
+        let inner = self.inner.read();
+        match inner.pages() {
+            None => inner.read(read),
+            Some(_) => State::empty(Arc::clone(&self.indexes), Revision::ZERO).read(read),
+        }
+    }
+
+    /// The newest revision that the view has applied.
+    pub fn revision(&self) -> Revision {
+        self.inner.read().revision()
+    }
+
+    /// Waits until the view has applied `revision`.
+    pub async fn reach(&self, revision: Revision) -> Result<(), ReadError> {
+        if self.revision() >= revision {
+            return Ok(());
+        }
+        let wait = async {
+            loop {
+                let mut advanced = std::pin::pin!(self.advanced.notified());
+                advanced.as_mut().enable();
+                if self.revision() >= revision {
+                    return;
+                }
+                advanced.await;
+            }
+        };
+        self.world.timeout(CATCH_UP_WAIT_MAX, wait).await.map_err(|_| ReadError {
+            reason: format!(
+                "this process has read the store up to revision {} only, not yet {revision}",
+                self.revision()
+            ),
+        })
+    }
+
+    /// Waits for the next commit that the view applies after `seen`, and returns the view's revision.
+    pub async fn advanced(&self, seen: Revision) -> Revision {
+        loop {
+            let mut advanced = std::pin::pin!(self.advanced.notified());
+            advanced.as_mut().enable();
+            let revision = self.revision();
+            if revision > seen {
+                return revision;
+            }
+            advanced.await;
+        }
+    }
+
+    /// The store behind this view: for commits, for reads of a single key without the view, and for watches, which share the
+    /// view's own.
+    pub fn store(&self) -> &Arc<dyn Store> {
+        &self.store
+    }
+
+    /// Passes every later transaction that is committed through this view to `observer`. Only the first observer is
+    /// accepted.
+    pub fn set_commit_observer(&self, observer: Arc<dyn CommitObserver>) {
+        let _first_stays = self.observed.observer.set(observer);
+    }
+
+    /// The newest revision of the store, which must not be behind this view.
+    async fn head(&self) -> Result<Revision, ReadError> {
+        // Before the request: the view may advance while it is in progress.
+        let seen = self.revision();
+        let head = self.plain.head().await?;
+        check_continuity(seen, head)?;
+        Ok(head)
+    }
+
+    fn apply(&self, batches: &[Arc<Batch>]) {
+        let mut inner = self.inner.write();
+        batches.iter().for_each(|batch| inner.follow(batch));
+        drop(inner);
+        self.confirm();
+        self.relay.publish(batches);
+        self.advanced.notify_waiters();
+    }
+}
+
+fn skipping_unreadable<T>(read: impl Fn(&Reader<'_>) -> T) -> impl Fn(&Reader<'_>) -> T {
+    move |reader| {
+        reader.skip_unreadable();
+        read(reader)
+    }
+}
+
+/// Checks that a store at revision `now` can be the one that a view has followed up to `seen`. Otherwise none of its
+/// data may be used.
+fn check_continuity(seen: Revision, now: Revision) -> Result<(), ReadError> {
+    let (before, generation) = (seen.generation(), now.generation());
+    let reason = if now >= seen {
+        return Ok(());
+    } else if generation < before {
+        format!(
+            "the store is of generation {generation}, and this process has seen generation {before} of the \
+             cell: this is an old store that the cell has abandoned. Start this process with the cell's \
+             current store"
+        )
+    } else {
+        format!(
+            "the store is at revision {now}, and this process has seen revision {seen} of the cell: the store was emptied or \
+             set back. Stop all processes of the cell, and restore it from a backup"
+        )
+    };
+    Err(ReadError { reason })
+}
+
+impl Drop for View {
+    fn drop(&mut self) {
+        self.relay.end();
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,313 @@
+//! The one way to change records for a waiting caller: read, decide, commit, and resolve the outcome.
+//!
+//! A commit whose response is lost is retried until the store answers. If that answer is a refusal, the first attempt
+//! may have succeeded. The store's history resolves this: it has every commit since the state on which the decision was
+//! made.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use planted::Bug;
+use world::Mono;
+
+use super::relay::watch;
+use super::{CATCH_UP_WAIT_MAX, Reader, View};
+use crate::commit_hook::{CommitHook, Hookable};
+use crate::port::{Batch, CommitError, Key, KeyRange, Op, ReadError, Revision, Txn, TxnError};
+
+/// The timeout of a decision whose caller has no deadline.
+pub const DECIDE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a decision is retried after conflicts.
+const DECISIONS_MAX: usize = 32;
+/// The backoff before a transaction is resent: reconnecting to a store takes a moment.
+const PAUSE_FIRST: Duration = Duration::from_millis(20);
+const PAUSE_LAST: Duration = Duration::from_millis(160);
+
+/// A decision that was applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DecideOutcome<T> {
+    /// The result of the decision.
+    pub value: T,
+    /// Its commit; `None`: nothing had to be changed.
+    pub revision: Option<Revision>,
+}
+
+/// Why a decision was not applied, although the caller's own rules permit it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DecideError {
+    /// The store cannot be read. Nothing was changed.
+    #[error(transparent)]
+    Unreadable(#[from] ReadError),
+    /// Every attempt conflicted with other callers. Nothing was changed.
+    #[error("others keep changing the same thing ({0}); try again")]
+    Contended(Key),
+    /// The store refuses it: a limit is reached, it is too large, or the store is unavailable. Nothing was changed.
+    #[error(transparent)]
+    Refused(CommitError),
+    /// It may have been applied, or may still be.
+    #[error("it is not known whether this has happened: {0}")]
+    Unknown(String),
+}
+
+impl From<DecideError> for String {
+    fn from(undecided: DecideError) -> String {
+        undecided.to_string()
+    }
+}
+
+/// The outcome of a transaction.
+enum TxnOutcome {
+    Committed(Revision),
+    /// It was not applied, and never will be.
+    Refused(CommitError),
+    /// The last attempt was refused, and the outcome of an earlier one can no longer be determined.
+    Unresolved,
+}
+
+/// A view through which records are changed, optionally with a [commit hook](crate::commit_hook). Cloning is cheap.
+#[derive(Clone)]
+pub struct Writer {
+    view: Arc<View>,
+    commit_hook: Option<Arc<dyn CommitHook>>,
+}
+
+impl Writer {
+    /// Over `view`, without a commit hook.
+    pub fn new(view: &Arc<View>) -> Writer {
+        Writer { view: Arc::clone(view), commit_hook: None }
+    }
+
+    /// [`View::decide`], with the commit hook.
+    pub async fn decide<T, E: From<DecideError>>(
+        &self,
+        decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
+    ) -> Result<DecideOutcome<T>, E> {
+        self.decide_until(self.view.world.now() + DECIDE_TIMEOUT, decide).await
+    }
+
+    /// [`View::decide_until`], with the commit hook.
+    pub async fn decide_until<T, E: From<DecideError>>(
+        &self,
+        deadline: Mono,
+        decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
+    ) -> Result<DecideOutcome<T>, E> {
+        self.view.run_decision(self.commit_hook.as_deref(), deadline, decide).await
+    }
+}
+
+impl Deref for Writer {
+    type Target = Arc<View>;
+    fn deref(&self) -> &Arc<View> {
+        &self.view
+    }
+}
+
+impl Hookable for Writer {
+    fn with_commit_hook(&self, commit_hook: Option<&Arc<dyn CommitHook>>) -> Writer {
+        Writer { view: Arc::clone(&self.view), commit_hook: commit_hook.cloned() }
+    }
+}
+
+impl View {
+    /// [`View::decide_until`] with [`DECIDE_TIMEOUT`].
+    pub async fn decide<T, E: From<DecideError>>(
+        &self,
+        decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
+    ) -> Result<DecideOutcome<T>, E> {
+        self.decide_until(self.world.now() + DECIDE_TIMEOUT, decide).await
+    }
+
+    /// Lets `decide` fill a transaction on the newest state, and commits it; retries on a newer state after a conflict.
+    /// If `decide` fails, nothing is changed. An empty transaction is not committed.
+    ///
+    /// After `deadline`, an unknown outcome stays unknown. If the process is killed, the change is applied entirely or
+    /// not at all.
+    pub async fn decide_until<T, E: From<DecideError>>(
+        &self,
+        deadline: Mono,
+        decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
+    ) -> Result<DecideOutcome<T>, E> {
+        self.run_decision(None, deadline, decide).await
+    }
+
+    async fn run_decision<T, E: From<DecideError>>(
+        &self,
+        commit_hook: Option<&dyn CommitHook>,
+        deadline: Mono,
+        decide: impl Fn(&Reader<'_>, &mut Txn) -> Result<T, E>,
+    ) -> Result<DecideOutcome<T>, E> {
+        // Whether an earlier attempt may have been applied.
+        let mut unresolved = false;
+        let mut refusal = CommitError::NotNow { reason: "it was never tried".into() };
+        for _ in 0..DECISIONS_MAX {
+            let planned = self.read(|reader| {
+                let mut txn = Txn::new();
+                decide(reader, &mut txn).map(|value| (value, txn, reader.revision()))
+            });
+            let (value, txn, seen) = match planned.await {
+                Ok(Ok(planned)) => planned,
+                Ok(Err(_)) | Err(_) if unresolved => return Err(E::from(history_compacted())),
+                Ok(Err(refusal)) => return Err(refusal),
+                Err(unreadable) => return Err(E::from(unreadable.into())),
+            };
+            if txn.ops.is_empty() {
+                return Ok(DecideOutcome { value, revision: None });
+            }
+            match self.commit_boxed(commit_hook, deadline, &txn, seen).await? {
+                TxnOutcome::Committed(revision) => return Ok(DecideOutcome { value, revision: Some(revision) }),
+                TxnOutcome::Unresolved => unresolved = true,
+                TxnOutcome::Refused(error @ CommitError::Conflict { .. }) => refusal = error,
+                // After another read, the counter may be below its limit, or `decide` may give a better reason.
+                TxnOutcome::Refused(error @ CommitError::OverLimit { .. }) if !is_same_limit(&refusal, &error) => {
+                    refusal = error
+                }
+                TxnOutcome::Refused(_) if unresolved => return Err(E::from(history_compacted())),
+                TxnOutcome::Refused(error) => return Err(E::from(DecideError::Refused(error))),
+            }
+        }
+        Err(E::from(match refusal {
+            _ if unresolved => history_compacted(),
+            CommitError::Conflict { key, .. } => DecideError::Contended(key),
+            other @ (CommitError::OverLimit { .. }
+            | CommitError::NotNow { .. }
+            | CommitError::Unknown { .. }
+            | CommitError::Invalid(_)) => DecideError::Refused(other),
+        }))
+    }
+
+    /// Compiled once, and not into each decision.
+    fn commit_boxed<'a>(
+        &'a self,
+        commit_hook: Option<&'a dyn CommitHook>,
+        deadline: Mono,
+        txn: &'a Txn,
+        seen: Revision,
+    ) -> world::BoxFuture<'a, Result<TxnOutcome, DecideError>> {
+        Box::pin(self.commit_with_retries(commit_hook, deadline, txn, seen))
+    }
+
+    /// Commits `txn`, which was decided on the state of `seen`, and retries while its outcome is unknown.
+    async fn commit_with_retries(
+        &self,
+        commit_hook: Option<&dyn CommitHook>,
+        deadline: Mono,
+        txn: &Txn,
+        seen: Revision,
+    ) -> Result<TxnOutcome, DecideError> {
+        let (mut doubt, mut pause) = (None, PAUSE_FIRST);
+        loop {
+            let sent = match commit_hook {
+                Some(commit_hook) => commit_hook.commit(&*self.store, txn.clone()).await,
+                None => self.store.commit(txn.clone()).await,
+            };
+            let unknown = match (sent, doubt) {
+                (Ok(revision), _) => return Ok(TxnOutcome::Committed(revision)),
+                (Err(CommitError::Unknown { .. }), _) if planted::is(Bug::UnknownIsAccepted) => {
+                    return Ok(TxnOutcome::Committed(seen));
+                }
+                (Err(CommitError::Unknown { .. }), _) if planted::is(Bug::UnknownIsRefused) => {
+                    return Ok(TxnOutcome::Refused(CommitError::Invalid(TxnError::Repeatable)));
+                }
+                (Err(CommitError::Unknown { reason }), _) => reason,
+                // Only a definite answer to a later attempt resolves an earlier one, and this is none.
+                (Err(CommitError::NotNow { .. }), Some(reason)) => reason,
+                (Err(refusal), Some(_)) => return Ok(self.resolve(txn, seen, refusal).await),
+                (Err(refusal), None) => return Ok(TxnOutcome::Refused(refusal)),
+            };
+            if self.world.now() >= deadline {
+                return Err(DecideError::Unknown(unknown));
+            }
+            doubt = Some(unknown);
+            self.world.sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_LAST);
+        }
+    }
+
+    /// Resolves a transaction whose retry was refused after an unknown outcome.
+    async fn resolve(&self, txn: &Txn, seen: Revision, refusal: CommitError) -> TxnOutcome {
+        let searched = self.world.timeout(CATCH_UP_WAIT_MAX, self.search(txn, seen)).await;
+        match searched {
+            Ok(Some(Some(revision))) => TxnOutcome::Committed(revision),
+            Ok(Some(None)) => TxnOutcome::Refused(refusal),
+            Ok(None) | Err(_) => match self.trace(txn, seen).await {
+                Some(revision) => TxnOutcome::Committed(revision),
+                None => TxnOutcome::Unresolved,
+            },
+        }
+    }
+
+    /// Searches for `txn` among the commits after `seen`; `None`: some of them are compacted.
+    async fn search(&self, txn: &Txn, seen: Revision) -> Option<Option<Revision>> {
+        // Without a record the commit cannot be recognized.
+        txn.ops.iter().find(|op| !matches!(op, Op::Add { .. }))?;
+        let head = self.head().await.ok()?;
+        if head <= seen {
+            return Some(None);
+        }
+        let mut commits = watch(&self.relay, &self.plain, &KeyRange::all(), seen).await.ok()?;
+        loop {
+            for batch in commits.next().await.ok()? {
+                if is_of(txn, &batch) {
+                    return Some(Some(batch.revision));
+                }
+                if batch.revision >= head {
+                    return Some(None);
+                }
+            }
+        }
+    }
+
+    /// The revision of `txn`, if a record that it wrote after `seen` still exists.
+    async fn trace(&self, txn: &Txn, seen: Revision) -> Option<Revision> {
+        let written = self.read(|reader| {
+            txn.ops.iter().find_map(|op| {
+                let Op::Put(key, value) = op else { return None };
+                let stored = reader.entry(key).filter(|entry| entry.modified > seen && guards(txn, key))?;
+                (stored.record() == Some(value)).then_some(stored.modified)
+            })
+        });
+        written.await.ok().flatten()
+    }
+}
+
+fn history_compacted() -> DecideError {
+    DecideError::Unknown(
+        "the store no longer has the history that would show whether the first attempt succeeded".into(),
+    )
+}
+
+/// Whether both were refused because the same counter is full.
+fn is_same_limit(before: &CommitError, now: &CommitError) -> bool {
+    let full = |error: &CommitError| match error {
+        CommitError::OverLimit { key, .. } => Some(key.clone()),
+        CommitError::Conflict { .. }
+        | CommitError::NotNow { .. }
+        | CommitError::Unknown { .. }
+        | CommitError::Invalid(_) => None,
+    };
+    full(before).is_some_and(|key| full(now) == Some(key))
+}
+
+/// Whether `txn` has a precondition on `key`.
+fn guards(txn: &Txn, key: &Key) -> bool {
+    txn.preconditions.iter().any(|precondition| precondition.key() == key)
+}
+
+/// Whether `batch` has the records that `txn` writes and removes. It may have more: transactions can share a revision.
+/// Counters are ignored for that reason, since another transaction may have changed them too.
+fn is_of(txn: &Txn, batch: &Batch) -> bool {
+    txn.ops.iter().all(|op| {
+        let event = batch.events.iter().find(|event| event.key == *op.key());
+        match (op, event.map(|event| event.entry.as_ref())) {
+            (Op::Put(_, value), Some(Some(entry))) => entry.record() == Some(value),
+            (Op::Delete(_), Some(None)) | (Op::Add { .. }, _) => true,
+            // A key that was absent already is not in the batch.
+            (Op::Delete(key), None) => !guards(txn, key),
+            (Op::Put(..), Some(None) | None) | (Op::Delete(_), Some(Some(_))) => false,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+//! The entries of the log.
+
+use std::sync::Arc;
+
+use driver::{GroupId, GroupState, GuestId, GuestSpec, NetworkId, NetworkSpec, PortState, Run};
+
+use crate::command::{Action, Epoch, Generation, OperationId, Outcome, PowerState, Step};
+use node_spec::{RouterState, Versioned};
+
+/// An action that has begun.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ActionBegun {
+    /// The operation.
+    pub operation: OperationId,
+    /// Its owner's epoch.
+    pub epoch: Epoch,
+    /// The step.
+    pub step: Step,
+    /// The creation revision of the operation.
+    pub created: u64,
+    /// The floor sent with the command.
+    pub floor: u64,
+    /// The guest.
+    pub guest: GuestId,
+    /// The action.
+    pub action: Action,
+    /// The run that the action starts or keeps; 0: it starts none.
+    pub run: Run,
+    /// The desired state of its networks, unless already in the log. Part of the same record, so that no crash leaves a
+    /// network that no action is responsible for.
+    pub networks: Vec<Versioned<NetworkSpec>>,
+    /// The guest's ports, likewise.
+    pub ports: Vec<Versioned<PortState>>,
+}
+
+/// One record of a node's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// The host boot during which the guests were last managed.
+    Boot(String),
+    /// The format level of the cell. It concerns the whole log, not one node.
+    Format(proto::release::Format),
+    /// Monotonic counters, with which a compacted log starts.
+    Counters {
+        /// Low-water mark: operations created below this revision have ended.
+        floor: u64,
+        /// The highest run number assigned on this node.
+        run: Run,
+        /// The highest cell generation that this node has served.
+        generation: Generation,
+    },
+    /// The desired state of a network, without its ports.
+    Network(Versioned<NetworkSpec>),
+    /// A port of a guest of this node. Ignored if the guest is gone.
+    Port(Versioned<PortState>),
+    /// The members of a group that rules refer to.
+    Group(Versioned<GroupState>),
+    /// A router that connects networks on this node.
+    Router(Versioned<RouterState>),
+    /// No rule here refers to the group any more.
+    GroupGone(GroupId),
+    /// An action begins.
+    Begun(ActionBegun),
+    /// The running action cannot complete, and is undone from here on, even by the next process.
+    Undoing {
+        /// The guest.
+        guest: GuestId,
+        /// Why.
+        reason: String,
+    },
+    /// An action has ended.
+    Ended {
+        /// The operation.
+        operation: OperationId,
+        /// The step.
+        step: Step,
+        /// The guest.
+        guest: GuestId,
+        /// The outcome.
+        outcome: Outcome,
+        /// Networks removed with it.
+        networks_gone: Vec<NetworkId>,
+    },
+    /// A command that began no action carried a newer owner epoch or floor.
+    Seen {
+        /// The operation.
+        operation: OperationId,
+        /// Its owner's epoch.
+        epoch: Epoch,
+        /// Its creation revision.
+        created: u64,
+        /// The floor.
+        floor: u64,
+    },
+    /// A guest is about to be started under a new run number, within the running action or after a boot.
+    RunRaised {
+        /// The guest.
+        guest: GuestId,
+        /// The number.
+        run: Run,
+    },
+    /// A run ended by itself.
+    RunEnded {
+        /// The guest.
+        guest: GuestId,
+        /// The run.
+        run: Run,
+        /// The human-readable cause.
+        cause: String,
+    },
+    /// The cell has acknowledged the end of a run.
+    Reported {
+        /// The guest.
+        guest: GuestId,
+        /// The run.
+        run: Run,
+    },
+    /// The state of a guest when the log was compacted.
+    Guest {
+        /// Its specification.
+        spec: Arc<GuestSpec>,
+        /// Its newest run.
+        run: Run,
+        /// Its power state.
+        power_state: PowerState,
+        /// The end of a run that the cell has not acknowledged yet.
+        unreported_end: Option<(Run, String)>,
+    },
+    /// The state of an operation when the log was compacted.
+    Operation {
+        /// The operation.
+        operation: OperationId,
+        /// Its creation revision.
+        created: u64,
+        /// The highest epoch seen.
+        epoch: Epoch,
+        /// The highest step begun.
+        step: Step,
+        /// Steps that ended.
+        ended: Vec<(Step, Outcome)>,
+    },
+}

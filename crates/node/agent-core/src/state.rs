@@ -1,0 +1,358 @@
+//! The state that results from replaying the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run};
+
+use crate::command::{Action, Epoch, Generation, OperationId, Outcome, PowerState, Step};
+use crate::described::NetworkStore;
+use crate::entry::{ActionBegun, Entry};
+use crate::{migration, nics, volumes};
+use node_spec::Versioned;
+
+/// A guest of this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Guest {
+    pub(crate) spec: Arc<GuestSpec>,
+    /// Its newest run.
+    pub(crate) run: Run,
+    pub(crate) power_state: PowerState,
+    /// The end of a run that the cell has not acknowledged yet.
+    pub(crate) unreported_end: Option<(Run, String)>,
+}
+
+/// An operation that has sent commands to this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Operation {
+    pub(crate) created: u64,
+    pub(crate) epoch: Epoch,
+    /// The highest step accepted.
+    pub(crate) step: Step,
+    pub(crate) ended: BTreeMap<Step, Outcome>,
+}
+
+/// A node's logged state. Replaying the entries of [`State::live`] yields an equal state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct State {
+    pub(crate) boot: String,
+    pub(crate) floor: u64,
+    /// The highest cell generation served; commands of earlier generations are stale.
+    pub(crate) generation: Generation,
+    /// The highest run number assigned. One counter for the node, so a guest's numbers increase even if it is removed
+    /// and built here again.
+    pub(crate) run: Run,
+    pub(crate) described: NetworkStore,
+    pub(crate) operations: BTreeMap<OperationId, Operation>,
+    /// The operations by age, so that the floor passes them in order.
+    ages: BTreeSet<(u64, OperationId)>,
+    pub(crate) guests: BTreeMap<GuestId, Guest>,
+    pub(crate) unfinished: BTreeMap<GuestId, ActionBegun>,
+    /// The reasons of the unfinished actions that are being undone.
+    pub(crate) undoing: BTreeMap<GuestId, String>,
+}
+
+impl State {
+    /// Applies one durable entry.
+    pub fn apply(&mut self, entry: &Entry) {
+        match entry {
+            Entry::Boot(boot) => self.boot.clone_from(boot),
+            Entry::Format(_) => {}
+            Entry::Counters { floor, run, generation } => {
+                self.counters(*floor, *run);
+                self.generation = self.generation.max(*generation);
+            }
+            Entry::Network(network) => {
+                self.served(network.revision);
+                self.described.network(network);
+            }
+            Entry::Port(port) => {
+                self.served(port.revision);
+                self.port(port);
+            }
+            Entry::Group(group) => {
+                self.served(group.revision);
+                self.described.group(group);
+            }
+            Entry::Router(router) => {
+                self.served(router.revision);
+                self.described.router(router);
+            }
+            Entry::GroupGone(group) => self.described.group_gone(*group),
+            Entry::Begun(begun) => self.begun(begun),
+            Entry::Undoing { guest, reason } => drop(self.undoing.insert(*guest, reason.clone())),
+            Entry::Ended { operation, step, guest, outcome, networks_gone } => {
+                networks_gone.iter().for_each(|network| self.described.network_gone(*network));
+                self.ended(*operation, *step, *guest, outcome);
+            }
+            Entry::Seen { operation, epoch, created, floor } => {
+                self.counters(*floor, Run(0));
+                self.operation(*operation, *created, *epoch);
+            }
+            Entry::RunRaised { guest, run } => {
+                self.counters(0, *run);
+                if let Some(guest) = self.guests.get_mut(guest) {
+                    guest.run = *run;
+                }
+                if let Some(begun) = self.unfinished.get_mut(guest) {
+                    begun.run = *run;
+                }
+            }
+            Entry::RunEnded { guest, run, cause } => {
+                if let Some(guest) = self.guests.get_mut(guest)
+                    && guest.run == *run
+                {
+                    guest.power_state = PowerState::Stopped;
+                    guest.unreported_end = Some((*run, cause.clone()));
+                }
+            }
+            Entry::Reported { guest, run } => {
+                if let Some(guest) = self.guests.get_mut(guest) {
+                    guest.unreported_end.take_if(|(ended_run, _)| *ended_run <= *run);
+                }
+            }
+            Entry::Guest { spec, run, power_state, unreported_end } => {
+                self.counters(0, *run);
+                let guest = Guest {
+                    spec: Arc::clone(spec),
+                    run: *run,
+                    power_state: *power_state,
+                    unreported_end: unreported_end.clone(),
+                };
+                self.guests.insert(spec.id, guest);
+            }
+            Entry::Operation { operation, created, epoch, step, ended } => {
+                let known = self.operation(*operation, *created, *epoch);
+                known.step = known.step.max(*step);
+                known.ended.extend(ended.iter().cloned());
+            }
+        }
+    }
+
+    /// A port described just as its guest or NIC was removed stays forgotten.
+    fn port(&mut self, port: &Versioned<PortState>) {
+        if self.has_nic(&port.value) {
+            self.described.port(port);
+        }
+    }
+
+    /// Whether the guest of `port` is on this node and has that port.
+    pub(crate) fn has_nic(&self, port: &PortState) -> bool {
+        self.guests.get(&port.guest).is_some_and(|guest| nics::has(&guest.spec, port.id))
+    }
+
+    fn counters(&mut self, floor: u64, run: Run) {
+        self.floor = self.floor.max(floor);
+        self.run = self.run.max(run);
+    }
+
+    /// Records the generation of `number`, an epoch or a revision. Returns whether it is a later one.
+    pub(crate) fn served(&mut self, number: u64) -> bool {
+        let generation = Generation::of(number);
+        let later = generation > self.generation;
+        self.generation = self.generation.max(generation);
+        later
+    }
+
+    /// The operation, created or raised to `epoch`.
+    pub(crate) fn operation(&mut self, operation: OperationId, created: u64, epoch: Epoch) -> &mut Operation {
+        self.served(epoch.0);
+        self.ages.insert((created, operation));
+        let known = self.operations.entry(operation).or_insert_with(|| Operation {
+            created,
+            epoch,
+            step: Step(0),
+            ended: BTreeMap::new(),
+        });
+        known.epoch = known.epoch.max(epoch);
+        known
+    }
+
+    fn begun(&mut self, begun: &ActionBegun) {
+        self.counters(begun.floor, begun.run);
+        let operation = self.operation(begun.operation, begun.created, begun.epoch);
+        operation.step = operation.step.max(begun.step);
+        match &begun.action {
+            Action::Build(spec) => {
+                let fresh = Guest {
+                    spec: Arc::clone(spec),
+                    run: begun.run,
+                    power_state: PowerState::Stopped,
+                    unreported_end: None,
+                };
+                let guest = self.guests.entry(begun.guest).or_insert(fresh);
+                guest.spec = volumes::built(&guest.spec.volumes, spec);
+                guest.run = begun.run;
+            }
+            Action::Start | Action::Reboot(_) => {
+                if let Some(guest) = self.guests.get_mut(&begun.guest) {
+                    guest.run = begun.run;
+                }
+            }
+            Action::Reconfigure(reconfigure) => {
+                if let Some(guest) = self.guests.get_mut(&begun.guest) {
+                    (guest.spec, guest.run) = (migration::reconfigured(&guest.spec, &reconfigure.spec), begun.run);
+                }
+            }
+            Action::Migrate(step) => {
+                if let Some(guest) = self.guests.get_mut(&begun.guest) {
+                    migration::begun(&mut guest.spec, step);
+                }
+            }
+            Action::Attach(volume) => {
+                if let Some(guest) = self.guests.get_mut(&begun.guest) {
+                    volumes::add(&mut guest.spec, volume);
+                }
+            }
+            Action::Plug(nic) => {
+                if let Some(guest) = self.guests.get_mut(&begun.guest) {
+                    nics::add(&mut guest.spec, nic);
+                }
+            }
+            Action::Unplug { .. }
+            | Action::Suspend
+            | Action::Destroy { .. }
+            | Action::Stop(_)
+            | Action::Pause
+            | Action::Unpause
+            | Action::Snapshot(_)
+            | Action::Detach { .. }
+            | Action::Grow { .. }
+            | Action::Copy { .. }
+            | Action::Upload { .. }
+            | Action::Export(_)
+            | Action::Erase { .. } => {}
+        }
+        begun.networks.iter().for_each(|network| self.described.network(network));
+        begun.ports.iter().for_each(|port| self.port(port));
+        self.unfinished.insert(begun.guest, ActionBegun { networks: Vec::new(), ports: Vec::new(), ..begun.clone() });
+    }
+
+    fn ended(&mut self, operation: OperationId, step: Step, guest: GuestId, outcome: &Outcome) {
+        let begun = self.unfinished.remove(&guest);
+        self.undoing.remove(&guest);
+        if let Some(operation) = self.operations.get_mut(&operation) {
+            operation.ended.insert(step, outcome.clone());
+        }
+        let left = match outcome {
+            Outcome::Done(reached) => reached.power_state,
+            Outcome::Refused { left, .. } => *left,
+            // The removal that follows, or the next agent start, determines the state.
+            Outcome::Abandoned { .. } => return,
+        };
+        if left == PowerState::Absent {
+            if let Some(gone) = self.guests.remove(&guest) {
+                self.described.guest_gone(&gone.spec);
+            }
+        } else if let Some(guest) = self.guests.get_mut(&guest) {
+            if let Some(begun) = &begun {
+                let done = matches!(outcome, Outcome::Done(_));
+                volumes::settle(&mut guest.spec, &begun.action, done);
+                if done {
+                    migration::done(&mut guest.spec, &begun.action);
+                }
+                let gone = nics::removed_by(&begun.action, done).and_then(|port| nics::remove(&mut guest.spec, port));
+                if let Some(nic) = gone {
+                    self.described.nic_gone(&nic);
+                }
+            }
+            if let Outcome::Refused { reason, .. } = outcome
+                && guest.power_state.is_up()
+                && !left.is_up()
+            {
+                // A reboot stopped the guest and could not start it; the refusal alone would imply that nothing
+                // changed.
+                guest.unreported_end = Some((guest.run, reason.clone()));
+            }
+            guest.power_state = left;
+            if left.is_up() {
+                // A pending report on an earlier run is obsolete.
+                guest.unreported_end = None;
+            }
+        }
+    }
+
+    /// The local networks that `entry`, which is about to be applied, changes.
+    pub(crate) fn touched(&self, entry: &Entry) -> BTreeSet<NetworkId> {
+        match entry {
+            Entry::Network(network) => BTreeSet::from([network.value.id]),
+            Entry::Port(port) => BTreeSet::from([port.value.network]),
+            Entry::Group(group) => self.described.networks_naming(group.value.id),
+            Entry::Router(router) => self.described.joined_by(&router.value.id),
+            Entry::Begun(begun) => {
+                let ports = begun.ports.iter().map(|port| port.value.network);
+                begun.networks.iter().map(|network| network.value.id).chain(ports).collect()
+            }
+            Entry::Ended { guest, outcome, networks_gone, .. } => {
+                let (left, done) = match outcome {
+                    Outcome::Done(reached) => (reached.power_state, true),
+                    Outcome::Refused { left, .. } => (*left, false),
+                    Outcome::Abandoned { .. } => return BTreeSet::new(),
+                };
+                let gone = self.unfinished.get(guest).and_then(|begun| nics::removed_by(&begun.action, done));
+                let leaves = |nic: &&Nic| left == PowerState::Absent || gone == Some(nic.port);
+                let nics = self.guests.get(guest).into_iter().flat_map(|guest| &guest.spec.nics).filter(leaves);
+                nics.map(|nic| nic.network).filter(|network| !networks_gone.contains(network)).collect()
+            }
+            Entry::Boot(_)
+            | Entry::Format(_)
+            | Entry::GroupGone(_)
+            | Entry::Counters { .. }
+            | Entry::Undoing { .. }
+            | Entry::Seen { .. }
+            | Entry::RunRaised { .. }
+            | Entry::RunEnded { .. }
+            | Entry::Reported { .. }
+            | Entry::Guest { .. }
+            | Entry::Operation { .. } => BTreeSet::new(),
+        }
+    }
+
+    /// The next run number.
+    pub(crate) fn next_run(&mut self) -> Run {
+        self.run = Run(self.run.0 + 1);
+        self.run
+    }
+
+    /// Forgets operations below the floor, except those that `busy` still needs.
+    pub(crate) fn forget_ended(&mut self, busy: impl Fn(OperationId) -> bool) {
+        let below: Vec<_> =
+            self.ages.range(..(self.floor, OperationId::from_uuid(world::ids::uuid::Uuid::nil()))).copied().collect();
+        for (created, operation) in below {
+            if !busy(operation) {
+                self.ages.remove(&(created, operation));
+                self.operations.remove(&operation);
+            }
+        }
+    }
+
+    /// The highest cell generation that this node has served.
+    pub fn generation(&self) -> Generation {
+        self.generation
+    }
+
+    /// The entries that a compacted log needs to reproduce this state.
+    pub fn live(&self) -> Vec<Entry> {
+        let counters = Entry::Counters { floor: self.floor, run: self.run, generation: self.generation };
+        let mut entries = vec![Entry::Boot(self.boot.clone()), counters];
+        entries.extend(self.described.live_networks());
+        entries.extend(self.operations.iter().map(|(operation, known)| Entry::Operation {
+            operation: *operation,
+            created: known.created,
+            epoch: known.epoch,
+            step: known.step,
+            ended: known.ended.iter().map(|(step, outcome)| (*step, outcome.clone())).collect(),
+        }));
+        entries.extend(self.guests.values().map(|guest| Entry::Guest {
+            spec: Arc::clone(&guest.spec),
+            run: guest.run,
+            power_state: guest.power_state,
+            unreported_end: guest.unreported_end.clone(),
+        }));
+        entries.extend(self.described.live_ports());
+        entries.extend(self.unfinished.values().cloned().map(Entry::Begun));
+        let undoing = self.undoing.iter().map(|(guest, reason)| (*guest, reason.clone()));
+        entries.extend(undoing.map(|(guest, reason)| Entry::Undoing { guest, reason }));
+        entries
+    }
+}

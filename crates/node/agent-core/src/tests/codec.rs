@@ -1,0 +1,292 @@
+//! Every kind of entry and network round-trips through its encoding.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use driver::network::RouterInterface;
+use driver::port::AllowedPair;
+use driver::{
+    Direction, GroupId, GroupState, GuestSpec, NetworkSpec, PortState, Protocol, Remote, Rule, Run, Subnet, Volume,
+};
+use node_spec::{FloatingAddress, Gateway, RouterState, Versioned};
+use world::ids::uuid::Uuid;
+
+use super::model::{disk, guest, network, network_at, nic, port_at, spec, volume};
+use crate::{Action, ActionBegun, Entry, Epoch, GuestStatus, ImageId, OperationId, Outcome, PowerState, Step};
+
+fn full_network() -> Versioned<NetworkSpec> {
+    let value = NetworkSpec {
+        subnets: vec![Subnet {
+            cidr: "fd00::/64".parse().unwrap(),
+            gateway: Some("fd00::1".parse().unwrap()),
+            dhcp: true,
+            dhcpv6: true,
+            managed: true,
+            leased: true,
+            dns: vec!["1.1.1.1".parse().unwrap()],
+            routes: vec![("10.1.0.0/16".parse().unwrap(), "10.0.0.9".parse().unwrap())],
+        }],
+        routers: vec![RouterInterface {
+            router: "r".into(),
+            address: "10.0.0.1/24".parse().unwrap(),
+            mac: "aa".into(),
+        }],
+        host_access: true,
+        host_address: Some("10.0.0.2".parse().unwrap()),
+        segment: Some(0x00ab_cdef),
+        domain: "example.org".into(),
+        ..(*network_at(1, 7).value).clone()
+    };
+    Versioned { revision: 7, value: Arc::new(value) }
+}
+
+fn group(number: u128) -> GroupId {
+    GroupId::from_uuid(Uuid::from_u128(number))
+}
+
+fn full_port() -> Versioned<PortState> {
+    let protocols = [
+        Protocol::Any,
+        Protocol::Tcp(22, 65535),
+        Protocol::Udp(1, 2),
+        Protocol::Icmp(Some(0), None),
+        Protocol::Icmp(None, Some(255)),
+        Protocol::Number(47),
+    ];
+    let remotes = [Remote::Any, Remote::Prefix("10.0.0.0/8".parse().unwrap()), Remote::Group(group(4))];
+    let rules = protocols.into_iter().zip(remotes.into_iter().cycle()).enumerate();
+    let rules = rules.map(|(at, (protocol, remote))| Rule {
+        direction: if at % 2 == 0 { Direction::Ingress } else { Direction::Egress },
+        ipv6: at % 3 == 0,
+        protocol,
+        remote,
+    });
+    let value = PortState {
+        addresses: vec!["10.0.0.5/24".parse().unwrap()],
+        allowed_pairs: vec![pair("10.0.0.6/32", None)],
+        rules: rules.collect(),
+        metadata: [("latest/x", &[0, 255][..]), ("latest/empty", &[])].into_iter().collect(),
+        ..(*port_at(11, 8, "g").value).clone()
+    };
+    Versioned { revision: 8, value: Arc::new(value) }
+}
+
+fn pair(address: &str, mac: Option<&str>) -> AllowedPair {
+    AllowedPair { address: address.parse().unwrap(), mac: mac.map(str::to_owned) }
+}
+
+fn port_with_foreign_pair() -> Versioned<PortState> {
+    let allowed_pairs = vec![pair("10.0.0.6/32", None), pair("fd00::/64", Some("02:00:00:00:00:07"))];
+    let (domain, project) = ("example.net".into(), "p1".into());
+    Versioned::new(9, PortState { allowed_pairs, domain, project, ..(*full_port().value).clone() })
+}
+
+fn full_group() -> Versioned<GroupState> {
+    let members = ["10.0.0.5/32", "10.1.0.0/16", "10.2.0.9/32", "fd00::/64", "fd00::1/128"];
+    let members = members.into_iter().map(|member| member.parse().unwrap()).collect();
+    Versioned { revision: 9, value: Arc::new(GroupState { id: group(4), members }) }
+}
+
+fn router() -> Versioned<RouterState> {
+    let gateway = Gateway {
+        bridge: Some("br-ex".into()),
+        vlan: Some(7),
+        mac: "02:00:00:00:00:08".into(),
+        addresses: vec!["203.0.113.10/24".parse().unwrap()],
+        next_hops: vec!["203.0.113.1".parse().unwrap(), "fe80::1".parse().unwrap()],
+        snat: true,
+        gateway_node: Some(3),
+        mtu: 1500,
+        floating: vec![FloatingAddress {
+            address: "203.0.113.50".parse().unwrap(),
+            fixed: "10.0.0.50".parse().unwrap(),
+            router: "r".into(),
+        }],
+    };
+    let value = RouterState {
+        id: "r".into(),
+        segment: Some(7),
+        networks: vec![network(1)],
+        node_index: Some(1),
+        peers: [(3, "n3".to_owned())].into(),
+        gateway: Some(gateway),
+        routes: vec![("10.8.0.0/16".parse().unwrap(), "10.0.0.9".parse().unwrap())],
+        finders: [("10.0.0.0/24".parse().unwrap(), 3)].into(),
+    };
+    Versioned::new(10, value)
+}
+
+fn full_volume() -> Volume {
+    let limits = [("read_iops_sec".to_owned(), 5)].into();
+    Volume {
+        limits,
+        pool: Some("fast".into()),
+        attachment_epoch: 3,
+        exporter: Some(driver::Exporter { node: "n1".into(), host: "::1".into(), port: 9, key: "ab".into() }),
+        gib: 5,
+        encryption: Some(driver::Encryption { bits: 256, encrypts_source: true }),
+        image: Some(spec(11).image.clone()),
+        is_root: true,
+        is_read_only: true,
+        ..disk(7, true)
+    }
+}
+
+fn with_volumes() -> Arc<GuestSpec> {
+    Arc::new(GuestSpec { volumes: vec![full_volume(), disk(8, false)], ..(*spec(11)).clone() })
+}
+
+#[test]
+fn every_entry_round_trips() {
+    let operation = OperationId::from_uuid(Uuid::from_u128(9));
+    let image = ImageId::from_uuid(Uuid::from_u128(8));
+    let (run, cause) = (Run(3), "why".to_owned());
+    let outcomes = [
+        Outcome::Done(GuestStatus { power_state: PowerState::Running, run }),
+        Outcome::Done(GuestStatus { power_state: PowerState::Absent, run: Run(0) }),
+        Outcome::Refused { reason: "r".into(), left: PowerState::Stopped },
+        Outcome::Abandoned { reason: "a".into() },
+    ];
+    let actions = [
+        Action::Build(spec(11)),
+        Action::Destroy { networks: vec![network(1), network(2)], volumes: vec![volume(7), volume(8)] },
+        Action::Start,
+        Action::Stop(None),
+        Action::Stop(Some(Duration::from_millis(5))),
+        Action::Reboot(None),
+        Action::Reboot(Some(Duration::from_secs(60))),
+        Action::Pause,
+        Action::Unpause,
+        Action::Snapshot(image),
+        Action::Attach(Arc::new(full_volume())),
+        Action::Detach { volume: volume(7), grace: Some(Duration::from_secs(20)), erase: false, attachment_epoch: 0 },
+        Action::Detach { volume: volume(7), grace: None, erase: true, attachment_epoch: 9 },
+        Action::Grow { volume: disk(7, true).location(), gib: 1 << 40 },
+        Action::Erase { pool: None },
+        Action::Erase { pool: Some("fast".into()) },
+        Action::Copy { from: full_volume().location(), to: Arc::new(full_volume()) },
+        Action::Copy { from: disk(7, false).location(), to: Arc::new(full_volume()) },
+        Action::Copy { from: full_volume().location(), to: Arc::new(disk(7, true)) },
+        Action::Upload {
+            volume: full_volume().location(),
+            image,
+            format: driver::ImageFormat::Vdi,
+            unallocated: Some(full_volume().into()),
+        },
+        Action::Export(driver::VolumeExport { attachment_epoch: 5, key: Some("ab".into()), node: "n2".into() }),
+        Action::Export(driver::VolumeExport { attachment_epoch: 5, key: None, node: String::new() }),
+        Action::Plug(Arc::new(nic(31))),
+        Action::Unplug { port: nic(31).port, network: nic(31).network, grace: Some(Duration::from_secs(20)) },
+        Action::Unplug { port: nic(31).port, network: nic(31).network, grace: None },
+    ];
+    let mut entries = vec![
+        Entry::Boot("b".into()),
+        Entry::Format(proto::release::Format::CURRENT),
+        Entry::Counters { floor: 4, run, generation: crate::Generation(2) },
+        Entry::Network(full_network()),
+        Entry::Port(full_port()),
+        Entry::Port(port_with_foreign_pair()),
+        Entry::Group(full_group()),
+        Entry::Router(router()),
+        Entry::GroupGone(group(4)),
+        Entry::Seen { operation, epoch: Epoch(2), created: 1, floor: 1 },
+        Entry::RunRaised { guest: guest(1), run },
+        Entry::Undoing { guest: guest(1), reason: "r".into() },
+        Entry::RunEnded { guest: guest(1), run, cause: cause.clone() },
+        Entry::Reported { guest: guest(1), run },
+        Entry::Guest { spec: spec(11), run, power_state: PowerState::Paused, unreported_end: Some((run, cause)) },
+        Entry::Guest { spec: spec(11), run, power_state: PowerState::Stopped, unreported_end: None },
+        Entry::Guest { spec: with_volumes(), run, power_state: PowerState::Stopped, unreported_end: None },
+    ];
+    entries.extend(outcomes.iter().map(|outcome| Entry::Ended {
+        operation,
+        step: Step(1),
+        guest: guest(1),
+        outcome: outcome.clone(),
+        networks_gone: vec![network(1)],
+    }));
+    let ended = outcomes.iter().cloned().enumerate().map(|(at, outcome)| (Step(u32::try_from(at).unwrap()), outcome));
+    entries.push(Entry::Operation { operation, created: 1, epoch: Epoch(2), step: Step(3), ended: ended.collect() });
+    entries.extend(actions.into_iter().map(|action| {
+        Entry::Begun(ActionBegun {
+            operation,
+            epoch: Epoch(1),
+            step: Step(2),
+            created: 3,
+            floor: 4,
+            guest: guest(5),
+            action,
+            run,
+            networks: vec![full_network()],
+            ports: vec![full_port()],
+        })
+    }));
+    for entry in entries {
+        assert_eq!(crate::decode(crate::encode("node-1", &entry)), Ok(("node-1".to_owned(), entry)));
+    }
+}
+
+#[test]
+fn invalid_record_is_rejected_not_skipped() {
+    for bytes in [&b""[..], b"\x0a\x01n", b"\xff\xff", b"\x0a\x01n\x3a\x01"] {
+        assert!(crate::decode(bytes::Bytes::copy_from_slice(bytes)).is_err(), "{bytes:?}");
+    }
+}
+
+#[test]
+fn large_log_is_rewritten_after_doubling() {
+    let mib = 1024 * 1024;
+    assert!(!crate::rewrite_due(mib, 0));
+    assert!(crate::rewrite_due(mib + 1, 0));
+    assert!(!crate::rewrite_due(20 * mib, 10 * mib));
+    assert!(crate::rewrite_due(20 * mib + 1, 10 * mib));
+}
+
+/// A port as the first releases wrote it, with rules in their own format.
+#[test]
+fn ports_of_first_releases_are_read() {
+    use proto::agent::state::v1 as first;
+    let Versioned { revision, value: what } = full_port();
+    let rule = |rule: &Rule| {
+        let up = |value: Option<u8>| value.map_or(0, |value| u32::from(value) + 1);
+        let (protocol, first, second) = match rule.protocol {
+            Protocol::Any => (first::RuleProtocol::Any, 0, 0),
+            Protocol::Tcp(from, to) => (first::RuleProtocol::Tcp, from.into(), to.into()),
+            Protocol::Udp(from, to) => (first::RuleProtocol::Udp, from.into(), to.into()),
+            Protocol::Icmp(kind, code) => (first::RuleProtocol::Icmp, up(kind), up(code)),
+            Protocol::Number(number) => (first::RuleProtocol::Number, number.into(), 0),
+        };
+        first::Rule {
+            egress: rule.direction == Direction::Egress,
+            ipv6: rule.ipv6,
+            protocol: protocol.into(),
+            first,
+            second,
+            remote: match rule.remote {
+                Remote::Any => None,
+                Remote::Prefix(prefix) => Some(first::rule::Remote::Prefix(prefix.to_string())),
+                Remote::Group(id) => Some(first::rule::Remote::Group(crate::codec::put_id(id.as_uuid()))),
+            },
+        }
+    };
+    let document = |(path, content): (&str, &[u8])| first::Document {
+        path: path.to_owned(),
+        content: bytes::Bytes::copy_from_slice(content),
+    };
+    let port = first::Port {
+        id: crate::codec::put_id(what.id.as_uuid()),
+        guest: crate::codec::put_id(what.guest.as_uuid()),
+        mac: what.mac.clone(),
+        addresses: what.addresses.iter().map(ToString::to_string).collect(),
+        allowed_pairs: what.allowed_pairs.iter().map(|pair| pair.address.to_string()).collect(),
+        host_name: what.host_name.clone(),
+        secured: what.secured,
+        rules: what.rules.iter().map(rule).collect(),
+        metadata: what.metadata.iter().map(document).collect(),
+        network: crate::codec::put_id(what.network.as_uuid()),
+        revision,
+    };
+    let record = first::Record { node: "n".into(), entry: Some(first::record::Entry::Port(port)) };
+    let read = crate::decode(prost::Message::encode_to_vec(&record).into());
+    assert_eq!(read, Ok(("n".to_owned(), Entry::Port(full_port()))));
+}

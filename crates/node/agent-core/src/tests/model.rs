@@ -1,0 +1,608 @@
+//! A model of the core's environment, executed one effect at a time.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use driver::{
+    DriverError, FoundGuest, GuestId, GuestSpec, ImageFormat, ImageRef, NetworkId, NetworkSpec, Nic, ObservedState,
+    PortId, PortState, Run, StopCause, Volume, VolumeId, VolumeLocation,
+};
+use node_spec::Versioned;
+use world::Mono;
+use world::ids::uuid::Uuid;
+
+use crate::{
+    Action, Answer, AppendId, Command, Core, Effect, Entry, Epoch, Input, Op, OperationId, Refusal, RemoteSnapshot,
+    State, StatusReport, Step, Ticket,
+};
+
+pub(super) fn guest(number: u128) -> GuestId {
+    GuestId::from_uuid(Uuid::from_u128(number))
+}
+
+pub(super) fn network(number: u128) -> NetworkId {
+    NetworkId::from_uuid(Uuid::from_u128(number))
+}
+
+pub(super) fn volume(number: u128) -> VolumeId {
+    VolumeId::from_uuid(Uuid::from_u128(number))
+}
+
+/// Volume `number`, of 1 GiB.
+pub(super) fn disk(number: u128, fresh: bool) -> Volume {
+    let (image, limits, pool) = (None, BTreeMap::new(), None);
+    Volume {
+        id: volume(number),
+        gib: 1,
+        image,
+        fresh,
+        is_root: false,
+        limits,
+        pool,
+        attachment_epoch: 0,
+        copy_of: None,
+        exporter: None,
+        encryption: None,
+        is_read_only: false,
+    }
+}
+
+/// A NIC on network `number / 10`, to be hot-plugged.
+pub(super) fn nic(number: u128) -> Nic {
+    Nic { port: PortId::from_uuid(Uuid::from_u128(number)), network: network(number / 10), mac: mac(number), mtu: 1500 }
+}
+
+fn mac(number: u128) -> String {
+    format!("52:54:00:00:{:02x}:{:02x}", number >> 8, number & 0xff)
+}
+
+/// Guest `number` on network `number / 10`.
+pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
+    Arc::new(GuestSpec {
+        placement_epoch: 0,
+        migration_state: <_>::default(),
+        rescue: None,
+        is_flat: false,
+        id: guest(number),
+        name: format!("g{number}"),
+        vcpus: 1,
+        memory_mib: 128,
+        disk_gib: 1,
+        image: ImageRef {
+            sha256: "a".repeat(64),
+            format: ImageFormat::Vhdx,
+            size_bytes: 1,
+            virtual_size_bytes: 2,
+            packed: true,
+        },
+        nics: vec![nic(number)],
+        meta_data: "{}".into(),
+        network_data: "{}".into(),
+        user_data: vec![1, 2],
+        contents: vec![vec![3], Vec::new()],
+        config_drive: true,
+        hardware: [("hw_disk_bus".to_owned(), "scsi".to_owned())].into(),
+        volumes: Vec::new(),
+    })
+}
+
+pub(super) fn network_at(number: u128, revision: u64) -> Versioned<NetworkSpec> {
+    let value = NetworkSpec {
+        id: network(number),
+        name: format!("n{number}"),
+        mtu: 1500,
+        subnets: Vec::new(),
+        routers: Vec::new(),
+        host_access: false,
+        host_address: None,
+        segment: None,
+        domain: String::new(),
+    };
+    Versioned { revision, value: Arc::new(value) }
+}
+
+/// The port of guest `number`, called `name` in DHCP.
+pub(super) fn port_at(number: u128, revision: u64, name: &str) -> Versioned<PortState> {
+    let value = PortState {
+        id: PortId::from_uuid(Uuid::from_u128(number)),
+        network: network(number / 10),
+        guest: guest(number),
+        mac: mac(number),
+        addresses: Vec::new(),
+        allowed_pairs: Vec::new(),
+        host_name: name.into(),
+        domain: String::new(),
+        project: String::new(),
+        secured: true,
+        rules: Vec::new(),
+        metadata: driver::Documents::default(),
+        dhcp_options: Vec::new(),
+        floating: Vec::new(),
+    };
+    Versioned { revision, value: Arc::new(value) }
+}
+
+pub(super) fn command(operation: u128, epoch: u64, step: u32, number: u128, action: Action) -> Command {
+    let (networks, ports) = match &action {
+        Action::Build(_) => (vec![network_at(number / 10, step.into())], vec![port_at(number, step.into(), "")]),
+        Action::Plug(nic) => {
+            let port = port_at(nic.port.as_uuid().as_u128(), step.into(), "");
+            let value = PortState { guest: guest(number), ..(*port.value).clone() };
+            let network = network_at(nic.network.as_uuid().as_u128(), step.into());
+            (vec![network], vec![Versioned { value: Arc::new(value), ..port }])
+        }
+        Action::Destroy { .. }
+        | Action::Reconfigure(_)
+        | Action::Suspend
+        | Action::Migrate(_)
+        | Action::Start
+        | Action::Stop(_)
+        | Action::Reboot(_)
+        | Action::Pause
+        | Action::Unpause
+        | Action::Snapshot(_)
+        | Action::Attach(_)
+        | Action::Detach { .. }
+        | Action::Grow { .. }
+        | Action::Unplug { .. }
+        | Action::Copy { .. }
+        | Action::Upload { .. }
+        | Action::Export(_)
+        | Action::Erase { .. } => (Vec::new(), Vec::new()),
+    };
+    Command {
+        operation: OperationId::from_uuid(Uuid::from_u128(operation)),
+        epoch: Epoch(epoch),
+        step: Step(step),
+        floor: 0,
+        created: u64::try_from(operation).unwrap(),
+        guest: guest(number),
+        action,
+        networks,
+        ports,
+    }
+}
+
+/// Removes guest `number`, its network if no other guest uses it, and the data of these volumes.
+pub(super) fn destroy(number: u128, volumes: &[u128]) -> Action {
+    Action::Destroy { networks: vec![network(number / 10)], volumes: volumes.iter().copied().map(volume).collect() }
+}
+
+/// The node's resources, which outlive the agent.
+#[derive(Default)]
+pub(super) struct Machine {
+    /// Volumes that have data, with their sizes.
+    pub(super) volumes: BTreeMap<VolumeId, u64>,
+    /// The writer of each volume.
+    pub(super) writers: BTreeMap<VolumeId, GuestId>,
+    /// The latest attachment epoch of each volume in a pool.
+    pub(super) attachment_epochs: BTreeMap<VolumeId, u64>,
+    pub(super) guests: BTreeMap<GuestId, ObservedState>,
+    /// The guest and network of each hot-plugged NIC.
+    pub(super) nics: BTreeMap<PortId, (GuestId, NetworkId)>,
+    /// The DHCP host names of each network's ports.
+    pub(super) networks: BTreeMap<NetworkId, BTreeMap<PortId, String>>,
+    pub(super) started: BTreeSet<(GuestId, Run)>,
+    pub(super) ran_twice: Vec<(GuestId, Run)>,
+    pub(super) uploads: usize,
+    pub(super) exports: usize,
+    /// Errors for the next calls, by call name.
+    pub(super) faults: BTreeMap<&'static str, VecDeque<DriverError>>,
+    /// Errors for the next calls, reported after the call has taken effect.
+    pub(super) late: BTreeMap<&'static str, VecDeque<DriverError>>,
+}
+
+fn name(op: &Op) -> &'static str {
+    match op {
+        Op::Network(_) => "network",
+        Op::NoNetwork(_) => "no network",
+        Op::Prepare(_) => "prepare",
+        Op::Run(..) => "run",
+        Op::Stop(..) => "stop",
+        Op::Pause(..) => "pause",
+        Op::Absent(_) => "absent",
+        Op::Snapshot(..) => "snapshot",
+        Op::Attach(..) => "attach",
+        Op::Detach(..) => "detach",
+        Op::Grow(..) => "grow",
+        Op::Copy(..) => "copy",
+        Op::Upload(..) | Op::UploadUnallocated(..) => "upload",
+        Op::Export(..) => "lend",
+        Op::Erase(..) => "erase",
+        Op::Plug(..) => "plug",
+        Op::Unplug(..) => "unplug",
+        Op::Suspend(_) | Op::Reconfigure(..) | Op::Confirm(_) | Op::Send(..) | Op::RollBack(..) | Op::Activate(..) => {
+            "move"
+        }
+    }
+}
+
+impl Machine {
+    fn call(&mut self, op: &Op) -> Result<(), DriverError> {
+        if let Some(error) = self.faults.get_mut(name(op)).and_then(VecDeque::pop_front) {
+            return Err(error);
+        }
+        let late_fault = self.late.get_mut(name(op)).and_then(VecDeque::pop_front);
+        match op {
+            Op::Network(state) => {
+                let ports = state.ports.iter().map(|port| (port.id, port.host_name.clone())).collect();
+                self.networks.insert(state.spec.id, ports);
+            }
+            Op::NoNetwork(id) => {
+                assert!(self.nics.values().all(|(_, network)| network != id), "a removed network has no NIC");
+                self.networks.remove(id);
+            }
+            Op::Prepare(spec) => {
+                let plugged =
+                    |nic: &Nic| self.networks.get(&nic.network).is_some_and(|ports| ports.contains_key(&nic.port));
+                assert!(spec.nics.iter().all(plugged), "networks and ports come first");
+                if !matches!(self.guests.get(&spec.id), Some(ObservedState::Running(_) | ObservedState::Paused(_))) {
+                    self.writers.retain(|_, guest| *guest != spec.id);
+                }
+                spec.volumes.iter().try_for_each(|volume| self.attach(spec.id, volume))?;
+                self.guests.entry(spec.id).or_insert(ObservedState::Stopped);
+            }
+            Op::Run(spec, run) => {
+                let has = |volume: &Volume| self.writers.get(&volume.id) == Some(&spec.id);
+                assert!(spec.volumes.iter().all(has), "a guest is started with all its volumes");
+                let now = self.guests.get_mut(&spec.id).expect("prepared before it is run");
+                assert!(
+                    *now == ObservedState::Stopped
+                        || *now == ObservedState::Running(*run)
+                        || *now == ObservedState::Paused(*run),
+                    "an earlier run must have ended: {now:?}, {run:?}"
+                );
+                if *now == ObservedState::Stopped {
+                    *now = ObservedState::Running(*run);
+                    if !self.started.insert((spec.id, *run)) {
+                        self.ran_twice.push((spec.id, *run));
+                    }
+                }
+            }
+            Op::Stop(id, _) => {
+                if let Some(now) = self.guests.get_mut(id) {
+                    *now = ObservedState::Stopped;
+                }
+            }
+            Op::Pause(id, paused) => {
+                let run = match self.guests.get(id) {
+                    Some(ObservedState::Running(run) | ObservedState::Paused(run)) => *run,
+                    Some(ObservedState::Stopped) | None => return Err(DriverError::Refused("does not run".into())),
+                };
+                self.guests.insert(*id, if *paused { ObservedState::Paused(run) } else { ObservedState::Running(run) });
+            }
+            Op::Absent(id) => {
+                self.guests.remove(id);
+                self.writers.retain(|_, guest| guest != id);
+                self.nics.retain(|_, (guest, _)| guest != id);
+            }
+            Op::Snapshot(..) => self.uploads += 1,
+            Op::Attach(spec, volume) => self.attach(spec.id, volume)?,
+            Op::Detach(guest, volume, _) => {
+                if self.writers.get(volume) == Some(guest) {
+                    self.writers.remove(volume);
+                }
+            }
+            Op::Grow(guest, VolumeLocation { volume, .. }, gib) => {
+                assert_eq!(self.writers.get(volume), guest.as_ref(), "the attached guest is notified of the resize");
+                let Some(size) = self.volumes.get_mut(volume) else {
+                    return Err(DriverError::Refused("no such data".into()));
+                };
+                assert!(*size <= *gib, "a volume is never made smaller");
+                *size = *gib;
+            }
+            Op::Copy(guest, from, to) => {
+                self.check_reader(*guest, from.volume)?;
+                self.volumes.entry(to.id).or_insert(to.gib);
+            }
+            Op::Upload(guest, VolumeLocation { volume, .. }, _) => {
+                self.check_reader(*guest, *volume)?;
+                self.uploads += 1;
+            }
+            Op::UploadUnallocated(..) => self.uploads += 1,
+            Op::Suspend(_)
+            | Op::Reconfigure(..)
+            | Op::Confirm(_)
+            | Op::Send(..)
+            | Op::RollBack(..)
+            | Op::Activate(..) => {
+                panic!("reconfiguration and migration are tested in the simulator, which has two nodes")
+            }
+            Op::Export(volume, export) => {
+                assert!(
+                    export.key.is_none() || !self.writers.contains_key(volume),
+                    "an exported volume has no local writer"
+                );
+                self.exports += 1;
+            }
+            Op::Plug(spec, nic) => {
+                let ports = self.networks.get(&nic.network);
+                assert!(ports.is_some_and(|ports| ports.contains_key(&nic.port)), "network and port come first");
+                let (holder, _) = *self.nics.entry(nic.port).or_insert((spec.id, nic.network));
+                assert_eq!(holder, spec.id, "a port backs one NIC");
+            }
+            Op::Unplug(guest, nic, _) => {
+                self.nics.retain(|port, (holder, _)| *port != nic.port || holder != guest);
+            }
+            Op::Erase(_, VolumeLocation { volume, .. }) => {
+                assert_eq!(self.writers.get(volume), None, "a deleted volume has no writer");
+                self.volumes.remove(volume);
+            }
+        }
+        late_fault.map_or(Ok(()), Err)
+    }
+
+    /// A point-in-time read of a volume, through its attached guest.
+    fn check_reader(&self, guest: Option<GuestId>, volume: VolumeId) -> Result<(), DriverError> {
+        assert_eq!(self.writers.get(&volume), guest.as_ref(), "a volume is read through its writer");
+        if self.volumes.contains_key(&volume) { Ok(()) } else { Err(DriverError::Refused("no such data".into())) }
+    }
+
+    fn attach(&mut self, guest: GuestId, volume: &Volume) -> Result<(), DriverError> {
+        if !volume.fresh && !self.volumes.contains_key(&volume.id) {
+            return Err(DriverError::Refused("no such data".into()));
+        }
+        self.volumes.entry(volume.id).or_insert(volume.gib);
+        if volume.pool.is_some() {
+            // The higher attachment epoch wins.
+            let attachment_epoch = self.attachment_epochs.entry(volume.id).or_default();
+            if volume.attachment_epoch > *attachment_epoch {
+                *attachment_epoch = volume.attachment_epoch;
+                self.writers.insert(volume.id, guest);
+            }
+            return Ok(());
+        }
+        let writer = *self.writers.entry(volume.id).or_insert(guest);
+        assert_eq!(writer, guest, "a volume has one writer");
+        Ok(())
+    }
+}
+
+/// An agent, its disk and its machine.
+pub(super) struct World {
+    pub(super) core: Core,
+    pub(super) machine: Machine,
+    now: Mono,
+    boot: String,
+    /// Whether guests resume after a boot.
+    pub(super) resume: bool,
+    /// The durable entries, which survive a crash.
+    pub(super) log: Vec<Entry>,
+    effects: VecDeque<Effect>,
+    wake: Option<Mono>,
+    pub(super) disk_full: bool,
+    pub(super) answers: BTreeMap<Ticket, Answer>,
+    pub(super) applied: Vec<Result<Vec<PortId>, Refusal>>,
+    pub(super) reports: Vec<StatusReport>,
+    /// Whether reports are acknowledged at once.
+    pub(super) acknowledge: bool,
+    tickets: BTreeMap<Ticket, (OperationId, Step)>,
+    /// Volumes whose deletion was commanded.
+    erasable: BTreeSet<VolumeId>,
+    pub(super) steps: usize,
+    /// The seed for choosing the next effect; `None`: oldest first.
+    pub(super) shuffle: Option<u64>,
+}
+
+impl World {
+    pub(super) fn new() -> World {
+        let mut out = Vec::new();
+        let core = Core::open(Mono::START, State::default(), &RemoteSnapshot::default(), ("b1", false), &mut out);
+        World {
+            core,
+            machine: Machine::default(),
+            now: Mono::START,
+            boot: "b1".into(),
+            resume: false,
+            log: Vec::new(),
+            effects: out.into(),
+            wake: None,
+            disk_full: false,
+            answers: BTreeMap::new(),
+            applied: Vec::new(),
+            reports: Vec::new(),
+            acknowledge: true,
+            tickets: BTreeMap::new(),
+            erasable: BTreeSet::new(),
+            steps: 0,
+            shuffle: None,
+        }
+    }
+
+    pub(super) fn feed(&mut self, input: Input) {
+        let mut out = Vec::new();
+        self.core.on(self.now, input, &mut out);
+        self.effects.extend(out);
+    }
+
+    pub(super) fn send(&mut self, command: Command) -> Ticket {
+        let ticket = Ticket(u64::try_from(self.tickets.len()).unwrap());
+        self.tickets.insert(ticket, (command.operation, command.step));
+        match &command.action {
+            Action::Destroy { volumes, .. } => self.erasable.extend(volumes),
+            Action::Detach { volume, erase: true, .. } => drop(self.erasable.insert(*volume)),
+            Action::Erase { .. } => drop(self.erasable.insert(VolumeId::from_uuid(*command.guest.as_uuid()))),
+            Action::Copy { to, .. } => drop(self.erasable.insert(to.id)),
+            Action::Detach { erase: false, .. }
+            | Action::Build(_)
+            | Action::Reconfigure(_)
+            | Action::Suspend
+            | Action::Migrate(_)
+            | Action::Start
+            | Action::Stop(_)
+            | Action::Reboot(_)
+            | Action::Pause
+            | Action::Unpause
+            | Action::Snapshot(_)
+            | Action::Attach(_)
+            | Action::Plug(_)
+            | Action::Unplug { .. }
+            | Action::Upload { .. }
+            | Action::Export(_)
+            | Action::Grow { .. } => {}
+        }
+        self.feed(Input::Command(ticket, command));
+        ticket
+    }
+
+    /// The state that would survive a crash at this moment.
+    fn durable(&self) -> State {
+        let mut state = State::default();
+        self.log.iter().for_each(|entry| state.apply(entry));
+        state
+    }
+
+    /// Executes one effect. Returns whether there was one.
+    pub(super) fn step(&mut self) -> bool {
+        let Some(effect) = self.next_effect() else {
+            let Some(when) = self.wake.take() else { return false };
+            self.now = self.now.max(when);
+            self.feed(Input::Tick);
+            return true;
+        };
+        self.steps += 1;
+        match effect {
+            Effect::Append(id, entries) => self.append(id, entries),
+            Effect::Call(id, op) => {
+                if let Op::Run(spec, run) = &op {
+                    assert_eq!(self.durable().guests[&spec.id].run, *run, "the log knows the number before the start");
+                }
+                if let Op::Erase(guest, VolumeLocation { volume, .. }) = &op {
+                    let had = self.durable().guests.get(guest).map_or(Vec::new(), |guest| guest.spec.volumes.clone());
+                    let is_fresh = had.iter().any(|had| had.id == *volume && had.fresh);
+                    assert!(
+                        is_fresh || self.erasable.contains(volume),
+                        "data is deleted only on command, or if it was never used"
+                    );
+                }
+                if let Op::Attach(spec, volume) = &op {
+                    let known = &self.durable().guests[&spec.id].spec;
+                    assert!(known.volumes.iter().any(|had| had.id == volume.id), "the log knows before the guest");
+                }
+                if let Op::Plug(spec, nic) = &op {
+                    let known = &self.durable().guests[&spec.id].spec;
+                    assert!(known.nics.contains(nic), "the log knows before the guest");
+                }
+                let result = self.machine.call(&op);
+                self.feed(Input::Called(id, result));
+            }
+            Effect::Find => {
+                let found = self.machine.guests.iter();
+                let found = found.map(|(guest, observed)| FoundGuest { guest: *guest, observed: *observed }).collect();
+                self.feed(Input::Found(Ok(found)));
+            }
+            Effect::Observe(id, guest) => {
+                let seen = self.machine.guests.get(&guest).copied();
+                self.feed(Input::Observed(id, Ok(seen)));
+            }
+            Effect::Reply(ticket, answer) => {
+                let (operation, step) = self.tickets[&ticket];
+                let durable = self.durable();
+                let known = durable.operations.get(&operation).and_then(|operation| operation.ended.get(&step));
+                if answer.is_ok() {
+                    assert_eq!(
+                        known.map(crate::Outcome::answer).as_ref(),
+                        Some(&answer),
+                        "the log knows before the caller"
+                    );
+                }
+                assert!(self.answers.insert(ticket, answer).is_none(), "one answer per caller");
+            }
+            Effect::ReplyNetworks(_, answer) => self.applied.push(answer),
+            Effect::Report(note) => {
+                if self.acknowledge {
+                    self.feed(Input::Reported(note.guest, note.run));
+                }
+                self.reports.push(note);
+            }
+            Effect::Ready => {}
+            Effect::HandOver(..) => panic!("there is no other node"),
+            Effect::WakeAt(when) => self.wake = Some(self.wake.map_or(when, |wake| wake.min(when))),
+        }
+        true
+    }
+
+    /// Calls and answers are reordered; appends become durable in order.
+    fn next_effect(&mut self) -> Option<Effect> {
+        let Some(seed) = &mut self.shuffle else { return self.effects.pop_front() };
+        *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        let drawn = usize::try_from(*seed >> 33).unwrap().checked_rem(self.effects.len())?;
+        let is_append = |effect: &Effect| matches!(effect, Effect::Append(..));
+        let at = if is_append(&self.effects[drawn]) { self.effects.iter().position(is_append)? } else { drawn };
+        self.effects.remove(at)
+    }
+
+    fn append(&mut self, id: AppendId, entries: Vec<Entry>) {
+        if self.disk_full {
+            return self.feed(Input::AppendFull(id));
+        }
+        // Encode and decode, so that replay sees exactly the stored data.
+        let stored = entries.iter().map(|entry| crate::decode(crate::encode("n", entry)).unwrap().1);
+        self.log.extend(stored);
+        self.feed(Input::Appended(id));
+    }
+
+    /// Runs until idle; bounded, because removals are retried forever.
+    pub(super) fn settle(&mut self) {
+        for _ in 0..2_000 {
+            if !self.step() {
+                return;
+            }
+        }
+        panic!("the core does not become idle");
+    }
+
+    /// Executes exactly this many effects, for cases that never settle.
+    pub(super) fn steps(&mut self, count: usize) {
+        for _ in 0..count {
+            self.step();
+        }
+    }
+
+    /// The agent dies during the next append, if there is one: only its first entry survives.
+    pub(super) fn tear(&mut self) {
+        if let Some(Effect::Append(_, entries)) = self.effects.front()
+            && entries.len() > 1
+        {
+            self.log.push(entries[0].clone());
+        }
+    }
+
+    /// The agent dies and restarts. Callers and pending effects are lost.
+    pub(super) fn crash(&mut self) {
+        let state = self.durable();
+        let mut again = State::default();
+        state.live().iter().for_each(|entry| again.apply(entry));
+        assert_eq!(state, again, "a rewritten log yields the same state");
+        let mut out = Vec::new();
+        self.core = Core::open(self.now, state, &RemoteSnapshot::default(), (&self.boot, self.resume), &mut out);
+        self.effects = out.into();
+        self.wake = None;
+        self.answers.clear();
+        self.feed(Input::PlacedElsewhere(BTreeSet::new()));
+    }
+
+    /// The machine loses power and boots.
+    pub(super) fn power_cut(&mut self) {
+        self.machine.guests.values_mut().for_each(|observed| *observed = ObservedState::Stopped);
+        self.machine.networks.clear();
+        self.boot.push('+');
+        self.crash();
+    }
+
+    /// The guest of each volume, according to the log.
+    pub(super) fn attachments(&self) -> BTreeMap<VolumeId, GuestId> {
+        let guests = self.core.state().guests.iter();
+        guests.flat_map(|(id, guest)| guest.spec.volumes.iter().map(|volume| (volume.id, *id))).collect()
+    }
+
+    pub(super) fn ends(&mut self, number: u128) {
+        let id = guest(number);
+        let Some(ObservedState::Running(run) | ObservedState::Paused(run)) = self.machine.guests.get(&id).copied()
+        else {
+            panic!("guest {number} does not run")
+        };
+        self.machine.guests.insert(id, ObservedState::Stopped);
+        self.feed(Input::Ended(id, run, StopCause::PoweredOff));
+    }
+}

@@ -1,0 +1,245 @@
+//! The write-ahead log of an agent process.
+//!
+//! One task writes: it takes all pending appends, makes them durable with one sync, and notifies each node. Between two
+//! writes it compacts the log if that has grown; the nodes have then applied exactly the log's content, so their states
+//! can replace it.
+//!
+//! The log also records the format level of the cell. Older releases cannot read that record, and refuse to start.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use agent_core::{AppendId, CodecError, Entry, Input, State};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use planted::Bug;
+use proto::release::Format;
+use telemetry::Span;
+use tokio::sync::{Notify, Semaphore, watch};
+use world::{DiskError, Log, World};
+
+use crate::neighbours::NeighbourStore;
+use crate::node::Node;
+
+/// The log of the process.
+const LOG: &str = "agent.wal";
+
+/// The log cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The disk failed.
+    #[error("the agent's log cannot be opened")]
+    Disk(#[from] DiskError),
+    /// It contains a record that this release cannot read.
+    #[error("the agent's log cannot be read: start the release that wrote it")]
+    Codec(#[from] CodecError),
+    /// Its format level is newer than this release supports.
+    #[error("the agent's log has format {0}, which this release does not support: install a newer release")]
+    TooNew(Format),
+}
+
+/// The log of the process, shared by its nodes.
+pub struct Journal {
+    log: Arc<dyn Log>,
+    pub(crate) neighbours: Arc<NeighbourStore>,
+    waiting: Mutex<Vec<Write>>,
+    wake: Notify,
+    members: Mutex<BTreeMap<String, Member>>,
+    failure: Mutex<Option<DiskError>>,
+    /// Closed when the disk has failed.
+    healthy: Semaphore,
+    /// The format level of the cell, to be recorded in the log.
+    cell_format: Mutex<Format>,
+    /// The level that is durable in the log.
+    format: watch::Sender<Format>,
+}
+
+enum Member {
+    /// In the log but not started in this process; its state is retained unchanged.
+    Inactive(Box<State>),
+    Active(Weak<Node>),
+}
+
+struct Write {
+    node: Arc<Node>,
+    id: AppendId,
+    records: Vec<Bytes>,
+    /// Ends when the write is durable.
+    span: Option<Span>,
+}
+
+impl Journal {
+    /// Opens the log of this process and replays the state of every node.
+    ///
+    /// # Errors
+    /// If the disk fails, or the log was written by a release that this one does not know.
+    pub async fn open(world: &World) -> Result<Arc<Journal>, OpenError> {
+        let (log, records) = world.disk().open_log(LOG).await?;
+        let mut states: BTreeMap<String, State> = BTreeMap::new();
+        let mut format = Format::PREVIOUS;
+        for record in records {
+            match agent_core::decode(record)? {
+                (_, Entry::Format(found)) if found > Format::CURRENT => return Err(OpenError::TooNew(found)),
+                (_, Entry::Format(found)) => format = format.max(found),
+                (node, entry) => states.entry(node).or_default().apply(&entry),
+            }
+        }
+        let journal = Arc::new(Journal {
+            log,
+            neighbours: NeighbourStore::open(world).await?,
+            waiting: Mutex::default(),
+            wake: Notify::new(),
+            members: Mutex::new(
+                states.into_iter().map(|(node, state)| (node, Member::Inactive(Box::new(state)))).collect(),
+            ),
+            failure: Mutex::default(),
+            healthy: Semaphore::new(0),
+            cell_format: Mutex::new(format),
+            format: watch::Sender::new(format),
+        });
+        world.spawn("agent journal", Arc::clone(&journal).write());
+        Ok(journal)
+    }
+
+    /// The nodes that the log knows.
+    pub fn nodes(&self) -> Vec<String> {
+        self.members.lock().keys().cloned().collect()
+    }
+
+    /// Records that the cell has this format level. A lower level than before changes nothing.
+    pub fn raise_format(&self, format: Format) {
+        let mut cell_format = self.cell_format.lock();
+        *cell_format = format.max(*cell_format);
+        self.wake.notify_one();
+    }
+
+    /// The format level that is durable in the log.
+    pub fn format(&self) -> watch::Receiver<Format> {
+        self.format.subscribe()
+    }
+
+    /// Completes when the disk has failed: the outcome of the last write is unknown, so the process must restart.
+    pub async fn failed(&self) -> DiskError {
+        let _closed = self.healthy.acquire().await;
+        let failure = self.failure.lock().clone();
+        failure.unwrap_or(DiskError::Failed { log: LOG.into(), reason: "the log was closed".into() })
+    }
+
+    /// The logged state of `node`, for its start.
+    pub(crate) fn take(&self, node: &str) -> State {
+        match self.members.lock().remove(node) {
+            Some(Member::Inactive(state)) => *state,
+            Some(Member::Active(_)) | None => State::default(),
+        }
+    }
+
+    pub(crate) fn join(&self, name: &str, node: &Arc<Node>) {
+        self.members.lock().insert(name.to_owned(), Member::Active(Arc::downgrade(node)));
+    }
+
+    /// Queues `entries` for writing. Never blocks: the cores' admission limits bound the queue.
+    pub(crate) fn append(&self, node: &Arc<Node>, id: AppendId, entries: &[Entry], span: Option<Span>) {
+        let records = entries.iter().map(|entry| agent_core::encode(node.name(), entry)).collect();
+        self.waiting.lock().push(Write { node: Arc::clone(node), id, records, span });
+        self.wake.notify_one();
+    }
+
+    async fn write(self: Arc<Self>) {
+        // The log's size after the last compaction; 0: not known yet.
+        let mut live_bytes = 0;
+        loop {
+            if let Err(error) = self.write_format().await {
+                return self.fail(error);
+            }
+            let batch = std::mem::take(&mut *self.waiting.lock());
+            if batch.is_empty() {
+                self.wake.notified().await;
+                continue;
+            }
+            if !self.write_batch(batch).await {
+                return;
+            }
+            if agent_core::rewrite_due(self.log.bytes(), live_bytes) {
+                match self.log.rewrite(self.live()).await {
+                    // On a full disk the old log remains; compaction is retried once it has doubled again.
+                    Ok(()) | Err(DiskError::Full { .. }) => live_bytes = self.log.bytes(),
+                    Err(error @ DiskError::Failed { .. }) => return self.fail(error),
+                }
+            }
+        }
+    }
+
+    /// Appends the format level if it has risen.
+    async fn write_format(&self) -> Result<(), DiskError> {
+        let format = *self.cell_format.lock();
+        if format <= *self.format.borrow() {
+            return Ok(());
+        }
+        match self.log.append(vec![format_record(format)]).await {
+            Ok(()) => self.format.send_modify(|durable| *durable = format),
+            // It is retried before the next batch.
+            Err(DiskError::Full { .. }) => {}
+            Err(error @ DiskError::Failed { .. }) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Returns whether the log is still usable.
+    async fn write_batch(&self, batch: Vec<Write>) -> bool {
+        let mut records = Vec::new();
+        let mut waiters = Vec::with_capacity(batch.len());
+        for mut write in batch {
+            records.append(&mut write.records);
+            waiters.push((write.node, write.id, write.span));
+        }
+        if planted::is(Bug::ActsBeforeTheLog) {
+            for (node, id, _) in waiters.drain(..) {
+                node.feed(Input::Appended(id));
+            }
+        }
+        let result = self.log.append(records).await;
+        let input: fn(AppendId) -> Input = match result {
+            Ok(()) => Input::Appended,
+            Err(DiskError::Full { .. }) => Input::AppendFull,
+            Err(error @ DiskError::Failed { .. }) => {
+                self.fail(error);
+                return false;
+            }
+        };
+        for (node, id, span) in waiters {
+            drop(span);
+            node.feed(input(id));
+        }
+        true
+    }
+
+    fn fail(&self, error: DiskError) {
+        tracing::error!(%error, "the agent's log has failed; this process must restart");
+        *self.failure.lock() = Some(error);
+        self.healthy.close();
+    }
+
+    fn live(&self) -> Vec<Bytes> {
+        let format = *self.format.borrow();
+        let mut records = Vec::from_iter((format > Format::PREVIOUS).then(|| format_record(format)));
+        let members = self.members.lock();
+        for (name, member) in members.iter() {
+            let mut add = |entries: Vec<Entry>| {
+                records.extend(entries.iter().map(|entry| agent_core::encode(name, entry)));
+            };
+            match member {
+                Member::Inactive(state) => add(state.live()),
+                Member::Active(node) => {
+                    if let Some(node) = node.upgrade() {
+                        add(node.live());
+                    }
+                }
+            }
+        }
+        records
+    }
+}
+
+fn format_record(format: Format) -> Bytes {
+    agent_core::encode("", &Entry::Format(format))
+}

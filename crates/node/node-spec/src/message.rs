@@ -1,0 +1,59 @@
+//! Helpers that encode and decode message fields: ids as 16 bytes, addresses as strings.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use world::ids::uuid::Uuid;
+
+/// A message that this release cannot decode.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct DecodeError(pub(crate) String);
+
+pub(crate) type Result<T, E = DecodeError> = std::result::Result<T, E>;
+
+pub(crate) fn decode_error(what: impl Into<String>) -> DecodeError {
+    DecodeError(what.into())
+}
+
+pub(crate) fn bytes(id: &Uuid) -> Bytes {
+    Bytes::copy_from_slice(id.as_bytes())
+}
+
+pub(crate) fn id(bytes: &[u8]) -> Result<Uuid> {
+    Uuid::from_slice(bytes).map_err(|_| decode_error(format!("an id of {} bytes", bytes.len())))
+}
+
+pub(crate) fn texts<T: Display>(values: &[T]) -> Vec<String> {
+    values.iter().map(ToString::to_string).collect()
+}
+
+/// Formats a value; `None` becomes the empty string.
+pub(crate) fn text<T: Display>(value: Option<T>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}
+
+pub(crate) fn parse<T: FromStr>(text: &str) -> Result<T> {
+    text.parse().map_err(|_| decode_error(format!("{text:?} is not an address")))
+}
+
+pub(crate) fn parse_all<T: FromStr>(texts: &[String]) -> Result<Vec<T>> {
+    texts.iter().map(|text| parse(text)).collect()
+}
+
+pub(crate) fn optional<T: FromStr>(text: &str) -> Result<Option<T>> {
+    if text.is_empty() { Ok(None) } else { parse(text).map(Some) }
+}
+
+pub(crate) fn all<M, T: TryFrom<M, Error = DecodeError>>(messages: Vec<M>) -> Result<Vec<T>> {
+    messages.into_iter().map(T::try_from).collect()
+}
+
+pub(crate) fn to_u16(value: u32) -> Result<u16> {
+    u16::try_from(value).map_err(|_| decode_error(format!("{value} is above 65535")))
+}
+
+pub(crate) fn to_u8(value: u32) -> Result<u8> {
+    u8::try_from(value).map_err(|_| decode_error(format!("{value} is above 255")))
+}

@@ -1,0 +1,197 @@
+//! A network on one node. Devices, leases and rules are derived from it.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use proto::agent::v1 as message;
+
+use crate::Versioned;
+use crate::group::{GroupId, GroupState};
+use crate::message::{DecodeError, Result, all, bytes, id, optional, parse, parse_all, text, texts, to_u16};
+use crate::port::{PortId, PortState};
+use crate::router::RouterState;
+use crate::underlay::{PortLocation, Underlay};
+
+world::uuid_id! {
+    /// A network, as in the API.
+    pub struct NetworkId;
+}
+
+/// A network without its ports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NetworkSpec {
+    /// Its id.
+    pub id: NetworkId,
+    /// Display name.
+    pub name: String,
+    /// MTU in bytes.
+    pub mtu: u16,
+    /// Its subnets.
+    pub subnets: Vec<Subnet>,
+    /// Router interfaces that connect it to other networks.
+    pub routers: Vec<RouterInterface>,
+    /// Whether the node's host system can reach it: true for the cell's shared network.
+    pub host_access: bool,
+    /// The node's own address on this network, if `host_access`.
+    pub host_address: Option<Ipv4Addr>,
+    /// Its VXLAN VNI; `None`: the network is node-local.
+    pub segment: Option<u32>,
+    /// The DNS domain of its ports, without a trailing dot; empty: none.
+    pub domain: String,
+}
+
+/// A subnet of a network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subnet {
+    /// Its CIDR.
+    pub cidr: IpNet,
+    /// The gateway address, for which the node answers; `None`: no gateway is announced.
+    pub gateway: Option<IpAddr>,
+    /// Whether the node assigns addresses (IPv4: DHCP; IPv6: router advertisements with an autonomous prefix).
+    pub dhcp: bool,
+    /// Whether name servers are also advertised as available by DHCPv6.
+    pub dhcpv6: bool,
+    /// Whether the node advertises that addresses come from DHCPv6 instead of SLAAC.
+    pub managed: bool,
+    /// Whether the node leases addresses of this subnet by DHCPv6.
+    pub leased: bool,
+    /// Name servers announced to guests.
+    pub dns: Vec<IpAddr>,
+    /// Host routes announced to guests: (destination, next hop).
+    pub routes: Vec<(IpNet, IpAddr)>,
+}
+
+/// A router interface on this network, set up on every node with ports on the network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RouterInterface {
+    /// The router's API id, as a string.
+    pub router: String,
+    /// The router's address in this network, with prefix length.
+    pub address: IpNet,
+    /// The MAC address of this interface.
+    pub mac: String,
+}
+
+/// The desired state of a network on this node, assembled for a driver.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NetworkState {
+    /// Orders the states of one network within one agent process: a driver ignores a state older than its own.
+    pub version: u64,
+    /// The network itself.
+    pub spec: Arc<NetworkSpec>,
+    /// Its ports on this node.
+    pub ports: Vec<Arc<PortState>>,
+    /// Groups that the rules of its ports may refer to; may include others.
+    pub groups: BTreeMap<GroupId, Arc<GroupState>>,
+    /// Its state on other nodes.
+    pub remote: RemoteState,
+}
+
+/// A node's view of one network on other nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RemoteState {
+    /// The VXLAN endpoints of the nodes.
+    pub underlay: Arc<Underlay>,
+    /// The network's ports on other nodes; `None`: not received yet, so the existing setup is left in place.
+    pub locations: Option<Arc<BTreeMap<PortId, Arc<PortLocation>>>>,
+    /// The routers attached to the network, by id.
+    pub routers: BTreeMap<String, RemoteRouter>,
+}
+
+/// A router and the ports behind it on other nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteRouter {
+    /// The router. Of two descriptions, the one with the higher revision wins.
+    pub state: Versioned<RouterState>,
+    /// The ports on other nodes of all its networks; `None`: not received yet.
+    pub locations: Option<Vec<Arc<PortLocation>>>,
+}
+
+impl From<&Versioned<NetworkSpec>> for message::NetworkState {
+    fn from(network: &Versioned<NetworkSpec>) -> message::NetworkState {
+        let what = &network.value;
+        message::NetworkState {
+            id: bytes(what.id.as_uuid()),
+            revision: network.revision,
+            name: what.name.clone(),
+            mtu: what.mtu.into(),
+            subnets: what.subnets.iter().map(Into::into).collect(),
+            routers: what.routers.iter().map(Into::into).collect(),
+            host_access: what.host_access,
+            host_address: text(what.host_address),
+            segment: what.segment.unwrap_or_default(),
+            domain: what.domain.clone(),
+        }
+    }
+}
+
+impl TryFrom<message::NetworkState> for Versioned<NetworkSpec> {
+    type Error = DecodeError;
+    fn try_from(network: message::NetworkState) -> Result<Versioned<NetworkSpec>> {
+        let what = NetworkSpec {
+            id: NetworkId::from_uuid(id(&network.id)?),
+            name: network.name,
+            mtu: to_u16(network.mtu)?,
+            subnets: all(network.subnets)?,
+            routers: all(network.routers)?,
+            host_access: network.host_access,
+            host_address: optional(&network.host_address)?,
+            segment: (network.segment > 0).then_some(network.segment),
+            domain: network.domain,
+        };
+        Ok(Versioned::new(network.revision, what))
+    }
+}
+
+impl From<&Subnet> for message::SubnetState {
+    fn from(subnet: &Subnet) -> message::SubnetState {
+        let route =
+            |(to, by): &(IpNet, IpAddr)| message::Route { destination: to.to_string(), next_hop: by.to_string() };
+        message::SubnetState {
+            cidr: subnet.cidr.to_string(),
+            gateway: text(subnet.gateway),
+            dhcp: subnet.dhcp,
+            dhcpv6: subnet.dhcpv6,
+            managed: subnet.managed,
+            leased: subnet.leased,
+            dns: texts(&subnet.dns),
+            routes: subnet.routes.iter().map(route).collect(),
+        }
+    }
+}
+
+impl TryFrom<message::SubnetState> for Subnet {
+    type Error = DecodeError;
+    fn try_from(subnet: message::SubnetState) -> Result<Subnet> {
+        let route = |route: &message::Route| Ok((parse(&route.destination)?, parse(&route.next_hop)?));
+        Ok(Subnet {
+            cidr: parse(&subnet.cidr)?,
+            gateway: optional(&subnet.gateway)?,
+            dhcp: subnet.dhcp,
+            dhcpv6: subnet.dhcpv6,
+            managed: subnet.managed,
+            leased: subnet.leased,
+            dns: parse_all(&subnet.dns)?,
+            routes: subnet.routes.iter().map(route).collect::<Result<_>>()?,
+        })
+    }
+}
+
+impl From<&RouterInterface> for message::RouterInterface {
+    fn from(interface: &RouterInterface) -> message::RouterInterface {
+        message::RouterInterface {
+            router: interface.router.clone(),
+            address: interface.address.to_string(),
+            mac: interface.mac.clone(),
+        }
+    }
+}
+
+impl TryFrom<message::RouterInterface> for RouterInterface {
+    type Error = DecodeError;
+    fn try_from(interface: message::RouterInterface) -> Result<RouterInterface> {
+        Ok(RouterInterface { router: interface.router, address: parse(&interface.address)?, mac: interface.mac })
+    }
+}

@@ -1,0 +1,287 @@
+//! A guest's port on its node.
+
+use std::net::Ipv4Addr;
+
+use bytes::Bytes;
+use ipnet::IpNet;
+use proto::agent::v1 as message;
+
+use crate::Versioned;
+use crate::guest::GuestId;
+use crate::message::{DecodeError, Result, all, bytes, id, parse, parse_all, texts, to_u8};
+use crate::network::NetworkId;
+use crate::router::FloatingAddress;
+use crate::rule::Rule;
+
+world::uuid_id! {
+    /// A port, as in the API.
+    pub struct PortId;
+}
+
+/// One port that is bound to this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PortState {
+    /// Its id.
+    pub id: PortId,
+    /// The network that it is on.
+    pub network: NetworkId,
+    /// The guest that uses it.
+    pub guest: GuestId,
+    /// Its MAC address, lower case with colons. The only other MAC addresses that pass its tap are those of allowed
+    /// pairs.
+    pub mac: String,
+    /// Its addresses, each with the prefix length of its subnet. No other address passes its tap, except the link-local
+    /// IPv6 address derived from the MAC.
+    pub addresses: Vec<IpNet>,
+    /// Allowed address pairs; those with the port's own MAC address come first.
+    pub allowed_pairs: Vec<AllowedPair>,
+    /// The host name sent by DHCP, which guests of the same project on the network can resolve.
+    pub host_name: String,
+    /// The domain of the host name, without a trailing dot; empty: the network's domain.
+    pub domain: String,
+    /// The owning project; empty: unknown, so the name does not resolve for any guest.
+    pub project: String,
+    /// Whether rules and anti-spoofing apply (`port_security_enabled`).
+    pub secured: bool,
+    /// Its security group rules.
+    pub rules: Vec<Rule>,
+    /// The documents that the metadata service serves to this port: path (without the leading slash) and content.
+    pub metadata: Documents,
+    /// Extra DHCP options; they override the node's own.
+    pub dhcp_options: Vec<DhcpOption>,
+    /// Its floating IPs.
+    pub floating: Vec<FloatingAddress>,
+}
+
+/// Addresses that a port may use in addition to its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AllowedPair {
+    /// The addresses.
+    pub address: IpNet,
+    /// Their MAC address, in the same format as the port's; `None`: the port's.
+    pub mac: Option<String>,
+}
+
+impl From<IpNet> for AllowedPair {
+    fn from(address: IpNet) -> AllowedPair {
+        AllowedPair { address, mac: None }
+    }
+}
+
+/// A DHCPv4 option.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DhcpOption {
+    /// Its code; [`DhcpOption::NEXT_SERVER`] is a pseudo-code.
+    pub code: u8,
+    /// Its octets.
+    pub value: Vec<u8>,
+}
+
+/// The encoding of an option's value.
+#[derive(Clone, Copy)]
+enum ValueFormat {
+    Text,
+    Addresses,
+    Octet,
+    Short,
+    /// May be negative.
+    Seconds,
+}
+
+/// Options by their dnsmasq names, which Neutron's clients use.
+const DHCP_OPTIONS: [(&str, u8, ValueFormat); 19] = [
+    ("time-offset", 2, ValueFormat::Seconds),
+    ("router", 3, ValueFormat::Addresses),
+    ("dns-server", 6, ValueFormat::Addresses),
+    ("log-server", 7, ValueFormat::Addresses),
+    ("boot-file-size", 13, ValueFormat::Short),
+    ("domain-name", 15, ValueFormat::Text),
+    ("root-path", 17, ValueFormat::Text),
+    ("ip-forward-enable", 19, ValueFormat::Octet),
+    ("default-ttl", 23, ValueFormat::Octet),
+    ("mtu", 26, ValueFormat::Short),
+    ("ntp-server", 42, ValueFormat::Addresses),
+    ("netbios-ns", 44, ValueFormat::Addresses),
+    ("vendor-class", 60, ValueFormat::Text),
+    ("tftp-server", 66, ValueFormat::Text),
+    ("bootfile-name", 67, ValueFormat::Text),
+    ("posix-timezone", 100, ValueFormat::Text),
+    ("tzdb-timezone", 101, ValueFormat::Text),
+    ("tftp-server-address", 150, ValueFormat::Addresses),
+    ("server-ip-address", DhcpOption::NEXT_SERVER, ValueFormat::Addresses),
+];
+/// The dnsmasq names of unsupported options. If treated as unknown names, they would be dropped silently.
+const UNSUPPORTED_DHCP_NAMES: &str = "netmask lpr-server hostname swap-server extension-path non-local-source-routing policy-filter max-datagram-reassembly \
+    all-subnets-local broadcast router-discovery router-solicitation static-route trailer-encapsulation arp-timeout \
+    ethernet-encap tcp-ttl tcp-keepalive nis-domain nis-server vendor-encap netbios-dd netbios-nodetype netbios-scope \
+    x-windows-fs x-windows-dm lease-time server-identifier T1 T2 client-id nis+-domain nis+-server mobile-ip-home \
+    smtp-server pop3-server nntp-server irc-server user-class client-arch client-machine-id domain-search sip-server \
+    classless-static-route vendor-id-encap ipv6-only";
+/// Options that only the node sets (addresses, leases, message types), that clients send, or that have an attribute of
+/// their own.
+const RESERVED_DHCP_OPTIONS: [u8; 14] = [0, 1, 12, 28, 50, 51, 52, 53, 54, 55, 58, 59, 61, 121];
+
+impl DhcpOption {
+    /// Pseudo-code for the next boot server, which is a header field of replies.
+    pub const NEXT_SERVER: u8 = 255;
+
+    /// Parses an option from a name or code and a value; `None`: no DHCP server knows the name. Returns the reason if
+    /// it cannot be set.
+    pub fn parse(name: &str, value: &str) -> Result<Option<DhcpOption>, String> {
+        let number = name.parse::<u8>().ok().filter(|code| *code != DhcpOption::NEXT_SERVER);
+        let known = DHCP_OPTIONS.iter().find(|(known, code, _)| *known == name || Some(*code) == number);
+        let addresses = value.split(',').map(|address| address.trim().parse::<Ipv4Addr>());
+        let addresses = addresses.collect::<Result<Vec<_>, _>>().ok();
+        // The format of other options is unknown: guess it, as dnsmasq does.
+        let guessed = || {
+            let form = if addresses.is_some() { ValueFormat::Addresses } else { ValueFormat::Text };
+            number.filter(|code| !RESERVED_DHCP_OPTIONS.contains(code)).map(|code| (code, form))
+        };
+        let Some((code, form)) = known.map(|(_, code, form)| (*code, *form)).or_else(guessed) else {
+            let is_option = name.bytes().all(|byte| byte.is_ascii_digit())
+                || UNSUPPORTED_DHCP_NAMES.split(' ').any(|absent| absent == name);
+            return if is_option { Err(format!("DHCP option '{name:.64}' cannot be set")) } else { Ok(None) };
+        };
+        let written = match form {
+            ValueFormat::Text => Some(value.as_bytes().to_vec()).filter(|text| !text.is_empty()),
+            ValueFormat::Addresses => addresses.map(|all| all.iter().flat_map(Ipv4Addr::octets).collect()),
+            ValueFormat::Octet => value.trim().parse().ok().map(|number: u8| vec![number]),
+            ValueFormat::Short => value.trim().parse().ok().map(|number: u16| number.to_be_bytes().to_vec()),
+            ValueFormat::Seconds => value.trim().parse().ok().map(|number: i32| number.to_be_bytes().to_vec()),
+        };
+        let value = written.ok_or_else(|| format!("'{value:.64}' is not a valid value of the DHCP option '{name}'"))?;
+        Ok(Some(DhcpOption { code, value }))
+    }
+}
+
+impl From<&Versioned<PortState>> for message::PortState {
+    fn from(port: &Versioned<PortState>) -> message::PortState {
+        let what = &port.value;
+        let document = |(path, content): (&str, &[u8])| message::MetadataFile {
+            path: path.to_owned(),
+            content: Bytes::copy_from_slice(content),
+        };
+        let option = |option: &DhcpOption| message::DhcpOption {
+            code: option.code.into(),
+            value: Bytes::copy_from_slice(&option.value),
+        };
+        let own = what.allowed_pairs.iter().filter(|pair| pair.mac.is_none());
+        let foreign = |pair: &AllowedPair| {
+            pair.mac.clone().map(|mac| message::ForeignPair { address: pair.address.to_string(), mac })
+        };
+        message::PortState {
+            id: bytes(what.id.as_uuid()),
+            network: bytes(what.network.as_uuid()),
+            revision: port.revision,
+            guest: bytes(what.guest.as_uuid()),
+            mac: what.mac.clone(),
+            addresses: texts(&what.addresses),
+            allowed_pairs: own.map(|pair| pair.address.to_string()).collect(),
+            foreign_pairs: what.allowed_pairs.iter().filter_map(foreign).collect(),
+            host_name: what.host_name.clone(),
+            domain: what.domain.clone(),
+            project: what.project.clone(),
+            secured: what.secured,
+            rules: what.rules.iter().map(Into::into).collect(),
+            metadata: what.metadata.iter().map(document).collect(),
+            dhcp_options: what.dhcp_options.iter().map(option).collect(),
+            floating: what.floating.iter().map(Into::into).collect(),
+        }
+    }
+}
+
+impl TryFrom<message::PortState> for Versioned<PortState> {
+    type Error = DecodeError;
+    fn try_from(port: message::PortState) -> Result<Versioned<PortState>> {
+        let option =
+            |option: &message::DhcpOption| Ok(DhcpOption { code: to_u8(option.code)?, value: option.value.to_vec() });
+        let own = parse_all::<IpNet>(&port.allowed_pairs)?.into_iter().map(AllowedPair::from);
+        let foreign = port.foreign_pairs.into_iter();
+        let foreign = foreign.map(|pair| Ok(AllowedPair { address: parse(&pair.address)?, mac: Some(pair.mac) }));
+        let what = PortState {
+            id: PortId::from_uuid(id(&port.id)?),
+            network: NetworkId::from_uuid(id(&port.network)?),
+            guest: GuestId::from_uuid(id(&port.guest)?),
+            mac: port.mac,
+            addresses: parse_all(&port.addresses)?,
+            allowed_pairs: own.map(Ok).chain(foreign).collect::<Result<_>>()?,
+            host_name: port.host_name,
+            domain: port.domain,
+            project: port.project,
+            secured: port.secured,
+            rules: all(port.rules)?,
+            metadata: port.metadata.iter().map(|file| (&file.path, &file.content)).collect(),
+            dhcp_options: port.dhcp_options.iter().map(option).collect::<Result<_>>()?,
+            floating: all(port.floating)?,
+        };
+        Ok(Versioned::new(port.revision, what))
+    }
+}
+
+/// Metadata service documents, by path without the leading slash. Stored in one allocation: a node of a large cell
+/// holds thousands of them and reads them only when it sets up a network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Documents(Box<[u8]>);
+
+impl Documents {
+    /// The documents in insertion order: path and content.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        let mut rest = &*self.0;
+        let mut chunk = move || {
+            let (length, tail) = rest.split_first_chunk::<4>()?;
+            let (chunk, tail) = tail.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            rest = tail;
+            Some(chunk)
+        };
+        std::iter::from_fn(move || Some((std::str::from_utf8(chunk()?).ok()?, chunk()?)))
+    }
+}
+
+impl<P: AsRef<str>, C: AsRef<[u8]>> FromIterator<(P, C)> for Documents {
+    fn from_iter<I: IntoIterator<Item = (P, C)>>(documents: I) -> Documents {
+        let mut bytes = Vec::new();
+        for (path, content) in documents {
+            for chunk in [path.as_ref().as_bytes(), content.as_ref()] {
+                let length = u32::try_from(chunk.len()).expect("messages are smaller than 4 GiB");
+                bytes.extend_from_slice(&length.to_le_bytes());
+                bytes.extend_from_slice(chunk);
+            }
+        }
+        Documents(bytes.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(name: &str, value: &str, expected: Option<(u8, &[u8])>) {
+        let option = DhcpOption::parse(name, value).ok().flatten().map(|option| (option.code, option.value));
+        assert_eq!(option, expected.map(|(code, value)| (code, value.to_vec())), "{name} {value}");
+    }
+
+    #[test]
+    fn dhcp_options_are_read_by_name_and_number() {
+        check("bootfile-name", "pxelinux.0", Some((67, b"pxelinux.0")));
+        check("server-ip-address", "10.0.0.9", Some((255, &[10, 0, 0, 9])));
+        check("ntp-server", "10.0.0.1, 10.0.0.2", Some((42, &[10, 0, 0, 1, 10, 0, 0, 2])));
+        check("mtu", "1400", Some((26, &[5, 120])));
+        check("26", "1400", Some((26, &[5, 120])));
+        check("66", "10.0.0.1", Some((66, b"10.0.0.1")));
+        check("time-offset", "-18000", Some((2, &[0xff, 0xff, 0xb9, 0xb0])));
+        check("150", "10.0.0.9", Some((150, &[10, 0, 0, 9])));
+        check("67", "file", Some((67, b"file")));
+        for (name, value) in [
+            ("mtu", "70000"),
+            ("mtu", "-1"),
+            ("router", "here"),
+            ("54", "10.0.0.1"),
+            ("255", "10.0.0.1"),
+            ("domain-search", "example.org"),
+            ("67", ""),
+        ] {
+            assert!(DhcpOption::parse(name, value).is_err(), "{name} {value}");
+        }
+        check("colour", "red", None);
+    }
+}

@@ -1,0 +1,178 @@
+//! Tags, for all resources that have them.
+
+use std::collections::BTreeSet;
+
+use api::body::OrEmpty;
+use api::{Body, Caller, Fault, Json, Path, Repeat, ReplayPath, Routes};
+use axum::extract::State;
+use http::StatusCode;
+use networks::plan::{self, Plan};
+use networks::{NetError, Networks, Requester};
+use serde_json::{Value, json};
+use store::Reader;
+use world::ids::uuid::Uuid;
+
+use crate::Networking;
+use crate::common::{editor, id_of, viewer};
+use crate::fault::fault;
+use crate::if_match::IfMatch;
+use crate::kinds::Label;
+use crate::list::Listable;
+use crate::resource::Resource;
+
+/// A resource that can have tags.
+pub(crate) trait Tagged: Listable {
+    /// A resource's tags, if `requester` may see it.
+    fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError>;
+
+    /// Changes the tags of a resource that has the revision `seen`.
+    fn set_tags(
+        plan: &mut Plan<'_>,
+        id: Uuid,
+        seen: IfMatch,
+        change: impl Fn(&mut BTreeSet<String>),
+    ) -> Result<BTreeSet<String>, NetError>;
+}
+
+impl<R: Resource> Tagged for R {
+    fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError> {
+        Ok(plan::visible::<R>(reader, requester, &id)?.0.standard().tags.clone())
+    }
+
+    fn set_tags(
+        plan: &mut Plan<'_>,
+        id: Uuid,
+        seen: IfMatch,
+        change: impl Fn(&mut BTreeSet<String>),
+    ) -> Result<BTreeSet<String>, NetError> {
+        seen.check::<R>(plan, &id)?;
+        Ok(plan::set_tags::<R>(plan, &id, change)?.standard().tags.clone())
+    }
+}
+
+pub(crate) fn routes<R: Tagged>() -> Routes<Networking> {
+    let all = format!("/v2.0/{}/{{id}}/tags", R::PATH);
+    let one = format!("{all}/{{tag}}");
+    Routes::new(api::Dialect::Neutron)
+        .get(&all, list::<R>)
+        .post(&all, add_several::<R>, Repeat::updates(ReplayPath::Same))
+        .put(&all, replace::<R>)
+        .delete(&all, clear::<R>)
+        .get(&one, has::<R>)
+        .put(&one, add::<R>)
+        .delete(&one, remove::<R>)
+}
+
+async fn read<R: Tagged>(cloud: &Networks, caller: &Caller, id: &str) -> Result<BTreeSet<String>, Fault> {
+    let requester = viewer(caller)?;
+    let id: Uuid = id_of(id, R::KIND)?;
+    cloud.read(|reader| R::tags(reader, &requester, id)).await.map_err(fault)
+}
+
+async fn change<R: Tagged>(
+    cloud: &Networks,
+    caller: &Caller,
+    id: &str,
+    seen: IfMatch,
+    change: impl Fn(&mut BTreeSet<String>),
+) -> Result<BTreeSet<String>, Fault> {
+    let requester = editor(caller)?;
+    let id: Uuid = id_of(id, R::KIND)?;
+    cloud.decide(&requester, |plan| R::set_tags(plan, id, seen, &change)).await.map_err(fault)
+}
+
+fn no_tag(tag: &str) -> Fault {
+    Fault::not_found(format!("Tag {} could not be found.", tag.chars().take(64).collect::<String>()))
+        .kind("TagNotFound")
+}
+
+async fn list<R: Tagged>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<Value>, Fault> {
+    Ok(Json(json!({ "tags": read::<R>(&cloud, &caller, &id).await? })))
+}
+
+api::body! {
+    /// A list of tags.
+    struct TagList {
+        "tags" => tags: OrEmpty<Label>,
+    }
+}
+
+fn wanted(TagList { tags }: TagList) -> Result<BTreeSet<String>, Fault> {
+    Ok(tags.ok_or_else(|| Fault::bad_request("'tags' is missing."))?.into_iter().collect())
+}
+
+async fn replace<R: Tagged>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Path(id): Path<String>,
+    seen: IfMatch,
+    Body(tag_list): Body<TagList>,
+) -> Result<Json<Value>, Fault> {
+    let wanted = wanted(tag_list)?;
+    let tags = change::<R>(&cloud, &caller, &id, seen, |tags| tags.clone_from(&wanted)).await?;
+    Ok(Json(json!({ "tags": tags })))
+}
+
+async fn add_several<R: Tagged>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Path(id): Path<String>,
+    seen: IfMatch,
+    Body(tag_list): Body<TagList>,
+) -> Result<Json<Value>, Fault> {
+    let wanted = wanted(tag_list)?;
+    let tags = change::<R>(&cloud, &caller, &id, seen, |tags| tags.extend(wanted.iter().cloned())).await?;
+    Ok(Json(json!({ "tags": tags })))
+}
+
+async fn clear<R: Tagged>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Path(id): Path<String>,
+    seen: IfMatch,
+) -> Result<StatusCode, Fault> {
+    change::<R>(&cloud, &caller, &id, seen, BTreeSet::clear).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn has<R: Tagged>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Path((id, tag)): Path<(String, String)>,
+) -> Result<StatusCode, Fault> {
+    let tags = read::<R>(&cloud, &caller, &id).await?;
+    if tags.contains(&tag) { Ok(StatusCode::NO_CONTENT) } else { Err(no_tag(&tag)) }
+}
+
+async fn add<R: Tagged>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Path((id, tag)): Path<(String, String)>,
+    seen: IfMatch,
+) -> Result<StatusCode, Fault> {
+    change::<R>(&cloud, &caller, &id, seen, |tags| {
+        tags.insert(tag.clone());
+    })
+    .await?;
+    Ok(StatusCode::CREATED)
+}
+
+async fn remove<R: Tagged>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Path((id, tag)): Path<(String, String)>,
+    seen: IfMatch,
+) -> Result<StatusCode, Fault> {
+    if !read::<R>(&cloud, &caller, &id).await?.contains(&tag) {
+        return Err(no_tag(&tag));
+    }
+    change::<R>(&cloud, &caller, &id, seen, |tags| {
+        tags.remove(&tag);
+    })
+    .await?;
+    Ok(StatusCode::NO_CONTENT)
+}

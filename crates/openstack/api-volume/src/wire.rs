@@ -1,0 +1,226 @@
+//! Volumes, snapshots and backups as JSON.
+
+use api::RequestCx;
+use api::time::iso_micro;
+use auth::Caller;
+use serde_json::{Value, json};
+use volumes::{CopyOf, Phase, ResourceKind, VolumeId};
+
+use crate::hosts::{BACKEND, SHARED};
+use crate::info::{Status, VolumeInfo};
+
+/// The representation in lists without details.
+pub(crate) fn brief(cx: &RequestCx, info: &VolumeInfo) -> Value {
+    let of = match info.volume.resource_kind() {
+        ResourceKind::Volumes => "volumes",
+        ResourceKind::Backups => "backups",
+        ResourceKind::Snapshots => return without_extensions(snapshot(cx, info)),
+    };
+    let id = info.volume.id.to_string();
+    json!({ "id": id, "name": info.volume.name, "links": links(cx, of, &id) })
+}
+
+fn links(cx: &RequestCx, of: &str, id: &str) -> Value {
+    let url = &cx.platform.public_url;
+    json!([
+        { "rel": "self", "href": format!("{url}/volume/v3/{of}/{id}") },
+        { "rel": "bookmark", "href": format!("{url}/volume/{of}/{id}") },
+    ])
+}
+
+/// A boolean as a string, for attributes that are strings in Cinder.
+pub(crate) fn truth(flag: bool) -> &'static str {
+    if flag { "true" } else { "false" }
+}
+
+/// Removes Cinder's extension attributes, which create and update responses omit.
+pub(crate) fn without_extensions(mut whole: Value) -> Value {
+    if let Some(members) = whole.as_object_mut() {
+        members.retain(|name, _| !name.contains(':') && name != "volume_image_metadata");
+    }
+    whole
+}
+
+/// Cinder's `host@backend#pool` name for a node's local storage.
+pub(crate) fn host_name_of_node(node: &str) -> String {
+    format!("{node}@{BACKEND}#{BACKEND}")
+}
+
+/// The same for a pool that many hosts reach.
+pub(crate) fn host_name_of_pool(pool: &str) -> String {
+    format!("{SHARED}@{pool}#{pool}")
+}
+
+/// The detailed representation of a volume or a snapshot for the caller.
+pub(crate) fn whole(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
+    match info.volume.resource_kind() {
+        ResourceKind::Volumes => volume(cx, caller, info),
+        ResourceKind::Snapshots => snapshot(cx, info),
+        ResourceKind::Backups => backup(cx, caller, info),
+    }
+}
+
+fn backup(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
+    let (backup, version) = (&info.volume, cx.microversion);
+    let snapshot = backup.copy_of.and_then(|of| match of {
+        CopyOf::Snapshot(id) => Some(id.to_string()),
+        CopyOf::Volume(_) => None,
+    });
+    let mut out = json!({
+        "id": backup.id.to_string(),
+        "name": backup.name,
+        "description": backup.description,
+        "volume_id": backup.backup_of.map(|volume| volume.to_string()),
+        "snapshot_id": snapshot,
+        "status": info.status.as_str(),
+        "size": backup.gib,
+        "availability_zone": info.zone,
+        "container": null,
+        "object_count": 1,
+        "is_incremental": info.is_incremental,
+        // Any backup can be deleted at any time.
+        "has_dependent_backups": false,
+        "fail_reason": backup.fault,
+        "created_at": iso_micro(backup.created),
+        "updated_at": iso_micro(backup.updated),
+        "data_timestamp": iso_micro(backup.created),
+        "links": links(cx, "backups", &backup.id.to_string()),
+    });
+    if version.at_least(3, 18) && caller.is_admin() {
+        out["os-backup-project-attr:project_id"] = json!(backup.project.as_str());
+    }
+    if version.at_least(3, 43) {
+        out["metadata"] = json!(backup.metadata);
+    }
+    if version.at_least(3, 56) {
+        out["user_id"] = json!(backup.user.as_str());
+    }
+    out
+}
+
+fn snapshot(cx: &RequestCx, info: &VolumeInfo) -> Value {
+    let (snapshot, version) = (&info.volume, cx.microversion);
+    let mut out = json!({
+        "id": snapshot.id.to_string(),
+        "name": snapshot.name,
+        "description": snapshot.description,
+        "volume_id": snapshot.snapshot_of.map(|volume| volume.to_string()),
+        "status": info.status.as_str(),
+        "size": snapshot.gib,
+        "metadata": snapshot.metadata,
+        "created_at": iso_micro(snapshot.created),
+        "updated_at": iso_micro(snapshot.updated),
+        "os-extended-snapshot-attributes:project_id": snapshot.project.as_str(),
+        "os-extended-snapshot-attributes:progress": if info.status == Status::Creating { "0%" } else { "100%" },
+    });
+    if version.at_least(3, 14) {
+        out["group_snapshot_id"] = Value::Null;
+    }
+    if version.at_least(3, 41) {
+        out["user_id"] = json!(snapshot.user.as_str());
+    }
+    out
+}
+
+/// The detailed representation of a volume. Times have no zone: some clients cannot parse them otherwise.
+fn volume(cx: &RequestCx, caller: &Caller, info: &VolumeInfo) -> Value {
+    let (volume, version) = (&info.volume, cx.microversion);
+    let copied = |id: fn(CopyOf) -> Option<VolumeId>| volume.copy_of.and_then(id).map(|id| id.to_string());
+    let mut out = json!({
+        "id": volume.id.to_string(),
+        "name": volume.name,
+        "description": volume.description,
+        "status": info.status.as_str(),
+        "size": volume.gib,
+        "volume_type": info.volume_type.name,
+        "availability_zone": info.zone,
+        "bootable": truth(volume.bootable),
+        "encrypted": is_encrypted(info),
+        "multiattach": false,
+        "metadata": volume.metadata,
+        "snapshot_id": copied(|of| match of {
+            CopyOf::Snapshot(id) => Some(id),
+            CopyOf::Volume(_) => None,
+        }),
+        "source_volid": copied(|of| match of {
+            CopyOf::Volume(id) => Some(id),
+            CopyOf::Snapshot(_) => None,
+        }),
+        "consistencygroup_id": null,
+        "replication_status": null,
+        "migration_status": null,
+        "user_id": volume.user.as_str(),
+        "created_at": iso_micro(volume.created),
+        "updated_at": iso_micro(volume.updated),
+        "attachments": attachments(caller, info),
+        "links": links(cx, "volumes", &volume.id.to_string()),
+        "os-vol-tenant-attr:tenant_id": volume.project.as_str(),
+    });
+    let image_metadata = volume.image_metadata();
+    if !image_metadata.is_empty() {
+        out["volume_image_metadata"] = json!(image_metadata);
+    }
+    if let Some(is_read_only) = volume.is_read_only {
+        out["metadata"]["readonly"] = json!(if is_read_only { "True" } else { "False" });
+    }
+    if version.at_least(3, 13) {
+        out["group_id"] = Value::Null;
+    }
+    if version.at_least(3, 48) {
+        out["shared_targets"] = Value::Bool(false);
+        out["service_uuid"] = Value::Null;
+    }
+    if caller.is_admin() {
+        out["os-vol-host-attr:host"] = {
+            let pool = volume.pool.as_deref().filter(|_| volume.node.is_some());
+            json!(volume.host().map(host_name_of_node).or_else(|| pool.map(host_name_of_pool)))
+        };
+        out["os-vol-mig-status-attr:migstat"] = Value::Null;
+        out["os-vol-mig-status-attr:name_id"] = Value::Null;
+        if version.at_least(3, 21) {
+            out["provider_id"] = Value::Null;
+        }
+    }
+    out
+}
+
+/// Whether its data is encrypted, or will be.
+pub(crate) fn is_encrypted(info: &VolumeInfo) -> bool {
+    info.volume.encryption.is_some() || (info.volume.node.is_none() && info.volume_type.encryption.is_some())
+}
+
+/// The volume's `attachments` list, empty while it is still attaching. An entry's `id` is the volume's.
+fn attachments(caller: &Caller, info: &VolumeInfo) -> Vec<Value> {
+    let attached = info.attachment.iter().filter(|attachment| match attachment.phase {
+        Phase::Attaching => false,
+        Phase::Attached | Phase::Detaching => true,
+    });
+    let shown = attached.map(|attachment| {
+        json!({
+            "id": attachment.volume.to_string(),
+            "volume_id": attachment.volume.to_string(),
+            "attachment_id": attachment.id.to_string(),
+            "server_id": attachment.server.to_string(),
+            "device": attachment.device,
+            "host_name": info.volume.server_node(attachment).filter(|_| caller.is_admin()),
+            "attached_at": iso_micro(attachment.since),
+        })
+    });
+    shown.collect()
+}
+
+/// The attachment as a resource of its own.
+pub(crate) fn attachment(info: &VolumeInfo) -> Option<Value> {
+    let attachment = info.attachment.as_ref()?;
+    let status = match attachment.phase {
+        Phase::Attaching => "attaching",
+        Phase::Attached => "attached",
+        Phase::Detaching => "detaching",
+    };
+    Some(json!({
+        "id": attachment.id.to_string(),
+        "volume_id": attachment.volume.to_string(),
+        "instance": attachment.server.to_string(),
+        "status": status,
+    }))
+}

@@ -1,0 +1,232 @@
+//! Extractors for handlers: the caller, a size-limited body, the path and the query.
+//!
+//! Every failure is a [`Fault`], so it is rendered in the family's dialect.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use axum::body::Body;
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::response::{IntoResponse, Response};
+use bytes::{Bytes, BytesMut};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http_body_util::BodyExt;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::fault::{Dialect, Fault};
+use crate::repeat::ReplayInfo;
+use crate::request::RequestCx;
+
+/// The maximum size of a JSON body. The largest legitimate one is a server with 64 KiB of user data in base64.
+pub const JSON_BYTES_MAX: usize = 1024 * 1024;
+/// Bodies up to this size are read regardless of load; every legitimate one is smaller.
+pub const SMALL_BODY_BYTES_MAX: usize = 128 * 1024;
+/// The total memory for larger bodies in flight to one family. A request that exceeds it waits, up to its read timeout.
+pub const LARGE_BODIES_BYTES_MAX: usize = 32 * JSON_BYTES_MAX;
+/// How long a client may take to send a JSON body.
+pub const JSON_READ_SPAN_MAX: std::time::Duration = std::time::Duration::from_secs(20);
+/// The maximum length of a token. Ours have a few hundred bytes.
+pub const TOKEN_BYTES_MAX: usize = 4096;
+
+const TOKEN: HeaderName = HeaderName::from_static("x-auth-token");
+const SERVICE_TOKEN: HeaderName = HeaderName::from_static("x-service-token");
+
+/// The authenticated caller. A request without a valid token gets a 401 before the handler runs.
+#[derive(Clone, Debug)]
+pub struct Caller(pub Arc<auth::Caller>);
+
+impl Deref for Caller {
+    type Target = auth::Caller;
+    fn deref(&self) -> &auth::Caller {
+        &self.0
+    }
+}
+
+/// The token of a request, if it has one of plausible length.
+pub fn token_in(headers: &HeaderMap) -> Option<&str> {
+    let token = headers.get(TOKEN)?.to_str().ok()?.trim();
+    (!token.is_empty() && token.len() <= TOKEN_BYTES_MAX).then_some(token)
+}
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = Fault;
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Caller, Fault> {
+        let token = token_in(&parts.headers)
+            .ok_or_else(|| Fault::unauthorized("The request you have made requires authentication."))?;
+        caller_of(&RequestCx::of(parts)?, parts, token).await.map(Caller)
+    }
+}
+
+/// Authenticates `token`, and checks the access rules of its application credential against this request.
+pub(crate) async fn caller_of(cx: &RequestCx, parts: &Parts, token: &str) -> Result<Arc<auth::Caller>, Fault> {
+    let caller = cx.platform.auth.authenticate(token).await?;
+    let (services, method, path) = (cx.dialect.services(), parts.method.as_str(), parts.uri.path());
+    let path = path.strip_prefix(&*cx.root).unwrap_or(path);
+    // The internal request that rebuilds a replayed response is exempt, since the client did not send it.
+    let is_permitted = services.iter().any(|service| caller.allows_request(service, method, path))
+        || parts.extensions.get::<ReplayInfo>().is_some();
+    if is_permitted || has_service_token(cx, &parts.headers).await {
+        return Ok(caller);
+    }
+    let service = services.join(", ");
+    let text =
+        format!("The access rules of this token's application credential do not permit {method} {path} ({service}).");
+    Err(Fault::unauthorized(text))
+}
+
+/// Whether a service forwards the request for its user, as shown by a valid service token.
+async fn has_service_token(cx: &RequestCx, headers: &HeaderMap) -> bool {
+    let Some(token) = headers.get(SERVICE_TOKEN).and_then(|value| value.to_str().ok()) else { return false };
+    token.len() <= TOKEN_BYTES_MAX
+        && cx.platform.auth.authenticate(token.trim()).await.is_ok_and(|caller| caller.has_role("service"))
+}
+
+/// A JSON body: size-limited in a request, or serialized in a response.
+#[derive(Clone, Debug)]
+pub struct Json<T>(pub T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
+    type Rejection = Fault;
+    async fn from_request(request: Request, _state: &S) -> Result<Json<T>, Fault> {
+        let (parts, body) = request.into_parts();
+        let cx = RequestCx::of(&parts)?;
+        check_content_type(cx.dialect, &parts.headers)?;
+        let bytes = read_body(&cx, &parts.headers, body, JSON_BYTES_MAX).await?;
+        parse(&bytes).map(Json)
+    }
+}
+
+fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fault> {
+    serde_json::from_slice(bytes).map_err(|_| {
+        // Use the slower, path-tracking parser only to report errors.
+        let mut reader = serde_json::Deserializer::from_slice(bytes);
+        match serde_path_to_error::deserialize::<_, T>(&mut reader) {
+            Ok(_) => Fault::bad_request("Malformed JSON: something follows the document."),
+            Err(error) if error.inner().classify() == serde_json::error::Category::Data => {
+                let path = error.path().to_string();
+                Fault::bad_request(format!("Invalid input for field/attribute {path}: {}", error.inner()))
+            }
+            Err(error) => Fault::bad_request(format!("Malformed JSON: {}", error.inner())),
+        }
+    })
+}
+
+fn check_content_type(dialect: Dialect, headers: &HeaderMap) -> Result<(), Fault> {
+    let Some(value) = headers.get(CONTENT_TYPE) else {
+        return match dialect {
+            Dialect::Placement => Err(Fault::bad_request("content-type header required when sending a request body")),
+            Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => Ok(()),
+        };
+    };
+    let essence = value.to_str().unwrap_or("").split(';').next().unwrap_or("").trim();
+    let json = essence.eq_ignore_ascii_case("application/json")
+        || (essence.len() > 17 && essence.starts_with("application/") && essence.ends_with("json"));
+    if json {
+        return Ok(());
+    }
+    let message = format!("The media type {essence} is not supported, use application/json");
+    match dialect {
+        Dialect::Keystone => Err(Fault::bad_request(message)),
+        Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Placement | Dialect::Cinder => {
+            Err(Fault::bad_media_type(message))
+        }
+    }
+}
+
+/// Reads a whole body of at most `bytes_max`, within [`JSON_READ_SPAN_MAX`].
+pub async fn read_body(cx: &RequestCx, headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Bytes, Fault> {
+    let too_large = || Fault::too_large(format!("The body is larger than {bytes_max} bytes."));
+    let announced =
+        headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
+    if announced.is_some_and(|length: u64| length > bytes_max as u64) {
+        return Err(too_large());
+    }
+    let world = &cx.platform.world;
+    let bytes = world
+        .timeout_at(world.now() + JSON_READ_SPAN_MAX, collect(cx, body, bytes_max))
+        .await
+        .map_err(|_| Fault::new(StatusCode::REQUEST_TIMEOUT, "The body did not arrive in time."))?
+        .map_err(|failure| match failure {
+            ReadFailure::TooLarge => too_large(),
+            ReadFailure::Truncated => Fault::bad_request("The body ended early."),
+        })?;
+    cx.body_read.store(true, Ordering::Relaxed);
+    Ok(bytes)
+}
+
+enum ReadFailure {
+    TooLarge,
+    Truncated,
+}
+
+async fn collect(cx: &RequestCx, mut body: Body, bytes_max: usize) -> Result<Bytes, ReadFailure> {
+    let mut permit = None;
+    let mut first = Bytes::new();
+    let mut rest = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame.map_err(|_| ReadFailure::Truncated)?.into_data() else { continue };
+        if first.len() + rest.len() + data.len() > bytes_max {
+            return Err(ReadFailure::TooLarge);
+        }
+        if permit.is_none() && first.len() + rest.len() + data.len() > SMALL_BODY_BYTES_MAX {
+            let permits = u32::try_from(bytes_max.min(LARGE_BODIES_BYTES_MAX)).unwrap_or(u32::MAX);
+            permit = Some(cx.large_bodies.acquire_many(permits).await.expect("the semaphore is never closed"));
+            rest.reserve(bytes_max.min(JSON_BYTES_MAX) - rest.len());
+        }
+        if first.is_empty() && rest.is_empty() {
+            first = data;
+        } else {
+            rest.extend_from_slice(&std::mem::take(&mut first));
+            rest.extend_from_slice(&data);
+        }
+    }
+    Ok(if rest.is_empty() { first } else { rest.freeze() })
+}
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        let mut out = Vec::with_capacity(1024);
+        match serde_json::to_writer(&mut out, &self.0) {
+            Ok(()) => {
+                let mut response = Response::new(Body::from(out));
+                response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+                response
+            }
+            Err(error) => {
+                Fault::internal(format_args!("a response could not be serialized as JSON: {error}")).into_response()
+            }
+        }
+    }
+}
+
+/// Path parameters. A malformed one yields 404.
+#[derive(Clone, Debug)]
+pub struct Path<T>(pub T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T> {
+    type Rejection = Fault;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Path<T>, Fault> {
+        match axum::extract::Path::<T>::from_request_parts(parts, state).await {
+            Ok(axum::extract::Path(value)) => Ok(Path(value)),
+            Err(_) => Err(Fault::not_found("The resource could not be found.")),
+        }
+    }
+}
+
+/// The query, decoded into `T`. A mismatch yields 400.
+#[derive(Clone, Debug)]
+pub struct Query<T>(pub T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
+    type Rejection = Fault;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Query<T>, Fault> {
+        match axum::extract::Query::<T>::from_request_parts(parts, state).await {
+            Ok(axum::extract::Query(value)) => Ok(Query(value)),
+            Err(error) => Err(Fault::bad_request(format!("Invalid query: {}", error.body_text()))),
+        }
+    }
+}

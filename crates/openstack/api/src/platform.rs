@@ -1,0 +1,57 @@
+//! The dependencies of every API family: the world, the authenticator, the request observer and the public address.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use auth::AuthError;
+use http::{Method, StatusCode};
+use world::World;
+
+use crate::once::Replays;
+use crate::request::RequestCx;
+
+/// Verifies tokens. Called once for each request that needs a caller, so it must be fast.
+#[async_trait]
+pub trait Authenticator: Send + Sync {
+    /// The owner of `token`.
+    async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError>;
+}
+
+#[async_trait]
+impl Authenticator for identity::Identity {
+    async fn authenticate(&self, token: &str) -> Result<Arc<auth::Caller>, AuthError> {
+        identity::Identity::authenticate(self, token).await
+    }
+}
+
+/// Is notified of every request, for telemetry.
+pub trait RequestObserver: Send + Sync {
+    /// Called when the response head is ready.
+    fn on_end(&self, request: &RequestCx, method: &Method, route: &str, status: StatusCode, took: Duration);
+}
+
+/// An observer that does nothing, for tests.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NoopObserver;
+
+impl RequestObserver for NoopObserver {
+    fn on_end(&self, _: &RequestCx, _: &Method, _: &str, _: StatusCode, _: Duration) {}
+}
+
+/// The dependencies of every service. Cloning is cheap enough for start-up; at run time it is shared.
+#[derive(Clone)]
+pub struct Platform {
+    /// Time, randomness, tasks.
+    pub world: World,
+    /// The token verifier.
+    pub auth: Arc<dyn Authenticator>,
+    /// The request observer.
+    pub observer: Arc<dyn RequestObserver>,
+    /// The region's name, as in the catalog.
+    pub region: String,
+    /// The address at which clients reach the API: `https://host:port`, without a trailing slash.
+    pub public_url: String,
+    /// The idempotency state.
+    pub replays: Replays,
+}

@@ -1,0 +1,166 @@
+//! The per-request context.
+
+use std::convert::Infallible;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use http::request::Parts;
+use http::{HeaderMap, StatusCode};
+use tokio::sync::Semaphore;
+use world::Mono;
+
+use crate::family::Family;
+use crate::fault::{Dialect, ErrorFormat, Fault};
+use crate::microversion::Microversion;
+use crate::platform::Platform;
+
+/// The deadline of a request that does not stream a body; all calls that it makes must finish within it.
+pub const REQUEST_SPAN_MAX: Duration = Duration::from_secs(60);
+
+/// The maximum size of a request head (URI and headers). Larger ones get a 431.
+pub const HEAD_BYTES_MAX: usize = 64 * 1024;
+/// The maximum length of a request URI. Longer ones get a 414.
+pub const URI_BYTES_MAX: usize = 16 * 1024;
+
+/// Rejects an oversized head. The HTTP parser rounds its buffers up, so it accepts more than this limit.
+pub(crate) fn check_head(uri: &http::Uri, headers: &HeaderMap) -> Result<(), Fault> {
+    let uri_bytes = uri.path().len() + uri.query().map_or(0, str::len);
+    if uri_bytes > URI_BYTES_MAX {
+        return Err(Fault::new(StatusCode::URI_TOO_LONG, format!("The URI is longer than {URI_BYTES_MAX} bytes.")));
+    }
+    // Add a colon, a space and CRLF for each header.
+    let header_bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4).sum();
+    if uri_bytes + header_bytes > HEAD_BYTES_MAX {
+        return Err(Fault::new(
+            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+            format!("The headers are larger than {HEAD_BYTES_MAX} bytes."),
+        ));
+    }
+    Ok(())
+}
+
+/// The context of one request. Cloning is cheap.
+#[derive(Clone)]
+pub struct RequestCx(Arc<RequestInfo>);
+
+/// The target that a [`RequestCx`] derefs to.
+pub struct RequestInfo {
+    /// `req-` and a generated UUID. Returned in `x-openstack-request-id`, and propagated to all downstream calls.
+    pub request_id: String,
+    /// The trace and span ids from the caller's W3C Trace Context header; untrusted.
+    pub client_trace: Option<(u128, u64)>,
+    /// When the request's head had been read.
+    pub received: Mono,
+    /// The deadline for the response.
+    pub deadline: Mono,
+    /// The dialect of this request's family.
+    pub dialect: Dialect,
+    /// The path prefix of its service.
+    pub(crate) root: Arc<str>,
+    /// The negotiated microversion; 0.0 for families without microversions.
+    pub microversion: Microversion,
+    /// The format of error responses for this client.
+    pub(crate) error_format: ErrorFormat,
+    /// The platform.
+    pub platform: Arc<Platform>,
+    /// Whether the whole body was read.
+    pub(crate) body_read: AtomicBool,
+    /// The remaining memory budget for the family's large bodies.
+    pub(crate) large_bodies: Arc<Semaphore>,
+}
+
+impl Deref for RequestCx {
+    type Target = RequestInfo;
+    fn deref(&self) -> &RequestInfo {
+        &self.0
+    }
+}
+
+impl RequestCx {
+    pub(crate) fn new(family: &Family, microversion: Microversion, headers: &HeaderMap) -> RequestCx {
+        let platform = &family.platform;
+        let received = platform.world.now();
+        RequestCx(Arc::new(RequestInfo {
+            request_id: format!("req-{}", world::ids::random_uuid(&platform.world).hyphenated()),
+            client_trace: short_text(headers, "traceparent", 128).as_deref().and_then(parse_trace),
+            received,
+            deadline: received + REQUEST_SPAN_MAX,
+            dialect: family.dialect,
+            root: Arc::clone(&family.root),
+            microversion,
+            error_format: ErrorFormat::of(family.dialect, headers),
+            platform: Arc::clone(platform),
+            body_read: AtomicBool::new(false),
+            large_bodies: Arc::clone(&family.large_bodies),
+        }))
+    }
+
+    /// The context that the family's layer stored in the request.
+    pub(crate) fn of(parts: &Parts) -> Result<RequestCx, Fault> {
+        parts.extensions.get::<RequestCx>().cloned().ok_or_else(|| {
+            Fault::internal("a handler was reached without its family's layer: register it through Routes")
+        })
+    }
+}
+
+fn short_text(headers: &HeaderMap, name: &str, length_max: usize) -> Option<String> {
+    let text = headers.get(name)?.to_str().ok()?;
+    (text.len() <= length_max).then(|| text.to_owned())
+}
+
+/// Parses `00-TRACE-SPAN-FLAGS`; later versions may append more fields.
+fn parse_trace(text: &str) -> Option<(u128, u64)> {
+    let mut parts = text.split('-');
+    let mut digits = |length: usize| {
+        let part = parts.next()?;
+        let plain = part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        (plain && part.len() == length).then_some(part)
+    };
+    let (version, trace, span, _flags) = (digits(2)?, digits(32)?, digits(16)?, digits(2)?);
+    if version == "ff" || (version == "00" && parts.next().is_some()) {
+        return None;
+    }
+    let (trace, span) = (u128::from_str_radix(trace, 16).ok()?, u64::from_str_radix(span, 16).ok()?);
+    (trace != 0 && span != 0).then_some((trace, span))
+}
+
+impl<S: Sync> FromRequestParts<S> for RequestCx {
+    type Rejection = Fault;
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<RequestCx, Fault> {
+        RequestCx::of(parts)
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Microversion {
+    type Rejection = Infallible;
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Microversion, Infallible> {
+        Ok(parts.extensions.get::<RequestCx>().map_or(Microversion(0, 0), |cx| cx.microversion))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_valid_traceparent_is_accepted() {
+        let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
+        let read = Some((0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736, 0x00f0_67aa_0ba9_02b7));
+        assert_eq!(parse_trace(&format!("00-{trace}-{span}-01")), read);
+        assert_eq!(parse_trace(&format!("01-{trace}-{span}-01-more")), read);
+        for text in [
+            String::new(),
+            format!("ff-{trace}-{span}-01"),
+            format!("00-{trace}-{span}-01-more"),
+            format!("00-{}-{span}-01", trace.to_uppercase()),
+            format!("00-{}-{span}-01", "0".repeat(32)),
+            format!("00-{trace}-{}-01", "0".repeat(16)),
+            format!("00-{trace}-{span}"),
+        ] {
+            assert_eq!(parse_trace(&text), None, "{text}");
+        }
+    }
+}
