@@ -4,6 +4,7 @@
 //! not only the first. Exceptions are listed beside their rule, each with a reason, and an unused exception is a
 //! violation too.
 
+mod cycles;
 mod dependencies;
 mod documents;
 mod files;
@@ -15,6 +16,7 @@ mod plain;
 pub(crate) mod sources;
 mod switches;
 mod tables;
+mod vocabulary;
 mod words;
 
 use graph::Graph;
@@ -37,6 +39,8 @@ fn violations() -> anyhow::Result<Vec<String>> {
     let rules = [
         files::check(&sources),
         words::check(&sources),
+        vocabulary::check(&sources),
+        cycles::check(&sources),
         methods::check(&sources),
         tables::check(&sources),
         plain::check(&sources),

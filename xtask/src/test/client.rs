@@ -25,6 +25,7 @@ mod placement;
 pub(super) mod prometheus;
 mod scheduler;
 pub(super) mod terraform;
+mod walk;
 
 use std::net::{Ipv4Addr, TcpListener};
 

@@ -7,7 +7,8 @@ pub(super) fn crates() -> anyhow::Result<Vec<String>> {
     let mut names: Vec<String> = Sources::read()?
         .rust()
         .filter(|file| has_example(&file.text))
-        .filter_map(|file| Some(file.path.strip_prefix("crates/")?.split('/').next()?.to_owned()))
+        .filter(|file| file.path.starts_with("crates/"))
+        .map(|file| file.crate_folder().to_owned())
         .collect();
     names.dedup();
     Ok(names)

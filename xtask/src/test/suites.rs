@@ -23,9 +23,9 @@ pub(super) const TARGETS: &[&str] = &[
     "chaos",
     "rig",
     "networks",
-    "moves",
+    "migration",
     "large_migration",
-    "lent",
+    "nbd",
     "pools",
     "buckets",
     "kernel",
@@ -54,9 +54,9 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("storms", "real processes killed, paused and starved under load", || tests(&["chaos"])),
     ("hosts", "a multi-host cell that loses each component", || tests(&["rig"])),
     ("networks", "servers on three hosts with external access, under failures", || tests(&["networks"])),
-    ("moves", "server migration and reconfiguration, on hosts that are drained and fenced", migrations),
+    ("migration", "server migration and reconfiguration, on hosts that are drained and fenced", migrations),
     ("large-migration", "a live migration that sends more than 70 GB", large_migration),
-    ("lent", "local volumes exported to servers on other hosts, while hosts fail and recover", || tests(&["lent"])),
+    ("nbd", "local volumes exported to servers on other hosts, while hosts fail and recover", || tests(&["nbd"])),
     ("pools", "volumes in a Ceph pool, on hosts that are partitioned and recover", pools),
     ("buckets", "images and backups in an S3 bucket", buckets),
     ("kernel", "networks on Debian's kernel, with its WireGuard and its VLANs", on_debians_kernel),
@@ -160,9 +160,9 @@ fn first_in_path(dir: PathBuf) -> anyhow::Result<OsString> {
 /// Runs with this machine's QEMU, and with one that transfers memory while the guest runs.
 fn migrations() -> anyhow::Result<()> {
     packages::for_migrations()?;
-    tests(&["moves"])?;
+    tests(&["migration"])?;
     let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
-    count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "moves"])).map(drop)
+    count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "migration"])).map(drop)
 }
 
 fn large_migration() -> anyhow::Result<()> {

@@ -60,7 +60,7 @@ fn cited(file: &File, tests: &BTreeSet<(String, String)>) -> Vec<String> {
 fn tests(sources: &Sources) -> BTreeSet<(String, String)> {
     let mut tests = BTreeSet::new();
     for file in sources.rust() {
-        let folder = file.path.strip_prefix("crates/").unwrap_or(&file.path).split('/').next().unwrap_or_default();
+        let folder = file.crate_folder();
         let mut marked = false;
         for line in file.text.lines().map(str::trim) {
             marked |= line.starts_with("#[") && line.contains("test");

@@ -16,7 +16,7 @@ pub(super) struct Package {
     pub(super) version: String,
     /// The licence in its manifest, if any.
     pub(super) licence: Option<String>,
-    /// For workspace crates: the layer in the manifest's `floor` key, if any.
+    /// For workspace crates: the layer, which is the folder below `crates/`. The crates in the root are tools.
     pub(super) layer: Option<String>,
     /// Whether it is a member of this workspace.
     pub(super) ours: bool,
@@ -44,6 +44,11 @@ pub(super) enum DependencyKind {
 /// All crates that a build of the workspace needs, ours included.
 pub(super) struct Graph {
     pub(super) packages: Vec<Package>,
+}
+
+fn layer(package: &Value, metadata: &Value) -> Option<String> {
+    let manifest = package["manifest_path"].as_str()?.strip_prefix(metadata["workspace_root"].as_str()?)?;
+    Some(manifest.strip_prefix("/crates/").map_or(Some("tools"), |below| below.split('/').next())?.to_owned())
 }
 
 impl Graph {
@@ -77,7 +82,7 @@ impl Graph {
                 name: package["name"].as_str()?.to_owned(),
                 version: package["version"].as_str()?.to_owned(),
                 licence: package["license"].as_str().map(str::to_owned),
-                layer: package["metadata"]["floor"].as_str().map(str::to_owned),
+                layer: members.contains(id).then(|| layer(package, metadata)).flatten(),
                 ours: members.contains(id),
                 uses,
             });

@@ -1,7 +1,8 @@
-//! Layering: every crate declares its layer, and may only depend on that layer and lower ones.
+//! Layering: the folder of a crate is its layer, and it may only depend on that layer and lower ones. Of the node layer,
+//! the control plane uses only `node-spec`.
 //!
 //! The tools (this crate, cell tests, the simulation, benchmarks) are outside the layers: they may use any crate, and
-//! no product crate may use them.
+//! product crates use them only in tests.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +11,22 @@ use super::graph::{Graph, Package};
 /// From the bottom up; the order of the variants defines the rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Layer {
-    Ground,
+    Foundation,
+    Node,
     Cloud,
     Openstack,
-    Top,
+    App,
     Tools,
 }
 
 impl Layer {
     fn named(name: &str) -> Option<Layer> {
         Some(match name {
-            "ground" => Layer::Ground,
+            "foundation" => Layer::Foundation,
+            "node" => Layer::Node,
             "cloud" => Layer::Cloud,
             "openstack" => Layer::Openstack,
-            "top" => Layer::Top,
+            "app" => Layer::App,
             "tools" => Layer::Tools,
             _ => return None,
         })
@@ -32,11 +35,15 @@ impl Layer {
 
 /// Third-party crates that only some layers may use, each with the reason.
 const RESTRICTED: &[(&str, &[Layer], &str)] = &[
-    ("axum", &[Layer::Openstack, Layer::Top, Layer::Tools], "HTTP stays out of the domain logic"),
-    ("anyhow", &[Layer::Top, Layer::Tools], "callers must tell `no`, `not now` and `unknown outcome` apart"),
-    ("clap", &[Layer::Top, Layer::Tools], "only the binary has arguments"),
-    ("rusqlite", &[Layer::Ground, Layer::Tools], "the store's engine is hidden behind its interface"),
-    ("tonic", &[Layer::Ground, Layer::Cloud, Layer::Top, Layer::Tools], "the HTTP APIs call functions, not services"),
+    ("axum", &[Layer::Openstack, Layer::App, Layer::Tools], "HTTP stays out of the domain logic"),
+    ("anyhow", &[Layer::App, Layer::Tools], "callers must tell `no`, `not now` and `unknown outcome` apart"),
+    ("clap", &[Layer::App, Layer::Tools], "only the binary has arguments"),
+    ("rusqlite", &[Layer::Foundation, Layer::Tools], "the store's engine is hidden behind its interface"),
+    (
+        "tonic",
+        &[Layer::Foundation, Layer::Node, Layer::Cloud, Layer::App, Layer::Tools],
+        "the HTTP APIs call functions, not services",
+    ),
 ];
 
 pub(super) fn check(graph: &Graph) -> Vec<String> {
@@ -48,22 +55,17 @@ pub(super) fn check(graph: &Graph) -> Vec<String> {
                 layers.insert(package.name.as_str(), layer);
             }
             None => violations.push(format!(
-                "{}: Cargo.toml declares no layer ([package.metadata] floor = \"ground\", cloud, openstack, \
-                 top or tools)",
+                "{}: its folder is not a layer: foundation, node, cloud, openstack, app or tools",
                 package.name
             )),
         }
     }
     for package in graph.ours() {
         let Some(layer) = layers.get(package.name.as_str()) else { continue };
-        for name in package.uses.values().flatten() {
-            if let Some(other) = layers.get(name.as_str()) {
-                violations.extend(check_direction(package, *layer, name, *other));
-            }
-        }
-        for name in
-            package.uses.iter().filter(|(kind, _)| **kind != super::graph::DependencyKind::Tests).flat_map(|(_, n)| n)
-        {
+        let needed = package.uses.iter().filter(|(kind, _)| **kind != super::graph::DependencyKind::Tests);
+        for name in needed.flat_map(|(_, names)| names) {
+            violations
+                .extend(layers.get(name.as_str()).and_then(|other| check_direction(package, *layer, name, *other)));
             violations.extend(check_restricted(package, *layer, name));
         }
     }
@@ -71,7 +73,8 @@ pub(super) fn check(graph: &Graph) -> Vec<String> {
 }
 
 fn check_direction(package: &Package, layer: Layer, name: &str, other: Layer) -> Option<String> {
-    let up = other > layer || (other == Layer::Tools && layer != Layer::Tools);
+    let up = other > layer
+        || (other == Layer::Node && name != "node-spec" && [Layer::Cloud, Layer::Openstack].contains(&layer));
     up.then(|| {
         format!("{} ({layer:?}) must not use {name} ({other:?}): dependencies must point to lower layers", package.name)
     })
@@ -111,7 +114,7 @@ mod tests {
     fn dependencies_point_to_lower_layers() {
         let workspace = |uses: &[&str]| {
             vec![
-                package("store", "ground", uses),
+                package("store", "foundation", uses),
                 package("servers", "cloud", &["store"]),
                 package("sim", "tools", &[]),
             ]
@@ -119,6 +122,7 @@ mod tests {
         assert_eq!(violations(workspace(&[])), 0);
         assert_eq!(violations(workspace(&["servers"])), 1);
         assert_eq!(violations(workspace(&["sim"])), 1);
+        assert_eq!(violations(vec![package("servers", "cloud", &["agent"]), package("agent", "node", &[])]), 1);
         assert_eq!(violations(vec![package("attic", "loft", &[])]), 1);
     }
 

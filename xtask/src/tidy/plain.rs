@@ -5,14 +5,11 @@ use super::sources::{File, Sources};
 /// Words that are too vague to be the subject of a statement.
 const VAGUE: &[&str] = &["Nobody", "Somebody", "What", "Whatever", "Who", "Whoever"];
 const TEST_NAME_CHARS_MAX: usize = 60;
-/// Decision records. New ones follow the style rules, and old ones are left unchanged.
-const HISTORY: &str = "docs/decisions/";
 /// The command line's help.
 const HELP: [&str; 2] = ["crates/app/mainstay/src/cli/args", "crates/app/mainstay/src/process/options.rs"];
 
 pub(super) fn check(sources: &Sources) -> Vec<String> {
-    let pages = sources.ending(".md").filter(|file| !file.path.starts_with(HISTORY));
-    let pages = pages.flat_map(|file| vague(file, &prose(&file.text)));
+    let pages = sources.ending(".md").flat_map(|file| vague(file, &prose(&file.text)));
     let helps = |file: &&File| HELP.iter().any(|prefix| file.path.starts_with(prefix));
     let help = sources.rust().filter(helps).flat_map(|file| vague(file, &help(&file.text)));
     pages.chain(help).chain(sources.rust().flat_map(long_names)).collect()

@@ -11,6 +11,13 @@ pub(crate) struct File {
     pub(crate) text: String,
 }
 
+impl File {
+    /// The folder of its crate.
+    pub(crate) fn crate_folder(&self) -> &str {
+        self.path.split('/').nth(if self.path.starts_with("crates/") { 2 } else { 0 }).unwrap_or_default()
+    }
+}
+
 /// All text files, ordered by path.
 pub(crate) struct Sources {
     files: Vec<File>,

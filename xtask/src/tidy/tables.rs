@@ -11,7 +11,7 @@ pub(super) fn check(sources: &Sources) -> Vec<String> {
     };
     let declaring = sources.rust().filter(|file| file.text.lines().any(|line| line.starts_with("store::tables!")));
     let unlisted = declaring.filter_map(|file| {
-        let name = file.path.strip_prefix("crates/")?.split('/').next()?.replace('-', "_");
+        let name = file.crate_folder().replace('-', "_");
         let is_listed = list.text.contains(&format!("    {name}::TABLES,"));
         (!is_listed).then(|| format!("{LIST}: the tables of {name} are missing"))
     });

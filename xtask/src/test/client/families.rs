@@ -9,18 +9,8 @@ use serde_json::json;
 use super::cell::Cell;
 use super::openstack::{self, Openstack};
 use super::output::{check, no_row, row, text};
+use super::walk::{NODES, Walk};
 use super::{compute, network, placement, scheduler};
-
-/// Number of nodes in the cell.
-pub(super) const NODES: usize = 3;
-
-/// The context of a walk.
-pub(super) struct Walk<'a> {
-    pub(super) cell: &'a Cell,
-    pub(super) programs: &'a Path,
-    /// The administrator.
-    pub(super) os: Openstack,
-}
 
 type Steps = fn(&mut Walk<'_>) -> anyhow::Result<()>;
 

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::families::Walk;
 use super::openstack::{self, Openstack};
 use super::output::{check, no_row, row, text};
+use super::walk::Walk;
 
 pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     let os = &mut walk.os;

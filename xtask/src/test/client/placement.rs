@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::families::{NODES, Walk};
 use super::openstack::{self, Openstack};
 use super::output::{row, text};
+use super::walk::{NODES, Walk};
 
 pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     servers(&mut walk.os)?;

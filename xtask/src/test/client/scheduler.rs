@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::Context;
 use serde_json::Value;
 
-use super::families::Walk;
 use super::output::text;
+use super::walk::Walk;
 use crate::{paths, python, run};
 
 const APPLIED_WITHIN: Duration = Duration::from_secs(20);
