@@ -118,7 +118,7 @@ fn an_unknown_outcome_is_decided_by_the_next_commit() {
         assert!(matches!(attempt.outcome(), Outcome::Happened(..)));
         // A recomputed transaction would create another thing: it is not committed, and the handler's answer is not
         // used.
-        let attempt = cell.attempt("anew");
+        let attempt = cell.attempt("again");
         cell.lossy.armed.store(true, Ordering::Relaxed);
         assert!(matches!(cell.commit(&attempt, thing("b")).await, Err(CommitError::Unknown { .. })));
         assert!(cell.commit(&attempt, thing("c")).await.is_err());

@@ -50,9 +50,9 @@ pub struct LocalProcess {
 
 /// Provides channels to the processes with a role, or to the current owner of a name. A target with an endpoint is
 /// passed to the inner peers.
-pub struct BalancedPeers(Arc<Shared>);
+pub struct BalancedPeers(Arc<BalancerState>);
 
-struct Shared {
+struct BalancerState {
     inner: Arc<dyn Peers>,
     directory: Arc<Directory>,
     local: LocalProcess,
@@ -63,13 +63,13 @@ impl BalancedPeers {
     /// Chooses from `directory`, and connects through `inner`.
     pub fn new(inner: Arc<dyn Peers>, directory: &Arc<Directory>, local: LocalProcess) -> Arc<BalancedPeers> {
         let directory = Arc::clone(directory);
-        Arc::new(BalancedPeers(Arc::new(Shared { inner, directory, local, tracker: Arc::default() })))
+        Arc::new(BalancedPeers(Arc::new(BalancerState { inner, directory, local, tracker: Arc::default() })))
     }
 }
 
 impl Peers for BalancedPeers {
     fn channel(&self, target: &Target, cx: &Cx) -> Channel {
-        let Shared { inner, local, .. } = &*self.0;
+        let BalancerState { inner, local, .. } = &*self.0;
         if !target.endpoint.is_empty() {
             return inner.channel(target, cx);
         }
@@ -84,7 +84,7 @@ impl Peers for BalancedPeers {
 /// A wire that chooses its process for each request.
 #[derive(Clone)]
 struct BalancedWire {
-    shared: Arc<Shared>,
+    shared: Arc<BalancerState>,
     target: Target,
     cx: Cx,
 }

@@ -92,7 +92,7 @@ bugs! {
     ForgetsNoOpRemoval "forgets-what-found-nothing" "The agent does not record a command to remove a resource that does not exist."
     SilentAboutEnds "silent-about-ends" "The agent does not report guests that exited while it was down."
     StartsUnderTheOldNumber "starts-under-the-old-number" "After its own restart the agent starts a guest under a run number that may already have been used."
-    DestroysUnknownGuests "destroys-strangers" "The agent removes guests that are not in its log."
+    DestroysUnknownGuests "destroys-unknown" "The agent removes guests that are not in its log."
 }
 
 /// Whether this bug is enabled. Always `false` in the product.

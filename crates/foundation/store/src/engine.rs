@@ -61,7 +61,7 @@ enum Request {
 }
 
 /// State shared by handles, watches and the committer.
-struct Shared {
+struct EngineState {
     core: RwLock<Core>,
     /// The core's revision, readable without its lock.
     head: AtomicU64,
@@ -75,7 +75,7 @@ struct Shared {
 /// A store over a journal. Cloning shares it.
 #[derive(Clone)]
 pub struct Engine {
-    shared: Arc<Shared>,
+    shared: Arc<EngineState>,
     queue: mpsc::Sender<Request>,
 }
 
@@ -83,7 +83,7 @@ impl Engine {
     /// An engine that starts from `core`, and its committer, which must be run for commits to happen.
     pub fn new<J: Journal>(core: Core, journal: J) -> (Engine, Committer<J>) {
         let (sender, queue) = mpsc::channel(WAITING_COMMITS_MAX);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(EngineState {
             head: AtomicU64::new(core.revision().as_u64()),
             core: RwLock::new(core),
             waiting_bytes: AtomicUsize::new(0),

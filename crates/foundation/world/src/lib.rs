@@ -52,7 +52,7 @@ pub struct World {
 /// The time that [`World::timeout`] allowed has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no result in time")]
-pub struct Elapsed;
+pub struct TimeoutError;
 
 impl World {
     /// A world backed by `host`.
@@ -86,16 +86,16 @@ impl World {
     }
 
     /// Runs `future` until `when` at the latest, and then drops it.
-    pub async fn timeout_at<T>(&self, when: Mono, future: impl Future<Output = T> + Send) -> Result<T, Elapsed> {
+    pub async fn timeout_at<T>(&self, when: Mono, future: impl Future<Output = T> + Send) -> Result<T, TimeoutError> {
         let future = std::pin::pin!(future);
         match futures_util::future::select(future, self.host.sleep_until(when)).await {
             futures_util::future::Either::Left((value, _)) => Ok(value),
-            futures_util::future::Either::Right(((), _)) => Err(Elapsed),
+            futures_util::future::Either::Right(((), _)) => Err(TimeoutError),
         }
     }
 
     /// Runs `future` for at most `span`.
-    pub async fn timeout<T>(&self, span: Duration, future: impl Future<Output = T> + Send) -> Result<T, Elapsed> {
+    pub async fn timeout<T>(&self, span: Duration, future: impl Future<Output = T> + Send) -> Result<T, TimeoutError> {
         self.timeout_at(self.now() + span, future).await
     }
 

@@ -15,10 +15,10 @@ pub struct Permits(Arc<Inside>);
 
 struct Inside {
     semaphore: Arc<Semaphore>,
-    bound: Mutex<Bound>,
+    bound: Mutex<PermitState>,
 }
 
-struct Bound {
+struct PermitState {
     most: usize,
     /// Outstanding permits that are discarded on release.
     over: usize,
@@ -35,7 +35,7 @@ impl Permits {
     pub fn new(most: usize) -> Permits {
         let most = most.min(Semaphore::MAX_PERMITS);
         let semaphore = Arc::new(Semaphore::new(most));
-        Permits(Arc::new(Inside { semaphore, bound: Mutex::new(Bound { most, over: 0 }) }))
+        Permits(Arc::new(Inside { semaphore, bound: Mutex::new(PermitState { most, over: 0 }) }))
     }
 
     /// Changes the limit to `most`.

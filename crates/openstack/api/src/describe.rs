@@ -83,6 +83,22 @@ pub struct Description {
     pub params: Vec<&'static Param>,
     /// Whether it needs a token.
     pub needs_token: bool,
+    /// How much of it is implemented.
+    pub support: Support,
+}
+
+/// How much of a route is implemented.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Support {
+    /// It behaves as in OpenStack.
+    #[default]
+    Works,
+    /// Its data is stored and returned, and changes nothing else.
+    StoredOnly,
+    /// It always returns an empty result.
+    AlwaysEmpty,
+    /// It always fails, with the reason.
+    Refused,
 }
 
 /// A handler argument.

@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -62,20 +63,28 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 }
 
 /// Authenticates `token`, and checks the access rules of its application credential against this request.
-pub(crate) async fn caller_of(cx: &RequestCx, parts: &Parts, token: &str) -> Result<Arc<auth::Caller>, Fault> {
-    let caller = cx.platform.auth.authenticate(token).await?;
-    let (services, method, path) = (cx.dialect.services(), parts.method.as_str(), parts.uri.path());
-    let path = path.strip_prefix(&*cx.root).unwrap_or(path);
-    // The internal request that rebuilds a replayed response is exempt, since the client did not send it.
-    let is_permitted = services.iter().any(|service| caller.allows_request(service, method, path))
-        || parts.extensions.get::<ReplayInfo>().is_some();
-    if is_permitted || has_service_token(cx, &parts.headers).await {
-        return Ok(caller);
-    }
-    let service = services.join(", ");
-    let text =
-        format!("The access rules of this token's application credential do not permit {method} {path} ({service}).");
-    Err(Fault::unauthorized(text))
+pub(crate) fn caller_of<'a>(
+    cx: &'a RequestCx,
+    parts: &'a Parts,
+    token: &'a str,
+) -> BoxFuture<'a, Result<Arc<auth::Caller>, Fault>> {
+    // Boxed, so that it is not compiled into every handler.
+    Box::pin(async move {
+        let caller = cx.platform.auth.authenticate(token).await?;
+        let (services, method, path) = (cx.dialect.services(), parts.method.as_str(), parts.uri.path());
+        let path = path.strip_prefix(&*cx.root).unwrap_or(path);
+        // The internal request that rebuilds a replayed response is exempt, since the client did not send it.
+        let is_permitted = services.iter().any(|service| caller.allows_request(service, method, path))
+            || parts.extensions.get::<ReplayInfo>().is_some();
+        if is_permitted || has_service_token(cx, &parts.headers).await {
+            return Ok(caller);
+        }
+        let service = services.join(", ");
+        let text = format!(
+            "The access rules of this token's application credential do not permit {method} {path} ({service})."
+        );
+        Err(Fault::unauthorized(text))
+    })
 }
 
 /// Whether a service forwards the request for its user, as shown by a valid service token.
@@ -138,24 +147,32 @@ fn check_content_type(dialect: Dialect, headers: &HeaderMap) -> Result<(), Fault
 }
 
 /// Reads a whole body of at most `bytes_max`, within [`JSON_READ_SPAN_MAX`].
-pub async fn read_body(cx: &RequestCx, headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Bytes, Fault> {
-    let too_large = || Fault::too_large(format!("The body is larger than {bytes_max} bytes."));
-    let announced =
-        headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
-    if announced.is_some_and(|length: u64| length > bytes_max as u64) {
-        return Err(too_large());
-    }
-    let world = &cx.platform.world;
-    let bytes = world
-        .timeout_at(world.now() + JSON_READ_SPAN_MAX, collect(cx, body, bytes_max))
-        .await
-        .map_err(|_| Fault::new(StatusCode::REQUEST_TIMEOUT, "The body did not arrive in time."))?
-        .map_err(|failure| match failure {
-            ReadFailure::TooLarge => too_large(),
-            ReadFailure::Truncated => Fault::bad_request("The body ended early."),
-        })?;
-    cx.body_read.store(true, Ordering::Relaxed);
-    Ok(bytes)
+pub fn read_body<'a>(
+    cx: &'a RequestCx,
+    headers: &'a HeaderMap,
+    body: Body,
+    bytes_max: usize,
+) -> BoxFuture<'a, Result<Bytes, Fault>> {
+    // Boxed, so that it is not compiled into every handler.
+    Box::pin(async move {
+        let too_large = || Fault::too_large(format!("The body is larger than {bytes_max} bytes."));
+        let announced =
+            headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
+        if announced.is_some_and(|length: u64| length > bytes_max as u64) {
+            return Err(too_large());
+        }
+        let world = &cx.platform.world;
+        let bytes = world
+            .timeout_at(world.now() + JSON_READ_SPAN_MAX, collect(cx, body, bytes_max))
+            .await
+            .map_err(|_| Fault::new(StatusCode::REQUEST_TIMEOUT, "The body did not arrive in time."))?
+            .map_err(|failure| match failure {
+                ReadFailure::TooLarge => too_large(),
+                ReadFailure::Truncated => Fault::bad_request("The body ended early."),
+            })?;
+        cx.body_read.store(true, Ordering::Relaxed);
+        Ok(bytes)
+    })
 }
 
 enum ReadFailure {

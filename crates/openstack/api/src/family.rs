@@ -17,16 +17,14 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::{ALLOW, CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
-use tokio::sync::Semaphore;
 use tower::{Layer, Service};
 
 use crate::cors::{self, Origins};
 use crate::fault::{Dialect, Fault, PendingFault};
 use crate::microversion::{Microversion, Negotiation};
 use crate::once;
-use crate::platform::Platform;
 use crate::repeat::{RepeatableRoute, WithCommitHook};
-use crate::request::{RequestCx, check_head};
+use crate::request::{RequestCx, RequestScope, check_head};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-openstack-request-id");
 const COMPUTE_REQUEST_ID: HeaderName = HeaderName::from_static("x-compute-request-id");
@@ -34,12 +32,8 @@ const COMPUTE_REQUEST_ID: HeaderName = HeaderName::from_static("x-compute-reques
 /// The configuration and state of one family.
 #[derive(Clone)]
 pub(crate) struct Family {
-    pub(crate) dialect: Dialect,
-    /// The service's path prefix, such as `/compute`; empty for a standalone family.
-    pub(crate) root: Arc<str>,
+    pub(crate) scope: RequestScope,
     pub(crate) negotiation: Option<Negotiation>,
-    pub(crate) platform: Arc<Platform>,
-    pub(crate) large_bodies: Arc<Semaphore>,
     /// The replay policies of its `POST`s, by path.
     pub(crate) repeats: Arc<BTreeMap<String, RepeatableRoute>>,
     /// The router that rebuilds the responses of completed requests.
@@ -94,7 +88,7 @@ impl Family {
     {
         let origin = self.origins.of(request.headers()).filter(|_| request.method() != Method::OPTIONS);
         let negotiated = check_head(request.uri(), request.headers()).and_then(|()| match &self.negotiation {
-            Some(negotiation) => negotiation.negotiate(self.dialect, request.headers()),
+            Some(negotiation) => negotiation.negotiate(self.scope.dialect, request.headers()),
             None => Ok(Microversion(0, 0)),
         });
         let version = match (&negotiated, &self.negotiation) {
@@ -102,7 +96,7 @@ impl Family {
             (Err(_), Some(negotiation)) => negotiation.min,
             (Err(_), None) => Microversion(0, 0),
         };
-        let cx = RequestCx::new(self, version, request.headers());
+        let cx = RequestCx::new(&self.scope, version, request.headers());
         request.extensions_mut().insert(cx.clone());
         let with_body = request.version() < Version::HTTP_2 && has_body(request.headers());
         let method = request.method().clone();
@@ -142,8 +136,8 @@ impl Family {
             // The rest of the body is never read, so the connection cannot be reused.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        let took = self.platform.world.now().since(cx.received);
-        self.platform.observer.on_end(&cx, &method, route, response.status(), took);
+        let took = self.scope.platform.world.now().since(cx.received);
+        self.scope.platform.observer.on_end(&cx, &method, route, response.status(), took);
         response
     }
 
@@ -167,13 +161,13 @@ impl Family {
     fn finish(&self, cx: &RequestCx, version: Microversion, mut response: Response) -> Response {
         if let Some(PendingFault(fault)) = response.extensions_mut().remove::<PendingFault>() {
             let head = std::mem::take(response.headers_mut());
-            response = fault.render(self.dialect, cx, head);
+            response = fault.render(self.scope.dialect, cx, head);
         }
         let unauthorized = response.status() == StatusCode::UNAUTHORIZED;
         let headers = response.headers_mut();
         self.add_request_id(cx, headers);
         if let Some(negotiation) = &self.negotiation
-            && !(unauthorized && self.dialect == Dialect::Nova)
+            && !(unauthorized && self.scope.dialect == Dialect::Nova)
         {
             negotiation.announce(version, headers);
         }
@@ -182,7 +176,7 @@ impl Family {
 
     fn add_request_id(&self, cx: &RequestCx, headers: &mut HeaderMap) {
         let Ok(id) = HeaderValue::from_str(&cx.request_id) else { return };
-        if self.dialect == Dialect::Nova {
+        if self.scope.dialect == Dialect::Nova {
             headers.insert(COMPUTE_REQUEST_ID, id.clone());
         }
         headers.insert(REQUEST_ID, id);

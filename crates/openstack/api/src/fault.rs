@@ -8,13 +8,11 @@ use std::ops::{Deref, DerefMut};
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::header::{ACCEPT, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::accept;
-use crate::microversion::Microversion;
-use crate::request::RequestCx;
 
 /// The error format of an API family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +92,7 @@ pub struct Details {
     /// More members for the innermost object of the body.
     pub extra: Vec<(&'static str, Value)>,
     /// Whether it is a quota error, for which Nova and Neutron use different statuses.
-    over_quota: bool,
+    pub(crate) over_quota: bool,
 }
 
 impl Deref for Fault {
@@ -194,132 +192,6 @@ impl Fault {
             "The service had an internal error. Report the id of this request to its operator.",
         )
     }
-
-    /// Renders the response in `dialect`. `head` contains the headers that were already set.
-    pub(crate) fn render(mut self, dialect: Dialect, cx: &RequestCx, mut head: HeaderMap) -> Response {
-        let status = if self.over_quota && dialect == Dialect::Neutron { StatusCode::CONFLICT } else { self.status };
-        let (content_type, body) = match cx.error_format {
-            ErrorFormat::Html if status != StatusCode::UNAUTHORIZED => ("text/html; charset=UTF-8", self.html(status)),
-            ErrorFormat::Plain if status != StatusCode::UNAUTHORIZED => {
-                let text = format!("{} {}\n\n{}\n", status.as_u16(), title(status), self.message);
-                ("text/plain; charset=UTF-8", text)
-            }
-            ErrorFormat::Json | ErrorFormat::Html | ErrorFormat::Plain => {
-                ("application/json", self.json(dialect, status, cx).to_string())
-            }
-        };
-        if status == StatusCode::UNAUTHORIZED {
-            let challenge = format!("Keystone uri=\"{}/identity/v3\"", cx.platform.public_url);
-            if let Ok(value) = HeaderValue::from_str(&challenge) {
-                head.insert(WWW_AUTHENTICATE, value);
-            }
-        }
-        head.extend(std::mem::take(&mut self.headers));
-        head.remove(CONTENT_LENGTH);
-        head.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-        let mut response = Response::new(Body::from(body));
-        *response.status_mut() = status;
-        *response.headers_mut() = head;
-        response
-    }
-
-    fn json(&self, dialect: Dialect, status: StatusCode, cx: &RequestCx) -> Value {
-        let code = status.as_u16();
-        let title = title(status);
-        let mut inner = match dialect {
-            Dialect::Nova | Dialect::Cinder if status != StatusCode::UNAUTHORIZED => {
-                json!({ "code": code, "message": self.message })
-            }
-            Dialect::Neutron if status != StatusCode::UNAUTHORIZED => {
-                json!({ "type": self.kind_or(neutron_type(status)), "message": self.message, "detail": "" })
-            }
-            Dialect::Placement if status != StatusCode::UNAUTHORIZED => {
-                let mut error = json!({
-                    "status": code, "title": title, "detail": self.message, "request_id": cx.request_id,
-                });
-                if cx.microversion.at_least(1, 23) {
-                    error["code"] = Value::from(self.kind_or("placement.undefined_code"));
-                }
-                error
-            }
-            Dialect::Keystone
-            | Dialect::Nova
-            | Dialect::Neutron
-            | Dialect::Glance
-            | Dialect::Placement
-            | Dialect::Cinder => {
-                json!({ "code": code, "title": title, "message": self.message })
-            }
-        };
-        for (name, value) in &self.extra {
-            inner[*name] = value.clone();
-        }
-        match dialect {
-            Dialect::Nova | Dialect::Cinder if status != StatusCode::UNAUTHORIZED => {
-                json!({ self.kind_or(nova_wrapper(status)): inner })
-            }
-            Dialect::Neutron if status != StatusCode::UNAUTHORIZED => json!({ "NeutronError": inner }),
-            Dialect::Placement if status != StatusCode::UNAUTHORIZED => json!({ "errors": [inner] }),
-            Dialect::Keystone
-            | Dialect::Nova
-            | Dialect::Neutron
-            | Dialect::Glance
-            | Dialect::Placement
-            | Dialect::Cinder => {
-                json!({ "error": inner })
-            }
-        }
-    }
-
-    fn kind_or<'a>(&'a self, default: &'a str) -> &'a str {
-        if self.kind.is_empty() { default } else { &self.kind }
-    }
-
-    fn html(&self, status: StatusCode) -> String {
-        let line = format!("{} {}", status.as_u16(), title(status));
-        let message = self.message.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-        format!(
-            "<html>\n <head>\n  <title>{line}</title>\n </head>\n <body>\n  <h1>{line}</h1>\n  {message}<br /><br />\n </body>\n</html>\n"
-        )
-    }
-}
-
-/// OpenStack clients print the title, so use the customary phrase.
-fn title(status: StatusCode) -> &'static str {
-    match status {
-        StatusCode::PAYLOAD_TOO_LARGE => "Request Entity Too Large",
-        other => other.canonical_reason().unwrap_or("Error"),
-    }
-}
-
-fn nova_wrapper(status: StatusCode) -> &'static str {
-    match status.as_u16() {
-        400 | 408 | 414 | 431 => "badRequest",
-        403 => "forbidden",
-        404 => "itemNotFound",
-        405 => "badMethod",
-        409 => "conflictingRequest",
-        413 | 429 => "overLimit",
-        415 => "badMediaType",
-        501 => "notImplemented",
-        503 => "serviceUnavailable",
-        _ => "computeFault",
-    }
-}
-
-fn neutron_type(status: StatusCode) -> &'static str {
-    match status.as_u16() {
-        400 | 408 | 414 | 431 => "HTTPBadRequest",
-        403 => "PolicyNotAuthorized",
-        404 => "HTTPNotFound",
-        405 => "HTTPMethodNotAllowed",
-        409 => "Conflict",
-        413 => "HTTPRequestEntityTooLarge",
-        415 => "HTTPUnsupportedMediaType",
-        501 => "HTTPNotImplemented",
-        503 => "ServiceUnavailable",
-        _ => "HTTPInternalServerError",
-    }
 }
 
 /// Carries the fault to the family's layer, which renders it.
@@ -329,14 +201,6 @@ impl IntoResponse for Fault {
         *response.status_mut() = self.status;
         response.extensions_mut().insert(PendingFault(self));
         response
-    }
-}
-
-/// Renders the fault in `response`, if any, without adding the common headers.
-pub(crate) fn rendered(cx: &RequestCx, mut response: Response) -> Response {
-    match response.extensions_mut().remove::<PendingFault>() {
-        Some(PendingFault(fault)) => fault.render(cx.dialect, cx, std::mem::take(response.headers_mut())),
-        None => response,
     }
 }
 
@@ -432,22 +296,5 @@ impl From<auth::NoProject> for Fault {
 impl From<auth::NotPermitted> for Fault {
     fn from(error: auth::NotPermitted) -> Fault {
         Fault::forbidden(error.to_string())
-    }
-}
-
-/// The error for an unsupported microversion.
-pub(crate) fn unacceptable_version(dialect: Dialect, requested: &str, min: Microversion, max: Microversion) -> Fault {
-    let message = match dialect {
-        Dialect::Placement => format!("Unacceptable version header: {requested}"),
-        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => {
-            format!("Version {requested} is not supported by the API. Minimum is {min} and maximum is {max}.")
-        }
-    };
-    let fault = Fault::new(StatusCode::NOT_ACCEPTABLE, message);
-    match dialect {
-        Dialect::Placement => fault
-            .member("min_version", Value::from(min.to_string()))
-            .member("max_version", Value::from(max.to_string())),
-        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => fault,
     }
 }

@@ -3,9 +3,10 @@
 use std::fmt;
 
 use http::header::VARY;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use serde_json::Value;
 
-use crate::fault::{Dialect, Fault, unacceptable_version};
+use crate::fault::{Dialect, Fault};
 
 const STANDARD: HeaderName = HeaderName::from_static("openstack-api-version");
 const NOVA: HeaderName = HeaderName::from_static("x-openstack-nova-api-version");
@@ -102,6 +103,23 @@ impl Negotiation {
             headers.insert(NOVA, value);
         }
         headers.append(VARY, HeaderValue::from_static("OpenStack-API-Version, X-OpenStack-Nova-API-Version"));
+    }
+}
+
+/// The error for an unsupported microversion.
+fn unacceptable_version(dialect: Dialect, requested: &str, min: Microversion, max: Microversion) -> Fault {
+    let message = match dialect {
+        Dialect::Placement => format!("Unacceptable version header: {requested}"),
+        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => {
+            format!("Version {requested} is not supported by the API. Minimum is {min} and maximum is {max}.")
+        }
+    };
+    let fault = Fault::new(StatusCode::NOT_ACCEPTABLE, message);
+    match dialect {
+        Dialect::Placement => fault
+            .member("min_version", Value::from(min.to_string()))
+            .member("max_version", Value::from(max.to_string())),
+        Dialect::Keystone | Dialect::Nova | Dialect::Neutron | Dialect::Glance | Dialect::Cinder => fault,
     }
 }
 

@@ -23,14 +23,14 @@ use http::header::{CONTENT_LENGTH, RETRY_AFTER, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt;
-use idempotency::{Answer, Attempt, IdempotencyRecord, Name, Once, Outcome};
+use idempotency::{Answer, Attempt, IdempotencyRecord, Name, Outcome};
 use parking_lot::Mutex;
-use store::{CommitHook, Revision, View};
+use store::{CommitHook, Revision};
 use tower::{Service, ServiceExt};
-use world::World;
 
 use crate::extract::{JSON_BYTES_MAX, caller_of, read_body, token_in};
 use crate::fault::Fault;
+use crate::platform::Replays;
 use crate::repeat::{IdempotentId, RepeatableRoute, ReplayInfo, ReplayMethod, ReplayPath, WithCommitHook};
 use crate::request::RequestCx;
 
@@ -42,21 +42,6 @@ pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed")
 const RESPONSE_SPAN: Duration = Duration::from_secs(2);
 /// The owner of keys on routes that need no token.
 const ANONYMOUS: &str = "anyone";
-
-/// The idempotency state shared by all families of a process. Cloning is cheap.
-#[derive(Clone)]
-pub struct Replays {
-    once: Once,
-    /// The keyed requests in progress in this process.
-    in_flight: Arc<Mutex<BTreeSet<String>>>,
-}
-
-impl Replays {
-    /// Creates the state over the families' view.
-    pub fn new(world: &World, view: &Arc<View>) -> Replays {
-        Replays { once: Once::new(world, view), in_flight: Arc::default() }
-    }
-}
 
 /// A guard for a request in progress in this process.
 struct InFlightGuard {
@@ -213,7 +198,7 @@ impl KeyedRequest<'_> {
         if response.status().is_server_error() {
             return response;
         }
-        let response = crate::fault::rendered(self.cx, response);
+        let response = crate::render::rendered(self.cx, response);
         let (parts, body) = response.into_parts();
         let Ok(body) = body.collect().await.map(http_body_util::Collected::to_bytes) else {
             return Fault::internal("a response to be stored cannot be read").into_response();

@@ -1,14 +1,17 @@
 //! The dependencies of every API family: the world, the authenticator, the request observer and the public address.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use auth::AuthError;
 use http::{Method, StatusCode};
+use idempotency::Once;
+use parking_lot::Mutex;
+use store::View;
 use world::World;
 
-use crate::once::Replays;
 use crate::request::RequestCx;
 
 /// Verifies tokens. Called once for each request that needs a caller, so it must be fast.
@@ -54,4 +57,19 @@ pub struct Platform {
     pub public_url: String,
     /// The idempotency state.
     pub replays: Replays,
+}
+
+/// The idempotency state shared by all families of a process. Cloning is cheap.
+#[derive(Clone)]
+pub struct Replays {
+    pub(crate) once: Once,
+    /// The keyed requests in progress in this process.
+    pub(crate) in_flight: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl Replays {
+    /// Creates the state over the families' view.
+    pub fn new(world: &World, view: &Arc<View>) -> Replays {
+        Replays { once: Once::new(world, view), in_flight: Arc::default() }
+    }
 }

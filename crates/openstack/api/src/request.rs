@@ -12,7 +12,6 @@ use http::{HeaderMap, StatusCode};
 use tokio::sync::Semaphore;
 use world::Mono;
 
-use crate::family::Family;
 use crate::fault::{Dialect, ErrorFormat, Fault};
 use crate::microversion::Microversion;
 use crate::platform::Platform;
@@ -56,7 +55,7 @@ pub struct RequestInfo {
     pub received: Mono,
     /// The deadline for the response.
     pub deadline: Mono,
-    /// The dialect of this request's family.
+    /// The dialect of this request's scope.
     pub dialect: Dialect,
     /// The path prefix of its service.
     pub(crate) root: Arc<str>,
@@ -72,6 +71,16 @@ pub struct RequestInfo {
     pub(crate) large_bodies: Arc<Semaphore>,
 }
 
+/// The parts of a request's context that all requests of a family share.
+#[derive(Clone)]
+pub(crate) struct RequestScope {
+    pub(crate) dialect: Dialect,
+    /// The service's path on the site: `/compute`, or empty for a standalone family.
+    pub(crate) root: Arc<str>,
+    pub(crate) platform: Arc<Platform>,
+    pub(crate) large_bodies: Arc<Semaphore>,
+}
+
 impl Deref for RequestCx {
     type Target = RequestInfo;
     fn deref(&self) -> &RequestInfo {
@@ -80,21 +89,21 @@ impl Deref for RequestCx {
 }
 
 impl RequestCx {
-    pub(crate) fn new(family: &Family, microversion: Microversion, headers: &HeaderMap) -> RequestCx {
-        let platform = &family.platform;
+    pub(crate) fn new(scope: &RequestScope, microversion: Microversion, headers: &HeaderMap) -> RequestCx {
+        let platform = &scope.platform;
         let received = platform.world.now();
         RequestCx(Arc::new(RequestInfo {
             request_id: format!("req-{}", world::ids::random_uuid(&platform.world).hyphenated()),
             client_trace: short_text(headers, "traceparent", 128).as_deref().and_then(parse_trace),
             received,
             deadline: received + REQUEST_SPAN_MAX,
-            dialect: family.dialect,
-            root: Arc::clone(&family.root),
+            dialect: scope.dialect,
+            root: Arc::clone(&scope.root),
             microversion,
-            error_format: ErrorFormat::of(family.dialect, headers),
+            error_format: ErrorFormat::of(scope.dialect, headers),
             platform: Arc::clone(platform),
             body_read: AtomicBool::new(false),
-            large_bodies: Arc::clone(&family.large_bodies),
+            large_bodies: Arc::clone(&scope.large_bodies),
         }))
     }
 

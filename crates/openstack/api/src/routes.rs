@@ -17,12 +17,13 @@ use store::Hookable;
 use tokio::sync::Semaphore;
 
 use crate::cors::Origins;
-use crate::describe::{DescribedRoute, Description, Inputs, Param, openapi};
+use crate::describe::{DescribedRoute, Description, Inputs, Param, Support, openapi};
 use crate::family::Family;
 use crate::fault::{Dialect, Fault};
 use crate::microversion::{Microversion, Negotiation};
 use crate::platform::Platform;
 use crate::repeat::{Repeat, RepeatableRoute, WithCommitHook};
+use crate::request::RequestScope;
 use crate::schema::Schema;
 
 /// One entry of a table.
@@ -152,6 +153,20 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
+    /// The last route does less than its OpenStack counterpart.
+    #[must_use]
+    pub fn is(mut self, support: Support) -> Routes<S> {
+        self.about.last_mut().into_iter().for_each(|about| about.support = support);
+        self
+    }
+
+    /// As [`Routes::is`], for all routes so far.
+    #[must_use]
+    pub fn all_are(mut self, support: Support) -> Routes<S> {
+        self.about.iter_mut().for_each(|about| about.support = support);
+        self
+    }
+
     /// Describes the table at `/openapi.json`, under this title.
     #[must_use]
     pub fn titled(mut self, title: &'static str) -> Routes<S> {
@@ -197,11 +212,13 @@ impl<S: Hookable + Clone + Send + Sync + 'static> Routes<S> {
     pub(crate) fn family(&self, platform: &Arc<Platform>) -> Family {
         let large_bodies = Arc::new(Semaphore::new(crate::extract::LARGE_BODIES_BYTES_MAX));
         Family {
-            dialect: self.dialect,
-            root: Arc::default(),
+            scope: RequestScope {
+                dialect: self.dialect,
+                root: Arc::default(),
+                platform: Arc::clone(platform),
+                large_bodies,
+            },
             negotiation: self.negotiation,
-            platform: Arc::clone(platform),
-            large_bodies,
             repeats: Arc::default(),
             replay_router: Arc::new(|_| Router::new()),
             methods: Arc::default(),
@@ -221,7 +238,7 @@ impl<S: Hookable + Clone + Send + Sync + 'static> Routes<S> {
         let mut family = self.family(platform);
         family.origins = origins.clone();
         // A service's versions are below its root: `/compute/v2.1`.
-        family.root = prefix.split_inclusive('/').take(2).collect::<String>().trim_end_matches('/').into();
+        family.scope.root = prefix.split_inclusive('/').take(2).collect::<String>().trim_end_matches('/').into();
         if self.dialect == Dialect::Placement {
             family.methods = Arc::new(methods(prefix, &self.entries));
         }

@@ -16,7 +16,7 @@ use crate::Listener;
 
 const SERVER: &str = "10.53.0.1";
 const INSIDE: &str = "MAINSTAY_DNS_TEST_INSIDE";
-const TEST: &str = "tests::system::the_systems_own_resolvers_find_everybody";
+const TEST: &str = "tests::system::system_resolvers_find_every_process";
 
 /// A namespace, and the resolv.conf that `ip netns exec` shows in it.
 struct Lab {
@@ -63,7 +63,7 @@ fn run(program: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn the_systems_own_resolvers_find_everybody() {
+fn system_resolvers_find_every_process() {
     if std::env::var_os(INSIDE).is_some() {
         return inside();
     }

@@ -20,7 +20,7 @@ async fn untrusted_certificates_are_refused() {
     let other = Authority::create(&world(), "other.test").unwrap();
     let own =
         other.issue(&world(), &Identity { cell: "other.test".into(), role: Role::Store, name: "x".into() }).unwrap();
-    let mut wanted = settings(&etcd, "stranger");
+    let mut wanted = settings(&etcd, "outsider");
     wanted.tls = Some(Tls::new(etcd.authority_pem(), &own.certificate_pem, &own.key_pem).unwrap());
     let untrusted = open(&world(), wanted.clone()).unwrap();
 
@@ -46,7 +46,7 @@ async fn untrusted_certificates_are_refused() {
     for read in [get.map(|_| ()), head.map(|_| ()), plainly.map(|_| ())] {
         read.expect_err("a read");
     }
-    assert_eq!(store(&etcd, "stranger").head().await, Ok(Revision::ZERO), "nothing was written");
+    assert_eq!(store(&etcd, "outsider").head().await, Ok(Revision::ZERO), "nothing was written");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

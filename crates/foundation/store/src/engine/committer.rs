@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use planted::Bug;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{AppendError, Journal, Request, Shared};
+use super::{AppendError, EngineState, Journal, Request};
 use crate::core::Pending;
 use crate::port::{CommitError, Revision, Txn};
 
@@ -22,7 +22,7 @@ type Reply = oneshot::Sender<Result<Revision, CommitError>>;
 
 /// The engine's committer. The creator of the engine runs it, on a thread or a task of its own.
 pub struct Committer<J> {
-    shared: Arc<Shared>,
+    shared: Arc<EngineState>,
     queue: mpsc::Receiver<Request>,
     /// `None` once it has ended.
     journal: Option<J>,
@@ -31,7 +31,7 @@ pub struct Committer<J> {
 }
 
 impl<J: Journal> Committer<J> {
-    pub(super) fn new(shared: Arc<Shared>, queue: mpsc::Receiver<Request>, journal: J) -> Committer<J> {
+    pub(super) fn new(shared: Arc<EngineState>, queue: mpsc::Receiver<Request>, journal: J) -> Committer<J> {
         Committer { shared, queue, journal: Some(journal), group: Vec::new(), closers: Vec::new() }
     }
 

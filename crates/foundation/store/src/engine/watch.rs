@@ -8,13 +8,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use planted::Bug;
 
-use super::Shared;
+use super::EngineState;
 use crate::port::{Batch, KeyRange, Revision, Watch, WatchError};
 
 /// Commits that a watch scans at once.
 const WATCH_COMMITS_MAX: usize = 1024;
 
-pub(super) fn open(shared: &Arc<Shared>, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
+pub(super) fn open(shared: &Arc<EngineState>, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
     if let Some(reason) = &*shared.closed.read() {
         return Err(WatchError::Closed { reason: reason.clone() });
     }
@@ -25,7 +25,7 @@ pub(super) fn open(shared: &Arc<Shared>, range: &KeyRange, after: Revision) -> R
 }
 
 struct EngineWatch {
-    shared: Arc<Shared>,
+    shared: Arc<EngineState>,
     range: KeyRange,
     /// Everything up to this commit was delivered, or does not touch the range.
     after: Revision,

@@ -289,7 +289,7 @@ async fn unauthenticated_peers_reach_only_the_open_port() {
     let status = tonic::Status::from_header_map(answer.headers()).unwrap();
     assert_eq!(status.code(), tonic::Code::InvalidArgument, "{status}");
     let other = call(name, [7; 32]).await.unwrap_err();
-    assert!(other.message().contains("somebody else answers"), "{other}");
+    assert!(other.message().contains("not part of the cell"), "{other}");
     // A member's certificate is from the same CA, but does not name a process that may receive join tokens.
     let wrong = call("n1.agent.c.mainstay", authority).await.unwrap_err();
     assert!(wrong.message().contains("certificate"), "{wrong}");
