@@ -5,21 +5,21 @@
 //! host: each process fills in the address of the request. Each transaction is self-contained, so bootstrap can be
 //! killed at any point and rerun, also concurrently.
 
+use auth::{DomainId, ProjectId, RoleId, UserId};
 use store::{Reader, Record, Txn};
 use world::Wall;
 
+use crate::commit::Decision;
 use crate::error::Error;
 use crate::keys;
 use crate::ops::catalog::EndpointPatch;
+use crate::record::catalog::derived_id;
 use crate::record::{
     Actor, Domain, Endpoint, Extra, Grant, Implication, Interface, NameClaim, NameOf, PUBLIC_ENDPOINT, Project, Region,
     Role, Service, Target, User, UserOptions,
 };
-use crate::service::{Decision, Identity};
-use auth::{DomainId, ProjectId, RoleId, UserId};
+use crate::service::Identity;
 
-/// The region of a cell.
-pub const REGION: &str = "RegionOne";
 /// The default roles, each with the role that it implies.
 const ROLES: [(&str, Option<&str>); 5] = [
     ("admin", Some("manager")),
@@ -110,17 +110,6 @@ impl Identity {
         }
         Ok(())
     }
-}
-
-/// The id of the built-in service of a type.
-pub(crate) fn service_id(kind: &str) -> String {
-    derived_id(&[kind])
-}
-
-/// A deterministic id, stable across restarts.
-fn derived_id(parts: &[&str]) -> String {
-    let text = format!("mainstay/{}", parts.join("/"));
-    hex::encode(&ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref()[..16])
 }
 
 fn endpoints(params: &BootstrapParams) -> Vec<Endpoint> {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use store::{DecodeError, Reader, Record, Txn};
-
-use crate::bootstrap::{REGION, service_id};
-use crate::record::limit::sha256;
-use crate::record::{Limit, LimitOwner, LimitScope, Project};
 use auth::ProjectId;
 use auth::ledger::{Changes, Ledger};
+use store::{DecodeError, Reader, Record, Txn};
+
+use crate::record::catalog::{REGION, service_id};
+use crate::record::limit::sha256;
+use crate::record::{Limit, LimitOwner, LimitScope, Project};
 
 /// A resource that a ledger counts.
 #[derive(Clone, Copy)]

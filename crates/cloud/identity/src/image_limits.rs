@@ -2,11 +2,11 @@
 //!
 //! They use Glance's resource names. A resource is unlimited until a project limit or a default is set.
 
+use auth::ProjectId;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 
-use crate::bootstrap::{REGION, service_id};
+use crate::record::catalog::{REGION, service_id};
 use crate::record::{Limit, LimitOwner, LimitScope, NameClaim, RegisteredLimit};
-use auth::ProjectId;
 
 /// The type of the service.
 pub(crate) const IMAGE: &str = "image";

@@ -15,10 +15,11 @@ use std::time::Duration;
 use store::{DecodeError, Reader, Record, Revision, Txn, View};
 use world::{Wall, World};
 
+use crate::commit::{Committer, Decision};
 use crate::error::Error;
 use crate::record::{TokenKey, TokenKeySet};
-use crate::service::{Committer, Decision, TOKEN_SPAN_MAX};
 use crate::signing::SigningKey;
+use crate::token::TOKEN_SPAN_MAX;
 
 /// Maximum number of keys, so that one commit can delete them all. Rotations that would exceed it are rejected.
 const KEYS_MAX: usize = 64;

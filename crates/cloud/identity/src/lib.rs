@@ -4,7 +4,7 @@
 //! view of those records, without a remote call. A token carries user, scope and expiry; rights are always read from
 //! the records, so no revocation lists are distributed: tokens lose any right that their user loses.
 //!
-//! - [`Identity`]: the handle; [`ops`]: its operations; [`bootstrap`]: a cloud's initial records.
+//! - [`Identity`]: the handle; `commit`: its transactions; [`ops`]: its operations; [`bootstrap`]: a cloud's initial records.
 //! - [`record`]: stored records. [`index`]: their indexes. [`rights`]: effective roles, pure.
 //! - [`privilege`]: escalation checks for domain managers, pure. [`relevance`]: which users a change affects, pure.
 //! - [`image_limits`]: image quotas, which identity stores.
@@ -19,6 +19,7 @@
 pub mod bootstrap;
 mod cache;
 mod check;
+mod commit;
 mod counted;
 mod error;
 mod gather;
@@ -27,6 +28,7 @@ pub mod index;
 pub mod keys;
 pub mod login;
 pub mod ops;
+mod passcode_limiter;
 pub mod password;
 pub mod privilege;
 pub mod record;
@@ -48,8 +50,10 @@ pub use bootstrap::BootstrapParams;
 pub use error::Error;
 pub use index::indexes;
 pub use password::Passwords;
-pub use service::{Identity, TOKEN_SPAN_MAX, UserCleanup};
+pub use record::catalog::REGION;
+pub use service::{Identity, UserCleanup};
 pub use signing::{Signer, SigningKey};
+pub use token::TOKEN_SPAN_MAX;
 pub use verify::VerifiedToken;
 
 store::tables! {

@@ -11,19 +11,21 @@ mod operator;
 mod proofs;
 mod rules;
 mod signed;
+mod trust_uses;
 
 use std::sync::Arc;
 
+use auth::UserId;
 use store::{DecodeError, ReadError, Record};
 use world::Wall;
 
+use crate::commit::Decision;
 use crate::error::Error;
 use crate::password::Busy;
 use crate::record::{ApplicationCredential, RevokedToken, UserCredential};
-use crate::service::{Decision, Identity};
+use crate::service::Identity;
 use crate::token::{Method, TokenScope};
 use crate::verify::VerifiedToken;
-use auth::UserId;
 
 pub use operator::TICKET_SPAN;
 pub use rules::Receipt;

@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 
 use store::{Key, Reader, Record, Txn};
 
+use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require};
 use crate::error::Error;
 use crate::ops::require_no_link;
 use crate::record::{Domain, Group, Project, Role, Trust, User};
-use crate::service::{CHANGE_OPERATIONS_MAX, Decision, Identity, require};
+use crate::service::Identity;
 
 /// Maximum dependents per step, leaving space in the transaction for the precondition, the record and its name.
 pub(crate) const STEP_KEYS_MAX: usize = CHANGE_OPERATIONS_MAX - 8;

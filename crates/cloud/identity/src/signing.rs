@@ -17,10 +17,6 @@ use parking_lot::Mutex;
 use ring::signature::{Ed25519KeyPair, KeyPair, Signature};
 use world::World;
 
-use crate::error::Error;
-use crate::keys;
-use crate::service::Identity;
-
 /// A key that signs tokens.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SigningKey {
@@ -86,11 +82,11 @@ impl KeyStore for MemoryKeyStore {
 /// This process's signing identity and key.
 pub struct Signer {
     /// The process, as role/name.
-    owner: String,
-    key_store: Arc<dyn KeyStore>,
-    current: Mutex<Option<SigningKey>>,
+    pub(crate) owner: String,
+    pub(crate) key_store: Arc<dyn KeyStore>,
+    pub(crate) current: Mutex<Option<SigningKey>>,
     /// Ensures that only one of many concurrent logins creates a new key.
-    creating: tokio::sync::Mutex<()>,
+    pub(crate) creating: tokio::sync::Mutex<()>,
 }
 
 impl Signer {
@@ -107,33 +103,5 @@ impl Signer {
     /// The key that was valid when last checked.
     pub(crate) fn current(&self) -> Option<SigningKey> {
         self.current.lock().clone()
-    }
-}
-
-impl Identity {
-    /// Ensures that this process has a valid signing key: the current one, the saved one, or a new one.
-    ///
-    /// # Errors
-    ///
-    /// If the key cannot be saved or published. Retrying is safe.
-    pub(crate) async fn prepare_to_sign(&self) -> Result<(), Error> {
-        let signer = &self.signer;
-        let _one_at_a_time = signer.creating.lock().await;
-        if let Some(current) = signer.current()
-            && self.query(|reader| Ok(keys::signs(reader, &current)?)).await?
-        {
-            return Ok(());
-        }
-        if let Some(saved) = signer.key_store.load().map_err(Error::Signing)?
-            && self.query(|reader| Ok(keys::signs(reader, &saved)?)).await?
-        {
-            *signer.current.lock() = Some(saved);
-            return Ok(());
-        }
-        let fresh = SigningKey::new(self.world.random());
-        signer.key_store.save(&fresh).map_err(Error::Signing)?;
-        keys::publish(&self.changes, &self.world, &fresh, &signer.owner).await?;
-        *signer.current.lock() = Some(fresh);
-        Ok(())
     }
 }

@@ -7,15 +7,28 @@
 //! Pure: keys, time and randomness come in as parameters.
 
 use base64::Engine as _;
+use std::time::Duration;
+
+use auth::{DomainId, ProjectId, UserId};
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use prost::Message;
-use proto::identity::state::v1 as stored;
 use ring::signature::{ED25519, UnparsedPublicKey};
 use world::Wall;
 
 use crate::signing::SigningKey;
-use auth::{DomainId, ProjectId, UserId};
+use proto::identity::state::v1 as stored;
+
+/// The maximum token lifetime under any configuration. Retired signing keys are retained this long.
+pub const TOKEN_SPAN_MAX: Duration = Duration::from_secs(3600 * config::keys::TOKEN_HOURS_MAX);
+/// How long after its expiry services may still validate a token.
+pub const ALLOW_EXPIRED_SPAN: Duration = Duration::from_secs(48 * 3600);
+
+/// The cutoff before which expired tokens can no longer be validated.
+pub(crate) fn expired_cutoff(now: Wall) -> Wall {
+    let micros = u64::try_from(ALLOW_EXPIRED_SPAN.as_micros()).unwrap_or(u64::MAX);
+    Wall::from_micros(now.as_micros().saturating_sub(micros))
+}
 
 /// A domain separation prefix, so that a signature over other data cannot pass for a token.
 const TOKEN: &[u8] = b"mainstay token\0";

@@ -1,25 +1,16 @@
-//! The roles that a trust currently delegates, and the counting of its uses.
+//! The roles that a trust currently delegates.
 //!
 //! A trust delegates all of its roles or none. As in Keystone, its tokens become invalid as soon as the trustor loses
 //! one of the roles or any user in the chain is disabled.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use store::{DecodeError, Hookable, Reader, Record, Txn};
+use auth::DomainId;
+use store::{DecodeError, Reader};
 use world::Wall;
 
-use crate::error::Error;
-use crate::login::LoginError;
 use crate::record::{Target, Trust, User};
 use crate::rights::{self, Roles};
-use crate::service::{Decision, Identity};
 use crate::token::{Claims, TokenScope};
-use crate::verify::{ClaimsError, VerifiedToken, usable_user};
-use auth::DomainId;
-
-/// An encoded token and its details.
-type IssuedToken = (String, Arc<VerifiedToken>);
+use crate::verify::{ClaimsError, usable_user};
 
 const TRUST_MISSING: ClaimsError = ClaimsError::Refused("its trust was deleted or has expired");
 
@@ -40,37 +31,6 @@ pub(crate) fn claims(reader: &Reader<'_>, id: &str, claims: Claims, now: Wall) -
     }
     let expires = trust.expires.map_or(claims.expires, |end| end.min(claims.expires));
     Ok(Some(Claims { scope: TokenScope::Project(trust.project), trust: Some(trust.id), issued, expires, ..claims }))
-}
-
-impl Identity {
-    /// Issues a token for the trust `id`, and counts the use in the same commit.
-    pub(crate) async fn issue_counted(
-        &self,
-        id: &str,
-        issue: impl Fn(&Reader<'_>) -> Result<Option<IssuedToken>, LoginError>,
-    ) -> Result<Option<IssuedToken>, LoginError> {
-        let decide = |reader: &Reader<'_>| {
-            let issued = issue(reader);
-            let verified = issued.as_ref().ok().and_then(Option::as_ref).map(|(_, verified)| verified);
-            match verified.map(|verified| count(reader, id, verified)).transpose()?.flatten() {
-                Some(txn) => Decision::plain(txn, issued),
-                None => Decision::nothing(issued),
-            }
-        };
-        // A repeated request issues another token and is another use, so the request's commit hook is detached.
-        self.with_commit_hook(None).change(decide).await.map_err(LoginError::TrustUse)?
-    }
-}
-
-/// Decrements a trust's remaining uses; `None`: they are unlimited.
-fn count(reader: &Reader<'_>, id: &str, verified: &VerifiedToken) -> Result<Option<Txn>, Error> {
-    let Some((trust, revision)) = reader.get::<Trust>(&id)? else { return Ok(None) };
-    let Some(uses) = trust.remaining_uses else { return Ok(None) };
-    let remaining_uses = Some(uses.saturating_sub(1));
-    let counted = Trust { remaining_uses, last_use: Bytes::copy_from_slice(&verified.claims.audit), ..trust };
-    let mut txn = Txn::new();
-    txn.replace(counted.key(), revision, counted.encode());
-    Ok(Some(txn))
 }
 
 /// The current effect of a trust.

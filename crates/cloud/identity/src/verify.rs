@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::{AuthError, Caller, DomainId, ProjectScope, RoleId, UserId};
 use store::{DecodeError, Reader, Record, Revision};
 use world::Wall;
 
@@ -20,22 +21,11 @@ use crate::record::{
 };
 use crate::rights::{self, Roles};
 use crate::service::Identity;
-use crate::token::{self, Claims, TokenScope};
+use crate::token::{self, Claims, TokenScope, expired_cutoff};
 use crate::trust::{self, Delegation};
-use auth::{AuthError, Caller, ProjectScope};
-use auth::{DomainId, RoleId, UserId};
 
 /// How long tokens are verified against the view before it is checked against the store's newest state.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How long after its expiry services may still validate a token.
-pub const ALLOW_EXPIRED_SPAN: Duration = Duration::from_secs(48 * 3600);
-
-/// The cutoff before which expired tokens can no longer be validated.
-pub(crate) fn expired_cutoff(now: Wall) -> Wall {
-    let micros = u64::try_from(ALLOW_EXPIRED_SPAN.as_micros()).unwrap_or(u64::MAX);
-    Wall::from_micros(now.as_micros().saturating_sub(micros))
-}
 
 /// Tokens are cached only if their application credential's texts are at most this large.
 const CACHED_BYTES_MAX: usize = 1024;
@@ -146,7 +136,7 @@ impl Identity {
         }
     }
 
-    /// As [`Identity::inspect`], but also accepts a token that expired within [`ALLOW_EXPIRED_SPAN`], for services that
+    /// As [`Identity::inspect`], but also accepts a token that expired within [`token::ALLOW_EXPIRED_SPAN`], for services that
     /// finish a request begun with it. Rights that its user has lost since are still lost.
     pub async fn inspect_expired(&self, token: &str) -> Result<Arc<VerifiedToken>, AuthError> {
         if !token::is_plausible(token) {

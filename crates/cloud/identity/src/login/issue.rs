@@ -7,17 +7,43 @@ use world::Wall;
 
 use super::{Authentication, LoginError, ScopeRequest, find, rules};
 use crate::error::Error;
-use crate::keys;
 use crate::record::{User, UserCredential};
 use crate::service::Identity;
+use crate::signing::SigningKey;
 use crate::token::{self, Claims, TokenScope};
-use crate::trust;
 use crate::verify::{ClaimsError, VerifiedToken};
+use crate::{keys, trust};
 
 /// Maximum attempts to obtain a signing key per login; a concurrent rotation may retire it.
 const SIGN_ATTEMPTS_MAX: usize = 4;
 
 impl Identity {
+    /// Ensures that this process has a valid signing key: the current one, the saved one, or a new one.
+    ///
+    /// # Errors
+    ///
+    /// If the key cannot be saved or published. Retrying is safe.
+    pub(crate) async fn prepare_to_sign(&self) -> Result<(), Error> {
+        let signer = &self.signer;
+        let _one_at_a_time = signer.creating.lock().await;
+        if let Some(current) = signer.current()
+            && self.query(|reader| Ok(keys::signs(reader, &current)?)).await?
+        {
+            return Ok(());
+        }
+        if let Some(saved) = signer.key_store.load().map_err(Error::Signing)?
+            && self.query(|reader| Ok(keys::signs(reader, &saved)?)).await?
+        {
+            *signer.current.lock() = Some(saved);
+            return Ok(());
+        }
+        let fresh = SigningKey::new(self.world.random());
+        signer.key_store.save(&fresh).map_err(Error::Signing)?;
+        keys::publish(&self.changes, &self.world, &fresh, &signer.owner).await?;
+        *signer.current.lock() = Some(fresh);
+        Ok(())
+    }
+
     pub(super) async fn issue(
         &self,
         proven: Authentication,

@@ -5,16 +5,17 @@
 
 use std::time::Duration;
 
+use auth::Caller;
 use store::{DecodeError, Key, Reader, Record, Revision, Txn};
 use world::Wall;
 
 use super::{Authentication, DomainRef, LoginError, Ref, ScopeRequest, find};
 use crate::cache::digest;
+use crate::commit::Decision;
 use crate::error::Error;
 use crate::record::OperatorPass;
-use crate::service::{Decision, Identity};
+use crate::service::Identity;
 use crate::token::Method;
-use auth::Caller;
 
 /// The lifetime of a ticket.
 pub const TICKET_SPAN: Duration = Duration::from_secs(60);

@@ -1,18 +1,19 @@
 //! Verification of each kind of proof.
 
+use auth::AuthError;
 use bytes::Bytes;
 use store::{Hookable, ReadError, Reader, Record, Txn};
 use world::Wall;
 
 use super::{Authentication, DomainRef, LoginError, Ref, ScopeRequest, find};
+use crate::commit::Decision;
 use crate::index::SECRETS_BY_USER;
 use crate::record::credential::TOTP;
 use crate::record::{ApplicationCredential, User, UserCredential};
-use crate::service::{Decision, Identity};
+use crate::service::Identity;
 use crate::token::{self, Claims, Method, TokenScope};
 use crate::totp;
 use crate::verify::{ClaimsError, signed_claims};
-use auth::AuthError;
 
 const WRONG_PASSWORD: &str = "no such user, or wrong password";
 const WRONG_PASSCODE: &str = "no such user, or wrong passcode";

@@ -45,7 +45,10 @@ impl Identity {
     ) -> Result<(String, Arc<VerifiedToken>), LoginError> {
         let found = self.view.read(|reader| reader.get::<UserCredential>(&ec2_id(access))).await??;
         let credential = found.map(|(found, _)| found).filter(|found| found.is(EC2)).ok_or(LoginError::NoAccessKey)?;
-        let secret = ec2_text(&self.vault.decrypt(&credential.id, &credential.encrypted)?, "secret");
+        let secret = ec2_text(
+            &self.vault.decrypt(&credential.id, &credential.encrypted).map_err(crate::error::Error::from)?,
+            "secret",
+        );
         let secret = secret.ok_or(LoginError::Refused("its EC2 credential has no secret"))?;
         if !signed.is_signed_with(&secret).map_err(LoginError::Refused)? {
             return Err(LoginError::Refused("its signature is wrong"));

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
+use auth::{AccessRule, UserId, access};
 use store::{Reader, Record, Txn};
 
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::index::CREDENTIALS_BY_USER;
 use crate::record::{AccessRules, ApplicationCredential, User};
-use crate::service::{Decision, Identity, require};
-use auth::AccessRule;
-use auth::UserId;
-use auth::access;
+use crate::service::Identity;
 
 /// The resource name in error messages.
 const KIND: &str = "access rule";

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use auth::Caller;
 use store::{ReadError, Reader, Record, Staleness, Txn};
 
 use super::filters::endpoints_for;
 use super::limits::refuse_while_limited;
 use super::{link, require_no_link, set};
 use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::record::extra::Members;
 use crate::record::{Endpoint, EndpointSelector, Interface, PUBLIC_ENDPOINT, Region, Service};
-use crate::service::{Decision, Identity, require};
-use auth::Caller;
+use crate::service::Identity;
 
 /// Maximum characters in a region id or a service type.
 const ID_CHARS_MAX: usize = 255;
@@ -216,7 +217,7 @@ impl Identity {
                     deleted.push(endpoint.id);
                 }
             }
-            if txn.ops.len() > crate::service::CHANGE_OPERATIONS_MAX {
+            if txn.ops.len() > crate::commit::CHANGE_OPERATIONS_MAX {
                 let text = "this service has very many endpoints: remove most of them first";
                 return Err(Error::Refused(text.to_owned()));
             }

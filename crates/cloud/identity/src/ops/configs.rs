@@ -4,10 +4,11 @@
 use store::{Reader, Record, Txn};
 
 use super::depend_on;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::record::config::Options;
 use crate::record::{Domain, DomainConfig};
-use crate::service::{Decision, Identity, require};
+use crate::service::Identity;
 
 /// Maximum total size of a domain's options.
 const BYTES_MAX: usize = 64 * 1024;

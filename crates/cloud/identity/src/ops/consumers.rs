@@ -6,10 +6,11 @@ use store::{Record, Txn};
 
 use super::set;
 use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::record::extra::Members;
 use crate::record::{Consumer, Extra};
-use crate::service::{Decision, Identity, require};
+use crate::service::Identity;
 
 /// The resource name in error messages.
 const KIND: &str = "consumer";

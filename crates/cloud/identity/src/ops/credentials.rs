@@ -4,21 +4,21 @@
 
 use std::cmp::Reverse;
 
-use base64::Engine as _;
+use auth::{ProjectId, RoleId, UserId, access};
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use store::{Key, Reader, Record, Txn};
 use world::Wall;
 
 use super::access_rules::{self, RuleRequest};
 use super::{claim, depend_on};
-use crate::check;
+use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require};
 use crate::error::Error;
 use crate::index::{CREDENTIALS_BY_ANCESTOR, CREDENTIALS_BY_USER, SECRETS_BY_PARENT};
 use crate::record::{ApplicationCredential, NameOf, Project, Target, User};
-use crate::rights;
-use crate::service::{CHANGE_OPERATIONS_MAX, Decision, Identity, require};
-use auth::access;
-use auth::{ProjectId, RoleId, UserId};
+use crate::service::Identity;
+use crate::{check, rights};
+
+use base64::Engine as _;
 
 const KIND: (NameOf, &str) = (NameOf::ApplicationCredential, "application credential");
 /// Maximum number of ancestors of an application credential.

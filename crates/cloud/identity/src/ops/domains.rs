@@ -4,12 +4,13 @@ use store::{Key, Reader, Record, Txn};
 
 use super::{claim, rename, set};
 use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::gather::Source;
 use crate::index::{DOMAINS, GRANTS_BY_TARGET, GROUPS, LIMITS_BY_OWNER, PROJECTS, ROLES, Term, USERS};
 use crate::record::extra::Members;
 use crate::record::{Domain, DomainConfig, Epoch, Group, LimitOwner, NameOf, Project, Role, Target, User};
-use crate::service::{Decision, Identity, require};
+use crate::service::Identity;
 
 const KIND: (NameOf, &str) = (NameOf::Domain, "domain");
 

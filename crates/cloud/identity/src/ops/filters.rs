@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use auth::ProjectId;
 use store::{DecodeError, Key, Reader, Record, Txn};
 
 use super::{depend_on, set};
 use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::index::PROJECTS_BY_ENDPOINT;
 use crate::record::{
     Endpoint, EndpointFilter, EndpointGroup, EndpointSelector, Project, ProjectEndpoint, Region, Service,
 };
-use crate::service::{Decision, Identity, require};
-use auth::ProjectId;
+use crate::service::Identity;
 
 /// The resource name in error messages.
 const KIND: &str = "endpoint group";

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use auth::ProjectId;
 use store::{Key, KeyRange, Reader, Record, Revision, Txn};
 
 use super::depend_on;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::gather::Source;
 use crate::record::{Actor, Domain, Grant, Group, Project, Role, Target, User};
 use crate::rights;
-use crate::service::{Decision, Identity, require};
-use auth::ProjectId;
+use crate::service::Identity;
 
 impl Identity {
     /// Assigns a role. Idempotent.

@@ -3,13 +3,13 @@
 use store::{Reader, Record, Txn};
 
 use super::{claim, depend_on, rename, set};
-use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::index::MEMBERS_BY_GROUP;
 use crate::record::extra::Members;
 use crate::record::{Actor, Domain, Group, Membership, NameOf, User};
-use crate::rights;
-use crate::service::{Decision, Identity, require};
+use crate::service::Identity;
+use crate::{check, rights};
 
 const KIND: (NameOf, &str) = (NameOf::Group, "group");
 

@@ -2,10 +2,11 @@
 
 use store::{DecodeError, Reader};
 
+use crate::commit::require;
 use crate::error::Error;
 use crate::index::{PROJECTS, Term};
 use crate::record::{Domain, Project};
-use crate::service::{Identity, require};
+use crate::service::Identity;
 
 /// A project, or a domain acting as one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,10 +8,11 @@ use store::{DecodeError, Reader, Record, Revision, Txn};
 
 use super::{link, require_no_link, set};
 use crate::check;
+use crate::commit::{Decision, require};
 use crate::counted::{self, LedgerBatch, LedgerResource};
 use crate::error::Error;
 use crate::record::{Limit, LimitScope, NameClaim, Region, RegisteredLimit, Service};
-use crate::service::{Decision, Identity, require};
+use crate::service::Identity;
 
 /// The resource name in error messages.
 const KIND: &str = "registered_limit";

@@ -7,10 +7,11 @@ use store::{Record, Txn};
 use world::Wall;
 
 use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::record::User;
 use crate::record::options::{IGNORE_EXPIRY, IGNORE_FIRST_USE, LOCK_PASSWORD};
-use crate::service::{Decision, Identity, require};
+use crate::service::Identity;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

@@ -6,20 +6,20 @@
 
 use std::collections::BTreeSet;
 
+use auth::{DomainId, ProjectId};
 use store::{DecodeError, Key, Reader, Record, Txn};
 
 use super::limits::{BATCH_MAX, require_scope};
 use super::{depend_on, set};
-use crate::bootstrap::service_id;
-use crate::check;
+use crate::commit::Decision;
 use crate::counted::{self, LedgerBatch, LedgerResource};
 use crate::error::Error;
 use crate::gather::Source;
-use crate::image_limits;
 use crate::index::{LIMITS_BY_OWNER, PROJECTS, Term};
+use crate::record::catalog::service_id;
 use crate::record::{Domain, Limit, LimitOwner, LimitScope, Project};
-use crate::service::{Decision, Identity};
-use auth::{DomainId, ProjectId};
+use crate::service::Identity;
+use crate::{check, image_limits};
 
 /// The resource name in error messages.
 const KIND: &str = "limit";

@@ -4,11 +4,12 @@ use store::{Reader, Record, Txn};
 
 use super::{claim, depend_on, link, rename, require_no_link, set};
 use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::index::{CREDENTIALS_BY_PROJECT, GRANTS_BY_TARGET, PROJECTS, SECRETS_BY_PROJECT, TRUSTS, Term, TrustTerm};
 use crate::record::extra::Members;
 use crate::record::{ApplicationCredential, Domain, NameOf, Project, ProjectEndpoint, Target};
-use crate::service::{Decision, Identity, require};
+use crate::service::Identity;
 
 const KIND: (NameOf, &str) = (NameOf::Project, "project");
 /// Maximum number of ancestors of a project.

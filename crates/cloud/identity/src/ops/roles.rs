@@ -3,13 +3,13 @@
 use store::{Reader, Record, Txn};
 
 use super::{claim, depend_on, rename, set};
-use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::index::GRANTS_BY_ROLE;
 use crate::record::extra::Members;
 use crate::record::{Domain, Implication, NameOf, Role};
-use crate::rights;
-use crate::service::{Decision, Identity, require};
+use crate::service::Identity;
+use crate::{check, rights};
 
 const KIND: (NameOf, &str) = (NameOf::Role, "role");
 

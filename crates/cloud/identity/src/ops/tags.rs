@@ -3,9 +3,10 @@
 use store::{Record, Txn};
 
 use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::record::{Domain, Project};
-use crate::service::{Decision, Identity, require};
+use crate::service::Identity;
 
 /// A change to a resource's tags.
 #[derive(Clone, Debug)]

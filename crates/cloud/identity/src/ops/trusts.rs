@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use auth::{ProjectId, RoleId, UserId};
 use bytes::Bytes;
 use store::{Reader, Record, Txn};
 use world::Wall;
 
 use super::depend_on;
+use crate::commit::Decision;
 use crate::error::Error;
 use crate::gather::Source;
 use crate::index::{TRUSTS, TrustTerm};
 use crate::record::{Project, Target, Trust, TrustLink, User};
-use crate::rights;
-use crate::service::{Decision, Identity};
-use crate::trust;
-use auth::{ProjectId, RoleId, UserId};
+use crate::service::Identity;
+use crate::{rights, trust};
 
 /// Maximum redelegation depth.
 const REDELEGATIONS_MAX: u32 = 3;

@@ -5,21 +5,21 @@
 
 use std::time::Duration;
 
+use auth::{ProjectId, UserId};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use store::{Reader, Record, Txn};
 use world::Wall;
 
 use super::{depend_on, set};
-use crate::check;
+use crate::commit::{Decision, require};
 use crate::error::Error;
 use crate::index::SECRETS_BY_USER;
 use crate::record::credential::{EC2, TOTP, ec2_id, ec2_text};
 use crate::record::extra::Members;
 use crate::record::{ApplicationCredential, Extra, Project, User, UserCredential};
-use crate::service::{Decision, Identity, require};
-use crate::totp;
-use auth::{ProjectId, UserId};
+use crate::service::Identity;
+use crate::{check, totp};
 
 const KIND: &str = "credential";
 /// Maximum credentials per user.

@@ -1,11 +1,13 @@
 //! Users.
 
+use auth::{DomainId, ProjectId, UserId};
 use store::{KeyRange, Reader, Record, Txn};
 use world::Wall;
 
 use super::passwords::SetBy;
 use super::{claim, depend_on, rename, set};
 use crate::check;
+use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require};
 use crate::error::Error;
 use crate::index::{CREDENTIALS_BY_USER, SECRETS_BY_USER, TRUSTS, TrustTerm};
 use crate::record::extra::Members;
@@ -13,8 +15,7 @@ use crate::record::options::OptionsPatch;
 use crate::record::{
     AccessRules, Actor, ApplicationCredential, Domain, Extra, FailedLogins, Membership, NameOf, User, UserOptions,
 };
-use crate::service::{CHANGE_OPERATIONS_MAX, Decision, Identity, UserCleanup, require};
-use auth::{DomainId, ProjectId, UserId};
+use crate::service::{Identity, UserCleanup};
 
 const KIND: (NameOf, &str) = (NameOf::User, "user");
 

@@ -5,6 +5,8 @@ use store::{About, Key, Record, WrittenBy};
 
 use super::{Extra, long};
 
+/// The region of a cell.
+pub const REGION: &str = "RegionOne";
 /// Maximum length of a region id that appears verbatim in its key.
 const ID_KEY_BYTES_MAX: usize = 255;
 
@@ -191,4 +193,15 @@ impl Record for Endpoint {
         let region = Some(region_id).filter(|id| !id.is_empty());
         Ok(Endpoint { id, service: service_id, region, interface, url, enabled, extra: Extra::from_stored(extra_json) })
     }
+}
+
+/// The id of the built-in service of a type.
+pub(crate) fn service_id(kind: &str) -> String {
+    derived_id(&[kind])
+}
+
+/// A deterministic id, stable across restarts.
+pub(crate) fn derived_id(parts: &[&str]) -> String {
+    let text = format!("mainstay/{}", parts.join("/"));
+    hex::encode(&ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref()[..16])
 }

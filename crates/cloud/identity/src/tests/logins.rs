@@ -1,7 +1,6 @@
 //! TOTP and multi-factor logins, and the password policy.
 
 use std::collections::BTreeMap;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,6 +9,7 @@ use store::double::LostAnswer;
 use store::{Record, Txn, View};
 
 use super::{Cloud, cloud, configured, named, os_world};
+use crate::commit::Committer;
 use crate::login::{DomainRef, LoginError, Proof, Ref, ScopeRequest};
 use crate::ops::credentials::NewCredential;
 use crate::ops::user_credentials::{NewUserCredential, UserCredentialPatch};
@@ -17,7 +17,6 @@ use crate::ops::users::UserPatch;
 use crate::record::credential::TOTP;
 use crate::record::options::{IGNORE_LOCKOUT, LOCK_PASSWORD, OptionsPatch};
 use crate::record::{Domain, Extra, FailedLogins, NameOf, User, UserCredential};
-use crate::service::Committer;
 use crate::token::{self, Claims, TokenScope};
 use crate::{Error, Identity, totp};
 

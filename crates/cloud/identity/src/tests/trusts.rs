@@ -7,11 +7,11 @@ use store::double::LostAnswer;
 use store::{Record, Txn, View};
 
 use super::{Cloud, cloud, named, os_world};
+use crate::commit::Committer;
 use crate::login::{LoginError, Proof, ScopeRequest};
 use crate::ops::trusts::{NewTrust, TrustFilter};
 use crate::ops::users::UserPatch;
 use crate::record::{Grant, Project, Trust, User};
-use crate::service::Committer;
 use crate::{Error, Identity, Passwords};
 
 /// A cloud in which anna is a member of the project blue, and bob and carl have no roles.
