@@ -1,9 +1,9 @@
 //! Uploads blobs to buckets, and removes them.
 //!
 //! ```text
-//!   commit: arriving ── written ──commit: whole──▶ a copy ──commit: closed── nobody needs it ──commit: leaving──▶ removed ── no record
-//!          │ its writer has ended                    ▲              │ needed after all
-//!          └──▶ removed ── no record                 └──────────────┘
+//!   Uploading ──written──▶ Complete ──▶ Closed ──unused──▶ Deleting ──removed──▶ no record
+//!       │ its writer has ended ▲           │ needed again
+//!       └──▶ no record         └───────────┘
 //! ```
 //! Services share a bucket, so no lock covers a change to it. Instead, an object is recorded whenever it may exist, and
 //! has a unique name, so a late removal cannot hit anything else. A service that drops a replica because the bucket has
@@ -12,6 +12,8 @@
 
 use std::sync::Arc;
 
+use blobstore::peers::{PeerError, ReplicaRequest};
+use blobstore::{BlobRef, Sha256};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
@@ -19,13 +21,10 @@ use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use store::Record;
 
 use crate::holders::{Object, ObjectState};
-use crate::image::Sha256;
-use crate::layout::BlobRef;
-use crate::peers::{PeerError, ReplicaRequest};
-use crate::reconciler::{ActiveUpload, BucketUpload};
 use crate::replica::{HoldError, holders_of, unconfirmed};
 use crate::replication::is_bucket;
 use crate::service::Images;
+use crate::state::{ActiveUpload, BlobPin, BucketUpload};
 use crate::verify::UNLIMITED;
 
 /// The multipart upload part size. S3 accepts up to 10,000 parts, and none but the last below 5 MiB.
@@ -44,7 +43,7 @@ impl Images {
         if !is_bucket(holder) {
             return self.context.peers.hold(holder, request).await;
         }
-        let refused = |reason: String| PeerError { who: holder.to_owned(), reason };
+        let refused = |reason: String| PeerError { peer: holder.to_owned(), reason };
         let pending = {
             let mut all = self.state.bucket_uploads.lock();
             let begun = all
@@ -59,7 +58,7 @@ impl Images {
         let (reply, answer) = tokio::sync::oneshot::channel();
         let (images, bucket, request) = (Arc::clone(self), bucket.to_owned(), request.clone());
         self.world.spawn("a copy of a blob in a bucket", async move {
-            let _kept = images.pin(request.hash);
+            let _pin = BlobPin::new(&images.state, request.hash);
             let message = |error| if let HoldError::Bucket { reason, .. } = error { reason } else { error.to_string() };
             let done = images.upload_to_bucket(&bucket, &request).await.map_err(message);
             images.state.bucket_uploads.lock().remove(&(request.hash, bucket));

@@ -3,33 +3,23 @@
 //! A bucket is identified by its address, the value of `image.bucket`. A previously configured bucket is still read as
 //! long as it holds any blob.
 
-mod s3;
-
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use blobstore::peers::{Health, PeerError, PeerServices, ReplicaRequest, unknown};
+use blobstore::s3::Buckets;
+use blobstore::{BlobRef, Sha256};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use object_store::path::Path;
-use object_store::{GetOptions, GetRange, ObjectStore};
+use object_store::{GetOptions, GetRange};
 use store::View;
 
-pub use self::s3::S3;
 use crate::holders::Object;
-use crate::image::Sha256;
-use crate::layout::BlobRef;
-use crate::peers::{PeerError, PeerServices, ReplicaRequest, unknown};
 use crate::replication::is_bucket;
-use crate::verify::Health;
-
-/// Opens buckets.
-pub trait Buckets: Send + Sync {
-    /// The bucket at an address, or why it cannot be used. Makes no network calls.
-    fn open(&self, address: &str) -> Result<Arc<dyn ObjectStore>, String>;
-}
 
 impl Object {
     /// The object's path in its bucket.
@@ -76,10 +66,10 @@ impl PeerServices for WithBuckets {
         if !is_bucket(peer) {
             return self.peers.read(peer, hash, range).await;
         }
+        let object = self.view.peek(|reader| Object::find_complete(reader, hash, peer));
+        let (object, _) = object.ok_or_else(|| unknown(peer))?;
         let peer = peer.to_owned();
-        let refused = move |reason: String| PeerError { who: peer.clone(), reason };
-        let object = self.view.peek(|reader| Object::find_complete(reader, hash, &refused(String::new()).who));
-        let (object, _) = object.ok_or_else(|| unknown(&refused(String::new()).who))?;
+        let refused = move |reason: String| PeerError { peer: peer.clone(), reason };
         let files = self.buckets.open(&object.bucket).map_err(&refused)?;
         let options = GetOptions { range: Some(GetRange::Bounded(range)), ..GetOptions::default() };
         let found = files.get_opts(&object.path(), options).await.map_err(|error| refused(error.to_string()))?;

@@ -7,25 +7,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use blobstore::blobs::BlobError;
+use blobstore::peers::{Health, PeerError, PeerServices, ReplicaRequest, unknown};
+use blobstore::{BadHash, BlobRef, Sha256};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use names::{Directory, Listing};
 use pki::{Identity, Role};
-use proto::image::v1 as wire;
 use proto::image::v1::copies_service_client::CopiesServiceClient;
 use proto::image::v1::copies_service_server::{CopiesService, CopiesServiceServer};
 use rpc::{Channel, Peers};
 use telemetry::{Cx, Ring};
 use tonic::{Request, Response, Status};
 
-use crate::blobs::BlobError;
-use crate::image::{BadHash, Sha256};
-use crate::layout::BlobRef;
-use crate::peers::{PeerError, PeerServices, ReplicaRequest, unknown};
 use crate::replica::HoldError;
 use crate::service::Images;
-use crate::verify::{self, Health};
+use crate::verify::{self};
+
+use proto::image::v1 as wire;
 
 /// A transfer that takes longer is aborted and retried.
 const TRANSFER_MAX: Duration = Duration::from_secs(4 * 3600);
@@ -173,5 +173,5 @@ impl PeerServices for RpcPeers {
 }
 
 fn refused(peer: &str, status: Status) -> PeerError {
-    PeerError { who: peer.to_owned(), reason: rpc::Error::from(status).reason }
+    PeerError { peer: peer.to_owned(), reason: rpc::Error::from(status).reason }
 }

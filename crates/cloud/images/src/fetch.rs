@@ -1,4 +1,4 @@
-//! Runs imports: accepts them, downloads from the web, and takes over imports whose process has ended.
+//! Runs imports: accepts them, downloads from the web, and takes over imports scope process has ended.
 //!
 //! ```text
 //!   staged ──commit──▶ active
@@ -12,31 +12,21 @@
 //! After a crash at any point, the import is restarted by the next start under this name, or by another service that
 //! sees that there is none. An import that was started too often is abandoned: it may be the cause of the crashes.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use store::{Hookable, Reader, Txn};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::error::ImageError;
 use crate::image::{Image, ImageId, Project, Purpose, Status, Upload};
 use crate::import::{Import, Outcome, Requester, Source, TaskId};
+use crate::import_queue::{ImportPermit, QueueFull};
 use crate::ingest::{IngestError, UploadClaim, claim_for_upload};
 use crate::quota;
-use crate::reconciler::ActiveUpload;
 use crate::rules::{Change, Viewer};
-use crate::service::{ImageError, Images};
+use crate::service::Images;
+use crate::state::ActiveUpload;
 use crate::tasks::Task;
 use crate::web::WebError;
-
-/// The maximum number of concurrent web imports per service. Others wait; each needs as much memory as an upload.
-const FETCHES_MAX: usize = 8;
-/// The same per project, so that a project with slow sources does not starve the others.
-const PROJECT_FETCHES_MAX: usize = 4;
-/// The maximum number of unfinished imports per service. More are rejected.
-const ACCEPTED_MAX: usize = 1000;
-/// The same per project, so that a project with waiting imports does not starve the others.
-const PROJECT_ACCEPTED_MAX: usize = 50;
 
 /// Why an import was not accepted, or did not succeed.
 #[derive(Debug, thiserror::Error)]
@@ -57,75 +47,24 @@ pub enum ImportError {
     #[error(transparent)]
     Web(#[from] WebError),
     /// More imports than this service accepts at once.
-    #[error("{max} imports of {whose} have not ended yet: retry when one has finished")]
+    #[error("{max} imports of {scope} have not ended yet: retry when one has finished")]
     Busy {
         /// The limit.
         max: usize,
         /// The scope of the limit.
-        whose: &'static str,
+        scope: &'static str,
     },
+}
+
+impl From<QueueFull> for ImportError {
+    fn from(QueueFull { max, scope }: QueueFull) -> ImportError {
+        ImportError::Busy { max, scope }
+    }
 }
 
 impl From<ImageError> for ImportError {
     fn from(error: ImageError) -> ImportError {
         ImportError::Upload(error.into())
-    }
-}
-
-/// Admission control and queueing for imports.
-pub(crate) struct ImportQueue {
-    all: ImportLimits,
-    by_project: Mutex<BTreeMap<Project, ImportLimits>>,
-}
-
-/// Limits on accepted and on running imports.
-#[derive(Clone)]
-struct ImportLimits {
-    accepted: Arc<Semaphore>,
-    running: Arc<Semaphore>,
-}
-
-/// Permits for one accepted import: of its project, and of the service.
-type ImportPermit = [OwnedSemaphorePermit; 2];
-
-impl ImportLimits {
-    fn new(accepted: usize, running: usize) -> ImportLimits {
-        ImportLimits { accepted: Arc::new(Semaphore::new(accepted)), running: Arc::new(Semaphore::new(running)) }
-    }
-
-    fn is_used(&self) -> bool {
-        Arc::strong_count(&self.accepted) > 1 || Arc::strong_count(&self.running) > 1
-    }
-}
-
-impl Default for ImportQueue {
-    fn default() -> ImportQueue {
-        ImportQueue { all: ImportLimits::new(ACCEPTED_MAX, FETCHES_MAX), by_project: Mutex::default() }
-    }
-}
-
-impl ImportQueue {
-    fn of(&self, project: &Project) -> ImportLimits {
-        let mut by_project = self.by_project.lock();
-        by_project.retain(|_, limits| limits.is_used());
-        let new = || ImportLimits::new(PROJECT_ACCEPTED_MAX, PROJECT_FETCHES_MAX);
-        by_project.entry(project.clone()).or_insert_with(new).clone()
-    }
-
-    /// Admits one more import of this project.
-    fn accept(&self, project: &Project) -> Result<ImportPermit, ImportError> {
-        let busy = |max, whose| move |_| ImportError::Busy { max, whose };
-        let own = self.of(project).accepted.try_acquire_owned();
-        let own = own.map_err(busy(PROJECT_ACCEPTED_MAX, "this project"))?;
-        let all = Arc::clone(&self.all.accepted).try_acquire_owned();
-        Ok([own, all.map_err(busy(ACCEPTED_MAX, "all projects"))?])
-    }
-
-    /// Waits for permits to run an import of this project.
-    async fn acquire_running(&self, project: &Project) -> [Option<OwnedSemaphorePermit>; 2] {
-        let own = self.of(project).running;
-        // Only closing the semaphores could end the wait, and they are never closed.
-        [own.acquire_owned().await.ok(), Arc::clone(&self.all.running).acquire_owned().await.ok()]
     }
 }
 
@@ -187,7 +126,7 @@ impl Images {
     /// Validates the URL, without contacting it, and admits the import.
     fn admit(&self, url: &str, project: &Project) -> Result<ImportPermit, ImportError> {
         self.context.web.as_ref().ok_or(ImportError::NoWeb)?.check(url)?;
-        self.imports.accept(project)
+        Ok(self.imports.accept(project)?)
     }
 
     async fn import_staged(&self, viewer: &Viewer, id: ImageId, import: &Import) -> Result<Image, ImportError> {
@@ -233,7 +172,7 @@ impl Images {
         Ok(self.upload(claim, download.size_bytes, download.body).await?)
     }
 
-    /// Resolves an upload whose process has ended, if it is still the current one: this service restarts an import, and
+    /// Resolves an upload scope process has ended, if it is still the current one: this service restarts an import, and
     /// any other image is queued again.
     pub(crate) async fn take_over(self: &Arc<Self>, id: ImageId, token: &str) -> Result<(), ImageError> {
         let ((upload, live), now) = (self.new_upload(Purpose::Import), self.world.wall());

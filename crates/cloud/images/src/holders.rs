@@ -12,10 +12,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use blobstore::Sha256;
 use store::{KeyRange, Reader, Record, Revision};
 use world::Wall;
 
-use crate::image::{Image, ImageId, Sha256, Status, Upload};
+use crate::image::{Image, ImageId, Status, Upload};
 
 /// An image service: a process that stores blobs. Written at its start; removed by a service that has its directory
 /// under another name.

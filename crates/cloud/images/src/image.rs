@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::str::FromStr;
 
+use blobstore::Sha256;
+use disk_format::DiskFormat;
 use world::Wall;
 
 use crate::import::Import;
@@ -33,43 +34,6 @@ impl Project {
 impl fmt::Display for Project {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
-    }
-}
-
-/// The SHA-256 of a blob, which is its name everywhere.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Sha256(pub [u8; 32]);
-
-impl Sha256 {
-    /// Finishes `digest`, which must be a SHA-256 context.
-    pub(crate) fn of(digest: ring::digest::Context) -> Sha256 {
-        Sha256(digest.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes"))
-    }
-}
-
-impl fmt::Display for Sha256 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex::encode(self.0))
-    }
-}
-
-impl fmt::Debug for Sha256 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Sha256({self})")
-    }
-}
-
-/// A string is not a valid SHA-256.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a SHA-256 is written as 64 hexadecimal digits")]
-pub struct BadHash;
-
-impl FromStr for Sha256 {
-    type Err = BadHash;
-    fn from_str(text: &str) -> Result<Sha256, BadHash> {
-        let mut hash = [0; 32];
-        hex::decode_to_slice(text, &mut hash).map_err(|_| BadHash)?;
-        Ok(Sha256(hash))
     }
 }
 
@@ -260,26 +224,6 @@ named! {
         Community = "community",
         /// Everyone, in every list.
         Public = "public",
-    }
-}
-
-named! {
-    /// The format of an image's data.
-    pub enum DiskFormat {
-        /// The disk's bytes themselves.
-        Raw = "raw",
-        /// QEMU's copy-on-write format.
-        Qcow2 = "qcow2",
-        /// VMware's.
-        Vmdk = "vmdk",
-        /// Microsoft's older one.
-        Vhd = "vhd",
-        /// Microsoft's newer one.
-        Vhdx = "vhdx",
-        /// VirtualBox's.
-        Vdi = "vdi",
-        /// A CD or DVD, from which a system is installed or run.
-        Iso = "iso",
     }
 }
 

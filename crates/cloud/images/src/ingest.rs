@@ -27,7 +27,12 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use blobstore::blobs::{BlobError, ReceivedBlob};
+use blobstore::chunks::Hasher;
+use blobstore::peers::ReplicaRequest;
+use blobstore::{BlobRef, Sha256};
 use bytes::Bytes;
+use disk_format::{Check, DiskFormat, DiskInfo, FormatError, Step};
 use futures_util::future::{Either, select};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
@@ -36,18 +41,15 @@ use unpack::{Packing, UnpackError};
 use world::Wall;
 
 use self::measured::UploadDigests;
-use crate::blobs::{BlobError, ReceivedBlob};
-use crate::chunks::Hasher;
-use crate::format::{Check, Facts, Refusal, Step};
-use crate::image::{ContainerFormat, Content, DiskFormat, Image, ImageId, Purpose, Sha256, StagedData, Status, Upload};
+use crate::error::ImageError;
+use crate::image::{ContainerFormat, Content, Image, ImageId, Purpose, StagedData, Status, Upload};
 use crate::import::{Outcome, failed};
-use crate::layout::{BlobRef, Layout};
-use crate::peers::ReplicaRequest;
-use crate::reconciler::ActiveUpload;
-use crate::replica::BlobPin;
+use crate::layout::Layout;
+use crate::replica::copy_wait;
 use crate::rules::{ChangeError, Viewer};
-use crate::service::{ImageError, Images};
+use crate::service::Images;
 use crate::share::IngestedData;
+use crate::state::{ActiveUpload, BlobPin};
 use crate::{needed, quota};
 
 /// The initial and maximum backoff between attempts to reset an image to `queued`.
@@ -58,14 +60,6 @@ const RELEASE_PAUSE_MAX: Duration = Duration::from_secs(30);
 const RELEASE_WAIT: Duration = Duration::from_secs(1);
 /// The interval between checks that an image still awaits its upload.
 const CLAIM_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// How long an upload waits for its replicas: a base time, plus a second per this many bytes.
-const COPY_WAIT: Duration = Duration::from_secs(10);
-const COPY_BYTES_PER_SECOND: u64 = 32 << 20;
-
-/// How long an upload of this size waits for its replicas.
-pub(crate) fn copy_wait(size_bytes: u64) -> Duration {
-    COPY_WAIT + Duration::from_secs(size_bytes / COPY_BYTES_PER_SECOND)
-}
 
 /// Why an upload failed.
 #[derive(Debug, thiserror::Error)]
@@ -125,7 +119,7 @@ pub enum IngestError {
     },
     /// The data does not match its declared format.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] FormatError),
     /// The data cannot be unpacked.
     #[error(transparent)]
     Packed(#[from] UnpackError),
@@ -307,9 +301,9 @@ impl Images {
             Some(_) | None => self.check(claim, &received).await,
         };
         match checked {
-            Ok((facts, packed)) => {
+            Ok((disk, packed)) => {
                 let chunks = measured.chunks.take().map(Hasher::finish);
-                let content = measured.content(&received, facts, packed);
+                let content = measured.content(&received, disk, packed);
                 let blob = BlobRef { hash: content.sha256, size_bytes: content.size_bytes };
                 let arrival = match chunks {
                     Some(hashes) => self.share(claim.layout.base.as_ref(), received, blob, hashes).await,
@@ -356,7 +350,7 @@ impl Images {
     }
 
     /// Checks the data against its declared format, and returns whether it is packed.
-    async fn check(&self, claim: &UploadClaim, received: &ReceivedBlob) -> Result<(Facts, bool), IngestError> {
+    async fn check(&self, claim: &UploadClaim, received: &ReceivedBlob) -> Result<(DiskInfo, bool), IngestError> {
         let head = 0..received.size_bytes.min(unpack::HEAD_BYTES as u64);
         let packing = match head.is_empty() {
             true => None,
@@ -368,14 +362,14 @@ impl Images {
             (ContainerFormat::Bare | ContainerFormat::Compressed | ContainerFormat::Ova, _) => {}
         }
         let unpacked = match packing {
-            Some(_) => Some(self.blobs.unpack(received, self.limits.upload_bytes_max).await?),
+            Some(_) => Some(self.blobs.unpack(received, self.limits.upload_bytes_max).await??),
             None => None,
         };
         let bytes = unpacked.as_ref().map_or(received.size_bytes, |unpacked| unpacked.size_bytes);
         let mut check = Check::new(claim.format, bytes);
         loop {
-            let range = match check.wants()? {
-                Step::Accepted(facts) => return Ok((facts, unpacked.is_some())),
+            let range = match check.next_step()? {
+                Step::Accepted(disk) => return Ok((disk, unpacked.is_some())),
                 Step::Read(range) => range,
             };
             check.feed(&match &unpacked {
@@ -395,7 +389,7 @@ impl Images {
         claim.new_blobs.get_or_init(|| arrival.blobs().map(|blob| blob.hash).collect());
         let pins: Vec<BlobPin> = {
             // A blob must not be removed between its publication and the commit that references it.
-            let _shelf = self.blob_lock.lock().await;
+            let _blob_lock = self.blob_lock.lock().await;
             for (number, (received, blob)) in arrival.fresh.iter().enumerate() {
                 if let Err(error) = self.blobs.publish(received, blob.hash).await {
                     // Blobs already published are removed when the image is queued again.
@@ -403,7 +397,7 @@ impl Images {
                     return Err(error.into());
                 }
             }
-            arrival.blobs().map(|blob| self.pin(blob.hash)).collect()
+            arrival.blobs().map(|blob| BlobPin::new(&self.state, blob.hash)).collect()
         };
         for blob in arrival.blobs() {
             self.replicate(blob.hash, blob.size_bytes).await;
@@ -521,7 +515,7 @@ impl Images {
         }
         // A commit with an unknown outcome can no longer succeed once the image is queued again.
         if let Some(new_blobs) = claim.new_blobs.get() {
-            let _shelf = self.blob_lock.lock().await;
+            let _blob_lock = self.blob_lock.lock().await;
             for hash in new_blobs {
                 self.remove_if_unnamed(*hash).await;
             }

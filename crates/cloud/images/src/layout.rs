@@ -7,18 +7,10 @@
 //! A backup that awaits its data references the blobs of its base from the commit that accepts it, so none of them is
 //! removed while the two are compared.
 
+use blobstore::BlobRef;
 use store::{Record, Revision, Txn};
 
-use crate::image::{Image, Sha256, Status};
-
-/// A reference to a blob.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BlobRef {
-    /// Its name.
-    pub hash: Sha256,
-    /// Its size.
-    pub size_bytes: u64,
-}
+use crate::image::{Image, Status};
 
 /// How the data of an image is stored. For most images: in one unshared blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,75 +9,74 @@
 //! stored by `image.copies` of them, and any of them can serve it.
 //!
 //! - [`image`]: the record and its parts. [`rules`]: access control, as pure functions.
-//! - [`mod@format`]: checks that data has the stated format, as a pure walk.
 //! - [`list`]: sorted image lists, from an index. [`quota`]: project limits; [`usage`]: project usage.
-//! - [`service`]: [`Images`], the operations; [`ingest`]: uploads; [`blobs`]: storage; [`opening`]: how a service starts.
+//! - [`service`]: [`Images`], the operations; [`ingest`]: uploads; [`opening`]: how a service starts.
 //! - [`import`]: imports and their history; [`fetch`] runs them, [`web`] opens URLs; [`tasks`]: imports in lists.
 //! - [`holders`]: the replica records. [`replication`]: replica placement, as pure functions; [`reconciler`] decides
-//!   when to act, [`replica`] acts, [`relay`] reads from other services. [`peers`]: the calls between services;
-//!   [`exchange`]: their gRPC form.
-//! - [`layout`]: the blobs that store a backup, which it may share with earlier ones. `chunks` compares them, as pure
-//!   functions; `share` stores the new chunks, and reassembles the data.
-//! - [`buckets`]: copies in object storage, which any service can read; `bucket_upload` uploads and removes them.
+//!   when to act, [`replica`] acts. [`exchange`]: the calls between services, over gRPC.
+//! - [`layout`]: the blobs that store a backup, which it may share with earlier ones. `share` stores the new
+//!   chunks, and reassembles the data.
+//! - `buckets`: copies in object storage, which any service can read; `bucket_upload` uploads and removes them.
 //! - [`verify`]: checksums of stored blobs, and the repair of bad replicas.
 //! - [`metadefs`]: definitions of properties, for programs that show them to people.
 //! - [`needed`]: images that are retained because other resources still have to read them.
 //!
-//! Deliberately absent: HTTP, and nodes. The code that serves blobs to nodes calls [`Images::open_blob`].
+//! Deliberately absent: HTTP, nodes, files (`blobstore`) and format checks (`disk-format`).
+//! The code that serves blobs to nodes calls [`Images::open_blob`].
 
-pub mod blobs;
 mod bucket_upload;
-pub mod buckets;
-mod chunks;
-pub mod directory;
+mod buckets;
+mod context;
+mod error;
 pub mod exchange;
 pub mod fetch;
-pub mod format;
 pub mod holders;
 pub mod image;
 pub mod import;
+mod import_queue;
 pub mod ingest;
 pub mod layout;
 pub mod list;
 pub mod metadefs;
 pub mod needed;
 pub mod opening;
-pub mod peers;
 pub mod quota;
 pub mod reconciler;
 mod record;
-pub mod relay;
 pub mod replica;
 pub mod replication;
 pub mod rules;
 pub mod service;
 mod share;
+mod state;
 pub mod tasks;
 pub mod usage;
 pub mod verify;
 pub mod web;
 
-pub use blobs::{Blob, BlobError, Blobs};
-pub use buckets::{Buckets, S3};
-pub use directory::ImageDirectory;
+pub use blobstore::blobs::{Blob, BlobError, Blobs};
+pub use blobstore::directory::ImageDirectory;
+pub use blobstore::s3::{Buckets, S3};
+pub use blobstore::{BlobRef, Sha256};
+pub use context::ServiceContext;
+pub use disk_format::{DiskFormat, FormatError};
+pub use error::{ImageError, UpdateError};
 pub use fetch::ImportError;
-pub use format::Refusal;
 pub use holders::{Holder, Object, ObjectState, Replica};
 pub use image::{
-    ContainerFormat, Content, DiskFormat, Image, ImageId, Member, MemberStatus, Project, Purpose, Sha256, StagedData,
-    Status, Upload, Visibility,
+    ContainerFormat, Content, Image, ImageId, Member, MemberStatus, Project, Purpose, StagedData, Status, Upload,
+    Visibility,
 };
 pub use import::{Import, Outcome, Requester, Source, TaskId};
 pub use ingest::IngestError;
-pub use layout::{BlobRef, Layout};
+pub use layout::Layout;
 pub use list::{ImageList, Part, SortOrder};
 pub use metadefs::{MetadefError, Namespace, PartKind};
 pub use opening::OpenError;
-pub use peers::{PeerServices, ReplicaRequest, ServiceContext};
 pub use replica::HoldError;
 pub use replication::{Membership, UnderReplicatedBlob, lacking};
 pub use rules::{Change, ChangeError, Viewer};
-pub use service::{ImageError, Images, Limits, UpdateError, indexes};
+pub use service::{Images, Limits, indexes};
 pub use tasks::Task;
 pub use unpack::UnpackError;
 pub use usage::Usage;

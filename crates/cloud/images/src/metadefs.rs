@@ -13,9 +13,10 @@ use store::port::LIMITS;
 use store::{Reader, Record, Revision};
 use world::Wall;
 
+use crate::error::ImageError;
 use crate::image::Project;
 use crate::rules::Viewer;
-use crate::service::{ImageError, Images};
+use crate::service::Images;
 
 /// The maximum length of a namespace's name and display name.
 pub const NAME_CHARS_MAX: usize = 80;

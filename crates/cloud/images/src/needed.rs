@@ -11,14 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use disk_format::DiskFormat;
 use store::{Key, Reader, Record, Revision, Txn};
 use world::Wall;
 
-use crate::image::{ContainerFormat, DiskFormat, Image, ImageId, Project, Status, Visibility};
+use crate::error::ImageError;
+use crate::image::{ContainerFormat, Image, ImageId, Project, Status, Visibility};
 use crate::layout::Layout;
 use crate::list::{ImageList, Part};
 use crate::rules::{ChangeError, Viewer};
-use crate::service::{ImageError, Images};
+use crate::service::Images;
 
 /// The index from an image's id to the records that need its data. The crates that own those records define it.
 pub const NEEDED: &str = "image needed by";

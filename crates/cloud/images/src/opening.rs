@@ -10,18 +10,19 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use blobstore::Sha256;
+use blobstore::blobs::{BlobError, Blobs};
+use blobstore::directory::ImageDirectory;
 use store::{DecideError, Key, ReadError, Record, Revision, Txn, View, Writer};
 use tokio::sync::Semaphore;
 use world::World;
 
-use crate::blobs::{BlobError, Blobs};
 use crate::buckets::WithBuckets;
-use crate::directory::ImageDirectory;
+use crate::context::ServiceContext;
+use crate::error::ImageError;
 use crate::holders::{Holder, Replica, ReplicaIndex};
-use crate::image::Sha256;
-use crate::peers::ServiceContext;
 use crate::reconciler;
-use crate::service::{ImageError, Images, Limits};
+use crate::service::{Images, Limits};
 
 /// Records that are written or removed in one commit.
 const BATCH: usize = 40;
@@ -128,7 +129,7 @@ impl Images {
         }
         // Uploads continue meanwhile, such as those of the imports just restarted. None publishes a blob while the blob
         // lock is held; one that did so earlier pins the blob until a commit that is visible here references it.
-        let _shelf = self.blob_lock.lock().await;
+        let _blob_lock = self.blob_lock.lock().await;
         let pinned: BTreeSet<Sha256> = self.state.pins.lock().keys().copied().collect();
         let index = self.view.read(ReplicaIndex::read).await?;
         let holds = self.prune_blobs(&index, &pinned).await?;

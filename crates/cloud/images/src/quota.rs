@@ -7,8 +7,8 @@ use auth::ProjectId;
 use identity::image_limits;
 use store::{Reader, Txn};
 
+use crate::error::ImageError;
 use crate::image::{Image, Project, Purpose, Status};
-use crate::service::ImageError;
 use crate::usage::Usage;
 
 const MIB: u64 = 1024 * 1024;

@@ -13,100 +13,29 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use blobstore::Sha256;
+use blobstore::peers::ReplicaRequest;
 use config::keys;
-use futures_util::future::{BoxFuture, Shared, select};
-use parking_lot::Mutex;
+use futures_util::future::select;
 use store::{Reader, View};
-use tokio::sync::oneshot::error::RecvError;
-use tokio::sync::{Notify, Semaphore};
 use world::{Mono, Wall, World};
 
+use crate::error::ImageError;
 use crate::holders::{Object, ObjectState, ReplicaIndex, fingerprint};
-use crate::image::{Image, ImageId, Sha256, Status, Upload};
+use crate::image::{Image, ImageId, Status, Upload};
 use crate::needed::unneeded;
-use crate::peers::ReplicaRequest;
-use crate::replica::{BlobPin, HoldError, unconfirmed};
+use crate::replica::{HoldError, unconfirmed};
 use crate::replication::{Membership, is_bucket};
 use crate::rules::Viewer;
-use crate::service::{ImageError, Images};
+use crate::service::Images;
+use crate::state::{BlobPin, PULLS_MAX};
 
-/// Blobs that one service pulls or drops at the same time.
-const PULLS_MAX: usize = 4;
-/// The maximum number of concurrent comparisons with earlier data; others wait. Each needs 2 MiB of memory per GiB.
-const COMPARED_AT_ONCE: usize = 2;
 /// How long to wait before a failed task is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Changes within this time are handled in one pass.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 /// How long staged data waits to be imported. Then its blob is removed, as if it had never been sent.
 const STAGED_SPAN_MAX: Duration = Duration::from_secs(24 * 3600);
-
-/// The in-memory state of an image service's blob operations.
-pub(crate) struct ReconcilerState {
-    /// Reference counts of pinned blobs, which must not be removed even if no image references them.
-    pub(crate) pins: Mutex<BTreeMap<Sha256, usize>>,
-    /// Blobs that this service was asked to hold, until an image references them, with the time of the request.
-    pub(crate) awaiting: Mutex<BTreeMap<Sha256, (Mono, BlobPin)>>,
-    /// Permits for pulls.
-    pub(crate) pulls: Semaphore,
-    /// Permits for comparisons with earlier data.
-    pub(crate) comparing: Semaphore,
-    /// Wakes the reconciler after something has ended.
-    pub(crate) wakeup: Arc<Notify>,
-    /// Uploads to buckets in progress, by blob and bucket.
-    pub(crate) bucket_uploads: Mutex<BTreeMap<(Sha256, String), BucketUpload>>,
-    busy: Mutex<TaskState>,
-    /// The tokens of uploads that this service receives.
-    live: Mutex<BTreeSet<String>>,
-}
-
-/// Registers an upload to this service until dropped.
-///
-/// The commit that claims an image can succeed although its caller saw an unknown outcome. Then no task receives that
-/// upload, and the next pass finds it dead.
-pub(crate) struct ActiveUpload {
-    token: String,
-    state: Arc<ReconcilerState>,
-}
-
-impl ActiveUpload {
-    pub(crate) fn new(state: &Arc<ReconcilerState>, token: &str) -> ActiveUpload {
-        state.live.lock().insert(token.to_owned());
-        ActiveUpload { token: token.to_owned(), state: Arc::clone(state) }
-    }
-}
-
-impl Drop for ActiveUpload {
-    fn drop(&mut self) {
-        self.state.live.lock().remove(&self.token);
-        self.state.wakeup.notify_one();
-    }
-}
-
-/// An upload to a bucket, shared by all its waiters.
-pub(crate) type BucketUpload = Shared<BoxFuture<'static, Result<Result<(), String>, RecvError>>>;
-
-/// The reconciler's running tasks, and those that await a retry.
-#[derive(Default)]
-struct TaskState {
-    running: BTreeSet<Sha256>,
-    retry_at: BTreeMap<Sha256, Mono>,
-}
-
-impl Default for ReconcilerState {
-    fn default() -> ReconcilerState {
-        ReconcilerState {
-            pins: Mutex::default(),
-            awaiting: Mutex::default(),
-            pulls: Semaphore::new(PULLS_MAX),
-            comparing: Semaphore::new(COMPARED_AT_ONCE),
-            wakeup: Arc::default(),
-            bucket_uploads: Mutex::default(),
-            busy: Mutex::default(),
-            live: Mutex::default(),
-        }
-    }
-}
 
 /// A task that a pass has found for this service.
 enum Task {
@@ -198,7 +127,7 @@ impl Images {
         if index.complete {
             let unnamed = index.held_by(&self.context.name).filter(|hash| !index.referenced.contains_key(hash));
             for hash in unnamed {
-                let _shelf = self.blob_lock.lock().await;
+                let _blob_lock = self.blob_lock.lock().await;
                 if !self.remove_if_unnamed(hash).await {
                     return again;
                 }
@@ -348,7 +277,7 @@ impl Images {
         let done = match &task {
             Task::Pull => {
                 // An image references it; if that is deleted meanwhile, the blob is removed with it.
-                let _kept = self.pin(request.hash);
+                let _pin = BlobPin::new(&self.state, request.hash);
                 self.ensure_replica(request).await
             }
             Task::Drop(retainers) => self.drop_surplus(request, retainers).await,

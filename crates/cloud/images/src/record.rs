@@ -6,17 +6,18 @@ mod metadef;
 
 use std::collections::BTreeSet;
 
+use blobstore::Sha256;
 use bytes::Bytes;
-use proto::image::state::v1 as stored;
+use disk_format::DiskFormat;
 use store::{About, Events, Record, WrittenBy};
 use world::Wall;
 
-pub(crate) use self::layout::{blob_from, blob_to};
 use crate::holders::{Holder, Object, ObjectState, Replica};
 use crate::image::{
-    ContainerFormat, Content, DiskFormat, Image, Member, MemberStatus, Project, Purpose, Sha256, Status, Upload,
-    Visibility,
+    ContainerFormat, Content, Image, Member, MemberStatus, Project, Purpose, Status, Upload, Visibility,
 };
+
+use proto::image::state::v1 as stored;
 
 impl Record for Image {
     const TABLE: &'static str = "image/";

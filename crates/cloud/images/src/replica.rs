@@ -10,27 +10,36 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
+use blobstore::Sha256;
+use blobstore::blobs::{Blob, BlobError, ReceivedBlob};
+use blobstore::peers::ReplicaRequest;
+use blobstore::relay::relay;
 use futures_util::StreamExt;
 use store::{DecideError, Key, ReadError, Reader, Record, Revision};
 
-use crate::blobs::{Blob, BlobError, ReceivedBlob};
+use crate::error::ImageError;
 use crate::holders::{Object, Replica, ReplicaIndex};
-use crate::image::{Image, Sha256};
-use crate::ingest::copy_wait;
-use crate::peers::ReplicaRequest;
-use crate::reconciler::ReconcilerState;
-use crate::relay::relay;
+use crate::image::Image;
 use crate::replication::is_bucket;
-use crate::service::{BY_BLOB, ImageError, Images};
+use crate::service::{BY_BLOB, Images};
+use crate::state::BlobPin;
 
 /// How long an unreferenced blob is retained, in addition to the time that the requester waits for replicas: it is
 /// about to commit an image that references the blob.
 const PIN_MARGIN: Duration = Duration::from_secs(60);
 /// How long a retaining holder has to confirm its replica before a surplus one is dropped.
 const CONFIRM_WAIT: Duration = Duration::from_secs(60);
+/// How long an upload waits for its replicas: a base time, plus a second per this many bytes.
+const COPY_WAIT: Duration = Duration::from_secs(10);
+const COPY_BYTES_PER_SECOND: u64 = 32 << 20;
+
+/// How long an upload of this size waits for its replicas.
+pub(crate) fn copy_wait(size_bytes: u64) -> Duration {
+    COPY_WAIT + Duration::from_secs(size_bytes / COPY_BYTES_PER_SECOND)
+}
 
 /// Why a replica operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -61,10 +70,10 @@ pub enum HoldError {
         found: Sha256,
     },
     /// A replica is not dropped, because a holder that should retain the blob did not confirm it.
-    #[error("{who} did not confirm that it keeps the blob: {reason}")]
+    #[error("{peer} did not confirm that it keeps the blob: {reason}")]
     Unconfirmed {
         /// The service.
-        who: String,
+        peer: String,
         /// The cause.
         reason: String,
     },
@@ -74,27 +83,6 @@ pub enum HoldError {
     /// Another process has taken over this one's name.
     #[error("another image service with this name has started")]
     Superseded,
-}
-
-/// Protects a blob from removal while no image references it.
-pub(crate) struct BlobPin {
-    state: Weak<ReconcilerState>,
-    hash: Sha256,
-}
-
-impl Drop for BlobPin {
-    fn drop(&mut self) {
-        let Some(state) = self.state.upgrade() else { return };
-        let mut pins = state.pins.lock();
-        if let Some(count) = pins.get_mut(&self.hash) {
-            *count -= 1;
-            if *count == 0 {
-                pins.remove(&self.hash);
-            }
-        }
-        drop(pins);
-        state.wakeup.notify_one();
-    }
 }
 
 impl Images {
@@ -172,7 +160,7 @@ impl Images {
     /// # Errors
     /// See [`HoldError`]. Partial changes are undone.
     pub async fn hold(self: &Arc<Self>, request: &ReplicaRequest) -> Result<(), HoldError> {
-        let pin = self.pin(request.hash);
+        let pin = BlobPin::new(&self.state, request.hash);
         self.ensure_replica(request).await?;
         let named = self.view.read(|reader| reader.keys_by(BY_BLOB, &request.hash.to_string()).next().is_some()).await;
         if !named.unwrap_or(false) {
@@ -192,13 +180,8 @@ impl Images {
             let Some(images) = images.upgrade() else { return };
             let mut awaiting = images.state.awaiting.lock();
             let over = awaiting.get(&hash).is_some_and(|(begun, _)| *begun == since);
-            let _what_is_over = over.then(|| awaiting.remove(&hash));
+            let _expired = over.then(|| awaiting.remove(&hash));
         });
-    }
-
-    pub(crate) fn pin(&self, hash: Sha256) -> BlobPin {
-        *self.state.pins.lock().entry(hash).or_default() += 1;
-        BlobPin { state: Arc::downgrade(&self.state), hash }
     }
 
     /// Ensures a local replica of a blob that the caller has pinned.
@@ -212,7 +195,7 @@ impl Images {
             return Ok(());
         }
         let received = self.pull(request).await?;
-        let _shelf = self.blob_lock.lock().await;
+        let _blob_lock = self.blob_lock.lock().await;
         if let Err(error) = self.blobs.publish(&received, request.hash).await {
             self.blobs.discard(&received).await;
             return Err(error.into());
@@ -223,7 +206,7 @@ impl Images {
     }
 
     async fn record_if_present(&self, request: &ReplicaRequest) -> Result<bool, HoldError> {
-        let _shelf = self.blob_lock.lock().await;
+        let _blob_lock = self.blob_lock.lock().await;
         if self.blobs.size(request.hash).await? != Some(request.size_bytes) {
             return Ok(false);
         }
@@ -370,7 +353,7 @@ impl Images {
             }
             self.confirm_intact(retainer, request).await?;
         }
-        let _shelf = self.blob_lock.lock().await;
+        let _blob_lock = self.blob_lock.lock().await;
         if self.state.pins.lock().contains_key(&request.hash) {
             return Err(HoldError::InUse);
         }
@@ -407,5 +390,5 @@ fn evidence(reader: &Reader<'_>, hash: Sha256, retainer: &str) -> Option<(Key, R
 }
 
 pub(crate) fn unconfirmed(peer: &str, reason: &str) -> HoldError {
-    HoldError::Unconfirmed { who: peer.to_owned(), reason: reason.to_owned() }
+    HoldError::Unconfirmed { peer: peer.to_owned(), reason: reason.to_owned() }
 }

@@ -15,10 +15,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use blobstore::Sha256;
 use store::Reader;
 
 use crate::holders::ReplicaIndex;
-use crate::image::Sha256;
 
 /// One service's view of all image services.
 #[derive(Clone, Debug, Default)]

@@ -3,9 +3,10 @@
 //! An image that a user may not see does not exist for them. Readers read; members of the owning project change; some
 //! changes (public visibility, another owner) need an administrator.
 
+use disk_format::DiskFormat;
 use world::Wall;
 
-use crate::image::{ContainerFormat, DiskFormat, Image, Member, MemberStatus, Project, Status, Visibility};
+use crate::image::{ContainerFormat, Image, Member, MemberStatus, Project, Status, Visibility};
 
 /// Characters in a name, a tag, or the name of a property.
 pub const NAME_CHARS_MAX: usize = 255;

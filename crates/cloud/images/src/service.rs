@@ -11,20 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use blobstore::blobs::Blobs;
 use bytes::Bytes;
-use store::{
-    CommitHook, DecideError, DecodeError, Hookable, Index, Key, ReadError, Reader, Record, Revision, Txn, Writer,
-};
+use store::{CommitHook, DecideError, Hookable, Index, Key, ReadError, Reader, Record, Revision, Txn, Writer};
 use tokio::sync::{Mutex, Semaphore};
 use world::World;
 
-use crate::blobs::Blobs;
-use crate::fetch::ImportQueue;
+use crate::context::ServiceContext;
+use crate::error::{ImageError, UpdateError};
 use crate::image::{Image, ImageId, Project, Status, Visibility};
+use crate::import_queue::ImportQueue;
 use crate::layout::Layout;
-use crate::peers::ServiceContext;
-use crate::reconciler::ReconcilerState;
-use crate::rules::{self, Change, ChangeError, Viewer};
+use crate::rules::{self, Change, Viewer};
+use crate::state::ReconcilerState;
 use crate::usage::{self, Usages};
 use crate::{list, needed, quota, record, tasks};
 
@@ -66,75 +65,6 @@ impl Default for Limits {
             upload_span_max: Duration::from_secs(4 * 3600),
         }
     }
-}
-
-/// Why an operation on an image failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ImageError {
-    /// There is no such image, as far as the viewer can tell.
-    #[error("no such image")]
-    NotFound,
-    /// The id is taken.
-    #[error("an image with this id exists or has existed: choose another id, or omit it")]
-    Exists,
-    /// It must be unprotected first.
-    #[error("the image is protected: clear that before deleting it")]
-    Protected,
-    /// The project is over its quota.
-    #[error("the project may have {limit} of {resource}: it has {used}, and {more} more are requested")]
-    OverLimit {
-        /// The limit's name.
-        resource: &'static str,
-        /// The limit.
-        limit: u64,
-        /// The current usage.
-        used: u64,
-        /// The requested amount, as far as it is known.
-        more: u64,
-    },
-    /// The rules refuse it.
-    #[error(transparent)]
-    Change(#[from] ChangeError),
-    /// The record cannot be decoded.
-    #[error(transparent)]
-    Damaged(#[from] DecodeError),
-    /// The store is unavailable, or the outcome is unknown.
-    #[error("{reason}")]
-    Unavailable {
-        /// The cause.
-        reason: String,
-    },
-}
-
-impl From<DecideError> for ImageError {
-    fn from(undecided: DecideError) -> ImageError {
-        let reason = match undecided {
-            DecideError::Unreadable(error) => return error.into(),
-            DecideError::Contended(_) => "the image kept changing",
-            DecideError::Refused(_) => store::UNWRITABLE,
-            DecideError::Unknown(_) => store::UNDECIDED,
-        };
-        tracing::warn!(error = %undecided, "a change to an image failed");
-        ImageError::Unavailable { reason: reason.into() }
-    }
-}
-
-impl From<ReadError> for ImageError {
-    fn from(error: ReadError) -> ImageError {
-        tracing::warn!(%error, "a request could not read the store");
-        ImageError::Unavailable { reason: error.for_tenants().into() }
-    }
-}
-
-/// Why an update failed.
-#[derive(Debug, thiserror::Error)]
-pub enum UpdateError<E> {
-    /// The caller rejected the change after seeing the image.
-    #[error("the requested change does not apply to the image")]
-    Rejected(E),
-    /// The image.
-    #[error(transparent)]
-    Image(#[from] ImageError),
 }
 
 /// The image service.
@@ -304,7 +234,7 @@ impl Images {
         }
         let images = Arc::clone(self);
         self.world.spawn("image blob removal", async move {
-            let _shelf = images.blob_lock.lock().await;
+            let _blob_lock = images.blob_lock.lock().await;
             for blob in blobs {
                 images.remove_if_unnamed(blob.hash).await;
             }

@@ -13,16 +13,17 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use blobstore::blobs::{Blob, BlobError, ReceivedBlob, failure, run_blocking};
+use blobstore::chunks::{Extent, Hasher, Plan, Table, name_of};
+use blobstore::relay::relay;
+use blobstore::{BlobRef, Sha256};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use ring::digest::{Context, SHA256};
 
-use crate::blobs::{Blob, BlobError, ReceivedBlob, failure, run_blocking};
-use crate::chunks::{Extent, Hasher, Plan, Table, name_of};
-use crate::image::{Image, Sha256};
-use crate::layout::{BaseData, BlobRef};
-use crate::relay::relay;
+use crate::image::Image;
+use crate::layout::BaseData;
 use crate::service::{IN_CHUNKS, Images};
 
 /// Bytes of an upload that are read at once.

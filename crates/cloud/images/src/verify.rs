@@ -9,20 +9,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blobstore::blobs::BlobError;
+pub use blobstore::peers::Health;
+use blobstore::peers::ReplicaRequest;
+use blobstore::relay::relay;
+use blobstore::{BlobRef, Sha256};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use store::{Reader, Record};
 
-use crate::blobs::BlobError;
 use crate::holders::Object;
-use crate::image::{Image, Sha256};
-use crate::layout::BlobRef;
-use crate::peers::ReplicaRequest;
-use crate::relay::relay;
+use crate::image::Image;
 use crate::replica::{HoldError, holders_of, unconfirmed};
 use crate::replication::is_bucket;
 use crate::service::{BY_BLOB, Images};
+use crate::state::BlobPin;
 
 /// No limit on the read rate.
 pub const UNLIMITED: u64 = 0;
@@ -30,17 +32,6 @@ pub const UNLIMITED: u64 = 0;
 const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
 /// The fixed part of a verification's timeout.
 const OVERHEAD: Duration = Duration::from_secs(60);
-
-/// The state of a replica after its verification.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
-    /// Its checksum matches.
-    Intact,
-    /// It was bad, and has been replaced.
-    Repaired,
-    /// It is bad or missing, and no good replica was found.
-    Damaged,
-}
 
 /// The results for the replicas of a blob, by holder. An error says why a replica could not be read.
 pub type Replicas = BTreeMap<String, Result<Health, String>>;
@@ -118,7 +109,7 @@ impl Images {
 
     /// Verifies this service's replica of a blob, and replaces it if it is bad.
     pub async fn verify_replica(self: &Arc<Self>, blob: BlobRef, bytes_per_second: u64) -> Result<Health, HoldError> {
-        let _kept = self.pin(blob.hash);
+        let _pin = BlobPin::new(&self.state, blob.hash);
         let read = async { self.checksum(self.blobs.read(blob.hash, None).await?.bytes, bytes_per_second).await };
         let unreadable = match read.await {
             Ok(found) if found == blob.hash => return Ok(Health::Intact),
@@ -128,7 +119,7 @@ impl Images {
         tracing::error!(blob = %blob.hash, "a replica of a blob is damaged or missing");
         let pulled =
             self.pull(&ReplicaRequest { hash: blob.hash, size_bytes: blob.size_bytes, from: Vec::new() }).await;
-        let _shelf = self.blob_lock.lock().await;
+        let _blob_lock = self.blob_lock.lock().await;
         match (pulled, unreadable) {
             (Ok(received), _) => {
                 if let Err(error) = self.blobs.publish(&received, blob.hash).await {
@@ -152,7 +143,7 @@ impl Images {
             let Some(size_bytes) = index.referenced.get(&hash).filter(|size| files.get(&hash) != Some(size)) else {
                 continue;
             };
-            let _shelf = self.blob_lock.lock().await;
+            let _blob_lock = self.blob_lock.lock().await;
             if self.blobs.size(hash).await? != Some(*size_bytes) {
                 self.quarantine(hash).await?;
             }

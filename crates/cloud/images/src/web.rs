@@ -2,10 +2,9 @@
 //!
 //! Users choose the URL, and the cloud's own machines fetch it. To prevent SSRF, only public addresses and those that
 //! the operator allows are opened ([`address`]). [`client`] resolves a name once, checks the result, and connects to
-//! that. [`authorities`]: the CAs trusted for https.
+//! that.
 
 pub mod address;
-pub(crate) mod authorities;
 pub mod client;
 #[cfg(test)]
 mod tests;
@@ -13,8 +12,8 @@ mod tests;
 use std::net::IpAddr;
 
 use async_trait::async_trait;
-
-use crate::ingest::Body;
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
 
 /// Opens URLs.
 #[async_trait]
@@ -31,7 +30,7 @@ pub struct Download {
     /// The size, if the server declares it.
     pub size_bytes: Option<u64>,
     /// The bytes.
-    pub body: Body,
+    pub body: BoxStream<'static, Result<Bytes, String>>,
 }
 
 /// Why a URL was not opened.

@@ -1,11 +1,12 @@
 //! The size and hashes of an upload, computed as it arrives.
 
+use blobstore::Sha256;
+use blobstore::blobs::ReceivedBlob;
+use blobstore::chunks::Hasher;
+use disk_format::DiskInfo;
 use md5::Digest;
 
-use crate::blobs::ReceivedBlob;
-use crate::chunks::Hasher;
-use crate::format::Facts;
-use crate::image::{Content, Sha256};
+use crate::image::Content;
 
 /// Incremental hashes.
 pub(super) struct UploadDigests {
@@ -38,10 +39,10 @@ impl UploadDigests {
         self.md5.update(bytes);
     }
 
-    pub(super) fn content(self, received: &ReceivedBlob, facts: Facts, packed: bool) -> Content {
+    pub(super) fn content(self, received: &ReceivedBlob, disk: DiskInfo, packed: bool) -> Content {
         Content {
             size_bytes: received.size_bytes,
-            virtual_bytes: facts.virtual_bytes,
+            virtual_bytes: disk.virtual_bytes,
             packed,
             sha256: Sha256(fixed(&self.sha256.finish())),
             sha512: fixed(&self.sha512.finish()),

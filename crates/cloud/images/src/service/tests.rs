@@ -13,12 +13,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use disk_format::DiskFormat;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use store::{CommitError, Revision, Store, Txn, View};
 use world::World;
 
 use super::{ImageError, Images, Limits, indexes};
-use crate::image::{ContainerFormat, DiskFormat, Image, ImageId, Project, Status};
+use crate::image::{ContainerFormat, Image, ImageId, Project, Status};
 use crate::rules::{Change, Viewer};
 use crate::{BlobError, IngestError, Replica};
 

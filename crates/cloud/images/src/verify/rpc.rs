@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use blobstore::BlobRef;
+use blobstore::peers::Health;
 use pki::Role;
-use proto::image::v1 as wire;
 use proto::image::v1::verify_service_client::VerifyServiceClient;
 use proto::image::v1::verify_service_server::{VerifyService, VerifyServiceServer};
 use rpc::{Channel, Peers, Target};
 use telemetry::Cx;
 use tonic::{Request, Response, Status};
 
-use super::{Health, Replicas, time_for};
+use super::{Replicas, time_for};
 use crate::exchange::hash;
-use crate::layout::BlobRef;
 use crate::service::Images;
+
+use proto::image::v1 as wire;
 
 /// The number of replicas that the deadline of a call allows for.
 const REPLICAS_MAX: u32 = 8;

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use blobstore::authorities;
+use blobstore::blobs::run_blocking;
 use bytes::Bytes;
 use config::{Settings, keys};
 use futures_util::StreamExt;
@@ -29,8 +31,7 @@ use url::{Position, Url};
 use world::World;
 
 use super::address::{self, host, literal, port};
-use super::{Download, Web, WebError, authorities};
-use crate::blobs::run_blocking;
+use super::{Download, Web, WebError};
 
 /// The maximum number of redirects.
 const REDIRECTS_MAX: usize = 5;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use blobstore::chunks::CHUNK_BYTES;
 use store::{Index, Key, Reader, Record};
 
 use super::buckets::BUCKET;
 use super::several::{Hub, content};
-use super::*;
-use crate::chunks::CHUNK_BYTES;
 use crate::{BlobRef, Layout, Sha256, needed};
+
+use super::*;
 
 /// Records that need images, as those of backups do. The rest of a key is the image's id.
 const BACKUPS: &str = "backup/";

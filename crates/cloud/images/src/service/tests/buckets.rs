@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use blobstore::s3::Buckets;
 use futures_util::{FutureExt, TryStreamExt};
 use object_store::ObjectStore;
 use object_store::memory::InMemory;
@@ -11,7 +12,6 @@ use parking_lot::Mutex;
 use super::imports::BYTES;
 use super::several::{Hub, active, content};
 use super::{owner, queued, until, upload};
-use crate::buckets::Buckets;
 use crate::{Images, Object, ObjectState};
 
 pub(super) const BUCKET: &str = "s3://images";

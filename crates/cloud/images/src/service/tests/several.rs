@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
+use blobstore::Sha256;
+use blobstore::peers::{Health, PeerError, PeerServices, ReplicaRequest, unknown};
+use blobstore::s3::Buckets;
 use bytes::Bytes;
 use config::{Document, Settings};
 use futures_util::stream::BoxStream;
@@ -17,10 +19,8 @@ use tokio::sync::watch;
 use super::buckets::MemoryBuckets;
 use super::imports::{BYTES, ENDLESS, FakeWeb, import, settled};
 use super::{Home, backups, owner, queued, until, upload};
-use crate::buckets::Buckets;
-use crate::image::{Sha256, Status};
-use crate::peers::{PeerError, PeerServices, ReplicaRequest, ServiceContext, unknown};
-use crate::verify::Health;
+use crate::context::ServiceContext;
+use crate::image::Status;
 use crate::{BlobRef, Blobs, Holder, ImageDirectory, ImageId, Images, IngestError, Limits, Replica};
 
 /// The registry of available services.
@@ -133,7 +133,7 @@ impl PeerServices for HubPeers {
     }
 
     async fn hold(&self, peer: &str, request: &ReplicaRequest) -> Result<(), PeerError> {
-        let refused = |reason: String| PeerError { who: peer.into(), reason };
+        let refused = |reason: String| PeerError { peer: peer.into(), reason };
         if *self.hub.refusing.lock() {
             return Err(refused("not now".into()));
         }
@@ -144,7 +144,7 @@ impl PeerServices for HubPeers {
     async fn verify(&self, peer: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, PeerError> {
         let service = self.hub.running.lock().get(peer).and_then(Weak::upgrade).ok_or_else(|| unknown(peer))?;
         let health = service.verify_replica(blob, bytes_per_second).await;
-        health.map_err(|error| PeerError { who: peer.into(), reason: error.to_string() })
+        health.map_err(|error| PeerError { peer: peer.into(), reason: error.to_string() })
     }
 
     async fn read(
@@ -153,7 +153,7 @@ impl PeerServices for HubPeers {
         hash: Sha256,
         range: Range<u64>,
     ) -> Result<BoxStream<'static, Result<Bytes, PeerError>>, PeerError> {
-        let refused = |reason: String| PeerError { who: peer.into(), reason };
+        let refused = |reason: String| PeerError { peer: peer.into(), reason };
         let service = self.hub.running.lock().get(peer).and_then(Weak::upgrade).ok_or_else(|| unknown(peer))?;
         let breaks_after = self.hub.breaks_after.lock().take();
         let part = breaks_after.map_or(range.clone(), |bytes| range.start..range.start + bytes);
@@ -163,7 +163,7 @@ impl PeerServices for HubPeers {
             self.hub.end(peer);
         }
         let peer = peer.to_owned();
-        let bytes = blob.bytes.map_err(move |error| PeerError { who: peer.clone(), reason: error.to_string() });
+        let bytes = blob.bytes.map_err(move |error| PeerError { peer: peer.clone(), reason: error.to_string() });
         Ok(bytes.chain(stream::iter(gone)).boxed())
     }
 }
@@ -337,29 +337,6 @@ async fn newer_process_with_same_name_fences_older() {
     assert_eq!(recorded(&later, hash).await, BTreeSet::new(), "it has nothing");
     let id = queued(&earlier).await.id;
     upload(&earlier, id, b"who is who").await.unwrap_err();
-}
-
-#[tokio::test]
-async fn directories_are_exclusive_and_unused_ones_merge() {
-    let home = Home::new();
-    let root = home.dir.join("images");
-    let names = |dir: &Path| -> BTreeSet<String> {
-        let found = std::fs::read_dir(dir.join("blobs")).unwrap();
-        found.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
-    };
-    // As an earlier release left it.
-    std::fs::create_dir_all(root.join("blobs")).unwrap();
-    std::fs::write(root.join("blobs/old"), "").unwrap();
-    let first = ImageDirectory::acquire(&home.world, &root).unwrap();
-    let second = ImageDirectory::acquire(&home.world, &root).unwrap();
-    assert_ne!(first.disks, second.disks);
-    std::fs::write(second.dir.join("blobs/new"), "").unwrap();
-    assert_eq!((names(&first.dir), names(&second.dir)), (["old".into()].into(), ["new".into()].into()));
-    let left = second.disks.clone();
-    drop((first, second));
-    let again = ImageDirectory::acquire(&home.world, &root).unwrap();
-    assert_eq!(names(&again.dir), ["new".into(), "old".into()].into());
-    assert!(again.disks.contains(&left[0]), "the new owner of a directory knows that its records are stale");
 }
 
 #[tokio::test]

@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 
+use blobstore::peers::Health;
+
 use super::several::{Hub, active, content, recorded};
 use super::{owner, until};
-use crate::verify::{Health, UNLIMITED, next_blob};
+use crate::verify::{UNLIMITED, next_blob};
 use crate::{BlobRef, ImageError, Project, Sha256};
 
 fn file(hub: &Hub, service: &str, hash: Sha256) -> PathBuf {

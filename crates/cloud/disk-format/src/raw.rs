@@ -3,7 +3,7 @@
 //! The list holds the formats that can reference other files or that QEMU would open as a container. File systems,
 //! partition tables and ISO 9660 are fine: they are normal contents of raw disks.
 
-use super::{Facts, Refusal, Step, VIRTUAL_BYTES_MAX};
+use super::{DiskInfo, FormatError, Step, VIRTUAL_BYTES_MAX};
 
 /// Bytes examined at the start: the farthest magic number (VDI's) ends at 68.
 const HEAD_BYTES: u64 = 512;
@@ -25,7 +25,7 @@ const HEAD_MAGICS: [(usize, &[u8], &str); 10] = [
 ];
 
 /// The format that probing would detect for a file with this start.
-pub(super) fn found(head: &[u8]) -> Option<&'static str> {
+pub(crate) fn found(head: &[u8]) -> Option<&'static str> {
     let found = HEAD_MAGICS.iter().find(|(at, magic, _)| head.get(*at..).is_some_and(|bytes| bytes.starts_with(magic)));
     found.map(|(_, _, found)| *found)
 }
@@ -38,38 +38,38 @@ enum State {
 }
 
 #[derive(Debug)]
-pub(super) struct Check {
+pub(crate) struct Check {
     file_bytes: u64,
     state: State,
 }
 
 impl Check {
-    pub(super) fn new(file_bytes: u64) -> Check {
+    pub(crate) fn new(file_bytes: u64) -> Check {
         Check { file_bytes, state: if file_bytes == 0 { State::Done } else { State::Head } }
     }
 
-    pub(super) fn wants(&mut self) -> Result<Step, Refusal> {
+    pub(crate) fn next_step(&mut self) -> Result<Step, FormatError> {
         if self.file_bytes > VIRTUAL_BYTES_MAX {
-            return Err(Refusal::DiskTooLarge { virtual_bytes: self.file_bytes });
+            return Err(FormatError::DiskTooLarge { virtual_bytes: self.file_bytes });
         }
         Ok(match self.state {
             State::Head => Step::Read(0..HEAD_BYTES.min(self.file_bytes)),
             State::Tail => Step::Read(self.file_bytes.saturating_sub(TAIL_BYTES)..self.file_bytes),
-            State::Done => Step::Accepted(Facts { virtual_bytes: self.file_bytes }),
+            State::Done => Step::Accepted(DiskInfo { virtual_bytes: self.file_bytes }),
         })
     }
 
-    pub(super) fn feed(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
+    pub(crate) fn feed(&mut self, bytes: &[u8]) -> Result<(), FormatError> {
         match self.state {
             State::Head => {
                 if let Some(found) = found(bytes) {
-                    return Err(Refusal::NotRaw { found });
+                    return Err(FormatError::NotRaw { found });
                 }
                 self.state = State::Tail;
             }
             State::Tail => {
                 if bytes.starts_with(b"conectix") {
-                    return Err(Refusal::NotRaw { found: "VHD" });
+                    return Err(FormatError::NotRaw { found: "VHD" });
                 }
                 self.state = State::Done;
             }

@@ -22,8 +22,7 @@ use tokio::sync::Semaphore;
 use unpack::UnpackError;
 
 use crate::directory::{BLOBS, INCOMING, ImageDirectory};
-use crate::image::Sha256;
-use crate::ingest::IngestError;
+use crate::hash::Sha256;
 
 /// The directory of blobs whose checksum is wrong.
 pub const DAMAGED: &str = "damaged";
@@ -123,7 +122,8 @@ impl Blobs {
         Ok(Blobs { files, disks, directory: None, unpacking: Semaphore::new(UNPACKED_AT_ONCE) })
     }
 
-    pub(crate) fn disks(&self) -> &[String] {
+    /// The id of the directory, and those of directories that were merged into it.
+    pub fn disks(&self) -> &[String] {
         &self.disks
     }
 
@@ -148,13 +148,17 @@ impl Blobs {
         self.files.get_range(&received.path, range).await.map_err(BlobError::from)
     }
 
-    /// Unpacks received data for the format check, to at most `max_bytes`.
-    pub async fn unpack(&self, received: &ReceivedBlob, max_bytes: u64) -> Result<UnpackedBlob, IngestError> {
+    /// Unpacks received data for the format check, to at most `max_bytes`. The inner error is a fault of the data.
+    pub async fn unpack(
+        &self,
+        received: &ReceivedBlob,
+        max_bytes: u64,
+    ) -> Result<Result<UnpackedBlob, UnpackError>, BlobError> {
         // Only closing the semaphore could end the wait, and it is never closed.
-        let _turn = self.unpacking.acquire().await.ok();
+        let _permit = self.unpacking.acquire().await.ok();
         let found = self.files.get(&received.path).await.map_err(BlobError::from)?;
         let (GetResultPayload::File(from, _), Some(directory)) = (found.payload, &self.directory) else {
-            return Err(BlobError::from(failure("packed images need a directory")).into());
+            return Err(failure("packed images need a directory").into());
         };
         let dir = directory.dir.join(INCOMING);
         let unpack = move || {
@@ -164,9 +168,8 @@ impl Blobs {
             Ok(UnpackedBlob { file: Arc::new(into), size_bytes })
         };
         match run_blocking(unpack).await.map_err(|error| BlobError::from(failure(error)))? {
-            Ok(unpacked) => Ok(unpacked),
-            Err(UnpackError::Io(error)) => Err(BlobError::from(failure(error)).into()),
-            Err(error) => Err(error.into()),
+            Err(UnpackError::Io(error)) => Err(failure(error).into()),
+            unpacked => Ok(unpacked),
         }
     }
 
@@ -239,7 +242,8 @@ impl Blobs {
     }
 }
 
-pub(crate) fn failure(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> object_store::Error {
+/// Wraps an error as a failure of the blob directory.
+pub fn failure(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> object_store::Error {
     object_store::Error::Generic { store: "image directory", source: source.into() }
 }
 
@@ -290,7 +294,7 @@ async fn read_at(file: Arc<File>, at: u64, bytes: u64) -> io::Result<Bytes> {
 }
 
 /// Runs a blocking task: on the runtime's blocking pool, or inline in a simulation, which has no runtime.
-pub(crate) async fn run_blocking<T: Send + 'static>(task: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub async fn run_blocking<T: Send + 'static>(task: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => runtime.spawn_blocking(task).await.map_err(io::Error::other),
         Err(_) => Ok(task()),

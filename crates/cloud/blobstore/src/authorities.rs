@@ -18,7 +18,7 @@ const BUNDLES: &[&str] = &[
 ];
 
 /// Reads the first bundle that exists. Does blocking I/O.
-pub(crate) fn system_roots() -> io::Result<RootCertStore> {
+pub fn system_roots() -> io::Result<RootCertStore> {
     for bundle in BUNDLES {
         match std::fs::read(bundle) {
             Ok(text) => return Ok(of(&text)),
@@ -33,7 +33,7 @@ pub(crate) fn system_roots() -> io::Result<RootCertStore> {
 }
 
 /// The CAs in a PEM text. An unusable one is skipped, as usual: the others do not depend on it.
-pub(crate) fn of(pem: &[u8]) -> RootCertStore {
+pub fn of(pem: &[u8]) -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).filter_map(Result::ok));
     roots

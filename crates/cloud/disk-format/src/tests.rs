@@ -1,15 +1,17 @@
 //! Runs whole files through one `check`; `qemu-img` provides valid ones.
 
+mod foreign;
+
 use proptest::prelude::*;
 
-use super::{Check, Refusal, Step};
-use crate::image::DiskFormat;
+use super::{Check, FormatError, Step};
+use crate::DiskFormat;
 
 /// The verdict over a whole file, and how many bytes were read for it.
-pub(super) fn run(format: DiskFormat, file: &[u8]) -> (Result<u64, Refusal>, u64) {
+fn run(format: DiskFormat, file: &[u8]) -> (Result<u64, FormatError>, u64) {
     let (mut check, mut read) = (Check::new(format, file.len() as u64), 0);
     loop {
-        match check.wants() {
+        match check.next_step() {
             Ok(Step::Accepted(facts)) => return (Ok(facts.virtual_bytes), read),
             Ok(Step::Read(range)) => {
                 assert!(!range.is_empty() && range.end <= file.len() as u64 && range.end - range.start <= 2 << 20);
@@ -24,7 +26,7 @@ pub(super) fn run(format: DiskFormat, file: &[u8]) -> (Result<u64, Refusal>, u64
     }
 }
 
-pub(super) fn check(format: DiskFormat, file: &[u8], expected: &str) {
+fn check(format: DiskFormat, file: &[u8], expected: &str) {
     let verdict = match run(format, file).0 {
         Ok(bytes) => format!("disk of {bytes} bytes"),
         Err(refusal) => refusal.to_string(),
@@ -154,7 +156,7 @@ proptest! {
 }
 
 /// Runs the real tool, of the Debian package qemu-utils.
-pub(super) fn qemu_img(dir: &std::path::Path, script: &[&[&str]]) {
+fn qemu_img(dir: &std::path::Path, script: &[&[&str]]) {
     for arguments in script {
         let output = std::process::Command::new("qemu-img").args(*arguments).current_dir(dir).output();
         let output = output.expect("qemu-img is installed by the test command");
@@ -204,7 +206,7 @@ fn qemu_img_output_is_accepted_unless_truncated() {
             eprintln!("{option} {compressed:?}: {} bytes", file.len());
             check(DiskFormat::Qcow2, &file, &format!("disk of {} bytes", raw.len()));
             let half = run(DiskFormat::Qcow2, &file[..file.len() / 2]).0;
-            assert!(matches!(half, Err(Refusal::Truncated { .. })), "{option}: {half:?}");
+            assert!(matches!(half, Err(FormatError::Truncated { .. })), "{option}: {half:?}");
             check(DiskFormat::Raw, &file, "qcow2");
             if create.len() > 1 && option != "preallocation=metadata" {
                 check(DiskFormat::Qcow2, &std::fs::read(dir.join("fresh")).unwrap(), "disk of 70000000000 bytes");

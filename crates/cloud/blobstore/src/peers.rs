@@ -2,27 +2,32 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use config::{Settings, keys};
 use futures_util::stream::BoxStream;
 
-use crate::buckets::Buckets;
-use crate::image::Sha256;
-use crate::layout::BlobRef;
-use crate::verify::Health;
-use crate::web::Web;
+use crate::hash::{BlobRef, Sha256};
 
 /// A call to another image service failed. It may be retried there or elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{who}: {reason}")]
+#[error("{peer}: {reason}")]
 pub struct PeerError {
     /// The service.
-    pub who: String,
+    pub peer: String,
     /// Its response, or the error of the call.
     pub reason: String,
+}
+
+/// The state of a replica after its verification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// Its checksum matches.
+    Intact,
+    /// It was bad, and has been replaced.
+    Repaired,
+    /// It is bad or missing, and no good replica was found.
+    Damaged,
 }
 
 /// A request to hold a blob.
@@ -63,44 +68,8 @@ pub trait PeerServices: Send + Sync {
     ) -> Result<BoxStream<'static, Result<Bytes, PeerError>>, PeerError>;
 }
 
-/// The identity and dependencies of an image service.
-#[derive(Clone)]
-pub struct ServiceContext {
-    /// Role and name of its process.
-    pub name: String,
-    /// Its machine.
-    pub machine: String,
-    /// Its peers.
-    pub peers: Arc<dyn PeerServices>,
-    /// Settings for the number of replicas, and how soon a lost one is replaced.
-    pub settings: Arc<Settings>,
-    /// The client for web imports; `None` disables them.
-    pub web: Option<Arc<dyn Web>>,
-    /// The client for buckets; `None` disables them.
-    pub buckets: Option<Arc<dyn Buckets>>,
-}
-
-impl ServiceContext {
-    /// The only image service of its cell.
-    pub fn standalone() -> ServiceContext {
-        ServiceContext {
-            name: "control/only".into(),
-            machine: String::new(),
-            peers: Arc::new(NoPeers),
-            settings: Settings::defaults(),
-            web: None,
-            buckets: None,
-        }
-    }
-
-    /// The bucket that should have every blob.
-    pub(crate) fn bucket(&self) -> Option<String> {
-        self.buckets.as_ref().and_then(|_| self.settings.get(&keys::IMAGE_BUCKET)).map(|bucket| bucket.to_string())
-    }
-}
-
 /// An empty set of peers.
-struct NoPeers;
+pub struct NoPeers;
 
 #[async_trait]
 impl PeerServices for NoPeers {
@@ -135,6 +104,6 @@ impl PeerServices for NoPeers {
 }
 
 /// No process of that name accepts calls.
-pub(crate) fn unknown(peer: &str) -> PeerError {
-    PeerError { who: peer.to_owned(), reason: "it is not available".into() }
+pub fn unknown(peer: &str) -> PeerError {
+    PeerError { peer: peer.to_owned(), reason: "it is not available".into() }
 }

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use super::{Facts, Refusal, Step, VIRTUAL_BYTES_MAX};
+use super::{DiskInfo, FormatError, Step, VIRTUAL_BYTES_MAX};
 
 /// Small reads fetch this much, since adjacent bytes are usually read next.
 const READAHEAD_BYTES: u64 = 64 << 10;
@@ -29,17 +29,17 @@ struct ReadBuffer {
 
 /// The file under check.
 #[derive(Clone, Debug)]
-pub(super) struct File {
+pub(crate) struct File {
     buffer: Arc<Mutex<ReadBuffer>>,
     /// The display name of its declared format.
-    pub(super) format: &'static str,
+    pub(crate) format: &'static str,
     /// Its size.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 impl File {
     /// Reads the named structure: `length` bytes (at most 64 KiB) from `at`. Fails if they lie outside the file.
-    pub(super) async fn read(&self, what: &'static str, at: u64, length: u64) -> Result<Vec<u8>, Refusal> {
+    pub(crate) async fn read(&self, what: &'static str, at: u64, length: u64) -> Result<Vec<u8>, FormatError> {
         self.contains(what, at, length)?;
         let end = at + length;
         let is_buffered = |buffer: &ReadBuffer| at >= buffer.start && end <= buffer.start + buffer.bytes.len() as u64;
@@ -60,14 +60,14 @@ impl File {
     }
 
     /// Reads a table of `count` entries of `width` bytes from `at`, and hands each to `entry` with its number.
-    pub(super) async fn table(
+    pub(crate) async fn table(
         &self,
         what: &'static str,
         at: u64,
         count: u64,
         width: u64,
-        mut entry: impl FnMut(u64, &[u8]) -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
+        mut entry: impl FnMut(u64, &[u8]) -> Result<(), FormatError>,
+    ) -> Result<(), FormatError> {
         self.contains(what, at, count.saturating_mul(width))?;
         let at_once = READAHEAD_BYTES / width;
         let mut first = 0;
@@ -83,30 +83,30 @@ impl File {
     }
 
     /// Fails if the named structure lies outside the file.
-    pub(super) fn contains(&self, what: &'static str, at: u64, length: u64) -> Result<(), Refusal> {
+    pub(crate) fn contains(&self, what: &'static str, at: u64, length: u64) -> Result<(), FormatError> {
         let end = at.saturating_add(length);
-        if end > self.bytes { Err(Refusal::Truncated { what, end, file_bytes: self.bytes }) } else { Ok(()) }
+        if end > self.bytes { Err(FormatError::Truncated { what, end, file_bytes: self.bytes }) } else { Ok(()) }
     }
 
     /// Validates the virtual size that the file declares.
-    pub(super) fn disk(&self, virtual_bytes: u64) -> Result<u64, Refusal> {
+    pub(crate) fn disk(&self, virtual_bytes: u64) -> Result<u64, FormatError> {
         match virtual_bytes {
             0 => Err(self.damaged("its disk has no bytes")),
             1..=VIRTUAL_BYTES_MAX => Ok(virtual_bytes),
-            _ => Err(Refusal::DiskTooLarge { virtual_bytes }),
+            _ => Err(FormatError::DiskTooLarge { virtual_bytes }),
         }
     }
 
     /// The error for an inconsistent file.
-    pub(super) fn damaged(&self, what: &'static str) -> Refusal {
-        Refusal::Damaged { format: self.format, what }
+    pub(crate) fn damaged(&self, what: &'static str) -> FormatError {
+        FormatError::Damaged { format: self.format, what }
     }
 }
 
-type Verdict = Result<Facts, Refusal>;
+type Verdict = Result<DiskInfo, FormatError>;
 
 /// A running check.
-pub(super) struct Walk {
+pub(crate) struct Walk {
     buffer: Arc<Mutex<ReadBuffer>>,
     check: Pin<Box<dyn Future<Output = Verdict> + Send + Sync>>,
     verdict: Option<Verdict>,
@@ -114,7 +114,7 @@ pub(super) struct Walk {
 
 impl Walk {
     /// `check` over a file of `bytes` bytes.
-    pub(super) fn new<F>(format: &'static str, bytes: u64, check: impl FnOnce(File) -> F) -> Walk
+    pub(crate) fn new<F>(format: &'static str, bytes: u64, check: impl FnOnce(File) -> F) -> Walk
     where
         F: Future<Output = Verdict> + Send + Sync + 'static,
     {
@@ -123,7 +123,7 @@ impl Walk {
         Walk { buffer, check: Box::pin(check(file)), verdict: None }
     }
 
-    pub(super) fn wants(&mut self) -> Result<Step, Refusal> {
+    pub(crate) fn next_step(&mut self) -> Result<Step, FormatError> {
         if self.verdict.is_none()
             && let Poll::Ready(verdict) = self.check.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         {
@@ -132,11 +132,11 @@ impl Walk {
         match (&self.verdict, &self.buffer.lock().wanted) {
             (Some(verdict), _) => verdict.clone().map(Step::Accepted),
             (None, Some(range)) => Ok(Step::Read(range.clone())),
-            (None, None) => Err(Refusal::Damaged { format: "image", what: "its check waits for nothing" }),
+            (None, None) => Err(FormatError::Damaged { format: "image", what: "its check waits for nothing" }),
         }
     }
 
-    pub(super) fn feed(&mut self, bytes: &[u8]) {
+    pub(crate) fn feed(&mut self, bytes: &[u8]) {
         let mut buffer = self.buffer.lock();
         if let Some(range) = buffer.wanted.take() {
             buffer.start = range.start;

@@ -13,13 +13,12 @@
 //! Not done here: inspecting the contents of the disk, repairing, converting. Reference counts are not recomputed,
 //! because images are never written.
 
+mod format;
 mod iso;
 mod qcow2;
 mod raw;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod tests_foreign;
 mod vdi;
 mod vhd;
 mod vhdx;
@@ -28,15 +27,15 @@ mod walk;
 
 use std::ops::Range;
 
+pub use self::format::DiskFormat;
 use self::walk::Walk;
-use crate::image::DiskFormat;
 
 /// The maximum virtual size of an image: it fits, with a margin, in one file on a node's ext4 or XFS.
 pub const VIRTUAL_BYTES_MAX: u64 = 64 << 40;
 
 /// Why image data is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum FormatError {
     /// A raw image that another program would detect as a different format.
     #[error(
         "the image is said to be raw, but its bytes are {found}: upload it with its real disk format, or \
@@ -64,22 +63,22 @@ pub enum Refusal {
         format: &'static str,
     },
     /// Its data is elsewhere, wholly or in part.
-    #[error("the {format} does not stand alone: {what}; {cure}")]
+    #[error("the {format} does not stand alone: {what}; {fix}")]
     NotSelfContained {
         /// The format.
         format: &'static str,
         /// The data that is stored elsewhere.
         what: &'static str,
         /// How to get a self-contained file.
-        cure: &'static str,
+        fix: &'static str,
     },
     /// Its last writer has left changes in a log.
-    #[error("the {format} was in use when it was copied, and has changes in its log that are not in its data; {cure}")]
+    #[error("the {format} was in use when it was copied, and has changes in its log that are not in its data; {fix}")]
     Unfinished {
         /// The format.
         format: &'static str,
         /// The fix.
-        cure: &'static str,
+        fix: &'static str,
     },
     /// An unsupported variant of the format.
     #[error("this {format} cannot be used: {what}")]
@@ -172,10 +171,10 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+impl FormatError {
     /// The error for a file that begins with `head` instead of a `format` header.
-    fn wrong_format(format: &'static str, head: &[u8]) -> Refusal {
-        Refusal::WrongFormat { format, found: raw::found(head) }
+    fn wrong_format(format: &'static str, head: &[u8]) -> FormatError {
+        FormatError::WrongFormat { format, found: raw::found(head) }
     }
 }
 
@@ -189,7 +188,7 @@ fn detected_suffix(found: Option<&str>) -> String {
 
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct DiskInfo {
     /// The size of the disk that a guest will see.
     pub virtual_bytes: u64,
 }
@@ -200,10 +199,10 @@ pub enum Step {
     /// Read these bytes of the file. Never empty, never past the file's end, at most 2 MiB.
     Read(Range<u64>),
     /// Done: the image matches its declared format.
-    Accepted(Facts),
+    Accepted(DiskInfo),
 }
 
-/// A check in progress. Call [`Check::wants`], then [`Check::feed`] the requested bytes, until it accepts or rejects.
+/// A check in progress. Call [`Check::next_step`], then [`Check::feed`] the requested bytes, until it accepts or rejects.
 #[derive(Debug)]
 pub struct Check {
     kind: FormatCheck,
@@ -234,17 +233,17 @@ impl Check {
     }
 
     /// The next step. Idempotent.
-    pub fn wants(&mut self) -> Result<Step, Refusal> {
+    pub fn next_step(&mut self) -> Result<Step, FormatError> {
         match &mut self.kind {
-            FormatCheck::Empty => Err(Refusal::Empty),
-            FormatCheck::Raw(check) => check.wants(),
-            FormatCheck::Qcow2(check) => check.wants(),
-            FormatCheck::Walk(walk) => walk.wants(),
+            FormatCheck::Empty => Err(FormatError::Empty),
+            FormatCheck::Raw(check) => check.next_step(),
+            FormatCheck::Qcow2(check) => check.next_step(),
+            FormatCheck::Walk(walk) => walk.next_step(),
         }
     }
 
-    /// Supplies the bytes of the range that [`Check::wants`] returned.
-    pub fn feed(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
+    /// Supplies the bytes of the range that [`Check::next_step`] returned.
+    pub fn feed(&mut self, bytes: &[u8]) -> Result<(), FormatError> {
         match &mut self.kind {
             FormatCheck::Empty => Ok(()),
             FormatCheck::Raw(check) => check.feed(bytes),

@@ -11,15 +11,14 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use prost::Message;
-use proto::image::state::v1 as stored;
 use ring::digest::{Context, SHA256};
 
-use crate::image::Sha256;
-use crate::layout::BlobRef;
-use crate::record::{blob_from, blob_to};
+use crate::hash::{BlobRef, Sha256};
+
+use proto::image::state::v1 as stored;
 
 /// The chunk size; the last chunk may be shorter.
-pub(crate) const CHUNK_BYTES: u64 = 64 << 10;
+pub const CHUNK_BYTES: u64 = 64 << 10;
 /// The maximum number of blobs per image, since its record lists them all. Above that, the chunks of the least used
 /// blobs are stored again.
 const BLOBS_MAX: usize = 32;
@@ -31,7 +30,7 @@ const VERSION: u32 = 1;
 const HASH_BYTES: usize = 32;
 
 /// Hashes the chunks of data that arrives in slices of any size.
-pub(crate) struct Hasher {
+pub struct Hasher {
     digest: Context,
     filled: usize,
     hashes: Vec<u8>,
@@ -44,7 +43,8 @@ impl Default for Hasher {
 }
 
 impl Hasher {
-    pub(crate) fn add(&mut self, mut bytes: &[u8]) {
+    /// Hashes the next bytes of the data.
+    pub fn add(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (now, later) = bytes.split_at(bytes.len().min(CHUNK_BYTES as usize - self.filled));
             self.digest.update(now);
@@ -63,7 +63,7 @@ impl Hasher {
     }
 
     /// The concatenated hashes of all chunks.
-    pub(crate) fn finish(mut self) -> Bytes {
+    pub fn finish(mut self) -> Bytes {
         if self.filled > 0 {
             self.next();
         }
@@ -84,9 +84,11 @@ struct Run {
 
 /// The location and hash of each chunk of some data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Table {
-    pub(crate) size_bytes: u64,
-    pub(crate) blobs: Vec<BlobRef>,
+pub struct Table {
+    /// The size of the data.
+    pub size_bytes: u64,
+    /// The blobs that store its chunks.
+    pub blobs: Vec<BlobRef>,
     /// Sorted by first chunk.
     runs: Vec<Run>,
     hashes: Bytes,
@@ -94,25 +96,27 @@ pub(crate) struct Table {
 
 /// Consecutive chunks that are read at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Extent {
-    pub(crate) blob: BlobRef,
+pub struct Extent {
+    /// The blob that stores them.
+    pub blob: BlobRef,
     /// Its offset in the blob.
     at: u64,
     /// Its offset in the data.
-    pub(crate) from: u64,
-    pub(crate) bytes: u64,
+    pub from: u64,
+    /// Its length.
+    pub bytes: u64,
 }
 
 impl Extent {
     /// Its byte range in the blob.
-    pub(crate) fn range(&self) -> Range<u64> {
+    pub fn range(&self) -> Range<u64> {
         self.at..self.at + self.bytes
     }
 }
 
 impl Table {
     /// The table of data that is stored in one blob.
-    pub(crate) fn whole(blob: BlobRef, hashes: Bytes) -> Table {
+    pub fn whole(blob: BlobRef, hashes: Bytes) -> Table {
         let runs = if hashes.is_empty() { Vec::new() } else { vec![Run { first: 0, blob: 0, at: 0 }] };
         Table { size_bytes: blob.size_bytes, blobs: vec![blob], runs, hashes }
     }
@@ -133,7 +137,7 @@ impl Table {
 
     /// The extent that starts at the chunk with the first byte of `range`: at most `max` chunks, and none past the
     /// range.
-    pub(crate) fn extent(&self, range: Range<u64>, max: u32) -> Option<Extent> {
+    pub fn extent(&self, range: Range<u64>, max: u32) -> Option<Extent> {
         let (first, end) = (count_below(range.start), count(range.end.min(self.size_bytes)));
         if range.is_empty() || first >= end {
             return None;
@@ -147,7 +151,7 @@ impl Table {
     }
 
     /// Whether `bytes` match the hashes of an extent.
-    pub(crate) fn verify(&self, extent: &Extent, bytes: &[u8]) -> bool {
+    pub fn verify(&self, extent: &Extent, bytes: &[u8]) -> bool {
         let first = (extent.from / CHUNK_BYTES) as usize * HASH_BYTES;
         let mut hasher = Hasher::default();
         hasher.add(bytes);
@@ -155,14 +159,15 @@ impl Table {
         bytes.len() as u64 == extent.bytes && self.hashes[first..].starts_with(&found)
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
+    /// The stored form.
+    pub fn encode(&self) -> Bytes {
         let ends = self.runs.iter().skip(1).map(|run| run.first).chain([self.chunks()]);
         let runs = self.runs.iter().zip(ends);
         let runs = runs.map(|(run, end)| stored::ChunkRun { blob: run.blob, at: run.at, chunks: end - run.first });
         let table = stored::ChunkTable {
             version: VERSION,
             size_bytes: self.size_bytes,
-            blobs: self.blobs.iter().map(blob_to).collect(),
+            blobs: self.blobs.iter().map(BlobRef::to_stored).collect(),
             runs: runs.collect(),
             hashes: self.hashes.clone(),
         };
@@ -170,13 +175,13 @@ impl Table {
     }
 
     /// Decodes the table from a blob whose hash was verified.
-    pub(crate) fn decode(bytes: Bytes) -> Result<Table, String> {
+    pub fn decode(bytes: Bytes) -> Result<Table, String> {
         let stored::ChunkTable { version, size_bytes, blobs, runs: listed, hashes } =
             stored::ChunkTable::decode(bytes).map_err(|error| error.to_string())?;
         if version != VERSION {
             return Err(format!("it has version {version}, and this release knows {VERSION}"));
         }
-        let blobs: Vec<BlobRef> = blobs.into_iter().map(blob_from).collect::<Result<_, _>>()?;
+        let blobs: Vec<BlobRef> = blobs.into_iter().map(BlobRef::from_stored).collect::<Result<_, _>>()?;
         let chunks = size_bytes.div_ceil(CHUNK_BYTES);
         let (mut next, mut runs) = (0_u32, Vec::with_capacity(listed.len()));
         for stored::ChunkRun { blob, at, chunks } in listed {
@@ -206,21 +211,16 @@ fn count_below(byte: u64) -> u32 {
 
 /// A plan for storing data that shares chunks with earlier data.
 #[derive(Debug)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// The ranges of the data that no earlier blob has. They are concatenated into a new blob.
-    pub(crate) fresh: Vec<Range<u64>>,
+    pub fresh: Vec<Range<u64>>,
     table: Table,
 }
 
 impl Plan {
     /// Compares data with `base` by chunk hashes, using only blobs that `is_available` accepts. `None`: too little is
     /// shared.
-    pub(crate) fn over(
-        base: &Table,
-        is_available: impl Fn(&BlobRef) -> bool,
-        size_bytes: u64,
-        hashes: Bytes,
-    ) -> Option<Plan> {
+    pub fn over(base: &Table, is_available: impl Fn(&BlobRef) -> bool, size_bytes: u64, hashes: Bytes) -> Option<Plan> {
         let mut by_hash: Vec<u32> = (0..base.chunks()).collect();
         by_hash.sort_unstable_by(|one, other| base.hash(*one).cmp(base.hash(*other)));
         let mut before = None;
@@ -273,7 +273,7 @@ impl Plan {
     }
 
     /// The final table, given the blob with the new chunks, if there are any.
-    pub(crate) fn with(self, fresh: Option<BlobRef>) -> Table {
+    pub fn with(self, fresh: Option<BlobRef>) -> Table {
         let mut table = self.table;
         table.blobs.extend(fresh);
         table
@@ -281,7 +281,7 @@ impl Plan {
 }
 
 /// The reference to a blob with these bytes.
-pub(crate) fn name_of(bytes: &[u8]) -> BlobRef {
+pub fn name_of(bytes: &[u8]) -> BlobRef {
     let mut digest = Context::new(&SHA256);
     digest.update(bytes);
     BlobRef { hash: Sha256::of(digest), size_bytes: bytes.len() as u64 }

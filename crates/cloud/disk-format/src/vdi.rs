@@ -1,37 +1,40 @@
 //! VirtualBox's VDI, fixed and dynamic.
 
 use super::walk::File;
-use super::{Facts, Refusal, le32, le64};
+use super::{DiskInfo, FormatError, le32, le64};
 
 const BLOCK: u64 = 1 << 20;
 /// Entries from this value up reference no data: the block was never written, or was discarded.
 const UNUSED: u32 = 0xffff_fffe;
 
-pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
+pub(crate) async fn check(file: File) -> Result<DiskInfo, FormatError> {
     let header = file.read("header", 0, file.bytes.min(512)).await?;
     if header.get(64..68) != Some(b"\x7f\x10\xda\xbe") {
-        return Err(Refusal::wrong_format(file.format, &header));
+        return Err(FormatError::wrong_format(file.format, &header));
     }
     if header.len() < 512 {
-        return Err(Refusal::Truncated { what: "header", end: 512, file_bytes: file.bytes });
+        return Err(FormatError::Truncated { what: "header", end: 512, file_bytes: file.bytes });
     }
     if le32(&header, 68) != 0x0001_0001 {
-        return Err(Refusal::Unsupported { format: file.format, what: "its version is not known here" });
+        return Err(FormatError::Unsupported { format: file.format, what: "its version is not known here" });
     }
     // Types 1 and 2 are dynamic and fixed; the others, and a link to another disk, are snapshots.
     let alone = matches!(le32(&header, 76), 1 | 2) && header[424..456].iter().all(|byte| *byte == 0);
     if !alone {
-        return Err(Refusal::NotSelfContained {
+        return Err(FormatError::NotSelfContained {
             format: file.format,
             what: "it holds only what differs from another disk (it is a snapshot)",
-            cure: "copy the disk with \"VBoxManage clonemedium\", and upload the copy",
+            fix: "copy the disk with \"VBoxManage clonemedium\", and upload the copy",
         });
     }
     let (table, data) = (u64::from(le32(&header, 340)), u64::from(le32(&header, 344)));
     let (sector, block, blocks) = (le32(&header, 360), u64::from(le32(&header, 376)), u64::from(le32(&header, 384)));
     let virtual_bytes = file.disk(le64(&header, 368))?;
     if sector != 512 || block != BLOCK || !table.is_multiple_of(512) || !data.is_multiple_of(512) {
-        return Err(Refusal::Unsupported { format: file.format, what: "its blocks have an unusual size or offset" });
+        return Err(FormatError::Unsupported {
+            format: file.format,
+            what: "its blocks have an unusual size or offset",
+        });
     }
     if blocks.saturating_mul(BLOCK) < virtual_bytes {
         return Err(file.damaged("its table does not cover the disk"));
@@ -44,5 +47,5 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
         }
     };
     file.table("block table", table, blocks, 4, inside).await?;
-    Ok(Facts { virtual_bytes })
+    Ok(DiskInfo { virtual_bytes })
 }

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use proptest::prelude::*;
 
-use super::tests::{check, qemu_img, run};
-use crate::image::DiskFormat;
+use super::{check, qemu_img, run};
+use crate::DiskFormat;
 
 /// 5 MiB with data that does not compress at the start, in the middle, and at the very end.
 fn disk() -> Vec<u8> {

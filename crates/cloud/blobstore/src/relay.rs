@@ -13,7 +13,7 @@ use futures_util::stream::BoxStream;
 use world::World;
 
 use crate::blobs::BlobError;
-use crate::image::Sha256;
+use crate::hash::Sha256;
 use crate::peers::{PeerError, PeerServices};
 
 /// A holder that sends nothing for this long is abandoned.
@@ -33,7 +33,7 @@ struct Relay {
 }
 
 /// Streams `range`, which lies inside the blob, from `sources` in order.
-pub(crate) fn relay(
+pub fn relay(
     world: &World,
     peers: &Arc<dyn PeerServices>,
     hash: Sha256,

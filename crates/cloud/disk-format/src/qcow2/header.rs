@@ -1,6 +1,6 @@
 //! The qcow2 header and its extensions: which are supported, and which are refused.
 
-use crate::format::{Refusal, VIRTUAL_BYTES_MAX, be32, be64};
+use crate::{FormatError, VIRTUAL_BYTES_MAX, be32, be64};
 
 /// The header of version 2; every qcow2 has at least this.
 pub(super) const V2_BYTES: u64 = 72;
@@ -45,24 +45,24 @@ pub(super) struct Header {
 
 impl Header {
     /// From the first bytes of a file: at least [`V2_BYTES`], at most [`FIXED_BYTES_MAX`].
-    pub(super) fn parse(bytes: &[u8], file_bytes: u64) -> Result<Header, Refusal> {
+    pub(super) fn parse(bytes: &[u8], file_bytes: u64) -> Result<Header, FormatError> {
         if !bytes.starts_with(b"QFI\xfb") {
-            return Err(Refusal::wrong_format("qcow2", bytes));
+            return Err(FormatError::wrong_format("qcow2", bytes));
         }
         let version = be32(bytes, 4);
         let header_bytes = match version {
             2 => 72,
             3 if file_bytes < u64::from(V3_BYTES) => {
-                return Err(Refusal::Truncated { what: "header", end: u64::from(V3_BYTES), file_bytes });
+                return Err(FormatError::Truncated { what: "header", end: u64::from(V3_BYTES), file_bytes });
             }
             3 => be32(bytes, 100),
-            version => return Err(Refusal::Version { version }),
+            version => return Err(FormatError::Version { version }),
         };
         if be64(bytes, 8) != 0 || be32(bytes, 16) != 0 {
-            return Err(Refusal::BackingFile);
+            return Err(FormatError::BackingFile);
         }
         if be32(bytes, 32) != 0 {
-            return Err(Refusal::Encrypted);
+            return Err(FormatError::Encrypted);
         }
         let features = if version == 3 { be64(bytes, 72) } else { 0 };
         let autoclear = if version == 3 { be64(bytes, 88) } else { 0 };
@@ -82,16 +82,16 @@ impl Header {
         // A single byte at 104; older version 3 headers end before it and mean zlib.
         let compression = if header_bytes > V3_BYTES { bytes.get(104).copied().unwrap_or(0) } else { 0 };
         if compression > 1 || (compression != 0) != (features & COMPRESSION_TYPE != 0) {
-            return Err(Refusal::Header { what: "its compression type is not known" });
+            return Err(FormatError::Header { what: "its compression type is not known" });
         }
         match be32(bytes, 60) {
             0 => header.with_refcount_table(be32(bytes, 56)),
-            count => Err(Refusal::Snapshots { count }),
+            count => Err(FormatError::Snapshots { count }),
         }
     }
 
-    fn check_numbers(&self, refcount_order: u32) -> Result<(), Refusal> {
-        let bad = |what| Err(Refusal::Header { what });
+    fn check_numbers(&self, refcount_order: u32) -> Result<(), FormatError> {
+        let bad = |what| Err(FormatError::Header { what });
         if !CLUSTER_BITS.contains(&self.cluster_bits) {
             return bad("its cluster size is not between 512 bytes and 2 MiB");
         }
@@ -111,7 +111,7 @@ impl Header {
             return bad("its disk has no bytes");
         }
         if self.virtual_bytes > VIRTUAL_BYTES_MAX {
-            return Err(Refusal::DiskTooLarge { virtual_bytes: self.virtual_bytes });
+            return Err(FormatError::DiskTooLarge { virtual_bytes: self.virtual_bytes });
         }
         if self.l1_bytes() > L1_BYTES_MAX {
             return bad("its L1 table is larger than 32 MiB");
@@ -125,28 +125,28 @@ impl Header {
         Ok(())
     }
 
-    fn with_refcount_table(mut self, clusters: u32) -> Result<Header, Refusal> {
+    fn with_refcount_table(mut self, clusters: u32) -> Result<Header, FormatError> {
         self.refcount_table_bytes = u64::from(clusters) << self.cluster_bits;
         if !(1..=REFCOUNT_TABLE_BYTES_MAX).contains(&self.refcount_table_bytes) {
-            return Err(Refusal::Header { what: "its reference count table has an impossible size" });
+            return Err(FormatError::Header { what: "its reference count table has an impossible size" });
         }
         if self.refcount_table == 0 || !self.refcount_table.is_multiple_of(self.cluster_bytes()) {
-            return Err(Refusal::Header { what: "its reference count table is not at the start of a cluster" });
+            return Err(FormatError::Header { what: "its reference count table is not at the start of a cluster" });
         }
         Ok(self)
     }
 
     /// Walks the extensions in the first cluster (less, if the file is shorter).
-    pub(super) fn check_extensions(&self, cluster: &[u8]) -> Result<(), Refusal> {
-        const CUT: Refusal = Refusal::Header { what: "an extension does not end within the first cluster" };
+    pub(super) fn check_extensions(&self, cluster: &[u8]) -> Result<(), FormatError> {
+        const CUT: FormatError = FormatError::Header { what: "an extension does not end within the first cluster" };
         let mut rest = usize::try_from(self.header_bytes).ok().and_then(|start| cluster.get(start..)).ok_or(CUT)?;
         // Old writers end the list with the cluster instead of an end mark.
         while rest.len() >= 8 {
             let (kind, length) = (be32(rest, 0), be32(rest, 4));
             match kind {
                 EXTENSION_END => return Ok(()),
-                EXTENSION_EXTERNAL_DATA => return Err(Refusal::ExternalData),
-                EXTENSION_ENCRYPTION => return Err(Refusal::Encrypted),
+                EXTENSION_EXTERNAL_DATA => return Err(FormatError::ExternalData),
+                EXTENSION_ENCRYPTION => return Err(FormatError::Encrypted),
                 // Others (feature names, bitmaps, the format of an absent backing file) are harmless.
                 _ => {}
             }
@@ -172,18 +172,18 @@ impl Header {
     }
 }
 
-fn check_features(features: u64, autoclear: u64) -> Result<(), Refusal> {
+fn check_features(features: u64, autoclear: u64) -> Result<(), FormatError> {
     if features & !KNOWN != 0 {
-        return Err(Refusal::UnknownFeature { bits: features & !KNOWN });
+        return Err(FormatError::UnknownFeature { bits: features & !KNOWN });
     }
     if features & EXTERNAL_DATA != 0 || autoclear & AUTOCLEAR_RAW_EXTERNAL != 0 {
-        return Err(Refusal::ExternalData);
+        return Err(FormatError::ExternalData);
     }
     if features & CORRUPT != 0 {
-        return Err(Refusal::Marked { mark: "corrupt" });
+        return Err(FormatError::Marked { mark: "corrupt" });
     }
     if features & DIRTY != 0 {
-        return Err(Refusal::Marked { mark: "dirty" });
+        return Err(FormatError::Marked { mark: "dirty" });
     }
     Ok(())
 }

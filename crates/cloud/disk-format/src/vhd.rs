@@ -5,7 +5,7 @@
 //! never too small, and nodes are instructed to use it too.
 
 use super::walk::File;
-use super::{Facts, Refusal, be32, be64};
+use super::{DiskInfo, FormatError, be32, be64};
 
 const FOOTER: u64 = 512;
 const FIXED: u32 = 2;
@@ -15,7 +15,7 @@ const UNUSED: u32 = u32::MAX;
 /// The size limit of the format.
 const VHD_BYTES_MAX: u64 = 2040 << 30;
 
-pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
+pub(crate) async fn check(file: File) -> Result<DiskInfo, FormatError> {
     let start = file.read("header", 0, file.bytes.min(FOOTER)).await?;
     // All but fixed disks begin with a copy of their footer.
     let copied = start.starts_with(b"conectix");
@@ -26,8 +26,8 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
     };
     if !footer.starts_with(b"conectix") || footer.len() < 512 {
         return Err(match super::raw::found(&start) {
-            Some(_) => Refusal::wrong_format(file.format, &start),
-            None => Refusal::NoFooter { format: file.format },
+            Some(_) => FormatError::wrong_format(file.format, &start),
+            None => FormatError::NoFooter { format: file.format },
         });
     }
     let virtual_bytes = file.disk(be64(&footer, 48))?;
@@ -38,19 +38,19 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
         FIXED if copied => Err(file.damaged("it is said to be fixed and begins as if it were not")),
         FIXED => {
             file.contains("data", FOOTER, virtual_bytes)?;
-            Ok(Facts { virtual_bytes })
+            Ok(DiskInfo { virtual_bytes })
         }
         DYNAMIC => dynamic(&file, &footer, virtual_bytes).await,
-        DIFFERENCING => Err(Refusal::NotSelfContained {
+        DIFFERENCING => Err(FormatError::NotSelfContained {
             format: file.format,
             what: "it holds only what differs from a parent disk",
-            cure: "merge it into its parent with Hyper-V's Merge-VHD, and upload that",
+            fix: "merge it into its parent with Hyper-V's Merge-VHD, and upload that",
         }),
         _ => Err(file.damaged("its type is none of fixed, dynamic and differencing")),
     }
 }
 
-async fn dynamic(file: &File, footer: &[u8], virtual_bytes: u64) -> Result<Facts, Refusal> {
+async fn dynamic(file: &File, footer: &[u8], virtual_bytes: u64) -> Result<DiskInfo, FormatError> {
     let header = file.read("dynamic header", be64(footer, 16), 1024).await?;
     if !header.starts_with(b"cxsparse") {
         return Err(file.damaged("its dynamic header is missing"));
@@ -65,5 +65,5 @@ async fn dynamic(file: &File, footer: &[u8], virtual_bytes: u64) -> Result<Facts
         sector => file.contains("data", u64::from(sector) * 512, bitmap + block),
     };
     file.table("block table", table, entries, 4, inside).await?;
-    Ok(Facts { virtual_bytes })
+    Ok(DiskInfo { virtual_bytes })
 }

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use self::claims::Claims;
 use self::header::Header;
-use super::{Facts, Refusal, Step, be64};
+use super::{DiskInfo, FormatError, Step, be64};
 
 /// Bytes of the reference count and L1 tables that are read at once.
 const TABLE_CHUNK_BYTES: u64 = 64 * 1024;
@@ -50,26 +50,26 @@ enum WalkPosition {
 }
 
 #[derive(Debug)]
-pub(super) struct Check {
+pub(crate) struct Check {
     file_bytes: u64,
     state: State,
 }
 
 impl Check {
-    pub(super) fn new(file_bytes: u64) -> Check {
+    pub(crate) fn new(file_bytes: u64) -> Check {
         Check { file_bytes, state: State::Header }
     }
 
-    pub(super) fn wants(&mut self) -> Result<Step, Refusal> {
+    pub(crate) fn next_step(&mut self) -> Result<Step, FormatError> {
         match &self.state {
-            State::Header if self.file_bytes < header::V2_BYTES => Err(Refusal::wrong_format("qcow2", &[])),
+            State::Header if self.file_bytes < header::V2_BYTES => Err(FormatError::wrong_format("qcow2", &[])),
             State::Header => Ok(Step::Read(0..header::FIXED_BYTES_MAX.min(self.file_bytes))),
             State::Extensions(header) => Ok(Step::Read(0..header.cluster_bytes().min(self.file_bytes))),
-            State::Walk(walk) => Ok(walk.wants()),
+            State::Walk(walk) => Ok(walk.next_step()),
         }
     }
 
-    pub(super) fn feed(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
+    pub(crate) fn feed(&mut self, bytes: &[u8]) -> Result<(), FormatError> {
         match &mut self.state {
             State::Header => self.state = State::Extensions(Header::parse(bytes, self.file_bytes)?),
             State::Extensions(header) => {
@@ -83,7 +83,7 @@ impl Check {
 }
 
 impl Walk {
-    fn begin(header: Header, file_bytes: u64) -> Result<Walk, Refusal> {
+    fn begin(header: Header, file_bytes: u64) -> Result<Walk, FormatError> {
         let mut claims = Claims::new(file_bytes, header.cluster_bits)?;
         claims.take("header", 0, header.cluster_bytes().min(file_bytes))?;
         claims.take("reference count table", header.refcount_table, header.refcount_table_bytes)?;
@@ -91,7 +91,7 @@ impl Walk {
         Ok(Walk { header, claims, at: WalkPosition::RefcountTable(0) })
     }
 
-    fn wants(&self) -> Step {
+    fn next_step(&self) -> Step {
         let chunk = |start: u64, done: u64, total: u64| -> Range<u64> {
             start + done..start + total.min(done.saturating_add(TABLE_CHUNK_BYTES))
         };
@@ -100,7 +100,7 @@ impl Walk {
                 Step::Read(chunk(self.header.refcount_table, *done, self.header.refcount_table_bytes))
             }
             WalkPosition::L1(done) if *done >= self.header.l1_bytes() => {
-                Step::Accepted(Facts { virtual_bytes: self.header.virtual_bytes })
+                Step::Accepted(DiskInfo { virtual_bytes: self.header.virtual_bytes })
             }
             WalkPosition::L1(done) => Step::Read(chunk(self.header.l1_table, *done, self.header.l1_bytes())),
             WalkPosition::L2 { tables, then } => match tables.front() {
@@ -111,7 +111,7 @@ impl Walk {
         }
     }
 
-    fn feed(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
+    fn feed(&mut self, bytes: &[u8]) -> Result<(), FormatError> {
         match &mut self.at {
             WalkPosition::RefcountTable(done) => {
                 *done += bytes.len() as u64;
@@ -139,21 +139,21 @@ impl Walk {
         Ok(())
     }
 
-    fn refcount_entries(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
+    fn refcount_entries(&mut self, bytes: &[u8]) -> Result<(), FormatError> {
         const TABLE: &str = "reference count table";
         for entry in entries(bytes, 8).map(|entry| be64(entry, 0)).filter(|entry| *entry != 0) {
             if !entry.is_multiple_of(self.header.cluster_bytes()) {
-                return Err(Refusal::Entry { table: TABLE, entry, what: "it is not at the start of a cluster" });
+                return Err(FormatError::Entry { table: TABLE, entry, what: "it is not at the start of a cluster" });
             }
             self.claims.take("reference count block", entry, self.header.cluster_bytes())?;
         }
         Ok(())
     }
 
-    fn l1_entries(&mut self, first: u64, bytes: &[u8]) -> Result<VecDeque<(u64, u64)>, Refusal> {
+    fn l1_entries(&mut self, first: u64, bytes: &[u8]) -> Result<VecDeque<(u64, u64)>, FormatError> {
         let mut tables = VecDeque::new();
         for (index, entry) in (first..).zip(entries(bytes, 8).map(|entry| be64(entry, 0))) {
-            let damaged = |what| Refusal::Entry { table: "L1 table", entry, what };
+            let damaged = |what| FormatError::Entry { table: "L1 table", entry, what };
             if entry & !(OFFSET_MASK | COPIED) != 0 {
                 return Err(damaged("reserved bits are set"));
             }
@@ -170,7 +170,7 @@ impl Walk {
         Ok(tables)
     }
 
-    fn l2_entries(&mut self, guest: u64, bytes: &[u8]) -> Result<(), Refusal> {
+    fn l2_entries(&mut self, guest: u64, bytes: &[u8]) -> Result<(), FormatError> {
         let width = if self.header.extended_l2 { 16 } else { 8 };
         let cluster_bytes = self.header.cluster_bytes();
         for (index, raw) in (0_u64..).zip(entries(bytes, width)) {
@@ -188,8 +188,8 @@ impl Walk {
         Ok(())
     }
 
-    fn compressed(&mut self, entry: u64, subclusters: Option<u64>) -> Result<(), Refusal> {
-        let damaged = |what| Refusal::Entry { table: "L2 tables", entry, what };
+    fn compressed(&mut self, entry: u64, subclusters: Option<u64>) -> Result<(), FormatError> {
+        let damaged = |what| FormatError::Entry { table: "L2 tables", entry, what };
         if subclusters.is_some_and(|bits| bits != 0) {
             return Err(damaged("a compressed cluster cannot have subclusters"));
         }
@@ -204,8 +204,8 @@ impl Walk {
     }
 
     /// `visible`: the bytes of this cluster that lie inside the guest's disk.
-    fn standard(&mut self, entry: u64, subclusters: Option<u64>, visible: u64) -> Result<(), Refusal> {
-        let damaged = |what| Refusal::Entry { table: "L2 tables", entry, what };
+    fn standard(&mut self, entry: u64, subclusters: Option<u64>, visible: u64) -> Result<(), FormatError> {
+        let damaged = |what| FormatError::Entry { table: "L2 tables", entry, what };
         let flags = if self.header.version >= 3 && subclusters.is_none() { READS_ZERO } else { 0 };
         if entry & !(OFFSET_MASK | COPIED | flags) != 0 {
             return Err(damaged("reserved bits are set"));

@@ -3,7 +3,7 @@
 //! Other variants are a text descriptor that references further files, or an extent that such a descriptor references.
 
 use super::walk::File;
-use super::{Facts, Refusal, le16, le32, le64};
+use super::{DiskInfo, FormatError, le16, le32, le64};
 
 const SECTOR: u64 = 512;
 /// The header's value if the tables follow the data; a copy of the header at the end has their location.
@@ -15,22 +15,22 @@ const DESCRIPTOR: u64 = 512;
 const DESCRIPTOR_BYTES: u64 = 20 * SECTOR;
 const TO_ONE_FILE: &str = "convert it with \"qemu-img convert -O vmdk -o subformat=streamOptimized\"";
 
-pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
+pub(crate) async fn check(file: File) -> Result<DiskInfo, FormatError> {
     let start = file.read("header", 0, file.bytes.min(SECTOR)).await?;
     if start.starts_with(b"# Disk DescriptorFile") {
         let what = "this file only describes a disk whose data is in other files (as a file that ends in -flat.vmdk, \
                     which can be uploaded by itself as raw)";
-        return Err(Refusal::NotSelfContained { format: file.format, what, cure: TO_ONE_FILE });
+        return Err(FormatError::NotSelfContained { format: file.format, what, fix: TO_ONE_FILE });
     }
     if !start.starts_with(b"KDMV") {
-        return Err(Refusal::wrong_format(file.format, &start));
+        return Err(FormatError::wrong_format(file.format, &start));
     }
     if start.len() < 512 {
-        return Err(Refusal::Truncated { what: "header", end: SECTOR, file_bytes: file.bytes });
+        return Err(FormatError::Truncated { what: "header", end: SECTOR, file_bytes: file.bytes });
     }
     if le64(&start, 12) == 0 {
         let what = "this file only describes a disk whose data is in other files";
-        return Err(Refusal::NotSelfContained { format: file.format, what, cure: TO_ONE_FILE });
+        return Err(FormatError::NotSelfContained { format: file.format, what, fix: TO_ONE_FILE });
     }
     descriptor(&file, le64(&start, 28)).await?;
     let header = if le64(&start, 56) == AT_END { at_end(&file).await? } else { start };
@@ -38,39 +38,39 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
 }
 
 /// The embedded descriptor: it must exist and name no parent.
-async fn descriptor(file: &File, sector: u64) -> Result<(), Refusal> {
+async fn descriptor(file: &File, sector: u64) -> Result<(), FormatError> {
     let stated = sector.saturating_mul(SECTOR);
     if sector == 0 || file.read("descriptor", stated, SECTOR).await?.first() == Some(&0) {
         let what = "this file is one of several parts of a disk";
-        return Err(Refusal::NotSelfContained { format: file.format, what, cure: TO_ONE_FILE });
+        return Err(FormatError::NotSelfContained { format: file.format, what, fix: TO_ONE_FILE });
     }
     for at in [DESCRIPTOR, stated] {
         let text = file.read("descriptor", at, DESCRIPTOR_BYTES.min(file.bytes.saturating_sub(at))).await?;
         if text.windows(18).any(|part| part == b"parentFileNameHint") {
             let what = "it holds only what differs from a parent disk (it is a snapshot)";
-            let cure = "delete the snapshots of the VM, or export it, and upload the result";
-            return Err(Refusal::NotSelfContained { format: file.format, what, cure });
+            let fix = "delete the snapshots of the VM, or export it, and upload the result";
+            return Err(FormatError::NotSelfContained { format: file.format, what, fix });
         }
     }
     Ok(())
 }
 
 /// The header's copy in the last sector but one.
-async fn at_end(file: &File) -> Result<Vec<u8>, Refusal> {
+async fn at_end(file: &File) -> Result<Vec<u8>, FormatError> {
     let end = file.bytes.next_multiple_of(SECTOR);
     let footer = file.read("footer", end.saturating_sub(2 * SECTOR), SECTOR).await?;
     if footer.starts_with(b"KDMV") && le64(&footer, 56) != AT_END {
         Ok(footer)
     } else {
-        Err(Refusal::NoFooter { format: file.format })
+        Err(FormatError::NoFooter { format: file.format })
     }
 }
 
-async fn tables(file: &File, header: &[u8]) -> Result<Facts, Refusal> {
+async fn tables(file: &File, header: &[u8]) -> Result<DiskInfo, FormatError> {
     let (version, sectors, grain) = (le32(header, 4), le64(header, 12), le64(header, 20));
     let (entries, directory) = (u64::from(le32(header, 44)), le64(header, 56));
     if !(1..=3).contains(&version) {
-        return Err(Refusal::Unsupported { format: file.format, what: "its version is not known here" });
+        return Err(FormatError::Unsupported { format: file.format, what: "its version is not known here" });
     }
     let compressed = le16(header, 77) == 1;
     if !grain.is_power_of_two() || grain > 1 << 16 || !(1..=512).contains(&entries) {
@@ -111,5 +111,5 @@ async fn tables(file: &File, header: &[u8]) -> Result<Facts, Refusal> {
         let mark = file.read("data", last, 12).await?;
         file.contains("data", last + 12, le32(&mark, 8).into())?;
     }
-    Ok(Facts { virtual_bytes })
+    Ok(DiskInfo { virtual_bytes })
 }

@@ -26,8 +26,7 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use world::World;
 
-use super::Buckets;
-use crate::web::authorities;
+use crate::authorities;
 
 /// The standard S3 environment variables.
 const KEY: &str = "AWS_ACCESS_KEY_ID";
@@ -40,6 +39,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request with a transient failure is retried.
 const RETRY_SPAN: Duration = Duration::from_secs(30);
 const RETRIES_MAX: usize = 4;
+
+/// Opens buckets.
+pub trait Buckets: Send + Sync {
+    /// The bucket at an address, or why it cannot be used. Makes no network calls.
+    fn open(&self, address: &str) -> Result<Arc<dyn ObjectStore>, String>;
+}
 
 /// Buckets accessed with the credentials in this process's environment.
 pub struct S3 {

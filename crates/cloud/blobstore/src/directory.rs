@@ -124,3 +124,35 @@ fn id(world: &World, dir: &Path) -> io::Result<String> {
     File::open(dir)?.sync_all()?;
     Ok(id)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn directories_are_exclusive_and_unused_ones_merge() {
+        world_sim::run(async {
+            let (world, home) = (world_sim::world(), tempfile::tempdir().unwrap());
+            let root = home.path().join("images");
+            let names = |dir: &Path| -> BTreeSet<String> {
+                let found = std::fs::read_dir(dir.join("blobs")).unwrap();
+                found.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+            };
+            // As an earlier release left it.
+            std::fs::create_dir_all(root.join("blobs")).unwrap();
+            std::fs::write(root.join("blobs/old"), "").unwrap();
+            let first = ImageDirectory::acquire(&world, &root).unwrap();
+            let second = ImageDirectory::acquire(&world, &root).unwrap();
+            assert_ne!(first.disks, second.disks);
+            std::fs::write(second.dir.join("blobs/new"), "").unwrap();
+            assert_eq!((names(&first.dir), names(&second.dir)), (["old".into()].into(), ["new".into()].into()));
+            let left = second.disks.clone();
+            drop((first, second));
+            let again = ImageDirectory::acquire(&world, &root).unwrap();
+            assert_eq!(names(&again.dir), ["new".into(), "old".into()].into());
+            assert!(again.disks.contains(&left[0]), "the new owner of a directory knows that its records are stale");
+        });
+    }
+}

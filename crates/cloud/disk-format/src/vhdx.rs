@@ -1,7 +1,7 @@
 //! Microsoft's VHDX, fixed and dynamic.
 
 use super::walk::File;
-use super::{Facts, Refusal, le32, le64};
+use super::{DiskInfo, FormatError, le32, le64};
 
 const HEADERS: [u64; 2] = [64 << 10, 128 << 10];
 const REGIONS: u64 = 192 << 10;
@@ -14,10 +14,10 @@ const PARAMETERS: [u8; 16] = *b"\x37\x67\xa1\xca\x36\xfa\x43\x4d\xb3\xb6\x33\xf0
 const DISK_SIZE: [u8; 16] = *b"\x24\x42\xa5\x2f\x1b\xcd\x76\x48\xb2\x11\x5d\xbe\xd8\x3b\xf4\xb8";
 const SECTOR_SIZE: [u8; 16] = *b"\x1d\xbf\x41\x81\x6f\xa9\x09\x47\xba\x47\xf2\x33\xa8\xfa\xab\x5f";
 
-pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
+pub(crate) async fn check(file: File) -> Result<DiskInfo, FormatError> {
     let start = file.read("header", 0, file.bytes.min(512)).await?;
     if !start.starts_with(b"vhdxfile") {
-        return Err(Refusal::wrong_format(file.format, &start));
+        return Err(FormatError::wrong_format(file.format, &start));
     }
     // The newer of the two headers applies. If it names a log, that log has not been replayed.
     let mut newest = None;
@@ -30,9 +30,9 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
     match newest {
         None => return Err(file.damaged("it has no valid header")),
         Some((_, true)) => {
-            return Err(Refusal::Unfinished {
+            return Err(FormatError::Unfinished {
                 format: file.format,
-                cure: "shut the VM down and copy the file again, or run \"qemu-img check -r all\" on it",
+                fix: "shut the VM down and copy the file again, or run \"qemu-img check -r all\" on it",
             });
         }
         Some((_, false)) => {}
@@ -43,7 +43,7 @@ pub(super) async fn check(file: File) -> Result<Facts, Refusal> {
 }
 
 /// Where the block table and the metadata are.
-async fn regions(file: &File) -> Result<(u64, u64), Refusal> {
+async fn regions(file: &File) -> Result<(u64, u64), FormatError> {
     let head = file.read("region table", REGIONS, 16).await?;
     let count = u64::from(le32(&head, 8));
     if !head.starts_with(b"regi") || count > 2047 {
@@ -68,7 +68,7 @@ struct Disk {
 }
 
 impl Disk {
-    async fn read(file: &File, metadata: u64) -> Result<Disk, Refusal> {
+    async fn read(file: &File, metadata: u64) -> Result<Disk, FormatError> {
         let head = file.read("metadata", metadata, 32).await?;
         let count = u64::from(u16::from_le_bytes([head[10], head[11]]));
         if !head.starts_with(b"metadata") || count > 2047 {
@@ -89,14 +89,14 @@ impl Disk {
         };
         let parameters = file.read("metadata", parameters, 8).await?;
         if le32(&parameters, 4) & 2 != 0 {
-            return Err(Refusal::NotSelfContained {
+            return Err(FormatError::NotSelfContained {
                 format: file.format,
                 what: "it holds only what differs from a parent disk (it is a checkpoint)",
-                cure: "merge it into its parent with Hyper-V's Merge-VHD, or export the VM, and upload the result",
+                fix: "merge it into its parent with Hyper-V's Merge-VHD, or export the VM, and upload the result",
             });
         }
         if le32(&file.read("metadata", sector_size, 4).await?, 0) != 512 {
-            return Err(Refusal::Unsupported {
+            return Err(FormatError::Unsupported {
                 format: file.format,
                 what: "its disk has sectors of 4096 bytes, which are not supported for guests",
             });
@@ -109,7 +109,7 @@ impl Disk {
         Ok(Disk { virtual_bytes, block })
     }
 
-    async fn blocks(&self, file: &File, table: u64) -> Result<Facts, Refusal> {
+    async fn blocks(&self, file: &File, table: u64) -> Result<DiskInfo, FormatError> {
         let blocks = self.virtual_bytes.div_ceil(self.block);
         // After each chunk of so many blocks comes an entry that only disks with a parent use.
         let chunk = (512 << 23) / self.block;
@@ -121,6 +121,6 @@ impl Disk {
             if data { file.contains("data", offset, self.block) } else { Ok(()) }
         };
         file.table("block table", table, entries, 8, inside).await?;
-        Ok(Facts { virtual_bytes: self.virtual_bytes })
+        Ok(DiskInfo { virtual_bytes: self.virtual_bytes })
     }
 }

@@ -1,0 +1,45 @@
+//! The identity and dependencies of an image service.
+
+use std::sync::Arc;
+
+use blobstore::peers::{NoPeers, PeerServices};
+use blobstore::s3::Buckets;
+use config::{Settings, keys};
+
+use crate::web::Web;
+
+/// The identity and dependencies of an image service.
+#[derive(Clone)]
+pub struct ServiceContext {
+    /// Role and name of its process.
+    pub name: String,
+    /// Its machine.
+    pub machine: String,
+    /// Its peers.
+    pub peers: Arc<dyn PeerServices>,
+    /// Settings for the number of replicas, and how soon a lost one is replaced.
+    pub settings: Arc<Settings>,
+    /// The client for web imports; `None` disables them.
+    pub web: Option<Arc<dyn Web>>,
+    /// The client for buckets; `None` disables them.
+    pub buckets: Option<Arc<dyn Buckets>>,
+}
+
+impl ServiceContext {
+    /// The only image service of its cell.
+    pub fn standalone() -> ServiceContext {
+        ServiceContext {
+            name: "control/only".into(),
+            machine: String::new(),
+            peers: Arc::new(NoPeers),
+            settings: Settings::defaults(),
+            web: None,
+            buckets: None,
+        }
+    }
+
+    /// The bucket that should have every blob.
+    pub(crate) fn bucket(&self) -> Option<String> {
+        self.buckets.as_ref().and_then(|_| self.settings.get(&keys::IMAGE_BUCKET)).map(|bucket| bucket.to_string())
+    }
+}
