@@ -3,48 +3,51 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use async_trait::async_trait;
+use driver::DriverError;
+
 /// A kind of driver call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DriverCall {
-    /// `Driver::find`.
+    /// `Hypervisor::find`.
     Find,
-    /// `Driver::ensure_network`.
+    /// `Network::ensure_network`.
     Network,
-    /// `Driver::ensure_no_network`.
+    /// `Network::ensure_no_network`.
     NoNetwork,
-    /// `Driver::ensure_prepared`.
+    /// `Hypervisor::ensure_prepared`.
     Prepare,
-    /// `Driver::ensure_running`.
+    /// `Hypervisor::ensure_running`.
     Start,
-    /// `Driver::ensure_stopped`.
+    /// `Hypervisor::ensure_stopped`.
     Stop,
-    /// `Driver::ensure_paused`.
+    /// `Hypervisor::ensure_paused`.
     Pause,
-    /// `Driver::ensure_reconfigured`, `Driver::ensure_confirmed`.
+    /// `Hypervisor::ensure_reconfigured`, `Hypervisor::ensure_confirmed`.
     Reconfigure,
-    /// `Driver::ensure_sent`.
+    /// `Hypervisor::ensure_sent`.
     Send,
-    /// `Driver::ensure_rolled_back`, `Driver::ensure_activated`.
+    /// `Hypervisor::ensure_rolled_back`, `Hypervisor::ensure_activated`.
     FinishMigration,
-    /// `Driver::ensure_absent`.
+    /// `Hypervisor::ensure_absent`.
     Absent,
-    /// `Driver::export_disk`.
+    /// `Hypervisor::export_disk`.
     Export,
-    /// `Driver::ensure_attached`.
+    /// `Hypervisor::ensure_attached`.
     Attach,
-    /// `Driver::ensure_detached`.
+    /// `Hypervisor::ensure_detached`.
     Detach,
-    /// `Driver::ensure_size`.
+    /// `Storage::ensure_size`.
     Grow,
-    /// `Driver::ensure_copied`.
+    /// `Storage::ensure_copied`.
     Copy,
-    /// `Driver::ensure_exported`.
+    /// `Storage::ensure_exported`.
     NbdExport,
-    /// `Driver::ensure_no_volume`.
+    /// `Storage::ensure_no_volume`.
     Erase,
-    /// `Driver::ensure_nic`.
+    /// `Hypervisor::ensure_nic`.
     Plug,
-    /// `Driver::ensure_no_nic`.
+    /// `Hypervisor::ensure_no_nic`.
     Unplug,
 }
 
@@ -70,6 +73,26 @@ pub enum Fault {
     Hang,
 }
 
+/// Applies `fault` before a call. Returns the result to report after the call has taken effect.
+pub(crate) async fn inject(fault: Option<Fault>) -> Result<Result<(), DriverError>, DriverError> {
+    match fault {
+        None => Ok(Ok(())),
+        Some(Fault::Refused(reason)) => Err(DriverError::Refused(reason)),
+        Some(Fault::Failed(reason)) => Err(DriverError::Failed(reason)),
+        Some(Fault::DoneButFailed(reason)) => Ok(Err(DriverError::Failed(reason))),
+        Some(Fault::Hang) => std::future::pending().await,
+    }
+}
+
+/// Lets a simulator suspend or fail the calls of one driver.
+#[async_trait]
+pub trait CallHook: Send + Sync {
+    /// Runs before the call `name`, and returns the fault to inject into it.
+    async fn before(&self, name: &str) -> Option<Fault>;
+    /// Runs after the call `name`, unless that fault prevented it.
+    async fn after(&self, name: &str);
+}
+
 /// The faults to inject.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
@@ -82,12 +105,12 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Makes the next `count` calls of `operation` end with `fault`.
-    pub fn fail(&mut self, operation: DriverCall, fault: Fault, count: usize) {
-        self.next.entry(operation).or_default().extend(std::iter::repeat_n(fault, count));
+    /// Makes the next `count` calls of `call` end with `fault`.
+    pub fn fail(&mut self, call: DriverCall, fault: Fault, count: usize) {
+        self.next.entry(call).or_default().extend(std::iter::repeat_n(fault, count));
     }
 
-    pub(crate) fn take(&mut self, operation: DriverCall) -> Option<Fault> {
-        self.next.get_mut(&operation).and_then(VecDeque::pop_front)
+    pub(crate) fn take(&mut self, call: DriverCall) -> Option<Fault> {
+        self.next.get_mut(&call).and_then(VecDeque::pop_front)
     }
 }

@@ -23,6 +23,6 @@ mod qcow2;
 mod tests;
 mod volumes;
 
-pub use faults::{DriverCall, Fault, Faults, Latency};
+pub use faults::{CallHook, DriverCall, Fault, Faults, Latency};
 pub use machine::{FakeMachine, OpenError, Write};
 pub use node::FakeDriver;

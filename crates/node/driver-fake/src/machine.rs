@@ -10,7 +10,7 @@ use driver::{
 use parking_lot::Mutex;
 use world::World;
 
-use crate::faults::{DriverCall, Fault, Faults};
+use crate::faults::{DriverCall, Faults, inject};
 use crate::file::{Guests, StateFile};
 use crate::migrations::Migrations;
 use crate::node::FakeDriver;
@@ -125,8 +125,8 @@ impl FakeMachine {
     /// The networks on `node`, with the ports that each has there.
     pub fn networks(&self, node: &str) -> BTreeMap<NetworkId, Arc<[PortId]>> {
         let inner = self.inner.lock();
-        let there = inner.networks.iter().filter(|((of, _), _)| of == node);
-        there.map(|((_, id), ports)| (*id, Arc::clone(ports))).collect()
+        let on_node = inner.networks.iter().filter(|((of, _), _)| of == node);
+        on_node.map(|((_, id), ports)| (*id, Arc::clone(ports))).collect()
     }
 
     /// The inventory of `node`, as an audit requests it.
@@ -149,8 +149,8 @@ impl FakeMachine {
     }
 
     /// The number of calls of this kind.
-    pub fn calls(&self, operation: DriverCall) -> u64 {
-        self.inner.lock().calls.get(&operation).copied().unwrap_or(0)
+    pub fn calls(&self, call: DriverCall) -> u64 {
+        self.inner.lock().calls.get(&call).copied().unwrap_or(0)
     }
 
     /// Ends a running guest as if it had stopped by itself. Returns whether it was running.
@@ -216,14 +216,14 @@ impl FakeMachine {
         self.inner.lock().watchers.insert(node.to_owned(), watcher);
     }
 
-    /// Applies the latency and the next fault injected for `operation`. Returns the result to report after the call has
+    /// Applies the latency and the next fault injected for `call`. Returns the result to report after the call has
     /// taken effect.
-    pub(crate) async fn inject_faults(&self, operation: DriverCall) -> Result<Result<(), DriverError>, DriverError> {
+    pub(crate) async fn inject_faults(&self, call: DriverCall) -> Result<Result<(), DriverError>, DriverError> {
         let (fault, latency, full) = {
             let mut inner = self.inner.lock();
-            *inner.calls.entry(operation).or_default() += 1;
-            let latency = inner.faults.latency.get(&operation).copied().unwrap_or_default();
-            (inner.faults.take(operation), latency, inner.faults.disk_full)
+            *inner.calls.entry(call).or_default() += 1;
+            let latency = inner.faults.latency.get(&call).copied().unwrap_or_default();
+            (inner.faults.take(call), latency, inner.faults.disk_full)
         };
         let spread = u64::try_from(latency.spread.as_micros()).unwrap_or(u64::MAX);
         let more = if spread == 0 { 0 } else { self.world.random_below(spread) };
@@ -231,16 +231,11 @@ impl FakeMachine {
         if !span.is_zero() {
             self.world.sleep(span).await;
         }
-        let needs_space =
-            [DriverCall::Prepare, DriverCall::Attach, DriverCall::Grow, DriverCall::Copy].contains(&operation);
-        match fault {
-            None if full && needs_space => Err(DriverError::Refused("no space left on the node's disk".into())),
-            None => Ok(Ok(())),
-            Some(Fault::Refused(reason)) => Err(DriverError::Refused(reason)),
-            Some(Fault::Failed(reason)) => Err(DriverError::Failed(reason)),
-            Some(Fault::DoneButFailed(reason)) => Ok(Err(DriverError::Failed(reason))),
-            Some(Fault::Hang) => std::future::pending().await,
+        let needs_space = [DriverCall::Prepare, DriverCall::Attach, DriverCall::Grow, DriverCall::Copy].contains(&call);
+        if fault.is_none() && full && needs_space {
+            return Err(DriverError::Refused("no space left on the node's disk".into()));
         }
+        inject(fault).await
     }
 
     pub(crate) fn observed(&self, node: &str, guest: GuestId) -> Option<ObservedState> {
@@ -295,10 +290,10 @@ impl FakeMachine {
 
     pub(crate) fn set_remote_ports(&self, node: &str, network: NetworkId, locations: Option<BTreeMap<PortId, String>>) {
         let key = (node.to_owned(), network);
-        let elsewhere = &mut self.inner.lock().remote_ports;
+        let remote_ports = &mut self.inner.lock().remote_ports;
         match locations {
-            Some(locations) => drop(elsewhere.insert(key, locations)),
-            None => drop(elsewhere.remove(&key)),
+            Some(locations) => drop(remote_ports.insert(key, locations)),
+            None => drop(remote_ports.remove(&key)),
         }
     }
 

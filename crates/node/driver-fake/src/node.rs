@@ -8,14 +8,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use driver::{
-    CEPH, Capacity, ConsoleSession, ConsoleType, DiskChange, Driver, DriverError, ENCRYPTION, FoundGuest, GuestId,
-    GuestSpec, Hardware, ImageFormat, ImageRef, ImageSource, Inventory, MigrationControl, MigrationPorts, NetworkId,
-    NetworkState, Nic, ObservedState, OutgoingMigration, Power, Progress, Run, Volume, VolumeExport, VolumeId,
-    VolumeLocation, Watcher,
+    CEPH, Capacity, ConsoleSession, ConsoleType, DiskChange, DriverError, ENCRYPTION, FoundGuest, GuestId, GuestSpec,
+    Hardware, Hypervisor, ImageFormat, ImageRef, ImageSource, Inventory, MigrationControl, MigrationPorts, Network,
+    NetworkId, NetworkState, Nic, ObservedState, OutgoingMigration, Power, Progress, Run, Storage, Volume,
+    VolumeExport, VolumeId, VolumeLocation, Watcher,
 };
 use tokio::sync::mpsc;
 
-use crate::faults::DriverCall;
+use crate::faults::{CallHook, DriverCall, inject};
 use crate::machine::{FakeMachine, run_of};
 use crate::qcow2;
 
@@ -27,10 +27,12 @@ const PORT: u16 = 1;
 const RAW_DISK_BYTES: usize = 1 << 20;
 
 /// The simulated driver of one node of a [`FakeMachine`].
+#[derive(Clone)]
 pub struct FakeDriver {
     machine: Arc<FakeMachine>,
     node: String,
     capacity: Capacity,
+    hook: Option<Arc<dyn CallHook>>,
 }
 
 impl FakeDriver {
@@ -53,14 +55,42 @@ impl FakeDriver {
                 .collect(),
             parts: Vec::new(),
         };
-        FakeDriver { machine: Arc::clone(machine), node: node.to_owned(), capacity }
+        FakeDriver { machine: Arc::clone(machine), node: node.to_owned(), capacity, hook: None }
     }
 
     /// A copy of this driver with a different capacity.
     #[must_use]
     pub fn with_capacity(&self, vcpus: u32, memory_mib: u64, disk_gib: u64) -> Arc<FakeDriver> {
         let capacity = Capacity { vcpus, memory_mib, disk_gib, ..self.capacity.clone() };
-        Arc::new(FakeDriver { machine: Arc::clone(&self.machine), node: self.node.clone(), capacity })
+        Arc::new(FakeDriver { capacity, ..self.clone() })
+    }
+
+    /// A copy of this driver that runs `hook` around each call that can have a fault injected.
+    #[must_use]
+    pub fn with_hook(&self, hook: Arc<dyn CallHook>) -> Arc<FakeDriver> {
+        Arc::new(FakeDriver { hook: Some(hook), ..self.clone() })
+    }
+
+    /// Runs `effect` with the faults of the hook and, inside those, of the machine.
+    async fn call<T>(
+        &self,
+        name: &str,
+        call: DriverCall,
+        effect: impl Future<Output = Result<T, DriverError>>,
+    ) -> Result<T, DriverError> {
+        let faulty = async {
+            let outcome = self.machine.inject_faults(call).await?;
+            effect.await.and_then(|value| outcome.map(|()| value))
+        };
+        let Some(hook) = &self.hook else { return faulty.await };
+        let outcome = inject(hook.before(name).await).await?;
+        let result = faulty.await;
+        hook.after(name).await;
+        result.and_then(|value| outcome.map(|()| value))
+    }
+
+    fn stop(&self, guest: GuestId) -> Result<(), DriverError> {
+        self.observed(guest).map_or(Ok(()), |_| self.set(guest, Some(ObservedState::Stopped)))
     }
 
     fn observed(&self, guest: GuestId) -> Option<ObservedState> {
@@ -136,7 +166,7 @@ fn has_hash(path: &Path, sha256: &str) -> Result<bool, DriverError> {
 }
 
 #[async_trait]
-impl Driver for FakeDriver {
+impl Hypervisor for FakeDriver {
     fn capacity(&self) -> Capacity {
         let mut capacity = self.capacity.clone();
         if let Some(traits) = self.machine.traits(&self.node) {
@@ -146,101 +176,82 @@ impl Driver for FakeDriver {
     }
 
     async fn find(&self) -> Result<Vec<FoundGuest>, DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Find).await?;
-        let guests = self.machine.guests(&self.node);
-        outcome.map(|()| guests.into_iter().map(|(guest, observed)| FoundGuest { guest, observed }).collect())
+        self.call("find", DriverCall::Find, async {
+            let guests = self.machine.guests(&self.node);
+            Ok(guests.into_iter().map(|(guest, observed)| FoundGuest { guest, observed }).collect())
+        })
+        .await
     }
 
     async fn inventory(&self) -> Result<Inventory, DriverError> {
         Ok(self.machine.inventory(&self.node))
     }
 
-    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
-        Ok(self.machine.pool(pool).into_keys().collect())
-    }
-
     fn watch(&self, watcher: Arc<dyn Watcher>) {
         self.machine.watch(&self.node, watcher);
     }
 
-    async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Network).await?;
-        let ports = network.ports.iter().map(|port| port.id).collect();
-        self.machine.set_network(&self.node, network.spec.id, Some(ports));
-        // Keep the previous locations until new ones are received.
-        if let Some(locations) = &network.remote.locations {
-            let locations = locations.iter().map(|(port, location)| (*port, location.node.to_string())).collect();
-            self.machine.set_remote_ports(&self.node, network.spec.id, Some(locations));
-        }
-        outcome
-    }
-
-    async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::NoNetwork).await?;
-        self.machine.set_network(&self.node, network, None);
-        self.machine.set_remote_ports(&self.node, network, None);
-        outcome
-    }
-
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Prepare).await?;
-        if let Some(nic) = guest.nics.iter().find(|nic| !self.machine.has_network(&self.node, nic.network)) {
-            return Err(DriverError::Failed(format!("network {} is not on this node", nic.network)));
-        }
-        for image in (guest.has_disk() && !guest.is_flat).then_some(&guest.image).into_iter().chain(&guest.rescue) {
-            self.image(image, images).await?;
-        }
-        for volume in &guest.volumes {
-            self.content(volume, images).await?;
-        }
-        // The other volumes belong to the source until the guest is activated.
-        let is_transferred =
-            |volume: &&Volume| guest.incoming_migration().is_none_or(|arrival| arrival.volumes.contains(&volume.id));
-        let volumes: Vec<Volume> = guest.volumes.iter().filter(is_transferred).cloned().collect();
-        self.machine.attach_all(&self.node, guest.id, &volumes)?;
-        if self.observed(guest.id).is_none() {
-            self.set(guest.id, Some(ObservedState::Stopped))?;
-        }
-        outcome
+        self.call("prepare", DriverCall::Prepare, async {
+            if let Some(nic) = guest.nics.iter().find(|nic| !self.machine.has_network(&self.node, nic.network)) {
+                return Err(DriverError::Failed(format!("network {} is not on this node", nic.network)));
+            }
+            for image in (guest.has_disk() && !guest.is_flat).then_some(&guest.image).into_iter().chain(&guest.rescue) {
+                self.image(image, images).await?;
+            }
+            for volume in &guest.volumes {
+                self.content(volume, images).await?;
+            }
+            // The other volumes belong to the source until the guest is activated.
+            let is_transferred = |volume: &&Volume| {
+                guest.incoming_migration().is_none_or(|incoming| incoming.volumes.contains(&volume.id))
+            };
+            let volumes: Vec<Volume> = guest.volumes.iter().filter(is_transferred).cloned().collect();
+            self.machine.attach_all(&self.node, guest.id, &volumes)?;
+            if self.observed(guest.id).is_none() {
+                self.set(guest.id, Some(ObservedState::Stopped))?;
+            }
+            Ok(())
+        })
+        .await
     }
 
     async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Start).await?;
-        match self.observed(guest.id) {
-            None => return Err(DriverError::Failed("the guest has no disk yet".into())),
-            Some(observed) if run_of(observed) == Some(run) => {}
-            Some(_) if let Some(arrival) = guest.incoming_migration() => {
-                self.set(guest.id, Some(ObservedState::Paused(run)))?;
-                self.machine.receive(&self.node, guest.id, &arrival.key);
+        self.call("run", DriverCall::Start, async {
+            match self.observed(guest.id) {
+                None => return Err(DriverError::Failed("the guest has no disk yet".into())),
+                Some(observed) if run_of(observed) == Some(run) => {}
+                Some(_) if let Some(incoming) = guest.incoming_migration() => {
+                    self.set(guest.id, Some(ObservedState::Paused(run)))?;
+                    self.machine.receive(&self.node, guest.id, &incoming.key);
+                }
+                Some(_) => {
+                    self.set(guest.id, Some(ObservedState::Running(run)))?;
+                    self.machine.started(&self.node, guest.id, run);
+                    self.machine.check_single_writer(&self.node, guest.id);
+                }
             }
-            Some(_) => {
-                self.set(guest.id, Some(ObservedState::Running(run)))?;
-                self.machine.started(&self.node, guest.id, run);
-                self.machine.check_single_writer(&self.node, guest.id);
-            }
-        }
-        outcome
+            Ok(())
+        })
+        .await
     }
 
     async fn ensure_stopped(&self, guest: GuestId, _graceful: Option<Duration>) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Stop).await?;
-        if self.observed(guest).is_some() {
-            self.set(guest, Some(ObservedState::Stopped))?;
-        }
-        outcome
+        self.call("stop", DriverCall::Stop, async { self.stop(guest) }).await
     }
 
     async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Pause).await?;
-        let Some(run) = self.observed(guest).and_then(run_of) else {
-            return Err(DriverError::Refused("the guest does not run".into()));
-        };
-        self.set(guest, Some(if paused { ObservedState::Paused(run) } else { ObservedState::Running(run) }))?;
-        outcome
+        self.call("pause", DriverCall::Pause, async {
+            let Some(run) = self.observed(guest).and_then(run_of) else {
+                return Err(DriverError::Refused("the guest does not run".into()));
+            };
+            self.set(guest, Some(if paused { ObservedState::Paused(run) } else { ObservedState::Running(run) }))
+        })
+        .await
     }
 
     async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError> {
-        self.ensure_stopped(guest, None).await
+        self.call("suspend", DriverCall::Stop, async { self.stop(guest) }).await
     }
 
     async fn ensure_reconfigured(
@@ -249,15 +260,17 @@ impl Driver for FakeDriver {
         disk: &DiskChange,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Reconfigure).await?;
-        if let DiskChange::Rebuild(Some(root)) = disk {
-            self.content(root, images).await?;
-        }
-        outcome
+        self.call("reconfigure", DriverCall::Reconfigure, async {
+            if let DiskChange::Rebuild(Some(root)) = disk {
+                self.content(root, images).await?;
+            }
+            Ok(())
+        })
+        .await
     }
 
     async fn ensure_confirmed(&self, _guest: GuestId) -> Result<(), DriverError> {
-        self.machine.inject_faults(DriverCall::Reconfigure).await?
+        self.call("confirm", DriverCall::Reconfigure, async { Ok(()) }).await
     }
 
     async fn hardware(&self, _guest: GuestId) -> Result<String, DriverError> {
@@ -268,9 +281,8 @@ impl Driver for FakeDriver {
         Ok(MigrationPorts { disks: PORT, memory: PORT })
     }
 
-    async fn ensure_sent(&self, guest: &GuestSpec, departure: &OutgoingMigration) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Send).await?;
-        self.machine.send(&self.node, guest.id, departure).and(outcome)
+    async fn ensure_sent(&self, guest: &GuestSpec, outgoing: &OutgoingMigration) -> Result<(), DriverError> {
+        self.call("send", DriverCall::Send, async { self.machine.send(&self.node, guest.id, outgoing) }).await
     }
 
     fn control_migration(&self, guest: GuestId, placement_epoch: u64, control: MigrationControl) -> Progress {
@@ -279,13 +291,13 @@ impl Driver for FakeDriver {
     }
 
     async fn ensure_rolled_back(&self, guest: GuestId, power: Power) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::FinishMigration).await?;
-        self.machine.roll_back(&self.node, guest, power).and(outcome)
+        self.call("roll back", DriverCall::FinishMigration, async { self.machine.roll_back(&self.node, guest, power) })
+            .await
     }
 
     async fn ensure_activated(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::FinishMigration).await?;
-        self.machine.activate(&self.node, guest, power).and(outcome)
+        self.call("activate", DriverCall::FinishMigration, async { self.machine.activate(&self.node, guest, power) })
+            .await
     }
 
     async fn set_password(&self, guest: GuestId, _user: &str, _password: &str) -> Result<(), DriverError> {
@@ -294,10 +306,11 @@ impl Driver for FakeDriver {
     }
 
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Absent).await?;
-        self.set(guest, None)?;
-        self.machine.attach_all(&self.node, guest, &[])?;
-        outcome
+        self.call("absent", DriverCall::Absent, async {
+            self.set(guest, None)?;
+            self.machine.attach_all(&self.node, guest, &[])
+        })
+        .await
     }
 
     async fn ensure_attached(
@@ -306,10 +319,11 @@ impl Driver for FakeDriver {
         volume: &Volume,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Attach).await?;
-        self.content(volume, images).await?;
-        self.machine.attach(&self.node, guest.id, volume)?;
-        outcome
+        self.call("attach", DriverCall::Attach, async {
+            self.content(volume, images).await?;
+            self.machine.attach(&self.node, guest.id, volume)
+        })
+        .await
     }
 
     async fn ensure_detached(
@@ -318,87 +332,25 @@ impl Driver for FakeDriver {
         volume: VolumeId,
         _grace: Option<Duration>,
     ) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Detach).await?;
-        self.machine.detach(&self.node, guest, volume)?;
-        outcome
-    }
-
-    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Grow).await?;
-        self.machine.resize((&self.node, guest), volume, gib)?;
-        outcome
-    }
-
-    async fn ensure_copied(
-        &self,
-        _guest: Option<GuestId>,
-        from: &VolumeLocation,
-        to: &Volume,
-    ) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Copy).await?;
-        self.machine.copy(&self.node, from, to)?;
-        outcome
-    }
-
-    async fn export_volume(
-        &self,
-        _guest: Option<GuestId>,
-        volume: &VolumeLocation,
-        format: ImageFormat,
-        into: &Path,
-    ) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Export).await?;
-        self.machine.has_data(&self.node, volume)?;
-        self.export(format, self.machine.content(&self.node, volume).unwrap_or(0), into).and(outcome)
-    }
-
-    async fn export_unallocated(
-        &self,
-        volume: &Volume,
-        images: &dyn ImageSource,
-        format: ImageFormat,
-        into: &Path,
-    ) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Export).await?;
-        self.content(volume, images).await?;
-        self.export(format, 0, into).and(outcome)
-    }
-
-    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
-        self.machine.set_volume_key(volume, key);
-        Ok(())
-    }
-
-    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::NbdExport).await?;
-        self.machine.export_nbd(&self.node, volume, export)?;
-        outcome
-    }
-
-    async fn export_port(&self, _volume: VolumeId) -> Result<u16, DriverError> {
-        Ok(PORT)
-    }
-
-    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Erase).await?;
-        self.machine.erase(&self.node, volume)?;
-        outcome
+        self.call("detach", DriverCall::Detach, async { self.machine.detach(&self.node, guest, volume) }).await
     }
 
     async fn ensure_nic(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Plug).await?;
-        if !self.machine.has_network(&self.node, nic.network) {
-            return Err(DriverError::Failed(format!("network {} is not on this node", nic.network)));
-        }
-        if self.observed(guest.id).is_none() {
-            return Err(DriverError::Refused("this node has no such guest".into()));
-        }
-        outcome
+        self.call("plug", DriverCall::Plug, async {
+            if !self.machine.has_network(&self.node, nic.network) {
+                return Err(DriverError::Failed(format!("network {} is not on this node", nic.network)));
+            }
+            if self.observed(guest.id).is_none() {
+                return Err(DriverError::Refused("this node has no such guest".into()));
+            }
+            Ok(())
+        })
+        .await
     }
 
     async fn ensure_no_nic(&self, _guest: GuestId, _nic: &Nic, _grace: Option<Duration>) -> Result<(), DriverError> {
         // Its ports are tracked with the node's networks.
-        self.machine.inject_faults(DriverCall::Unplug).await?
+        self.call("unplug", DriverCall::Unplug, async { Ok(()) }).await
     }
 
     async fn console(&self, guest: GuestId, bytes: usize) -> Result<String, DriverError> {
@@ -438,12 +390,106 @@ impl Driver for FakeDriver {
     }
 
     async fn export_disk(&self, guest: GuestId, into: &Path) -> Result<(), DriverError> {
-        let outcome = self.machine.inject_faults(DriverCall::Export).await?;
-        if self.observed(guest).is_none() {
-            return Err(DriverError::Refused("this node has no such guest".into()));
-        }
-        let failed = |error| DriverError::Failed(format!("the disk cannot be written to {}: {error}", into.display()));
-        self.machine.write(into, qcow2::empty(qcow2::EMPTY_DISK_BYTES)).map_err(failed)?;
-        outcome
+        self.call("export", DriverCall::Export, async {
+            if self.observed(guest).is_none() {
+                return Err(DriverError::Refused("this node has no such guest".into()));
+            }
+            let failed =
+                |error| DriverError::Failed(format!("the disk cannot be written to {}: {error}", into.display()));
+            self.machine.write(into, qcow2::empty(qcow2::EMPTY_DISK_BYTES)).map_err(failed)
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl Storage for FakeDriver {
+    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
+        Ok(self.machine.pool(pool).into_keys().collect())
+    }
+
+    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<(), DriverError> {
+        self.call("size", DriverCall::Grow, async { self.machine.resize((&self.node, guest), volume, gib) }).await
+    }
+
+    async fn ensure_copied(
+        &self,
+        _guest: Option<GuestId>,
+        from: &VolumeLocation,
+        to: &Volume,
+    ) -> Result<(), DriverError> {
+        self.call("copy", DriverCall::Copy, async { self.machine.copy(&self.node, from, to) }).await
+    }
+
+    async fn export_volume(
+        &self,
+        _guest: Option<GuestId>,
+        volume: &VolumeLocation,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError> {
+        self.call("export volume", DriverCall::Export, async {
+            self.machine.has_data(&self.node, volume)?;
+            self.export(format, self.machine.content(&self.node, volume).unwrap_or(0), into)
+        })
+        .await
+    }
+
+    async fn export_unallocated(
+        &self,
+        volume: &Volume,
+        images: &dyn ImageSource,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError> {
+        self.call("export unallocated volume", DriverCall::Export, async {
+            self.content(volume, images).await?;
+            self.export(format, 0, into)
+        })
+        .await
+    }
+
+    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {
+        self.machine.set_volume_key(volume, key);
+        Ok(())
+    }
+
+    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError> {
+        self.call("nbd export", DriverCall::NbdExport, async { self.machine.export_nbd(&self.node, volume, export) })
+            .await
+    }
+
+    async fn export_port(&self, _volume: VolumeId) -> Result<u16, DriverError> {
+        Ok(PORT)
+    }
+
+    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError> {
+        self.call("no volume", DriverCall::Erase, async { self.machine.erase(&self.node, volume) }).await
+    }
+}
+
+#[async_trait]
+impl Network for FakeDriver {
+    async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError> {
+        self.call("network", DriverCall::Network, async {
+            let ports = network.ports.iter().map(|port| port.id).collect();
+            self.machine.set_network(&self.node, network.spec.id, Some(ports));
+            // Keep the previous locations until new ones are received.
+            if let Some(locations) = &network.remote.locations {
+                let locations = locations.iter().map(|(port, location)| (*port, location.node.to_string())).collect();
+                self.machine.set_remote_ports(&self.node, network.spec.id, Some(locations));
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError> {
+        self.call("no network", DriverCall::NoNetwork, async {
+            self.machine.set_network(&self.node, network, None);
+            self.machine.set_remote_ports(&self.node, network, None);
+            Ok(())
+        })
+        .await
     }
 }

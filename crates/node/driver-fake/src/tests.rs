@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use driver::{Driver, DriverError, GuestId, GuestSpec, ImageFormat, ImageRef, ImageSource, ObservedState, Run};
+use driver::{DriverError, GuestId, GuestSpec, Hypervisor, ImageFormat, ImageRef, ImageSource, ObservedState, Run};
 use world::World;
 use world::ids::uuid::Uuid;
 
@@ -94,7 +94,7 @@ async fn a_corrupt_image_is_refused_and_fetched_again_next_time() {
 async fn faults_are_injected_and_double_starts_are_detected() {
     let dir = tempfile::tempdir().unwrap();
     let machine = FakeMachine::new(&world(dir.path()));
-    let node: Arc<dyn Driver> = machine.driver("n1");
+    let node: Arc<dyn Hypervisor> = machine.driver("n1");
     let spec = guest(1);
     machine.faults(|faults| faults.fail(DriverCall::Start, Fault::DoneButFailed("late".into()), 1));
     node.ensure_prepared(&spec, &FixedImage(b"")).await.unwrap();

@@ -29,7 +29,7 @@ struct VolumeState {
 }
 
 const POOL: &str = "pool/";
-const EPOCH: &str = "turn/";
+const EPOCH: &str = "turn/"; // Stored in state files: compatibility.
 const KEY: &str = "key/";
 const CONTENT: &str = "content/";
 
@@ -116,9 +116,9 @@ impl Volumes {
         let is_reached = |location: &String, state: &VolumeState| {
             location == node || location.starts_with(POOL) || !state.key.is_empty()
         };
-        let had =
+        let attached =
             locations.filter(|(_, (location, state))| is_reached(location, state) && state.guests.contains(&guest));
-        had.map(|(volume, (location, _))| (volume, location.clone())).collect()
+        attached.map(|(volume, (location, _))| (volume, location.clone())).collect()
     }
 }
 
@@ -147,8 +147,8 @@ impl FakeMachine {
     /// Volumes whose data is on `node`, with the guests they are attached to.
     pub fn volumes(&self, node: &str) -> BTreeMap<VolumeId, Vec<GuestId>> {
         let volumes = self.volumes.lock();
-        let there = volumes.on(node).filter(|(_, state)| state.gib > 0);
-        there.map(|(volume, state)| (volume, state.guests.iter().copied().collect())).collect()
+        let stored = volumes.on(node).filter(|(_, state)| state.gib > 0);
+        stored.map(|(volume, state)| (volume, state.guests.iter().copied().collect())).collect()
     }
 
     /// Volumes whose data is in `pool`, with the guests they are attached to.
@@ -165,12 +165,14 @@ impl FakeMachine {
     /// Sets the exact volumes of a guest that is about to start.
     pub(crate) fn attach_all(&self, node: &str, guest: GuestId, all: &[Volume]) -> Result<(), DriverError> {
         let runs = self.observed(node, guest).and_then(run_of).is_some();
-        let mut had = self.volumes.lock().of(node, guest);
+        let mut attached = self.volumes.lock().of(node, guest);
         if self.nodes_of(guest).iter().any(|(other, _)| other != node) {
             // The guest's other copy also uses the volumes that are not on this node's local disk.
-            had.retain(|(_, location)| location == node);
+            attached.retain(|(_, location)| location == node);
         }
-        for (old, location) in had.into_iter().filter(|(old, _)| !runs && all.iter().all(|volume| volume.id != *old)) {
+        for (old, location) in
+            attached.into_iter().filter(|(old, _)| !runs && all.iter().all(|volume| volume.id != *old))
+        {
             self.release(&location, guest, old)?;
         }
         let all = all.iter().filter(|volume| volume.is_root || !self.is_fenced(node, volume));
@@ -193,9 +195,9 @@ impl FakeMachine {
         let mut volumes = self.volumes.lock();
         let mut state = volumes.get(node, volume);
         if export.attachment_epoch < state.attachment_epoch {
-            let taken =
+            let fenced =
                 || DriverError::Refused(format!("the volume {volume} has since been attached to another guest"));
-            return if export.key.is_some() { Err(taken()) } else { Ok(()) };
+            return if export.key.is_some() { Err(fenced()) } else { Ok(()) };
         }
         let key = export.key.clone().unwrap_or_default();
         if state.gib == 0 && !key.is_empty() {
@@ -263,8 +265,11 @@ impl FakeMachine {
     }
 
     pub(crate) fn detach(&self, node: &str, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
-        let had = self.volumes.lock().of(node, guest);
-        had.iter().filter(|(had, _)| *had == volume).try_for_each(|(_, location)| self.release(location, guest, volume))
+        let attached = self.volumes.lock().of(node, guest);
+        attached
+            .iter()
+            .filter(|(attached, _)| *attached == volume)
+            .try_for_each(|(_, location)| self.release(location, guest, volume))
     }
 
     fn release(&self, location: &str, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
@@ -282,8 +287,8 @@ impl FakeMachine {
     ) -> Result<(), DriverError> {
         let location = location(node, pool.as_ref());
         let mut volumes = self.volumes.lock();
-        let had = guest.map(|guest| volumes.of(node, guest)).unwrap_or_default();
-        if had.iter().any(|(had, at)| had == volume && *at != location) {
+        let attached = guest.map(|guest| volumes.of(node, guest)).unwrap_or_default();
+        if attached.iter().any(|(attached, at)| attached == volume && *at != location) {
             // The exporting node has already resized it.
             return Ok(());
         }
@@ -313,22 +318,23 @@ impl FakeMachine {
         if is_known {
             self.has_data(source, from)?;
         }
-        let (there, here) = (location(source, from.pool.as_ref()), location(node, to.pool.as_ref()));
+        let (source_location, target_location) =
+            (location(source, from.pool.as_ref()), location(node, to.pool.as_ref()));
         let mut volumes = self.volumes.lock();
-        let (original, state) = (volumes.get(&there, from.volume), volumes.get(&here, to.id));
+        let (original, state) = (volumes.get(&source_location, from.volume), volumes.get(&target_location, to.id));
         if is_known && to.exporter.as_ref().is_some_and(|exporter| exporter.key != original.key) {
             return Err(DriverError::Refused(format!("{source} does not export the volume {}", to.id)));
         }
         if from.volume != to.id {
             volumes.acknowledged.insert(to.id, original.content);
         }
-        volumes.set(&here, to.id, VolumeState { gib: to.gib, content: original.content, ..state })
+        volumes.set(&target_location, to.id, VolumeState { gib: to.gib, content: original.content, ..state })
     }
 
     /// Transfers the data of volumes that migrate with their guest to the node `to`.
-    pub(crate) fn send_volumes(&self, (from, to): (&str, &str), carried: &[VolumeId]) -> Result<(), DriverError> {
+    pub(crate) fn send_volumes(&self, (from, to): (&str, &str), transferred: &[VolumeId]) -> Result<(), DriverError> {
         let mut volumes = self.volumes.lock();
-        for volume in carried {
+        for volume in transferred {
             let (VolumeState { gib, content, .. }, state) = (volumes.get(from, *volume), volumes.get(to, *volume));
             if gib == 0 {
                 return Err(DriverError::Refused(format!("the data of the volume {volume} is not on this node")));

@@ -6,12 +6,8 @@ use ipnet::IpNet;
 use proto::agent::v1 as message;
 
 use crate::Versioned;
+use crate::ids::GroupId;
 use crate::message::{DecodeError, Result, bytes, decode_error, id, parse};
-
-world::uuid_id! {
-    /// The API id of a security group that rules use as their remote group.
-    pub struct GroupId;
-}
 
 /// The source addresses of a group's members across the cell.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,16 +3,10 @@
 use proto::agent::v1 as message;
 
 use crate::hardware::Properties;
+use crate::ids::{GuestId, NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, decode_error, id, to_u16};
 use crate::migration::{IncomingMigration, MigrationState};
-use crate::network::NetworkId;
-use crate::port::PortId;
 use crate::volume::Volume;
-
-world::uuid_id! {
-    /// The id of a guest; equal to the server's id in the API.
-    pub struct GuestId;
-}
 
 /// Image formats. A format is always declared, never probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

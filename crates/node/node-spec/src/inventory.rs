@@ -1,9 +1,6 @@
 //! The resources actually present on a node.
 
-use crate::guest::GuestId;
-use crate::network::NetworkId;
-use crate::port::PortId;
-use crate::volume::VolumeId;
+use crate::ids::{GuestId, NetworkId, PortId, VolumeId};
 
 /// The number of one run of a guest, incremented in the agent's log at each start. Reports carry it, so that a report
 /// on an earlier run is not mistaken for one on the current run.

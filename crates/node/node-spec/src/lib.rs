@@ -19,8 +19,9 @@ pub mod commands;
 pub mod group;
 pub mod guest;
 pub mod hardware;
+mod ids;
 pub mod inventory;
-mod message;
+pub mod message;
 pub mod migration;
 pub mod network;
 pub mod port;
@@ -34,24 +35,23 @@ pub mod volume;
 
 use std::sync::Arc;
 
-pub use group::{GroupId, GroupState};
-pub use guest::{CONTENTS_MAX, GuestId, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};
+pub use group::GroupState;
+pub use guest::{CONTENTS_MAX, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};
 pub use hardware::Hardware;
+pub use ids::{GroupId, GuestId, ImageId, NetworkId, PortId, VolumeId};
 pub use inventory::{FoundGuest, Inventory, ObservedState, Run};
 pub use message::DecodeError;
 pub use migration::{
     IncomingMigration, MigrationControl, MigrationPorts, MigrationState, MigrationStep, OutgoingMigration, Power,
     Progress,
 };
-pub use network::{NetworkId, NetworkSpec, NetworkState, RemoteRouter, RemoteState, RouterInterface, Subnet};
-pub use port::{AllowedPair, Documents, PortId, PortState};
+pub use network::{NetworkSpec, NetworkState, RemoteRouter, RemoteState, RouterInterface, Subnet};
+pub use port::{AllowedPair, Documents, PortState};
 pub use reconfigure::{DiskChange, Reconfigure};
 pub use router::{FloatingAddress, Gateway, RouterState};
 pub use rule::{Direction, Protocol, Remote, Rule};
 pub use underlay::{PortLocation, PortLocations, Underlay};
-pub use volume::{
-    CEPH, ENCRYPTION, EXPORT_BYTES_MAX, Encryption, Exporter, Volume, VolumeExport, VolumeId, VolumeLocation,
-};
+pub use volume::{CEPH, ENCRYPTION, EXPORT_BYTES_MAX, Encryption, Exporter, Volume, VolumeExport, VolumeLocation};
 
 /// A description with the cell revision it was derived from. The revision orders descriptions of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub struct Versioned<T> {
 
 impl<T> Versioned<T> {
     /// `value` as of `revision`.
-    pub fn new(revision: u64, what: T) -> Versioned<T> {
-        Versioned { revision, value: Arc::new(what) }
+    pub fn new(revision: u64, value: T) -> Versioned<T> {
+        Versioned { revision, value: Arc::new(value) }
     }
 }

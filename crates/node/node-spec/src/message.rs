@@ -11,17 +11,21 @@ use world::ids::uuid::Uuid;
 #[error("{0}")]
 pub struct DecodeError(pub(crate) String);
 
-pub(crate) type Result<T, E = DecodeError> = std::result::Result<T, E>;
+/// The result of decoding.
+pub type Result<T, E = DecodeError> = std::result::Result<T, E>;
 
-pub(crate) fn decode_error(what: impl Into<String>) -> DecodeError {
-    DecodeError(what.into())
+/// An error with this cause.
+pub fn decode_error(cause: impl Into<String>) -> DecodeError {
+    DecodeError(cause.into())
 }
 
-pub(crate) fn bytes(id: &Uuid) -> Bytes {
+/// Encodes an id.
+pub fn bytes(id: &Uuid) -> Bytes {
     Bytes::copy_from_slice(id.as_bytes())
 }
 
-pub(crate) fn id(bytes: &[u8]) -> Result<Uuid> {
+/// Decodes an id.
+pub fn id(bytes: &[u8]) -> Result<Uuid> {
     Uuid::from_slice(bytes).map_err(|_| decode_error(format!("an id of {} bytes", bytes.len())))
 }
 
@@ -46,7 +50,8 @@ pub(crate) fn optional<T: FromStr>(text: &str) -> Result<Option<T>> {
     if text.is_empty() { Ok(None) } else { parse(text).map(Some) }
 }
 
-pub(crate) fn all<M, T: TryFrom<M, Error = DecodeError>>(messages: Vec<M>) -> Result<Vec<T>> {
+/// Decodes a repeated field.
+pub fn all<M, T: TryFrom<M, Error = DecodeError>>(messages: Vec<M>) -> Result<Vec<T>> {
     messages.into_iter().map(T::try_from).collect()
 }
 

@@ -6,9 +6,8 @@
 
 use proto::agent::v1 as message;
 
+use crate::ids::{NetworkId, VolumeId};
 use crate::message::{DecodeError, Result, bytes, decode_error, id, to_u16};
-use crate::network::NetworkId;
-use crate::volume::VolumeId;
 
 /// A guest's migration state on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,16 +8,12 @@ use ipnet::IpNet;
 use proto::agent::v1 as message;
 
 use crate::Versioned;
-use crate::group::{GroupId, GroupState};
+use crate::group::GroupState;
+use crate::ids::{GroupId, NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, id, optional, parse, parse_all, text, texts, to_u16};
-use crate::port::{PortId, PortState};
+use crate::port::PortState;
 use crate::router::RouterState;
 use crate::underlay::{PortLocation, Underlay};
-
-world::uuid_id! {
-    /// A network, as in the API.
-    pub struct NetworkId;
-}
 
 /// A network without its ports.
 #[derive(Clone, Debug, PartialEq, Eq)]

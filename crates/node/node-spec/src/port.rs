@@ -7,16 +7,10 @@ use ipnet::IpNet;
 use proto::agent::v1 as message;
 
 use crate::Versioned;
-use crate::guest::GuestId;
+use crate::ids::{GuestId, NetworkId, PortId};
 use crate::message::{DecodeError, Result, all, bytes, id, parse, parse_all, texts, to_u8};
-use crate::network::NetworkId;
 use crate::router::FloatingAddress;
 use crate::rule::Rule;
-
-world::uuid_id! {
-    /// A port, as in the API.
-    pub struct PortId;
-}
 
 /// One port that is bound to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]

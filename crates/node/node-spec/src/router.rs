@@ -10,8 +10,8 @@ use ipnet::IpNet;
 use proto::agent::v1 as message;
 
 use crate::Versioned;
+use crate::ids::NetworkId;
 use crate::message::{DecodeError, Result, bytes, id, optional, parse, parse_all, text, texts, to_u16};
-use crate::network::NetworkId;
 
 /// A router without its interfaces, which are part of its networks.
 #[derive(Clone, Debug, PartialEq, Eq)]

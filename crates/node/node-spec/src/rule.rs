@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use proto::agent::v1 as message;
 
-use crate::group::GroupId;
+use crate::ids::GroupId;
 use crate::message::{DecodeError, Result, bytes, id, parse, to_u8, to_u16};
 
 /// The direction of a rule, from the guest's point of view.

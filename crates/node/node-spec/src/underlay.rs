@@ -7,9 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proto::agent::v1 as message;
 
+use crate::ids::{NetworkId, PortId};
 use crate::message::{DecodeError, Result, bytes, decode_error, id, optional, parse, to_u16};
-use crate::network::NetworkId;
-use crate::port::PortId;
 
 /// The VXLAN endpoints of the nodes that share networks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,12 +5,8 @@ use std::collections::BTreeMap;
 use proto::agent::v1 as message;
 
 use crate::guest::ImageRef;
+use crate::ids::VolumeId;
 use crate::message::{DecodeError, Result, bytes, id};
-
-world::uuid_id! {
-    /// A volume, as in the API.
-    pub struct VolumeId;
-}
 
 /// The fact by which a node reports support for volumes in Ceph pools. Its value is the release of the node's Ceph
 /// client.

@@ -1,0 +1,319 @@
+//! The calls that an agent makes to its driver: as the methods of three traits, and as values.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use node_spec::{
+    DiskChange, FoundGuest, GuestId, GuestSpec, ImageFormat, ImageId, Inventory, MigrationControl, MigrationPorts,
+    NetworkId, NetworkState, Nic, OutgoingMigration, Power, Progress, Run, Volume, VolumeExport, VolumeId,
+    VolumeLocation,
+};
+
+use crate::{Capacity, ConsoleSession, ConsoleType, DriverError, ImageSource, Watcher};
+
+/// The interfaces of one node. All their methods are idempotent and may be called again with the same arguments at any
+/// time. Calls for one guest, volume or network never overlap; calls for different ones do.
+#[derive(Clone)]
+pub struct Driver {
+    /// Guests.
+    pub hypervisor: Arc<dyn Hypervisor>,
+    /// Volumes.
+    pub storage: Arc<dyn Storage>,
+    /// Networks.
+    pub network: Arc<dyn Network>,
+}
+
+impl Driver {
+    /// A driver whose three interfaces are implemented by one object.
+    pub fn new<T: Hypervisor + Storage + Network + 'static>(all: Arc<T>) -> Driver {
+        Driver { hypervisor: Arc::<T>::clone(&all), storage: Arc::<T>::clone(&all), network: all }
+    }
+
+    /// Makes the call `op`. The calls that precede an upload write to the file `into`; the others ignore it.
+    pub async fn execute(&self, op: Op, images: &dyn ImageSource, into: &Path) -> Result<(), DriverError> {
+        match op {
+            Op::Network(network) => self.network.ensure_network(&network).await,
+            Op::NoNetwork(network) => self.network.ensure_no_network(network).await,
+            Op::Prepare(spec) => self.hypervisor.ensure_prepared(&spec, images).await,
+            Op::Run(spec, run) => self.hypervisor.ensure_running(&spec, run).await,
+            Op::Stop(guest, grace) => self.hypervisor.ensure_stopped(guest, grace).await,
+            Op::Pause(guest, paused) => self.hypervisor.ensure_paused(guest, paused).await,
+            Op::Suspend(guest) => self.hypervisor.ensure_suspended(guest).await,
+            Op::Reconfigure(spec, disk) => self.hypervisor.ensure_reconfigured(&spec, &disk, images).await,
+            Op::Confirm(guest) => self.hypervisor.ensure_confirmed(guest).await,
+            Op::Send(spec, outgoing) => self.hypervisor.ensure_sent(&spec, &outgoing).await,
+            Op::RollBack(guest, power) => self.hypervisor.ensure_rolled_back(guest, power).await,
+            Op::Activate(spec, power) => self.hypervisor.ensure_activated(&spec, power).await,
+            Op::Absent(guest) => self.hypervisor.ensure_absent(guest).await,
+            Op::Snapshot(guest, _) => self.hypervisor.export_disk(guest, into).await,
+            Op::Copy(guest, from, to) => self.storage.ensure_copied(guest, &from, &to).await,
+            Op::Upload(guest, volume, (_, format)) => self.storage.export_volume(guest, &volume, format, into).await,
+            Op::UploadUnallocated(volume, (_, format)) => {
+                self.storage.export_unallocated(&volume, images, format, into).await
+            }
+            Op::Attach(spec, volume) => self.hypervisor.ensure_attached(&spec, &volume, images).await,
+            Op::Detach(guest, volume, grace) => self.hypervisor.ensure_detached(guest, volume, grace).await,
+            Op::Grow(guest, volume, gib) => self.storage.ensure_size(guest, &volume, gib).await,
+            Op::Export(volume, export) => self.storage.ensure_exported(volume, &export).await,
+            Op::Erase(volume) => self.storage.ensure_no_volume(&volume).await,
+            Op::Plug(spec, nic) => self.hypervisor.ensure_nic(&spec, &nic).await,
+            Op::Unplug(guest, nic, grace) => self.hypervisor.ensure_no_nic(guest, &nic, grace).await,
+        }
+    }
+}
+
+/// Runs guests, and plugs volumes and NICs into them.
+#[async_trait]
+pub trait Hypervisor: Send + Sync {
+    /// This node's capacity.
+    fn capacity(&self) -> Capacity;
+
+    /// All guests of this driver on the node: running ones, and the remains of others.
+    async fn find(&self) -> Result<Vec<FoundGuest>, DriverError>;
+
+    /// All resources in use on the node, read from the actual state and not from records. For audits.
+    async fn inventory(&self) -> Result<Inventory, DriverError>;
+
+    /// Registers `watcher` for guests that end by themselves, including those found running.
+    fn watch(&self, watcher: Arc<dyn Watcher>);
+
+    /// Creates a guest's disk, config drive and ports, without starting it. Its networks have been ensured.
+    async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError>;
+
+    /// Ensures that the guest runs with run number `run`; if it already does, nothing changes. A suspended guest
+    /// resumes. An incoming guest stays paused, and waits for its disks and memory.
+    async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<(), DriverError>;
+
+    /// Ensures that the guest does not run. `graceful`: first request a shutdown from the guest OS and wait this long.
+    /// The saved memory of a suspended guest is discarded.
+    async fn ensure_stopped(&self, guest: GuestId, graceful: Option<Duration>) -> Result<(), DriverError>;
+
+    /// Pauses or resumes the vCPUs of a running guest.
+    async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError>;
+
+    /// Removes all resources of the stopped guest from this node.
+    async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError>;
+
+    /// Saves a running guest's memory to disk, and stops it. On failure the guest keeps running.
+    async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError>;
+
+    /// Changes the disk of a stopped guest for its new specification. The next start creates any missing parts.
+    async fn ensure_reconfigured(
+        &self,
+        guest: &GuestSpec,
+        disk: &DiskChange,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError>;
+
+    /// Deletes a guest's retained pre-resize disk.
+    async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError>;
+
+    /// The description of a guest's hardware that another node's driver needs to receive it.
+    async fn hardware(&self, guest: GuestId) -> Result<String, DriverError>;
+
+    /// The ports at which an incoming guest is received.
+    async fn migration_ports(&self, guest: GuestId) -> Result<MigrationPorts, DriverError>;
+
+    /// Sends a guest's disks, and its memory if it runs. On success the destination has all the data, and the guest is
+    /// paused here.
+    async fn ensure_sent(&self, guest: &GuestSpec, outgoing: &OutgoingMigration) -> Result<(), DriverError>;
+
+    /// Returns the progress of the migration with this `placement_epoch`. May be called concurrently with
+    /// [`Hypervisor::ensure_sent`], which acts on `control`.
+    fn control_migration(&self, guest: GuestId, placement_epoch: u64, control: MigrationControl) -> Progress;
+
+    /// Cancels any outgoing migration, and puts the guest into this power state if it still exists.
+    async fn ensure_rolled_back(&self, guest: GuestId, power: Power) -> Result<(), DriverError>;
+
+    /// Puts a received guest into this power state if it still exists, and stops receiving for it.
+    async fn ensure_activated(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError>;
+
+    /// Sets a user's password through the guest agent of a running guest.
+    async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<(), DriverError>;
+
+    /// Attaches a volume that is already in the specification of `guest`: creates its data if it is fresh, and
+    /// hot-plugs it if the guest runs. A volume with missing data is refused, never recreated. For a volume in a pool,
+    /// the previous writer is fenced, on any node.
+    async fn ensure_attached(
+        &self,
+        guest: &GuestSpec,
+        volume: &Volume,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError>;
+
+    /// Detaches a volume from a guest, keeping its data. `grace`: how long to wait for the guest OS to release it
+    /// before refusing; `None`: force detach, which leaves the guest a failing disk. On success the guest cannot write
+    /// to it any more.
+    async fn ensure_detached(
+        &self,
+        guest: GuestId,
+        volume: VolumeId,
+        grace: Option<Duration>,
+    ) -> Result<(), DriverError>;
+
+    /// Attaches a NIC that is already in the specification of `guest`, and hot-plugs it if the guest runs. Its network
+    /// has been ensured with the port.
+    async fn ensure_nic(&self, guest: &GuestSpec, nic: &Nic) -> Result<(), DriverError>;
+
+    /// Detaches a NIC from a guest, and removes its port's resources from this node. `grace`: how long to wait for the
+    /// guest OS to release it before refusing; `None`: force detach, which stops all traffic on the NIC.
+    async fn ensure_no_nic(&self, guest: GuestId, nic: &Nic, grace: Option<Duration>) -> Result<(), DriverError>;
+
+    /// The last `bytes` of the guest's console, as text.
+    async fn console(&self, guest: GuestId, bytes: usize) -> Result<String, DriverError>;
+
+    /// Opens an interactive console on a running guest.
+    async fn open_console(&self, guest: GuestId, console_type: ConsoleType) -> Result<ConsoleSession, DriverError>;
+
+    /// Writes a point-in-time copy of the guest's disk to `into`, as one qcow2 file without a backing file.
+    async fn export_disk(&self, guest: GuestId, into: &Path) -> Result<(), DriverError>;
+}
+
+/// Stores, copies and exports the data of volumes.
+#[async_trait]
+pub trait Storage: Send + Sync {
+    /// The volumes whose data is in a pool. For audits.
+    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError>;
+
+    /// Sets the key of an encrypted volume on this node. It is never written to disk, so it is sent again with each
+    /// command.
+    fn set_volume_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError>;
+
+    /// Extends a volume to this size; never shrinks it. A running guest that has it attached sees the new size.
+    async fn ensure_size(&self, guest: Option<GuestId>, volume: &VolumeLocation, gib: u64) -> Result<(), DriverError>;
+
+    /// Creates the data of `to` as a point-in-time copy of the volume `from`, which is attached to `guest`. `to` may be
+    /// larger. It may be in another location, and may then be the same, unattached volume. If `to` is not fresh, it
+    /// keeps its old data until the copy is complete.
+    async fn ensure_copied(
+        &self,
+        guest: Option<GuestId>,
+        from: &VolumeLocation,
+        to: &Volume,
+    ) -> Result<(), DriverError>;
+
+    /// Writes a point-in-time copy of a volume attached to `guest` to `into`, as one file of this format.
+    async fn export_volume(
+        &self,
+        guest: Option<GuestId>,
+        volume: &VolumeLocation,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError>;
+
+    /// The same for a volume without data, using its source. The volume itself is not created.
+    async fn export_unallocated(
+        &self,
+        volume: &Volume,
+        images: &dyn ImageSource,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError>;
+
+    /// Starts or ends the NBD export of a local volume to a guest on another node. On success the clients of all
+    /// earlier exports are fenced, as is the current one if the export has ended.
+    async fn ensure_exported(&self, volume: VolumeId, export: &VolumeExport) -> Result<(), DriverError>;
+
+    /// The NBD port of an exported volume.
+    async fn export_port(&self, volume: VolumeId) -> Result<u16, DriverError>;
+
+    /// Deletes an unattached volume with its data.
+    async fn ensure_no_volume(&self, volume: &VolumeLocation) -> Result<(), DriverError>;
+}
+
+/// Applies networks: their devices, services and rules.
+#[async_trait]
+pub trait Network: Send + Sync {
+    /// Applies `network` on this node, removing anything that is no longer in the description.
+    async fn ensure_network(&self, network: &NetworkState) -> Result<(), DriverError>;
+
+    /// Removes a network's devices, services and rules from this node. No guest uses it any more.
+    async fn ensure_no_network(&self, network: NetworkId) -> Result<(), DriverError>;
+}
+
+/// A mutating driver call as a value, for [`Driver::execute`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Op {
+    /// [`Network::ensure_network`].
+    Network(Arc<NetworkState>),
+    /// [`Network::ensure_no_network`].
+    NoNetwork(NetworkId),
+    /// [`Hypervisor::ensure_prepared`].
+    Prepare(Arc<GuestSpec>),
+    /// [`Hypervisor::ensure_running`].
+    Run(Arc<GuestSpec>, Run),
+    /// [`Hypervisor::ensure_stopped`].
+    Stop(GuestId, Option<Duration>),
+    /// [`Hypervisor::ensure_paused`].
+    Pause(GuestId, bool),
+    /// [`Hypervisor::ensure_suspended`].
+    Suspend(GuestId),
+    /// [`Hypervisor::ensure_reconfigured`].
+    Reconfigure(Arc<GuestSpec>, DiskChange),
+    /// [`Hypervisor::ensure_confirmed`].
+    Confirm(GuestId),
+    /// [`Hypervisor::ensure_sent`].
+    Send(Arc<GuestSpec>, Box<OutgoingMigration>),
+    /// [`Hypervisor::ensure_rolled_back`].
+    RollBack(GuestId, Power),
+    /// [`Hypervisor::ensure_activated`].
+    Activate(Arc<GuestSpec>, Power),
+    /// [`Hypervisor::ensure_absent`].
+    Absent(GuestId),
+    /// [`Hypervisor::export_disk`], then an upload of the file as the image's content.
+    Snapshot(GuestId, ImageId),
+    /// [`Hypervisor::ensure_attached`].
+    Attach(Arc<GuestSpec>, Arc<Volume>),
+    /// [`Hypervisor::ensure_detached`].
+    Detach(GuestId, VolumeId, Option<Duration>),
+    /// [`Storage::ensure_size`], with the guest that the volume is attached to.
+    Grow(Option<GuestId>, VolumeLocation, u64),
+    /// [`Storage::ensure_copied`], with the guest that the source volume is attached to.
+    Copy(Option<GuestId>, VolumeLocation, Arc<Volume>),
+    /// [`Storage::export_volume`], with the guest that the volume is attached to, then an upload of the file as the
+    /// image's content.
+    Upload(Option<GuestId>, VolumeLocation, (ImageId, ImageFormat)),
+    /// The same with [`Storage::export_unallocated`].
+    UploadUnallocated(Arc<Volume>, (ImageId, ImageFormat)),
+    /// [`Storage::ensure_exported`].
+    Export(VolumeId, VolumeExport),
+    /// [`Storage::ensure_no_volume`].
+    Erase(VolumeLocation),
+    /// [`Hypervisor::ensure_nic`].
+    Plug(Arc<GuestSpec>, Arc<Nic>),
+    /// [`Hypervisor::ensure_no_nic`].
+    Unplug(GuestId, Arc<Nic>, Option<Duration>),
+}
+
+impl Op {
+    /// Its name in spans and logs.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Op::Network(_) => "driver.network",
+            Op::NoNetwork(_) => "driver.no_network",
+            Op::Prepare(_) => "driver.prepare",
+            Op::Run(..) => "driver.run",
+            Op::Stop(..) => "driver.stop",
+            Op::Pause(..) => "driver.pause",
+            Op::Suspend(_) => "driver.suspend",
+            Op::Reconfigure(..) => "driver.reconfigure",
+            Op::Confirm(_) => "driver.confirm",
+            Op::Send(..) => "driver.send",
+            Op::RollBack(..) => "driver.roll_back",
+            Op::Activate(..) => "driver.activate",
+            Op::Absent(_) => "driver.absent",
+            Op::Snapshot(..) => "driver.snapshot",
+            Op::Attach(..) => "driver.attach",
+            Op::Detach(..) => "driver.detach",
+            Op::Grow(..) => "driver.grow",
+            Op::Copy(..) => "driver.copy",
+            Op::Upload(..) | Op::UploadUnallocated(..) => "driver.upload",
+            Op::Export(..) => "driver.export",
+            Op::Erase(..) => "driver.erase",
+            Op::Plug(..) => "driver.plug",
+            Op::Unplug(..) => "driver.unplug",
+        }
+    }
+}

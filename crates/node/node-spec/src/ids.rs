@@ -1,0 +1,31 @@
+//! The ids of the resources on a node.
+
+world::uuid_id! {
+    /// The id of a guest; equal to the server's id in the API.
+    pub struct GuestId;
+}
+
+world::uuid_id! {
+    /// A volume, as in the API.
+    pub struct VolumeId;
+}
+
+world::uuid_id! {
+    /// A network, as in the API.
+    pub struct NetworkId;
+}
+
+world::uuid_id! {
+    /// A port, as in the API.
+    pub struct PortId;
+}
+
+world::uuid_id! {
+    /// The API id of a security group that rules use as their remote group.
+    pub struct GroupId;
+}
+
+world::uuid_id! {
+    /// An image that awaits content, as in the API.
+    pub struct ImageId;
+}
