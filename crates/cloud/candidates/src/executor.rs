@@ -79,12 +79,12 @@ impl Forest {
         let rows = match plan.only_row(self) {
             Some(row) => Rows { found: vec![row].into_iter(), next: 0, left: 0, all: 1 },
             None => {
-                let places = self.trees.slots();
-                let from = (from % places.max(1) as u64) as usize;
+                let positions = self.trees.slots();
+                let from = (from % positions.max(1) as u64) as usize;
                 let count = request.limit.map_or(ROWS_MAX, |limit| (limit * 2).clamp(ROWS_MIN, ROWS_MAX));
                 let wanted = plan.row_filter(self);
                 let found = self.trees.find(&wanted, from).take(count).map(Row::index).collect();
-                Rows::new(found, count, from, places)
+                Rows::new(found, count, from, positions)
             }
         };
         Progress::More(Box::new(CandidateSearch {
@@ -137,9 +137,9 @@ impl CandidateSearch {
             match search.next(&mut steps) {
                 Next::Paused => {}
                 Next::End => self.current = None,
-                Next::Found(places, all_share) => {
-                    if !all_share || self.shared.insert(places.clone()) {
-                        self.found.push(places);
+                Next::Found(positions, all_share) => {
+                    if !all_share || self.shared.insert(positions.clone()) {
+                        self.found.push(positions);
                     }
                     if search.is_over() {
                         self.current = None;
@@ -173,13 +173,13 @@ impl CandidateSearch {
     }
 
     fn sharing_in(&self, aggregates: &[Mark], steps: &mut Steps) -> Arc<[Offers]> {
-        let places = self.sharing.within(aggregates);
-        steps.spend(places.len() * (1 + self.plan.slots.len()));
+        let positions = self.sharing.within(aggregates);
+        steps.spend(positions.len() * (1 + self.plan.slots.len()));
         let offers = |slot: usize| {
             let mut offers = Offers::default();
-            for place in &places {
-                if let Some(tree) = self.tree_table.get(place.row) {
-                    offers.add(&self.plan, slot, (place.row, tree), std::iter::once(place.member), false);
+            for position in &positions {
+                if let Some(tree) = self.tree_table.get(position.row) {
+                    offers.add(&self.plan, slot, (position.row, tree), std::iter::once(position.member), false);
                 }
             }
             offers
@@ -204,7 +204,7 @@ struct Rows {
 impl Rows {
     /// `found` holds the first `count` matches starting at `from`, or all matches.
     fn new(found: Vec<usize>, count: usize, from: usize, all: usize) -> Rows {
-        let number = |place: usize| u32::try_from(place).expect("rows are counted by a u32");
+        let number = |position: usize| u32::try_from(position).expect("rows are counted by a u32");
         let (next, left) = match found.last() {
             Some(last) if found.len() == count => (last + 1, all - 1 - (last + all - from) % all),
             Some(_) | None => (0, 0),

@@ -88,7 +88,7 @@ impl Forest {
 
     /// The row of the tree that a provider is in.
     pub(crate) fn row_of(&self, id: ProviderId) -> Option<u32> {
-        self.states.get(&id)?.position.map(|(row, _)| place(row))
+        self.states.get(&id)?.position.map(|(row, _)| row_index(row))
     }
 
     fn set_usage(&mut self, id: ProviderId, class: &str, used: u64) {
@@ -100,7 +100,7 @@ impl Forest {
             None => state.used.push((Arc::from(class), used)),
         }
         let Some((row, member)) = state.position else { return self.remove_if_empty(id) };
-        let Some(tree) = self.tree_table.slot_mut(place(row)) else { return };
+        let Some(tree) = self.tree_table.slot_mut(row_index(row)) else { return };
         let member = &mut Arc::make_mut(tree).members[member as usize];
         let Some(at) = member.facts.inventories.iter().position(|inventory| *inventory.name == *class) else { return };
         member.used[at] = used;
@@ -182,7 +182,7 @@ impl Forest {
     /// The root of a provider's tree as last built.
     fn root_before(&self, id: ProviderId) -> Option<ProviderId> {
         let (row, _) = self.states.get(&id)?.position?;
-        Some(self.tree_table.get(place(row))?.root().facts.id)
+        Some(self.tree_table.get(row_index(row))?.root().facts.id)
     }
 
     /// The current root of a provider. `None` if an ancestor is missing.
@@ -204,7 +204,7 @@ impl Forest {
         let Some(state) = self.states.get(&root) else { return };
         let is_root = state.facts.is_some() && state.parent.is_none();
         let root_row = state.root_row;
-        let before = root_row.and_then(|row| self.tree_table.get(place(row)).cloned());
+        let before = root_row.and_then(|row| self.tree_table.get(row_index(row)).cloned());
         for member in before.iter().flat_map(|tree| &tree.members) {
             if let Some(state) = self.states.get_mut(&member.facts.id) {
                 state.position = state.position.filter(|(row, _)| Some(*row) != root_row);
@@ -218,7 +218,7 @@ impl Forest {
         };
         self.mark(row, before.as_deref(), after.as_deref());
         if [&before, &after].into_iter().flatten().any(|tree| tree.shares) {
-            Arc::make_mut(&mut self.sharing).replace(place(row), before.as_deref(), after.as_deref());
+            Arc::make_mut(&mut self.sharing).replace(row_index(row), before.as_deref(), after.as_deref());
         }
         for (at, member) in (0..).zip(after.iter().flat_map(|tree| &tree.members)) {
             if let Some(state) = self.states.get_mut(&member.facts.id) {
@@ -231,7 +231,7 @@ impl Forest {
         if let Some(state) = self.states.get_mut(&root) {
             state.root_row = after.is_some().then_some(row);
         }
-        *self.tree_table.slot_mut(place(row)) = after;
+        *self.tree_table.slot_mut(row_index(row)) = after;
     }
 
     fn members(&self, root: ProviderId) -> Vec<Member> {
@@ -286,6 +286,6 @@ fn sorted<T: Ord>(all: impl Iterator<Item = T>) -> Vec<T> {
 }
 
 /// A row's index in [`TreeTable`].
-pub(crate) fn place(row: Row) -> u32 {
+pub(crate) fn row_index(row: Row) -> u32 {
     u32::try_from(row.index()).expect("rows are counted by a u32")
 }

@@ -2,7 +2,7 @@
 
 use placement::find::{Filter, ProviderRoots};
 
-use crate::forest::{Forest, place};
+use crate::forest::{Forest, row_index};
 use crate::plan::Plan;
 use crate::request::{CandidateRequest, Group};
 
@@ -43,7 +43,7 @@ impl Forest {
         let Some(plan) = Plan::new(self, &request) else { return Some(found) };
         let slot = plan.slots.first()?;
         let wanted = plan.row_filter_for(slot);
-        for row in self.trees.find(&wanted, 0).map(place) {
+        for row in self.trees.find(&wanted, 0).map(row_index) {
             let Some(tree) = self.tree_table.get(row) else { continue };
             let matching = (0..tree.members.len()).filter(|member| plan.can_serve(slot, (row, tree), *member, true));
             found.extend(matching.map(|member| (tree.members[member].facts.id, tree.root().facts.id)));

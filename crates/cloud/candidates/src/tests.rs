@@ -275,7 +275,7 @@ proptest! {
 /// `sharing` sharing providers of `CUSTOM_VF`.
 fn hosts(count: usize, cells: usize, amount: u64, sharing: usize) -> Fixture {
     let mut fixture = Fixture::default();
-    let stocks = |classes: &[&str]| -> BTreeMap<String, Inventory> {
+    let inventories_of = |classes: &[&str]| -> BTreeMap<String, Inventory> {
         classes.iter().map(|class| ((*class).to_owned(), Inventory::plain(amount, 1000))).collect()
     };
     for host in 0..count {
@@ -283,7 +283,7 @@ fn hosts(count: usize, cells: usize, amount: u64, sharing: usize) -> Fixture {
         fixture.provider(Provider { aggregates: [aggregate(0)].into(), ..Provider::new(root, "host") });
         for cell in 1..=cells {
             let id = provider_id(host * (cells + 1) + cell);
-            let inventories = stocks(&["VCPU", "MEMORY_MB"]);
+            let inventories = inventories_of(&["VCPU", "MEMORY_MB"]);
             fixture.provider(Provider { parent: Some(root), inventories, ..Provider::new(id, "cell") });
         }
     }
@@ -291,7 +291,7 @@ fn hosts(count: usize, cells: usize, amount: u64, sharing: usize) -> Fixture {
         let id = provider_id(1_000_000 + number);
         let (traits, aggregates) = (vec![TRAITS[0].to_owned()], [aggregate(0)].into());
         fixture.provider(Provider {
-            inventories: stocks(&["CUSTOM_VF"]),
+            inventories: inventories_of(&["CUSTOM_VF"]),
             traits,
             aggregates,
             ..Provider::new(id, "shared")

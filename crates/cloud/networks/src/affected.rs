@@ -19,13 +19,13 @@ use node_spec::PortLocation;
 use store::{Batch, Event, Key, Reader, Record};
 use world::ids::uuid::Uuid;
 
-use crate::domain;
 use crate::error::NetError;
 use crate::floating::FloatingIp;
 use crate::group::{Remote, SecurityGroup};
 use crate::name::{FloatingIpId, GroupId, NetworkId, PortId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::port::{Holder, Port};
+use crate::record::dhcp::plain_domain;
 use crate::router::Router;
 use crate::router_nodes::RouterNodes;
 use crate::segment::Segment;
@@ -75,7 +75,7 @@ impl NodeChanges {
 
 /// Descriptions that may have changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Affected {
+pub struct ChangeSet {
     /// To be pushed promptly.
     pub nodes: BTreeMap<NodeName, NodeChanges>,
     /// Groups whose membership changed. Pushed to all nodes whose rules reference them; may be batched.
@@ -84,14 +84,14 @@ pub struct Affected {
     pub router_nodes: BTreeSet<RouterId>,
 }
 
-impl Affected {
+impl ChangeSet {
     /// Whether nothing has to be pushed.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty() && self.members.is_empty()
     }
 
     /// Merges in a later change.
-    pub fn merge(&mut self, later: Affected) {
+    pub fn merge(&mut self, later: ChangeSet) {
         for (node, parts) in later.nodes {
             self.nodes.entry(node).or_default().merge(parts);
         }
@@ -145,7 +145,7 @@ impl Tracker {
     /// Builds a tracker from this state.
     pub fn open(reader: &Reader<'_>) -> Result<Tracker, NetError> {
         let mut tracker = Tracker::default();
-        let mut ignored = Affected::default();
+        let mut ignored = ChangeSet::default();
         for found in reader.all::<SecurityGroup>() {
             let (group, _) = found?;
             tracker.group(group.id, Some(&group), &mut ignored);
@@ -230,15 +230,15 @@ impl Tracker {
     }
 
     /// Applies one commit. An undecodable record counts as unchanged here; building the description reports the error.
-    pub fn apply(&mut self, batch: &Batch) -> Affected {
-        let mut affected = Affected::default();
+    pub fn apply(&mut self, batch: &Batch) -> ChangeSet {
+        let mut affected = ChangeSet::default();
         for event in &batch.events {
             self.event(event, &mut affected);
         }
         affected
     }
 
-    fn event(&mut self, event: &Event, out: &mut Affected) {
+    fn event(&mut self, event: &Event, out: &mut ChangeSet) {
         let bytes = event.entry.as_ref().and_then(store::Entry::record);
         if let Some(id) = id_of::<Port, PortId>(&event.key) {
             match bytes.map(|bytes| Port::decode(bytes)) {
@@ -286,14 +286,14 @@ impl Tracker {
     }
 
     /// A router's nodes receive the floating IPs whose port is unbound or on a node without an uplink.
-    fn floating(&mut self, id: FloatingIpId, now: Option<(PortId, RouterId)>, out: &mut Affected) {
+    fn floating(&mut self, id: FloatingIpId, now: Option<(PortId, RouterId)>, out: &mut ChangeSet) {
         let before = self.floating.note(id, now);
         if before != now {
             before.iter().chain(&now).for_each(|(_, router)| self.router(*router, out));
         }
     }
 
-    fn router(&self, router: RouterId, out: &mut Affected) {
+    fn router(&self, router: RouterId, out: &mut ChangeSet) {
         for network in self.joined_by(router) {
             for node in self.locations.get(&network).into_iter().flat_map(BTreeMap::keys) {
                 out.on(node).routers.insert(router);
@@ -301,14 +301,14 @@ impl Tracker {
         }
     }
 
-    fn network(&self, network: NetworkId, out: &mut Affected) {
+    fn network(&self, network: NetworkId, out: &mut ChangeSet) {
         for node in self.locations.get(&network).into_iter().flat_map(BTreeMap::keys) {
             out.on(node).networks.insert(network);
         }
     }
 
     /// Port descriptions also depend on the network: their address options, and whether traffic passes at all.
-    fn network_and_ports(&self, network: NetworkId, out: &mut Affected) {
+    fn network_and_ports(&self, network: NetworkId, out: &mut ChangeSet) {
         self.network(network, out);
         for node in self.locations.get(&network).into_iter().flat_map(BTreeMap::keys) {
             let there = self.on_node.get(node).into_iter().flatten();
@@ -317,7 +317,7 @@ impl Tracker {
         }
     }
 
-    fn port(&mut self, id: PortId, now: Option<TrackedPort>, out: &mut Affected) {
+    fn port(&mut self, id: PortId, now: Option<TrackedPort>, out: &mut ChangeSet) {
         let before = self.ports.get(&id).cloned();
         for router in before.iter().chain(&now).filter_map(|tracked| tracked.gateway_of) {
             self.router(router, out);
@@ -349,7 +349,7 @@ impl Tracker {
         id: PortId,
         before: Option<&TrackedPort>,
         after: Option<&TrackedPort>,
-        out: &mut Affected,
+        out: &mut ChangeSet,
     ) {
         let location = |tracked: Option<&TrackedPort>| tracked.and_then(|tracked| tracked.location.clone());
         let (was, is) = (location(before), location(after));
@@ -399,7 +399,7 @@ impl Tracker {
         nodes.collect::<BTreeSet<_>>().into_iter()
     }
 
-    fn note_port(&mut self, id: PortId, now: Option<TrackedPort>, out: &mut Affected) {
+    fn note_port(&mut self, id: PortId, now: Option<TrackedPort>, out: &mut ChangeSet) {
         // Count the new state first, so that groups referenced by both are not dropped in between.
         let before = self.ports.remove(&id);
         if let Some(now) = &now {
@@ -432,7 +432,7 @@ impl Tracker {
         }
     }
 
-    fn count(&mut self, tracked: &TrackedPort, more: bool, out: &mut Affected) {
+    fn count(&mut self, tracked: &TrackedPort, more: bool, out: &mut ChangeSet) {
         if let Some(node) = &tracked.node {
             count(self.locations.entry(tracked.network).or_default(), node, 1, more);
             for group in &tracked.groups {
@@ -447,7 +447,7 @@ impl Tracker {
         }
     }
 
-    fn group(&mut self, id: GroupId, now: Option<&SecurityGroup>, out: &mut Affected) {
+    fn group(&mut self, id: GroupId, now: Option<&SecurityGroup>, out: &mut ChangeSet) {
         let before = self.remotes.remove(&id).unwrap_or_default();
         let after: BTreeSet<GroupId> = now
             .into_iter()
@@ -485,7 +485,7 @@ fn count_reference(
     node: &NodeName,
     ports: usize,
     more: bool,
-    out: &mut Affected,
+    out: &mut ChangeSet,
 ) {
     let nodes = referencing.entry(group).or_default();
     let was = nodes.contains_key(node);
@@ -544,7 +544,7 @@ fn tracked(port: &Port) -> TrackedPort {
                 mac: *port.mac.as_bytes(),
                 addresses: port.fixed_ips.iter().map(|fixed| fixed.address).collect(),
                 host_name: port.effective_host_name(),
-                domain: domain::plain(&port.dhcp.domain).unwrap_or_default(),
+                domain: plain_domain(&port.dhcp.domain).unwrap_or_default(),
                 project: port.standard.project.to_string(),
             })
         }),

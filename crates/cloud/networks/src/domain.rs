@@ -5,8 +5,9 @@
 use std::net::IpAddr;
 
 use crate::error::NetError;
-use crate::network::Network;
-use crate::port::Port;
+use crate::record::dhcp::{host_name_of, plain_domain};
+use crate::record::network::Network;
+use crate::record::port::Port;
 
 /// The domain of ports if neither they nor their network set one, as in Neutron.
 pub const DEFAULT: &str = "openstacklocal";
@@ -28,10 +29,10 @@ pub struct Assignment {
 /// The names of a port on `network`, in the display order of its addresses. A port without a name gets a generated one
 /// per address.
 pub fn assignments(port: &Port, network: &Network) -> Vec<Assignment> {
-    let domain = plain(&port.dhcp.domain).unwrap_or_else(|| of_network(network));
+    let domain = plain_domain(&port.dhcp.domain).unwrap_or_else(|| of_network(network));
     let assign = |address: IpAddr| {
         let own = &port.dhcp.host_name;
-        let host_name = if own.is_empty() { of_address(address) } else { own.clone() };
+        let host_name = if own.is_empty() { host_name_of(address) } else { own.clone() };
         Assignment { address, full_name: format!("{host_name}.{domain}."), host_name }
     };
     port.shown_ips().iter().map(|fixed| assign(fixed.address)).collect()
@@ -39,18 +40,7 @@ pub fn assignments(port: &Port, network: &Network) -> Vec<Assignment> {
 
 /// The domain of a network's ports, in the form that nodes expect.
 pub(crate) fn of_network(network: &Network) -> String {
-    plain(&network.dns_domain).unwrap_or_else(|| DEFAULT.to_owned())
-}
-
-/// A domain in lower case without a trailing dot. `None` if it is empty.
-pub(crate) fn plain(domain: &str) -> Option<String> {
-    let domain = domain.strip_suffix('.').unwrap_or(domain).to_ascii_lowercase();
-    (!domain.is_empty()).then_some(domain)
-}
-
-/// The generated host name of an unnamed port with this first address.
-pub(crate) fn of_address(address: IpAddr) -> String {
-    format!("host-{}", address.to_string().replace(['.', ':'], "-"))
+    plain_domain(&network.dns_domain).unwrap_or_else(|| DEFAULT.to_owned())
 }
 
 /// Validates a domain. It may end with a dot, as Neutron requires.

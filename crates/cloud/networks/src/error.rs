@@ -1,64 +1,16 @@
 //! Errors of networking operations.
 
+mod pool;
+mod routing;
+
 use std::net::IpAddr;
 
 use store::{CommitError, DecideError, DecodeError, ReadError};
 
+pub use self::pool::PoolError;
+pub use self::routing::RoutingError;
+use crate::kind::{NetResourceKind, Resource};
 use crate::name::NetworkId;
-use crate::pool::PoolError;
-use crate::quota::Resource;
-use crate::router::RoutingError;
-
-/// The type of a networking resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NetResourceKind {
-    /// A network.
-    Network,
-    /// A subnet.
-    Subnet,
-    /// A port.
-    Port,
-    /// A security group.
-    SecurityGroup,
-    /// A rule of a security group.
-    SecurityRule,
-    /// A router.
-    Router,
-    /// A floating IP.
-    FloatingIp,
-    /// A subnet pool.
-    SubnetPool,
-    /// An address scope.
-    AddressScope,
-    /// An availability zone.
-    Zone,
-    /// The agent of a node.
-    Agent,
-    /// An RBAC policy.
-    Policy,
-    /// A service provider.
-    ServiceProvider,
-}
-
-impl std::fmt::Display for NetResourceKind {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            NetResourceKind::Network => "network",
-            NetResourceKind::Subnet => "subnet",
-            NetResourceKind::Port => "port",
-            NetResourceKind::SecurityGroup => "security group",
-            NetResourceKind::SecurityRule => "security group rule",
-            NetResourceKind::Router => "router",
-            NetResourceKind::FloatingIp => "floating IP",
-            NetResourceKind::SubnetPool => "subnet pool",
-            NetResourceKind::AddressScope => "address scope",
-            NetResourceKind::Zone => "availability zone",
-            NetResourceKind::Agent => "agent",
-            NetResourceKind::Policy => "RBAC policy",
-            NetResourceKind::ServiceProvider => "service provider",
-        })
-    }
-}
 
 /// A networking error. The messages are for tenants.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

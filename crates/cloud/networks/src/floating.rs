@@ -5,28 +5,25 @@
 //! and updates the router's counter `fip-use/<router>`, so that a concurrent removal of an interface or the gateway
 //! conflicts.
 
-mod record;
-mod terms;
-
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use store::{Reader, Record, Revision, Txn};
 
-use crate::error::{NetError, NetResourceKind};
+use crate::error::{NetError, RoutingError};
 use crate::keys::{self, FLOATING, PortTerm};
+use crate::kind::NetResourceKind;
 use crate::name::{FloatingIpId, NetworkId, PortId, ProjectId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan, Requester};
 use crate::port::{self, FixedIp, Holder, IpRequest, NewPort, Port};
 use crate::quota::{self, Resource};
-use crate::router::{self, Router, RoutingError};
+use crate::router::{self, Router};
 use crate::standard::{Standard, no_project};
 use crate::subnet::Subnet;
 
-pub use record::{FloatingIp, Target};
-pub use terms::FloatingTerm;
-pub(crate) use terms::terms;
+pub use crate::keys::FloatingTerm;
+pub use crate::record::floating::{FloatingIp, Target};
 
 /// The requested association of a floating IP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -254,9 +251,9 @@ fn router_between(
 ) -> Result<RouterId, NetError> {
     let gateway_ip = plan.reader.get::<Subnet>(&subnet)?.and_then(|(subnet, _)| subnet.gateway);
     let mut found: Option<(Router, Revision)> = None;
-    for (leg, _) in plan::ports(plan.reader, PortTerm::Interfaces(port.network))? {
-        let Holder::Router(id) = leg.holder else { continue };
-        let Some(interface) = leg.fixed_ips.iter().find(|fixed| fixed.subnet == subnet) else { continue };
+    for (router_port, _) in plan::ports(plan.reader, PortTerm::Interfaces(port.network))? {
+        let Holder::Router(id) = router_port.holder else { continue };
+        let Some(interface) = router_port.fixed_ips.iter().find(|fixed| fixed.subnet == subnet) else { continue };
         let router = plan.reader.get::<Router>(&id)?;
         let has_gateway = |router: &Router| router.gateway.is_some_and(|gateway| gateway.network == external);
         let Some(router) = router.filter(|(router, _)| has_gateway(router)) else { continue };

@@ -1,17 +1,18 @@
 //! Security groups and their rules.
 
-mod record;
-
 use std::cell::RefCell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use ipnet::IpNet;
 use store::{Reader, Record, Revision};
+use world::ids::uuid::Uuid;
 use world::{Wall, World};
 
-use crate::error::{NetError, NetResourceKind};
+use crate::error::NetError;
 use crate::keys::{self, GroupTerm};
+use crate::kind::NetResourceKind;
 use crate::name::{GroupId, ProjectId, RuleId};
 use crate::plan::{self, Plan, Requester};
 use crate::policy::{self, Object};
@@ -19,7 +20,7 @@ use crate::port;
 use crate::quota::{self, Resource};
 use crate::standard::Standard;
 
-pub use record::{Remote, RuleDirection, SecurityGroup, SecurityRule};
+pub use crate::record::group::{Remote, RuleDirection, SecurityGroup, SecurityRule};
 
 /// The name of every project's default group.
 pub const DEFAULT_NAME: &str = "default";
@@ -432,4 +433,35 @@ fn check_ports(new: &NewRule) -> Result<(), NetError> {
 /// Whether the prefix covers a whole IP version, which is equivalent to [`Remote::Any`].
 pub fn is_everything(prefix: &IpNet) -> bool {
     prefix.prefix_len() == 0
+}
+
+impl Plan<'_> {
+    /// The default group of `project`, created by this plan if missing.
+    pub fn default_group(&mut self, project: &ProjectId) -> Result<GroupId, NetError> {
+        if let Some(id) = self.defaults.get(project) {
+            return Ok(*id);
+        }
+        let key = keys::default_group(project);
+        let known = self.reader.entry(&key).and_then(store::Entry::record).and_then(|id| Uuid::from_slice(id).ok());
+        let id = match known {
+            Some(id) => {
+                // An administrator may delete it concurrently.
+                let id = GroupId::from_uuid(id);
+                self.txn.exists(SecurityGroup::key_of(&id));
+                id
+            }
+            None => {
+                let created = default_of(self.world, project);
+                self.txn.create(created.key(), created.encode());
+                self.txn.create(key, Bytes::copy_from_slice(created.id.as_uuid().as_bytes()));
+                // Every project needs one, so it counts against the quota but is never rejected.
+                self.txn.add(Resource::SecurityGroup.use_key(project), 1, None);
+                let rules = i64::try_from(created.rules.len()).unwrap_or(i64::MAX);
+                self.txn.add(Resource::SecurityRule.use_key(project), rules, None);
+                created.id
+            }
+        };
+        self.defaults.insert(project.clone(), id);
+        Ok(id)
+    }
 }

@@ -1,4 +1,4 @@
-//! The keys that are not records, and the record indexes. With the `TABLE`s of the records, this is the whole schema.
+//! The keys that are not records, and the index terms. With the `TABLE`s of the records, this is the whole schema.
 //!
 //! | key | holds | why |
 //! |---|---|---|
@@ -17,22 +17,15 @@
 //! | `net-default/external` | the network | there is one default external network |
 
 use std::fmt::Display;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use bytes::Bytes;
-use store::{Index, IndexJoin, Key, Record};
+use store::{Key, Record};
 
-use crate::floating::{self, FloatingIp};
-use crate::group::{Remote, SecurityGroup};
-use crate::name::{AddressScopeId, GroupId, Mac, NetworkId, ProjectId, RouterId, RuleId, SubnetId, SubnetPoolId};
-use crate::network::{Network, Provider};
-use crate::policy::{Object, Policy, Target};
-use crate::pool::SubnetPool;
-use crate::port::{Holder, Port};
-use crate::router::Router;
-use crate::scope::AddressScope;
-use crate::standard::Standard;
-use crate::subnet::Subnet;
+use crate::name::{
+    AddressScopeId, GroupId, Mac, NetworkId, PortId, ProjectId, RouterId, RuleId, SubnetId, SubnetPoolId,
+};
+use crate::record::network::{Network, Provider};
+use crate::record::policy::{Object, Target};
 
 /// Prefix of all IP address claims.
 pub const ADDRESSES: &str = "addr/";
@@ -118,7 +111,7 @@ pub const SUBNETS: &str = "networks.subnet";
 pub const GROUPS: &str = "networks.sg";
 /// Routers by project and by name.
 pub const ROUTERS: &str = "networks.router";
-/// Floating IPs; see [`FloatingTerm`](floating::FloatingTerm).
+/// Floating IPs; see [`FloatingTerm`].
 pub const FLOATING: &str = "networks.fip";
 /// Policies; see [`PolicyTerm`].
 pub const POLICIES: &str = "networks.rbac";
@@ -150,16 +143,6 @@ pub fn from_pool(pool: SubnetPoolId) -> String {
 /// The term of the pools in an address scope.
 pub fn in_scope(scope: AddressScopeId) -> String {
     format!("scope:{scope}")
-}
-
-/// The terms of a resource that can be shared with all projects.
-fn sharable(standard: &Standard, shared: bool) -> Vec<String> {
-    let shared = shared.then(|| SHARED.to_owned());
-    shared.into_iter().chain([standard.project.to_string()]).chain(names(standard)).collect()
-}
-
-fn names(standard: &Standard) -> [String; 2] {
-    [named(&standard.name), named_in(&standard.project, &standard.name)]
 }
 
 /// A term of the index [`PORTS`].
@@ -230,6 +213,34 @@ impl GroupTerm<'_> {
     }
 }
 
+/// A term of the index [`FLOATING`].
+#[derive(Clone, Copy, Debug)]
+pub enum FloatingTerm<'a> {
+    /// Its project.
+    Project(&'a ProjectId),
+    /// Its address.
+    Address(Ipv4Addr),
+    /// Its associated port.
+    Port(PortId),
+    /// The project of that port.
+    Served(&'a ProjectId),
+    /// The router that translates it.
+    Router(RouterId),
+}
+
+impl FloatingTerm<'_> {
+    /// The term's text.
+    pub fn text(&self) -> String {
+        match self {
+            FloatingTerm::Project(project) => format!("p:{project}"),
+            FloatingTerm::Address(address) => format!("a:{address}"),
+            FloatingTerm::Port(port) => format!("t:{port}"),
+            FloatingTerm::Served(project) => format!("s:{project}"),
+            FloatingTerm::Router(router) => format!("r:{router}"),
+        }
+    }
+}
+
 /// A term of the index [`POLICIES`].
 #[derive(Clone, Copy, Debug)]
 pub enum PolicyTerm<'a> {
@@ -273,104 +284,3 @@ pub const LOCATIONS: &str = "a:";
 
 /// Term prefix of all rules: see [`GroupTerm::Rule`].
 pub const RULES: &str = "r:";
-
-/// The indexes that this crate reads. Pass them when opening a view.
-pub fn indexes() -> Vec<Index> {
-    vec![
-        Index::new(PORTS, Port::TABLE, port_terms),
-        Index::new(NETWORKS, Network::TABLE, |_, bytes| {
-            let Ok(network) = Network::decode(bytes) else { return Vec::new() };
-            let external = network.external.then(|| EXTERNAL.to_owned());
-            sharable(&network.standard, network.shared).into_iter().chain(external).collect()
-        }),
-        Index::joined(
-            SUBNETS,
-            Subnet::TABLE,
-            IndexJoin {
-                table: Network::TABLE,
-                key: |subnet| Some(Network::key_of(&Subnet::decode(subnet).ok()?.network)),
-                terms: subnet_terms,
-            },
-        ),
-        Index::new(GROUPS, SecurityGroup::TABLE, group_terms),
-        Index::new(ROUTERS, Router::TABLE, |_, bytes| {
-            let Ok(Router { standard, .. }) = Router::decode(bytes) else { return Vec::new() };
-            [standard.project.to_string()].into_iter().chain(names(&standard)).collect()
-        }),
-        Index::new(FLOATING, FloatingIp::TABLE, floating::terms),
-        Index::new(POLICIES, Policy::TABLE, |_, bytes| {
-            let Ok(policy) = Policy::decode(bytes) else { return Vec::new() };
-            let object = policy.object;
-            let terms = [
-                PolicyTerm::Project(&policy.project),
-                PolicyTerm::On(object),
-                PolicyTerm::Share(object, &policy.target),
-            ];
-            terms.iter().map(PolicyTerm::text).collect()
-        }),
-        Index::new(POOLS, SubnetPool::TABLE, |_, bytes| {
-            let Ok(pool) = SubnetPool::decode(bytes) else { return Vec::new() };
-            let mut terms = sharable(&pool.standard, pool.shared);
-            terms.extend(pool.scope.map(in_scope));
-            terms
-        }),
-        Index::new(SCOPES, AddressScope::TABLE, |_, bytes| {
-            let Ok(scope) = AddressScope::decode(bytes) else { return Vec::new() };
-            sharable(&scope.standard, scope.shared)
-        }),
-    ]
-}
-
-fn subnet_terms(subnet: &Bytes, network: Option<&Bytes>) -> Vec<String> {
-    let Ok(Subnet { standard, subnet_pool, .. }) = Subnet::decode(subnet) else { return Vec::new() };
-    let network = network.and_then(|network| Network::decode(network).ok());
-    let shared = network.as_ref().is_some_and(|network| network.shared || network.external).then(|| SHARED.to_owned());
-    // Administrators can create subnets on other projects' networks.
-    let owners = [Some(standard.project.to_string()), network.map(|it| it.standard.project.to_string()), shared];
-    let seen = owners.into_iter().flatten().flat_map(|owner| [named_in(&owner, &standard.name), owner]);
-    seen.chain([named(&standard.name)]).chain(subnet_pool.map(from_pool)).collect()
-}
-
-fn port_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
-    let Ok(port) = Port::decode(bytes) else { return Vec::new() };
-    let mut terms = vec![PortTerm::Project(&port.standard.project).text(), PortTerm::Network(port.network).text()];
-    // Most ports have no name, and are never looked up by the empty one.
-    terms.extend(Some(names(&port.standard)).filter(|_| !port.standard.name.is_empty()).into_iter().flatten());
-    terms.extend(port.fixed_ips.iter().map(|fixed| PortTerm::Subnet(fixed.subnet).text()));
-    terms.extend(port.groups.iter().map(|group| PortTerm::Group(*group).text()));
-    let device = port.device_id();
-    if !device.is_empty() {
-        terms.push(PortTerm::Device(&device).text());
-    }
-    match &port.holder {
-        Holder::Free { .. } => {}
-        Holder::Server { server, node, .. } => {
-            terms.push(PortTerm::Server(*server).text());
-            terms.extend(node.iter().map(|node| PortTerm::At(port.network, node).text()));
-        }
-        Holder::Router(router) => {
-            terms.push(PortTerm::Router(*router).text());
-            terms.push(PortTerm::Interfaces(port.network).text());
-        }
-        Holder::Gateway(router) => terms.push(PortTerm::Gateway(*router).text()),
-        Holder::Floating(_) => {}
-    }
-    terms
-}
-
-fn group_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
-    let Ok(group) = SecurityGroup::decode(bytes) else { return Vec::new() };
-    let mut terms = vec![GroupTerm::Project(&group.standard.project).text()];
-    terms.extend(names(&group.standard));
-    for rule in &group.rules {
-        terms.push(GroupTerm::RuleOf(&group.standard.project, rule.id).text());
-        terms.push(GroupTerm::Rule(rule.id).text());
-        match rule.remote {
-            Remote::Group(remote) => terms.push(GroupTerm::Remote(remote).text()),
-            Remote::Any | Remote::Prefix(_) => {}
-        }
-    }
-    terms.sort();
-    terms.dedup();
-    terms
-}

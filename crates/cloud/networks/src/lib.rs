@@ -33,7 +33,9 @@ pub mod domain;
 mod error;
 pub mod floating;
 pub mod group;
+mod index;
 pub mod keys;
+mod kind;
 mod ledger;
 mod name;
 pub mod network;
@@ -45,11 +47,13 @@ pub mod pool;
 pub mod port;
 pub mod quota;
 pub mod reach;
+mod record;
 pub mod router;
 pub mod router_nodes;
 pub mod scope;
 pub mod segment;
 mod server;
+pub mod sharing;
 mod standard;
 pub mod subnet;
 #[cfg(test)]
@@ -58,10 +62,11 @@ pub mod usage;
 
 pub use bootstrap::{SHARED_NETWORK, free_ranges};
 pub use cloud::Networks;
-pub use error::{NetError, NetResourceKind};
+pub use error::{NetError, PoolError, RoutingError};
 pub use floating::FloatingIp;
 pub use group::{Remote, RuleDirection, SecurityGroup, SecurityRule};
-pub use keys::indexes;
+pub use index::indexes;
+pub use kind::NetResourceKind;
 pub use ledger::NetworkQuotas;
 pub use name::{
     AddressScopeId, FloatingIpId, GroupId, Mac, NetworkId, PolicyId, PortId, ProjectId, RouterId, RuleId, SubnetId,
@@ -71,9 +76,9 @@ pub use network::{Network, Provider};
 pub use picks::{Picks, RequestPicks};
 pub use plan::{Plan, Requester};
 pub use policy::Policy;
-pub use pool::{PoolError, SubnetPool};
+pub use pool::SubnetPool;
 pub use port::{AllowedPair, FixedIp, Holder, Port};
-pub use router::{Router, RoutingError};
+pub use router::Router;
 pub use router_nodes::RouterNodes;
 pub use scope::AddressScope;
 pub use segment::Segment;
@@ -81,7 +86,7 @@ pub use server::{
     PortRequest, ReleasedPorts, ServerNeeds, additional_port, bind_ports, check_requests, claim_ports, default_network,
     ports_of, release_port, release_ports, rename_ports, return_ports, server_ports, touch_other_ports,
 };
-pub use standard::Standard;
+pub use standard::{OwnedResource, Standard};
 pub use subnet::{Ipv6Mode, Subnet};
 
 store::tables! {

@@ -1,24 +1,22 @@
 //! Creating, updating and deleting networks.
 
 mod provider;
-mod record;
 
 use store::{Record, Txn};
 
 use crate::domain;
-use crate::error::{NetError, NetResourceKind};
+use crate::error::{NetError, RoutingError};
 use crate::keys::{self, PortTerm};
+use crate::kind::NetResourceKind;
 use crate::name::{NetworkId, ProjectId};
 use crate::plan::{self, Plan};
 use crate::policy::{self, Object, Policy};
 use crate::pool;
 use crate::quota::{self, Resource};
-use crate::router::RoutingError;
 use crate::segment;
 use crate::standard::Standard;
 
-pub use provider::Provider;
-pub use record::Network;
+pub use crate::record::network::{Network, Provider};
 
 /// The MTU of a guest NIC without encapsulation overhead.
 pub const MTU_DEFAULT: u16 = 1500;

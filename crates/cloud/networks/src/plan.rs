@@ -5,28 +5,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use store::port::LIMITS;
 use store::{DecodeError, Key, Reader, Record, Revision, Txn};
-use world::ids::uuid::Uuid;
 use world::{Wall, World};
 
-use crate::error::{NetError, NetResourceKind};
-use crate::floating::FloatingIp;
-use crate::group;
-use crate::group::SecurityGroup;
+use crate::error::NetError;
 use crate::keys;
+use crate::kind::NetResourceKind;
 use crate::name::{GroupId, NetworkId, ProjectId};
-use crate::network::Network;
 use crate::picks::{Picks, RequestPicks};
-use crate::policy;
-use crate::pool::SubnetPool;
-use crate::port::Port;
-use crate::quota::Resource;
-use crate::router::Router;
-use crate::scope::AddressScope;
-use crate::standard::Standard;
-use crate::subnet::Subnet;
+use crate::record::floating::FloatingIp;
+use crate::record::group::SecurityGroup;
+use crate::record::network::Network;
+use crate::record::pool::SubnetPool;
+use crate::record::port::Port;
+use crate::record::router::Router;
+use crate::record::scope::AddressScope;
+use crate::record::subnet::Subnet;
+use crate::sharing;
+use crate::standard::{OwnedResource, Standard};
 
 /// Maximum preconditions and operations for one request. An idempotent request adds a few of its own.
 const BULK_OPERATIONS_MAX: usize = LIMITS.operations - 6;
@@ -62,24 +59,6 @@ impl Requester {
     }
 }
 
-/// A resource with an owner and the standard attributes.
-pub trait OwnedResource: Record {
-    /// Its resource type.
-    const KIND: NetResourceKind;
-    /// Name, owner, times.
-    fn standard(&self) -> &Standard;
-    /// Mutable access to name, owner and times.
-    fn standard_mut(&mut self) -> &mut Standard;
-    /// Whether `project` may see and use it without owning it.
-    fn is_shared_with(&self, _reader: &Reader<'_>, _project: &ProjectId) -> bool {
-        false
-    }
-    /// The owning project.
-    fn owner(&self) -> &ProjectId {
-        &self.standard().project
-    }
-}
-
 macro_rules! owned {
     ($type:ident, $kind:ident $(, $shared:expr)?) => {
         impl OwnedResource for $type {
@@ -98,10 +77,10 @@ macro_rules! owned {
     };
 }
 
-owned!(Network, Network, |reader, it, project| it.external || policy::is_network_shared(reader, it, project));
+owned!(Network, Network, |reader, it, project| it.external || sharing::is_network_shared(reader, it, project));
 owned!(Subnet, Subnet);
 owned!(Port, Port);
-owned!(SecurityGroup, SecurityGroup, policy::is_group_shared);
+owned!(SecurityGroup, SecurityGroup, sharing::is_group_shared);
 owned!(Router, Router);
 owned!(FloatingIp, FloatingIp);
 owned!(SubnetPool, SubnetPool, |_, pool, _| pool.shared);
@@ -189,7 +168,8 @@ pub struct Plan<'a> {
     /// Its preconditions and changes.
     pub(crate) txn: Txn,
     pub(crate) picked: RequestPicks,
-    defaults: BTreeMap<ProjectId, GroupId>,
+    /// The default security groups that this plan has looked up or created.
+    pub(crate) defaults: BTreeMap<ProjectId, GroupId>,
 }
 
 impl<'a> Plan<'a> {
@@ -266,35 +246,6 @@ impl<'a> Plan<'a> {
     pub(crate) fn subnets(&self, network: NetworkId) -> Result<Vec<(Subnet, Revision)>, NetError> {
         subnets(self.reader, network)
     }
-
-    /// The default group of `project`, created by this plan if missing.
-    pub fn default_group(&mut self, project: &ProjectId) -> Result<GroupId, NetError> {
-        if let Some(id) = self.defaults.get(project) {
-            return Ok(*id);
-        }
-        let key = keys::default_group(project);
-        let known = self.reader.entry(&key).and_then(store::Entry::record).and_then(|id| Uuid::from_slice(id).ok());
-        let id = match known {
-            Some(id) => {
-                // An administrator may delete it concurrently.
-                let id = GroupId::from_uuid(id);
-                self.txn.exists(SecurityGroup::key_of(&id));
-                id
-            }
-            None => {
-                let created = group::default_of(self.world, project);
-                self.txn.create(created.key(), created.encode());
-                self.txn.create(key, Bytes::copy_from_slice(created.id.as_uuid().as_bytes()));
-                // Every project needs one, so it counts against the quota but is never rejected.
-                self.txn.add(Resource::SecurityGroup.use_key(project), 1, None);
-                let rules = i64::try_from(created.rules.len()).unwrap_or(i64::MAX);
-                self.txn.add(Resource::SecurityRule.use_key(project), rules, None);
-                created.id
-            }
-        };
-        self.defaults.insert(project.clone(), id);
-        Ok(id)
-    }
 }
 
 /// The subnets of a network, oldest first.
@@ -308,7 +259,7 @@ pub fn subnets(reader: &Reader<'_>, network: NetworkId) -> Result<Vec<(Subnet, R
 /// usable only through routers.
 pub fn usable(reader: &Reader<'_>, requester: &Requester, id: NetworkId) -> Result<(Network, Revision), NetError> {
     let (network, revision) = visible::<Network>(reader, requester, &id)?;
-    if !requester.owns(&network.standard.project) && !policy::is_network_shared(reader, &network, &requester.project) {
+    if !requester.owns(&network.standard.project) && !sharing::is_network_shared(reader, &network, &requester.project) {
         let text =
             format!("the network {id} is external: connect to it through a router, with a floating IP for each server");
         return Err(NetError::Forbidden(text));
@@ -319,7 +270,7 @@ pub fn usable(reader: &Reader<'_>, requester: &Requester, id: NetworkId) -> Resu
 /// The networks that a project may use: those that are shared with all or with it, and its own.
 pub fn usable_networks(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Network>, DecodeError> {
     let listed = [keys::SHARED, project.as_str()].map(|term| reader.by::<Network>(keys::NETWORKS, term));
-    let named = policy::networks_for(reader, project);
+    let named = sharing::networks_for(reader, project);
     let named = named.iter().filter_map(|id| reader.get::<Network>(id).transpose());
     let mut networks: Vec<Network> = Vec::new();
     let mut known = BTreeSet::new();

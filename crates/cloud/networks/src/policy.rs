@@ -7,22 +7,20 @@
 //! Each change writes the shared object's record. Using another project's object requires that record to be unchanged,
 //! and unsharing requires that no port was added meanwhile, so one of two such concurrent commits is retried.
 
-mod record;
-
-use std::str::FromStr;
-
 use store::{DecodeError, Reader, Record, Revision};
 
-use crate::error::{NetError, NetResourceKind};
+use crate::error::NetError;
 use crate::group::{self, SecurityGroup};
 use crate::keys::{self, PolicyTerm, PortTerm};
-use crate::name::{GroupId, NetworkId, PolicyId, PortId, ProjectId};
+use crate::kind::NetResourceKind;
+use crate::name::{NetworkId, PolicyId, PortId, ProjectId};
 use crate::network::{self, Network};
 use crate::plan::{self, Plan, Requester};
 use crate::port::Port;
 use crate::quota::{self, Resource};
+use crate::sharing::{groups_for, has};
 
-pub use record::{Object, Policy, Target};
+pub use crate::record::policy::{Object, Policy, Target};
 
 /// A policy to create.
 #[derive(Clone, Debug)]
@@ -33,40 +31,6 @@ pub struct NewPolicy {
     pub object: Object,
     /// The target project.
     pub target: Target,
-}
-
-fn has(reader: &Reader<'_>, object: Object, target: &Target) -> bool {
-    reader.keys_by(keys::POLICIES, &PolicyTerm::Share(object, target).text()).next().is_some()
-}
-
-fn is_shared(reader: &Reader<'_>, object: Object, project: &ProjectId) -> bool {
-    has(reader, object, &Target::Project(project.clone())) || has(reader, object, &Target::All)
-}
-
-/// Whether a network is shared with `project`, regardless of ownership.
-pub fn is_network_shared(reader: &Reader<'_>, network: &Network, project: &ProjectId) -> bool {
-    network.shared || is_shared(reader, Object::Network(network.id), project)
-}
-
-/// The same for a group.
-pub(crate) fn is_group_shared(reader: &Reader<'_>, group: &SecurityGroup, project: &ProjectId) -> bool {
-    is_shared(reader, Object::SecurityGroup(group.id), project)
-}
-
-fn ids<I: FromStr>(reader: &Reader<'_>, prefix: &str) -> Vec<I> {
-    let terms = reader.terms_under(keys::POLICIES, prefix, (None, None));
-    terms.filter_map(|(term, _)| term.strip_prefix(prefix)?.parse().ok()).collect()
-}
-
-/// The networks that policies share with `project`, excluding those shared with all projects.
-pub fn networks_for(reader: &Reader<'_>, project: &ProjectId) -> Vec<NetworkId> {
-    ids(reader, &keys::networks_for(&Target::Project(project.clone())))
-}
-
-/// The groups that policies share with `project`, or with every project.
-pub fn groups_for(reader: &Reader<'_>, project: &ProjectId) -> Vec<GroupId> {
-    let targets = [Target::Project(project.clone()), Target::All];
-    targets.iter().flat_map(|target| ids(reader, &keys::groups_for(target))).collect()
 }
 
 /// Other projects' groups that `project` may use on its ports.
@@ -82,7 +46,8 @@ pub fn find(reader: &Reader<'_>, requester: &Requester, id: PolicyId) -> Result<
     let found = match stored {
         Some(found) => Some(found),
         None => {
-            let network = reader.get::<Network>(&NetworkId::from_uuid(record::counterpart(id.as_uuid())))?;
+            let network =
+                reader.get::<Network>(&NetworkId::from_uuid(crate::record::policy::counterpart(id.as_uuid())))?;
             network.filter(|(network, _)| network.shared).map(|(network, _)| (Policy::of_all(&network), None))
         }
     };

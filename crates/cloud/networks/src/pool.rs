@@ -3,8 +3,6 @@
 //! A pool only governs subnet addresses; nodes do not know about it.
 
 mod allocation;
-mod record;
-mod refusal;
 mod space;
 
 use std::collections::BTreeSet;
@@ -14,7 +12,7 @@ use ipnet::IpNet;
 use store::Record;
 
 use crate::address;
-use crate::error::NetError;
+use crate::error::{NetError, PoolError};
 use crate::keys;
 use crate::name::{AddressScopeId, ProjectId, SubnetPoolId};
 use crate::network::Network;
@@ -23,10 +21,9 @@ use crate::quota::{self, Resource};
 use crate::scope::AddressScope;
 use crate::standard::Standard;
 
+pub use crate::record::pool::SubnetPool;
 pub use allocation::{AllocationRequest, PoolChoice, Size};
 pub(crate) use allocation::{allocate, check_affinity, release};
-pub use record::SubnetPool;
-pub use refusal::PoolError;
 
 /// Maximum prefixes per pool.
 const PREFIXES_MAX: usize = 200;

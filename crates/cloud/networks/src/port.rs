@@ -3,7 +3,6 @@
 mod addresses;
 mod binding;
 mod dhcp;
-mod record;
 
 use std::collections::BTreeSet;
 
@@ -11,23 +10,25 @@ use bytes::Bytes;
 use ipnet::IpNet;
 use store::{Key, Record, Revision};
 
-use crate::error::{NetError, NetResourceKind};
+use crate::error::NetError;
 use crate::floating;
 use crate::group::SecurityGroup;
 use crate::keys::{self, PortTerm};
+use crate::kind::NetResourceKind;
 use crate::name::{GroupId, Mac, NetworkId, PortId, ProjectId, SubnetId};
 use crate::network::Network;
-use crate::plan::{self, OwnedResource, Plan};
+use crate::plan::{self, Plan};
 use crate::quota::{self, Resource};
-use crate::standard::Standard;
+use crate::standard::{OwnedResource, Standard};
 use crate::subnet::Subnet;
 use addresses::{AddressAllocator, derived};
 
+pub use crate::record::dhcp::Dhcp;
+pub(crate) use crate::record::port::COMPUTE;
+use crate::record::port::ROUTER_INTERFACE;
+pub use crate::record::port::{AllowedPair, FixedIp, Holder, Port};
 pub use addresses::{FIXED_IPS_MAX, IpRequest};
-pub use dhcp::{Dhcp, DhcpChange};
-pub(crate) use record::COMPUTE;
-use record::ROUTER_INTERFACE;
-pub use record::{AllowedPair, FixedIp, Holder, Port};
+pub use dhcp::DhcpChange;
 
 /// Maximum security groups per port.
 pub const GROUPS_MAX: usize = 16;

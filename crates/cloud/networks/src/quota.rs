@@ -8,105 +8,13 @@ mod defaults;
 use std::collections::BTreeMap;
 
 use proto::network::state::v1 as pb;
-use store::{About, Key, Reader, Record, Txn, WrittenBy};
+use store::{About, Reader, Record, Txn, WrittenBy};
 
 pub use self::defaults::DefaultQuota;
 use crate::error::NetError;
+pub use crate::kind::Resource;
 use crate::name::ProjectId;
 use crate::standard::parsed;
-
-/// A resource with a quota.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Resource {
-    /// Networks.
-    Network,
-    /// Subnets.
-    Subnet,
-    /// Ports.
-    Port,
-    /// Routers.
-    Router,
-    /// Security groups, default groups included.
-    SecurityGroup,
-    /// Rules of security groups.
-    SecurityRule,
-    /// Floating IPs.
-    FloatingIp,
-    /// Subnet pools.
-    SubnetPool,
-    /// RBAC policies. Sharing a network with all projects does not count.
-    RbacPolicy,
-}
-
-impl Resource {
-    /// All of them.
-    pub const ALL: [Resource; 9] = [
-        Resource::Network,
-        Resource::Subnet,
-        Resource::Port,
-        Resource::Router,
-        Resource::SecurityGroup,
-        Resource::SecurityRule,
-        Resource::FloatingIp,
-        Resource::SubnetPool,
-        Resource::RbacPolicy,
-    ];
-
-    /// Its name in the API and in keys. Persisted.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Resource::Network => "network",
-            Resource::Subnet => "subnet",
-            Resource::Port => "port",
-            Resource::Router => "router",
-            Resource::SecurityGroup => "security_group",
-            Resource::SecurityRule => "security_group_rule",
-            Resource::FloatingIp => "floatingip",
-            Resource::SubnetPool => "subnetpool",
-            Resource::RbacPolicy => "rbac_policy",
-        }
-    }
-
-    /// Whether it was added after the first release: see `later_limits` of the stored message.
-    const fn is_later(self) -> bool {
-        match self {
-            Resource::Network
-            | Resource::Subnet
-            | Resource::Port
-            | Resource::Router
-            | Resource::SecurityGroup
-            | Resource::SecurityRule => false,
-            Resource::FloatingIp | Resource::SubnetPool | Resource::RbacPolicy => true,
-        }
-    }
-
-    /// The resource with this name.
-    pub fn named(name: &str) -> Option<Resource> {
-        Resource::ALL.into_iter().find(|resource| resource.name() == name)
-    }
-
-    /// The built-in default limit.
-    pub const fn default_limit(self) -> Option<u64> {
-        match self {
-            Resource::Network | Resource::Subnet | Resource::SecurityRule => Some(100),
-            Resource::Port => Some(500),
-            Resource::Router | Resource::SecurityGroup | Resource::RbacPolicy => Some(10),
-            Resource::FloatingIp => Some(50),
-            Resource::SubnetPool => None,
-        }
-    }
-
-    /// The usage counter of `project`.
-    pub fn use_key(self, project: &ProjectId) -> Key {
-        Key::from(format!("quota-use/{project}/{}", self.name()))
-    }
-
-    /// The resource of a [`Resource::use_key`] counter.
-    pub fn of_use_key(key: &Key) -> Option<Resource> {
-        let text = key.to_text();
-        text.strip_prefix("quota-use/")?.rsplit_once('/').and_then(|(_, name)| Resource::named(name))
-    }
-}
 
 /// The limits explicitly set for a project.
 #[derive(Clone, Debug, PartialEq, Eq)]

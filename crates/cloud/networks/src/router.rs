@@ -4,8 +4,6 @@
 //! additions conflict with each other and with the router's deletion.
 
 mod gateway;
-mod record;
-mod refusal;
 mod routes;
 
 use std::net::IpAddr;
@@ -13,9 +11,10 @@ use std::net::IpAddr;
 use store::{Record, Revision};
 
 use crate::address;
-use crate::error::{NetError, NetResourceKind};
+use crate::error::{NetError, RoutingError};
 use crate::floating::{self, FloatingTerm};
 use crate::keys::{self, PortTerm};
+use crate::kind::NetResourceKind;
 use crate::name::{PortId, ProjectId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan};
@@ -27,11 +26,10 @@ use crate::segment;
 use crate::standard::Standard;
 use crate::subnet::Subnet;
 
+pub use crate::record::router::{Gateway, ROUTES_MAX, Router};
 pub(crate) use gateway::check_addresses;
 pub use gateway::{GatewayRequest, extend_gateways, gateway_port};
-pub use record::{Gateway, Router};
-pub use refusal::RoutingError;
-pub use routes::{ROUTES_MAX, Route, add_routes, remove_routes};
+pub use routes::{Route, add_routes, remove_routes};
 
 /// A router's interface: a port and one of its subnets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

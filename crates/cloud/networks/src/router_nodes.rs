@@ -63,7 +63,7 @@ impl RouterNodes {
 }
 
 impl Record for RouterNodes {
-    const TABLE: &'static str = "seats/";
+    const TABLE: &'static str = "seats/"; // compatibility
     const ABOUT: About<RouterNodes> = About::new("node assignment of a router", WrittenBy::Both);
     type Stored = pb::RouterNodes;
 

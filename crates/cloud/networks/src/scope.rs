@@ -1,17 +1,15 @@
 //! Address scopes: the subnet pools in a scope do not overlap. Membership is stored in each [pool](crate::pool).
 
-mod record;
-
 use store::Record;
 
-use crate::error::{NetError, NetResourceKind};
+use crate::error::{NetError, PoolError};
 use crate::keys;
+use crate::kind::NetResourceKind;
 use crate::name::{AddressScopeId, ProjectId};
 use crate::plan::{self, Plan};
-use crate::pool::PoolError;
 use crate::standard::Standard;
 
-pub use record::AddressScope;
+pub use crate::record::scope::AddressScope;
 
 /// An address scope to create.
 #[derive(Clone, Debug, Default)]

@@ -8,9 +8,9 @@ use world::World;
 use world::ids::uuid::Uuid;
 
 use crate::error::NetError;
-use crate::network::Network;
 use crate::plan::Plan;
-use crate::router::Router;
+use crate::record::network::Network;
+use crate::record::router::Router;
 use crate::standard::{bits, uuid};
 
 /// VNIs have 24 bits. The lowest are left for the operator's own devices.
@@ -47,7 +47,7 @@ impl Record for Segment {
 }
 
 /// Prefix of all VNI claims.
-pub const NUMBERS: &str = "segment-number/";
+const NUMBERS: &str = "segment-number/";
 
 /// The claim of a VNI. Its value is the owner, as an aid when inspecting the store.
 fn claim(number: u32) -> Key {

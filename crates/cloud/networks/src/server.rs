@@ -10,10 +10,11 @@ use node_spec::GuestId;
 use store::{Reader, Record, Revision, Txn};
 use world::Wall;
 
-use crate::error::{NetError, NetResourceKind};
+use crate::error::NetError;
 use crate::floating;
 use crate::group::SecurityGroup;
 use crate::keys::{self, PortTerm};
+use crate::kind::NetResourceKind;
 use crate::name::{GroupId, NetworkId, PortId, ProjectId};
 use crate::network::Network;
 use crate::plan::{self, Plan, Requester};

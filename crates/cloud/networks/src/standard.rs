@@ -6,12 +6,12 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use proto::network::state::v1 as pb;
-use store::Events;
+use store::{Events, Reader, Record};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
+use crate::kind::NetResourceKind;
 use crate::name::ProjectId;
-use crate::plan::OwnedResource;
 
 /// The placeholder project of resources without one. No real project has this id.
 const NO_PROJECT: &str = "-";
@@ -124,4 +124,22 @@ where
 
 pub(crate) fn text<T: Display>(value: Option<T>) -> String {
     value.map_or_else(String::new, |value| value.to_string())
+}
+
+/// A resource with an owner and the standard attributes.
+pub trait OwnedResource: Record {
+    /// Its resource type.
+    const KIND: NetResourceKind;
+    /// Name, owner, times.
+    fn standard(&self) -> &Standard;
+    /// Mutable access to name, owner and times.
+    fn standard_mut(&mut self) -> &mut Standard;
+    /// Whether `project` may see and use it without owning it.
+    fn is_shared_with(&self, _reader: &Reader<'_>, _project: &ProjectId) -> bool {
+        false
+    }
+    /// The owning project.
+    fn owner(&self) -> &ProjectId {
+        &self.standard().project
+    }
 }

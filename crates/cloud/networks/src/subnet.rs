@@ -1,6 +1,5 @@
 //! Creating, updating and deleting subnets, and validating their CIDR, gateway and allocation pools.
 
-mod record;
 mod slaac;
 
 use std::cell::RefCell;
@@ -21,7 +20,7 @@ use crate::port::COMPUTE;
 use crate::quota::{self, Resource};
 use crate::standard::Standard;
 
-pub use record::{Ipv6Mode, Subnet};
+pub use crate::record::subnet::{Ipv6Mode, Subnet};
 pub use slaac::{assign_slaac_batch, remove_slaac_batch};
 
 /// Maximum pools, name servers or routes per subnet.

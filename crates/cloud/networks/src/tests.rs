@@ -18,7 +18,7 @@ use store::{CommitError, KeyRange, Record, Revision, Store, Txn};
 use world::ids::uuid::Uuid;
 
 use super::*;
-use crate::affected::{Affected, NodeChanges, Tracker};
+use crate::affected::{ChangeSet, NodeChanges, Tracker};
 use crate::network::NewNetwork;
 use crate::port::{IpRequest, NewPort};
 use crate::quota::{Quota, Resource};
@@ -377,7 +377,7 @@ async fn tracker_reports_the_nodes_a_commit_affects() {
     assert_eq!((all.networks, all.ports, all.groups), ([network.id].into(), [first.id].into(), [group].into()));
     let mut watch = cell.cloud.view().store().watch(&KeyRange::all(), revision).await.unwrap();
     let mut next = async |tracker: &mut Tracker| {
-        let mut affected = Affected::default();
+        let mut affected = ChangeSet::default();
         let head = cell.cloud.view().store().head().await.unwrap();
         while revision < head {
             for batch in watch.next().await.unwrap() {
@@ -395,12 +395,12 @@ async fn tracker_reports_the_nodes_a_commit_affects() {
     let named = NodeChanges { groups: [group].into(), remote_networks: [network.id].into(), ..NodeChanges::default() };
     let located = |port: PortId| NodeChanges { locations: [(network.id, port)].into(), ..NodeChanges::default() };
     let nodes = [on("node-1", located(third.id)), on("node-2", located(third.id)), on("node-3", named)].into();
-    assert_eq!(affected, Affected { nodes, members: [group].into(), ..Affected::default() });
+    assert_eq!(affected, ChangeSet { nodes, members: [group].into(), ..ChangeSet::default() });
 
     // An unbound port is still a member of its group, and changes nothing else.
     let port = cell.port(&me, network.id).await.unwrap();
     let affected = next(&mut tracker).await;
-    assert_eq!(affected, Affected { members: [group].into(), ..Affected::default() });
+    assert_eq!(affected, ChangeSet { members: [group].into(), ..ChangeSet::default() });
     assert_eq!(tracker.nodes_referencing(group).count(), 3);
     assert_eq!(tracker.members(group).len(), 4);
     let rename = |id| {
@@ -411,7 +411,7 @@ async fn tracker_reports_the_nodes_a_commit_affects() {
     assert!(next(&mut tracker).await.is_empty());
     rename(second.id).await.unwrap();
     let renamed = NodeChanges { ports: [second.id].into(), ..NodeChanges::default() };
-    assert_eq!(next(&mut tracker).await, Affected { nodes: [on("node-2", renamed)].into(), ..Affected::default() });
+    assert_eq!(next(&mut tracker).await, ChangeSet { nodes: [on("node-2", renamed)].into(), ..ChangeSet::default() });
 
     // The command that removes the guest also removes its port.
     let released = cell.cloud.read(|reader| release_ports(reader, gone, usize::MAX)).await.unwrap();
@@ -419,14 +419,14 @@ async fn tracker_reports_the_nodes_a_commit_affects() {
     let affected = next(&mut tracker).await;
     let unnamed = NodeChanges { unreferenced: [group].into(), ..NodeChanges::default() };
     let nodes = [on("node-1", located(second.id)), on("node-2", unnamed), on("node-3", located(second.id))].into();
-    assert_eq!(affected, Affected { nodes, members: [group].into(), ..Affected::default() });
+    assert_eq!(affected, ChangeSet { nodes, members: [group].into(), ..ChangeSet::default() });
     assert_eq!(tracker.all_on("node-2"), NodeChanges::default());
 
     let change = subnet::Change { dhcp: Some(false), ..subnet::Change::default() };
     cell.cloud.decide(&me, |plan| subnet::update(plan, subnet.id, change.clone())).await.unwrap();
     let both = |port| NodeChanges { networks: [network.id].into(), ports: [port].into(), ..NodeChanges::default() };
     let nodes = [on("node-1", both(first.id)), on("node-3", both(third.id))];
-    assert_eq!(next(&mut tracker).await, Affected { nodes: nodes.into(), ..Affected::default() });
+    assert_eq!(next(&mut tracker).await, ChangeSet { nodes: nodes.into(), ..ChangeSet::default() });
 }
 
 #[tokio::test]
@@ -453,7 +453,7 @@ async fn rule_with_a_remote_group_reaches_its_ports_nodes() {
     };
     let added = cell.cloud.decide(&me, |plan| group::add_rules(plan, std::slice::from_ref(&rule))).await.unwrap();
     let mut next = async |tracker: &mut Tracker| {
-        let mut affected = Affected::default();
+        let mut affected = ChangeSet::default();
         for batch in watch.next().await.unwrap() {
             affected.merge(tracker.apply(&batch));
         }

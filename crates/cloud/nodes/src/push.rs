@@ -16,7 +16,7 @@ use bytes::Bytes;
 use config::Settings;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
-use networks::affected::{Affected, NodeChanges, NodeName, Tracker};
+use networks::affected::{ChangeSet, NodeChanges, NodeName, Tracker};
 use networks::{GroupId, PortId};
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
@@ -103,7 +103,7 @@ struct PushState {
     listed: u64,
     /// The configuration revision of the last push.
     configured: u64,
-    pending: Affected,
+    pending: ChangeSet,
     /// When this coordinator should push the pending changes.
     schedule: PushSchedule,
     /// Until this time, nodes that have not connected yet count as connected.
@@ -131,7 +131,7 @@ struct NodePush {
 
 impl PushState {
     /// Adds pending changes from `revision`.
-    fn add(&mut self, now: Mono, revision: u64, more: Affected) {
+    fn add(&mut self, now: Mono, revision: u64, more: ChangeSet) {
         more.nodes.keys().for_each(|node| self.schedule.note(node, now, revision));
         self.pending.merge(more);
     }
@@ -140,13 +140,13 @@ impl PushState {
     fn schedule_underlay(&mut self, now: Mono, revision: u64) {
         let parts = || NodeChanges { underlay: true, ..NodeChanges::default() };
         let nodes = self.connected.keys().map(|node| (Arc::from(node.as_str()), parts())).collect();
-        self.add(now, revision, Affected { nodes, ..Affected::default() });
+        self.add(now, revision, ChangeSet { nodes, ..ChangeSet::default() });
     }
 
     fn schedule_routers(&mut self, now: Mono, revision: u64) {
         let parts = |node: &str| NodeChanges { routers: self.tracker.all_on(node).routers, ..NodeChanges::default() };
         let nodes = self.connected.keys().map(|node| (Arc::from(node.as_str()), parts(node))).collect();
-        self.add(now, revision, Affected { nodes, router_nodes: self.tracker.routers(), ..Affected::default() });
+        self.add(now, revision, ChangeSet { nodes, router_nodes: self.tracker.routers(), ..ChangeSet::default() });
     }
 }
 
@@ -177,7 +177,7 @@ impl Pusher {
             unreachable: BTreeSet::new(),
             listed: 0,
             configured: self.settings.revision(),
-            pending: Affected::default(),
+            pending: ChangeSet::default(),
             schedule: PushSchedule::default(),
             settled: self.ring.world().now() + SETTLES_WITHIN,
             routers_due: RouterSchedule::new(),
@@ -226,7 +226,7 @@ impl Pusher {
         let new_sessions = sessions.iter().filter(|(node, arrival)| at.connected.get(*node) != Some(*arrival));
         let all = |node: &str| NodeChanges { underlay: true, ..at.tracker.all_on(node) };
         let nodes = new_sessions.map(|(node, _)| (Arc::from(node.as_str()), all(node))).collect();
-        at.add(self.ring.world().now(), at.seen.as_u64(), Affected { nodes, ..Affected::default() });
+        at.add(self.ring.world().now(), at.seen.as_u64(), ChangeSet { nodes, ..ChangeSet::default() });
         if at.connected.keys().any(|node| !sessions.contains_key(node)) {
             // Their routers may need another gateway node.
             at.pending.router_nodes.extend(at.tracker.routers());
@@ -271,7 +271,7 @@ impl Pusher {
                     at.add(
                         now,
                         node_push.unless_at,
-                        Affected { nodes: [(node, node_push.parts)].into(), ..Affected::default() },
+                        ChangeSet { nodes: [(node, node_push.parts)].into(), ..ChangeSet::default() },
                     );
                 }
             }
@@ -335,7 +335,7 @@ impl Pusher {
             let state = members.entry(group).or_insert_with(|| self.members(at, group));
             bytes += state.hosts_v4.len() + state.hosts_v6.len() + 64;
             let parts = NodeChanges { groups: [group].into(), ..NodeChanges::default() };
-            at.add(now, at.seen.as_u64(), Affected { nodes: [(node, parts)].into(), ..Affected::default() });
+            at.add(now, at.seen.as_u64(), ChangeSet { nodes: [(node, parts)].into(), ..ChangeSet::default() });
         }
         true
     }

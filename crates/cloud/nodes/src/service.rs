@@ -42,7 +42,7 @@ fn generation_mismatch(served: u64, own: u64) -> Option<String> {
         format!(
             "this node has served generation {served} of the cell; this control plane is of generation {own}: \
              either the cell was restored or copied elsewhere and this is the old copy, or it was restored \
-             with too low a generation (restore again, with --at-least {served})"
+             with too low a generation (restore again, with --min-generation {served})"
         )
     })
 }
@@ -87,28 +87,28 @@ impl NodesService for Service {
 
     async fn attend(&self, request: Request<wire::AttendRequest>) -> Result<Response<Self::AttendStream>, Status> {
         let node = peer_of(&request)?.name;
-        let told = request.into_inner();
+        let hello = request.into_inner();
         let NodesContext { world, view, sessions, coordinator, settings, guests } = &self.0;
         let not_now = |reason: String| Status::from(rpc::Error::not_now(reason));
         let configured = settings.revision();
         let generation = view.read(|reader| reader.revision().generation().as_u64()).await;
         let generation = generation.map_err(|error| not_now(error.to_string()))?;
-        if let Some(reason) = generation_mismatch(told.generation, generation) {
+        if let Some(reason) = generation_mismatch(hello.generation, generation) {
             tracing::warn!(node, reason, "rejected a node that has served a later generation of the cell");
             sessions.refused(&node, reason.clone());
             return Err(rpc::Error::no(reason).into());
         }
         if let Enrolment::StaleIncarnation(known) =
-            enrol::enrol(world, view, settings, &node, &told).await.map_err(not_now)?
+            enrol::enrol(world, view, settings, &node, &hello).await.map_err(not_now)?
         {
             let (coordinator, elsewhere) = (coordinator.clone(), Vec::new());
             let response = wire::AttendResponse { coordinator, known_incarnation: Some(known), generation, elsewhere };
             return Ok(Response::new(Box::pin(futures_util::stream::once(std::future::ready(Ok(response))))));
         }
         // After its new incarnation is stored: that ends a fence, so no further server is evacuated from it unnoticed.
-        let elsewhere = guests.running_elsewhere(&node, &told.guests).await.map_err(not_now)?;
+        let elsewhere = guests.running_elsewhere(&node, &hello.guests).await.map_err(not_now)?;
         let elsewhere = elsewhere.iter().map(|guest| guest.as_uuid().as_bytes().to_vec().into()).collect();
-        let unknown = guests.report(&node, &told.guests).await.map_err(not_now)?;
+        let unknown = guests.report(&node, &hello.guests).await.map_err(not_now)?;
         for guest in &unknown {
             tracing::warn!(
                 node,
@@ -116,14 +116,14 @@ impl NodesService for Service {
                 "a node has a guest that the cell does not know; it is left alone"
             );
         }
-        let all = told.guests.iter().filter_map(|report| world::ids::uuid::Uuid::from_slice(&report.guest).ok());
+        let all = hello.guests.iter().filter_map(|report| world::ids::uuid::Uuid::from_slice(&report.guest).ok());
         let initial_guests = InitialGuests { all: all.map(GuestId::from_uuid).collect(), unknown };
-        let number = sessions.arrived(&node, &told.endpoint, told.incarnation, initial_guests);
+        let number = sessions.arrived(&node, &hello.endpoint, hello.incarnation, initial_guests);
         if settings.revision() != configured {
             // The configuration watcher may have handled the change before this node was connected.
             share::update_node(world, view, settings, &node).await;
         }
-        tracing::info!(node, endpoint = told.endpoint, guests = told.guests.len(), "a node connected");
+        tracing::info!(node, endpoint = hello.endpoint, guests = hello.guests.len(), "a node connected");
         let welcome = Some(wire::AttendResponse {
             coordinator: coordinator.clone(),
             known_incarnation: None,

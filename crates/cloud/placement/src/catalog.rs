@@ -14,13 +14,9 @@ use proto::placement::state::v1 as stored;
 use store::{About, DecodeError, Key, KeyRange, Reader, Record, Txn, WrittenBy};
 use world::Wall;
 
+use crate::provider::{NAME_CHARS_MAX, is_custom};
 use crate::provider::{ProviderTerm, any_with_term};
 use crate::refusal::Refusal;
-
-/// The prefix of every custom name.
-pub const CUSTOM: &str = "CUSTOM_";
-/// The maximum length of a name.
-pub const NAME_CHARS_MAX: usize = 255;
 
 /// Incremented whenever custom names are assigned to providers.
 pub(crate) const NAME_USES: Key = Key::from_static(b"p/names-taken-up");
@@ -119,12 +115,6 @@ impl CatalogKind {
             CatalogKind::Trait => Refusal::TraitInUse(name.to_owned()),
         }
     }
-}
-
-/// Whether `name` can be that of a custom class or trait.
-pub fn is_custom(name: &str) -> bool {
-    let rest = name.strip_prefix(CUSTOM).filter(|rest| !rest.is_empty() && name.len() <= NAME_CHARS_MAX);
-    rest.is_some_and(|rest| rest.bytes().all(|letter| matches!(letter, b'A'..=b'Z' | b'0'..=b'9' | b'_')))
 }
 
 /// A custom name, created and deleted by clients.
@@ -267,6 +257,7 @@ fn require_no_removal(reader: &Reader<'_>, txn: &mut Txn) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::provider::CUSTOM;
 
     #[test]
     fn custom_names_differ_from_standard_ones() {

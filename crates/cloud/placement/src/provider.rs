@@ -12,7 +12,6 @@ use store::{About, Key, Reader, Record, WrittenBy};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
-use crate::catalog::is_custom;
 use crate::inventory::Inventory;
 
 world::uuid_id! {
@@ -29,6 +28,18 @@ pub const VCPU: &str = "VCPU";
 pub const MEMORY_MB: &str = "MEMORY_MB";
 /// Disk in GiB.
 pub const DISK_GB: &str = "DISK_GB";
+
+/// The prefix of every custom name.
+pub const CUSTOM: &str = "CUSTOM_";
+
+/// The maximum length of a name.
+pub const NAME_CHARS_MAX: usize = 255;
+
+/// Whether `name` can be that of a custom class or trait.
+pub fn is_custom(name: &str) -> bool {
+    let rest = name.strip_prefix(CUSTOM).filter(|rest| !rest.is_empty() && name.len() <= NAME_CHARS_MAX);
+    rest.is_some_and(|rest| rest.bytes().all(|letter| matches!(letter, b'A'..=b'Z' | b'0'..=b'9' | b'_')))
+}
 
 /// A resource provider.
 #[derive(Clone, Debug, PartialEq, Eq)]

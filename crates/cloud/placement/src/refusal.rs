@@ -24,10 +24,10 @@ pub enum Refusal {
         given: i128,
     },
     /// Another provider has this name, or this id.
-    #[error("Conflicting resource provider {what}: {value} already exists.")]
+    #[error("Conflicting resource provider {attribute}: {value} already exists.")]
     Duplicate {
         /// `name` or `uuid`.
-        what: &'static str,
+        attribute: &'static str,
         /// The duplicate value.
         value: String,
     },

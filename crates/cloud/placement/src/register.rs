@@ -58,7 +58,7 @@ pub fn create(reader: &Reader<'_>, spec: &ProviderSpec, now: Wall, txn: &mut Txn
     let provider = Provider { parent: spec.parent, updated: now, ..Provider::new(spec.id, spec.name.clone()) };
     guard_ancestors(reader, &provider, 0, txn)?;
     if reader.entry(&provider.key()).is_some() {
-        return Err(Refusal::Duplicate { what: "uuid", value: spec.id.to_string() });
+        return Err(Refusal::Duplicate { attribute: "uuid", value: spec.id.to_string() });
     }
     reserve_name(reader, &provider, txn)?;
     txn.create(provider.key(), provider.encode());
@@ -142,7 +142,7 @@ fn reserve_name(reader: &Reader<'_>, provider: &Provider, txn: &mut Txn) -> Resu
     let name = &provider.name;
     let node = Node::key_of(name);
     if any_with_term(reader, ProviderTerm::Name(name)) || reader.entry(&node).is_some() {
-        return Err(Refusal::Duplicate { what: "name", value: name.clone() });
+        return Err(Refusal::Duplicate { attribute: "name", value: name.clone() });
     }
     if node.as_bytes().len() <= store::port::LIMITS.key_bytes {
         // Conflicts with a node that joins concurrently under this name.

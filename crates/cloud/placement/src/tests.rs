@@ -288,7 +288,7 @@ fn names_are_unique_and_used_providers_stay() {
             assert!(conflicts(&cell.commit(other).await));
             assert_eq!(
                 cell.apply(create(2, name)).await,
-                Err(Refusal::Duplicate { what: "name", value: name.to_owned() })
+                Err(Refusal::Duplicate { attribute: "name", value: name.to_owned() })
             );
             let remove = |reader: &Reader<'_>, txn: &mut Txn| register::remove(reader, provider(1), txn);
             cell.set_inventories(1, has("VCPU", 8)).await.unwrap();
@@ -365,7 +365,7 @@ fn clients_cannot_change_managed_providers() {
         cell.set_allocations(&[request_for(3, takes(provider(1), "FPGA", 1))]).await.unwrap();
         let spec = register::ProviderSpec { id: provider(3), name: "node-1".into(), parent: None };
         let taken = cell.apply(|reader, txn| register::create(reader, &spec, now, txn)).await;
-        assert!(matches!(taken, Err(Refusal::Duplicate { what: "name", .. })), "{taken:?}");
+        assert!(matches!(taken, Err(Refusal::Duplicate { attribute: "name", .. })), "{taken:?}");
     });
 }
 

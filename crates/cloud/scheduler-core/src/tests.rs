@@ -342,7 +342,7 @@ fn apply_fact(changes: &mut hosts::Changes<'_>, fact: &Fact) {
             changes.server(id(u64::from(*server)), value.as_ref());
         }
         Fact::Absent(hosts) => {
-            let absence = Absence { reason: "away".into(), doubtful: false };
+            let absence = Absence { reason: "unreachable".into(), doubtful: false };
             changes.absent(&hosts.iter().map(|host| (name(host), absence.clone())).collect());
         }
     }
@@ -414,11 +414,11 @@ proptest! {
         let mut rest = &facts[..];
         for cut in cuts {
             let (now, later) = rest.split_at(cut.min(rest.len()));
-            grown.change(|told| now.iter().for_each(|fact| apply_fact(told, fact)));
+            grown.change(|update| now.iter().for_each(|fact| apply_fact(update, fact)));
             rest = later;
         }
         let last: BTreeMap<_, _> = facts.iter().map(|fact| (about(fact), fact)).collect();
-        listed.change(|told| last.values().rev().for_each(|fact| apply_fact(told, fact)));
+        listed.change(|update| last.values().rev().for_each(|fact| apply_fact(update, fact)));
         prop_assert_eq!(grown.len(), listed.len());
         let weighers = Weigher::ALL.map(|weigher| (weigher, 1.0));
         // The maximum trait count depends on history, so it differs between the tables.
@@ -427,8 +427,8 @@ proptest! {
         for request in requests {
             let decision = decide(&grown, &policy, &request);
             let other = decide(&listed, &policy, &request);
-            let told = |decision: &Decision| decision.choices.iter().map(|one| (one.host.clone(), one.total)).collect::<Vec<_>>();
-            prop_assert_eq!(told(&decision), told(&other));
+            let ranking = |decision: &Decision| decision.choices.iter().map(|one| (one.host.clone(), one.total)).collect::<Vec<_>>();
+            prop_assert_eq!(ranking(&decision), ranking(&other));
             let refusals = explain(&grown, &policy, &request);
             let refused: u32 = refusals.by_reason.values().map(|(count, _)| count).sum();
             let fitting = grown.len() - refused as usize;
@@ -441,7 +441,7 @@ proptest! {
             // Marking a size changes no decision.
             if let Ok(amounts) = listed.amounts(&request.resources) {
                 listed.add_shape(&amounts);
-                prop_assert_eq!(told(&decision), told(&decide(&listed, &policy, &request)));
+                prop_assert_eq!(ranking(&decision), ranking(&decide(&listed, &policy, &request)));
             }
         }
     }

@@ -5,17 +5,14 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bucket::Bucket;
 use crate::networks::Networks;
-use crate::physnets::Physnets;
-use crate::pools::Pools;
 use crate::scope::Level;
-use crate::value::{Ratio, Unit, Value, ValueKind, Weights, Words};
+use crate::value::{Bucket, Physnets, Pools, Ratio, Unit, Value, ValueKind, Weights, Words};
 
 /// The description of a key, except for the Rust type of its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spec {
-    /// Its name.
+    /// Its stored name. See [`display_name`](crate::keys::display_name).
     pub name: &'static str,
     /// Its help text.
     pub doc: &'static str,
@@ -147,14 +144,14 @@ pub(crate) const fn bucket() -> Shape<Option<Bucket>> {
 }
 
 /// A Rust type that values of some kind have.
-pub trait Typed: Sized {
+pub trait FromValue: Sized {
     /// From a value, if it is of that kind.
     fn from_value(value: &Value) -> Option<Self>;
 }
 
 macro_rules! typed {
     ($($type:ty: $variant:ident($bound:ident) => $out:expr;)*) => {$(
-        impl Typed for $type {
+        impl FromValue for $type {
             fn from_value(value: &Value) -> Option<$type> {
                 if let Value::$variant($bound) = value { Some($out) } else { None }
             }

@@ -5,16 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bucket::Bucket;
 use crate::key::{
     Key, Spec, boolean, bucket, choice, duration, integer, local, networks, origins, physnets, pools, ratio, weights,
     words,
 };
 use crate::networks::Networks;
-use crate::physnets::Physnets;
-use crate::pools::Pools;
 use crate::scope::Level::{self, Cell, Node, Role, Zone};
-use crate::value::{Ratio, Unit, Weights, Words};
+use crate::value::{Bucket, Physnets, Pools, Ratio, Unit, Weights, Words};
 
 /// For keys that concern every process.
 const ANYWHERE: &[Level] = &[Cell, Zone, Role, Node];
@@ -133,19 +130,37 @@ table! {
     POOLS: Pools = "volume.pools", pools(32), schema 1, NODES;
 }
 
-/// The key of this name.
+/// Keys that operators see under another name than the stored one, which is unchanged for compatibility with the
+/// previous release: the stored name, and the displayed name.
+const DISPLAY_NAMES: [(&str, &str); 3] = [
+    ("coordinator.works_max", "coordinator.operations_max"),
+    ("image.copies", "image.replicas"),
+    ("image.settle_seconds", "image.replication_delay_seconds"),
+];
+
+/// The name to display for a key's stored name.
+pub fn display_name(key: &str) -> &str {
+    DISPLAY_NAMES.iter().find(|(stored, _)| *stored == key).map_or(key, |(_, displayed)| displayed)
+}
+
+/// The stored name of a key that is given under either of its names.
+pub fn stored_name(key: &str) -> &str {
+    DISPLAY_NAMES.iter().find(|(_, displayed)| *displayed == key).map_or(key, |(stored, _)| stored)
+}
+
+/// The key with this stored name.
 pub fn find(name: &str) -> Option<&'static Spec> {
     TABLE.iter().copied().find(|spec| spec.name == name)
 }
 
-/// The key whose name is most like `name`, if one is.
+/// The display name of the key that is most like `name`, if any is similar.
 pub fn nearest(name: &str) -> Option<&'static str> {
-    let distance = |spec: &Spec| {
+    let distance = |known: &str| {
         // A name that is so much longer is not a typing error.
-        let start: String = name.chars().take(2 * spec.name.len()).collect();
-        strsim::levenshtein(&start, spec.name)
+        let start: String = name.chars().take(2 * known.len()).collect();
+        strsim::levenshtein(&start, known)
     };
-    let close = TABLE.iter().map(|spec| (distance(spec), spec.name)).min()?;
+    let close = TABLE.iter().map(|spec| display_name(spec.name)).map(|known| (distance(known), known)).min()?;
     (close.0 <= close.1.len() / 2).then_some(close.1)
 }
 
@@ -161,6 +176,17 @@ mod tests {
             assert_eq!(spec.kind.parse(&text), Some(spec.default()), "{}", spec.name);
             assert!(spec.levels.is_sorted() && spec.levels.contains(&Cell) && spec.schema > 0, "{}", spec.name);
             assert!(spec.doc.trim().ends_with('.'), "{}: {}", spec.name, spec.doc);
+        }
+    }
+
+    #[test]
+    fn renamed_keys_are_found_under_both_names() {
+        for (stored, displayed) in DISPLAY_NAMES {
+            assert!(find(stored).is_some() && find(displayed).is_none(), "{stored}");
+            assert_eq!(
+                [stored_name(stored), stored_name(displayed), display_name(stored)],
+                [stored, stored, displayed]
+            );
         }
     }
 

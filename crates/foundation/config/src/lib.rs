@@ -5,8 +5,8 @@
 //! value there at the moment at which it is needed. So no change needs a restart.
 //!
 //! - [`keys`]: the table. [`key`], [`value`], [`scope`]: a key's definition, its values, and where it can be set. **The
-//!   most specific value applies: node, then role, then zone, then cell, then the key's default.** [`networks`],
-//!   [`physnets`], [`pools`], [`bucket`]: values that name addresses, physical networks and storage.
+//!   most specific value applies: node, then role, then zone, then cell, then the key's default.** [`networks`]:
+//!   values that name addresses. [`pools`]: the configured Ceph pools.
 //! - [`document`]: all values, and which of them a release understands. [`explain`]: the origin of an effective value.
 //! - [`plan`]: turns a change request and the current state into one transaction, or a refusal that lists the allowed
 //!   values. Pure. [`mod@change`]: commits it. [`stored`]: the tables, and the history of changes.
@@ -15,14 +15,12 @@
 //!
 //! Deliberately absent: files, environment variables, the transport of the document, and the effect of values.
 
-pub mod bucket;
 pub mod change;
 pub mod document;
 pub mod explain;
 pub mod key;
 pub mod keys;
 pub mod networks;
-pub mod physnets;
 pub mod plan;
 pub mod pools;
 pub mod scope;
@@ -32,19 +30,16 @@ pub mod stored;
 pub mod value;
 pub mod wire;
 
-pub use bucket::Bucket;
 pub use change::{ChangeOutcome, change};
 pub use document::{Document, Slot, StoredValue};
 pub use key::{Key, Spec};
 pub use networks::Networks;
-pub use physnets::Physnets;
 pub use plan::{ChangeRequest, Refusal};
-pub use pools::Pools;
 pub use scope::{ConfigLocation, Level, Scope};
 pub use settings::Settings;
 pub use source::Source;
 pub use stored::carry;
-pub use value::{Ratio, Unit, Value, ValueKind, Weights, Words};
+pub use value::{Bucket, Physnets, Pools, Ratio, Unit, Value, ValueKind, Weights, Words};
 
 #[cfg(test)]
 mod tests;

@@ -210,7 +210,7 @@ fn target(
 pub fn check(slot: &Slot, text: &str) -> Result<StoredValue, Refusal> {
     let spec = check_slot(slot)?;
     let value = spec.kind.parse(text).ok_or_else(|| Refusal::BadValue {
-        key: spec.name,
+        key: keys::display_name(spec.name),
         text: text.to_owned(),
         allowed: spec.kind.allowed(),
     })?;
@@ -228,7 +228,7 @@ fn check_slot(slot: &Slot) -> Result<&'static Spec, Refusal> {
     let level = slot.scope.level();
     if !level.is_some_and(|level| spec.levels.contains(&level)) {
         let scope = level.map_or_else(|| slot.scope.to_string(), |level| levels(&[level]));
-        return Err(Refusal::WrongScope { key: spec.name, scope, allowed: spec.levels });
+        return Err(Refusal::WrongScope { key: keys::display_name(spec.name), scope, allowed: spec.levels });
     }
     if !slot.scope.has_valid_name() {
         return Err(Refusal::BadName { scope: slot.scope.to_string() });

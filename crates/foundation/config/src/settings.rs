@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use world::World;
 
 use crate::document::{Document, Layers};
-use crate::key::{Key, Typed};
+use crate::key::{FromValue, Key};
 use crate::scope::ConfigLocation;
 
 /// The configuration of a process. Share it in an [`Arc`].
@@ -48,11 +48,6 @@ impl Settings {
         Settings::new(ConfigLocation::default())
     }
 
-    /// Where the process is.
-    pub fn location(&self) -> &ConfigLocation {
-        &self.location
-    }
-
     /// Uses `document` from now on, unless the present one is as new; returns whether it does.
     pub fn take(&self, document: Document) -> bool {
         let (revision, layers) = (document.revision, Layers::of(&document));
@@ -69,12 +64,12 @@ impl Settings {
     }
 
     /// The value for this process.
-    pub fn get<T: Typed>(&self, key: &Key<T>) -> T {
+    pub fn get<T: FromValue>(&self, key: &Key<T>) -> T {
         self.get_at(key, &self.location)
     }
 
     /// The value at `location`, for decisions about another node or zone.
-    pub fn get_at<T: Typed>(&self, key: &Key<T>, location: &ConfigLocation) -> T {
+    pub fn get_at<T: FromValue>(&self, key: &Key<T>, location: &ConfigLocation) -> T {
         let running = self.running.read();
         let (value, _) = running.layers.winner(key.spec(), location);
         T::from_value(&value).expect("a key's shape produces only values of its type")

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use store::{DecodeError, Reader, Record, Revision, View};
 
-use crate::document::Document;
+use crate::document::{Document, understand};
+use crate::key::{FromValue, Key};
 use crate::stored::{Change, Head, ValueRecord};
 
 /// All values and revoked keys in the state that `reader` shows. A record that this release cannot read is left out, and stays
@@ -21,6 +22,14 @@ pub fn document(reader: &Reader<'_>) -> Document {
     let refused = members::refused(reader);
     let (format, _) = store_format::mark::level(reader);
     Document { revision: revision(reader).as_u64(), values: values.collect(), refused, format }
+}
+
+/// The values that `key` is set to, at any scope.
+pub fn values_anywhere<T: FromValue>(reader: &Reader<'_>, key: &Key<T>) -> Vec<T> {
+    let values = document(reader).values;
+    let of_key = values.iter().filter(|(slot, _)| slot.key == key.spec().name);
+    let understood = of_key.filter_map(|(slot, configured)| understand(slot, configured).ok());
+    understood.filter_map(|(_, value)| T::from_value(&value)).collect()
 }
 
 /// The history, the oldest change first, each with its revision.

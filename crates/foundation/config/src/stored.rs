@@ -8,9 +8,6 @@ use world::Wall;
 use crate::document::{Slot, StoredValue};
 use crate::scope::Scope;
 
-/// The prefix of all records of the configuration.
-pub const PREFIX: &str = "config/";
-
 /// A value that is set. The change that unsets it removes this record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ValueRecord {

@@ -2,14 +2,18 @@
 //!
 //! Text is the stored form: a person can read it in the store, and a release that does not know a key can still show it.
 
+mod bucket;
+mod physnets;
+mod pools;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bucket::Bucket;
+pub use self::bucket::Bucket;
+pub use self::physnets::Physnets;
+pub use self::pools::{LOCAL, Pools};
 use crate::networks::Networks;
-use crate::physnets::Physnets;
-use crate::pools::Pools;
 
 /// A factor, exact to a thousandth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,7 +7,7 @@ pub(crate) mod queries;
 
 use api::Microversion;
 use api::schema::{Form, Member, Object, Schema};
-use placement::catalog::is_custom;
+use placement::provider::is_custom;
 
 /// The maximum amount in an inventory.
 const AMOUNT_MAX: i64 = i32::MAX as i64;

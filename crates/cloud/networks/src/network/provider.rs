@@ -1,38 +1,16 @@
 //! Provider networks: the physical segment of a network, and its uniqueness.
 
 use config::keys::PHYSNETS;
-use config::physnets;
-use proto::network::state::v1 as pb;
+use config::source::values_anywhere;
 
-use crate::error::NetError;
+use crate::error::{NetError, RoutingError};
 use crate::keys;
-use crate::network::Network;
+use crate::network::{Network, Provider};
 use crate::plan::Plan;
-use crate::router::RoutingError;
 use crate::standard::bits;
 
 /// The highest VLAN id.
 const VLAN_MAX: u16 = 4094;
-
-/// A provider segment: a physical network outside the cell.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Provider {
-    /// The name of the physical network.
-    pub physical: String,
-    /// The VLAN id. `None` for a flat (untagged) network.
-    pub vlan: Option<u16>,
-}
-
-impl Provider {
-    pub(super) fn to_stored(&self) -> pb::Provider {
-        pb::Provider { physical: self.physical.clone(), vlan: u32::from(self.vlan.unwrap_or_default()) }
-    }
-
-    pub(super) fn from_stored(stored: pb::Provider) -> Result<Provider, String> {
-        let vlan = u16::try_from(stored.vlan).map_err(|_| "its VLAN id is too large")?;
-        Ok(Provider { physical: stored.physical, vlan: Some(vlan).filter(|vlan| *vlan > 0) })
-    }
-}
 
 /// Claims the provider segment for a new network. The configuration is not locked: if nodes later lose the physical
 /// network, the network simply has no nodes.
@@ -41,7 +19,7 @@ pub(super) fn claim(plan: &mut Plan<'_>, network: &Network, provider: &Provider)
         let text = format!("Invalid input for provider:segmentation_id. Reason: a VLAN id must be in 1..={VLAN_MAX}.");
         return Err(NetError::Invalid(text));
     }
-    if !physnets::known(plan.reader).contains(&provider.physical) {
+    if !values_anywhere(plan.reader, &PHYSNETS).iter().any(|physnets| physnets.bridge(&provider.physical).is_some()) {
         let (name, key) = (&provider.physical, PHYSNETS.spec().name);
         let text = format!(
             "The physical network '{name}' is unknown: add it to the configuration key {key}, as {name}:BRIDGE."

@@ -6,24 +6,11 @@ use node_spec::port::DhcpOption;
 
 use crate::domain;
 use crate::error::NetError;
+use crate::record::dhcp::{Dhcp, wire_option};
 
 /// Maximum octets of a port's options, including those that are never sent. Simple guests accept only 576-octet
 /// replies, which must also hold the node's own options.
 const DHCP_OCTETS_MAX: usize = 200;
-
-/// The DHCP and DNS settings of a port.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Dhcp {
-    /// The host name. If empty, it is generated from the first address.
-    pub host_name: String,
-    /// Whether the host name comes from the attached server and is cleared with it.
-    pub is_of_server: bool,
-    /// The DNS domain, as given. If empty, the network's applies.
-    pub domain: String,
-    /// Extra options as given: names (or numbers as text) and values. Unknown names are stored but never sent, as in
-    /// Neutron.
-    pub options: BTreeMap<String, String>,
-}
 
 /// Changes to [`Dhcp`].
 #[derive(Clone, Debug, Default)]
@@ -91,14 +78,4 @@ impl Dhcp {
             self.host_name.clear();
         }
     }
-
-    /// The options sent to the guest.
-    pub(super) fn options(&self) -> impl Iterator<Item = DhcpOption> {
-        self.options.iter().filter_map(|(name, value)| wire_option(name, value))
-    }
-}
-
-/// The option sent to a guest for this entry, which was validated when it was set.
-fn wire_option(name: &str, value: &str) -> Option<DhcpOption> {
-    DhcpOption::parse(name, value).ok().flatten()
 }

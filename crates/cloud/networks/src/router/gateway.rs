@@ -5,10 +5,10 @@
 
 use store::{Reader, Record, Revision};
 
-use super::refusal::RoutingError;
 use super::{Gateway, Router, check_overlap};
-use crate::error::{NetError, NetResourceKind};
+use crate::error::{NetError, RoutingError};
 use crate::keys::{self, PortTerm};
+use crate::kind::NetResourceKind;
 use crate::name::{NetworkId, RouterId, SubnetId};
 use crate::network::Network;
 use crate::plan::{self, Plan};

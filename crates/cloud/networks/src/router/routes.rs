@@ -5,17 +5,13 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use store::Record;
 
-use super::refusal::RoutingError;
-use super::{Router, gateway};
-use crate::error::NetError;
+use super::{ROUTES_MAX, Router, gateway};
+use crate::error::{NetError, RoutingError};
 use crate::keys::PortTerm;
 use crate::name::RouterId;
 use crate::plan::{self, Plan};
 use crate::port::Port;
 use crate::subnet::Subnet;
-
-/// Maximum routes per router, as in Neutron.
-pub const ROUTES_MAX: usize = 30;
 
 /// A destination and its next hop.
 pub type Route = (IpNet, IpAddr);

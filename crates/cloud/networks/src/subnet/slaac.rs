@@ -8,8 +8,9 @@
 use store::{Record, Revision};
 
 use super::Subnet;
-use crate::error::{NetError, NetResourceKind};
+use crate::error::NetError;
 use crate::keys::{self, PortTerm};
+use crate::kind::NetResourceKind;
 use crate::name::SubnetId;
 use crate::plan::{self, Plan};
 use crate::port::{self, Holder, Port};

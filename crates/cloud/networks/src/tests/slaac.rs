@@ -39,7 +39,8 @@ async fn new_slaac_subnet_reaches_every_existing_port() {
     let router = NewRouter { name: "r".into(), ..NewRouter::default() };
     let router = cell.cloud.decide(&me, |plan| router::create(plan, router.clone())).await.unwrap().id;
     let interface = Interface::Subnet(v4.id);
-    let (_, leg, _) = cell.cloud.decide(&me, |plan| router::add_interface(plan, router, interface)).await.unwrap();
+    let (_, router_port, _) =
+        cell.cloud.decide(&me, |plan| router::add_interface(plan, router, interface)).await.unwrap();
     let v6 = cell.subnet(&me, network, "fd00:1::/64").await;
     let having = async || {
         let read = cell.cloud.read(|reader| plan::ports(reader, keys::PortTerm::Subnet(v6.id)));
@@ -49,7 +50,7 @@ async fn new_slaac_subnet_reaches_every_existing_port() {
     assert!((1..MANY).contains(&at_once), "{at_once}");
     while !cell.cloud.decide(&me, |plan| subnet::assign_slaac_batch(plan, v6.id)).await.unwrap() {}
     let all = having().await;
-    assert!(ports.iter().all(|port| all.contains(port)) && !all.contains(&bare) && !all.contains(&leg.id));
+    assert!(ports.iter().all(|port| all.contains(port)) && !all.contains(&bare) && !all.contains(&router_port.id));
     let at_once = cell.cloud.decide(&me, |plan| subnet::delete(plan, v6.id)).await;
     assert!(matches!(at_once, Err(NetError::Busy(_))), "{at_once:?}");
     while !cell.cloud.decide(&me, |plan| subnet::remove_slaac_batch(plan, v6.id)).await.unwrap() {}

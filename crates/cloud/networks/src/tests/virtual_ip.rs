@@ -20,7 +20,7 @@ async fn gateway_node_translates_for_ports_without_uplink() {
         let new = NewFloatingIp { target, ..NewFloatingIp::of(external) };
         ips.push(cell.cloud.decide(&me, |plan| floating::create(plan, new.clone())).await.unwrap());
     }
-    let mut affected = Affected::default();
+    let mut affected = ChangeSet::default();
     let mut watch = cell.cloud.view().store().watch(&KeyRange::all(), revision).await.unwrap();
     while !affected.nodes.values().any(|parts| parts.routers.contains(&router)) {
         watch.next().await.unwrap().iter().for_each(|batch| affected.merge(tracker.apply(batch)));

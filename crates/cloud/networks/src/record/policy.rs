@@ -8,9 +8,9 @@ use store::{About, Events, Record, WrittenBy};
 use world::Wall;
 use world::ids::uuid::Uuid;
 
+use super::network::Network;
+use crate::kind::Resource;
 use crate::name::{GroupId, NetworkId, PolicyId, ProjectId};
-use crate::network::Network;
-use crate::quota::Resource;
 use crate::standard::{bits, parsed, uuid};
 
 /// The shared object.
@@ -77,7 +77,7 @@ pub struct Policy {
 
 /// Maps a network's id to the id of its share-with-all policy, and back. It preserves id order, except for ids that
 /// differ only in their last four bytes; listings rely on that.
-pub(super) fn counterpart(id: &Uuid) -> Uuid {
+pub(crate) fn counterpart(id: &Uuid) -> Uuid {
     Uuid::from_u128(id.as_u128() ^ u128::from(u32::MAX))
 }
 

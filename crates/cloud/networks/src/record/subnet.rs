@@ -6,11 +6,11 @@ use ipnet::IpNet;
 use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
+use super::port::COMPUTE;
 use crate::address::{self, Pool};
 use crate::keys;
+use crate::kind::Resource;
 use crate::name::{Mac, NetworkId, SubnetId, SubnetPoolId};
-use crate::port::COMPUTE;
-use crate::quota::Resource;
 use crate::standard::{Standard, bits, events, optional, optional_id, parsed, standard_in, standard_out, text, uuid};
 
 /// How guests get IPv6 addresses from the node.

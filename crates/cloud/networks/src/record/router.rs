@@ -7,11 +7,14 @@ use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
 use crate::keys;
+use crate::kind::Resource;
 use crate::name::{NetworkId, RouterId};
-use crate::quota::Resource;
 use crate::standard::{Standard, bits, events, parsed, standard_in, standard_out, uuid};
 
-/// A router's external gateway. Its addresses are those of its port: see [`gateway_port`](super::gateway_port).
+/// Maximum routes per router, as in Neutron.
+pub const ROUTES_MAX: usize = 30;
+
+/// A router's external gateway. Its addresses are those of its port: see [`gateway_port`](crate::router::gateway_port).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gateway {
     /// The external network.

@@ -5,8 +5,8 @@ use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
 use crate::keys;
+use crate::kind::Resource;
 use crate::name::{AddressScopeId, SubnetPoolId};
-use crate::quota::Resource;
 use crate::standard::{Standard, bits, events, optional_id, parsed, standard_in, standard_out, uuid};
 
 /// Prefixes from which subnets get their ranges.

@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::network::Provider;
+use crate::record::network::Provider;
+use crate::record::router::ROUTES_MAX;
 
 /// A routing error. The messages are for tenants.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,7 +20,7 @@ pub enum RoutingError {
         wrong: &'static str,
     },
     /// Too many routes.
-    #[error("A router may have at most {max} routes, not {0}.", max = super::ROUTES_MAX)]
+    #[error("A router may have at most {max} routes, not {0}.", max = ROUTES_MAX)]
     TooManyRoutes(usize),
     /// A static route uses the interface.
     #[error("The router needs its interface in the subnet {0} for its routes.")]

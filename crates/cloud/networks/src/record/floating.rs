@@ -6,8 +6,8 @@ use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
 use crate::keys;
+use crate::kind::Resource;
 use crate::name::{FloatingIpId, NetworkId, PortId, ProjectId, RouterId};
-use crate::quota::Resource;
 use crate::standard::{Standard, bits, events, parsed, standard_in, standard_out, uuid};
 
 /// The association of a floating IP.

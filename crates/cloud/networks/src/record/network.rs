@@ -5,11 +5,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
+use super::subnet::Subnet;
+use crate::kind::Resource;
 use crate::name::NetworkId;
-use crate::network::Provider;
-use crate::quota::Resource;
 use crate::standard::{Standard, bits, events, optional, standard_in, standard_out, text, uuid};
-use crate::subnet::Subnet;
 
 /// A layer 2 network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,5 +96,25 @@ impl Record for Network {
     /// Earlier releases would drop the provider segment as soon as a subnet is created or deleted.
     fn version(&self) -> u8 {
         if self.provider.is_some() { 2 } else { 1 }
+    }
+}
+
+/// A provider segment: a physical network outside the cell.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Provider {
+    /// The name of the physical network.
+    pub physical: String,
+    /// The VLAN id. `None` for a flat (untagged) network.
+    pub vlan: Option<u16>,
+}
+
+impl Provider {
+    fn to_stored(&self) -> pb::Provider {
+        pb::Provider { physical: self.physical.clone(), vlan: u32::from(self.vlan.unwrap_or_default()) }
+    }
+
+    fn from_stored(stored: pb::Provider) -> Result<Provider, String> {
+        let vlan = u16::try_from(stored.vlan).map_err(|_| "its VLAN id is too large")?;
+        Ok(Provider { physical: stored.physical, vlan: Some(vlan).filter(|vlan| *vlan > 0) })
     }
 }

@@ -1,14 +1,7 @@
 //! A configuration value that maps physical networks to host bridges.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
-
-use store::Reader;
-
-use crate::document;
-use crate::key::Typed;
-use crate::keys;
-use crate::source;
 
 /// The maximum length of a bridge's name, as limited by Linux.
 const BRIDGE_MAX: usize = 15;
@@ -63,17 +56,6 @@ impl fmt::Display for Physnets {
         let all: Vec<String> = self.all().map(|(name, bridge)| format!("{name}:{bridge}")).collect();
         f.write_str(&all.join(", "))
     }
-}
-
-/// The physical networks that any node may have in the state that `reader` shows.
-pub fn known(reader: &Reader<'_>) -> BTreeSet<String> {
-    let values = source::document(reader).values;
-    let of_key = values.iter().filter(|(slot, _)| slot.key == keys::PHYSNETS.spec().name);
-    let understood = of_key.filter_map(|(slot, configured)| document::understand(slot, configured).ok());
-    understood
-        .filter_map(|(_, value)| Physnets::from_value(&value))
-        .flat_map(|physnets| physnets.0.into_keys())
-        .collect()
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 use world::Wall;
 
+use crate::kind::Resource;
 use crate::name::{GroupId, RuleId};
-use crate::quota::Resource;
 use crate::standard::{Standard, bits, events, parsed, standard_in, standard_out, uuid};
 
 /// A rule's direction, from the guest's point of view.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::physnets::is_plain;
+use super::physnets::is_plain;
 
 /// The scheme of Amazon's own service.
 const AMAZON: &str = "s3://";

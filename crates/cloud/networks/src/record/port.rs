@@ -8,9 +8,8 @@ use node_spec::{Documents, GuestId, PortState, Rule};
 use proto::network::state::v1 as pb;
 use store::{About, Record, WrittenBy};
 
-use crate::domain;
+use super::dhcp::{Dhcp, host_name_of, plain_domain};
 use crate::name::{FloatingIpId, GroupId, Mac, NetworkId, PortId, RouterId, SubnetId};
-use crate::port::Dhcp;
 use crate::standard::{Standard, bits, events, optional, parsed, standard_in, standard_out, text, uuid};
 
 /// The `device_owner` prefix of a server's port. The availability zone follows.
@@ -204,7 +203,7 @@ impl Port {
             addresses,
             allowed_pairs: own.into_iter().chain(foreign).collect(),
             host_name: self.effective_host_name(),
-            domain: domain::plain(&self.dhcp.domain).unwrap_or_default(),
+            domain: plain_domain(&self.dhcp.domain).unwrap_or_default(),
             project: self.standard.project.to_string(),
             secured,
             rules,
@@ -220,7 +219,7 @@ impl Port {
             return self.dhcp.host_name.clone();
         }
         match self.fixed_ips.first() {
-            Some(fixed) => domain::of_address(fixed.address),
+            Some(fixed) => host_name_of(fixed.address),
             None => format!("host-{}", self.mac.to_string().replace(':', "-")),
         }
     }

@@ -1,0 +1,135 @@
+//! The record indexes: the terms under which each record is found. [`crate::keys`] defines the terms.
+
+use bytes::Bytes;
+use store::{Index, IndexJoin, Key, Record};
+
+use crate::keys::{
+    EXTERNAL, FLOATING, FloatingTerm, GROUPS, GroupTerm, NETWORKS, POLICIES, POOLS, PORTS, PolicyTerm, PortTerm,
+    ROUTERS, SCOPES, SHARED, SUBNETS, from_pool, in_scope, named, named_in,
+};
+use crate::{
+    AddressScope, FloatingIp, Holder, Network, Policy, Port, Remote, Router, SecurityGroup, Standard, Subnet,
+    SubnetPool,
+};
+
+/// The indexes that this crate reads. Pass them when opening a view.
+pub fn indexes() -> Vec<Index> {
+    vec![
+        Index::new(PORTS, Port::TABLE, port_terms),
+        Index::new(NETWORKS, Network::TABLE, |_, bytes| {
+            let Ok(network) = Network::decode(bytes) else { return Vec::new() };
+            let external = network.external.then(|| EXTERNAL.to_owned());
+            sharable(&network.standard, network.shared).into_iter().chain(external).collect()
+        }),
+        Index::joined(
+            SUBNETS,
+            Subnet::TABLE,
+            IndexJoin {
+                table: Network::TABLE,
+                key: |subnet| Some(Network::key_of(&Subnet::decode(subnet).ok()?.network)),
+                terms: subnet_terms,
+            },
+        ),
+        Index::new(GROUPS, SecurityGroup::TABLE, group_terms),
+        Index::new(ROUTERS, Router::TABLE, |_, bytes| {
+            let Ok(Router { standard, .. }) = Router::decode(bytes) else { return Vec::new() };
+            [standard.project.to_string()].into_iter().chain(names(&standard)).collect()
+        }),
+        Index::new(FLOATING, FloatingIp::TABLE, floating_terms),
+        Index::new(POLICIES, Policy::TABLE, |_, bytes| {
+            let Ok(policy) = Policy::decode(bytes) else { return Vec::new() };
+            let object = policy.object;
+            let terms = [
+                PolicyTerm::Project(&policy.project),
+                PolicyTerm::On(object),
+                PolicyTerm::Share(object, &policy.target),
+            ];
+            terms.iter().map(PolicyTerm::text).collect()
+        }),
+        Index::new(POOLS, SubnetPool::TABLE, |_, bytes| {
+            let Ok(pool) = SubnetPool::decode(bytes) else { return Vec::new() };
+            let mut terms = sharable(&pool.standard, pool.shared);
+            terms.extend(pool.scope.map(in_scope));
+            terms
+        }),
+        Index::new(SCOPES, AddressScope::TABLE, |_, bytes| {
+            let Ok(scope) = AddressScope::decode(bytes) else { return Vec::new() };
+            sharable(&scope.standard, scope.shared)
+        }),
+    ]
+}
+
+/// The terms of a resource that can be shared with all projects.
+fn sharable(standard: &Standard, shared: bool) -> Vec<String> {
+    let shared = shared.then(|| SHARED.to_owned());
+    shared.into_iter().chain([standard.project.to_string()]).chain(names(standard)).collect()
+}
+
+fn names(standard: &Standard) -> [String; 2] {
+    [named(&standard.name), named_in(&standard.project, &standard.name)]
+}
+
+fn subnet_terms(subnet: &Bytes, network: Option<&Bytes>) -> Vec<String> {
+    let Ok(Subnet { standard, subnet_pool, .. }) = Subnet::decode(subnet) else { return Vec::new() };
+    let network = network.and_then(|network| Network::decode(network).ok());
+    let shared = network.as_ref().is_some_and(|network| network.shared || network.external).then(|| SHARED.to_owned());
+    // Administrators can create subnets on other projects' networks.
+    let owners = [Some(standard.project.to_string()), network.map(|it| it.standard.project.to_string()), shared];
+    let seen = owners.into_iter().flatten().flat_map(|owner| [named_in(&owner, &standard.name), owner]);
+    seen.chain([named(&standard.name)]).chain(subnet_pool.map(from_pool)).collect()
+}
+
+fn port_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
+    let Ok(port) = Port::decode(bytes) else { return Vec::new() };
+    let mut terms = vec![PortTerm::Project(&port.standard.project).text(), PortTerm::Network(port.network).text()];
+    // Most ports have no name, and are never looked up by the empty one.
+    terms.extend(Some(names(&port.standard)).filter(|_| !port.standard.name.is_empty()).into_iter().flatten());
+    terms.extend(port.fixed_ips.iter().map(|fixed| PortTerm::Subnet(fixed.subnet).text()));
+    terms.extend(port.groups.iter().map(|group| PortTerm::Group(*group).text()));
+    let device = port.device_id();
+    if !device.is_empty() {
+        terms.push(PortTerm::Device(&device).text());
+    }
+    match &port.holder {
+        Holder::Free { .. } => {}
+        Holder::Server { server, node, .. } => {
+            terms.push(PortTerm::Server(*server).text());
+            terms.extend(node.iter().map(|node| PortTerm::At(port.network, node).text()));
+        }
+        Holder::Router(router) => {
+            terms.push(PortTerm::Router(*router).text());
+            terms.push(PortTerm::Interfaces(port.network).text());
+        }
+        Holder::Gateway(router) => terms.push(PortTerm::Gateway(*router).text()),
+        Holder::Floating(_) => {}
+    }
+    terms
+}
+
+fn group_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
+    let Ok(group) = SecurityGroup::decode(bytes) else { return Vec::new() };
+    let mut terms = vec![GroupTerm::Project(&group.standard.project).text()];
+    terms.extend(names(&group.standard));
+    for rule in &group.rules {
+        terms.push(GroupTerm::RuleOf(&group.standard.project, rule.id).text());
+        terms.push(GroupTerm::Rule(rule.id).text());
+        match rule.remote {
+            Remote::Group(remote) => terms.push(GroupTerm::Remote(remote).text()),
+            Remote::Any | Remote::Prefix(_) => {}
+        }
+    }
+    terms.sort();
+    terms.dedup();
+    terms
+}
+
+/// The terms of a stored floating IP.
+fn floating_terms(_key: &Key, bytes: &Bytes) -> Vec<String> {
+    let Ok(ip) = FloatingIp::decode(bytes) else { return Vec::new() };
+    let own = [FloatingTerm::Project(&ip.standard.project), FloatingTerm::Address(ip.address)];
+    let association = ip.target.iter().flat_map(|target| {
+        let by = FloatingTerm::Router(target.router);
+        [FloatingTerm::Port(target.port), FloatingTerm::Served(&target.project), by]
+    });
+    own.into_iter().chain(association).map(|term| term.text()).collect()
+}
