@@ -1,19 +1,16 @@
 //! Code shared by all resources: authorisation, listing, showing and responses.
 
-use std::fmt::Display;
 use std::str::FromStr;
 
 use api::body::BodyItems;
 use api::{Caller, Fault, Json, Path, ReplayInfo, RequestCx};
 use axum::extract::{RawQuery, State};
 use http::StatusCode;
-use networks::plan::{OwnedResource, Plan};
 use networks::{NetError, Networks, Requester, keys};
 use serde_json::{Value, json};
 use store::Reader;
 
 use crate::fault::{fault, missing};
-use crate::if_match::IfMatch;
 use crate::list::{Listable, Query, Source};
 use crate::resource::{ApiObject, RenderContext, Resource};
 
@@ -53,19 +50,6 @@ pub(crate) fn each<N, D>(all: Vec<N>, described: impl Fn(N) -> Result<D, Fault>)
         })
     };
     all.into_iter().enumerate().map(one).collect()
-}
-
-/// `POST /{collection}`: parses the items, creates them in one transaction, and returns them.
-pub(crate) async fn create<N, D, R: ApiObject>(
-    cloud: &Networks,
-    requester: &Requester,
-    BodyItems { all, listed }: BodyItems<N>,
-    described: impl Fn(N) -> Result<D, Fault>,
-    create_one: impl Fn(&mut Plan<'_>, &D) -> Result<R, NetError>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let all = each(all, described)?;
-    let created = cloud.decide(requester, |plan| plan.each(&all, &create_one)).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer(cloud, requester, BodyItems { all: created, listed }).await?))
 }
 
 /// `GET /{collection}`
@@ -155,22 +139,4 @@ pub(crate) async fn replay_create<R: Resource>(
     });
     let shown = BodyItems { all: found.await.map_err(fault)?, listed: many.is_some() };
     Ok((StatusCode::CREATED, answer(&cloud, &requester, shown).await?))
-}
-
-/// Deletes a record.
-pub(crate) async fn delete<R: OwnedResource, I: Copy + FromStr + Display>(
-    cloud: &Networks,
-    caller: &Caller,
-    seen: IfMatch,
-    id: &str,
-    decide: impl Fn(&mut Plan<'_>, I) -> Result<(), NetError>,
-) -> Result<StatusCode, Fault> {
-    let requester = editor(caller)?;
-    let id: I = id_of(id, R::KIND)?;
-    let deleted = cloud.decide(&requester, |plan| {
-        seen.check::<R>(plan, &id)?;
-        decide(plan, id)
-    });
-    deleted.await.map_err(fault)?;
-    Ok(StatusCode::NO_CONTENT)
 }

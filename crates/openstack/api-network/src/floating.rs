@@ -1,18 +1,17 @@
 //! Floating IPs.
 
 use api::body::{Nullable, OrEmpty, OrNull, UnsupportedMember};
-use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
-use axum::extract::State;
-use http::StatusCode;
+use api::{Fault, OneOrMany};
 use networks::floating::{self as decide, Change, FloatingTerm, NewFloatingIp, TargetRequest};
 use networks::keys;
 use networks::plan::Plan;
-use networks::{FloatingIp, NetError, NetResourceKind, NetworkId, Networks, Port, PortId, RoutingError, SubnetId};
+use networks::{
+    FloatingIp, FloatingIpId, NetError, NetworkId, Networks, Port, PortId, Requester, RoutingError, SubnetId,
+};
 use serde_json::{Value, json};
 
-use crate::common::{self, answer_one, editor, id_of};
+use crate::edit::Editable;
 use crate::fault::fault;
-use crate::if_match::IfMatch;
 use crate::kinds::{Id, Ip, Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::port::status;
@@ -123,55 +122,41 @@ fn target(port: Option<PortId>, fixed: Option<std::net::IpAddr>) -> Result<Optio
     }
 }
 
-fn described(new: FloatingIpCreate) -> Result<NewFloatingIp, Fault> {
-    Ok(NewFloatingIp {
-        network: new.network,
-        description: new.description.unwrap_or_default(),
-        project: owner(new.project, new.tenant)?,
-        subnet: new.subnet,
-        address: new.address,
-        target: target(new.port, new.fixed)?,
-        dns_name: new.dns_name.unwrap_or_default(),
-        dns_domain: new.dns_domain.unwrap_or_default(),
-        tags: new.tags.unwrap_or_default().into_iter().collect(),
-    })
-}
+impl Editable for FloatingIp {
+    type Id = FloatingIpId;
+    type CreateBody = OneOrMany<FloatingIpCreate>;
+    type New = NewFloatingIp;
+    type UpdateBody = FloatingIpUpdate;
+    type Change = Change;
 
-/// `POST /floatingips`
-pub(crate) async fn create(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Body(request): Body<OneOrMany<FloatingIpCreate>>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let create = |plan: &mut Plan<'_>, new: &NewFloatingIp| decide::create(plan, new.clone());
-    common::create(&cloud, &editor(&caller)?, request, described, create).await
-}
+    fn parse_new(new: FloatingIpCreate, _: &Requester, _: &Networks) -> Result<NewFloatingIp, Fault> {
+        Ok(NewFloatingIp {
+            network: new.network,
+            description: new.description.unwrap_or_default(),
+            project: owner(new.project, new.tenant)?,
+            subnet: new.subnet,
+            address: new.address,
+            target: target(new.port, new.fixed)?,
+            dns_name: new.dns_name.unwrap_or_default(),
+            dns_domain: new.dns_domain.unwrap_or_default(),
+            tags: new.tags.unwrap_or_default().into_iter().collect(),
+        })
+    }
 
-/// `PUT /floatingips/{id}`
-pub(crate) async fn update(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-    Body(changed): Body<One<FloatingIpUpdate>>,
-) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::FloatingIp)?;
-    let association = target(changed.port.flatten(), changed.fixed)?;
-    let change = Change { description: changed.description, target: changed.port.is_some().then_some(association) };
-    let ip = cloud.decide(&requester, |plan| {
-        seen.check::<FloatingIp>(plan, &id)?;
-        decide::update(plan, id, change.clone())
-    });
-    answer_one(&cloud, &requester, ip.await.map_err(fault)?).await
-}
+    fn parse_change(changed: FloatingIpUpdate) -> Result<Change, Fault> {
+        let association = target(changed.port.flatten(), changed.fixed)?;
+        Ok(Change { description: changed.description, target: changed.port.is_some().then_some(association) })
+    }
 
-/// `DELETE /floatingips/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-) -> Result<StatusCode, Fault> {
-    common::delete::<FloatingIp, _>(&cloud, &caller, seen, &id, decide::delete).await
+    fn create(plan: &mut Plan<'_>, all: &[NewFloatingIp]) -> Result<Vec<FloatingIp>, NetError> {
+        plan.each(all, |plan, new| decide::create(plan, new.clone()))
+    }
+
+    fn update(plan: &mut Plan<'_>, id: FloatingIpId, change: Change) -> Result<FloatingIp, NetError> {
+        decide::update(plan, id, change)
+    }
+
+    fn delete(plan: &mut Plan<'_>, id: FloatingIpId) -> Result<(), NetError> {
+        decide::delete(plan, id)
+    }
 }

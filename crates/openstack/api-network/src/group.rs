@@ -1,19 +1,17 @@
 //! Security groups.
 
 use api::body::LenientBool;
-use api::{Body, Caller, Fault, Json, One, OneOrMany, Path, RequestCx};
+use api::{Caller, Fault, Json, OneOrMany, RequestCx};
 use axum::extract::{RawQuery, State};
-use http::StatusCode;
 use networks::group as decide;
 use networks::keys::{self, GroupTerm};
-use networks::plan::OwnedResource;
 use networks::plan::Plan;
-use networks::{NetError, NetResourceKind, Networks, ProjectId, Requester, SecurityGroup, policy};
+use networks::{GroupId, NetError, Networks, OwnedResource, ProjectId, Requester, SecurityGroup, sharing};
 use serde_json::Value;
 
-use crate::common::{self, answer_one, editor, id_of, viewer};
+use crate::common::{self, viewer};
+use crate::edit::Editable;
 use crate::fault::fault;
-use crate::if_match::IfMatch;
 use crate::kinds::{Label, Project, owner};
 use crate::list::{Listable, Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
@@ -59,7 +57,7 @@ impl Resource for SecurityGroup {
         };
         let mut sources = vec![Source::Term(keys::GROUPS, term)];
         if requested.is_none() && !context.requester.admin {
-            let shared = policy::groups_for(context.reader, &context.requester.project);
+            let shared = sharing::groups_for(context.reader, &context.requester.project);
             sources.extend(shared.iter().map(|id| Source::One(Some(id.to_string()))));
         }
         Ok(sources)
@@ -112,48 +110,35 @@ fn check_stateful(requested: Option<bool>) -> Result<(), Fault> {
     }
 }
 
-/// `POST /security-groups`
-pub(crate) async fn create(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Body(requested): Body<OneOrMany<SecurityGroupCreate>>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let requester = editor(&caller)?;
-    let described = |new: SecurityGroupCreate| {
+impl Editable for SecurityGroup {
+    type Id = GroupId;
+    type CreateBody = OneOrMany<SecurityGroupCreate>;
+    type New = (String, String, Option<ProjectId>);
+    type UpdateBody = SecurityGroupUpdate;
+    type Change = (Option<String>, Option<String>);
+
+    fn parse_new(new: SecurityGroupCreate, _: &Requester, _: &Networks) -> Result<Self::New, Fault> {
         check_stateful(new.stateful)?;
         let project = owner(new.project, new.tenant)?;
-        Ok::<_, Fault>((new.name.unwrap_or_default(), new.description.unwrap_or_default(), project))
-    };
-    let create = |plan: &mut Plan<'_>, (name, description, project): &(String, String, Option<ProjectId>)| {
-        decide::create(plan, name.clone(), description.clone(), project.clone())
-    };
-    common::create(&cloud, &requester, requested, described, create).await
-}
+        Ok((new.name.unwrap_or_default(), new.description.unwrap_or_default(), project))
+    }
 
-/// `PUT /security-groups/{id}`
-pub(crate) async fn update(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-    Body(changed): Body<One<SecurityGroupUpdate>>,
-) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::SecurityGroup)?;
-    check_stateful(changed.stateful)?;
-    let group = cloud.decide(&requester, |plan| {
-        seen.check::<SecurityGroup>(plan, &id)?;
-        decide::update(plan, id, changed.name.clone(), changed.description.clone())
-    });
-    answer_one(&cloud, &requester, group.await.map_err(fault)?).await
-}
+    fn parse_change(changed: SecurityGroupUpdate) -> Result<Self::Change, Fault> {
+        check_stateful(changed.stateful)?;
+        Ok((changed.name, changed.description))
+    }
 
-/// `DELETE /security-groups/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-) -> Result<StatusCode, Fault> {
-    common::delete::<SecurityGroup, _>(&cloud, &caller, seen, &id, decide::delete).await
+    fn create(plan: &mut Plan<'_>, all: &[Self::New]) -> Result<Vec<SecurityGroup>, NetError> {
+        plan.each(all, |plan, (name, description, project)| {
+            decide::create(plan, name.clone(), description.clone(), project.clone())
+        })
+    }
+
+    fn update(plan: &mut Plan<'_>, id: GroupId, (name, description): Self::Change) -> Result<SecurityGroup, NetError> {
+        decide::update(plan, id, name, description)
+    }
+
+    fn delete(plan: &mut Plan<'_>, id: GroupId) -> Result<(), NetError> {
+        decide::delete(plan, id)
+    }
 }

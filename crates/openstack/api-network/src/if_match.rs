@@ -10,7 +10,8 @@ use http::HeaderMap;
 use http::header::IF_MATCH;
 use http::request::Parts;
 use networks::NetError;
-use networks::plan::{self, OwnedResource, Plan};
+use networks::OwnedResource;
+use networks::plan::{self, Plan};
 
 static HEADER: Param = Param {
     name: "If-Match",

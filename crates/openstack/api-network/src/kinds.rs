@@ -12,18 +12,18 @@ use networks::{Mac, address};
 /// A name or a description.
 pub(crate) type Label = Text<0, 255>;
 
-macro_rules! spelled {
-    ($($name:ident = $what:literal),+ $(,)?) => {
+macro_rules! text_formats {
+    ($($name:ident = $description:literal),+ $(,)?) => {
         $(
             pub(crate) struct $name;
             impl TextFormat for $name {
-                const NAME: &'static str = $what;
+                const NAME: &'static str = $description;
             }
         )+
     };
 }
 
-spelled!(
+text_formats!(
     Uuid = "UUID",
     Address = "IP address",
     Cidr = "IP subnet",

@@ -2,7 +2,7 @@
 //!
 //! Handlers are thin: they decode, identify the caller, call one function of the crate `networks`, and encode. Each
 //! resource has a module with its response attributes ([`resource`]) and request attributes ([`api::body!`]). Common
-//! list handling (filters, fields, sorting, pagination) is in [`list`].
+//! list handling (filters, fields, sorting, pagination) is in [`list`], and creation, update and deletion in [`edit`].
 //!
 //! Unsupported extensions are not advertised and their paths return 404. A request that sets one of their attributes is
 //! rejected, never ignored.
@@ -11,6 +11,7 @@ mod agent;
 mod availability;
 mod common;
 mod discovery;
+mod edit;
 mod fault;
 mod floating;
 mod gateway;
@@ -42,7 +43,7 @@ use api::{Dialect, Repeat, Routes};
 use axum::extract::FromRef;
 use names::Directory;
 use networks::{AddressScope, FloatingIp, Network, Networks, Policy, Port, Router, SecurityGroup, Subnet, SubnetPool};
-use store::{CommitHook, Hookable, Record};
+use store::{CommitHook, Hookable};
 
 use crate::availability::Availability;
 use crate::rule::Rule;
@@ -80,64 +81,32 @@ pub fn routes() -> Routes<Networking> {
         .get("/v2.0/extensions", discovery::extensions)
         .get("/v2.0/extensions/{alias}", discovery::extension)
         .get("/v2.0/networks", common::list::<Network>)
-        .post("/v2.0/networks", network::create, Repeat::creates_custom(Network::TABLE))
-        .replay("/v2.0/networks", common::replay_create::<Network>)
-        .get("/v2.0/networks/{id}", common::show::<Network>)
-        .put("/v2.0/networks/{id}", network::update)
-        .delete("/v2.0/networks/{id}", network::delete)
+        .merge(edit::routes::<Network>())
         .get("/v2.0/subnets", common::list::<Subnet>)
-        .post("/v2.0/subnets", subnet::create, Repeat::creates_custom(Subnet::TABLE))
-        .replay("/v2.0/subnets", common::replay_create::<Subnet>)
-        .get("/v2.0/subnets/{id}", common::show::<Subnet>)
-        .put("/v2.0/subnets/{id}", subnet::update)
-        .delete("/v2.0/subnets/{id}", subnet::delete)
+        .merge(edit::routes::<Subnet>())
         .get("/v2.0/subnetpools", common::list::<SubnetPool>)
-        .post("/v2.0/subnetpools", pool::create, Repeat::creates_custom(SubnetPool::TABLE))
-        .replay("/v2.0/subnetpools", common::replay_create::<SubnetPool>)
-        .get("/v2.0/subnetpools/{id}", common::show::<SubnetPool>)
-        .put("/v2.0/subnetpools/{id}", pool::update)
-        .delete("/v2.0/subnetpools/{id}", pool::delete)
+        .merge(edit::routes::<SubnetPool>())
         .put("/v2.0/subnetpools/{id}/add_prefixes", pool::add_prefixes)
         .put("/v2.0/subnetpools/{id}/remove_prefixes", pool::remove_prefixes)
         .get("/v2.0/address-scopes", common::list::<AddressScope>)
-        .post("/v2.0/address-scopes", scope::create, Repeat::creates_custom(AddressScope::TABLE))
-        .replay("/v2.0/address-scopes", common::replay_create::<AddressScope>)
-        .get("/v2.0/address-scopes/{id}", common::show::<AddressScope>)
-        .put("/v2.0/address-scopes/{id}", scope::update)
-        .delete("/v2.0/address-scopes/{id}", scope::delete)
+        .merge(edit::routes::<AddressScope>())
         .get("/v2.0/ports", common::list::<Port>)
-        .post("/v2.0/ports", port::create, Repeat::creates_custom(Port::TABLE))
-        .replay("/v2.0/ports", common::replay_create::<Port>)
-        .get("/v2.0/ports/{id}", common::show::<Port>)
-        .put("/v2.0/ports/{id}", port::update)
-        .delete("/v2.0/ports/{id}", port::delete)
+        .merge(edit::routes::<Port>())
         .get("/v2.0/security-groups", group::list::<SecurityGroup>)
-        .post("/v2.0/security-groups", group::create, Repeat::creates_custom(SecurityGroup::TABLE))
-        .replay("/v2.0/security-groups", common::replay_create::<SecurityGroup>)
-        .get("/v2.0/security-groups/{id}", common::show::<SecurityGroup>)
-        .put("/v2.0/security-groups/{id}", group::update)
-        .delete("/v2.0/security-groups/{id}", group::delete)
+        .merge(edit::routes::<SecurityGroup>())
         .get("/v2.0/security-group-rules", group::list::<Rule>)
         .post("/v2.0/security-group-rules", rule::create, Repeat::custom())
         .replay("/v2.0/security-group-rules", rule::replay_create)
         .get("/v2.0/security-group-rules/{id}", common::show::<Rule>)
         .delete("/v2.0/security-group-rules/{id}", rule::delete)
         .get("/v2.0/routers", common::list::<Router>)
-        .post("/v2.0/routers", router::create, Repeat::creates_custom(Router::TABLE))
-        .replay("/v2.0/routers", common::replay_create::<Router>)
-        .get("/v2.0/routers/{id}", common::show::<Router>)
-        .put("/v2.0/routers/{id}", router::update)
-        .delete("/v2.0/routers/{id}", router::delete)
+        .merge(edit::routes::<Router>())
         .put("/v2.0/routers/{id}/add_router_interface", router::add_interface)
         .put("/v2.0/routers/{id}/remove_router_interface", router::remove_interface)
         .put("/v2.0/routers/{id}/add_extraroutes", router::add_routes)
         .put("/v2.0/routers/{id}/remove_extraroutes", router::remove_routes)
         .get("/v2.0/floatingips", common::list::<FloatingIp>)
-        .post("/v2.0/floatingips", floating::create, Repeat::creates_custom(FloatingIp::TABLE))
-        .replay("/v2.0/floatingips", common::replay_create::<FloatingIp>)
-        .get("/v2.0/floatingips/{id}", common::show::<FloatingIp>)
-        .put("/v2.0/floatingips/{id}", floating::update)
-        .delete("/v2.0/floatingips/{id}", floating::delete)
+        .merge(edit::routes::<FloatingIp>())
         .get("/v2.0/networks/{id}/dhcp-agents", agent::of_network)
         .get("/v2.0/routers/{id}/l3-agents", agent::of_router)
         .get("/v2.0/agents", agent::list)

@@ -9,8 +9,7 @@ use std::net::IpAddr;
 use api::Fault;
 use api::list::{List, Order, PageRequest};
 use api::paging::{self, ResultPage, next_url, previous_url};
-use networks::plan::OwnedResource;
-use networks::{Mac, NetError, PortId};
+use networks::{Mac, NetError, OwnedResource, PortId};
 use serde_json::{Map, Value, json};
 use store::Record;
 

@@ -2,17 +2,14 @@
 
 use api::body::{Count, LenientBool, OrEmpty, OrNull, Text, UnsupportedMember};
 use api::schema::parse_bool;
-use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
-use axum::extract::State;
-use http::StatusCode;
+use api::{Fault, OneOrMany};
 use networks::network::{self as decide, Change, NewNetwork};
 use networks::plan::Plan;
-use networks::{NetError, NetResourceKind, Network, Networks, Requester, keys, plan, policy};
+use networks::{NetError, Network, NetworkId, Networks, Requester, keys, plan, sharing};
 use serde_json::Value;
 
-use crate::common::{self, answer_one, editor, id_of};
-use crate::fault::fault;
-use crate::if_match::IfMatch;
+use crate::common;
+use crate::edit::Editable;
 use crate::kinds::{Label, Project, owner};
 use crate::list::{Query, Source};
 use crate::provider::{self, Segment};
@@ -42,7 +39,7 @@ impl ApiObject for Network {
             "availability_zone_hints" => |it| it.zone_hints,
             // A network exists wherever its servers are.
             "availability_zones" => |it| it.zone_hints,
-            "shared" => |it, context| policy::is_network_shared(context.reader, it, &context.requester.project),
+            "shared" => |it, context| sharing::is_network_shared(context.reader, it, &context.requester.project),
             "status" => |_| "ACTIVE",
             "subnets" => |it, context| {
                 let subnets = plan::subnets(context.reader, it.id)?;
@@ -68,7 +65,7 @@ impl Resource for Network {
         let mut sources = common::sharable(context, query, keys::NETWORKS);
         if !context.requester.admin {
             sources.push(external);
-            let shared = policy::networks_for(context.reader, &context.requester.project);
+            let shared = sharing::networks_for(context.reader, &context.requester.project);
             sources.extend(shared.into_iter().map(|id| Source::One(Some(id.to_string()))));
         }
         Ok(sources)
@@ -147,80 +144,64 @@ fn mtu(requested: Option<i64>) -> Option<u16> {
     requested.and_then(|mtu| u16::try_from(mtu).ok()).filter(|mtu| *mtu > 0)
 }
 
-fn described(new: NetworkCreate, requester: &Requester, default_mtu: u16) -> Result<NewNetwork, Fault> {
-    let defaults = NewNetwork::default();
-    let named = Segment {
-        network_type: new.network_type,
-        physical_network: new.physical_network,
-        segmentation_id: new.segmentation_id,
-    };
-    let provider = provider::requested(named, new.segments.unwrap_or_default(), requester)?;
-    Ok(NewNetwork {
-        name: new.name.unwrap_or_default(),
-        description: new.description.unwrap_or_default(),
-        project: owner(new.project, new.tenant)?,
-        admin_state_up: new.admin_state_up.unwrap_or(defaults.admin_state_up),
-        shared: new.shared.unwrap_or(defaults.shared),
-        // Provider networks have no encapsulation overhead.
-        mtu: mtu(new.mtu).or_else(|| provider.is_none().then_some(default_mtu)),
-        port_security: new.port_security.unwrap_or(defaults.port_security),
-        zone_hints: new.zones.unwrap_or_default(),
-        dns_domain: new.dns_domain.unwrap_or_default(),
-        external: new.external.unwrap_or(defaults.external),
-        is_default: new.is_default.unwrap_or(defaults.is_default),
-        provider,
-    })
-}
+impl Editable for Network {
+    type Id = NetworkId;
+    type CreateBody = OneOrMany<NetworkCreate>;
+    type New = NewNetwork;
+    type UpdateBody = NetworkUpdate;
+    type Change = Change;
 
-/// `POST /networks`
-pub(crate) async fn create(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Body(requested): Body<OneOrMany<NetworkCreate>>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let requester = editor(&caller)?;
-    let create = |plan: &mut Plan<'_>, new: &NewNetwork| {
-        zone::check_hints(plan.reader(), &new.zone_hints)?;
-        decide::create(plan, new.clone())
-    };
-    let default_mtu = cloud.default_mtu();
-    common::create(&cloud, &requester, requested, |new| described(new, &requester, default_mtu), create).await
-}
+    fn parse_new(new: NetworkCreate, requester: &Requester, cloud: &Networks) -> Result<NewNetwork, Fault> {
+        let defaults = NewNetwork::default();
+        let named = Segment {
+            network_type: new.network_type,
+            physical_network: new.physical_network,
+            segmentation_id: new.segmentation_id,
+        };
+        let provider = provider::requested(named, new.segments.unwrap_or_default(), requester)?;
+        Ok(NewNetwork {
+            name: new.name.unwrap_or_default(),
+            description: new.description.unwrap_or_default(),
+            project: owner(new.project, new.tenant)?,
+            admin_state_up: new.admin_state_up.unwrap_or(defaults.admin_state_up),
+            shared: new.shared.unwrap_or(defaults.shared),
+            // Provider networks have no encapsulation overhead.
+            mtu: mtu(new.mtu).or_else(|| provider.is_none().then(|| cloud.default_mtu())),
+            port_security: new.port_security.unwrap_or(defaults.port_security),
+            zone_hints: new.zones.unwrap_or_default(),
+            dns_domain: new.dns_domain.unwrap_or_default(),
+            external: new.external.unwrap_or(defaults.external),
+            is_default: new.is_default.unwrap_or(defaults.is_default),
+            provider,
+        })
+    }
 
-/// `PUT /networks/{id}`
-pub(crate) async fn update(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-    Body(changed): Body<One<NetworkUpdate>>,
-) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::Network)?;
-    let change = Change {
-        name: changed.name,
-        description: changed.description,
-        admin_state_up: changed.admin_state_up,
-        shared: changed.shared,
-        mtu: mtu(changed.mtu),
-        port_security: changed.port_security,
-        dns_domain: changed.dns_domain,
-        external: changed.external,
-        is_default: changed.is_default,
-    };
-    let network = cloud.decide(&requester, |plan| {
-        seen.check::<Network>(plan, &id)?;
-        decide::update(plan, id, change.clone())
-    });
-    answer_one(&cloud, &requester, network.await.map_err(fault)?).await
-}
+    fn parse_change(changed: NetworkUpdate) -> Result<Change, Fault> {
+        Ok(Change {
+            name: changed.name,
+            description: changed.description,
+            admin_state_up: changed.admin_state_up,
+            shared: changed.shared,
+            mtu: mtu(changed.mtu),
+            port_security: changed.port_security,
+            dns_domain: changed.dns_domain,
+            external: changed.external,
+            is_default: changed.is_default,
+        })
+    }
 
-/// `DELETE /networks/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-) -> Result<StatusCode, Fault> {
-    common::delete::<Network, _>(&cloud, &caller, seen, &id, decide::delete).await
+    fn create(plan: &mut Plan<'_>, all: &[NewNetwork]) -> Result<Vec<Network>, NetError> {
+        plan.each(all, |plan, new| {
+            zone::check_hints(plan.reader(), &new.zone_hints)?;
+            decide::create(plan, new.clone())
+        })
+    }
+
+    fn update(plan: &mut Plan<'_>, id: NetworkId, change: Change) -> Result<Network, NetError> {
+        decide::update(plan, id, change)
+    }
+
+    fn delete(plan: &mut Plan<'_>, id: NetworkId) -> Result<(), NetError> {
+        decide::delete(plan, id)
+    }
 }

@@ -197,11 +197,11 @@ pub(crate) async fn update(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(changed): Body<One<PolicyUpdate>>,
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(&caller)?;
-    seen.refuse()?;
+    if_match.refuse()?;
     let id: PolicyId = id_of(&id, NetResourceKind::Policy)?;
     let policy = cloud.decide(&requester, |plan| decide::update(plan, id, changed.target.clone()));
     answer_one(&cloud, &requester, policy.await.map_err(fault)?).await
@@ -212,10 +212,10 @@ pub(crate) async fn delete(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
 ) -> Result<StatusCode, Fault> {
     let requester = editor(&caller)?;
-    seen.refuse()?;
+    if_match.refuse()?;
     let id: PolicyId = id_of(&id, NetResourceKind::Policy)?;
     cloud.decide(&requester, |plan| decide::delete(plan, id)).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)

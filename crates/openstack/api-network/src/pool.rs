@@ -3,13 +3,13 @@
 use api::body::{Count, LenientBool, List, Nullable, OrEmpty, OrNull, Text};
 use api::{Body, Caller, Fault, Json, One, Path};
 use axum::extract::State;
-use http::StatusCode;
 use ipnet::IpNet;
 use networks::pool::{self as decide, Change, Lengths, NewPool};
-use networks::{AddressScopeId, NetError, NetResourceKind, Networks, Plan, SubnetPool, SubnetPoolId, keys};
+use networks::{AddressScopeId, NetError, NetResourceKind, Networks, Plan, Requester, SubnetPool, SubnetPoolId, keys};
 use serde_json::{Value, json};
 
-use crate::common::{self, answer_one, editor, id_of};
+use crate::common::{self, editor, id_of};
+use crate::edit::Editable;
 use crate::fault::fault;
 use crate::if_match::IfMatch;
 use crate::kinds::{Id, Label, Net, Project, StrictCidr, owner};
@@ -123,62 +123,50 @@ fn ranges(requested: Vec<StrictCidr>) -> Vec<IpNet> {
     requested.into_iter().map(|StrictCidr(range)| range).collect()
 }
 
-/// `POST /subnetpools`
-pub(crate) async fn create(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Body(new): Body<One<SubnetPoolCreate>>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let requester = editor(&caller)?;
-    let new = NewPool {
-        name: new.name,
-        description: new.description.unwrap_or_default(),
-        project: owner(new.project, new.tenant)?,
-        prefixes: ranges(new.prefixes.unwrap_or_default()),
-        lengths: lengths([new.min_length, new.default_length, new.max_length]),
-        quota: quota(new.quota),
-        shared: new.shared.unwrap_or(false),
-        is_default: new.is_default.unwrap_or(false),
-        scope: new.scope,
-    };
-    let pool = cloud.decide(&requester, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, pool).await?))
-}
+impl Editable for SubnetPool {
+    type Id = SubnetPoolId;
+    type CreateBody = One<SubnetPoolCreate>;
+    type New = NewPool;
+    type UpdateBody = SubnetPoolUpdate;
+    type Change = Change;
 
-/// `PUT /subnetpools/{id}`
-pub(crate) async fn update(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-    Body(changed): Body<One<SubnetPoolUpdate>>,
-) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::SubnetPool)?;
-    let change = Change {
-        name: changed.name,
-        description: changed.description,
-        prefixes: changed.prefixes.map(ranges),
-        lengths: lengths([changed.min_length, changed.default_length, changed.max_length]),
-        quota: changed.quota.map(quota),
-        is_default: changed.is_default,
-        scope: changed.scope,
-    };
-    let pool = cloud.decide(&requester, |plan| {
-        seen.check::<SubnetPool>(plan, &id)?;
-        decide::update(plan, id, change.clone())
-    });
-    answer_one(&cloud, &requester, pool.await.map_err(fault)?).await
-}
+    fn parse_new(new: SubnetPoolCreate, _: &Requester, _: &Networks) -> Result<NewPool, Fault> {
+        Ok(NewPool {
+            name: new.name,
+            description: new.description.unwrap_or_default(),
+            project: owner(new.project, new.tenant)?,
+            prefixes: ranges(new.prefixes.unwrap_or_default()),
+            lengths: lengths([new.min_length, new.default_length, new.max_length]),
+            quota: quota(new.quota),
+            shared: new.shared.unwrap_or(false),
+            is_default: new.is_default.unwrap_or(false),
+            scope: new.scope,
+        })
+    }
 
-/// `DELETE /subnetpools/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-) -> Result<StatusCode, Fault> {
-    common::delete::<SubnetPool, _>(&cloud, &caller, seen, &id, decide::delete).await
+    fn parse_change(changed: SubnetPoolUpdate) -> Result<Change, Fault> {
+        Ok(Change {
+            name: changed.name,
+            description: changed.description,
+            prefixes: changed.prefixes.map(ranges),
+            lengths: lengths([changed.min_length, changed.default_length, changed.max_length]),
+            quota: changed.quota.map(quota),
+            is_default: changed.is_default,
+            scope: changed.scope,
+        })
+    }
+
+    fn create(plan: &mut Plan<'_>, all: &[NewPool]) -> Result<Vec<SubnetPool>, NetError> {
+        plan.each(all, |plan, new| decide::create(plan, new.clone()))
+    }
+
+    fn update(plan: &mut Plan<'_>, id: SubnetPoolId, change: Change) -> Result<SubnetPool, NetError> {
+        decide::update(plan, id, change)
+    }
+
+    fn delete(plan: &mut Plan<'_>, id: SubnetPoolId) -> Result<(), NetError> {
+        decide::delete(plan, id)
+    }
 }
 
 /// A function that changes a pool's prefixes.
@@ -188,14 +176,14 @@ async fn change_prefixes(
     cloud: &Networks,
     caller: &Caller,
     id: &str,
-    seen: IfMatch,
+    if_match: IfMatch,
     (requested, decide): (Prefixes, Decide),
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(caller)?;
     let id = id_of(id, NetResourceKind::SubnetPool)?;
     let prefixes = ranges(requested.prefixes.unwrap_or_default());
     let pool = cloud.decide(&requester, |plan| {
-        seen.check::<SubnetPool>(plan, &id)?;
+        if_match.check::<SubnetPool>(plan, &id)?;
         decide(plan, id, &prefixes)
     });
     Ok(Json(json!({ "prefixes": texts(&pool.await.map_err(fault)?.prefixes) })))
@@ -206,10 +194,10 @@ pub(crate) async fn add_prefixes(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(requested): Body<Prefixes>,
 ) -> Result<Json<Value>, Fault> {
-    change_prefixes(&cloud, &caller, &id, seen, (requested, decide::add_prefixes)).await
+    change_prefixes(&cloud, &caller, &id, if_match, (requested, decide::add_prefixes)).await
 }
 
 /// `PUT /subnetpools/{id}/remove_prefixes`
@@ -217,8 +205,8 @@ pub(crate) async fn remove_prefixes(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(requested): Body<Prefixes>,
 ) -> Result<Json<Value>, Fault> {
-    change_prefixes(&cloud, &caller, &id, seen, (requested, decide::remove_prefixes)).await
+    change_prefixes(&cloud, &caller, &id, if_match, (requested, decide::remove_prefixes)).await
 }

@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 
 use api::body::{Any, ByName, Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
-use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
-use axum::extract::State;
-use http::StatusCode;
+use api::{Fault, OneOrMany};
 use networks::domain::{self, Assignment};
 use networks::keys::{self, PortTerm};
 use networks::plan::Plan;
 use networks::port::{self as decide, Change, DhcpChange, IpRequest, NewPort};
-use networks::{AllowedPair, GroupId, Holder, NetError, NetResourceKind, Network, NetworkId, Networks, Port, SubnetId};
+use networks::{
+    AllowedPair, GroupId, Holder, NetError, Network, NetworkId, Networks, Port, PortId, Requester, SubnetId,
+};
 use serde_json::{Value, json};
 
-use crate::common::{self, answer_one, editor, id_of};
-use crate::fault::fault;
-use crate::if_match::IfMatch;
+use crate::edit::Editable;
 use crate::kinds::{AnyRange, Id, Ip, Label, MacAddress, Project, Range, owner};
 use crate::list::{Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
@@ -274,78 +272,64 @@ fn check_vnic_type(requested: Option<&str>) -> Result<(), Fault> {
     }
 }
 
-fn described(new: PortCreate) -> Result<NewPort, Fault> {
-    check_vnic_type(new.vnic_type.as_deref())?;
-    let defaults = NewPort::on(new.network);
-    Ok(NewPort {
-        network: new.network,
-        name: new.name.unwrap_or_default(),
-        description: new.description.unwrap_or_default(),
-        project: owner(new.project, new.tenant)?,
-        admin_state_up: new.admin_state_up.unwrap_or(defaults.admin_state_up),
-        mac: new.mac,
-        fixed_ips: fixed_ips(new.fixed_ips),
-        groups: new.groups,
-        allowed_pairs: pairs(new.allowed_pairs).unwrap_or_default(),
-        port_security: new.port_security,
-        dhcp: dhcp(new.dns_name, new.dns_domain, new.dhcp_options)?,
-        device_id: new.device_id.unwrap_or_default(),
-        device_owner: new.device_owner.unwrap_or_default(),
-        requested_node: new.node.flatten().unwrap_or_default(),
-        binding_profile: profile(new.profile),
-        tags: new.tags.unwrap_or_default().into_iter().collect(),
-    })
-}
+impl Editable for Port {
+    type Id = PortId;
+    type CreateBody = OneOrMany<PortCreate>;
+    type New = NewPort;
+    type UpdateBody = PortUpdate;
+    type Change = Change;
 
-/// `POST /ports`
-pub(crate) async fn create(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Body(requested): Body<OneOrMany<PortCreate>>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let create = |plan: &mut Plan<'_>, new: &NewPort| decide::create(plan, new.clone());
-    common::create(&cloud, &editor(&caller)?, requested, described, create).await
-}
+    fn parse_new(new: PortCreate, _: &Requester, _: &Networks) -> Result<NewPort, Fault> {
+        check_vnic_type(new.vnic_type.as_deref())?;
+        let defaults = NewPort::on(new.network);
+        Ok(NewPort {
+            network: new.network,
+            name: new.name.unwrap_or_default(),
+            description: new.description.unwrap_or_default(),
+            project: owner(new.project, new.tenant)?,
+            admin_state_up: new.admin_state_up.unwrap_or(defaults.admin_state_up),
+            mac: new.mac,
+            fixed_ips: fixed_ips(new.fixed_ips),
+            groups: new.groups,
+            allowed_pairs: pairs(new.allowed_pairs).unwrap_or_default(),
+            port_security: new.port_security,
+            dhcp: dhcp(new.dns_name, new.dns_domain, new.dhcp_options)?,
+            device_id: new.device_id.unwrap_or_default(),
+            device_owner: new.device_owner.unwrap_or_default(),
+            requested_node: new.node.flatten().unwrap_or_default(),
+            binding_profile: profile(new.profile),
+            tags: new.tags.unwrap_or_default().into_iter().collect(),
+        })
+    }
 
-/// `PUT /ports/{id}`
-pub(crate) async fn update(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-    Body(changed): Body<One<PortUpdate>>,
-) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::Port)?;
-    check_vnic_type(changed.vnic_type.as_deref())?;
-    let change = Change {
-        name: changed.name,
-        description: changed.description,
-        admin_state_up: changed.admin_state_up,
-        mac: changed.mac,
-        fixed_ips: fixed_ips(changed.fixed_ips),
-        groups: changed.groups,
-        allowed_pairs: pairs(changed.allowed_pairs),
-        port_security: changed.port_security,
-        dhcp: dhcp(changed.dns_name, changed.dns_domain, changed.dhcp_options)?,
-        device_id: changed.device_id,
-        device_owner: changed.device_owner,
-        requested_node: changed.node.map(Option::unwrap_or_default),
-        binding_profile: changed.profile.map(profile),
-    };
-    let port = cloud.decide(&requester, |plan| {
-        seen.check::<Port>(plan, &id)?;
-        decide::update(plan, id, change.clone())
-    });
-    answer_one(&cloud, &requester, port.await.map_err(fault)?).await
-}
+    fn parse_change(changed: PortUpdate) -> Result<Change, Fault> {
+        check_vnic_type(changed.vnic_type.as_deref())?;
+        Ok(Change {
+            name: changed.name,
+            description: changed.description,
+            admin_state_up: changed.admin_state_up,
+            mac: changed.mac,
+            fixed_ips: fixed_ips(changed.fixed_ips),
+            groups: changed.groups,
+            allowed_pairs: pairs(changed.allowed_pairs),
+            port_security: changed.port_security,
+            dhcp: dhcp(changed.dns_name, changed.dns_domain, changed.dhcp_options)?,
+            device_id: changed.device_id,
+            device_owner: changed.device_owner,
+            requested_node: changed.node.map(Option::unwrap_or_default),
+            binding_profile: changed.profile.map(profile),
+        })
+    }
 
-/// `DELETE /ports/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-) -> Result<StatusCode, Fault> {
-    common::delete::<Port, _>(&cloud, &caller, seen, &id, decide::delete).await
+    fn create(plan: &mut Plan<'_>, all: &[NewPort]) -> Result<Vec<Port>, NetError> {
+        plan.each(all, |plan, new| decide::create(plan, new.clone()))
+    }
+
+    fn update(plan: &mut Plan<'_>, id: PortId, change: Change) -> Result<Port, NetError> {
+        decide::update(plan, id, change)
+    }
+
+    fn delete(plan: &mut Plan<'_>, id: PortId) -> Result<(), NetError> {
+        decide::delete(plan, id)
+    }
 }

@@ -135,10 +135,10 @@ async fn update(
     cx: RequestCx,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(requested): Body<One<Limits>>,
 ) -> Result<Json<Value>, Fault> {
-    seen.refuse()?;
+    if_match.refuse()?;
     let (requester, project) = project(&caller, &id)?;
     caller.require_admin()?;
     let given = requested.limits.into_iter().filter(|(_, value)| !value.is_null());
@@ -164,9 +164,9 @@ async fn delete(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
 ) -> Result<StatusCode, Fault> {
-    seen.refuse()?;
+    if_match.refuse()?;
     let (requester, project) = project(&caller, &id)?;
     caller.require_admin()?;
     let reset = cloud.decide(&requester, |plan| {

@@ -1,7 +1,6 @@
 //! An API resource: its names and attributes. They determine responses, filters, sort keys and the list of collections.
 
-use networks::plan::OwnedResource;
-use networks::{NetError, Requester};
+use networks::{NetError, OwnedResource, Requester};
 use serde_json::{Map, Value, json};
 use store::Reader;
 

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use api::body::{LenientBool, List, Nullable, OrEmpty, OrNull, UnsupportedMember};
 use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
 use axum::extract::State;
-use http::StatusCode;
 use networks::plan::Plan;
 use networks::router::{self as decide, Change, Interface, NewRouter, Route};
-use networks::{NetError, NetResourceKind, Networks, Port, PortId, Router, RouterId, SubnetId, keys};
+use networks::{NetError, NetResourceKind, Networks, Port, PortId, Requester, Router, RouterId, SubnetId, keys};
 use serde_json::{Value, json};
 
-use crate::common::{self, answer_one, editor, id_of};
+use crate::common::{answer_one, editor, id_of};
+use crate::edit::Editable;
 use crate::fault::fault;
 use crate::gateway::{self, Gateway};
 use crate::if_match::IfMatch;
@@ -112,63 +112,48 @@ api::body! {
     }
 }
 
-fn described(new: RouterCreate) -> Result<NewRouter, Fault> {
-    Ok(NewRouter {
-        name: new.name.unwrap_or_default(),
-        description: new.description.unwrap_or_default(),
-        project: owner(new.project, new.tenant)?,
-        admin_state_up: new.admin_state_up.unwrap_or(true),
-        zone_hints: new.zones.unwrap_or_default(),
-        gateway: gateway::requested(new.gateway)?,
-    })
-}
+impl Editable for Router {
+    type Id = RouterId;
+    type CreateBody = OneOrMany<RouterCreate>;
+    type New = NewRouter;
+    type UpdateBody = RouterUpdate;
+    type Change = Change;
 
-/// `POST /routers`
-pub(crate) async fn create(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Body(requested): Body<OneOrMany<RouterCreate>>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let requester = editor(&caller)?;
-    let create = |plan: &mut Plan<'_>, new: &NewRouter| {
-        zone::check_hints(plan.reader(), &new.zone_hints)?;
-        decide::create(plan, new.clone())
-    };
-    common::create(&cloud, &requester, requested, described, create).await
-}
+    fn parse_new(new: RouterCreate, _: &Requester, _: &Networks) -> Result<NewRouter, Fault> {
+        Ok(NewRouter {
+            name: new.name.unwrap_or_default(),
+            description: new.description.unwrap_or_default(),
+            project: owner(new.project, new.tenant)?,
+            admin_state_up: new.admin_state_up.unwrap_or(true),
+            zone_hints: new.zones.unwrap_or_default(),
+            gateway: gateway::requested(new.gateway)?,
+        })
+    }
 
-/// `PUT /routers/{id}`
-pub(crate) async fn update(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-    Body(changed): Body<One<RouterUpdate>>,
-) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::Router)?;
-    let change = Change {
-        name: changed.name,
-        description: changed.description,
-        admin_state_up: changed.admin_state_up,
-        gateway: changed.gateway.map(gateway::requested).transpose()?,
-        routes: routes(changed.routes),
-    };
-    let router = cloud.decide(&requester, |plan| {
-        seen.check::<Router>(plan, &id)?;
-        decide::update(plan, id, change.clone())
-    });
-    answer_one(&cloud, &requester, router.await.map_err(fault)?).await
-}
+    fn parse_change(changed: RouterUpdate) -> Result<Change, Fault> {
+        Ok(Change {
+            name: changed.name,
+            description: changed.description,
+            admin_state_up: changed.admin_state_up,
+            gateway: changed.gateway.map(gateway::requested).transpose()?,
+            routes: routes(changed.routes),
+        })
+    }
 
-/// `DELETE /routers/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-) -> Result<StatusCode, Fault> {
-    common::delete::<Router, _>(&cloud, &caller, seen, &id, decide::delete).await
+    fn create(plan: &mut Plan<'_>, all: &[NewRouter]) -> Result<Vec<Router>, NetError> {
+        plan.each(all, |plan, new| {
+            zone::check_hints(plan.reader(), &new.zone_hints)?;
+            decide::create(plan, new.clone())
+        })
+    }
+
+    fn update(plan: &mut Plan<'_>, id: RouterId, change: Change) -> Result<Router, NetError> {
+        decide::update(plan, id, change)
+    }
+
+    fn delete(plan: &mut Plan<'_>, id: RouterId) -> Result<(), NetError> {
+        decide::delete(plan, id)
+    }
 }
 
 api::body! {
@@ -182,7 +167,7 @@ async fn change_routes(
     cloud: &Networks,
     caller: &Caller,
     id: &str,
-    seen: IfMatch,
+    if_match: IfMatch,
     Routes { routes: requested }: Routes,
     decide: fn(&mut Plan<'_>, RouterId, &[Route]) -> Result<Router, NetError>,
 ) -> Result<Json<Value>, Fault> {
@@ -190,7 +175,7 @@ async fn change_routes(
     let id = id_of(id, NetResourceKind::Router)?;
     let requested = routes(Some(requested)).unwrap_or_default();
     let router = cloud.decide(&requester, |plan| {
-        seen.check::<Router>(plan, &id)?;
+        if_match.check::<Router>(plan, &id)?;
         decide(plan, id, &requested)
     });
     answer_one(cloud, &requester, router.await.map_err(fault)?).await
@@ -201,10 +186,10 @@ pub(crate) async fn add_routes(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(requested): Body<One<Routes>>,
 ) -> Result<Json<Value>, Fault> {
-    change_routes(&cloud, &caller, &id, seen, requested, decide::add_routes).await
+    change_routes(&cloud, &caller, &id, if_match, requested, decide::add_routes).await
 }
 
 /// `PUT /routers/{id}/remove_extraroutes`
@@ -212,10 +197,10 @@ pub(crate) async fn remove_routes(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(requested): Body<One<Routes>>,
 ) -> Result<Json<Value>, Fault> {
-    change_routes(&cloud, &caller, &id, seen, requested, decide::remove_routes).await
+    change_routes(&cloud, &caller, &id, if_match, requested, decide::remove_routes).await
 }
 
 api::body! {
@@ -248,7 +233,7 @@ pub(crate) async fn add_interface(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(ByPortOrSubnet { port, subnet, .. }): Body<ByPortOrSubnet>,
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(&caller)?;
@@ -264,7 +249,7 @@ pub(crate) async fn add_interface(
         }
     };
     let added = cloud.decide(&requester, |plan| {
-        seen.check::<Router>(plan, &id)?;
+        if_match.check::<Router>(plan, &id)?;
         decide::add_interface(plan, id, by)
     });
     let (router, port, subnet) = added.await.map_err(fault)?;
@@ -276,13 +261,13 @@ pub(crate) async fn remove_interface(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(ByPortOrSubnet { port, subnet, .. }): Body<ByPortOrSubnet>,
 ) -> Result<Json<Value>, Fault> {
     let requester = editor(&caller)?;
     let id = id_of(&id, NetResourceKind::Router)?;
     let removed = cloud.decide(&requester, |plan| {
-        seen.check::<Router>(plan, &id)?;
+        if_match.check::<Router>(plan, &id)?;
         decide::remove_interface(plan, id, port, subnet)
     });
     let is_whole = port.is_some();

@@ -25,7 +25,7 @@ use crate::if_match::IfMatch;
 use crate::kinds::{AnyRange, Id, Label, Project, Range};
 use crate::list::{Listable, Query};
 use crate::resource::{ApiObject, Field, RenderContext, fields};
-use crate::tags::Tagged;
+use crate::tags::Taggable;
 
 /// A rule as the API shows it, with its group's id and project.
 #[derive(Clone, Debug)]
@@ -91,7 +91,7 @@ impl ApiObject for Rule {
     ]];
 }
 
-impl Tagged for Rule {
+impl Taggable for Rule {
     fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError> {
         Ok(decide::find_rule(reader, requester, RuleId::from_uuid(id))?.1.tags)
     }
@@ -99,10 +99,10 @@ impl Tagged for Rule {
     fn set_tags(
         plan: &mut Plan<'_>,
         id: Uuid,
-        seen: IfMatch,
+        if_match: IfMatch,
         change: impl Fn(&mut BTreeSet<String>),
     ) -> Result<BTreeSet<String>, NetError> {
-        Ok(decide::set_rule_tags(plan, RuleId::from_uuid(id), seen.revision(), change)?.tags)
+        Ok(decide::set_rule_tags(plan, RuleId::from_uuid(id), if_match.revision(), change)?.tags)
     }
 }
 
@@ -287,10 +287,10 @@ pub(crate) async fn delete(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
 ) -> Result<StatusCode, Fault> {
     let requester = editor(&caller)?;
     let id: RuleId = id_of(&id, NetResourceKind::SecurityRule)?;
-    cloud.decide(&requester, |plan| decide::delete_rule(plan, id, seen.revision())).await.map_err(fault)?;
+    cloud.decide(&requester, |plan| decide::delete_rule(plan, id, if_match.revision())).await.map_err(fault)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,15 +1,12 @@
 //! Address scopes. As in Neutron they have no descriptions, tags or revisions.
 
 use api::body::{Count, LenientBool, OrNull};
-use api::{Body, Caller, Fault, Json, One, Path};
-use axum::extract::State;
-use http::StatusCode;
+use api::{Caller, Fault, One};
 use networks::scope::{self as decide, NewScope};
-use networks::{AddressScope, NetError, NetResourceKind, NetworkId, Networks, SubnetPool, keys, plan};
-use serde_json::Value;
+use networks::{AddressScope, AddressScopeId, NetError, NetworkId, Networks, Plan, Requester, SubnetPool, keys, plan};
 
-use crate::common::{self, answer_one, editor, id_of};
-use crate::fault::fault;
+use crate::common::{self, editor};
+use crate::edit::Editable;
 use crate::if_match::IfMatch;
 use crate::kinds::{Label, Project, owner};
 use crate::list::{Query, Source};
@@ -73,48 +70,43 @@ api::body! {
     }
 }
 
-/// `POST /address-scopes`
-pub(crate) async fn create(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Body(new): Body<One<AddressScopeCreate>>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let requester = editor(&caller)?;
-    if new.ip_version == 5 {
-        return Err(Fault::bad_request("Invalid input for ip_version. Reason: '5' is not in [4, 6]."));
+impl Editable for AddressScope {
+    type Id = AddressScopeId;
+    type CreateBody = One<AddressScopeCreate>;
+    type New = NewScope;
+    type UpdateBody = AddressScopeUpdate;
+    type Change = (Option<String>, Option<bool>);
+
+    fn authorize(caller: &Caller, if_match: IfMatch) -> Result<Requester, Fault> {
+        if_match.refuse()?;
+        editor(caller)
     }
-    let new = NewScope {
-        name: new.name.unwrap_or_default(),
-        project: owner(new.project, new.tenant)?,
-        ipv6: new.ip_version == 6,
-        shared: new.shared.unwrap_or(false),
-    };
-    let scope = cloud.decide(&requester, |plan| decide::create(plan, new.clone())).await.map_err(fault)?;
-    Ok((StatusCode::CREATED, answer_one(&cloud, &requester, scope).await?))
-}
 
-/// `PUT /address-scopes/{id}`
-pub(crate) async fn update(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-    Body(changed): Body<One<AddressScopeUpdate>>,
-) -> Result<Json<Value>, Fault> {
-    seen.refuse()?;
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::AddressScope)?;
-    let scope = cloud.decide(&requester, |plan| decide::update(plan, id, changed.name.clone(), changed.shared));
-    answer_one(&cloud, &requester, scope.await.map_err(fault)?).await
-}
+    fn parse_new(new: AddressScopeCreate, _: &Requester, _: &Networks) -> Result<NewScope, Fault> {
+        if new.ip_version == 5 {
+            return Err(Fault::bad_request("Invalid input for ip_version. Reason: '5' is not in [4, 6]."));
+        }
+        Ok(NewScope {
+            name: new.name.unwrap_or_default(),
+            project: owner(new.project, new.tenant)?,
+            ipv6: new.ip_version == 6,
+            shared: new.shared.unwrap_or(false),
+        })
+    }
 
-/// `DELETE /address-scopes/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-) -> Result<StatusCode, Fault> {
-    seen.refuse()?;
-    common::delete::<AddressScope, _>(&cloud, &caller, seen, &id, decide::delete).await
+    fn parse_change(changed: AddressScopeUpdate) -> Result<Self::Change, Fault> {
+        Ok((changed.name, changed.shared))
+    }
+
+    fn create(plan: &mut Plan<'_>, all: &[NewScope]) -> Result<Vec<AddressScope>, NetError> {
+        plan.each(all, |plan, new| decide::create(plan, new.clone()))
+    }
+
+    fn update(plan: &mut Plan<'_>, id: AddressScopeId, (name, shared): Self::Change) -> Result<AddressScope, NetError> {
+        decide::update(plan, id, name, shared)
+    }
+
+    fn delete(plan: &mut Plan<'_>, id: AddressScopeId) -> Result<(), NetError> {
+        decide::delete(plan, id)
+    }
 }

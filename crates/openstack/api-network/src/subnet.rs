@@ -2,23 +2,21 @@
 
 use std::net::IpAddr;
 
-use api::body::{BodyItems, Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
-use api::{Body, Caller, Fault, Json, One, OneOrMany, Path};
-use axum::extract::State;
-use http::StatusCode;
+use api::body::{Count, LenientBool, Nullable, OrEmpty, OrNull, Text, UnsupportedMember};
+use api::{Fault, OneOrMany};
 use ipnet::IpNet;
 use networks::address::Pool;
-use networks::plan::{OwnedResource, Plan, Requester};
+use networks::plan::{Plan, Requester};
 use networks::pool::{AllocationRequest, PoolChoice, Size};
 use networks::router::extend_gateways;
 use networks::subnet::{self as decide, Change, Gateway, NewSubnet, Range};
-use networks::{Ipv6Mode, NetError, NetResourceKind, Network, NetworkId, Networks, Subnet, SubnetPoolId, keys, policy};
+use networks::{
+    Ipv6Mode, NetError, Network, NetworkId, Networks, OwnedResource, Subnet, SubnetId, SubnetPoolId, keys, sharing,
+};
 use serde_json::{Value, json};
-use store::{Hookable, Record};
+use store::Record;
 
-use crate::common::{self, answer, answer_one, editor, id_of};
-use crate::fault::fault;
-use crate::if_match::IfMatch;
+use crate::edit::{Batch, Editable};
 use crate::kinds::{Id, Ip, Label, Net, Project, StrictCidr, owner};
 use crate::list::{Query, Source};
 use crate::resource::{ApiObject, Extension, Field, RenderContext, Resource, fields, standard};
@@ -59,7 +57,7 @@ impl ApiObject for Subnet {
             Field::hidden("shared", |it, context| {
                 let network = context.reader.get::<Network>(&it.network)?;
                 let project = &context.requester.project;
-                Ok(json!(network.is_some_and(|(network, _)| policy::is_network_shared(
+                Ok(json!(network.is_some_and(|(network, _)| sharing::is_network_shared(
                     context.reader,
                     &network,
                     project
@@ -101,7 +99,7 @@ impl Resource for Subnet {
             (None, _, name) => {
                 let seen = [keys::SHARED, context.requester.project.as_str()];
                 let seen = seen.map(|by| term(name.map_or_else(|| by.to_owned(), |name| keys::named_in(by, name))));
-                let shared = policy::networks_for(context.reader, &context.requester.project);
+                let shared = sharing::networks_for(context.reader, &context.requester.project);
                 shared.into_iter().map(|network| term(keys::on(network))).chain(seen).collect()
             }
         })
@@ -255,97 +253,61 @@ fn range(new: &SubnetCreate) -> Result<Range, Fault> {
     Ok(Range::Pool(AllocationRequest { pool, size, ipv6 }))
 }
 
-fn described(new: SubnetCreate) -> Result<NewSubnet, Fault> {
-    Ok(NewSubnet {
-        network: new.network,
-        range: range(&new)?,
-        name: new.name.unwrap_or_default(),
-        description: new.description.unwrap_or_default(),
-        project: owner(new.project, new.tenant)?,
-        gateway: match new.gateway {
-            None => Gateway::First,
-            Some(None) => Gateway::None,
-            Some(Some(address)) => Gateway::At(address),
-        },
-        dhcp: new.dhcp.unwrap_or(true),
-        pools: pools(new.pools)?,
-        name_servers: new.name_servers.unwrap_or_default(),
-        routes: routes(new.routes).unwrap_or_default(),
-        ra_mode: mode(new.ra_mode.as_deref(), "ipv6_ra_mode")?,
-        address_mode: mode(new.address_mode.as_deref(), "ipv6_address_mode")?,
-        service_types: new.service_types.unwrap_or_default(),
-    })
-}
+impl Editable for Subnet {
+    type Id = SubnetId;
+    type CreateBody = OneOrMany<SubnetCreate>;
+    type New = NewSubnet;
+    type UpdateBody = SubnetUpdate;
+    type Change = Change;
 
-/// Updates the ports of a large network in as many transactions as needed, separate from the request's own.
-async fn in_batches(
-    cloud: &Networks,
-    requester: &Requester,
-    part: impl Fn(&mut Plan<'_>) -> Result<bool, NetError>,
-) -> Result<(), Fault> {
-    let cloud = cloud.with_commit_hook(None);
-    while !cloud.decide(requester, &part).await.map_err(fault)? {}
-    Ok(())
-}
+    const AFTER_CREATE: &'static [Batch<SubnetId>] = &[decide::assign_slaac_batch, extend_gateways];
+    const AFTER_UPDATE: &'static [Batch<SubnetId>] = &[decide::assign_slaac_batch];
+    const BEFORE_DELETE: &'static [Batch<SubnetId>] = &[decide::remove_slaac_batch];
 
-/// `POST /subnets`
-pub(crate) async fn create(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Body(BodyItems { all, listed }): Body<OneOrMany<SubnetCreate>>,
-) -> Result<(StatusCode, Json<Value>), Fault> {
-    let requester = editor(&caller)?;
-    let all = common::each(all, described)?;
-    let created = cloud.decide(&requester, |plan| decide::create_many(plan, &all)).await.map_err(fault)?;
-    for Subnet { id, .. } in &created {
-        in_batches(&cloud, &requester, |plan| decide::assign_slaac_batch(plan, *id)).await?;
-        in_batches(&cloud, &requester, |plan| extend_gateways(plan, *id)).await?;
+    fn parse_new(new: SubnetCreate, _: &Requester, _: &Networks) -> Result<NewSubnet, Fault> {
+        Ok(NewSubnet {
+            network: new.network,
+            range: range(&new)?,
+            name: new.name.unwrap_or_default(),
+            description: new.description.unwrap_or_default(),
+            project: owner(new.project, new.tenant)?,
+            gateway: match new.gateway {
+                None => Gateway::First,
+                Some(None) => Gateway::None,
+                Some(Some(address)) => Gateway::At(address),
+            },
+            dhcp: new.dhcp.unwrap_or(true),
+            pools: pools(new.pools)?,
+            name_servers: new.name_servers.unwrap_or_default(),
+            routes: routes(new.routes).unwrap_or_default(),
+            ra_mode: mode(new.ra_mode.as_deref(), "ipv6_ra_mode")?,
+            address_mode: mode(new.address_mode.as_deref(), "ipv6_address_mode")?,
+            service_types: new.service_types.unwrap_or_default(),
+        })
     }
-    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all: created, listed }).await?))
-}
 
-/// `PUT /subnets/{id}`
-pub(crate) async fn update(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-    Body(changed): Body<One<SubnetUpdate>>,
-) -> Result<Json<Value>, Fault> {
-    let requester = editor(&caller)?;
-    let id = id_of(&id, NetResourceKind::Subnet)?;
-    let change = Change {
-        name: changed.name,
-        description: changed.description,
-        gateway: changed.gateway,
-        dhcp: changed.dhcp,
-        pools: pools(changed.pools)?,
-        name_servers: changed.name_servers,
-        routes: routes(changed.routes),
-        service_types: changed.service_types,
-    };
-    let subnet = cloud.decide(&requester, |plan| {
-        seen.check::<Subnet>(plan, &id)?;
-        decide::update(plan, id, change.clone())
-    });
-    let subnet = subnet.await.map_err(fault)?;
-    in_batches(&cloud, &requester, |plan| decide::assign_slaac_batch(plan, id)).await?;
-    answer_one(&cloud, &requester, subnet).await
-}
+    fn parse_change(changed: SubnetUpdate) -> Result<Change, Fault> {
+        Ok(Change {
+            name: changed.name,
+            description: changed.description,
+            gateway: changed.gateway,
+            dhcp: changed.dhcp,
+            pools: pools(changed.pools)?,
+            name_servers: changed.name_servers,
+            routes: routes(changed.routes),
+            service_types: changed.service_types,
+        })
+    }
 
-/// `DELETE /subnets/{id}`
-pub(crate) async fn delete(
-    State(cloud): State<Networks>,
-    caller: Caller,
-    Path(id): Path<String>,
-    seen: IfMatch,
-) -> Result<StatusCode, Fault> {
-    let requester = editor(&caller)?;
-    let subnet = id_of(&id, NetResourceKind::Subnet)?;
-    let taken = in_batches(&cloud, &requester, |plan| {
-        seen.check::<Subnet>(plan, &subnet)?;
-        decide::remove_slaac_batch(plan, subnet)
-    });
-    taken.await?;
-    common::delete::<Subnet, _>(&cloud, &caller, seen, &id, decide::delete).await
+    fn create(plan: &mut Plan<'_>, all: &[NewSubnet]) -> Result<Vec<Subnet>, NetError> {
+        decide::create_many(plan, all)
+    }
+
+    fn update(plan: &mut Plan<'_>, id: SubnetId, change: Change) -> Result<Subnet, NetError> {
+        decide::update(plan, id, change)
+    }
+
+    fn delete(plan: &mut Plan<'_>, id: SubnetId) -> Result<(), NetError> {
+        decide::delete(plan, id)
+    }
 }

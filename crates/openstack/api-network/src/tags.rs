@@ -21,20 +21,20 @@ use crate::list::Listable;
 use crate::resource::Resource;
 
 /// A resource that can have tags.
-pub(crate) trait Tagged: Listable {
+pub(crate) trait Taggable: Listable {
     /// A resource's tags, if `requester` may see it.
     fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError>;
 
-    /// Changes the tags of a resource that has the revision `seen`.
+    /// Changes the tags of a resource that has the revision `if_match`.
     fn set_tags(
         plan: &mut Plan<'_>,
         id: Uuid,
-        seen: IfMatch,
+        if_match: IfMatch,
         change: impl Fn(&mut BTreeSet<String>),
     ) -> Result<BTreeSet<String>, NetError>;
 }
 
-impl<R: Resource> Tagged for R {
+impl<R: Resource> Taggable for R {
     fn tags(reader: &Reader<'_>, requester: &Requester, id: Uuid) -> Result<BTreeSet<String>, NetError> {
         Ok(plan::visible::<R>(reader, requester, &id)?.0.standard().tags.clone())
     }
@@ -42,15 +42,15 @@ impl<R: Resource> Tagged for R {
     fn set_tags(
         plan: &mut Plan<'_>,
         id: Uuid,
-        seen: IfMatch,
+        if_match: IfMatch,
         change: impl Fn(&mut BTreeSet<String>),
     ) -> Result<BTreeSet<String>, NetError> {
-        seen.check::<R>(plan, &id)?;
+        if_match.check::<R>(plan, &id)?;
         Ok(plan::set_tags::<R>(plan, &id, change)?.standard().tags.clone())
     }
 }
 
-pub(crate) fn routes<R: Tagged>() -> Routes<Networking> {
+pub(crate) fn routes<R: Taggable>() -> Routes<Networking> {
     let all = format!("/v2.0/{}/{{id}}/tags", R::PATH);
     let one = format!("{all}/{{tag}}");
     Routes::new(api::Dialect::Neutron)
@@ -63,22 +63,22 @@ pub(crate) fn routes<R: Tagged>() -> Routes<Networking> {
         .delete(&one, remove::<R>)
 }
 
-async fn read<R: Tagged>(cloud: &Networks, caller: &Caller, id: &str) -> Result<BTreeSet<String>, Fault> {
+async fn read<R: Taggable>(cloud: &Networks, caller: &Caller, id: &str) -> Result<BTreeSet<String>, Fault> {
     let requester = viewer(caller)?;
     let id: Uuid = id_of(id, R::KIND)?;
     cloud.read(|reader| R::tags(reader, &requester, id)).await.map_err(fault)
 }
 
-async fn change<R: Tagged>(
+async fn change<R: Taggable>(
     cloud: &Networks,
     caller: &Caller,
     id: &str,
-    seen: IfMatch,
+    if_match: IfMatch,
     change: impl Fn(&mut BTreeSet<String>),
 ) -> Result<BTreeSet<String>, Fault> {
     let requester = editor(caller)?;
     let id: Uuid = id_of(id, R::KIND)?;
-    cloud.decide(&requester, |plan| R::set_tags(plan, id, seen, &change)).await.map_err(fault)
+    cloud.decide(&requester, |plan| R::set_tags(plan, id, if_match, &change)).await.map_err(fault)
 }
 
 fn no_tag(tag: &str) -> Fault {
@@ -86,7 +86,7 @@ fn no_tag(tag: &str) -> Fault {
         .kind("TagNotFound")
 }
 
-async fn list<R: Tagged>(
+async fn list<R: Taggable>(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
@@ -105,41 +105,41 @@ fn wanted(TagList { tags }: TagList) -> Result<BTreeSet<String>, Fault> {
     Ok(tags.ok_or_else(|| Fault::bad_request("'tags' is missing."))?.into_iter().collect())
 }
 
-async fn replace<R: Tagged>(
+async fn replace<R: Taggable>(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(tag_list): Body<TagList>,
 ) -> Result<Json<Value>, Fault> {
     let wanted = wanted(tag_list)?;
-    let tags = change::<R>(&cloud, &caller, &id, seen, |tags| tags.clone_from(&wanted)).await?;
+    let tags = change::<R>(&cloud, &caller, &id, if_match, |tags| tags.clone_from(&wanted)).await?;
     Ok(Json(json!({ "tags": tags })))
 }
 
-async fn add_several<R: Tagged>(
+async fn add_several<R: Taggable>(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
     Body(tag_list): Body<TagList>,
 ) -> Result<Json<Value>, Fault> {
     let wanted = wanted(tag_list)?;
-    let tags = change::<R>(&cloud, &caller, &id, seen, |tags| tags.extend(wanted.iter().cloned())).await?;
+    let tags = change::<R>(&cloud, &caller, &id, if_match, |tags| tags.extend(wanted.iter().cloned())).await?;
     Ok(Json(json!({ "tags": tags })))
 }
 
-async fn clear<R: Tagged>(
+async fn clear<R: Taggable>(
     State(cloud): State<Networks>,
     caller: Caller,
     Path(id): Path<String>,
-    seen: IfMatch,
+    if_match: IfMatch,
 ) -> Result<StatusCode, Fault> {
-    change::<R>(&cloud, &caller, &id, seen, BTreeSet::clear).await?;
+    change::<R>(&cloud, &caller, &id, if_match, BTreeSet::clear).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn has<R: Tagged>(
+async fn has<R: Taggable>(
     State(cloud): State<Networks>,
     caller: Caller,
     Path((id, tag)): Path<(String, String)>,
@@ -148,29 +148,29 @@ async fn has<R: Tagged>(
     if tags.contains(&tag) { Ok(StatusCode::NO_CONTENT) } else { Err(no_tag(&tag)) }
 }
 
-async fn add<R: Tagged>(
+async fn add<R: Taggable>(
     State(cloud): State<Networks>,
     caller: Caller,
     Path((id, tag)): Path<(String, String)>,
-    seen: IfMatch,
+    if_match: IfMatch,
 ) -> Result<StatusCode, Fault> {
-    change::<R>(&cloud, &caller, &id, seen, |tags| {
+    change::<R>(&cloud, &caller, &id, if_match, |tags| {
         tags.insert(tag.clone());
     })
     .await?;
     Ok(StatusCode::CREATED)
 }
 
-async fn remove<R: Tagged>(
+async fn remove<R: Taggable>(
     State(cloud): State<Networks>,
     caller: Caller,
     Path((id, tag)): Path<(String, String)>,
-    seen: IfMatch,
+    if_match: IfMatch,
 ) -> Result<StatusCode, Fault> {
     if !read::<R>(&cloud, &caller, &id).await?.contains(&tag) {
         return Err(no_tag(&tag));
     }
-    change::<R>(&cloud, &caller, &id, seen, |tags| {
+    change::<R>(&cloud, &caller, &id, if_match, |tags| {
         tags.remove(&tag);
     })
     .await?;

@@ -1,0 +1,163 @@
+//! The create, update and delete handlers of all stored resources. A resource supplies its own parts through
+//! [`Editable`].
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use api::body::{BodyItems, BodyType, BulkBody, NamedBody};
+use api::{Body, Caller, Dialect, Fault, Json, One, OneOrMany, Path, Repeat, Routes};
+use axum::extract::State;
+use http::StatusCode;
+use networks::{NetError, Networks, Plan, Requester};
+use serde_json::Value;
+use store::{Hookable, Record};
+
+use crate::Networking;
+use crate::common::{self, answer, editor, id_of};
+use crate::fault::fault;
+use crate::if_match::IfMatch;
+use crate::resource::Resource;
+
+/// Plans one transaction of a change to many ports, separate from the request's own. Returns whether it is the last.
+pub(crate) type Batch<I> = fn(&mut Plan<'_>, I) -> Result<bool, NetError>;
+
+/// A planning function. It is a trait object so that the commit loop is compiled once per result type.
+type Planner<'a, T> = &'a (dyn Fn(&mut Plan<'_>) -> Result<T, NetError> + Sync + 'a);
+
+/// A resource that clients create, update and delete.
+pub(crate) trait Editable: Resource + Sync {
+    /// Its id.
+    type Id: Copy + FromStr + Display + Send + Sync + 'static;
+    /// The body of a `POST`.
+    type CreateBody: Items;
+    /// A validated item of that body.
+    type New: Send + Sync;
+    /// The object in the body of a `PUT`.
+    type UpdateBody: BodyType<Out = Self::UpdateBody> + NamedBody + Send + 'static;
+    /// That object, validated.
+    type Change: Clone + Send + Sync;
+
+    /// Batches that run after a creation is committed.
+    const AFTER_CREATE: &'static [Batch<Self::Id>] = &[];
+    /// Batches that run after an update is committed.
+    const AFTER_UPDATE: &'static [Batch<Self::Id>] = &[];
+    /// Batches that run before a deletion.
+    const BEFORE_DELETE: &'static [Batch<Self::Id>] = &[];
+
+    /// The first check of an update or deletion.
+    fn authorize(caller: &Caller, _if_match: IfMatch) -> Result<Requester, Fault> {
+        editor(caller)
+    }
+    /// Validates one item of a `POST`.
+    fn parse_new(new: <Self::CreateBody as Items>::Item, _: &Requester, _: &Networks) -> Result<Self::New, Fault>;
+    /// Validates a `PUT`.
+    fn parse_change(changed: Self::UpdateBody) -> Result<Self::Change, Fault>;
+    /// Plans the creation of all items in one transaction.
+    fn create(plan: &mut Plan<'_>, all: &[Self::New]) -> Result<Vec<Self>, NetError>;
+    /// Plans an update.
+    fn update(plan: &mut Plan<'_>, id: Self::Id, change: Self::Change) -> Result<Self, NetError>;
+    /// Plans a deletion.
+    fn delete(plan: &mut Plan<'_>, id: Self::Id) -> Result<(), NetError>;
+}
+
+/// The body of a `POST`, with or without a bulk form.
+pub(crate) trait Items: BodyType<Out: Send> + 'static {
+    /// One object of the body.
+    type Item: Send;
+    /// Its objects.
+    fn items(body: Self::Out) -> BodyItems<Self::Item>;
+}
+
+impl<K: BodyType<Out: Send> + NamedBody + 'static> Items for One<K> {
+    type Item = K::Out;
+    fn items(body: K::Out) -> BodyItems<K::Out> {
+        BodyItems { all: vec![body], listed: false }
+    }
+}
+
+impl<K: BodyType<Out: Send> + BulkBody + 'static> Items for OneOrMany<K> {
+    type Item = K::Out;
+    fn items(body: BodyItems<K::Out>) -> BodyItems<K::Out> {
+        body
+    }
+}
+
+/// The routes of a collection, except for its list.
+pub(crate) fn routes<R: Editable>() -> Routes<Networking> {
+    let all = format!("/v2.0/{}", R::PATH);
+    let one = format!("{all}/{{id}}");
+    Routes::new(Dialect::Neutron)
+        .post(&all, create::<R>, Repeat::creates_custom(R::TABLE))
+        .replay(&all, common::replay_create::<R>)
+        .get(&one, common::show::<R>)
+        .put(&one, update::<R>)
+        .delete(&one, delete::<R>)
+}
+
+async fn commit<T>(cloud: &Networks, requester: &Requester, planner: Planner<'_, T>) -> Result<T, Fault> {
+    cloud.decide(requester, planner).await.map_err(fault)
+}
+
+/// Commits the plans of `batch` until it is complete. They are not part of the request's idempotency record.
+async fn in_batches(cloud: &Networks, requester: &Requester, batch: Planner<'_, bool>) -> Result<(), Fault> {
+    let cloud = cloud.with_commit_hook(None);
+    while !commit(&cloud, requester, batch).await? {}
+    Ok(())
+}
+
+/// `POST /{collection}`
+async fn create<R: Editable>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Body(body): Body<R::CreateBody>,
+) -> Result<(StatusCode, Json<Value>), Fault> {
+    let requester = editor(&caller)?;
+    let BodyItems { all, listed } = R::CreateBody::items(body);
+    let all = common::each(all, |new| R::parse_new(new, &requester, &cloud))?;
+    let created = commit(&cloud, &requester, &|plan| R::create(plan, &all)).await?;
+    for record in &created {
+        for batch in R::AFTER_CREATE {
+            let id: R::Id = id_of(&Record::id(record), R::KIND)?;
+            in_batches(&cloud, &requester, &|plan| batch(plan, id)).await?;
+        }
+    }
+    Ok((StatusCode::CREATED, answer(&cloud, &requester, BodyItems { all: created, listed }).await?))
+}
+
+/// `PUT /{collection}/{id}`
+async fn update<R: Editable>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Path(id): Path<String>,
+    if_match: IfMatch,
+    Body(changed): Body<One<R::UpdateBody>>,
+) -> Result<Json<Value>, Fault> {
+    let requester = R::authorize(&caller, if_match)?;
+    let id: R::Id = id_of(&id, R::KIND)?;
+    let change = R::parse_change(changed)?;
+    let updated = commit(&cloud, &requester, &|plan| {
+        if_match.check::<R>(plan, &id)?;
+        Ok(vec![R::update(plan, id, change.clone())?])
+    })
+    .await?;
+    for batch in R::AFTER_UPDATE {
+        in_batches(&cloud, &requester, &|plan| batch(plan, id)).await?;
+    }
+    answer(&cloud, &requester, BodyItems { all: updated, listed: false }).await
+}
+
+/// `DELETE /{collection}/{id}`
+async fn delete<R: Editable>(
+    State(cloud): State<Networks>,
+    caller: Caller,
+    Path(id): Path<String>,
+    if_match: IfMatch,
+) -> Result<StatusCode, Fault> {
+    let requester = R::authorize(&caller, if_match)?;
+    let id: R::Id = id_of(&id, R::KIND)?;
+    for batch in R::BEFORE_DELETE {
+        in_batches(&cloud, &requester, &|plan| if_match.check::<R>(plan, &id).and_then(|()| batch(plan, id))).await?;
+    }
+    commit(&cloud, &requester, &|plan| if_match.check::<R>(plan, &id).and_then(|()| R::delete(plan, id))).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
